@@ -4,8 +4,8 @@
 //! Three masters, three workers, two sources and a target run on real servers; every part causes one kind of fault many
 //! times. Everything runs in its own network namespace, so that a packet filter can isolate a worker. The result is a
 //! table with a verdict for each gate and goal; samples that were taken while the disk was slow are printed separately
-//! and not judged. At the end all rows are compared, and the binlogs are checked: if a change was lost, the figures are
-//! worthless, so the run fails.
+//! and not judged. At the end all rows are compared, and the binlogs are checked: if a change was lost, the
+//! measurements are worthless, so the run fails.
 
 pub mod cold_start;
 pub mod deployment;
@@ -115,19 +115,19 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<bool> {
     let mut table = Table::default();
     writeln!(out, "machine\n{}", Machine::measure()?)?;
     if options.parts.iter().any(|part| part.needs_cluster()) {
-        let mut place = Deployment::start(folder.path()).await?;
+        let mut env = Deployment::start(folder.path()).await?;
         writeln!(out, "three masters, three workers, two sources and a target run; writers write\n")?;
         for part in options.parts.iter().filter(|part| part.needs_cluster()) {
             let begun = Instant::now();
-            match one(*part, options, &mut place, &disk, &mut table, out).await {
+            match one(*part, options, &mut env, &disk, &mut table, out).await {
                 Ok(()) => writeln!(out, "  {part:?} took {:.0} s", begun.elapsed().as_secs_f64())?,
                 Err(error) => {
-                    let logs = place.cluster.log_tails();
+                    let logs = env.cluster.log_tails();
                     return Err(error.context(format!("{part:?} failed; the processes' last words:\n{logs}")));
                 }
             }
         }
-        let verdict = place.finish().await.context("show that no change was lost")?;
+        let verdict = env.finish().await.context("show that no change was lost")?;
         writeln!(out, "{verdict}")?;
     }
     if options.parts.contains(&Part::Etcd) {
@@ -149,7 +149,7 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<bool> {
 async fn one(
     part: Part,
     options: &Options,
-    place: &mut Deployment,
+    env: &mut Deployment,
     disk: &Disk,
     table: &mut Table,
     out: &mut dyn Write,
@@ -157,16 +157,16 @@ async fn one(
     let n = options.n_samples;
     ensure!(n > 0, "no samples were asked for");
     match part {
-        Part::Transfer => leader::run(leader::Fault::Transfer, n, place, disk, table, out).await,
-        Part::LeaderKill => leader::run(leader::Fault::Kill, n, place, disk, table, out).await,
-        Part::LeaderStop => leader::run(leader::Fault::Stop, n, place, disk, table, out).await,
-        Part::WorkerKill => worker::run(worker::Fault::Kill, n, place, disk, table, out).await,
-        Part::WorkerStop => worker::run(worker::Fault::Stop, n, place, disk, table, out).await,
-        Part::WorkerCut => worker::run(worker::Fault::Cut, n, place, disk, table, out).await,
-        Part::MastersDown => masters_down::run(options.down_seconds, place, table, out).await,
-        Part::Rolling => rolling::run(place, table, out).await,
-        Part::ColdStart => cold_start::run(place, table, out).await,
-        Part::Throughput => throughput::run(place, disk, table, out).await,
+        Part::Transfer => leader::run(leader::Fault::Transfer, n, env, disk, table, out).await,
+        Part::LeaderKill => leader::run(leader::Fault::Kill, n, env, disk, table, out).await,
+        Part::LeaderStop => leader::run(leader::Fault::Stop, n, env, disk, table, out).await,
+        Part::WorkerKill => worker::run(worker::Fault::Kill, n, env, disk, table, out).await,
+        Part::WorkerStop => worker::run(worker::Fault::Stop, n, env, disk, table, out).await,
+        Part::WorkerCut => worker::run(worker::Fault::Cut, n, env, disk, table, out).await,
+        Part::MastersDown => masters_down::run(options.down_seconds, env, table, out).await,
+        Part::Rolling => rolling::run(env, table, out).await,
+        Part::ColdStart => cold_start::run(env, table, out).await,
+        Part::Throughput => throughput::run(env, disk, table, out).await,
         Part::Etcd | Part::Scale | Part::Locks => Ok(()),
     }
 }

@@ -1,15 +1,15 @@
 //! `make bench`: our code compared with what it replaces, in one run on one machine.
 //!
-//! Contenders take turns, each with its own copy of the same data. The figures are printed with verdicts, but only
-//! wrong results are errors, since the figures depend on the machine. It fails when data cannot be created, or when a
-//! contender fails or ends with other rows than the source.
+//! Contenders take turns, each with its own copy of the same data. The measurements are printed with verdicts, but only
+//! wrong results are errors, since the measurements depend on the machine. It fails when data cannot be created, or
+//! when a contender fails or ends with other rows than the source.
 
 pub mod cascades;
 pub mod data;
 pub mod decode;
 pub mod decode_file;
-pub mod figures;
 pub mod machine;
+pub mod measurements;
 pub mod process;
 pub mod snapshot;
 pub mod statements;
@@ -24,7 +24,7 @@ use std::{
 use anyhow::Result;
 use clap::ValueEnum;
 
-use self::{data::Data, figures::Verdicts};
+use self::{data::Data, measurements::Verdicts};
 
 /// What can be measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -1,7 +1,7 @@
 //! `make bench TARGET=tidb`: our copy and replication into TiDB, beside plain clients that write the same rows.
 //!
-//! Contenders take turns on one server, each into empty tables. The figures are printed with verdicts; only different
-//! rows are an error.
+//! Contenders take turns on one server, each into empty tables. The measurements are printed with verdicts; only
+//! different rows are an error.
 
 mod copy;
 mod index;
@@ -14,7 +14,7 @@ use anyhow::Result;
 use clap::{Args, ValueEnum};
 use dm_tests::{Pair, ServerKind, Version};
 
-use crate::ratios::{figures::Verdicts, machine::Machine};
+use crate::ratios::{machine::Machine, measurements::Verdicts};
 
 /// What can be measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

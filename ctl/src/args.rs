@@ -34,7 +34,7 @@ pub(crate) enum CtlCommand {
     /// Manages or shows binlog operations
     #[command(subcommand)]
     Binlog(BinlogSubcommand),
-    /// Shows or changes the table structures by which the binlog is decoded
+    /// Shows or changes the table definitions by which the binlog is decoded
     #[command(subcommand)]
     BinlogSchema(BinlogSchema),
     /// `binlog-schema` as DM 2.0 spelled it
@@ -121,7 +121,7 @@ pub(crate) struct StartTask {
     /// for a task of DM: repeat the changes after its checkpoint also in merged tables and in tables without a key
     #[arg(long)]
     pub(crate) accept_replay: bool,
-    /// for a task that DM has not got past its load: delete all rows of its target tables, and copy them anew
+    /// for a task that DM has not got past its load: delete all rows of its target tables, and copy them again
     #[arg(long)]
     pub(crate) discard_load: bool,
     pub(crate) config_file: String,
@@ -158,7 +158,7 @@ pub(crate) struct CheckTask {
     /// for a task of DM: repeat the changes after its checkpoint also in merged tables and in tables without a key
     #[arg(long)]
     pub(crate) accept_replay: bool,
-    /// for a task that DM has not got past its load: delete all rows of its target tables, and copy them anew
+    /// for a task that DM has not got past its load: delete all rows of its target tables, and copy them again
     #[arg(long)]
     pub(crate) discard_load: bool,
     #[arg(long, default_value = "")]
@@ -310,34 +310,34 @@ pub(crate) struct BinlogArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BinlogSchema {
-    /// Shows a table's structure; without a table or a database, the names that have one
+    /// Shows a table's definition; without a table or a database, the names that have one
     List { task: String, database: Option<String>, table: Option<String> },
-    /// Sets the structure of a table's next rows; the task must be paused
+    /// Sets the definition of a table's next rows; the task must be paused
     Update {
         task: String,
         database: String,
         table: String,
         #[command(flatten)]
-        structure: NewStructure,
+        table_def: NewTableDef,
     },
-    /// Forgets a table's structure, so that it is read from the source; the task must be paused
+    /// Forgets a table's definition, so that it is read from the source; the task must be paused
     Delete { task: String, database: String, table: String },
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct NewStructure {
+pub(crate) struct NewTableDef {
     /// a file with a CREATE TABLE statement
     pub(crate) file: Option<String>,
-    /// take the structure that the source's table has now
+    /// take the definition that the source's table has now
     #[arg(long)]
     pub(crate) from_source: bool,
-    /// take the structure that the target's table has now
+    /// take the definition that the target's table has now
     #[arg(long)]
     pub(crate) from_target: bool,
-    /// has no effect: the structure is always stored
+    /// has no effect: the table definition is always stored
     #[arg(long = "flush")]
     _flush: bool,
-    /// has no effect: the shard-DDL lock always learns the structure
+    /// has no effect: the shard-DDL lock always learns the definition
     #[arg(long = "sync")]
     _sync: bool,
 }
@@ -352,7 +352,7 @@ pub(crate) struct OperateSchema {
     #[arg(short = 't', long)]
     pub(crate) table: String,
     #[command(flatten)]
-    pub(crate) structure: NewStructure,
+    pub(crate) table_def: NewTableDef,
 }
 
 #[derive(Debug, Args)]
@@ -421,7 +421,7 @@ pub(crate) struct UnlockArgs {
     /// the source (-s) or the shard (-s, -d, -t) will not come; nobody waits for it any more
     #[arg(long)]
     pub(crate) gone: bool,
-    /// lets all shards go on; nothing is executed, and no shard is set aside
+    /// lets all shards go on; nothing is executed, and no shard is marked `NeedsCopy`
     #[arg(short = 'f', long)]
     pub(crate) force_remove: bool,
     /// allows the target to drop columns or rows as a result, also those of other shards
@@ -437,7 +437,7 @@ pub(crate) struct UnlockArgs {
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(crate) enum UnlockAction {
-    /// change the target now; shards whose rows would not fit are set aside
+    /// change the target now; shards whose rows would not fit are marked `NeedsCopy`
     Exec,
     /// execute nothing, because you have changed the target by hand
     Skip,

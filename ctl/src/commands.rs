@@ -100,7 +100,7 @@ pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<Comman
 fn refuse(words: &[String]) -> Result<CommandOutput> {
     let name = words.first().map_or("", String::as_str);
     if NOT_BUILT.contains(&name) {
-        bail!("command `{name}` is not built yet in this version");
+        bail!("command `{name}` is not implemented yet in this version");
     }
     let suggestion = did_you_mean(name, app::definition().get_subcommands().map(clap::Command::get_name));
     bail!("unknown command \"{name}\" for \"dmctl\"{suggestion}\nRun 'dmctl --help' for usage.")

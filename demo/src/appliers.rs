@@ -7,7 +7,7 @@ use dm_tests::wait;
 use mysql_async::Conn;
 
 use super::{
-    environment::{Place, TASK},
+    environment::{Environment, TASK},
     shop::{self, Ends, SHOPS},
 };
 use dm_tests::progress_rows::{self, Appliers};
@@ -24,8 +24,8 @@ pub async fn read(conn: &mut Conn, source: &str) -> Result<Option<Appliers>> {
 ///
 /// # Errors
 /// The target does not answer, or nothing was ever written there.
-pub async fn epochs(place: &Place) -> Result<Vec<Option<u64>>> {
-    let mut conn = shop::connect(place.target().root_opts()).await?;
+pub async fn epochs(env: &Environment) -> Result<Vec<Option<u64>>> {
+    let mut conn = shop::connect(env.target().root_opts()).await?;
     let mut epochs = Vec::new();
     for shop in &SHOPS {
         epochs.push(read(&mut conn, shop.source_id).await?.map(|appliers| appliers.epoch));
@@ -38,8 +38,8 @@ pub async fn epochs(place: &Place) -> Result<Vec<Option<u64>>> {
 ///
 /// # Errors
 /// One of them stands still for 30 s.
-pub async fn wait_flow(place: &Place, calm: Duration) -> Result<()> {
-    let mut conn = shop::connect(place.target().root_opts()).await?;
+pub async fn wait_flow(env: &Environment, calm: Duration) -> Result<()> {
+    let mut conn = shop::connect(env.target().root_opts()).await?;
     let mut before = Vec::new();
     for shop in &SHOPS {
         before.push(read(&mut conn, shop.source_id).await?.map_or(0, |appliers| appliers.low_watermark));
@@ -61,8 +61,8 @@ pub async fn wait_flow(place: &Place, calm: Duration) -> Result<()> {
 ///
 /// # Errors
 /// It is not within `limit`.
-pub async fn wait_low(place: &Place, ends: &Ends, limit: Duration) -> Result<()> {
-    let conn = tokio::sync::Mutex::new(shop::connect(place.target().root_opts()).await?);
+pub async fn wait_low(env: &Environment, ends: &Ends, limit: Duration) -> Result<()> {
+    let conn = tokio::sync::Mutex::new(shop::connect(env.target().root_opts()).await?);
     wait::until("progress rows at the end of both binlogs", limit, || async {
         let mut conn = conn.lock().await;
         for (source, (file, offset)) in ends {

@@ -1,7 +1,7 @@
 //! The servers and processes of the demo: two sources, a target, a cluster, and the folder with configs and logs.
 //!
-//! Dropping it ends every process by its id and removes its folders, unless [`Place::keep`] was called. Everything
-//! listens on free ports of 127.0.0.1.
+//! Dropping it ends every process by its id and removes its folders, unless [`Environment::keep`] was called.
+//! Everything listens on free ports of 127.0.0.1.
 
 use std::{
     fs,
@@ -27,7 +27,7 @@ const TASK_YAML: &str = include_str!("../../deploy/demo/task.yaml");
 pub const TASK: &str = "demo";
 
 #[derive(Debug)]
-pub struct Place {
+pub struct Environment {
     folder: Option<TempDir>,
     sources: Vec<Server>,
     target: Option<Server>,
@@ -47,7 +47,7 @@ pub struct Subtask {
     pub error: String,
 }
 
-impl Place {
+impl Environment {
     /// Starts the three servers.
     ///
     /// # Errors

@@ -15,7 +15,7 @@ use dm_tests::probe::Prober;
 
 use super::{
     appliers,
-    environment::Place,
+    environment::Environment,
     shop::{self},
 };
 
@@ -29,7 +29,7 @@ const N_CALM_ACKS: usize = 60;
 pub struct Fault {
     pub what: String,
     pub gap: Duration,
-    /// What the gap is, and further figures.
+    /// What the gap is, and further measurements.
     pub note: String,
 }
 
@@ -53,11 +53,11 @@ impl Faults {
     ///
     /// # Errors
     /// dmctl is refused, or writes do not go on.
-    pub async fn transfer_leader(&mut self, place: &mut Place, prober: &Prober) -> Result<()> {
-        let epochs = appliers::epochs(place).await?;
-        let leader = place.cluster()?.wait_leader(RECOVERY_LIMIT).await?;
-        let others: Vec<String> = place.cluster()?.master_names().into_iter().filter(|name| *name != leader).collect();
-        let dmctl = place.dmctl()?;
+    pub async fn transfer_leader(&mut self, env: &mut Environment, prober: &Prober) -> Result<()> {
+        let epochs = appliers::epochs(env).await?;
+        let leader = env.cluster()?.wait_leader(RECOVERY_LIMIT).await?;
+        let others: Vec<String> = env.cluster()?.master_names().into_iter().filter(|name| *name != leader).collect();
+        let dmctl = env.dmctl()?;
         // If a master is slightly behind, it is refused as the next leader. Then the other one is tried, as an operator
         // would do.
         let tries = RefCell::new(others.iter().cycle());
@@ -75,20 +75,20 @@ impl Faults {
             gap: prober.longest_gap(begun),
             note: format!("no write acknowledged; the leader's own measure {own:.1} ms"),
         });
-        self.count_restarts(place, &epochs).await
+        self.count_restarts(env, &epochs).await
     }
 
     /// SIGKILL of the leader; it is started again when another leads.
     ///
     /// # Errors
     /// Nobody leads in time.
-    pub async fn kill_leader(&mut self, place: &mut Place, prober: &Prober) -> Result<()> {
-        let epochs = appliers::epochs(place).await?;
-        let leader = place.cluster()?.wait_leader(RECOVERY_LIMIT).await?;
+    pub async fn kill_leader(&mut self, env: &mut Environment, prober: &Prober) -> Result<()> {
+        let epochs = appliers::epochs(env).await?;
+        let leader = env.cluster()?.wait_leader(RECOVERY_LIMIT).await?;
         prober.wait_acks(N_CALM_ACKS, RECOVERY_LIMIT).await?;
         let begun = Instant::now();
-        place.cluster()?.process(&leader)?.kill()?;
-        let dmctl = place.dmctl()?;
+        env.cluster()?.process(&leader)?.kill()?;
+        let dmctl = env.dmctl()?;
         let next = wait::until("another leader", RECOVERY_LIMIT, || async {
             let answer = dmctl.json(&["list-member", "--leader"]).await?;
             let name = answer["members"][0]["leader"]["name"].as_str().unwrap_or_default();
@@ -97,22 +97,22 @@ impl Faults {
         .await?;
         prober.wait_acks(N_CALM_ACKS, RECOVERY_LIMIT).await?;
         let gap = prober.longest_gap(begun);
-        place.cluster()?.start_master(&leader)?;
+        env.cluster()?.start_master(&leader)?;
         let what = format!("leader {leader} killed, {next} leads");
         self.list.push(Fault { what, gap, note: "no write acknowledged; the killed master is back".to_owned() });
-        self.count_restarts(place, &epochs).await
+        self.count_restarts(env, &epochs).await
     }
 
     /// SIGKILL of the worker that carries a source; it is started again when another carries on.
     ///
     /// # Errors
     /// Nobody carries on in time.
-    pub async fn kill_worker(&mut self, place: &mut Place, source: &str) -> Result<()> {
-        let worker = place.worker_of(source).await?;
-        let mut conn = shop::connect(place.target().root_opts()).await?;
+    pub async fn kill_worker(&mut self, env: &mut Environment, source: &str) -> Result<()> {
+        let worker = env.worker_of(source).await?;
+        let mut conn = shop::connect(env.target().root_opts()).await?;
         let before = appliers::read(&mut conn, source).await?.context("find progress rows")?;
         let begun = Instant::now();
-        place.cluster()?.process(&worker)?.kill()?;
+        env.cluster()?.process(&worker)?.kill()?;
         let mut taken_over = None;
         let gap = loop {
             let appliers = appliers::read(&mut conn, source).await?.context("find progress rows")?;
@@ -130,8 +130,8 @@ impl Faults {
             tokio::time::sleep(Duration::from_millis(20)).await;
         };
         conn.disconnect().await?;
-        let next = place.worker_of(source).await.unwrap_or_else(|_| "another".to_owned());
-        place.cluster()?.start_worker(&worker)?;
+        let next = env.worker_of(source).await.unwrap_or_else(|_| "another".to_owned());
+        env.cluster()?.start_worker(&worker)?;
         self.list.push(Fault {
             what: format!("{worker}, which carried {source}, killed; {next} carries on"),
             gap: gap.0,
@@ -140,8 +140,8 @@ impl Faults {
         Ok(())
     }
 
-    async fn count_restarts(&mut self, place: &Place, before: &[Option<u64>]) -> Result<()> {
-        let after = appliers::epochs(place).await?;
+    async fn count_restarts(&mut self, env: &Environment, before: &[Option<u64>]) -> Result<()> {
+        let after = appliers::epochs(env).await?;
         let seen: Vec<_> =
             before.iter().zip(&after).filter_map(|(before, after)| Some(((*before)?, (*after)?))).collect();
         if !seen.is_empty() {

@@ -23,7 +23,7 @@ use dm_tests::{Version, rows::Differences};
 use dm_tests::probe::{self, Prober};
 
 use self::{
-    environment::Place,
+    environment::Environment,
     faults::Faults,
     monitoring::Prometheus,
     progress::{Console, Phase},
@@ -60,22 +60,22 @@ const CALM: Duration = Duration::from_millis(1500);
 ///
 /// # Errors
 /// A phase did not end in time or a process cannot be had. A difference is not an error but in the report.
-pub async fn run(place: &mut Place, options: &Options, console: &Console) -> Result<Report> {
+pub async fn run(env: &mut Environment, options: &Options, console: &Console) -> Result<Report> {
     let phase = console.phase("filling 8 shards on two MariaDB sources");
-    let n_seeded = place.fill(options.n_shard_rows).await?;
+    let n_seeded = env.fill(options.n_shard_rows).await?;
     phase.done(&format!("{n_seeded} rows"));
 
     let phase = console.phase("starting three masters and two workers");
-    place.start_cluster().await?;
-    let leader = place.cluster()?.wait_leader(Duration::from_secs(30)).await?;
+    env.start_cluster().await?;
+    let leader = env.cluster()?.wait_leader(Duration::from_secs(30)).await?;
     phase.done(&format!("{leader} leads"));
-    let prometheus = if options.is_monitored { Some(Prometheus::start(place.cluster()?).await?) } else { None };
+    let prometheus = if options.is_monitored { Some(Prometheus::start(env.cluster()?).await?) } else { None };
 
     let begun = Instant::now();
-    let writers = start_writers(place, options).await?;
-    let prober = Prober::start(probe::masters(&place.cluster()?.master_addrs())?);
+    let writers = start_writers(env, options).await?;
+    let prober = Prober::start(probe::masters(&env.cluster()?.master_addrs())?);
     let mut faults = Faults::default();
-    let outcome = migrate(place, &writers, console, prober, &mut faults).await;
+    let outcome = migrate(env, &writers, console, prober, &mut faults).await;
     // Writers are stopped in any case: their errors may explain a failure.
     let phase = console.phase("stopping the writers");
     let mut written = writer::Counts::default();
@@ -84,12 +84,12 @@ pub async fn run(place: &mut Place, options: &Options, console: &Console) -> Res
     }
     let (snapshot, n_probes) = match outcome {
         Ok(done) => done,
-        Err(error) => return Err(place.with_complaints(error).await),
+        Err(error) => return Err(env.with_complaints(error).await),
     };
     phase.done(&written.to_string());
 
-    if let Err(error) = wait_for_end(place, console).await {
-        return Err(place.with_complaints(error).await);
+    if let Err(error) = wait_for_end(env, console).await {
+        return Err(env.with_complaints(error).await);
     }
     let duration = begun.elapsed();
 
@@ -99,12 +99,12 @@ pub async fn run(place: &mut Place, options: &Options, console: &Console) -> Res
     }
     let phase = console.phase("comparing every row of sources and target");
     let compare_begun = Instant::now();
-    let found = compare(place).await?;
+    let found = compare(env).await?;
     phase.done(&format!("{} rows, {:.1} s", found.n_sources, compare_begun.elapsed().as_secs_f64()));
     let mut proof = None;
-    if place.target().version() != Version::TIDB {
+    if env.target().version() != Version::TIDB {
         let phase = console.phase("proof: reading all binlogs with the servers' own tools");
-        phase.done(&proof.insert(place.prove().await?).to_string());
+        phase.done(&proof.insert(env.prove().await?).to_string());
     }
     Ok(Report {
         n_snapshot_rows: snapshot.n_rows,
@@ -118,10 +118,10 @@ pub async fn run(place: &mut Place, options: &Options, console: &Console) -> Res
     })
 }
 
-async fn start_writers(place: &Place, options: &Options) -> Result<Vec<Writer>> {
+async fn start_writers(env: &Environment, options: &Options) -> Result<Vec<Writer>> {
     let mut writers = Vec::new();
     for (shop, seed) in shop::SHOPS.iter().zip(options.seed..) {
-        let opts = place.source(shop)?.root_opts();
+        let opts = env.source(shop)?.root_opts();
         writers.push(Writer::start(opts, shop, options.n_shard_rows, options.tx_per_second, seed).await?);
     }
     Ok(writers)
@@ -136,49 +136,49 @@ struct Snapshot {
 
 /// From the first source to the last fault. Also gives the number of the prober's writes.
 async fn migrate(
-    place: &mut Place,
+    env: &mut Environment,
     writers: &[Writer],
     console: &Console,
     prober: Prober,
     faults: &mut Faults,
 ) -> Result<(Snapshot, usize)> {
     let phase = console.phase("adding the sources, starting the task");
-    place.start_task().await?;
+    env.start_task().await?;
     phase.done("all + routes into shop.orders and shop.events");
 
     let begun = Instant::now();
-    let n_rows = snapshot(place, console, &prober, faults).await?;
+    let n_rows = snapshot(env, console, &prober, faults).await?;
     let snapshot = Snapshot { n_rows, duration: begun.elapsed() };
     // Its writes keep three unoptimised masters busy. On a small machine, the workers would wait for them.
     let mut n_probes = prober.stop().await;
 
-    Rollout::begin(Alter::AddPriority, place, writers, console).await?.finish(place).await?;
+    Rollout::begin(Alter::AddPriority, env, writers, console).await?.finish(env).await?;
 
-    let rename = Rollout::begin(Alter::RenameNote, place, writers, console).await?;
+    let rename = Rollout::begin(Alter::RenameNote, env, writers, console).await?;
     let phase = console.phase("killing the leader (SIGKILL)");
-    let prober = Prober::start(probe::masters(&place.cluster()?.master_addrs())?);
-    faults.kill_leader(place, &prober).await?;
+    let prober = Prober::start(probe::masters(&env.cluster()?.master_addrs())?);
+    faults.kill_leader(env, &prober).await?;
     n_probes += prober.stop().await;
     phase.done(&faults.last_line());
     let phase = console.phase("waiting until changes flow again");
-    appliers::wait_flow(place, CALM).await?;
+    appliers::wait_flow(env, CALM).await?;
     phase.done("they do");
-    rename.show_lock(place, "the new leader has the lock").await?;
-    rename.finish(place).await?;
+    rename.show_lock(env, "the new leader has the lock").await?;
+    rename.finish(env).await?;
 
-    let drop_column = Rollout::begin(Alter::DropAttributes, place, writers, console).await?;
+    let drop_column = Rollout::begin(Alter::DropAttributes, env, writers, console).await?;
     let phase = console.phase("killing the worker of source-1 (SIGKILL)");
-    faults.kill_worker(place, "source-1").await?;
+    faults.kill_worker(env, "source-1").await?;
     phase.done(&faults.last_line());
     let phase = console.phase("waiting until changes flow again");
-    appliers::wait_flow(place, CALM).await?;
+    appliers::wait_flow(env, CALM).await?;
     phase.done("they do");
-    drop_column.finish(place).await?;
+    drop_column.finish(env).await?;
     Ok((snapshot, n_probes))
 }
 
 /// Watches the snapshot until both subtasks replicate; moves the leadership in the middle of it. Gives the rows copied.
-async fn snapshot(place: &mut Place, console: &Console, prober: &Prober, faults: &mut Faults) -> Result<u64> {
+async fn snapshot(env: &mut Environment, console: &Console, prober: &Prober, faults: &mut Faults) -> Result<u64> {
     let bars = console.bars(shop::SHOPS.iter().map(|shop| shop.source_id));
     let begun = Instant::now();
     let mut n_rows = 0;
@@ -191,7 +191,7 @@ async fn snapshot(place: &mut Place, console: &Console, prober: &Prober, faults:
             "the snapshot did not end within {SNAPSHOT_LIMIT:?}; last seen: {last_seen}"
         );
         tokio::time::sleep(POLL).await;
-        let states = match place.subtasks().await {
+        let states = match env.subtasks().await {
             Ok(states) => states,
             Err(error) => {
                 last_seen = format!("{error:#}");
@@ -213,7 +213,7 @@ async fn snapshot(place: &mut Place, console: &Console, prober: &Prober, faults:
         }
         if !transferred && states.iter().any(|state| state.unit == "Load" && state.n_loaded > 0) {
             transferred = true;
-            faults.transfer_leader(place, prober).await?;
+            faults.transfer_leader(env, prober).await?;
             bars.line(&faults.last_line());
             continue;
         }
@@ -226,23 +226,23 @@ async fn snapshot(place: &mut Place, console: &Console, prober: &Prober, faults:
     bars.finish();
     if !transferred {
         // The snapshot was too small to do something in the middle of it.
-        faults.transfer_leader(place, prober).await?;
+        faults.transfer_leader(env, prober).await?;
         console.line(&faults.last_line());
     }
-    let n_target = place.count_target().await?;
+    let n_target = env.count_target().await?;
     Ok(n_rows.max(n_target))
 }
 
 /// Until the target has the last transaction of both sources.
-async fn wait_for_end(place: &Place, console: &Console) -> Result<()> {
+async fn wait_for_end(env: &Environment, console: &Console) -> Result<()> {
     let phase: Phase = console.phase("waiting until the target has the last transaction of both sources");
-    let ends = shop::write_markers(place).await?;
-    shop::wait_markers(place, CATCH_UP_LIMIT).await?;
-    appliers::wait_low(place, &ends, CATCH_UP_LIMIT).await?;
+    let ends = shop::write_markers(env).await?;
+    shop::wait_markers(env, CATCH_UP_LIMIT).await?;
+    appliers::wait_low(env, &ends, CATCH_UP_LIMIT).await?;
     phase.done("it has");
     Ok(())
 }
 
-async fn compare(place: &Place) -> Result<Differences> {
-    shop::compare(place).await
+async fn compare(env: &Environment) -> Result<Differences> {
+    shop::compare(env).await
 }

@@ -4,7 +4,7 @@ use std::{io::IsTerminal, process::ExitCode, time::Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::{Parser, ValueEnum};
-use dm_demo::{environment::Place, progress::Console, report::Report};
+use dm_demo::{environment::Environment, progress::Console, report::Report};
 use dm_tests::{Version, server::tidb};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -72,8 +72,8 @@ async fn demo(flags: &Flags) -> Result<bool> {
         Target::Mariadb => (console.phase("starting three MariaDB servers"), Version::MARIADB_10_11),
         Target::Tidb => (console.phase("starting two MariaDB servers and TiDB"), Version::TIDB),
     };
-    let mut place = Place::start(target).await?;
-    phase.done(&place.folder().display().to_string());
+    let mut env = Environment::start(target).await?;
+    phase.done(&env.folder().display().to_string());
     let options = dm_demo::Options {
         n_shard_rows: flags.rows,
         tx_per_second: flags.tx_rate,
@@ -81,7 +81,7 @@ async fn demo(flags: &Flags) -> Result<bool> {
         is_monitored: flags.prometheus,
     };
     let outcome = tokio::select! {
-        outcome = dm_demo::run(&mut place, &options, &console) => outcome,
+        outcome = dm_demo::run(&mut env, &options, &console) => outcome,
         name = interrupted() => match name {
             // Dropping the place ends everything.
             Ok(name) => bail!("ended by {name}"),
@@ -89,22 +89,22 @@ async fn demo(flags: &Flags) -> Result<bool> {
         },
     };
     match outcome {
-        Ok(report) => finish(place, &report, flags.keep, begun),
+        Ok(report) => finish(env, &report, flags.keep, begun),
         Err(error) => {
-            let folder = place.keep_folder()?;
+            let folder = env.keep_folder()?;
             Err(error.context(format!("the demo failed; logs and configs are in {}", folder.display())))
         }
     }
 }
 
-fn finish(place: Place, report: &Report, keep: bool, begun: Instant) -> Result<bool> {
+fn finish(env: Environment, report: &Report, keep: bool, begun: Instant) -> Result<bool> {
     println!("{report}");
     println!("\n{:.1} s in all", begun.elapsed().as_secs_f64());
     let equal = report.is_success();
     if keep {
-        println!("\n{}", place.keep()?);
+        println!("\n{}", env.keep()?);
     } else if !equal {
-        println!("\nsources and target differ; logs and configs are in {}", place.keep_folder()?.display());
+        println!("\nsources and target differ; logs and configs are in {}", env.keep_folder()?.display());
     }
     if std::io::stdout().is_terminal() {
         println!("{}", if equal { "✔ nothing lost, nothing doubled" } else { "✘ sources and target differ" });

@@ -9,7 +9,7 @@ use dm_tests::{shard_state, wait};
 use mysql_async::prelude::Queryable;
 
 use super::{
-    environment::{Place, TASK},
+    environment::{Environment, TASK},
     progress::Console,
     shop::{self, Alter, SHOPS},
     writer::Writer,
@@ -37,7 +37,7 @@ impl<'a> Rollout<'a> {
     ///
     /// # Errors
     /// As [`Rollout::show_lock`].
-    pub async fn begin(alter: Alter, place: &Place, writers: &'a [Writer], console: &'a Console) -> Result<Self> {
+    pub async fn begin(alter: Alter, env: &Environment, writers: &'a [Writer], console: &'a Console) -> Result<Self> {
         let rollout = Self { alter, writers, console };
         rollout.alter(&FIRST).await?;
         let effect = match alter {
@@ -45,7 +45,7 @@ impl<'a> Rollout<'a> {
             Alter::RenameNote => "these wait, and all other tables go on",
             Alter::DropAttributes => "the target keeps the column, and all shards go on",
         };
-        rollout.show_lock(place, effect).await?;
+        rollout.show_lock(env, effect).await?;
         Ok(rollout)
     }
 
@@ -53,11 +53,11 @@ impl<'a> Rollout<'a> {
     ///
     /// # Errors
     /// They do not arrive, or the target has the wrong columns.
-    pub async fn show_lock(&self, place: &Place, comment: &str) -> Result<()> {
+    pub async fn show_lock(&self, env: &Environment, comment: &str) -> Result<()> {
         let phase = self.console.phase(&format!("{} on {} of 8 shards", self.alter.clause(), FIRST.len()));
-        let dmctl = place.dmctl()?;
+        let dmctl = env.dmctl()?;
         let table = wait::until_every(PACE, "the altered shards in the lock table", LIMIT, || async {
-            let is_altered = self.is_in_target(place).await?;
+            let is_altered = self.is_in_target(env).await?;
             let comes_first = self.alter == Alter::AddPriority;
             wait::always(comes_first || !is_altered, || "the target has changed before the last shard".to_owned())?;
             let answer = dmctl.ok(&["shard-ddl-lock", TASK]).await?;
@@ -76,13 +76,13 @@ impl<'a> Rollout<'a> {
     ///
     /// # Errors
     /// They are not in time.
-    pub async fn finish(self, place: &Place) -> Result<()> {
+    pub async fn finish(self, env: &Environment) -> Result<()> {
         let phase = self.console.phase(&format!("the same on the other {}", REST.len()));
         self.alter(&REST).await?;
-        let dmctl = place.dmctl()?;
+        let dmctl = env.dmctl()?;
         wait::until_every(PACE, "the end of the lock", LIMIT, || async {
-            ensure!(self.is_in_target(place).await?, "the target has not changed");
-            let mut conn = shop::connect(place.target().root_opts()).await?;
+            ensure!(self.is_in_target(env).await?, "the target has not changed");
+            let mut conn = shop::connect(env.target().root_opts()).await?;
             shard_state::ensure_nothing_waits(&dmctl, &mut conn, TASK).await.map(Some)
         })
         .await?;
@@ -100,8 +100,8 @@ impl<'a> Rollout<'a> {
         Ok(())
     }
 
-    async fn is_in_target(&self, place: &Place) -> Result<bool> {
-        let mut conn = shop::connect(place.target().root_opts()).await?;
+    async fn is_in_target(&self, env: &Environment) -> Result<bool> {
+        let mut conn = shop::connect(env.target().root_opts()).await?;
         let sql =
             "SELECT column_name FROM information_schema.columns WHERE table_schema = 'shop' AND table_name = 'orders'";
         let columns: Vec<String> = conn.query(sql).await?;

@@ -1,6 +1,6 @@
 //! The data of the demo: eight shards of `orders` and a table without a key, on two sources; their target; their comparison.
 //!
-//! Owns names, structures and the rows that are there before the task starts, made by the servers themselves.
+//! Owns names, table definitions and the rows that are there before the task starts, made by the servers themselves.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -14,7 +14,7 @@ use dm_tests::{
 };
 use mysql_async::{Conn, Opts, Row, prelude::Queryable};
 
-use super::environment::Place;
+use super::environment::Environment;
 
 /// A source and what is on it.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ const N_EVENTS: u64 = 20_000;
 /// `kind` of the rows that are there before is below this.
 pub const N_KINDS: u64 = 1_000;
 
-/// The changes of structure that every shard gets, in this order.
+/// The schema changes that every shard gets, in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Alter {
     AddPriority,
@@ -159,10 +159,10 @@ pub type Ends = BTreeMap<&'static str, (String, u64)>;
 ///
 /// # Errors
 /// A source refuses.
-pub async fn write_markers(place: &Place) -> Result<Ends> {
+pub async fn write_markers(env: &Environment) -> Result<Ends> {
     let mut ends = Ends::new();
     for shop in &SHOPS {
-        let mut conn = connect(place.source(shop)?.root_opts()).await?;
+        let mut conn = connect(env.source(shop)?.root_opts()).await?;
         conn.query_drop("BEGIN").await?;
         for shard in shop.shards {
             let id = shard * SHARD_STRIDE + MARKER_ID;
@@ -190,7 +190,7 @@ pub async fn write_markers(place: &Place) -> Result<Ends> {
 ///
 /// # Errors
 /// It has not after `limit`.
-pub async fn wait_markers(place: &Place, limit: Duration) -> Result<()> {
+pub async fn wait_markers(env: &Environment, limit: Duration) -> Result<()> {
     let ids: Vec<String> =
         SHOPS.iter().flat_map(|shop| shop.shards).map(|shard| (shard * SHARD_STRIDE + MARKER_ID).to_string()).collect();
     let sql = format!(
@@ -200,7 +200,7 @@ pub async fn wait_markers(place: &Place, limit: Duration) -> Result<()> {
     );
     let n_markers = ids.len() as u64 + SHOPS.iter().filter(|shop| shop.has_events).count() as u64;
     wait::until("the last rows of all sources in the target", limit, || async {
-        let mut conn = connect(place.target().root_opts()).await?;
+        let mut conn = connect(env.target().root_opts()).await?;
         let n_seen: Option<u64> = conn.query_first(sql.as_str()).await?;
         conn.disconnect().await?;
         Ok((n_seen >= Some(n_markers)).then_some(()))
@@ -212,11 +212,11 @@ pub async fn wait_markers(place: &Place, limit: Duration) -> Result<()> {
 ///
 /// # Errors
 /// A server cannot be read.
-pub async fn compare(place: &Place) -> Result<Differences> {
-    let target = |table| TableAt::new(place.target().root_opts(), "shop", table);
+pub async fn compare(env: &Environment) -> Result<Differences> {
+    let target = |table| TableAt::new(env.target().root_opts(), "shop", table);
     let (mut orders, mut events) = (Vec::new(), Vec::new());
     for shop in &SHOPS {
-        let opts = place.source(shop)?.root_opts();
+        let opts = env.source(shop)?.root_opts();
         orders.extend(shop.shards.map(|shard| TableAt::new(opts.clone(), shop.schema, format!("orders_{shard}"))));
         if shop.has_events {
             events.push(TableAt::new(opts, shop.schema, "events"));

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dm_demo::{
-    environment::Place,
+    environment::Environment,
     shop::{self, SHARD_STRIDE, SHOPS},
     writer::Writer,
 };
@@ -42,11 +42,11 @@ fn value_literal(value: &Value) -> String {
 
 #[tokio::test]
 async fn an_exact_copy_is_equal_and_every_difference_is_found() {
-    let place = Place::start(dm_tests::Version::MARIADB_10_11).await.unwrap();
-    let n_rows = place.fill(N_SHARD_ROWS).await.unwrap();
+    let env = Environment::start(dm_tests::Version::MARIADB_10_11).await.unwrap();
+    let n_rows = env.fill(N_SHARD_ROWS).await.unwrap();
     let mut writers = Vec::new();
     for (shop, seed) in SHOPS.iter().zip(1..) {
-        let opts = place.source(shop).unwrap().root_opts();
+        let opts = env.source(shop).unwrap().root_opts();
         writers.push(Writer::start(opts, shop, N_SHARD_ROWS, 2000, seed).await.unwrap());
     }
     tokio::time::sleep(Duration::from_millis(500)).await;
@@ -54,13 +54,13 @@ async fn an_exact_copy_is_equal_and_every_difference_is_found() {
         let counts = writer.stop().await.unwrap();
         assert!(counts.n_rows > 0 && counts.n_transactions > 0, "{counts}");
     }
-    let ends = shop::write_markers(&place).await.unwrap();
+    let ends = shop::write_markers(&env).await.unwrap();
     assert_eq!(ends.len(), SHOPS.len());
 
-    let mut target = shop::connect(place.target().root_opts()).await.unwrap();
+    let mut target = shop::connect(env.target().root_opts()).await.unwrap();
     target.query_drop("CREATE DATABASE shop CHARACTER SET utf8mb4").await.unwrap();
     for shop in &SHOPS {
-        let mut source = shop::connect(place.source(shop).unwrap().root_opts()).await.unwrap();
+        let mut source = shop::connect(env.source(shop).unwrap().root_opts()).await.unwrap();
         for shard in shop.shards {
             copy_table(&mut source, &shop.orders(shard), &mut target, "shop.orders").await;
         }
@@ -68,8 +68,8 @@ async fn an_exact_copy_is_equal_and_every_difference_is_found() {
             copy_table(&mut source, &format!("{}.events", shop.schema), &mut target, "shop.events").await;
         }
     }
-    shop::wait_markers(&place, Duration::from_secs(1)).await.unwrap();
-    let found = shop::compare(&place).await.unwrap();
+    shop::wait_markers(&env, Duration::from_secs(1)).await.unwrap();
+    let found = shop::compare(&env).await.unwrap();
     assert!(found.is_equal(), "{found:#?}");
     assert_eq!(found.n_sources, found.n_target);
     assert!(found.n_sources > n_rows / 2, "{found:?}");
@@ -87,7 +87,7 @@ async fn an_exact_copy_is_equal_and_every_difference_is_found() {
     ] {
         target.query_drop(sql).await.unwrap();
     }
-    let found = shop::compare(&place).await.unwrap();
+    let found = shop::compare(&env).await.unwrap();
     assert_eq!((found.n_missing, found.n_different, found.n_doubled), (3, 2, 2), "{found:#?}");
     assert_eq!(found.n_lost(), 5);
     target.disconnect().await.unwrap();

@@ -78,7 +78,7 @@ groups:
         annotations:
           summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: {{ $value }} binlog files behind. The source must keep them."
       - alert: DM_table_suspended
-        expr: dm_syncer_away_tables{state=~"SetAside|Suspended"} > 0
+        expr: dm_syncer_detached_tables{state=~"NeedsCopy|Suspended"} > 0
         for: 20m
         labels: {level: critical}
         annotations:

@@ -47,8 +47,8 @@ use crate::{
 const HAND_OVER_LIMIT: Duration = Duration::from_secs(2);
 /// How long everything else may take to end.
 const STOP_LIMIT: Duration = Duration::from_secs(3);
-/// How often Raft's figures go to the gauges.
-const FIGURES_PERIOD: Duration = Duration::from_secs(1);
+/// How often Raft's statistics go to the gauges.
+const METRICS_PERIOD: Duration = Duration::from_secs(1);
 
 /// The options of a master.
 #[derive(Debug, Clone)]
@@ -83,7 +83,7 @@ impl BootOptions {
             Tls::load(tls::PemFiles { ca, cert, key, allowed_cn })
         });
         if config.openapi {
-            warn!("`openapi` is not built yet in this version and stays off");
+            warn!("`openapi` is not implemented yet in this version and stays off");
         }
         let secret_key = match &config.secret_key_path {
             None => None,
@@ -168,7 +168,7 @@ impl RunningMaster {
         let (duties, stop_duties) = (Tasks::new(), CancellationToken::new());
         duties.spawn("leader", leader::supervise(context.clone(), stop_duties.clone()));
         duties.spawn("evict", evict::run(context.clone(), stop_duties.clone()));
-        duties.spawn("figures", show_figures(context.clone(), stop_duties.clone()));
+        duties.spawn("metrics", publish_metrics(context.clone(), stop_duties.clone()));
         let (server, server_shutdown) = start_server(&context, metrics, listener, options.tls.clone());
         info!(name = %options.name, api = %api_addr, peer = %context.cluster.node().peer_addr(), "dm-master runs");
         Ok(Self { context, shutdown, api_addr, duties, stop_duties, server, server_shutdown })
@@ -277,13 +277,13 @@ fn listen_addr(addr: &str) -> String {
     if addr.starts_with(':') { format!("0.0.0.0{addr}") } else { addr.to_owned() }
 }
 
-async fn show_figures(context: Context, stop: CancellationToken) {
+async fn publish_metrics(context: Context, stop: CancellationToken) {
     loop {
-        context.metrics.show_raft(&context.cluster.node().figures());
+        context.metrics.show_raft(&context.cluster.node().stats());
         context.metrics.show_cpu();
         tokio::select! {
             () = stop.cancelled() => return,
-            () = sleep(FIGURES_PERIOD) => {}
+            () = sleep(METRICS_PERIOD) => {}
         }
     }
 }

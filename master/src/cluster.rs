@@ -41,7 +41,7 @@ impl Cluster {
         Self { node }
     }
 
-    /// For everything about Raft itself: members, transfer, figures, shutdown.
+    /// For everything about Raft itself: members, transfer, statistics, shutdown.
     pub fn node(&self) -> &Node {
         &self.node
     }

@@ -85,7 +85,7 @@ async fn steps(job: &CutoverJob, leader: &impl LeaderApi, report: &mut CutoverRe
     }
     report.sources = watch.positions();
     // Before the pause, so that an error leaves the task running. It has no more rows to write.
-    let way_back = advice::way_back(job, &inventory).await?;
+    let rollback_plan = advice::rollback_plan(job, &inventory).await?;
     if job.sources.iter().any(job::JobSource::is_replicated) {
         job.say("pausing the task");
         if let Err(reason) = leader.pause(&job.request.task).await {
@@ -93,7 +93,7 @@ async fn steps(job: &CutoverJob, leader: &impl LeaderApi, report: &mut CutoverRe
         }
     }
     report.next_steps = advice::next_steps(job, &inventory);
-    report.way_back = Some(way_back);
+    report.rollback_plan = Some(rollback_plan);
     Ok(Vec::new())
 }
 

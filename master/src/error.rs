@@ -86,12 +86,12 @@ pub enum Error {
     PasswordKey { key: &'static str },
     #[error("the password in `{key}` is encrypted, and these dm-workers do not have the masters' key: {workers}")]
     WorkerKey { key: &'static str, workers: String },
-    #[error("task {task} goes by the binlog positions of server {expected}, but the file leads to server {found}")]
+    #[error("task {task} uses the binlog positions of server {expected}, but the file leads to server {found}")]
     OtherServer { task: TaskName, expected: String, found: String },
-    #[error("task {task} cannot go on from this server: {why}")]
+    #[error("task {task} cannot continue from this server: {why}")]
     ServerBehind { task: TaskName, why: String },
-    #[error("structure of {table}: {why}")]
-    Structure { table: dm_model::TableName, why: String },
+    #[error("definition of {table}: {why}")]
+    TableDef { table: dm_model::TableName, why: String },
     #[error(transparent)]
     Lock(#[from] dm_shard::Error),
     #[error("lock with ID {id} not found")]
@@ -182,7 +182,7 @@ impl Coded for Error {
             Self::PlanNotShown => {
                 master(60665, Level::Medium, "Please make sure that DM does not run the task, and repeat the command.")
             }
-            Self::Structure { .. } => master(60569, Level::Medium, "Please correct this and repeat the command."),
+            Self::TableDef { .. } => master(60569, Level::Medium, "Please correct this and repeat the command."),
             Self::Lock(error) => error.code(),
             Self::LockUnknown { .. } => {
                 master(60622, Level::Medium, "Please take the ID from `shard-ddl-lock`, and put it in single quotes.")
@@ -199,7 +199,7 @@ impl Coded for Error {
                 master(60623, Level::Medium, "`shard-ddl-lock` prints the command for each lock.")
             }
             Self::Table { .. } => {
-                master(60624, Level::Medium, "`query-status` lists the tables that are away, and what to do.")
+                master(60624, Level::Medium, "`query-status` lists the detached tables, and what to do.")
             }
             Self::PasswordKey { .. } => master(
                 60567,
@@ -229,7 +229,9 @@ impl Coded for Error {
             }
             Self::Forward { .. } => master(60301, Level::High, "Please check the leader's `advertise-addr`."),
             Self::RequestTooLarge { .. } => master(60302, Level::Medium, "Please split the task or the source file."),
-            Self::Denied { .. } => master(60315, Level::Medium, "Please ask with a certificate that has the right."),
+            Self::Denied { .. } => {
+                master(60315, Level::Medium, "Please use a certificate that is authorized for this command.")
+            }
             Self::SpaceFull { .. } => master(
                 60319,
                 Level::Medium,

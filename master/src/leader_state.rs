@@ -1,7 +1,7 @@
 //! What this process knows while it leads: who is heard, what workers report, why sources were placed where they are.
 //!
-//! In memory only, and only for one leadership. A new leader learns it anew from the workers. The leader's duties are in
-//! [`leader`](crate::leader).
+//! In memory only, and only for one leadership. A new leader learns it again from the workers. The leader's duties are
+//! in [`leader`](crate::leader).
 
 pub mod placements;
 pub mod progress;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use dm_model::TaskName;
-use dm_raft::node::Figures;
+use dm_raft::node::NodeStats;
 use dm_runtime::metrics::{CpuUsage, Metrics};
 use dm_state::{
     State,
@@ -140,7 +140,7 @@ impl MasterMetrics {
             registry.register("session_live", "sessions that are alive", m.sessions.clone());
             registry.register(
                 "session_reports_ignored",
-                "reports with an epoch that is not the present one, or of another session",
+                "reports with an epoch that is not the current one, or of another session",
                 m.reports_ignored.clone(),
             );
             registry.register(
@@ -153,16 +153,20 @@ impl MasterMetrics {
             registry.register("epoch", "present epoch of a subtask", m.epoch.clone());
             registry.register(
                 "failover_seconds",
-                "from the last word of a worker to new owners of its sources",
+                "from the last heartbeat of a worker to new owners of its sources",
                 m.failover_seconds.0.clone(),
             );
             registry.register(
                 "leader_gap_seconds",
-                "how long this master saw nobody lead before it began to",
+                "time without a leader before this master was elected",
                 m.leader_gap_seconds.0.clone(),
             );
             registry.register("cluster_version", "what every master understands", m.cluster_version.clone());
-            registry.register("access_denied", "requests that the caller had no right to", m.access_denied.clone());
+            registry.register(
+                "access_denied",
+                "requests that the caller was not authorized for",
+                m.access_denied.clone(),
+            );
             registry.register("raft_is_leader", "1 on the leader", m.raft_is_leader.clone());
             registry.register("raft_term", "present term", m.raft_term.clone());
             registry.register("raft_last_log_index", "last entry in the log", m.raft_last_log.clone());
@@ -309,27 +313,27 @@ impl MasterMetrics {
         }
     }
 
-    pub fn show_raft(&self, figures: &Figures) {
+    pub fn show_raft(&self, stats: &NodeStats) {
         let m = &self.inner;
         let index = |index: Option<u64>| i64::try_from(index.unwrap_or(0)).unwrap_or(i64::MAX);
-        m.raft_is_leader.set(i64::from(figures.leader == Some(figures.node)));
-        m.raft_term.set(index(Some(figures.term)));
-        m.raft_last_log.set(index(figures.last_log));
-        m.raft_committed.set(index(figures.committed));
-        m.raft_applied.set(index(figures.applied));
-        m.raft_snapshot.set(index(figures.snapshot));
-        m.raft_voters.set(index(Some(figures.n_voters as u64)));
-        m.raft_voters_alive.set(index(Some(figures.n_voters_alive as u64)));
-        m.raft_quorum_silence_seconds.set(figures.quorum_silence.map_or(0.0, |silence| silence.as_secs_f64()));
-        m.raft_free_disk_bytes.set(index(Some(figures.free_disk_bytes)));
-        m.raft_disk_low.set(i64::from(figures.disk_low));
-        let n_entries = figures.last_log.unwrap_or(0).saturating_sub(figures.purged.unwrap_or(0));
+        m.raft_is_leader.set(i64::from(stats.leader == Some(stats.node)));
+        m.raft_term.set(index(Some(stats.term)));
+        m.raft_last_log.set(index(stats.last_log));
+        m.raft_committed.set(index(stats.committed));
+        m.raft_applied.set(index(stats.applied));
+        m.raft_snapshot.set(index(stats.snapshot));
+        m.raft_voters.set(index(Some(stats.n_voters as u64)));
+        m.raft_voters_alive.set(index(Some(stats.n_voters_alive as u64)));
+        m.raft_quorum_silence_seconds.set(stats.quorum_silence.map_or(0.0, |silence| silence.as_secs_f64()));
+        m.raft_free_disk_bytes.set(index(Some(stats.free_disk_bytes)));
+        m.raft_disk_low.set(i64::from(stats.disk_low));
+        let n_entries = stats.last_log.unwrap_or(0).saturating_sub(stats.purged.unwrap_or(0));
         m.raft_log_entries.set(index(Some(n_entries)));
-        for (quantile, took) in [("0.5", figures.writes.p50), ("0.99", figures.writes.p99), ("1", figures.writes.max)] {
+        for (quantile, took) in [("0.5", stats.writes.p50), ("0.99", stats.writes.p99), ("1", stats.writes.max)] {
             m.raft_log_sync_seconds.get_or_create(&QuantileLabel { quantile }).set(took.as_secs_f64());
         }
-        m.raft_state_checked.set(index(figures.agreement.checked));
-        m.raft_states_differing.set(index(Some(figures.agreement.differing.len() as u64)));
+        m.raft_state_checked.set(index(stats.agreement.checked));
+        m.raft_states_differing.set(index(Some(stats.agreement.differing.len() as u64)));
     }
 }
 

@@ -88,7 +88,7 @@ pub async fn unsafe_recover(config: &ResolvedMaster, asked: Recover) -> Result<S
         disaster_recovery::unsafe_recover(Path::new(&config.data_dir), &me, &renewal, clock::wall()).await?;
     Ok(format!(
         "!!! {name} is a cluster of its own now: node {node}, cluster {cluster}, incarnation {incarnation}\n\
-         !!! lost: whatever the other dm-masters acknowledged and never sent here; nobody can tell how much it is. Sources \
+         !!! lost: whatever the other dm-masters acknowledged and never sent here; the amount cannot be determined. Sources \
          and tasks created, changed or stopped last are the ones to look at.\n\
          !!! kept: every entry found here up to {revision}, committed or not\n\
          !!! the other dm-masters must never run again with their data: clear their data directories, then add them with \

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use dm_config::SubtaskConfig;
 use dm_model::{TableName, error::Scope};
 use dm_mysql::{
-    fence::{current_structure, table_stream::away_tables},
+    fence::{current_table_def, table_stream::detached_tables},
     inspector::Inspector,
 };
 use tokio::time::timeout;
@@ -26,16 +26,16 @@ pub(crate) async fn replicated(subtask: &SubtaskConfig) -> Result<BTreeSet<Table
 /// The tables that replication still follows. It is behind the source, which may have dropped or renamed some of them.
 pub(crate) async fn followed(subtask: &SubtaskConfig) -> Result<BTreeSet<TableName>, Error> {
     let mut names = subtask.taken_in(stored(subtask).await?)?;
-    names.extend(away(subtask).await?);
+    names.extend(detached(subtask).await?);
     Ok(names)
 }
 
 /// The tables that the main stream does not replicate at present.
-pub(crate) async fn away(subtask: &SubtaskConfig) -> Result<BTreeSet<TableName>, Error> {
+pub(crate) async fn detached(subtask: &SubtaskConfig) -> Result<BTreeSet<TableName>, Error> {
     let read = async {
         let target = meta_tables(subtask).await?;
         let mut conn = target.connector().connect().await?;
-        let tables = away_tables(&mut conn, &target).await;
+        let tables = detached_tables(&mut conn, &target).await;
         let _closed = conn.disconnect().await;
         Ok(tables?.into_iter().collect())
     };
@@ -52,7 +52,7 @@ pub(crate) async fn unknown_to_meta(subtask: &SubtaskConfig) -> Result<BTreeSet<
 }
 
 async fn stored(subtask: &SubtaskConfig) -> Result<BTreeSet<TableName>, Error> {
-    let read = async { Ok(current_structure::list(&meta_tables(subtask).await?).await?.into_keys().collect()) };
+    let read = async { Ok(current_table_def::list(&meta_tables(subtask).await?).await?.into_keys().collect()) };
     in_target(subtask, Box::pin(read)).await
 }
 

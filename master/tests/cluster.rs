@@ -114,7 +114,7 @@ async fn a_leader_change_moves_nothing_and_a_lost_worker_is_replaced_under_a_hig
         let second = Worker::start("w2", masters.addresses());
         second.wait_welcomed().await;
         assert_eq!(first.session(), session, "the session goes on at the new leader");
-        assert_eq!(first.epochs_seen("t", "s1"), [assigned.epoch], "nothing was assigned anew");
+        assert_eq!(first.epochs_seen("t", "s1"), [assigned.epoch], "nothing was assigned again");
 
         first.vanish().await;
         let taken = second.wait_assigned("t", "s1").await;

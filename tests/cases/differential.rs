@@ -14,10 +14,10 @@ mod compare;
 mod constraints;
 #[path = "differential/ddl.rs"]
 mod ddl;
-#[path = "differential/family.rs"]
-mod family;
-#[path = "differential/family_ddl.rs"]
-mod family_ddl;
+#[path = "differential/fk_group.rs"]
+mod fk_group;
+#[path = "differential/fk_group_ddl.rs"]
+mod fk_group_ddl;
 #[path = "differential/guards.rs"]
 mod guards;
 #[path = "differential/hidden_keys.rs"]

@@ -19,7 +19,7 @@ use dm_mysql::{
     fence::{
         Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, RowColumns, RunningDdl, SqlWrite, TakeoverOptions,
         TakeoverReport,
-        current_structure::{self, StructureOutcome},
+        current_table_def::{self, TableDefOutcome},
         remove_meta, take_over,
     },
 };
@@ -282,9 +282,9 @@ async fn a_lost_commit_is_resolved_both_ways(kind: ServerKind) -> Result<()> {
     let bench = Bench::start(kind).await?;
     let proxy = LossyProxy::start(bench.server.port()).await?;
     let heard = Arc::new(Mutex::new(Vec::new()));
-    let tell = Arc::clone(&heard);
+    let notify = Arc::clone(&heard);
     let target = bench.target_at(proxy.port(), 1, "cluster-a");
-    let target = target.on_lost_commit(move |outcome| tell.lock().expect("a list").push(outcome.is_committed()));
+    let target = target.on_lost_commit(move |outcome| notify.lock().expect("a list").push(outcome.is_committed()));
     let mut owner = Owner::take(target).await?;
     assert!(owner.insert(1).await.is_committed());
 
@@ -576,15 +576,15 @@ async fn rows_whose_checksum_was_removed_get_a_new_one(kind: ServerKind) -> Resu
 
 /// In a rolling upgrade, the masters are newer than the worker that has made the meta tables.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_structure_is_replaced_in_meta_tables_of_an_earlier_version() -> Result<()> {
+async fn a_definition_is_replaced_in_meta_tables_of_an_earlier_version() -> Result<()> {
     let bench = Bench::start(ServerKind::MariaDb).await?;
     bench.own(1).await?;
     let mut conn = bench.server.connect().await?;
     conn.query_drop("ALTER TABLE dm_meta.dm_table_structure DROP existence").await?;
     conn.disconnect().await?;
     let (target, table, create) = (bench.target(0), TableName::new("app", "t"), "CREATE TABLE t (id INT)");
-    assert_eq!(current_structure::replace(&target, &table, create.to_owned()).await?, StructureOutcome::Replaced);
-    assert_eq!(current_structure::list(&target).await?, [(table, create.to_owned())].into());
+    assert_eq!(current_table_def::replace(&target, &table, create.to_owned()).await?, TableDefOutcome::Replaced);
+    assert_eq!(current_table_def::list(&target).await?, [(table, create.to_owned())].into());
     Ok(())
 }
 

@@ -68,7 +68,7 @@ async fn fill(opts: Opts) -> Result<()> {
     Ok(())
 }
 
-/// Starts a client. It also changes table structures once `may_alter` is set.
+/// Starts a client. It also changes table definitions once `may_alter` is set.
 fn start_writer(opts: Opts, may_alter: Arc<AtomicBool>) -> Writer {
     Writer::spawn(|control| async move {
         let mut conn = Conn::new(opts).await?;

@@ -16,7 +16,7 @@ use crate::{
 /// Where an incremental task begins whose instance has no `meta` and that has no start time.
 #[derive(Debug)]
 pub enum BeginsAt {
-    /// Where the source's log ended when the subtask was first run.
+    /// Where the source's binlog ended when the subtask was first run.
     End(OnceCell<Location>),
     /// Nobody says it.
     Unsaid,
@@ -169,7 +169,8 @@ impl Pair {
         subtask.run(epoch)
     }
 
-    /// The end of the source's log. `meta` cannot say an empty GTID set, so a server that has none gets its first transaction.
+    /// The end of the source's binlog. `meta` cannot say an empty GTID set, so a server that has none gets its first
+    /// transaction.
     async fn first_place(&self) -> Result<Location> {
         let end = self.source_end().await?;
         if end.gtid.as_ref().is_some_and(|set| !set.is_empty()) {
@@ -197,7 +198,7 @@ impl Pair {
         self.target.number(sql).await
     }
 
-    /// Where the source's log ends.
+    /// Where the source's binlog ends.
     ///
     /// # Errors
     /// The source does not answer.

@@ -124,7 +124,7 @@ impl Server {
         self.start_again().await
     }
 
-    /// How the product reaches it, as user `dm` with all rights.
+    /// How the product reaches it, as user `dm` with all privileges.
     pub fn config(&self) -> DbConfig {
         self.config_as("dm", Self::DM_PASSWORD)
     }
@@ -187,7 +187,7 @@ impl Server {
         execute(self.session().await?, statements).await
     }
 
-    /// Executes statements that `dm` has no right to.
+    /// Executes statements that `dm` has no privilege to.
     pub async fn execute_as_root(&self, statements: &[&str]) -> Result<()> {
         execute(self.root().await?, statements).await
     }

@@ -6,7 +6,7 @@ use mysql_async::{Conn, prelude::Queryable};
 use crate::cluster::Dmctl;
 
 /// # Errors
-/// The task has a shard-DDL lock, a table is away from the main stream, or there is no answer.
+/// The task has a shard-DDL lock, a table is detached from the main stream, or there is no answer.
 pub async fn ensure_nothing_waits(dmctl: &Dmctl, target: &mut Conn, task: &str) -> Result<()> {
     let answer = dmctl.ok(&["shard-ddl-lock", task]).await?;
     ensure!(answer["locks"].as_array().context("read the locks")?.is_empty(), "locks are left: {}", answer["locks"]);
@@ -14,7 +14,7 @@ pub async fn ensure_nothing_waits(dmctl: &Dmctl, target: &mut Conn, task: &str) 
         "SELECT CONCAT(src_schema, '.', src_table, ' ', LEFT(reason, 300)) FROM dm_meta.dm_table_stream \
          WHERE task = '{task}' AND NOT (stream <=> 0)"
     );
-    let away: Vec<String> = target.query(sql).await?;
-    ensure!(away.is_empty(), "tables are away: {}", away.join("; "));
+    let detached: Vec<String> = target.query(sql).await?;
+    ensure!(detached.is_empty(), "tables are detached: {}", detached.join("; "));
     Ok(())
 }

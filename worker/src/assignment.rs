@@ -144,7 +144,7 @@ impl TableAction {
 pub enum Error {
     #[error("an assignment has a bad name")]
     Name(#[from] dm_model::name::NameError),
-    #[error("the assignment of {subtask} wants stage {stage}, which nobody can want")]
+    #[error("the assignment of {subtask} wants stage {stage}, which is not a valid desired stage")]
     Stage { subtask: SubtaskId, stage: i32 },
     #[error("a binlog operator or table command of {subtask} is not understood: {what}")]
     Operator { subtask: SubtaskId, what: String },

@@ -16,7 +16,9 @@ use dm_model::{Epoch, SubtaskId, UnixMillis};
 use dm_proto::{pb, session};
 use tokio::sync::Notify;
 
-pub use self::view::{AwayState, AwayTable, LoadView, Pause, ProgressView, StatusView, SyncView, TableView, UnitView};
+pub use self::view::{
+    DetachedState, DetachedTable, LoadView, Pause, ProgressView, StatusView, SyncView, TableView, UnitView,
+};
 use crate::{assignment::Former, counters::SubtaskMetrics};
 
 /// The status of one subtask. Cheap to clone; all clones are the same status.

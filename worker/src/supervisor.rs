@@ -159,13 +159,13 @@ impl SupervisorService {
                 });
                 self.running.insert(id, RunningSubtask { have, mailbox });
             }
-            SupervisorStep::Tell(id) => {
+            SupervisorStep::Notify(id) => {
                 let (Some(running), Some(assignment)) = (self.running.get_mut(&id), desired.subtasks.get(&id)) else {
                     return;
                 };
                 running.have.revision = assignment.desired_revision;
                 running.have.operators = assignment.operator_ids();
-                running.mailbox.tell(assignment.clone());
+                running.mailbox.notify(assignment.clone());
             }
             SupervisorStep::End(id) => {
                 let Some(running) = self.running.get_mut(&id) else { return };

@@ -47,7 +47,7 @@ const TARGET_SILENT: Code = Code::new(
     Class::Database,
     Scope::Downstream,
     Level::High,
-    "The task reconnects by itself. If the error persists, check the target and any proxy or load balancer in front of it.",
+    "The task reconnects automatically. If the error persists, check the target and any proxy or load balancer in front of it.",
 );
 
 /// Everything that a unit may know about its subtask.

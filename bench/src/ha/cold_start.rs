@@ -23,24 +23,24 @@ const N_WRITES: usize = 10_000;
 
 /// # Errors
 /// A master does not come back.
-pub async fn run(place: &mut Deployment, table: &mut Table, out: &mut dyn Write) -> Result<()> {
-    place.wait_whole().await?;
-    let leader = place.cluster.wait_leader(RECOVERY_LIMIT).await?;
-    let master = probe::masters(&[place.cluster.master_addr(&leader)?])?.pop().context("find the leader")?;
+pub async fn run(env: &mut Deployment, table: &mut Table, out: &mut dyn Write) -> Result<()> {
+    env.wait_whole().await?;
+    let leader = env.cluster.wait_leader(RECOVERY_LIMIT).await?;
+    let master = probe::masters(&[env.cluster.master_addr(&leader)?])?.pop().context("find the leader")?;
     super::throughput::write(&master, 32, super::throughput::Until::Writes(N_WRITES)).await?;
     let mut memory = Samples::new("a master's peak memory", " MB", Limit::max(150.0));
-    for name in place.cluster.master_names() {
-        memory.push(peak_mb(place.cluster.process(&name)?.pid()), Duration::ZERO);
+    for name in env.cluster.master_names() {
+        memory.push(peak_mb(env.cluster.process(&name)?.pid()), Duration::ZERO);
     }
     let mut start =
         Samples::new(format!("a master's start after {N_WRITES} writes, until it answers"), " ms", Limit::max(1000.0));
-    let others: Vec<String> = place.cluster.master_names().into_iter().filter(|name| *name != leader).collect();
+    let others: Vec<String> = env.cluster.master_names().into_iter().filter(|name| *name != leader).collect();
     for at in 0..N_STARTS {
         let name = &others[at % others.len()];
-        place.cluster.process(name)?.kill()?;
+        env.cluster.process(name)?.kill()?;
         let begun = Instant::now();
-        place.cluster.start_master(name)?;
-        let addr = place.cluster.master_addr(name)?;
+        env.cluster.start_master(name)?;
+        let addr = env.cluster.master_addr(name)?;
         let client = probe::masters(&[addr])?.pop().context("find the master")?;
         wait::until_every(wait::PAUSE, "an answer of the master", RECOVERY_LIMIT, || async {
             let mut client = client.client();
@@ -48,7 +48,7 @@ pub async fn run(place: &mut Deployment, table: &mut Table, out: &mut dyn Write)
         })
         .await?;
         start.push_ms(begun.elapsed(), Duration::ZERO);
-        place.wait_whole().await?;
+        env.wait_whole().await?;
     }
     writeln!(out, "  {} MB at most", memory.quantile(1.0).round())?;
     table.add(memory);

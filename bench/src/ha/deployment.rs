@@ -76,7 +76,7 @@ impl Deployment {
         let ports = cluster.master_addrs().iter().map(|addr| port(addr)).collect::<Result<Vec<_>>>()?;
         netns::watch_workers(N_WORKERS as u32, &ports)?;
         // connections from before the filter carry no mark
-        let mut place = Self {
+        let mut env = Self {
             cluster,
             task: task_yaml(&target),
             sources,
@@ -84,17 +84,17 @@ impl Deployment {
             writers: Vec::new(),
             stop: watch::Sender::new(false),
         };
-        for name in place.cluster.worker_names() {
-            place.cluster.process(&name)?.kill()?;
-            place.cluster.start_worker(&name)?;
+        for name in env.cluster.worker_names() {
+            env.cluster.process(&name)?.kill()?;
+            env.cluster.start_worker(&name)?;
         }
-        place.start_task(folder).await?;
-        for (source, id) in place.sources.iter().zip(SOURCES) {
+        env.start_task(folder).await?;
+        for (source, id) in env.sources.iter().zip(SOURCES) {
             let conn = source.root().await?;
-            place.writers.push(tokio::spawn(write(conn, table_of(id), place.stop.subscribe())));
+            env.writers.push(tokio::spawn(write(conn, table_of(id), env.stop.subscribe())));
         }
-        place.wait_flow().await?;
-        Ok(place)
+        env.wait_flow().await?;
+        Ok(env)
     }
 
     async fn start_task(&self, folder: &Path) -> Result<()> {

@@ -1,5 +1,5 @@
-//! Continuously measures how long a small durable write takes: figures that were taken while it is slow depend on the
-//! disk more than on us.
+//! Continuously measures how long a small durable write takes: measurements that were taken while it is slow depend on
+//! the disk more than on us.
 
 use std::{
     fs::File,

@@ -68,7 +68,7 @@ const NO_STALL: Limit = Limit::max(100.0);
 pub async fn run(
     fault: Fault,
     n: usize,
-    place: &mut Deployment,
+    env: &mut Deployment,
     disk: &Disk,
     table: &mut Table,
     out: &mut dyn Write,
@@ -76,28 +76,28 @@ pub async fn run(
     let mut samples = Samples::new(fault.what(), " ms", fault.gate()).with_goal(fault.goal()).wanting(n);
     let mut stalls = Samples::new(fault.stall(), " ms", Limit::NONE).with_goal(NO_STALL);
     let mut rests = Samples::new("  … and with no fault", " ms", Limit::NONE);
-    let epochs = place.epochs().await?;
-    let prober = place.probe()?;
+    let epochs = env.epochs().await?;
+    let prober = env.probe()?;
     prober.wait_acks(N_CALM_ACKS, RECOVERY_LIMIT).await?;
-    let flow = Flow::watch(place).await?;
+    let flow = Flow::watch(env).await?;
     while samples.wants_more() {
-        place.wait_whole().await?;
-        let leader = place.cluster.wait_leader(RECOVERY_LIMIT).await?;
+        env.wait_whole().await?;
+        let leader = env.cluster.wait_leader(RECOVERY_LIMIT).await?;
         let begun = Instant::now();
         match fault {
-            Fault::Transfer => transfer(place, &leader).await?,
-            Fault::Kill => place.cluster.process(&leader)?.kill()?,
-            Fault::Stop => place.cluster.process(&leader)?.signal(Signal::SIGSTOP)?,
+            Fault::Transfer => transfer(env, &leader).await?,
+            Fault::Kill => env.cluster.process(&leader)?.kill()?,
+            Fault::Stop => env.cluster.process(&leader)?.signal(Signal::SIGSTOP)?,
         }
-        wait_another(place, &leader).await?;
+        wait_another(env, &leader).await?;
         prober.wait_acks(N_CALM_ACKS, RECOVERY_LIMIT).await?;
         let gap = prober.longest_gap(begun);
         let disk_p99 = disk.p99(begun);
         flow.stalls(begun, Instant::now()).into_iter().for_each(|stall| stalls.push_ms(stall, disk_p99));
         match fault {
             Fault::Transfer => {}
-            Fault::Kill => place.cluster.start_master(&leader)?,
-            Fault::Stop => place.cluster.process(&leader)?.signal(Signal::SIGCONT)?,
+            Fault::Kill => env.cluster.start_master(&leader)?,
+            Fault::Stop => env.cluster.process(&leader)?.signal(Signal::SIGCONT)?,
         }
         samples.push_ms(gap, disk_p99);
         write!(out, "  {:.0} ms", gap.as_secs_f64() * 1000.0)?;
@@ -110,8 +110,8 @@ pub async fn run(
     flow.stop().await?;
     writeln!(out)?;
     prober.stop().await;
-    place.wait_whole().await?;
-    ensure!(place.epochs().await? == epochs, "a subtask was restarted by a change of the leader");
+    env.wait_whole().await?;
+    ensure!(env.epochs().await? == epochs, "a subtask was restarted by a change of the leader");
     for samples in [samples, stalls, rests] {
         table.add(samples);
     }
@@ -125,9 +125,9 @@ async fn settle(prober: &Prober) -> Result<()> {
 
 /// If a master is slightly behind, it is refused as the next leader. Then another one is tried, as an operator would
 /// do.
-async fn transfer(place: &Deployment, leader: &str) -> Result<()> {
-    let others: Vec<String> = place.cluster.master_names().into_iter().filter(|name| name != leader).collect();
-    let dmctl = place.cluster.dmctl();
+async fn transfer(env: &Deployment, leader: &str) -> Result<()> {
+    let others: Vec<String> = env.cluster.master_names().into_iter().filter(|name| name != leader).collect();
+    let dmctl = env.cluster.dmctl();
     let mut last = None;
     for next in others.iter().cycle().take(8) {
         match dmctl.ok(&["transfer-leader", next]).await {
@@ -139,17 +139,17 @@ async fn transfer(place: &Deployment, leader: &str) -> Result<()> {
     bail!("no master takes the leadership over: {last:?}")
 }
 
-async fn wait_another(place: &Deployment, than: &str) -> Result<()> {
+async fn wait_another(env: &Deployment, than: &str) -> Result<()> {
     // the frozen master would delay this command
-    let others: Vec<String> = place
+    let others: Vec<String> = env
         .cluster
         .master_names()
         .into_iter()
         .filter(|name| name != than)
-        .map(|name| place.cluster.master_addr(&name))
+        .map(|name| env.cluster.master_addr(&name))
         .collect::<Result<_>>()?;
     let first = others.first().context("find another master")?;
-    let dmctl = place.cluster.dmctl().at(others.join(","));
+    let dmctl = env.cluster.dmctl().at(others.join(","));
     wait::until_every(wait::PAUSE, "another leader", RECOVERY_LIMIT, || async {
         let answer = dmctl.json(&["list-member", "--leader"]).await.with_context(|| format!("ask {first}"))?;
         let name = answer["members"][0]["leader"]["name"].as_str().unwrap_or_default();

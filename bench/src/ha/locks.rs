@@ -1,7 +1,7 @@
 //! Large shard-DDL locks on three real masters: 2,000 shards of 4 sources in one lock, and in 500 locks.
 //!
 //! The workers are part of this process. They ask the lock with the worker's own client and write to no target, so the
-//! figures do not include the DDL itself or the catching up.
+//! measurements do not include the DDL itself or the catching up.
 
 mod shards;
 

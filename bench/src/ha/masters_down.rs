@@ -20,31 +20,31 @@ const LOOK: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 /// A subtask was restarted, or the masters do not come back.
-pub async fn run(seconds: u64, place: &mut Deployment, table: &mut Table, out: &mut dyn Write) -> Result<()> {
-    place.wait_whole().await?;
-    place.wait_flow().await?;
-    let epochs = place.epochs().await?;
-    let mut conn = place.target().await?;
+pub async fn run(seconds: u64, env: &mut Deployment, table: &mut Table, out: &mut dyn Write) -> Result<()> {
+    env.wait_whole().await?;
+    env.wait_flow().await?;
+    let epochs = env.epochs().await?;
+    let mut conn = env.target().await?;
     let mut before = Samples::new("lag of the target while all masters run", " ms", Limit::NONE);
     let mut during =
         Samples::new(format!("lag of the target, all masters down for {seconds} s"), " ms", Limit::max(1000.0));
-    look(place, &mut conn, Duration::from_secs(5), &mut before).await?;
-    for name in place.cluster.master_names() {
-        place.cluster.process(&name)?.kill()?;
+    look(env, &mut conn, Duration::from_secs(5), &mut before).await?;
+    for name in env.cluster.master_names() {
+        env.cluster.process(&name)?.kill()?;
     }
-    look(place, &mut conn, Duration::from_secs(seconds), &mut during).await?;
-    ensure!(place.epochs().await? == epochs, "a subtask was restarted while no master ran");
+    look(env, &mut conn, Duration::from_secs(seconds), &mut during).await?;
+    ensure!(env.epochs().await? == epochs, "a subtask was restarted while no master ran");
     let begun = Instant::now();
-    for name in place.cluster.master_names() {
-        place.cluster.start_master(&name)?;
+    for name in env.cluster.master_names() {
+        env.cluster.start_master(&name)?;
     }
-    place.cluster.wait_leader(RECOVERY_LIMIT).await?;
+    env.cluster.wait_leader(RECOVERY_LIMIT).await?;
     let led = begun.elapsed();
     let mut caught_up =
         Samples::new("masters back: from a leader to the target's progress in query-status", " ms", Limit::NONE)
             .with_goal(Limit::max(2000.0));
-    caught_up.push_ms(catch_up(place, &mut conn).await?, Duration::ZERO);
-    let dmctl = place.cluster.dmctl();
+    caught_up.push_ms(catch_up(env, &mut conn).await?, Duration::ZERO);
+    let dmctl = env.cluster.dmctl();
     wait::until_every(wait::PAUSE, "all subtasks in query-status", RECOVERY_LIMIT, || async {
         let answer = dmctl.json(&["query-status", TASK]).await?;
         let sources = answer["sources"].as_array().context("read query-status")?;
@@ -52,9 +52,9 @@ pub async fn run(seconds: u64, place: &mut Deployment, table: &mut Table, out: &
     })
     .await?;
     let told = begun.elapsed();
-    look(place, &mut conn, Duration::from_secs(5), &mut during).await?;
+    look(env, &mut conn, Duration::from_secs(5), &mut during).await?;
     conn.disconnect().await?;
-    ensure!(place.epochs().await? == epochs, "a subtask was restarted when the masters came back");
+    ensure!(env.epochs().await? == epochs, "a subtask was restarted when the masters came back");
     writeln!(out, "  a leader after {led:.1?}, all subtasks running in query-status after {told:.1?}")?;
     let mut back = Samples::new("masters back: all subtasks running in query-status", " ms", Limit::NONE);
     back.push_ms(told, Duration::ZERO);
@@ -66,14 +66,14 @@ pub async fn run(seconds: u64, place: &mut Deployment, table: &mut Table, out: &
 
 /// How long it takes until the masters report, for each source, at least what the target had committed when this
 /// begins.
-async fn catch_up(place: &Deployment, conn: &mut mysql_async::Conn) -> Result<Duration> {
+async fn catch_up(env: &Deployment, conn: &mut mysql_async::Conn) -> Result<Duration> {
     let begun = Instant::now();
     let mut committed = BTreeMap::new();
     for source in SOURCES {
-        let appliers = place.appliers(conn, source).await?.context("find progress rows")?;
+        let appliers = env.appliers(conn, source).await?.context("find progress rows")?;
         committed.insert(source, (appliers.low_watermark_file, appliers.low_watermark_offset));
     }
-    let dmctl = place.cluster.dmctl();
+    let dmctl = env.cluster.dmctl();
     wait::until_every(wait::PAUSE, "the target's progress in query-status", RECOVERY_LIMIT, || async {
         let answer = dmctl.json(&["query-status", TASK]).await?;
         let sources = answer["sources"].as_array().context("read query-status")?;
@@ -93,10 +93,10 @@ fn position(text: &str) -> Option<(String, u64)> {
     Some((file.to_owned(), offset.parse().ok()?))
 }
 
-async fn look(place: &Deployment, conn: &mut mysql_async::Conn, time: Duration, samples: &mut Samples) -> Result<()> {
+async fn look(env: &Deployment, conn: &mut mysql_async::Conn, time: Duration, samples: &mut Samples) -> Result<()> {
     let begun = Instant::now();
     while begun.elapsed() < time {
-        for lag in place.lags(conn).await? {
+        for lag in env.lags(conn).await? {
             // a slow disk of the masters does not matter, because they are not running
             samples.push_ms(lag, Duration::ZERO);
         }

@@ -30,12 +30,12 @@ pub struct Flow {
 impl Flow {
     /// # Errors
     /// The target does not answer.
-    pub async fn watch(place: &Deployment) -> Result<Self> {
+    pub async fn watch(env: &Deployment) -> Result<Self> {
         let is_over = Arc::new(AtomicBool::new(false));
         let mut sources = Vec::new();
         for source in SOURCES {
             let changes = Arc::new(Mutex::new(Vec::new()));
-            let (mut conn, is_over, seen) = (place.target().await?, Arc::clone(&is_over), Arc::clone(&changes));
+            let (mut conn, is_over, seen) = (env.target().await?, Arc::clone(&is_over), Arc::clone(&changes));
             let looking = tokio::spawn(async move {
                 let mut low = 0;
                 while !is_over.load(Ordering::Relaxed) {

@@ -21,15 +21,15 @@ const STOP_LIMIT: Duration = Duration::from_secs(20);
 
 /// # Errors
 /// A process does not end in order, or the cluster does not become whole again.
-pub async fn run(place: &mut Deployment, table: &mut Table, out: &mut dyn Write) -> Result<()> {
-    place.wait_whole().await?;
-    place.wait_flow().await?;
+pub async fn run(env: &mut Deployment, table: &mut Table, out: &mut dyn Write) -> Result<()> {
+    env.wait_whole().await?;
+    env.wait_flow().await?;
     let is_over = Arc::new(AtomicBool::new(false));
-    let flow = Flow::watch(place).await?;
+    let flow = Flow::watch(env).await?;
     let n_failed = Arc::new(AtomicU64::new(0));
     let n_asked = Arc::new(AtomicU64::new(0));
     let operator = {
-        let (dmctl, is_over) = (place.cluster.dmctl(), Arc::clone(&is_over));
+        let (dmctl, is_over) = (env.cluster.dmctl(), Arc::clone(&is_over));
         let (n_failed, n_asked) = (Arc::clone(&n_failed), Arc::clone(&n_asked));
         tokio::spawn(async move {
             while !is_over.load(Ordering::Relaxed) {
@@ -42,22 +42,22 @@ pub async fn run(place: &mut Deployment, table: &mut Table, out: &mut dyn Write)
         })
     };
     let begun = Instant::now();
-    for name in place.cluster.worker_names() {
-        let code = place.cluster.process(&name)?.terminate(STOP_LIMIT)?;
+    for name in env.cluster.worker_names() {
+        let code = env.cluster.process(&name)?.terminate(STOP_LIMIT)?;
         ensure!(code == Some(0), "{name} ended with {code:?}");
-        place.cluster.start_worker(&name)?;
-        place.wait_whole().await?;
-        place.wait_flow().await?;
+        env.cluster.start_worker(&name)?;
+        env.wait_whole().await?;
+        env.wait_flow().await?;
     }
-    let leader = place.cluster.wait_leader(RECOVERY_LIMIT).await?;
-    let mut masters = place.cluster.master_names();
+    let leader = env.cluster.wait_leader(RECOVERY_LIMIT).await?;
+    let mut masters = env.cluster.master_names();
     masters.sort_by_key(|name| *name == leader);
     for name in masters {
-        let code = place.cluster.process(&name)?.terminate(STOP_LIMIT)?;
+        let code = env.cluster.process(&name)?.terminate(STOP_LIMIT)?;
         ensure!(code == Some(0), "{name} ended with {code:?}");
-        place.cluster.start_master(&name)?;
-        place.cluster.wait_leader(RECOVERY_LIMIT).await?;
-        place.wait_whole().await?;
+        env.cluster.start_master(&name)?;
+        env.cluster.wait_leader(RECOVERY_LIMIT).await?;
+        env.wait_whole().await?;
     }
     is_over.store(true, Ordering::Relaxed);
     let stalls = flow.stalls(begun, Instant::now());

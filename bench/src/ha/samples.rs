@@ -1,4 +1,4 @@
-//! Samples of one figure, and the table of all figures with their gates and goals.
+//! Samples of one figure, and the table of all measurements with their gates and goals.
 //!
 //! If a gate is missed, the run fails; goals are only shown. Samples that were taken while the disk was slow are shown
 //! but not judged. If a figure has too few other samples, it is not judged at all, and the table says so.
@@ -150,12 +150,12 @@ pub fn quantile(sorted: &[f64], q: f64) -> f64 {
     sorted.get(at.saturating_sub(1)).copied().unwrap_or(0.0)
 }
 
-/// Names of figures that are compared with each other.
+/// Names of measurements that are compared with each other.
 pub const OWN_LEADER_KILL: &str = "leader SIGKILL: no write acknowledged";
 pub const ETCD_EQUAL_KILL: &str = "etcd 3.4, leader SIGKILL, heartbeat 50 ms, election 300 ms";
 pub const ETCD_DEFAULT_KILL: &str = "etcd 3.4, leader SIGKILL, its defaults (100 ms, 1000 ms)";
 
-/// All figures of a run.
+/// All measurements of a run.
 #[derive(Debug, Clone, Default)]
 pub struct Table(Vec<Samples>);
 

@@ -76,7 +76,7 @@ pub async fn run(folder: &Path, disk: &Disk, table: &mut Table, out: &mut dyn Wr
     cpu.push((cpu_seconds(pid) - before) / CPU_TIME.as_secs_f64() * 100.0, Duration::ZERO);
 
     let mut moved = Samples::new(
-        format!("half of {n_subtasks} subtasks placed anew after their workers' end"),
+        format!("half of {n_subtasks} subtasks placed again after their workers' end"),
         " ms",
         Limit::max(3000.0),
     )
@@ -84,7 +84,7 @@ pub async fn run(folder: &Path, disk: &Disk, table: &mut Table, out: &mut dyn Wr
     while moved.wants_more() {
         let begun = Instant::now();
         end_half(&mut workers, n_subtasks);
-        wait_placed(&workers, n_subtasks).await.context("place subtasks anew")?;
+        wait_placed(&workers, n_subtasks).await.context("place subtasks again")?;
         moved.push_ms(begun.elapsed(), disk.p99(begun));
         write!(out, "  {:.0} ms", begun.elapsed().as_secs_f64() * 1000.0)?;
     }

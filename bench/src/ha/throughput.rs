@@ -97,11 +97,11 @@ fn goals(n_clients: usize) -> Goals {
 
 /// # Errors
 /// etcd does not start, or a write fails.
-pub async fn run(place: &mut Deployment, disk: &Disk, table: &mut Table, out: &mut dyn Write) -> Result<()> {
-    place.wait_whole().await?;
-    let leader = place.cluster.wait_leader(RECOVERY_LIMIT).await?;
-    let own = probe::masters(&[place.cluster.master_addr(&leader)?])?.pop().context("find the leader")?;
-    let etcd = Etcd::start(place.cluster.folder(), "throughput", Timings::EQUAL).await?;
+pub async fn run(env: &mut Deployment, disk: &Disk, table: &mut Table, out: &mut dyn Write) -> Result<()> {
+    env.wait_whole().await?;
+    let leader = env.cluster.wait_leader(RECOVERY_LIMIT).await?;
+    let own = probe::masters(&[env.cluster.master_addr(&leader)?])?.pop().context("find the leader")?;
+    let etcd = Etcd::start(env.cluster.folder(), "throughput", Timings::EQUAL).await?;
     let theirs = etcd.leader().await?;
     for n_clients in N_CLIENTS {
         let name = |what: &str| format!("{what}, {n_clients} clients");

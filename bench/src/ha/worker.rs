@@ -51,7 +51,7 @@ impl Fault {
 pub async fn run(
     fault: Fault,
     n: usize,
-    place: &mut Deployment,
+    env: &mut Deployment,
     disk: &Disk,
     table: &mut Table,
     out: &mut dyn Write,
@@ -62,18 +62,18 @@ pub async fn run(
         if !samples.wants_more() {
             break;
         }
-        place.wait_whole().await?;
-        place.wait_flow().await?;
-        let worker = place.worker_of(source).await?;
-        let mut conn = place.target().await?;
-        let before = place.appliers(&mut conn, source).await?.context("find progress rows")?;
+        env.wait_whole().await?;
+        env.wait_flow().await?;
+        let worker = env.worker_of(source).await?;
+        let mut conn = env.target().await?;
+        let before = env.appliers(&mut conn, source).await?.context("find progress rows")?;
         let begun = Instant::now();
         let mut last_change = (begun, before.n_transactions);
         let mut stall = Duration::ZERO;
-        strike(fault, place, &worker)?;
+        strike(fault, env, &worker)?;
         let mut taken_over = None;
         let gap = loop {
-            let appliers = place.appliers(&mut conn, source).await?.context("find progress rows")?;
+            let appliers = env.appliers(&mut conn, source).await?.context("find progress rows")?;
             if appliers.n_transactions > last_change.1 {
                 stall = stall.max(last_change.0.elapsed());
                 last_change = (Instant::now(), appliers.n_transactions);
@@ -93,13 +93,13 @@ pub async fn run(
         };
         conn.disconnect().await?;
         let disk_p99 = disk.p99(begun);
-        undo(fault, place, &worker)?;
+        undo(fault, env, &worker)?;
         samples.push_ms(gap, disk_p99);
         stalls.push_ms(stall, disk_p99);
         write!(out, "  {:.0} ms", gap.as_secs_f64() * 1000.0)?;
     }
     writeln!(out)?;
-    place.wait_whole().await?;
+    env.wait_whole().await?;
     table.add(samples);
     table.add(stalls);
     Ok(())
@@ -115,21 +115,21 @@ impl Fault {
     }
 }
 
-fn strike(fault: Fault, place: &mut Deployment, worker: &str) -> Result<()> {
+fn strike(fault: Fault, env: &mut Deployment, worker: &str) -> Result<()> {
     match fault {
-        Fault::Kill => place.cluster.process(worker)?.kill(),
-        Fault::Stop => place.cluster.process(worker)?.signal(Signal::SIGSTOP),
+        Fault::Kill => env.cluster.process(worker)?.kill(),
+        Fault::Stop => env.cluster.process(worker)?.signal(Signal::SIGSTOP),
         Fault::Cut => {
-            let at = place.cluster.worker_names().iter().position(|name| name == worker).context("find the worker")?;
-            netns::cut(u32::try_from(at)?, port(&place.cluster.worker_addr(worker)?)?)
+            let at = env.cluster.worker_names().iter().position(|name| name == worker).context("find the worker")?;
+            netns::cut(u32::try_from(at)?, port(&env.cluster.worker_addr(worker)?)?)
         }
     }
 }
 
-fn undo(fault: Fault, place: &mut Deployment, worker: &str) -> Result<()> {
+fn undo(fault: Fault, env: &mut Deployment, worker: &str) -> Result<()> {
     match fault {
-        Fault::Kill => place.cluster.start_worker(worker),
-        Fault::Stop => place.cluster.process(worker)?.signal(Signal::SIGCONT),
+        Fault::Kill => env.cluster.start_worker(worker),
+        Fault::Stop => env.cluster.process(worker)?.signal(Signal::SIGCONT),
         Fault::Cut => netns::heal(),
     }
 }

@@ -8,7 +8,7 @@ use dm_tests::{Pair, ServerKind};
 
 use super::{
     Options, data,
-    figures::{Goal, Series, Verdicts},
+    measurements::{Goal, Series, Verdicts},
 };
 
 /// Who deletes the children in the source.

@@ -12,7 +12,7 @@ use super::{
     Options,
     data::{self, Data},
     decode,
-    figures::{Goal, Series, Verdicts},
+    measurements::{Goal, Series, Verdicts},
     process,
 };
 

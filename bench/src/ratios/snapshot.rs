@@ -17,8 +17,8 @@ use dm_tests::{Server, ServerKind};
 use super::{
     Options,
     data::{self, Data, N_TABLE_ROWS, N_TABLES, SCHEMA},
-    figures::{Goal, Series, Verdicts},
     machine::Machine,
+    measurements::{Goal, Series, Verdicts},
     process,
     subtask::Subtask,
 };
@@ -59,9 +59,9 @@ struct Outcome {
     idle_share: f64,
 }
 
-/// Figures of a contender over all rounds.
+/// Measurements of a contender over all rounds.
 #[derive(Debug, Default)]
-struct Figures {
+struct Measurements {
     rows_per_second: Series,
     programs_cpu: Series,
     target_cpu: Series,
@@ -82,16 +82,16 @@ pub async fn run(options: &Options, data: &Data, out: &mut dyn Write, verdicts: 
         out,
         "snapshot: {n_rows} rows in {N_TABLES} tables, target at flush={FLUSH} without binlog, {N_THREADS} threads"
     )?;
-    let mut figures: Vec<(Contender, Figures)> = Contender::ALL
+    let mut measurements: Vec<(Contender, Measurements)> = Contender::ALL
         .into_iter()
         .filter(|contender| !options.ours_only || *contender == Contender::Worker)
-        .map(|contender| (contender, Figures::default()))
+        .map(|contender| (contender, Measurements::default()))
         .collect();
     let (mut over_pipe, mut over_files) = (Series::default(), Series::default());
     for round in 0..options.n_rounds() {
         let mut seconds = [0.0_f64; 3];
-        let n = figures.len();
-        for (contender, figures) in figures.iter_mut().cycle_from(round % n) {
+        let n = measurements.len();
+        for (contender, measurements) in measurements.iter_mut().cycle_from(round % n) {
             let machine = Machine::measure()?.brief();
             let (outcome, target) = one(*contender, &source).await.with_context(|| contender.to_string())?;
             writeln!(
@@ -112,7 +112,7 @@ pub async fn run(options: &Options, data: &Data, out: &mut dyn Write, verdicts: 
             if let Some(slot) = Contender::ALL.iter().position(|c| c == contender).and_then(|at| seconds.get_mut(at)) {
                 *slot = outcome.seconds;
             }
-            figures.add(&outcome, n_rows);
+            measurements.add(&outcome, n_rows);
         }
         let [pipe, files, ours] = seconds;
         if !options.ours_only {
@@ -120,8 +120,8 @@ pub async fn run(options: &Options, data: &Data, out: &mut dyn Write, verdicts: 
             over_files.push(files / ours);
         }
     }
-    for (contender, figures) in &figures {
-        figures.write(*contender, out)?;
+    for (contender, measurements) in &measurements {
+        measurements.write(*contender, out)?;
     }
     if !options.ours_only {
         verdicts.add("snapshot: speed over mariadb-dump | mariadb", Goal::AtLeast(1.5), "×", over_pipe);
@@ -132,7 +132,7 @@ pub async fn run(options: &Options, data: &Data, out: &mut dyn Write, verdicts: 
             over_files,
         );
     }
-    if let Some((_, ours)) = figures.pop() {
+    if let Some((_, ours)) = measurements.pop() {
         verdicts.add("snapshot: worker's peak memory", Goal::AtMost(300.0), " MB", ours.worker_mb);
     }
     Ok(())
@@ -225,7 +225,7 @@ async fn worker(source: &Server, target: &Server) -> Result<f64> {
     Ok(peak)
 }
 
-impl Figures {
+impl Measurements {
     fn add(&mut self, outcome: &Outcome, n_rows: f64) {
         let per_million = 1e6 / n_rows;
         self.rows_per_second.push(n_rows / outcome.seconds);

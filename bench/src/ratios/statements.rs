@@ -23,7 +23,7 @@ const ORDERS: &str = "CREATE TABLE orders_1 (id BIGINT NOT NULL PRIMARY KEY, cus
 const N_ROWS: i64 = 200;
 
 /// # Errors
-/// The structure or a row is refused.
+/// The table definition or a row is refused.
 pub fn run(pace: Pace, out: &mut dyn Write) -> Result<()> {
     let mut best = [0.0_f64; 3];
     for _ in 0..pace.n_rounds {
@@ -58,12 +58,12 @@ struct Work {
 
 impl Work {
     fn new(kind: Kind) -> Result<Self> {
-        let (_, _, structure) = parse_create(ORDERS, SqlMode(0)).context("parse the table")?;
+        let (_, _, table_def) = parse_create(ORDERS, SqlMode(0)).context("parse the table")?;
         let mapping = Mapping::build(&Spec {
             source: &TableName::new("shop_1", "orders_1"),
-            source_structure: &structure,
+            source_table_def: &table_def,
             target: &TableName::new("shop", "orders"),
-            target_structure: &structure,
+            target_table_def: &table_def,
             extracted: &[],
             dialect: Dialect::MariaDb,
             parent_keys: false,

@@ -19,8 +19,8 @@ use self::{
 use super::{
     Options,
     data::{self, Data, ROWS_PER_TRANSACTION},
-    figures::{Goal, Series, Verdicts},
     machine::Machine,
+    measurements::{Goal, Series, Verdicts},
 };
 
 /// What the backlog writes.
@@ -48,9 +48,9 @@ impl Load {
     }
 }
 
-/// Figures of one contender over all rounds.
+/// Measurements of one contender over all rounds.
 #[derive(Debug, Default)]
-struct Figures {
+struct Measurements {
     rows_per_second: Series,
     worker_cpu: Series,
     target_cpu: Series,
@@ -78,7 +78,7 @@ pub async fn run(
 ) -> Result<()> {
     let source = data::warm_server(data::options(1, 2), &data.source(load)).await?;
     let n_transactions = replica::n_transactions(&source).await?;
-    let place = run::Place { data, source: &source, flush, n_transactions, options };
+    let env = run::Environment { data, source: &source, flush, n_transactions, options };
     let title = format!("{} at flush={flush}", if load == Load::Four { "sync, 4 tables" } else { "sync, 1 hot table" });
     writeln!(
         out,
@@ -88,24 +88,26 @@ pub async fn run(
     let threads = match &options.replica {
         _ if options.ours_only => None,
         Some(text) => Some(Threads::parse(text)?),
-        None => Some(replica::find_best(&place, out).await?),
+        None => Some(replica::find_best(&env, out).await?),
     };
     let contenders: Vec<Contender> = threads.map(Contender::Replica).into_iter().chain([Contender::Worker]).collect();
     let sums = data::checksums(&source).await?;
-    let mut figures: Vec<Figures> = contenders.iter().map(|_| Figures::default()).collect();
+    let mut measurements: Vec<Measurements> = contenders.iter().map(|_| Measurements::default()).collect();
     let mut ratios = Series::default();
     for round in 0..options.n_rounds() {
         let mut rates = Vec::new();
         for at in order(round, contenders.len()) {
-            let (Some(contender), Some(figures)) = (contenders.get(at), figures.get_mut(at)) else { continue };
+            let (Some(contender), Some(measurements)) = (contenders.get(at), measurements.get_mut(at)) else {
+                continue;
+            };
             let machine = Machine::measure()?.brief();
-            let (outcome, target) = run::run(&place, *contender).await.with_context(|| contender.to_string())?;
+            let (outcome, target) = run::run(&env, *contender).await.with_context(|| contender.to_string())?;
             writeln!(out, "  round {} {contender:<28} {outcome} [{machine}]", round + 1)?;
             out.flush()?;
             if round == 0 {
                 same(&sums, &target).await.with_context(|| format!("rows after {contender}"))?;
             }
-            figures.add(&outcome);
+            measurements.add(&outcome);
             rates.push((*contender, outcome.rows_per_second()));
         }
         let rate = |is_ours: bool| rates.iter().find(|(c, _)| (*c == Contender::Worker) == is_ours).map(|(_, r)| *r);
@@ -113,14 +115,14 @@ pub async fn run(
             ratios.push(ours / theirs);
         }
     }
-    for (contender, figures) in contenders.iter().zip(&figures) {
-        figures.write(*contender, out)?;
+    for (contender, measurements) in contenders.iter().zip(&measurements) {
+        measurements.write(*contender, out)?;
     }
     let goal = if flush == 1 { Goal::AtLeast(2.0) } else { Goal::AtLeast(0.8) };
     if let Some(theirs) = threads {
         verdicts.add(format!("{title}: our rows/s over the replica's ({theirs})"), goal, "×", ratios);
     }
-    if let Some(ours) = figures.pop() {
+    if let Some(ours) = measurements.pop() {
         verdicts.add(format!("{title}: worker's peak memory"), Goal::AtMost(300.0), " MB", ours.worker_mb);
     }
     Ok(())
@@ -137,7 +139,7 @@ async fn same(sums: &[(String, Option<u64>)], target: &Server) -> Result<()> {
     Ok(())
 }
 
-impl Figures {
+impl Measurements {
     fn add(&mut self, outcome: &Outcome) {
         self.rows_per_second.push(outcome.rows_per_second());
         let per_million = 1e6 / outcome.n_rows();

@@ -9,7 +9,7 @@ use dm_tests::Pair;
 use dm_worker::unit::UnitEnd;
 
 use super::workload::{PRIMARY_KEY, bulk, clients, compare, create, new_task};
-use crate::ratios::figures::{Goal, Series, Verdicts};
+use crate::ratios::measurements::{Goal, Series, Verdicts};
 
 /// The copy's default. Each connection has a table.
 const N_CONNECTIONS: u64 = 4;

@@ -13,7 +13,7 @@ use dm_tests::{Pair, subtask::LIMIT};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::workload::{PRIMARY_KEY, compare, create, insert, new_task};
-use crate::ratios::figures::{Goal, Series, Verdicts};
+use crate::ratios::measurements::{Goal, Series, Verdicts};
 
 const PAUSE: Duration = Duration::from_millis(20);
 const INDEX_LIMIT: Duration = Duration::from_secs(3_600);

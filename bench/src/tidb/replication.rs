@@ -8,7 +8,7 @@ use anyhow::Result;
 use dm_tests::Pair;
 
 use super::workload::{PRIMARY_KEY, clients, compare, create, insert, new_task};
-use crate::ratios::figures::{Goal, Series, Verdicts};
+use crate::ratios::measurements::{Goal, Series, Verdicts};
 
 const UNIQUE_TEXT: &str = ", PRIMARY KEY (id), UNIQUE (name)";
 
@@ -54,7 +54,7 @@ pub(super) async fn run(pair: &mut Pair, size: Size, out: &mut dyn Write, verdic
 async fn catch_up(pair: &mut Pair, keys: &str, lists: &[Vec<String>]) -> Result<f64> {
     tokio::try_join!(create(&pair.source, 1, keys), create(&pair.target, 1, keys))?;
     new_task(pair, "incremental").await?;
-    // After its first row, the task knows the table's structure.
+    // After its first row, the task knows the table's definition.
     let run = pair.begin().await?;
     pair.on_source(&["INSERT INTO bench.t0 (id) VALUES (-1)"]).await?;
     pair.settle(&run).await?;

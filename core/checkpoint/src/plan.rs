@@ -68,7 +68,7 @@ pub struct Situation {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ImportPlan {
     /// DM's load is forgotten, and the full copy begins from nothing.
-    CopyAnew {
+    CopyFromScratch {
         /// Target tables whose rows are deleted first.
         emptied: BTreeSet<TableName>,
     },
@@ -86,7 +86,7 @@ pub struct Import {
     pub global: GlobalPoint,
     /// The server that the position belongs to.
     pub server: String,
-    pub structures: Vec<(TableName, Table)>,
+    pub table_defs: Vec<(TableName, Table)>,
     pub replay: Option<Replay>,
     /// Sentences for the user.
     notes: Vec<String>,
@@ -105,7 +105,7 @@ pub enum ImportRefusal {
     #[error("DM has saved the DDL of an unfinished online schema change: {tables}")]
     OnlineDdl { tables: String },
     #[error(
-        "DM's load is {state}, and there is no binlog position to go on from; these target tables have rows: {tables}"
+        "DM's load is {state}, and there is no binlog position to resume from; these target tables have rows: {tables}"
     )]
     Loaded { state: &'static str, tables: String },
     #[error("`--discard-load` would delete rows of other sources in {tables}")]
@@ -117,7 +117,7 @@ pub enum ImportRefusal {
     #[error("DM's checkpoint [{dm}] is before the progress that this task has made here [{own}]")]
     Behind { dm: String, own: String },
     #[error(
-        "the source has failed over, and nothing tells whether DM's checkpoint [{dm}] is before this task's progress [{own}]"
+        "the source has failed over, and it cannot be determined whether DM's checkpoint [{dm}] is before this task's progress [{own}]"
     )]
     Unordered { dm: String, own: String },
     #[error("DM's checkpoint [{dm}] is not in the source's binlog, which ends at [{end}]")]
@@ -154,7 +154,7 @@ impl Coded for ImportRefusal {
             Self::Loaded { .. } => (
                 60564,
                 "Let DM go on until it replicates, then `stop-task` there; a finished task of mode `full` needs nothing more. Or, if \
-                 all rows in these tables are from DM's load, start with `--discard-load`: it empties them and copies them anew.",
+                 all rows in these tables are from DM's load, start with `--discard-load`: it empties them and copies them again.",
             ),
             Self::LoadShared { .. } => (
                 60564,
@@ -174,7 +174,7 @@ impl Coded for ImportRefusal {
             Self::Unordered { .. } => (
                 60565,
                 "If DM has gone on from this task's progress, start with `--accept-replay`: that orders the two by their sequence \
-                 numbers, which is right unless somebody has written to a replica. Or make source and target equal, and use `--start-time`.",
+                 numbers, which is correct unless somebody has written to a replica. Or make source and target equal, and use `--start-time`.",
             ),
             Self::NotInSource { .. } => {
                 (60566, "Use the same server and the same `enable-gtid` in the source file as DM did.")
@@ -182,7 +182,7 @@ impl Coded for ImportRefusal {
             Self::OtherServer => (
                 60566,
                 "Use the server that DM has read until the task has caught up. If it is gone, `stop-task` and `start-task \
-                 --accept-replay`: that orders changes by their sequence numbers, which is right unless somebody has written to a replica.",
+                 --accept-replay`: that orders changes by their sequence numbers, which is correct unless somebody has written to a replica.",
             ),
             Self::Recent { .. } => {
                 (60560, "Use `stop-task` in DM. If DM was killed, wait for three times `checkpoint-flush-interval`.")
@@ -192,7 +192,7 @@ impl Coded for ImportRefusal {
                 "Let DM catch up and `stop-task` there, then `stop-task` and `start-task` here. If both have run at the same time, \
                  compare the tables.",
             ),
-            Self::Gone => (60565, "Let DM replicate, then `stop-task` there. Or begin anew with `--remove-meta`."),
+            Self::Gone => (60565, "Let DM replicate, then `stop-task` there. Or start over with `--remove-meta`."),
         };
         Code::new(number, Class::Checkpoint, Scope::Downstream, Level::High, workaround)
     }
@@ -235,7 +235,7 @@ pub fn decide(stored: &StoredCheckpoint, situation: &Situation) -> Result<Option
         if !situation.filled.is_disjoint(&situation.shared) {
             return Err(ImportRefusal::LoadShared { tables: list(situation.filled.intersection(&situation.shared)) });
         }
-        return Ok(Some(ImportPlan::CopyAnew { emptied: situation.filled.clone() }));
+        return Ok(Some(ImportPlan::CopyFromScratch { emptied: situation.filled.clone() }));
     }
     // A copy over these rows would keep those that the source has deleted since DM's dump.
     let state = if stored.load == Some(LoadProgress::Finished) { "finished" } else { "half done" };
@@ -250,7 +250,7 @@ fn import(stored: &StoredCheckpoint, global: &GlobalPoint, situation: &Situation
     }
     let binlog = situation.gtids_before.binlog_of(&global.location);
     let server = if binlog == Binlog::Same { situation.server.clone() } else { FORMER_SERVER.to_owned() };
-    let mut import = Import { global: global.clone(), server, structures: Vec::new(), replay: None, notes: Vec::new() };
+    let mut import = Import { global: global.clone(), server, table_defs: Vec::new(), replay: None, notes: Vec::new() };
     if situation.has_start_time {
         import.notes.push("Replication begins at `--start-time` instead.".to_owned());
         return Ok(import);
@@ -258,12 +258,12 @@ fn import(stored: &StoredCheckpoint, global: &GlobalPoint, situation: &Situation
     check(stored, &global.location, binlog, situation)?;
     situation.own.iter().for_each(|own| import.global.location.add_earlier(own));
     for point in &stored.tables {
-        let structure = structure(&point.table_info, situation.tables.get(&point.table));
-        import.structures.extend(structure.map(|structure| (point.table.clone(), structure)));
+        let table_def = table_def(&point.table_info, situation.tables.get(&point.table));
+        import.table_defs.extend(table_def.map(|table_def| (point.table.clone(), table_def)));
     }
     import.notes.push(format!(
-        "Replication goes on there with DM's structures of {} tables; those of other tables are read from the source.",
-        import.structures.len()
+        "Replication continues there with DM's definitions of {} tables; those of other tables are read from the source.",
+        import.table_defs.len()
     ));
     let (exit, ahead) = later_points(stored, global, binlog, &situation.gtids_before);
     let replay = Replay {
@@ -284,7 +284,7 @@ fn import(stored: &StoredCheckpoint, global: &GlobalPoint, situation: &Situation
     import.notes.push(format!("Changes up to {until} are written in safe mode, as DM may have written them."));
     if binlog == Binlog::Other {
         replay.clone().on(&situation.server).ok_or(ImportRefusal::OtherServer)?;
-        import.notes.push("DM has read another server. As accepted, sequence numbers tell the order.".to_owned());
+        import.notes.push("DM has read another server. As accepted, sequence numbers determine the order.".to_owned());
     }
     if !situation.merged.is_empty() {
         let tables = list(&situation.merged);
@@ -362,8 +362,9 @@ fn later_points<'a>(
     (exit, ahead.map(|point| (point.table.clone(), point.location.clone())).collect())
 }
 
-/// DM's structure of a table, if it can be trusted. Without one, replication finds the structure from the source and its binlog.
-fn structure(table_info: &str, now: Option<&Table>) -> Option<Table> {
+/// DM's definition of a table, if it can be trusted. Without one, replication finds the table definition from the
+/// source and its binlog.
+fn table_def(table_info: &str, now: Option<&Table>) -> Option<Table> {
     let mut table = table_info::parse(table_info)?;
     let Some(now) = now else { return Some(table) };
     // Where a DDL names no charset or collation, DM assumes TiDB's default and not the source's.
@@ -436,19 +437,19 @@ fn list(names: impl IntoIterator<Item = impl ToString>) -> String {
 impl fmt::Display for ImportPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::CopyAnew { emptied } if emptied.is_empty() => {
-                f.write_str("DM stood in unit Load, and the target tables have no rows. They are copied anew.")
+            Self::CopyFromScratch { emptied } if emptied.is_empty() => {
+                f.write_str("DM was in unit Load, and the target tables have no rows. They are copied again.")
             }
-            Self::CopyAnew { emptied } => {
+            Self::CopyFromScratch { emptied } => {
                 write!(
                     f,
-                    "DM stood in unit Load. All tables are copied anew; these are EMPTIED first: {}.",
+                    "DM was in unit Load. All tables are copied again; these are EMPTIED first: {}.",
                     list(emptied)
                 )
             }
             Self::Import(import) => write!(
                 f,
-                "DM's checkpoint stands in unit Sync at [{}]. Nothing is copied again. {}",
+                "DM's checkpoint is in unit Sync at [{}]. Nothing is copied again. {}",
                 import.global.location,
                 import.notes.join(" ")
             ),

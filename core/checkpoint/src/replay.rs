@@ -65,7 +65,7 @@ impl Replay {
         }
     }
 
-    /// True when DM has executed this DDL of the table, and its structure shows it.
+    /// True when DM has executed this DDL of the table, and its definition shows it.
     pub fn has_ddl(&self, table: &TableName, end: &BinlogPosition, gtid: Option<&Gtid>) -> bool {
         self.point(table).is_some_and(|point| includes(point, end, gtid))
     }

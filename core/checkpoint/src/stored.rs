@@ -58,7 +58,7 @@ pub struct TablePoint {
     pub table: TableName,
     /// Every change of the table before it is in the target.
     pub location: Location,
-    /// The structure at that location, as JSON.
+    /// The table definition at that location, as JSON.
     pub table_info: String,
 }
 

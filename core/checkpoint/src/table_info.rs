@@ -1,7 +1,7 @@
-//! Table structures in the JSON format of DM's checkpoint, in both directions.
+//! Table definitions in the JSON format of DM's checkpoint, in both directions.
 //!
-//! Only columns and indexes are converted: they are what DM needs to decode rows and to follow a later DDL. A structure that cannot
-//! be converted gives `None`; the reader of the checkpoint then asks a server.
+//! Only columns and indexes are converted: they are what DM needs to decode rows and to follow a later DDL. A table
+//! definition that cannot be converted gives `None`; the reader of the checkpoint then asks a server.
 
 mod field_type;
 
@@ -12,7 +12,7 @@ use dm_ddl::{
 use dm_model::TableName;
 use serde_json::{Value, json};
 
-/// A key that we add and DM ignores. It tells whether a stored structure is still the current one.
+/// A key that we add and DM ignores. It tells whether a stored table definition is still the current one.
 pub const DIGEST: &str = "trailing_copy_digest";
 
 /// The `state` of a column or an index that is in use.
@@ -56,7 +56,7 @@ pub fn parse(text: &str) -> Option<Table> {
             Index { name: "PRIMARY".to_owned(), kind: IndexKind::Primary, parts, invisible: false, implicit: false },
         );
     }
-    // Structures are stored as text, so one whose text cannot be read is useless.
+    // Table definitions are stored as text, so one whose text cannot be read is useless.
     parse_create(&table.to_create_sql(&TableName::new("s", "t")), SqlMode::default()).ok().map(|(_, _, table)| table)
 }
 

@@ -19,10 +19,12 @@ const KEYS: [&str; 3] = ["password", "ssl-key-bytes", "ssl-key-base64"];
 pub fn secrets(text: &str) -> String {
     let text = &comments::hide(text);
     let Some(secrets) = parse(text) else { return hide_lines(text) };
-    let places: Option<BTreeMap<usize, Range<usize>>> =
-        secrets.iter().map(|secret| place(text, secret).map(|place| (place.start, place))).collect();
-    if let Some(places) = places {
-        return splice(text, places.into_values().map(|place| (place, HIDDEN)));
+    let byte_ranges: Option<BTreeMap<usize, Range<usize>>> = secrets
+        .iter()
+        .map(|secret| byte_range(text, secret).map(|byte_range| (byte_range.start, byte_range)))
+        .collect();
+    if let Some(byte_ranges) = byte_ranges {
+        return splice(text, byte_ranges.into_values().map(|byte_range| (byte_range, HIDDEN)));
     }
     // a secret that spans several lines, or that is an alias of a value elsewhere
     let words = secrets.iter().filter(|secret| secret.len() == 1).flatten();
@@ -36,7 +38,7 @@ pub fn replace_password(text: &str, replace: impl Fn(&str) -> String) -> Option<
     let holder: Holder<serde::de::IgnoredAny> = crate::yaml::parse(text).ok()?;
     match holder.from.or(holder.target_database).and_then(|db| db.password).filter(|word| !word.value.is_empty()) {
         Some(word) => {
-            Some(splice(text, [(place_of_word(text, &word)?, format!("'{}'", replace(&word.value)))].into_iter()))
+            Some(splice(text, [(position_of_word(text, &word)?, format!("'{}'", replace(&word.value)))].into_iter()))
         }
         None => Some(text.to_string()),
     }
@@ -46,10 +48,10 @@ pub fn replace_password(text: &str, replace: impl Fn(&str) -> String) -> Option<
 pub(crate) fn splice(text: &str, parts: impl Iterator<Item = (Range<usize>, impl AsRef<str>)>) -> String {
     let mut result = String::with_capacity(text.len());
     let mut at = 0;
-    for (place, part) in parts {
-        result.push_str(&text[at..place.start]);
+    for (byte_range, part) in parts {
+        result.push_str(&text[at..byte_range.start]);
         result.push_str(part.as_ref());
-        at = place.end;
+        at = byte_range.end;
     }
     result.push_str(&text[at..]);
     result
@@ -100,14 +102,14 @@ fn parse_as<K: DeserializeOwned>(text: &str, bytes: impl Fn(K) -> Secret) -> Opt
 }
 
 /// From the first to the last word; `None` when one of them cannot be located with certainty.
-fn place(text: &str, secret: &Secret) -> Option<Range<usize>> {
-    let places: Option<Vec<Range<usize>>> = secret.iter().map(|word| place_of_word(text, word)).collect();
-    let places = places?;
-    Some(places.first()?.start..places.last()?.end)
+fn byte_range(text: &str, secret: &Secret) -> Option<Range<usize>> {
+    let byte_ranges: Option<Vec<Range<usize>>> = secret.iter().map(|word| position_of_word(text, word)).collect();
+    let byte_ranges = byte_ranges?;
+    Some(byte_ranges.first()?.start..byte_ranges.last()?.end)
 }
 
 /// The range of a word with its quotes; `None` when it cannot be located with certainty.
-pub(crate) fn place_of_word(text: &str, word: &Spanned<String>) -> Option<Range<usize>> {
+pub(crate) fn position_of_word(text: &str, word: &Spanned<String>) -> Option<Range<usize>> {
     let span = word.defined.span();
     let start = usize::try_from(span.byte_offset()?).ok()?;
     let end = start.checked_add(usize::try_from(span.byte_len()?).ok()?)?;

@@ -1,6 +1,6 @@
 //! Which kind of event a DDL is for the binlog event filter. Rules match by this name alone, so the names are those
 //! that DM gives, even where another one would be more precise: a new column is `alter table`. The kind of a changed
-//! column depends on its structure before the change.
+//! column depends on its definition before the change.
 
 use crate::syntax::alter::{AlterClause, Change, PartitionChange};
 use crate::syntax::create_table::TableOption;
@@ -128,8 +128,8 @@ fn of_change(change: &Change, before: Option<&Table>) -> EventKind {
     match change {
         Change::AddConstraint(_) => E::ModifyConstraint,
         Change::DropColumn { .. } => E::DropColumn,
-        Change::ModifyColumn { def, place, .. } => column_change::kind(&def.column.name, def, place, before),
-        Change::ChangeColumn { old, def, place, .. } => column_change::kind(old, def, place, before),
+        Change::ModifyColumn { def, position, .. } => column_change::kind(&def.column.name, def, position, before),
+        Change::ChangeColumn { old, def, position, .. } => column_change::kind(old, def, position, before),
         Change::RenameColumn { .. } => E::RenameColumn,
         Change::SetDefault { .. } => E::ModifyDefaultValue,
         Change::DropIndex { .. } => E::DropIndex,

@@ -161,7 +161,7 @@ impl Piece {
 
     /// The table definition after a CREATE TABLE or an ALTER TABLE, and the server's implicit changes to its indexes.
     /// `None` if they cannot be computed from the definition `before` the statement and the defaults of its `schema`.
-    pub fn structure_after(
+    pub fn table_def_after(
         &self,
         before: Option<&Table>,
         schema: Option<&SchemaDefaults>,
@@ -221,10 +221,10 @@ impl Piece {
             .tables
             .iter()
             .zip(self.tables())
-            .map(|(place, (_, name))| (place.span, to(&name).to_string()))
+            .map(|(position, (_, name))| (position.span, to(&name).to_string()))
             .collect();
         let sequences = self.statement.sequences.iter().zip(self.sequences());
-        edits.extend(sequences.map(|(place, name)| (place.span, to(&name).to_string())));
+        edits.extend(sequences.map(|(position, name)| (position.span, to(&name).to_string())));
         edits.extend(engine_option::edits(&self.statement));
         edits.extend(self.reserved_name_edits());
         edits.sort_by_key(|(span, _)| (span.start, span.end));
@@ -239,7 +239,7 @@ impl Piece {
         let target = self.target();
         let mentions =
             self.statement.tables.iter().zip(self.tables()).filter(|(_, (_, name))| Some(name) == target.as_ref());
-        let edits: Vec<(Span, String)> = mentions.map(|(place, _)| (place.span, table.to_string())).collect();
+        let edits: Vec<(Span, String)> = mentions.map(|(position, _)| (position.span, table.to_string())).collect();
         self.sibling(&self.edited(&edits))
     }
 
@@ -297,8 +297,8 @@ impl Piece {
     }
 
     /// Its kinds for event filter rules, one for each clause that cannot be separated from the others, see
-    /// [`EventKind`]. `before` is the structure of [`target`](Self::target) before the piece; without it, kinds that
-    /// depend on it become less precise. Empty for statements that filters have no name for.
+    /// [`EventKind`]. `before` is the table definition of [`target`](Self::target) before the piece; without it, kinds
+    /// that depend on it become less precise. Empty for statements that filters have no name for.
     pub fn event_kinds(&self, before: Option<&Table>) -> Vec<EventKind> {
         kinds(&self.statement, before)
     }

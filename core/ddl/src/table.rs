@@ -1,4 +1,4 @@
-//! A table's structure as a value: what SHOW CREATE TABLE says, parsed. Names keep their spelling; lookups ignore
+//! A table's definition as a value: what SHOW CREATE TABLE says, parsed. Names keep their spelling; lookups ignore
 //! ASCII case, as servers do for columns and indexes.
 
 use dm_model::TableName;
@@ -29,7 +29,7 @@ pub use normalize::{DefaultValue, plain_words};
 pub use parse::parse_create;
 pub use schema_defaults::SchemaDefaults;
 
-/// A clause whose effect on the structure is not known: the structure must be read from the server again.
+/// A clause whose effect on the table definition is not known: the definition must be read from the server again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unknown;
 
@@ -44,7 +44,8 @@ pub struct Table {
     pub comment: Option<String>,
     /// The text after the column list that is not modelled (partitions, row format, …), byte-exact.
     pub tail: String,
-    /// It is stored with the text of the structure, and in the masters' state. A table without checks has no bytes for it.
+    /// It is stored with the text of the table definition, and in the masters' state. A table without checks has no
+    /// bytes for it.
     #[serde(default, skip_serializing_if = "Checks::is_none")]
     pub checks: Checks,
     /// The names of its checks, only for a table that was read from the target ([`check_names`]).
@@ -72,8 +73,8 @@ pub struct Column {
     /// left out.
     #[serde(default)]
     pub left_out: bool,
-    /// The structure is from a past place of the binlog, and nothing has shown which charset the column had there. No
-    /// row is decoded with such a structure. Only stored structures keep the mark.
+    /// The table definition is from a past place of the binlog, and nothing has shown which charset the column had
+    /// there. No row is decoded with such a table definition. Only stored definitions keep the mark.
     #[serde(skip)]
     pub charset_guessed: bool,
 }
@@ -172,7 +173,7 @@ pub struct Index {
     pub kind: IndexKind,
     pub parts: Vec<IndexPart>,
     pub invisible: bool,
-    /// The server is known to have added it for a foreign key. Only stored structures keep the mark.
+    /// The server is known to have added it for a foreign key. Only stored table definitions keep the mark.
     #[serde(skip)]
     pub implicit: bool,
 }

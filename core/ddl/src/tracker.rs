@@ -1,7 +1,7 @@
-//! The structures of the source's tables, updated by each piece of DDL. If the effect of a change is not certain, the
-//! table becomes stale and has to be read from the source again; structures are never guessed. Names keep their
+//! The definitions of the source's tables, updated by each piece of DDL. If the effect of a change is not certain, the
+//! table becomes stale and has to be read from the source again; table definitions are never guessed. Names keep their
 //! spelling, lookups follow the server's `lower_case_table_names`. After a restart the tracker is filled from stored
-//! structures with [`Tracker::put`].
+//! table definitions with [`Tracker::put`].
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ mod tests;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tracked<'a> {
     Known(&'a Table),
-    /// The table exists, its structure must be read again.
+    /// The table exists, its definition must be read again.
     Stale,
     /// Never seen, or dropped.
     Unknown,
@@ -70,12 +70,13 @@ impl Tracker {
         }
     }
 
-    /// The structure, if it is known.
+    /// The table definition, if it is known.
     pub fn table(&self, name: &TableName) -> Option<&Table> {
         self.tables.get(&self.key(name)).and_then(|entry| entry.table.as_ref())
     }
 
-    /// Stores a structure that was read from the source or from the target's records. The table is no longer stale.
+    /// Stores a table definition that was read from the source or from the target's records. The table is no longer
+    /// stale.
     pub fn put(&mut self, name: TableName, table: Table) {
         self.tables.insert(self.key(&name), TrackedTable { name, table: Some(table) });
     }
@@ -85,7 +86,7 @@ impl Tracker {
         self.tables.remove(&self.key(name));
     }
 
-    /// The table exists, but its structure is not certain any more.
+    /// The table exists, but its definition is not certain any more.
     pub fn mark_stale(&mut self, name: &TableName) {
         self.tables.insert(self.key(name), TrackedTable { name: name.clone(), table: None });
     }
@@ -105,8 +106,8 @@ impl Tracker {
     }
 
     /// Applies one piece. Returns the tables whose entry changed (created, dropped, changed, stale), so that their
-    /// structures can be stored. Empty when nothing changed, and for tables that are not known. Applying a piece twice
-    /// makes tables stale, but never wrong.
+    /// table definitions can be stored. Empty when nothing changed, and for tables that are not known. Applying a piece
+    /// twice makes tables stale, but never wrong.
     pub fn apply(&mut self, piece: &Piece) -> Vec<TableName> {
         let mut changed = self.apply_to_named(piece);
         for child in self.apply_to_children(piece) {

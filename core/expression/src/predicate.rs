@@ -1,4 +1,4 @@
-//! Compiles a parsed expression for one structure of a table: finds its columns and checks all types.
+//! Compiles a parsed expression for one definition of a table: finds its columns and checks all types.
 
 use dm_ddl::table::{DataType, Table};
 use jiff::{Timestamp, tz::TimeZone};
@@ -19,7 +19,7 @@ pub struct Expression {
     root: SyntaxNode,
 }
 
-/// An expression for the rows of one structure.
+/// An expression for the rows of one table definition.
 #[derive(Debug, Clone)]
 pub struct Predicate {
     term: Term,

@@ -63,7 +63,7 @@ impl CommittedAbove {
     }
 
     /// How many bytes [`encode`](Self::encode) gives at most while `n_waiting` transactions, among the `span` numbers above the
-    /// watermark, are not committed. This bounds how far the source's log is read ahead of a transaction that waits.
+    /// watermark, are not committed. This bounds how far the source's binlog is read ahead of a transaction that waits.
     pub fn max_bytes(n_waiting: u64, span: u64) -> u64 {
         // Between two runs at least one transaction waits. Each run is two numbers, and their sum is at most the span:
         // so only `span / 128` of them can take a second byte, and so on.

@@ -13,7 +13,7 @@
 //! owner works on the piece; a new owner begins with the intent that it found. An answer that does not match the step
 //! leaves the piece undecided: an operator has to decide, and nothing is repeated on a guess.
 
-use crate::intent::{Intent, IntentState, Observed, TableEvidence, as_row_step, judge_sent};
+use crate::intent::{Intent, IntentState, Observed, TableEvidence, as_row_step, classify_sent};
 
 /// What to execute next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,8 +26,8 @@ pub enum DdlStep<'a> {
     /// Ask whether a connection holds the intent's user lock, and only once none does, look at the table. → `Running`, `Over`;
     /// nothing where that fails. On TiDB, a job with the intent's uuid decides first. → `Running`, `Executed`, `NotExecuted`.
     Look { sent: &'a Intent },
-    /// One transaction: the intent is done, the new structure, the transaction's number. No answer changes this step:
-    /// the piece is over when the transaction is committed, and until then it is repeated.
+    /// One transaction: the intent is done, the new table definition, the transaction's number. No answer changes this
+    /// step: the piece is over when the transaction is committed, and until then it is repeated.
     Complete,
     /// Nothing: it cannot be determined whether the statement has run.
     Undecided,
@@ -123,7 +123,7 @@ impl DdlRun {
                 DdlPhase::Looking(Intent { state: IntentState::Sent, ..intent })
             }
             (DdlPhase::Looking(intent), DdlAnswer::Running) => DdlPhase::Looking(intent),
-            (DdlPhase::Looking(intent), DdlAnswer::Over(now)) => match judge_sent(&intent, &now) {
+            (DdlPhase::Looking(intent), DdlAnswer::Over(now)) => match classify_sent(&intent, &now) {
                 TableEvidence::Done => DdlPhase::Completing { seen: Some(intent) },
                 TableEvidence::Again => DdlPhase::Announcing,
                 TableEvidence::Unclear => DdlPhase::Undecided,
@@ -171,7 +171,7 @@ mod tests {
 
     fn answers() -> [DdlAnswer; 7] {
         [
-            DdlAnswer::Announced(open(DdlEffect::Structure)),
+            DdlAnswer::Announced(open(DdlEffect::TableDef)),
             DdlAnswer::Executed,
             DdlAnswer::NotExecuted,
             DdlAnswer::Unanswered,
@@ -191,7 +191,7 @@ mod tests {
     fn announced_executed_completed() {
         let mut run = DdlRun::new(None);
         assert_eq!(run.step(), DdlStep::Announce);
-        let announced = open(DdlEffect::Structure);
+        let announced = open(DdlEffect::TableDef);
         run.answer(DdlAnswer::Announced(announced.clone()));
         assert_eq!(run.step(), DdlStep::Execute { announced: &announced });
         run.answer(DdlAnswer::Executed);
@@ -224,8 +224,8 @@ mod tests {
     #[test]
     fn a_lost_answer_is_looked_after_before_anything_else() {
         for (effect, now, then) in [
-            (DdlEffect::Structure, "new", DdlStep::Complete),
-            (DdlEffect::Structure, "old", DdlStep::Announce),
+            (DdlEffect::TableDef, "new", DdlStep::Complete),
+            (DdlEffect::TableDef, "old", DdlStep::Announce),
             (DdlEffect::Repeatable, "old", DdlStep::Announce),
             (DdlEffect::Identity, "old", DdlStep::Undecided),
         ] {
@@ -245,17 +245,17 @@ mod tests {
         for (now, then) in [("new", DdlStep::Complete), ("old", DdlStep::Announce)] {
             let mut run = DdlRun::new(None);
             run.connected(1);
-            run.answer(DdlAnswer::Announced(open(DdlEffect::Structure)));
+            run.answer(DdlAnswer::Announced(open(DdlEffect::TableDef)));
             run.answer(DdlAnswer::Executed);
             run.connected(1);
             assert_eq!(run.step(), DdlStep::Complete);
             run.connected(2);
-            assert_eq!(run.step(), DdlStep::Look { sent: &intent(DdlEffect::Structure, IntentState::Sent) });
+            assert_eq!(run.step(), DdlStep::Look { sent: &intent(DdlEffect::TableDef, IntentState::Sent) });
             run.answer(DdlAnswer::Over(observed(now)));
             run.connected(2);
             assert_eq!(run.step(), then);
         }
-        let mut run = DdlRun::new(Some(intent(DdlEffect::Structure, IntentState::Done)));
+        let mut run = DdlRun::new(Some(intent(DdlEffect::TableDef, IntentState::Done)));
         run.connected(1);
         assert_eq!(run.step(), DdlStep::Complete, "the intent says that it is done");
     }
@@ -276,14 +276,14 @@ mod tests {
 
     #[test]
     fn a_new_owner_begins_where_the_intent_that_it_found_ends() {
-        let sent = intent(DdlEffect::Structure, IntentState::Sent);
+        let sent = intent(DdlEffect::TableDef, IntentState::Sent);
         for (state, step) in [
             (IntentState::Open, DdlStep::Announce),
             (IntentState::Sent, DdlStep::Look { sent: &sent }),
             (IntentState::Done, DdlStep::Complete),
             (IntentState::Skipped, DdlStep::Complete),
         ] {
-            assert_eq!(DdlRun::new(Some(intent(DdlEffect::Structure, state))).step(), step);
+            assert_eq!(DdlRun::new(Some(intent(DdlEffect::TableDef, state))).step(), step);
         }
         assert_eq!(DdlRun::new(None).step(), DdlStep::Announce);
     }

@@ -1,5 +1,5 @@
-//! Whether a source table exists at a place in the binlog. `dm_table_structure` stores it also if the structure is not
-//! known, because it decides which tables share a target.
+//! Whether a source table exists at a position in the binlog. `dm_table_structure` stores it also if the definition is
+//! not known, because it decides which tables share a target.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Existence {

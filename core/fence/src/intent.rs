@@ -2,7 +2,7 @@
 //! is interpreted afterwards.
 //!
 //! The intent's state says whether the statement ever began. If it did and its answer is lost, the table is looked at,
-//! once no connection holds the intent's user lock. If neither the structure nor the table ids give an answer, the
+//! once no connection holds the intent's user lock. If neither the definition nor the table ids give an answer, the
 //! subtask stops: repeating a swap of tables, or omitting one, would lose data.
 
 use dm_model::{BinlogPosition, Epoch, TableName};
@@ -13,22 +13,22 @@ use crate::{committed_above::SequenceNumber, stream::StreamId};
 /// The visible effect of executing the statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum DdlEffect {
-    /// It changes the structure of its table (or creates or removes it), or has no effect.
-    Structure,
-    /// It keeps the structure and may run twice: there can be no later row yet, since all of them wait for it
+    /// It changes the definition of its table (or creates or removes it), or has no effect.
+    TableDef,
+    /// It keeps the table definition and may run twice: there can be no later row yet, since all of them wait for it
     /// (TRUNCATE).
     Repeatable,
-    /// It keeps the structure, and a second run would undo the first; but the name refers to another table afterwards
-    /// (EXCHANGE PARTITION, a swap by RENAME).
+    /// It keeps the table definition, and a second run would undo the first; but the name refers to another table
+    /// afterwards (EXCHANGE PARTITION, a swap by RENAME).
     Identity,
 }
 
 impl DdlEffect {
-    pub const ALL: [Self; 3] = [Self::Structure, Self::Repeatable, Self::Identity];
+    pub const ALL: [Self; 3] = [Self::TableDef, Self::Repeatable, Self::Identity];
 
     pub fn as_str(self) -> &'static str {
         match self {
-            Self::Structure => "structure",
+            Self::TableDef => "structure",
             Self::Repeatable => "repeatable",
             Self::Identity => "identity",
         }
@@ -147,7 +147,7 @@ pub fn as_row_step(statement: &str) -> Option<&str> {
 /// What the target says about a table.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct Observed {
-    /// Hash of the structure; `None` when the object does not exist.
+    /// Hash of the table definition; `None` when the object does not exist.
     pub hash: Option<String>,
     /// The storage engine's ids of the table and its partitions; `None` where the target does not tell them.
     pub table_ids: Option<String>,
@@ -165,11 +165,11 @@ pub enum TableEvidence {
 }
 
 /// Judges a statement that was sent, by the table as it is now. Only valid once no connection holds its user lock.
-pub fn judge_sent(intent: &Intent, now: &Observed) -> TableEvidence {
+pub fn classify_sent(intent: &Intent, now: &Observed) -> TableEvidence {
     let is_changed = intent.before.hash != now.hash;
     match intent.effect {
-        DdlEffect::Structure if is_changed => TableEvidence::Done,
-        DdlEffect::Structure | DdlEffect::Repeatable => TableEvidence::Again,
+        DdlEffect::TableDef if is_changed => TableEvidence::Done,
+        DdlEffect::TableDef | DdlEffect::Repeatable => TableEvidence::Again,
         DdlEffect::Identity => match (&intent.before.table_ids, &now.table_ids) {
             (Some(before), Some(now)) if before == now => TableEvidence::Again,
             (Some(_), Some(_)) => TableEvidence::Done,
@@ -192,7 +192,7 @@ pub(crate) mod tests {
             state,
             statement: statement.to_owned(),
             target: TableName::new("d", "t"),
-            effect: DdlEffect::Structure,
+            effect: DdlEffect::TableDef,
             before: Observed::default(),
             job_floor: 0,
             gtid: None,
@@ -233,15 +233,15 @@ pub(crate) mod tests {
             gtid: None,
             position: BinlogPosition::default(),
         };
-        judge_sent(&intent, &observed(now))
+        classify_sent(&intent, &observed(now))
     }
 
     #[test]
-    fn another_structure_means_done_the_same_means_again() {
-        assert_eq!(judge(DdlEffect::Structure, (Some("a"), None), (Some("b"), None)), TableEvidence::Done);
-        assert_eq!(judge(DdlEffect::Structure, (Some("a"), None), (None, None)), TableEvidence::Done);
-        assert_eq!(judge(DdlEffect::Structure, (None, None), (Some("a"), None)), TableEvidence::Done);
-        assert_eq!(judge(DdlEffect::Structure, (Some("a"), Some("1")), (Some("a"), Some("2"))), TableEvidence::Again);
+    fn another_definition_means_done_the_same_means_again() {
+        assert_eq!(judge(DdlEffect::TableDef, (Some("a"), None), (Some("b"), None)), TableEvidence::Done);
+        assert_eq!(judge(DdlEffect::TableDef, (Some("a"), None), (None, None)), TableEvidence::Done);
+        assert_eq!(judge(DdlEffect::TableDef, (None, None), (Some("a"), None)), TableEvidence::Done);
+        assert_eq!(judge(DdlEffect::TableDef, (Some("a"), Some("1")), (Some("a"), Some("2"))), TableEvidence::Again);
     }
 
     #[test]

@@ -11,7 +11,7 @@ pub enum JobState {
     Running,
     Paused,
     RollingBack,
-    /// It took effect, and every server knows the new structure.
+    /// It took effect, and every server knows the new table definition.
     Synced,
     /// It ended, and nothing is left of it.
     RolledBack,
@@ -62,7 +62,7 @@ pub enum JobVerdict {
 }
 
 /// Judges a statement by all jobs that carry its uuid.
-pub fn judge_jobs(jobs: &[DdlJob]) -> JobVerdict {
+pub fn classify_jobs(jobs: &[DdlJob]) -> JobVerdict {
     const CANCELLED: u16 = 8214;
     if let Some(active) = jobs.iter().find(|job| !matches!(job.state, JobState::Synced | JobState::RolledBack)) {
         return JobVerdict::Active(active.clone());
@@ -90,21 +90,21 @@ mod tests {
 
     #[test]
     fn only_three_states_end_the_wait() {
-        let is_over = |state: &u32| !matches!(judge_jobs(&[job(6, None), job(*state, None)]), JobVerdict::Active(_));
+        let is_over = |state: &u32| !matches!(classify_jobs(&[job(6, None), job(*state, None)]), JobVerdict::Active(_));
         assert_eq!((0..100).filter(is_over).collect::<Vec<_>>(), [3, 5, 6]);
-        assert_eq!(judge_jobs(&[]), JobVerdict::Absent);
+        assert_eq!(classify_jobs(&[]), JobVerdict::Absent);
     }
 
     #[test]
     fn a_job_that_recovered_from_an_error_is_done() {
-        assert_eq!(judge_jobs(&[job(6, Some(9005))]), JobVerdict::Done);
+        assert_eq!(classify_jobs(&[job(6, Some(9005))]), JobVerdict::Done);
     }
 
     #[test]
     fn a_job_is_repeated_only_if_neither_data_nor_a_user_stopped_it() {
-        let by_system = |number| judge_jobs(&[DdlJob { is_stopped_by_system: true, ..job(3, Some(number)) }]);
+        let by_system = |number| classify_jobs(&[DdlJob { is_stopped_by_system: true, ..job(3, Some(number)) }]);
         assert_eq!(by_system(8214), JobVerdict::Again);
         assert!(matches!(by_system(1062), JobVerdict::Failed { number: 1062, .. }));
-        assert!(matches!(judge_jobs(&[job(5, Some(8214))]), JobVerdict::Failed { number: 8214, .. }));
+        assert!(matches!(classify_jobs(&[job(5, Some(8214))]), JobVerdict::Failed { number: 8214, .. }));
     }
 }

@@ -27,8 +27,8 @@ pub use committed_above::{CommittedAbove, CorruptCommittedAbove, SequenceNumber}
 pub use ddl::{DdlAnswer, DdlRun, DdlStep};
 pub use existence::Existence;
 pub use fallback::{Fallback, Resumption};
-pub use intent::{Continuation, DdlEffect, Intent, IntentState, Observed, TableEvidence, as_row_step, judge_sent};
-pub use job::{DdlJob, JobState, JobVerdict, judge_jobs};
+pub use intent::{Continuation, DdlEffect, Intent, IntentState, Observed, TableEvidence, as_row_step, classify_sent};
+pub use job::{DdlJob, JobState, JobVerdict, classify_jobs};
 pub use progress_row::{
     AdvanceError, Consistency, FenceUpdate, Progress, ProgressColumns, ProgressRow, Resume, Slicing, resume,
 };
@@ -36,4 +36,4 @@ pub use session::{KillMethod, RegisteredSession, ServerRun, without_ddls};
 pub use stream::StreamId;
 pub use table_progress::{ReadPoint, TableProgress};
 pub use takeover::{Claim, TakenOver, Takeover, TakeoverAnswer, TakeoverError, TakeoverStep};
-pub use verdict::{Attempt, Breach, CommitVerdict, FenceVerdict, judge_unknown_commit, judge_update};
+pub use verdict::{Attempt, Breach, CommitVerdict, FenceVerdict, classify_unknown_commit, classify_update};

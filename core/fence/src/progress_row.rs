@@ -85,7 +85,7 @@ pub struct ProgressRow {
     pub src_ts: Option<UnixMillis>,
     pub slicing: Slicing,
     /// Checksum of the last transaction's statements; `None` after a takeover and after a probe that found a lost
-    /// COMMIT not committed. What tells a batch from a probe in [`crate::judge_unknown_commit`].
+    /// COMMIT not committed. What tells a batch from a probe in [`crate::classify_unknown_commit`].
     pub batch_crc: Option<u32>,
 }
 

@@ -1,15 +1,15 @@
-//! Where the target stands in the source's history, and what a server needs to go on from there.
+//! Where the target stands in the source's history, and what a server needs to resume from there.
 
 use dm_model::{Flavor, GtidSet};
 
 use crate::{chunk::ChunkRow, progress_row::Resume};
 
-/// A place in the source's history up to which the target has changes.
+/// A position in the source's history up to which the target has changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourcePosition {
     /// The server that was read. Empty when it is not known.
     server: String,
-    /// The set of the place comes first. Empty when only file and offset are known.
+    /// The set of the position comes first. Empty when only file and offset are known.
     gtids: Vec<GtidSet>,
 }
 
@@ -24,7 +24,7 @@ pub enum Requirement<'a> {
 /// Progress that is stored beside the progress rows, by the numbers and offsets of one server.
 #[derive(Debug, Clone, Copy)]
 pub struct OtherProgress {
-    pub has_away_tables: bool,
+    pub has_detached_tables: bool,
     /// DM may have written changes after the location.
     pub has_replay: bool,
 }
@@ -62,7 +62,7 @@ impl SourcePosition {
 
 /// Whether the location alone says what is committed. Only then can its GTID set stand for the progress.
 pub fn is_all_progress(resume: &Resume, other: OtherProgress) -> bool {
-    resume.committed_above.is_empty() && !other.has_away_tables && !other.has_replay
+    resume.committed_above.is_empty() && !other.has_detached_tables && !other.has_replay
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Which changes of a table are committed while the table is away from the main stream.
+//! Which changes of a table are committed while the table is detached from the main stream.
 //!
 //! All streams give a transaction the same number. So a table can move between them: it takes the set of its committed
 //! transactions along, and its next stream applies all others.
@@ -11,7 +11,7 @@ use crate::{
     progress_row::Resume,
 };
 
-/// A place between two transactions of the source, from which a stream can read and count.
+/// A position between two transactions of the source, from which a stream can read and count.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct ReadPoint {
     /// The last transaction before it.

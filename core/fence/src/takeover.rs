@@ -167,7 +167,7 @@ pub struct Takeover {
 }
 
 impl Takeover {
-    /// Lock waits, each of about a second, before a takeover gives up and is begun anew by its caller.
+    /// Lock waits, each of about a second, before a takeover gives up and is begun again by its caller.
     pub const MAX_LOCK_TRIES: u32 = 60;
     /// Lost connections before a takeover gives up.
     pub const MAX_LOST: u32 = 10;

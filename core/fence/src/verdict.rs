@@ -82,7 +82,7 @@ impl CommitVerdict {
 }
 
 /// Judges the fence's UPDATE. `row` is the locked row read afterwards, needed only when `affected` is not 1.
-pub fn judge_update(attempt: &Attempt, affected: u64, row: Option<&ProgressRow>) -> FenceVerdict {
+pub fn classify_update(attempt: &Attempt, affected: u64, row: Option<&ProgressRow>) -> FenceVerdict {
     if affected == 1 {
         return FenceVerdict::Held;
     }
@@ -108,7 +108,7 @@ pub fn judge_update(attempt: &Attempt, affected: u64, row: Option<&ProgressRow>)
 /// and the row_version just read, with `batch_crc = NULL` iff the verdict is `NotCommitted`. The probe makes a fence still
 /// under way fail. The answer to a probe can be lost too: then read and judge again with `lost_probes` one higher. The
 /// checksum tells which of the two moved `row_version`.
-pub fn judge_unknown_commit(attempt: &Attempt, lost_probes: u64, row: Option<&ProgressRow>) -> CommitVerdict {
+pub fn classify_unknown_commit(attempt: &Attempt, lost_probes: u64, row: Option<&ProgressRow>) -> CommitVerdict {
     let Some(row) = row else {
         return CommitVerdict::Broken(Breach::RowMissing);
     };

@@ -41,7 +41,7 @@ pub const CORRUPT_META: Code = Code::new(
     Class::Checkpoint,
     Scope::Downstream,
     Level::High,
-    "The meta tables in the target were changed by hand or by a newer version. Do not edit them; restore them or start anew with --remove-meta.",
+    "The meta tables in the target were changed by hand or by a newer version. Do not edit them; restore them or start over with --remove-meta.",
 );
 /// Takeover did not succeed.
 pub const TAKEOVER: Code = Code::new(
@@ -61,7 +61,7 @@ pub const EDITED_ROW: Code = Code::new(
     Scope::Downstream,
     Level::High,
     "Someone changed what a row of `dm_applier_progress` says is in the target. Put the old values back, or make source and target \
-     equal and start anew with `start-task --remove-meta`. To go on from the row as it is now, set its `row_crc` to NULL.",
+     equal and start over with `start-task --remove-meta`. To go on from the row as it is now, set its `row_crc` to NULL.",
 );
 
 /// A DDL whose times would mean others in the target.
@@ -120,7 +120,7 @@ pub enum Error {
         source: mysql_async::Error,
     },
     #[error(
-        "a statement of {n_bytes} bytes is larger than what the target takes (`max_allowed_packet` is {limit}); it needs {}",
+        "a statement of {n_bytes} bytes is larger than the target accepts (`max_allowed_packet` is {limit}); it needs {}",
         needed_packet(.n_bytes)
     )]
     TooLarge { n_bytes: usize, limit: u64 },

@@ -12,7 +12,7 @@ pub enum FailureKind {
     Unavailable,
     /// There is no space for the statement's rows. The statement was rolled back, and somebody may free space.
     Full,
-    /// The statement does not match the data, the structure or the user's privileges.
+    /// The statement does not match the data, the table definition or the user's privileges.
     Statement,
 }
 
@@ -42,7 +42,7 @@ pub fn kind(number: u16) -> FailureKind {
     match number {
         // Lock wait timeout, deadlock, record changed since last read (MariaDB), commit conflict (Galera).
         1205 | 1213 | 1020 | 1180 | 1637 | 3572 | 1614 => FailureKind::Conflict,
-        // TiDB: write conflicts, a structure that is old, changed or changing, locks that expired.
+        // TiDB: write conflicts, a table definition that is old, changed or changing, locks that expired.
         8002 | 8005 | 8022 | 8027 | 8028 | 8229 | 8245 | 9007 => FailureKind::Conflict,
         // `max_execution_time`. TiDB: the server is out of memory, a resource group is not ready or throttled.
         3024 | 8176 | 8251 | 8252 => FailureKind::Unavailable,

@@ -210,11 +210,11 @@ mod tests {
 
     #[test]
     fn each_server_has_an_identity() {
-        let place = [("hostname", "h"), ("port", "4000")];
-        assert_eq!(facts_of("10.3.1-MariaDB", &place).server_uuid, "h:4000");
+        let position = [("hostname", "h"), ("port", "4000")];
+        assert_eq!(facts_of("10.3.1-MariaDB", &position).server_uuid, "h:4000");
         assert_eq!(facts_of("10.11.19-MariaDB", &[("server_uid", "abc")]).server_uuid, "abc");
         assert_eq!(facts_of("9.7.4", &[("server_uuid", "u-u")]).server_uuid, "u-u");
-        let tidb = facts_of("8.0.11-TiDB-v8.5.0", &[place[0], place[1], ("server_uuid", "same-on-all")]);
+        let tidb = facts_of("8.0.11-TiDB-v8.5.0", &[position[0], position[1], ("server_uuid", "same-on-all")]);
         assert!(tidb.is_tidb);
         assert_eq!(tidb.server_uuid, "h:4000");
     }

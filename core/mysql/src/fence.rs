@@ -37,7 +37,7 @@ pub use ddl::activity;
 pub use ddl::{DdlPiece, DdlSettings, RunningDdl};
 pub use outcome::ApplierOutcome;
 pub use records::{
-    chunk, current_structure, merged_table, prepared_xa, stream, structure, table_check, table_copy, table_stream,
+    chunk, current_table_def, merged_table, prepared_xa, stream, table_check, table_copy, table_def, table_stream,
     task_fact,
 };
 pub use remove_meta::remove_meta;

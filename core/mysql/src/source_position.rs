@@ -82,7 +82,7 @@ pub async fn add_own_progress(conn: &mut Conn, target: &FenceTarget, situation: 
 pub async fn is_all_progress(conn: &mut Conn, target: &FenceTarget, resume: &Resume) -> Result<bool> {
     let replay = task_fact::replay(conn, target).await?;
     let other = OtherProgress {
-        has_away_tables: !table_stream::is_empty(conn, target).await?,
+        has_detached_tables: !table_stream::is_empty(conn, target).await?,
         has_replay: replay.is_some_and(|replay| !replay.is_passed(&resume.source_uuid, &resume.location)),
     };
     Ok(source_position::is_all_progress(resume, other))

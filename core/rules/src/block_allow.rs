@@ -83,7 +83,7 @@ impl BlockAllowList {
         if self.do_dbs.is_empty() { !any(&self.ignore_dbs) } else { any(&self.do_dbs) }
     }
 
-    /// Whether the rows and the structure of a table are replicated. Tables in which a migration stores its progress
+    /// Whether the rows and the definition of a table are replicated. Tables in which a migration stores its progress
     /// never are.
     pub fn allows_table(&self, table: &TableName) -> bool {
         if !self.allows_schema(&table.schema) || table.is_migration_progress() {

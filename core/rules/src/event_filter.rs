@@ -37,7 +37,7 @@ pub struct Rule {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FilterDecision<'a> {
     Keep,
-    /// Not executed downstream. A dropped DDL still changes the tracked structure.
+    /// Not executed downstream. A dropped DDL still changes the tracked table definition.
     Drop,
     /// The task stops with error 36015; the text names the rule, and the event is the refused one.
     Error(&'a str, Option<EventName>),
@@ -126,7 +126,7 @@ impl EventFilter {
     /// Evaluates a statement whose changes cannot be separated; `events` has one entry for each. The whole statement is
     /// refused if one change is refused, else dropped if one is dropped. So an `Ignore` or `Error` rule has to name one
     /// of them, a `Do` rule all. Without events as [`judge`](Self::judge).
-    pub fn judge_together(
+    pub fn evaluate_together(
         &self,
         schema: &str,
         table: &str,
@@ -138,7 +138,7 @@ impl EventFilter {
     }
 
     /// Judges a change of rows.
-    pub fn judge_dml(&self, table: &TableName, event: EventName) -> FilterDecision<'_> {
+    pub fn evaluate_dml(&self, table: &TableName, event: EventName) -> FilterDecision<'_> {
         self.judge(&table.schema, &table.table, Some(event), None)
     }
 }

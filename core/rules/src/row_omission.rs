@@ -31,7 +31,7 @@ impl RowRules<'_> {
     /// The first kind of rule that applies, in the order of the variants. `None` if every row change is replicated.
     pub fn omission(self) -> Option<RowOmission> {
         let decisions = [EventName::Insert, EventName::Update, EventName::Delete]
-            .map(|event| self.event_filter.judge_dml(self.table, event));
+            .map(|event| self.event_filter.evaluate_dml(self.table, event));
         if decisions.contains(&FilterDecision::Drop) {
             Some(RowOmission::EventFilter)
         } else if self.has_expression_filter {

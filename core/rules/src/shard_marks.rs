@@ -31,7 +31,13 @@ impl ShardMarks {
     }
 
     /// True when the table's mark, which may be empty, selects only its own rows.
-    pub fn tell_apart(&self, router: &Router, table: &TableName, target: &TableName, others: OtherWriters<'_>) -> bool {
+    pub fn distinguish(
+        &self,
+        router: &Router,
+        table: &TableName,
+        target: &TableName,
+        others: OtherWriters<'_>,
+    ) -> bool {
         let Some(marks) = self.0.get(target) else { return false };
         let Some((mark, alike)) = marks.iter().find(|(_, tables)| tables.contains(table)) else { return false };
         let is_alone_here = marks.len() == 1 && !others.in_this_source;
@@ -79,7 +85,7 @@ mod tests {
             marks.add(table, &target, &pairs.map(|(name, value)| (name.into(), value.into())).collect::<Vec<_>>());
         }
         let others = OtherWriters { in_this_source: true, in_other_sources: None };
-        tables.map(|table| marks.tell_apart(&Router::default(), &table, &target, others))
+        tables.map(|table| marks.distinguish(&Router::default(), &table, &target, others))
     }
 
     #[test]
@@ -117,7 +123,7 @@ mod tests {
             let (id, allowed) = (SourceId::parse(other).unwrap(), block_allow::Rule::default());
             let sources = OtherSources::compile([(&id, &allowed, &routes[..])], None).unwrap();
             let others = OtherWriters { in_this_source: false, in_other_sources: Some(&sources) };
-            assert_eq!(marks.tell_apart(&router, &table, &table, others), is_apart, "{other}");
+            assert_eq!(marks.distinguish(&router, &table, &table, others), is_apart, "{other}");
         }
     }
 }

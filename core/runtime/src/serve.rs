@@ -135,7 +135,7 @@ async fn serve_within(bounds: Bounds, listener: TcpListener, router: Router, tls
                 }
             },
         };
-        let Some(place) = connections.arrive(peer.ip()) else {
+        let Some(slot) = connections.arrive(peer.ip()) else {
             n_refused += 1;
             // a flood must not fill the log
             if n_refused.is_power_of_two() {
@@ -145,14 +145,14 @@ async fn serve_within(bounds: Bounds, listener: TcpListener, router: Router, tls
         };
         prepare(&stream);
         let Ok(service) = make.call(peer).await;
-        let place = Arc::new(place);
+        let slot = Arc::new(slot);
         let (builder, watcher, kill) = (builder.clone(), graceful.watcher(), shutdown.kill.clone());
         let tls = tls.clone();
         tokio::spawn(async move {
             let mark = |name: Option<PeerName>| {
-                let place = Arc::clone(&place);
+                let slot = Arc::clone(&slot);
                 service.map_request(move |mut request: hyper::Request<Incoming>| {
-                    place.speaks();
+                    slot.speaks();
                     if let Some(name) = &name {
                         request.extensions_mut().insert(name.clone());
                     }
@@ -176,8 +176,8 @@ async fn serve_within(bounds: Bounds, listener: TcpListener, router: Router, tls
             };
             tokio::select! {
                 () = kill.cancelled() => {}
-                () = place.leave.cancelled() => debug!(%peer, "a silent connection made room for others"),
-                () = silence(&place) => debug!(%peer, limit = ?SPEAK_LIMIT, "a connection asked for nothing"),
+                () = slot.leave.cancelled() => debug!(%peer, "a silent connection made room for others"),
+                () = silence(&slot) => debug!(%peer, limit = ?SPEAK_LIMIT, "a connection asked for nothing"),
                 result = serving => if let Err(error) = result {
                     debug!(%peer, %error, "connection ended");
                 }
@@ -196,9 +196,9 @@ async fn serve_within(bounds: Bounds, listener: TcpListener, router: Router, tls
 pub struct PeerName(pub String);
 
 /// Resolves when a connection has not sent a request in time; never resolves otherwise.
-async fn silence(place: &ConnectionSlot) {
+async fn silence(slot: &ConnectionSlot) {
     tokio::time::sleep(SPEAK_LIMIT).await;
-    if place.has_spoken() {
+    if slot.has_spoken() {
         std::future::pending().await
     }
 }

@@ -1,4 +1,4 @@
-//! Writes the ALTER TABLE that leads from one structure to another, and finds out where statements lead.
+//! Writes the ALTER TABLE that leads from one definition to another, and finds out where statements lead.
 
 use dm_ddl::table::{IndexKind, Table, print};
 use dm_ddl::tracker::Tracker;
@@ -54,7 +54,7 @@ impl Alter<'_> {
                 (Definition::Index(_), _) => format!("ADD {text}"),
                 (Definition::Column(_), Some((old, _))) => format!("CHANGE COLUMN {} {text}", quote_identifier(old)),
                 (Definition::Column(it), None) if old.is_absent() => {
-                    format!("ADD COLUMN {text}{}", self.place(&it.name))
+                    format!("ADD COLUMN {text}{}", self.column_position(&it.name))
                 }
                 (Definition::Column(_), None) => format!("MODIFY COLUMN {text}"),
             });
@@ -64,7 +64,7 @@ impl Alter<'_> {
         if all.is_empty() { all } else { vec![format!("ALTER TABLE {} {}", self.target, all.join(", "))] }
     }
 
-    fn place(&self, name: &str) -> String {
+    fn column_position(&self, name: &str) -> String {
         match self.to.column(name) {
             Some((0, _)) => " FIRST".to_owned(),
             Some((at, _)) if self.to.columns[at..].iter().any(|later| self.from.column(&later.name).is_some()) => {
@@ -89,7 +89,7 @@ impl Alter<'_> {
     }
 }
 
-/// The structure after the statements. `None` if they do not fit the table, or their effect is not known.
+/// The table definition after the statements. `None` if they do not fit the table, or their effect is not known.
 pub(crate) fn follow(target: &TableName, from: &Table, statements: &[String], sql_mode: u64) -> Option<Table> {
     let mut tracker = Tracker::new(true);
     tracker.put(target.clone(), from.clone());

@@ -1,6 +1,6 @@
 //! Sorts the waiting shards into cohorts: those that make the same change, and so get the same verdict.
 //!
-//! Each distinct text and each distinct pair of structures is read once, however many shards have it.
+//! Each distinct text and each distinct pair of definitions is read once, however many shards have it.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::ddl::{AnalyzedDdl, ElementChange, Text};
 use crate::history::Ticket;
 use crate::operator::{Shard, shortened};
 
-/// What a shard has announced. Structures come with their hashes.
+/// What a shard has announced. Definitions come with their hashes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Waiter<'a> {
     pub(crate) ticket: &'a Ticket,
@@ -26,7 +26,7 @@ pub(crate) struct Waiter<'a> {
     pub(crate) has_written: bool,
 }
 
-/// Shards whose statements and structures are identical. Never empty.
+/// Shards whose statements and definitions are identical. Never empty.
 #[derive(Debug)]
 pub(crate) struct ShardClass<'a> {
     pub(crate) ddl: AnalyzedDdl,
@@ -115,9 +115,9 @@ impl ShardClass<'_> {
 
 /// In the order of the first item of each group.
 fn grouped<T, K: Ord>(items: impl IntoIterator<Item = T>, key: impl Fn(&T) -> K) -> Vec<Vec<T>> {
-    let (mut places, mut groups) = (BTreeMap::new(), Vec::<Vec<T>>::new());
+    let (mut positions, mut groups) = (BTreeMap::new(), Vec::<Vec<T>>::new());
     for item in items {
-        let at = *places.entry(key(&item)).or_insert(groups.len());
+        let at = *positions.entry(key(&item)).or_insert(groups.len());
         match groups.get_mut(at) {
             Some(group) => group.push(item),
             None => groups.push(vec![item]),

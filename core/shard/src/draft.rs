@@ -23,7 +23,7 @@ use crate::rollout::{Rollout, Writers};
 #[derive(Debug, Clone)]
 pub(crate) struct Draft<'a> {
     target: &'a TableName,
-    /// Shards that have passed are here with their new structures.
+    /// Shards that have passed are here with their new table definitions.
     pub(crate) writers: Writers<'a>,
     /// Shards whose definition is not known yet. They count as having what the target has, and as missing at every DDL.
     pub(crate) undefined: Vec<&'a Shard>,
@@ -88,7 +88,7 @@ impl<'a> Draft<'a> {
         if !self.undefined.is_empty() {
             return;
         }
-        let from = self.record.structure.clone();
+        let from = self.record.table_def.clone();
         for rollout in &mut self.record.history.rollouts {
             if forced.contains(&rollout.element) {
                 rollout.may_contract = true;
@@ -102,7 +102,7 @@ impl<'a> Draft<'a> {
                 && !needed.is_same(&current)
                 && element.covers(&current, &needed)
             {
-                element.set(&mut self.record.structure, needed, &from);
+                element.set(&mut self.record.table_def, needed, &from);
             }
         }
         self.drop_replaced_keys();
@@ -111,17 +111,17 @@ impl<'a> Draft<'a> {
 
     /// Drops the keys that have stayed only for a foreign key, if another key serves it now.
     fn drop_replaced_keys(&mut self) {
-        let Record { structure, history, .. } = &mut self.record;
+        let Record { table_def, history, .. } = &mut self.record;
         for element in history.rollouts.iter().map(|it| &it.element) {
-            let current = element.of(structure);
+            let current = element.of(table_def);
             let Some(index) = current.as_plain_index() else { continue };
-            if structure.foreign_keys.iter().any(|key| key.is_served_by(index))
+            if table_def.foreign_keys.iter().any(|key| key.is_served_by(index))
                 && self.writers.values().all(|(_, table)| element.of(table).is_absent())
             {
-                let mut rest = structure.clone();
-                element.set(&mut rest, Definition::Absent, structure);
-                if !is_missed(&current, &rest, &structure.foreign_keys) {
-                    *structure = rest;
+                let mut rest = table_def.clone();
+                element.set(&mut rest, Definition::Absent, table_def);
+                if !is_missed(&current, &rest, &table_def.foreign_keys) {
+                    *table_def = rest;
                 }
             }
         }
@@ -129,9 +129,9 @@ impl<'a> Draft<'a> {
 
     /// Ends the rollouts that all shards and the target have completed.
     pub(crate) fn settle(&mut self) {
-        let Record { structure, history, .. } = &mut self.record;
+        let Record { table_def, history, .. } = &mut self.record;
         history.rollouts.retain(|rollout| {
-            let (current, parties) = (rollout.element.of(structure), rollout.parties(&self.writers));
+            let (current, parties) = (rollout.element.of(table_def), rollout.parties(&self.writers));
             !self.undefined.is_empty() || parties.is_empty() || parties.iter().any(|it| !it.announced.is_same(&current))
         });
         history
@@ -155,13 +155,13 @@ impl<'a> Draft<'a> {
     }
 
     fn current(&self, element: &ElementKey) -> Definition {
-        element.of(&self.record.structure)
+        element.of(&self.record.table_def)
     }
 
     fn open(&mut self, element: &ElementKey) -> &mut Rollout {
         let rollouts = &mut self.record.history.rollouts;
         let at = rollouts.binary_search_by(|it| it.element.cmp(element)).unwrap_or_else(|at| {
-            rollouts.insert(at, Rollout::new(element.clone(), element.of(&self.record.structure)));
+            rollouts.insert(at, Rollout::new(element.clone(), element.of(&self.record.table_def)));
             at
         });
         &mut rollouts[at]
@@ -180,9 +180,9 @@ impl<'a> Draft<'a> {
 
     /// For a change that is no shard's DDL.
     fn generate(&mut self, from: Table, kind: DdlKind, owner: Option<&'a Shard>) {
-        let Record { structure, history, .. } = &self.record;
-        if from != *structure {
-            let alter = Alter { target: self.target, from: &from, to: structure, renames: &[] };
+        let Record { table_def, history, .. } = &self.record;
+        if from != *table_def {
+            let alter = Alter { target: self.target, from: &from, to: table_def, renames: &[] };
             let (statements, sql_mode) = alter.statements(history, history.sql_mode.unwrap_or_default() | STRICT);
             self.run = (!statements.is_empty()).then_some(TargetStatements { kind, owner, from, statements, sql_mode });
         }

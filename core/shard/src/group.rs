@@ -23,14 +23,14 @@ use self::members::{MemberActivity, MemberEntry};
 use crate::element::ElementKey;
 use crate::history::Ticket;
 use crate::operator::{LockView, Mode, Shard};
-use crate::protocol::{Execution, LockAnswer, MergedTable, Record, StructureId, Verdict};
+use crate::protocol::{Execution, LockAnswer, MergedTable, Record, TableDefId, Verdict};
 
 /// What all groups of a task share.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TaskSettings {
     pub(crate) mode: Mode,
-    /// Has every structure that a member names.
-    pub(crate) structures: BTreeMap<StructureId, Arc<Table>>,
+    /// Has every table definition that a member names.
+    pub(crate) table_defs: BTreeMap<TableDefId, Arc<Table>>,
     /// Sources without a report. Nothing is decided while there is one.
     pub(crate) silent: BTreeSet<SourceId>,
     /// Sources that were declared gone, or were taken out of the task.
@@ -60,9 +60,9 @@ struct RunningExecution {
 /// What an operator has asked for, until it is done.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 struct Orders {
-    set_aside: BTreeSet<Shard>,
+    require_copy: BTreeSet<Shard>,
     execute: BTreeSet<Ticket>,
-    /// Runs when all of `set_aside` have stopped.
+    /// Runs when all of `require_copy` have stopped.
     contract: BTreeSet<ElementKey>,
 }
 
@@ -79,12 +79,12 @@ impl Group {
         let is_changed = members != old;
         // The assumed record is the join of the definitions that were known.
         self.record.take_if(|it| it.version == 0 && members.n_undefined() < old.n_undefined());
-        // A table may be set aside and copied again between two reports.
+        // A table may be marked `NeedsCopy` and copied again between two reports.
         let still_writes = |new: &MemberEntry| {
-            new.state != MemberActivity::SetAside
+            new.state != MemberActivity::NeedsCopy
                 && (new.has_joined() || old.get(&new.shard).is_some_and(|it| !it.has_joined()))
         };
-        self.orders.set_aside.retain(|it| it.source != *source || members.get(it).is_some_and(still_writes));
+        self.orders.require_copy.retain(|it| it.source != *source || members.get(it).is_some_and(still_writes));
         self.orders.execute.retain(|it| {
             it.shard.source != *source || members.get(&it.shard).and_then(MemberEntry::ticket) == Some(it)
         });
@@ -103,7 +103,7 @@ impl Group {
         }
         for entry in &members.entries {
             let verdict = match (self.dismissal(entry), entry.ticket()) {
-                (Some(reason), _) => Verdict::SetAside { reason: reason.to_owned() },
+                (Some(reason), _) => Verdict::NeedsCopy { reason: reason.to_owned() },
                 (None, Some(ticket)) if self.has_passed(task, ticket) => Verdict::Skip { number: ticket.number },
                 (None, _) => continue,
             };
@@ -156,13 +156,13 @@ impl Group {
         task.silent.is_empty() && self.record.as_ref().is_some_and(|it| it.history.passed.contains(ticket))
     }
 
-    /// Why a member has to be set aside, until it reports that it is.
+    /// Why a member has to be marked `NeedsCopy`, until it reports that it is.
     fn dismissal(&self, entry: &MemberEntry) -> Option<&'static str> {
         let is_left_behind =
             self.record.as_ref().is_some_and(|it| it.history.left_behind.contains(&entry.shard.source));
-        if entry.state == MemberActivity::SetAside {
+        if entry.state == MemberActivity::NeedsCopy {
             None
-        } else if self.orders.set_aside.contains(&entry.shard) {
+        } else if self.orders.require_copy.contains(&entry.shard) {
             Some("An operator has ended a shard-DDL lock without this table.")
         } else if is_left_behind && entry.has_joined() {
             Some("The other shards have changed while this source was gone.")

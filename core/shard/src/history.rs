@@ -1,4 +1,4 @@
-//! What the lock has to remember about a merged table beside its structure.
+//! What the lock has to remember about a merged table beside its definition.
 //!
 //! It is stored in the target with every decision, and before any shard hears of that decision.
 
@@ -34,7 +34,7 @@ pub struct History {
 pub(crate) struct Ticket {
     pub(crate) shard: Shard,
     pub(crate) number: u64,
-    /// The start of the new structure's hash: a table that is copied again may use a number twice.
+    /// The start of the new definition's hash: a table that is copied again may use a number twice.
     pub(crate) after: String,
 }
 

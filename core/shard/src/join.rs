@@ -1,10 +1,10 @@
-//! The join of structures: a table that takes the rows of all of them, and returns them unchanged.
+//! The join of definitions: a table that takes the rows of all of them, and returns them unchanged.
 
 use dm_ddl::table::{IndexOn, Table};
 
 use crate::element::{Definition, ElementKey, is_same_key};
 
-/// No table takes the rows of two structures.
+/// No table takes the rows of two definitions.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{difference}")]
 pub struct Conflict {

@@ -26,5 +26,5 @@ pub use self::join::{Conflict, join};
 pub use self::locks::Locks;
 pub use self::operator::{DdlKind, LockView, Mode, Shard, Unlock};
 pub use self::protocol::{
-    Announcement, Execution, LockAnswer, Member, MemberState, MergedTable, Record, ShardReport, StructureId, Verdict,
+    Announcement, Execution, LockAnswer, Member, MemberState, MergedTable, Record, ShardReport, TableDefId, Verdict,
 };

@@ -24,7 +24,7 @@ pub struct Locks {
 
 impl Locks {
     pub fn new(mode: Mode) -> Self {
-        let task = TaskSettings { mode, structures: BTreeMap::new(), silent: BTreeSet::new(), gone: BTreeSet::new() };
+        let task = TaskSettings { mode, table_defs: BTreeMap::new(), silent: BTreeSet::new(), gone: BTreeSet::new() };
         Self { task, sources: BTreeMap::new(), groups: BTreeMap::new() }
     }
 
@@ -68,17 +68,18 @@ impl Locks {
             .is_none_or(|newest| *newest > stamp || (*newest == stamp && !self.task.gone.contains(source)))
     }
 
-    /// A report that comes twice or late changes nothing. One that lacks a structure makes its source count as silent.
+    /// A report that comes twice or late changes nothing. One that lacks a table definition makes its source count as
+    /// silent.
     pub fn on_report(&mut self, source: &SourceId, epoch: Epoch, report: ShardReport) {
         if self.has_report(source, epoch, report.version) {
             return;
         }
         self.sources.insert(source.clone(), Some((epoch, report.version)));
-        let was_away = self.task.silent.remove(source) | self.task.gone.remove(source);
-        for (id, table) in report.structures {
-            self.task.structures.entry(id).or_insert_with(|| Arc::new(table));
+        let was_detached = self.task.silent.remove(source) | self.task.gone.remove(source);
+        for (id, table) in report.table_defs {
+            self.task.table_defs.entry(id).or_insert_with(|| Arc::new(table));
         }
-        if !report.members.iter().all(|member| self.knows_structures(member)) {
+        if !report.members.iter().all(|member| self.knows_table_defs(member)) {
             self.task.silent.insert(source.clone());
             return self.decide_all();
         }
@@ -95,7 +96,7 @@ impl Locks {
         }
         for group in self.groups.values_mut() {
             let (members, stored) = parts.remove(group.target()).unwrap_or_default();
-            if group.on_report(source, Members::new(source, members), stored) || was_away {
+            if group.on_report(source, Members::new(source, members), stored) || was_detached {
                 group.decide(&self.task);
             }
         }
@@ -171,7 +172,7 @@ impl Locks {
         let sentences = match unlock {
             Unlock::Execute { member } => group?.execute(&self.task, member.as_ref(), loss),
             Unlock::Skip { member } => group?.skip(&self.task, member.as_ref()),
-            Unlock::TableGone(shard) => group?.set_aside(shard),
+            Unlock::TableGone(shard) => group?.require_copy(shard),
             Unlock::ForceRemove => group?.force_remove(&self.task),
             Unlock::SourceGone(source) => return self.declare_gone(source),
             Unlock::DroppingData(unlock) => return self.apply_unlock(target, unlock, DataLoss::Accepted),
@@ -189,13 +190,13 @@ impl Locks {
         self.decide_all();
         Ok(vec![
             format!("No lock of the task waits for source `{source}` any more."),
-            "If it returns, its shards of the tables that have changed meanwhile are set aside.".to_owned(),
+            "If it returns, its shards of the tables that have changed meanwhile need a new copy.".to_owned(),
         ])
     }
 
-    fn knows_structures(&self, member: &Member) -> bool {
+    fn knows_table_defs(&self, member: &Member) -> bool {
         let after = if let MemberState::Waiting(it) = &member.state { Some(&it.after) } else { None };
-        member.structure.iter().chain(after).all(|id| self.task.structures.contains_key(id))
+        member.table_def.iter().chain(after).all(|id| self.task.table_defs.contains_key(id))
     }
 
     fn decide_all(&mut self) {
@@ -206,7 +207,7 @@ impl Locks {
     fn forget_unused(&mut self) {
         self.groups.retain(|_, group| !group.is_empty());
         let mut used = BTreeSet::new();
-        used.extend(self.groups.values().flat_map(Group::structure_ids));
-        self.task.structures.retain(|id, _| used.contains(id));
+        used.extend(self.groups.values().flat_map(Group::table_def_ids));
+        self.task.table_defs.retain(|id, _| used.contains(id));
     }
 }

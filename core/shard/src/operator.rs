@@ -60,14 +60,15 @@ pub struct LockView {
 /// An operator's decision about a lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Unlock {
-    /// Changes the target now. Shards whose rows would not fit are set aside first. A refused execution is tried again.
-    /// `member` chooses among different DDLs that wait; without it, the oldest one runs.
+    /// Changes the target now. Shards whose rows would not fit are marked `NeedsCopy` first. A refused execution is
+    /// tried again. `member` chooses among different DDLs that wait; without it, the oldest one runs.
     Execute { member: Option<Shard> },
     /// Lets the member, or all that wait, go on and runs nothing: the operator has changed the target by hand.
     Skip { member: Option<Shard> },
-    /// Sets the table aside, so that nobody waits for it.
+    /// Marks the table `NeedsCopy`, so that nobody waits for it.
     TableGone(Shard),
-    /// No lock of the task waits for this source any more. If it returns, its shards of changed tables are set aside.
+    /// No lock of the task waits for this source any more. If it returns, its shards of changed tables are marked
+    /// `NeedsCopy`.
     SourceGone(SourceId),
     /// As `Skip` for all, and the lock is no longer listed even if the shards still differ.
     ForceRemove,

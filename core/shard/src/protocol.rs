@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::History;
 
-/// [`Table::hash`] of a structure.
-pub type StructureId = String;
+/// [`Table::hash`] of a definition.
+pub type TableDefId = String;
 
 /// The replicated tables of one subtask, and what it has done to their targets.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -21,7 +21,7 @@ pub struct ShardReport {
     pub version: u64,
     /// Sorted by table. A table that was dropped is not listed.
     pub members: Vec<Member>,
-    pub structures: BTreeMap<StructureId, Table>,
+    pub table_defs: BTreeMap<TableDefId, Table>,
     pub merged_tables: Vec<MergedTable>,
 }
 
@@ -30,20 +30,21 @@ pub struct ShardReport {
 pub struct Member {
     pub table: TableName,
     pub target: TableName,
-    /// The structure of the rows that it has written so far. `None` for a member that waits: it is new, and joins the
-    /// group. `None` for an active one: its definition is not known yet, so it may need all that the target has.
-    pub structure: Option<StructureId>,
+    /// The table definition of the rows that it has written so far. `None` for a member that waits: it is new, and
+    /// joins the group. `None` for an active one: its definition is not known yet, so it may need all that the target
+    /// has.
+    pub table_def: Option<TableDefId>,
     pub state: MemberState,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberState {
-    /// It writes rows, or will do so again with the same structure.
+    /// It writes rows, or will do so again with the same table definition.
     Active,
     /// All its changes before this DDL are committed, and none after it.
     Waiting(Announcement),
     /// It writes no row until it is copied again. Nobody waits for it.
-    SetAside,
+    NeedsCopy,
 }
 
 /// A DDL of a member. It is the same after every restart.
@@ -54,8 +55,8 @@ pub struct Announcement {
     /// What the event filter has kept, with the name of the target table. Empty for a table that joins its group.
     pub statements: Vec<String>,
     pub sql_mode: u64,
-    /// The member's structure after these statements.
-    pub after: StructureId,
+    /// The member's table definition after these statements.
+    pub after: TableDefId,
     /// When the source executed it.
     pub since: UnixMillis,
     /// The positions by which `binlog skip|replace|inject` can name it: the start of its event and of its transaction.
@@ -80,8 +81,8 @@ pub struct MergedTable {
 pub struct Record {
     /// Counts the executions on the table. The record with the largest one is valid.
     pub version: u64,
-    /// The structure that the target has for its shards, in the sources' terms.
-    pub structure: Table,
+    /// The definition that the target has for its shards, in the sources' terms.
+    pub table_def: Table,
     /// Only the lock reads it.
     #[serde(default)]
     pub history: History,
@@ -95,7 +96,7 @@ pub struct Execution {
     pub member: Option<TableName>,
     /// Grows when an operator wants a refused execution to be tried again.
     pub attempt: u32,
-    /// The structure before the statements, in the sources' terms.
+    /// The table definition before the statements, in the sources' terms.
     pub from: Table,
     /// In the sources' dialect, with the name of the target table. The worker translates them. There may be none.
     pub statements: Vec<String>,
@@ -112,7 +113,7 @@ pub enum Verdict {
     /// The table waits. The sentence says for what.
     Suspend { reason: String },
     /// Its rows will not fit the target. The worker stops the table until it is copied again.
-    SetAside { reason: String },
+    NeedsCopy { reason: String },
 }
 
 /// The leader's answer to a [`ShardReport`]. A member without a verdict stays as it is.

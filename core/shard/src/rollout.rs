@@ -12,7 +12,7 @@ use crate::element::{Definition, ElementKey};
 use crate::join::join_definitions;
 use crate::operator::Shard;
 
-/// The shards whose rows the target has to take, each with the hash of its structure and that structure.
+/// The shards whose rows the target has to take, each with the hash of its definition and that definition.
 pub(crate) type Writers<'a> = BTreeMap<&'a Shard, (&'a str, &'a Table)>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

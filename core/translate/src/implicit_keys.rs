@@ -23,7 +23,7 @@ impl ImplicitKeys {
 
     /// For TiDB: gives a spare name to each replaced key whose name the ALTER needs. Returns the clauses that do so.
     /// Afterwards `before` is the table that the ALTER finds.
-    pub(crate) fn set_aside(&mut self, before: &mut Table, after: &Table) -> Vec<String> {
+    pub(crate) fn require_copy(&mut self, before: &mut Table, after: &Table) -> Vec<String> {
         let mut clauses = Vec::new();
         for at in 0..self.replaced.len() {
             let key = &self.replaced[at];

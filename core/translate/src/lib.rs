@@ -2,7 +2,7 @@
 //! all use it, for every kind of target (docs/operations/translation.md).
 //!
 //! A translation may change how a table compares, indexes or stores its values, and then has a warning. It never changes
-//! the values. The result depends only on the statement, the source's structure and the [`Capabilities`] of the
+//! the values. The result depends only on the statement, the source's table definition and the [`Capabilities`] of the
 //! servers, so a worker that takes over in the middle of the steps computes the same steps.
 //!
 //! [`Translator`] is the entry point. Its stages share a read-only description of the statement (`source_ddl`) and of the

@@ -15,7 +15,7 @@ use crate::refusal::Unsupported;
 /// What is known about the table of a statement.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Subject<'a> {
-    /// Its structure in the source before the statement.
+    /// Its definition in the source before the statement.
     pub before: Option<&'a Table>,
     /// The defaults of its schema in the source.
     pub schema: Option<&'a SchemaDefaults>,
@@ -114,7 +114,8 @@ impl<'a> SourceDdl<'a> {
         Unsupported::cannot(self.servers.target.product, &what, page)
     }
 
-    /// Whether TiDB converts each value for the new type. It then builds the column's keys anew, in any collation but gbk's.
+    /// Whether TiDB converts each value for the new type. It then builds the column's keys again, in any collation but
+    /// gbk's.
     pub(crate) fn rewrites_values(&self, old: &Column, new: &Column) -> bool {
         let collations = [self.collation_before(old), self.collation_after(new)];
         let (from, to) = (self.mapping.type_in_target(self.before, old), self.mapping.type_in_target(self.after, new));
@@ -164,10 +165,10 @@ impl<'a> SourceDdl<'a> {
                 // A secondary key goes with its only column.
                 return key.parts.len() > 1 || key.kind == IndexKind::Primary;
             };
-            let is_built_anew = key.kind != IndexKind::Primary
+            let is_rebuilt = key.kind != IndexKind::Primary
                 && self.rewrites_values(old, new)
                 && !self.piece.alter_changes().any(|it| matches!(it, Change::ConvertCharset { .. }));
-            is_affected |= new.data_type == DataType::Json || (self.gets_other_collation(old, new) && !is_built_anew);
+            is_affected |= new.data_type == DataType::Json || (self.gets_other_collation(old, new) && !is_rebuilt);
             name.clone_from(&new.name);
         }
         is_affected
@@ -193,7 +194,7 @@ impl<'a> SourceDdl<'a> {
         self.after?.columns.iter().find_map(|column| self.mapping.key_collation(self.after, column))
     }
 
-    /// The columns that an ALTER puts into a key without defining them anew, with their names before it.
+    /// The columns that an ALTER puts into a key without defining them again, with their names before it.
     pub(crate) fn columns_that_join_keys(&self) -> Vec<(&'a str, &'a Column)> {
         let (Some(before), Some(after)) = (self.before, self.after) else { return Vec::new() };
         let is_defined = |name: &str| {

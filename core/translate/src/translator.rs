@@ -97,23 +97,23 @@ impl Translator {
         Ok((steps.into_iter().next().ok_or(dm_ddl::Error::Empty)?.piece, warnings))
     }
 
-    /// The structure that the target gets for a table of the source; `None` if the translation is refused.
-    pub fn structure(&self, table: &Table) -> Option<Table> {
+    /// The definition that the target gets for a table of the source; `None` if the translation is refused.
+    pub fn table_def(&self, table: &Table) -> Option<Table> {
         let (piece, _) = self.translate_create(&table.to_create_sql(&TableName::new("s", "t")), "s").ok()?;
         parse_create(piece.text(), SqlMode::default()).ok().map(|(_, _, table)| table)
     }
 
-    /// Whether an ALTER could give other rows or keys than in the source if it were translated without the source's structure.
-    /// `target`: the table that it changes there.
-    pub fn needs_structure(&self, piece: &Piece, target: &Table) -> bool {
+    /// Whether an ALTER could give other rows or keys than in the source if it were translated without the source's
+    /// definition. `target`: the table that it changes there.
+    pub fn needs_table_def(&self, piece: &Piece, target: &Table) -> bool {
         let has_unnamed = piece.added_foreign_keys().iter().any(|key| key.name.is_none());
         (self.servers.is_to_tidb() && (has_unnamed || needs_keys_added_again(piece, target)))
             || target.leaves_key_names_open(piece)
-            || self.needs_structure_for_rows(piece, target)
+            || self.needs_table_def_for_rows(piece, target)
     }
 
-    /// As [`needs_structure`](Self::needs_structure), without the keys.
-    pub fn needs_structure_for_rows(&self, piece: &Piece, target: &Table) -> bool {
+    /// As [`needs_table_def`](Self::needs_table_def), without the keys.
+    pub fn needs_table_def_for_rows(&self, piece: &Piece, target: &Table) -> bool {
         let values = ValueCheck::new(self.source_ddl(piece, None, None));
         let is_padded = |old: &str, new: &Column| {
             target.column(old).is_some_and(|(_, old)| values.padded_in_source(old, new).is_some())
@@ -172,10 +172,10 @@ impl Translator {
             .filter(|nearest| target.nearest_collation_for_keys(&own).as_ref() != Some(nearest))
     }
 
-    /// `None` if the piece numbers no rows, or if its translation checks that. Without the structure `before` it, only a new
-    /// column counts.
+    /// `None` if the piece numbers no rows, or if its translation checks that. Without the table definition `before`
+    /// it, only a new column counts.
     pub fn new_numbers(&self, piece: &Piece, before: Option<&Table>) -> Option<NewNumbers> {
-        let after = before.and_then(|_| piece.structure_after(before, None));
+        let after = before.and_then(|_| piece.table_def_after(before, None));
         Numbering::new(self.source_ddl(piece, before, after.as_ref().map(|(table, _)| table))).new_numbers()
     }
 
@@ -191,7 +191,7 @@ impl Translator {
     /// `target`: the name of a new table there, if it has another one.
     fn definition(&self, piece: &Piece, target: Option<&TableName>) -> Result<Translation, Refusal> {
         let piece = without_version_comments(piece, self.servers.target.product)?;
-        let (after, keys) = piece.structure_after(None, None).unzip();
+        let (after, keys) = piece.table_def_after(None, None).unzip();
         let ddl = self.source_ddl(&piece, None, after.as_ref());
         let (keys, mut warnings) = (ImplicitKeys::new(keys.unwrap_or_default()), BTreeSet::new());
         let mut rewrite = Rewrite::new(ddl, &mut warnings);
@@ -243,10 +243,10 @@ impl Translator {
         };
         let Some(piece) = piece else { return Ok(Translation::default()) };
         let piece = without_version_comments(&piece, self.servers.target.product)?;
-        let (after, keys) = piece.structure_after(subject.before, subject.schema).unzip();
+        let (after, keys) = piece.table_def_after(subject.before, subject.schema).unzip();
         let (mut keys, mut before) = (ImplicitKeys::new(keys.unwrap_or_default()), subject.before.cloned());
-        let set_aside = match (&mut before, &after) {
-            (Some(before), Some(after)) if self.servers.is_to_tidb() => keys.set_aside(before, after),
+        let require_copy = match (&mut before, &after) {
+            (Some(before), Some(after)) if self.servers.is_to_tidb() => keys.require_copy(before, after),
             _ => Vec::new(),
         };
         let ddl = self.source_ddl(&piece, before.as_ref(), after.as_ref());
@@ -258,7 +258,8 @@ impl Translator {
         };
         let (converting, table) = (rebuild(&converted.conversions()), table_of(&piece));
         let (mut warnings, mut doubts) = (BTreeSet::new(), Vec::new());
-        let planned = AlterPlanner::new(ddl, &keys, &mut warnings, &mut doubts).alter_table(subject.target, set_aside);
+        let planned =
+            AlterPlanner::new(ddl, &keys, &mut warnings, &mut doubts).alter_table(subject.target, require_copy);
         let doubts: Vec<Doubt> = ValueCheck::new(ddl).doubt().into_iter().chain(doubts).collect();
         let (texts, last_doubt) = match planned {
             Ok(texts) => (texts, converted.conversion_check()),

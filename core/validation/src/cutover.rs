@@ -1,5 +1,5 @@
 //! The rules of the cutover that are not about comparing rows.
 
 pub mod counter;
-pub mod way_back;
+pub mod rollback_plan;
 pub mod writes;

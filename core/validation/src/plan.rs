@@ -19,7 +19,7 @@ const SHOWN_RANGES: usize = 10;
 #[derive(Debug, Clone)]
 pub struct ComparisonSide {
     pub name: TableName,
-    pub structure: Table,
+    pub table_def: Table,
     /// The columns that the route of a source table fills in the target, with their values.
     pub extracted: Vec<(String, String)>,
     pub is_tidb: bool,
@@ -74,7 +74,7 @@ impl ComparisonPlan {
                 let (expression, form) = side.field(name, &target.column(name)?.data_type)?;
                 Some((expression, if json_columns.contains(name) { NormalForm::Json } else { form }))
             });
-            Some(Scan::new(&side.name, &side.structure, fields.collect::<Option<_>>()?, range_field))
+            Some(Scan::new(&side.name, &side.table_def, fields.collect::<Option<_>>()?, range_field))
         };
         Some(Self {
             sources: sources.iter().map(scan).collect::<Option<_>>()?,
@@ -109,7 +109,7 @@ impl ComparisonPlan {
 
 impl ComparisonSide {
     fn column(&self, name: &str) -> Option<&Column> {
-        self.structure.column(name).map(|(_, column)| column)
+        self.table_def.column(name).map(|(_, column)| column)
     }
 
     fn extracted_value(&self, name: &str) -> Option<&str> {
@@ -117,12 +117,12 @@ impl ComparisonSide {
     }
 
     fn column_names(&self) -> impl Iterator<Item = &str> {
-        let own = self.structure.columns.iter().map(|column| column.name.as_str());
+        let own = self.table_def.columns.iter().map(|column| column.name.as_str());
         own.chain(self.extracted.iter().map(|(name, _)| name.as_str()))
     }
 
     fn key_names(&self) -> impl Iterator<Item = &str> {
-        self.structure.identity().into_iter().flatten().map(|at| self.structure.columns[at].name.as_str())
+        self.table_def.identity().into_iter().flatten().map(|at| self.table_def.columns[at].name.as_str())
     }
 
     fn has(&self, name: &str) -> bool {
@@ -138,9 +138,9 @@ impl ComparisonSide {
         if let Some(value) = self.extracted_value(name) {
             return Some((text_literal(value), NormalForm::of(in_target)));
         }
-        let (at, column) = self.structure.column(name)?;
+        let (at, column) = self.table_def.column(name)?;
         let name = quote_identifier(&column.name);
-        let expression = match (&column.data_type, self.structure.column_charset(at)) {
+        let expression = match (&column.data_type, self.table_def.column_charset(at)) {
             // The text of a FLOAT has only six digits.
             (DataType::Float | DataType::Double, _) => format!("{name} + 0e0"),
             (DataType::Vector { .. }, _) if self.is_tidb => return Some((name, NormalForm::VectorText)),

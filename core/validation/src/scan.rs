@@ -31,11 +31,11 @@ pub struct Scan {
 impl Scan {
     pub(crate) fn new(
         table: &TableName,
-        structure: &Table,
+        table_def: &Table,
         fields: Vec<(String, NormalForm)>,
         range_field: Option<usize>,
     ) -> Self {
-        Self { table: table.clone(), fields, range_field, chunk_column: chunk_column(structure).cloned() }
+        Self { table: table.clone(), fields, range_field, chunk_column: chunk_column(table_def).cloned() }
     }
 
     /// The query for the end of the chunk that begins after `lower`. It finds no row if that is the last chunk.

@@ -37,20 +37,21 @@ pub(super) async fn run(globals: &Globals, args: BackupArgs) -> Result<CommandOu
 struct PartialFile {
     file: File,
     path: PathBuf,
-    place: PathBuf,
+    destination: PathBuf,
     hash: Sha256,
     n_bytes: u64,
 }
 
 impl PartialFile {
-    fn create(place: &Path) -> Result<Self> {
-        let name = place.file_name().with_context(|| format!("{} is not a file's name", place.display()))?;
+    fn create(destination: &Path) -> Result<Self> {
+        let name =
+            destination.file_name().with_context(|| format!("{} is not a file's name", destination.display()))?;
         let mut part = name.to_owned();
         part.push(".part");
-        let path = place.with_file_name(part);
+        let path = destination.with_file_name(part);
         let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path);
         let file = file.with_context(|| format!("can't write {}", path.display()))?;
-        Ok(Self { file, path, place: place.to_owned(), hash: Sha256::new(), n_bytes: 0 })
+        Ok(Self { file, path, destination: destination.to_owned(), hash: Sha256::new(), n_bytes: 0 })
     }
 
     fn write(&mut self, data: &[u8]) -> Result<()> {
@@ -69,11 +70,11 @@ impl PartialFile {
         }
         let written = || {
             self.file.sync_all()?;
-            fs::rename(&self.path, &self.place)?;
-            let folder = self.place.parent().filter(|folder| !folder.as_os_str().is_empty());
+            fs::rename(&self.path, &self.destination)?;
+            let folder = self.destination.parent().filter(|folder| !folder.as_os_str().is_empty());
             File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
         };
-        written().with_context(|| format!("can't write {}", self.place.display()))
+        written().with_context(|| format!("can't write {}", self.destination.display()))
     }
 }
 
@@ -97,20 +98,20 @@ mod tests {
     fn a_file_appears_whole_or_not_at_all() {
         use std::os::unix::fs::PermissionsExt;
         let folder = tempfile::tempdir().unwrap();
-        let place = folder.path().join("b");
-        fs::write(&place, "old").unwrap();
+        let destination = folder.path().join("b");
+        fs::write(&destination, "old").unwrap();
         for (written, announced) in [(&b"ne"[..], info(b"new")), (b"nex", info(b"new"))] {
-            let mut part = PartialFile::create(&place).unwrap();
+            let mut part = PartialFile::create(&destination).unwrap();
             part.write(written).unwrap();
             assert!(part.finish(&announced).is_err());
-            assert_eq!(fs::read(&place).unwrap(), b"old");
+            assert_eq!(fs::read(&destination).unwrap(), b"old");
         }
-        let mut part = PartialFile::create(&place).unwrap();
+        let mut part = PartialFile::create(&destination).unwrap();
         part.write(b"n").unwrap();
         part.write(b"ew").unwrap();
         part.finish(&info(b"new")).unwrap();
-        assert_eq!(fs::read(&place).unwrap(), b"new");
-        assert_eq!(fs::metadata(&place).unwrap().permissions().mode() & 0o777, 0o600);
+        assert_eq!(fs::read(&destination).unwrap(), b"new");
+        assert_eq!(fs::metadata(&destination).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
     }
 }

@@ -16,8 +16,8 @@ pub(super) async fn run(globals: &Globals, command: BinlogSchema) -> Result<Comm
         BinlogSchema::List { task, database, table } => {
             (SchemaOp::GetSchema, task, database.unwrap_or_default(), table.unwrap_or_default())
         }
-        BinlogSchema::Update { task, database, table, structure } => {
-            match (structure.file, structure.from_source, structure.from_target) {
+        BinlogSchema::Update { task, database, table, table_def } => {
+            match (table_def.file, table_def.from_source, table_def.from_target) {
                 (Some(file), false, false) => request.schema = files::read(&file)?,
                 (None, true, false) => request.from_source = true,
                 (None, false, true) => request.from_target = true,
@@ -33,10 +33,10 @@ pub(super) async fn run(globals: &Globals, command: BinlogSchema) -> Result<Comm
 }
 
 pub(super) async fn operate_schema(globals: &Globals, args: OperateSchema) -> Result<CommandOutput> {
-    let OperateSchema { operation, task, database, table, structure } = args;
+    let OperateSchema { operation, task, database, table, table_def } = args;
     let command = match operation.as_str() {
         "get" => BinlogSchema::List { task, database: Some(database), table: Some(table) },
-        "set" => BinlogSchema::Update { task, database, table, structure },
+        "set" => BinlogSchema::Update { task, database, table, table_def },
         "remove" => BinlogSchema::Delete { task, database, table },
         other => bail!("invalid operate '{other}' on schema: use get, set or remove"),
     };

@@ -6,9 +6,9 @@ use indicatif::HumanCount;
 use super::layout::{bad, good, list, notable, page, table};
 
 pub(crate) fn render(report: &CutoverReport) -> String {
-    let way_back = report.way_back.clone().unwrap_or_default();
+    let rollback_plan = report.rollback_plan.clone().unwrap_or_default();
     let sources = report.sources.iter().map(|it| format!("source {}: {} {}", it.source, it.binlog, it.binlog_gtid));
-    let target = Some(&way_back.target_position).filter(|it| !it.is_empty()).map(|it| format!("target: {it}"));
+    let target = Some(&rollback_plan.target_position).filter(|it| !it.is_empty()).map(|it| format!("target: {it}"));
     let duration = format!("The comparison took {} s.", report.comparison_seconds);
     page([
         table(["TABLE", "RESULT", "SOURCE ROWS", "TARGET ROWS", "NOTE"], report.tables.iter().map(row)),
@@ -18,8 +18,8 @@ pub(crate) fn render(report: &CutoverReport) -> String {
         list("Missing objects", &report.missing_objects),
         list("Warnings", report.warnings.iter().map(notable)),
         list("Next steps", &report.next_steps),
-        list("Way back", &way_back.steps),
-        way_back.task_file.clone(),
+        list("Rollback", &rollback_plan.steps),
+        rollback_plan.task_file.clone(),
         list(
             "Obstacles",
             report.obstacles.iter().map(|it| format!("{} ({})\n{}", bad(&it.msg), it.code, it.workaround)),

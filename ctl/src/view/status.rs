@@ -14,7 +14,7 @@ pub(crate) fn render(response: &QueryStatusListResponse) -> String {
         return "There are no sources yet; `operate-source create` adds one.".to_owned();
     }
     let (mut rows, mut errors, mut notes) = (Vec::new(), Vec::new(), Vec::new());
-    let mut away = Vec::new();
+    let mut detached = Vec::new();
     for one in &response.sources {
         let source = one.source_status.clone().unwrap_or_default();
         errors.extend(errors_of(&source.source, source.result.as_ref()));
@@ -24,14 +24,14 @@ pub(crate) fn render(response: &QueryStatusListResponse) -> String {
             rows.push(row(&source, subtask));
             errors.extend(errors_of(&name, subtask.result.as_ref()));
             if let Some(Status::Sync(sync)) = &subtask.status {
-                away.extend(away_tables(sync).map(|text| format!("{name}: {text}")));
+                detached.extend(detached_tables(sync).map(|text| format!("{name}: {text}")));
             }
             notes.extend(notes_of(subtask).into_iter().map(|note| format!("{name}: {note}")));
         }
     }
     rows.sort();
     let rows = table(["TASK", "SOURCE", "WORKER", "STAGE", "UNIT", "LAG", "PROGRESS"], rows);
-    page([rows, list("Errors", errors), list("Tables that are away", away), list("Notes", notes), response.msg.clone()])
+    page([rows, list("Errors", errors), list("Detached tables", detached), list("Notes", notes), response.msg.clone()])
 }
 
 fn row(source: &SourceStatus, subtask: &SubTaskStatus) -> [String; 7] {
@@ -73,13 +73,14 @@ fn errors_of(whose: &str, result: Option<&ProcessResult>) -> Vec<String> {
     errors.collect()
 }
 
-fn away_tables(sync: &SyncStatus) -> impl Iterator<Item = String> {
-    let shown = sync.away_tables.iter().map(|away| {
-        let first = format!("{} is {} since {}", away.table, notable(away.state().as_str_name()), away.since);
-        let lines = [&first].into_iter().chain(&away.dd_ls).chain([&away.reason, &away.command]);
+fn detached_tables(sync: &SyncStatus) -> impl Iterator<Item = String> {
+    let shown = sync.detached_tables.iter().map(|detached| {
+        let first =
+            format!("{} is {} since {}", detached.table, notable(detached.state().as_str_name()), detached.since);
+        let lines = [&first].into_iter().chain(&detached.dd_ls).chain([&detached.reason, &detached.command]);
         lines.filter(|line| !line.is_empty()).cloned().collect::<Vec<_>>().join("\n")
     });
-    let n_more = usize::try_from(sync.away_table_count).unwrap_or(0).saturating_sub(sync.away_tables.len());
+    let n_more = usize::try_from(sync.detached_table_count).unwrap_or(0).saturating_sub(sync.detached_tables.len());
     shown.chain((n_more > 0).then(|| format!("{n_more} more")))
 }
 

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     columns::{self, Mapping},
-    log::Place,
+    log::LogPosition,
     overlap::Fate,
     rows::{Entry, KnownRow, Rows},
     source::ExpectedChange,
@@ -32,11 +32,11 @@ pub(crate) struct Ground<'a> {
     pub(crate) tables: &'a mut Tables,
     /// The rows of the target.
     pub(crate) rows: &'a mut Rows,
-    /// The places of copies, as [`Entry::copied`] counts them.
-    pub(crate) copy_places: &'a [(u64, Place)],
+    /// The positions of copies, as [`Entry::copied`] counts them.
+    pub(crate) copy_positions: &'a [(u64, LogPosition)],
     /// Rows may be written by REPLACE. Then the row before a change is not compared.
     pub(crate) is_safe: bool,
-    pub(crate) at: &'a Place,
+    pub(crate) at: &'a LogPosition,
     pub(crate) verdict: &'a mut ProofResult,
 }
 
@@ -277,8 +277,8 @@ pub(crate) fn fate(subtask: &Subtask, wanted: &ExpectedChange, entry: Option<Ent
         let whole = subtask.held_whole(subtask.source.table(wanted.source_table), wanted.step.table);
         return if whole.is_some_and(|newest| wanted.end <= *newest) { Fate::Left } else { Fate::Made };
     }
-    let copied = entry.and_then(|entry| ground.copy_places.get((entry.copied as usize).checked_sub(1)?));
-    let copied = copied.filter(|(of, _)| *of == subtask.index).map(|(_, place)| place);
+    let copied = entry.and_then(|entry| ground.copy_positions.get((entry.copied as usize).checked_sub(1)?));
+    let copied = copied.filter(|(of, _)| *of == subtask.index).map(|(_, position)| position);
     let is_coupled = ground.tables.facts(wanted.step.table).is_coupled;
     subtask.held(subtask.source.table(wanted.source_table), wanted.step.table, is_coupled).fate(&wanted.end, copied)
 }

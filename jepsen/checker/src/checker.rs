@@ -14,7 +14,7 @@ use crate::{
     copy::{self, Marked},
     ddl::Ddls,
     due,
-    log::{Log, Place},
+    log::{Log, LogPosition},
     meta::{self, IntentImage, IntentState},
     rows::{KnownRow, Rows},
     source::{Rules, Source},
@@ -81,10 +81,10 @@ struct Checker {
     rows: Rows,
     subtasks: BTreeMap<(String, String), Subtask>,
     ddls: Ddls,
-    /// The places of copies, each with the number of its subtask.
-    copy_places: Vec<(u64, Place)>,
+    /// The positions of copies, each with the number of its subtask.
+    copy_positions: Vec<(u64, LogPosition)>,
     /// Where a table was first written without a fence.
-    unfenced: BTreeMap<TableId, Place>,
+    unfenced: BTreeMap<TableId, LogPosition>,
     /// Tables that are written by transactions or chunks.
     ours: BTreeSet<TableId>,
     verdict: ProofResult,
@@ -121,7 +121,7 @@ impl Checker {
             rows: Rows::default(),
             subtasks: subtasks.collect(),
             ddls: Ddls::default(),
-            copy_places: Vec::new(),
+            copy_positions: Vec::new(),
             unfenced: BTreeMap::new(),
             ours: BTreeSet::new(),
             verdict: ProofResult::default(),
@@ -148,7 +148,7 @@ impl Checker {
 
     fn statement(&mut self, sql: &str) {
         let is_ours = self.subtasks.values().any(|subtask| subtask.epoch > 0);
-        let at = self.reader.place().clone();
+        let at = self.reader.position().clone();
         if self.is_sharded {
             self.tables.columns.follow(sql, self.reader.schema(), self.reader.flavor());
         }
@@ -157,7 +157,7 @@ impl Checker {
     }
 
     fn transaction(&mut self, rows: Vec<Row>) -> Result<(), text::Error> {
-        let at = self.reader.place().clone();
+        let at = self.reader.position().clone();
         let sorted = self.sort(rows, &at);
         for (task, source) in sorted.moves.keys().filter(|key| !sorted.fences.iter().any(|(fenced, _)| fenced == *key))
         {
@@ -193,13 +193,13 @@ impl Checker {
             let reached = || fences.iter().filter_map(|it| Some((it.stream, it.reached.as_ref()?)));
             let copied = marked
                 .get(&key)
-                .and_then(|marked| marked.place.as_ref())
-                .map_or(0, |place| self.copy_place(&key, place));
-            let Self { subtasks, tables, rows, copy_places, verdict, is_safe, ours, .. } = self;
+                .and_then(|marked| marked.position.as_ref())
+                .map_or(0, |position| self.copy_position(&key, position));
+            let Self { subtasks, tables, rows, copy_positions, verdict, is_safe, ours, .. } = self;
             let Some(subtask) = subtasks.get_mut(&key) else { continue };
-            let mut ground = Ground { tables, rows, copy_places, is_safe: *is_safe, at: &at, verdict };
-            for (stream, (low_watermark, place)) in reached() {
-                locate(subtask, stream, *low_watermark, place, &mut ground)?;
+            let mut ground = Ground { tables, rows, copy_positions, is_safe: *is_safe, at: &at, verdict };
+            for (stream, (low_watermark, position)) in reached() {
+                locate(subtask, stream, *low_watermark, position, &mut ground)?;
             }
             let steps = std::mem::take(&mut steps);
             ours.extend(steps.iter().map(|step| step.table).filter(|_| !transactions.is_empty()));
@@ -237,18 +237,18 @@ impl Checker {
         Ok(())
     }
 
-    fn copy_place(&mut self, subtask: &(String, String), place: &Place) -> u32 {
+    fn copy_position(&mut self, subtask: &(String, String), position: &LogPosition) -> u32 {
         let index = self.subtasks.get(subtask).map_or(0, |subtask| subtask.index);
-        let is_it = |(of, known): &(u64, Place)| *of == index && known == place;
-        let at = self.copy_places.iter().position(is_it).unwrap_or_else(|| {
-            self.copy_places.push((index, place.clone()));
-            self.copy_places.len() - 1
+        let is_it = |(of, known): &(u64, LogPosition)| *of == index && known == position;
+        let at = self.copy_positions.iter().position(is_it).unwrap_or_else(|| {
+            self.copy_positions.push((index, position.clone()));
+            self.copy_positions.len() - 1
         });
         u32::try_from(at + 1).unwrap_or(u32::MAX)
     }
 
     /// Separates the rows of a transaction by kind, and reads the rows of the meta tables.
-    fn sort(&mut self, rows: Vec<Row>, at: &Place) -> Transaction {
+    fn sort(&mut self, rows: Vec<Row>, at: &LogPosition) -> Transaction {
         let mut sorted = Transaction::default();
         for row in rows {
             let name = self.reader.table(row.table);
@@ -307,11 +307,11 @@ impl Checker {
         sorted
     }
 
-    fn unreadable(&mut self, at: &Place, what: &str) {
+    fn unreadable(&mut self, at: &LogPosition, what: &str) {
         self.verdict.violation(|| format!("{at}: {what} cannot be read"));
     }
 
-    fn applier(&mut self, row: &Row, at: &Place, sorted: &mut Transaction) {
+    fn applier(&mut self, row: &Row, at: &LogPosition, sorted: &mut Transaction) {
         let before = row.before.as_ref().map(|image| meta::applier(image));
         let after = row.after.as_ref().map(|image| meta::applier(image));
         if matches!(before, Some(None)) || matches!(after, Some(None)) {
@@ -332,7 +332,7 @@ impl Checker {
         self.verdict.n_appliers += subtask.appliers.len().saturating_sub(n_before) as u64;
     }
 
-    fn table_stream(&mut self, row: &Row, at: &Place, sorted: &mut Transaction) {
+    fn table_stream(&mut self, row: &Row, at: &LogPosition, sorted: &mut Transaction) {
         let image = row.after.as_ref().or(row.before.as_ref());
         let Some((key, table, written)) = image.and_then(|image| meta::table_stream(image)) else {
             return self.unreadable(at, "the stream of a table");
@@ -346,7 +346,7 @@ impl Checker {
         }
     }
 
-    fn chunk(&mut self, row: &Row, at: &Place, sorted: &mut Transaction) {
+    fn chunk(&mut self, row: &Row, at: &LogPosition, sorted: &mut Transaction) {
         let before = row.before.as_ref().map(|image| meta::chunk(image));
         let after = row.after.as_ref().map(|image| meta::chunk(image));
         if matches!(before, Some(None)) || matches!(after, Some(None)) {
@@ -360,22 +360,22 @@ impl Checker {
         let name = after.as_ref().or(before.as_ref()).map(|row| row.table.clone());
         let target = name.and_then(|name| subtask.source.target_of(&name, &mut self.tables));
         let chunk = subtask.chunk(before, after, target, at, &mut self.verdict);
-        let Some((added, place)) = chunk else { return };
+        let Some((added, position)) = chunk else { return };
         let marked = sorted.marked.entry(key).or_default();
         marked.epoch = epoch;
         marked.n_rows += added;
-        // The part that was copied before keeps its older place. What is copied now has the newest one.
-        marked.place = marked.place.take().max(place);
+        // The part that was copied before keeps its older position. What is copied now has the newest one.
+        marked.position = marked.position.take().max(position);
         marked.tables.extend(target);
     }
 
     fn finish(&mut self) -> Result<(), text::Error> {
-        let at = self.reader.place().clone();
-        for (table, place) in self.unfenced.iter().filter(|(table, _)| self.ours.contains(table)) {
+        let at = self.reader.position().clone();
+        for (table, position) in self.unfenced.iter().filter(|(table, _)| self.ours.contains(table)) {
             let name = self.tables.name(*table);
-            self.verdict.violation(|| format!("{place}: {name} is written without a fence"));
+            self.verdict.violation(|| format!("{position}: {name} is written without a fence"));
         }
-        let Self { subtasks, tables, rows, copy_places, verdict, is_safe, tail, .. } = self;
+        let Self { subtasks, tables, rows, copy_positions, verdict, is_safe, tail, .. } = self;
         for subtask in subtasks.values_mut() {
             if subtask.appliers.is_empty() {
                 verdict.violation(|| format!("{}: the target's log has no progress row of it", subtask.name));
@@ -388,7 +388,7 @@ impl Checker {
                 continue;
             }
             subtask.source.finish(tables)?;
-            let mut ground = Ground { tables, rows, copy_places, is_safe: *is_safe, at: &at, verdict };
+            let mut ground = Ground { tables, rows, copy_positions, is_safe: *is_safe, at: &at, verdict };
             let left = subtask.source.take_changes(0..=u64::MAX, |_, _| true);
             due::missing(subtask, left, "the target is said to have it all", &mut ground);
             last_rows(subtask, &mut ground);
@@ -405,26 +405,26 @@ impl Checker {
     }
 }
 
-/// Compares the place that the row gives for `low_watermark` with the place where this transaction ends.
+/// Compares the position that the row gives for `low_watermark` with the position where this transaction ends.
 fn locate(
     subtask: &mut Subtask,
     stream: StreamId,
     low_watermark: u64,
-    place: &Place,
+    position: &LogPosition,
     ground: &mut Ground<'_>,
 ) -> Result<(), text::Error> {
     if !subtask.source.is_numbered() {
         subtask.streams.advance(stream, low_watermark);
-        return subtask.source.begin(low_watermark, place, ground.tables);
+        return subtask.source.begin(low_watermark, position, ground.tables);
     }
     if low_watermark < subtask.streams.low_watermark(stream) {
         return Ok(());
     }
-    if subtask.source.is_end_of(low_watermark, place, ground.tables)? == Some(false) {
+    if subtask.source.is_end_of(low_watermark, position, ground.tables)? == Some(false) {
         let (at, name) = (ground.at, &subtask.name);
         ground.verdict.violation(|| {
             format!(
-                "{at}: {name}: low_watermark {low_watermark} is said to end at {place}; by the source's log it does not"
+                "{at}: {name}: low_watermark {low_watermark} is said to end at {position}; by the source's binlog it does not"
             )
         });
     }
@@ -456,7 +456,7 @@ fn empty(subtask: &mut Subtask, steps: Vec<Step>, ground: &mut Ground<'_>) {
     }
 }
 
-/// Compares the last row of every key that the source's log contains.
+/// Compares the last row of every key that the source's binlog contains.
 fn last_rows(subtask: &Subtask, ground: &mut Ground<'_>) {
     let other_columns = subtask.source.differing_targets(ground.tables);
     let mut differing: BTreeMap<TableId, u64> = BTreeMap::new();
@@ -481,7 +481,7 @@ fn last_rows(subtask: &Subtask, ground: &mut Ground<'_>) {
     for (table, n) in differing {
         let (at, name) = (ground.at, ground.tables.name(table).clone());
         ground.verdict.violation(|| {
-            format!("{at}: {}: at the end {n} rows of {name} are not what the source's log made them", subtask.name)
+            format!("{at}: {}: at the end {n} rows of {name} are not what the source's binlog made them", subtask.name)
         });
     }
 }

@@ -1,14 +1,14 @@
 //! The rows of the full copy: transactions that also write a chunk checkpoint.
 //!
 //! Checks that rows are written to the tables to which they are routed, as many as the checkpoint says, under its epoch,
-//! and that a finished chunk is not copied again. If the source's log begins early enough, each row must be what the
+//! and that a finished chunk is not copied again. If the source's binlog begins early enough, each row must be what the
 //! source had at the position at which the chunk was read. Other rows are counted as not confirmed.
 
 use std::collections::BTreeSet;
 
 use crate::{
     apply::{Ground, observe},
-    log::Place,
+    log::LogPosition,
     rows::{Entry, KnownRow},
     subtask::Subtask,
     tables::{Step, TableId, hash},
@@ -22,7 +22,7 @@ pub(crate) struct Marked {
     pub(crate) tables: BTreeSet<TableId>,
     pub(crate) n_rows: i128,
     pub(crate) epoch: Option<u64>,
-    pub(crate) place: Option<Place>,
+    pub(crate) position: Option<LogPosition>,
 }
 
 pub(crate) fn copy(
@@ -33,10 +33,10 @@ pub(crate) fn copy(
     ground: &mut Ground<'_>,
 ) -> Result<(), text::Error> {
     let at = ground.at;
-    if let Some(place) = &marked.place {
-        subtask.source.copied_at(place, ground.tables)?;
+    if let Some(position) = &marked.position {
+        subtask.source.copied_at(position, ground.tables)?;
     }
-    let is_at_place = marked.place.as_ref().is_some_and(|place| subtask.source.taken() <= place);
+    let is_at_position = marked.position.as_ref().is_some_and(|position| subtask.source.taken() <= position);
     // The log shows a REPLACE as a delete and an insert, or as an update. This update may be of another row that had a
     // value of the other key. So only the new rows are counted.
     let n_rows: i128 = steps.iter().map(|step| i128::from(step.after.is_some())).sum();
@@ -72,15 +72,18 @@ pub(crate) fn copy(
         taken.remove(&(step.table, key));
         ground.rows.settle(step.table, key);
         let row = hash(image);
-        let there = subtask.source.rows.get(step.table, key).map(|entry| entry.row).filter(|_| is_at_place);
+        let there = subtask.source.rows.get(step.table, key).map(|entry| entry.row).filter(|_| is_at_position);
         match there {
             Some(KnownRow::Is(_)) if other_columns.contains(&step.table) => {}
             Some(KnownRow::Is(known)) if known == row => ground.verdict.n_confirmed += 1,
             Some(KnownRow::Is(_) | KnownRow::Absent) => {
                 let what = ground.tables.describe(step.table, image);
-                let place = marked.place.clone().unwrap_or_default();
+                let position = marked.position.clone().unwrap_or_default();
                 ground.verdict.violation(|| {
-                    format!("{at}: {}: copied {what}, which the source did not have like this at {place}", subtask.name)
+                    format!(
+                        "{at}: {}: copied {what}, which the source did not have like this at {position}",
+                        subtask.name
+                    )
                 });
             }
             Some(KnownRow::Present) | None => {}

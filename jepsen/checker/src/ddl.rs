@@ -10,7 +10,7 @@ use dm_fence::{DdlEffect, StreamId};
 use dm_model::TableName;
 
 use crate::{
-    log::Place,
+    log::LogPosition,
     meta::{IntentImage, IntentState},
     rows::Rows,
     statement::{Effect, effect, first_word, is_ddl, names},
@@ -28,11 +28,11 @@ struct Open {
 
 impl Open {
     /// The intent was announced again. The statement may then run again if it was not executed, or if repeating it has
-    /// no effect: it only removes rows, or the table still has the structure that it had before the first run.
+    /// no effect: it only removes rows, or the table still has the definition that it had before the first run.
     fn renew(&mut self, intent: IntentImage) {
         let is_harmless = match intent.effect {
             DdlEffect::Repeatable => true,
-            DdlEffect::Structure => intent.hash == self.intent.hash,
+            DdlEffect::TableDef => intent.hash == self.intent.hash,
             DdlEffect::Identity => false,
         };
         self.is_over &= !is_harmless && intent.statement == self.intent.statement;
@@ -56,7 +56,7 @@ pub(crate) struct Ddls {
 
 impl Ddls {
     /// Processes a change of an intent's row.
-    pub(crate) fn intent(&mut self, after: Option<IntentImage>, at: &Place, verdict: &mut ProofResult) {
+    pub(crate) fn intent(&mut self, after: Option<IntentImage>, at: &LogPosition, verdict: &mut ProofResult) {
         let Some(intent) = after else { return };
         let key = (intent.task.clone(), intent.source.clone(), intent.transaction, intent.piece);
         match intent.state {
@@ -103,7 +103,7 @@ impl Ddls {
     pub(crate) fn statement(
         &mut self,
         sql: &str,
-        at: &Place,
+        at: &LogPosition,
         is_ours: bool,
         meta_schema: &str,
         tables: &Tables,
@@ -162,7 +162,7 @@ impl Ddls {
         }
         for (table, name) in tables.known() {
             match effect(sql) {
-                Effect::Structure if names(sql, &name.table) => rows.forget(table),
+                Effect::TableDef if names(sql, &name.table) => rows.forget(table),
                 Effect::Rows if names(sql, &name.table) => {
                     if ["DROP", "TRUNCATE"].iter().any(|word| verb.eq_ignore_ascii_case(word)) {
                         rows.clear(table);
@@ -171,7 +171,7 @@ impl Ddls {
                     }
                 }
                 Effect::Schema if names(sql, &name.schema) => rows.clear(table),
-                Effect::Structure | Effect::Rows | Effect::Schema => {}
+                Effect::TableDef | Effect::Rows | Effect::Schema => {}
             }
         }
     }

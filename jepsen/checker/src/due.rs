@@ -27,7 +27,9 @@ pub(crate) fn commit(
     let at = ground.at;
     ground.verdict.n_transactions += u64::from(stream == StreamId::MAIN);
     if !subtask.source.reach(number, ground.tables)? {
-        ground.verdict.violation(|| format!("{at}: {}: transaction {number} is not in the source's log", subtask.name));
+        ground
+            .verdict
+            .violation(|| format!("{at}: {}: transaction {number} is not in the source's binlog", subtask.name));
         return Ok(Vec::new());
     }
     if subtask.is_committed(stream, number) {
@@ -74,7 +76,7 @@ pub(crate) fn cover(
     let (at, before) = (ground.at, subtask.streams.low_watermark(stream));
     if !subtask.source.reach(low_watermark, ground.tables)? {
         ground.verdict.violation(|| {
-            format!("{at}: {}: low_watermark is {low_watermark}, the source's log ends before", subtask.name)
+            format!("{at}: {}: low_watermark is {low_watermark}, the source's binlog ends before", subtask.name)
         });
     }
     if low_watermark > before {

@@ -3,8 +3,8 @@
 //!
 //! This crate does no I/O: it gets texts and returns a [`ProofResult`]. The texts are what the servers' own tools print
 //! (`-vv --base64-output=decode-rows`), so the proof does not depend on our own decoder. [`check`] reads the target's
-//! log once, and each source's log up to the place that the target has reached. It keeps in memory the transactions
-//! that are not committed yet, and about fifty bytes for each key that was ever written.
+//! log once, and each source's binlog up to the position that the target has reached. It keeps in memory the
+//! transactions that are not committed yet, and about fifty bytes for each key that was ever written.
 //!
 //! # What is proven
 //!
@@ -14,8 +14,8 @@
 //! - **Appliers**: each progress row is as the log left it. `row_version` increases by one. `epoch`, `low_watermark`
 //!   and the committed-above sets never go back. After a newer epoch was seen on any applier, no older one writes. A
 //!   takeover changes nothing else.
-//! - **Transactions**: the source's transactions are counted again from its log. At every `low_watermark`, the place in
-//!   the progress row must be the place where that transaction ends. Every transaction is committed once.
+//! - **Transactions**: the source's transactions are counted again from its log. At every `low_watermark`, the position
+//!   in the progress row must be the position where that transaction ends. Every transaction is committed once.
 //!   `low_watermark` never includes a transaction that has changes but was not committed.
 //! - **Changes**: the rows of a target transaction are exactly those of the source transactions that it commits, after
 //!   routing. For each key, the row before must be the source's before the first of these transactions, and the row
@@ -24,8 +24,8 @@
 //!   are counted.
 //! - **Nobody else writes**: if transactions or chunks write a table, no transaction without a progress row writes it,
 //!   and each row is as the log left it. A DDL is announced, then executed, then completed.
-//! - **The end** ([`Tail::Settled`]): every transaction of the source's log is in the target. For each key in the
-//!   source's log, the last row is equal in the target.
+//! - **The end** ([`Tail::Settled`]): every transaction of the source's binlog is in the target. For each key in the
+//!   source's binlog, the last row is equal in the target.
 //!
 //! # What is proven of streams and merged tables
 //!
@@ -42,21 +42,22 @@
 //!
 //! # What is proven of the full copy
 //!
-//! Chunks are written by transactions of their own. They may have been read at different places of the source's log.
+//! Chunks are written by transactions of their own. They may have been read at different positions of the source's
+//! binlog.
 //!
 //! - Each chunk is finished once, under the epoch of its fence, in the table to which it is routed, with as many rows
 //!   as its checkpoint says.
-//! - Each copied row is compared with the row that the source's log gives for the place of the chunk. This is not
+//! - Each copied row is compared with the row that the source's binlog gives for the position of the chunk. This is not
 //!   possible for rows that are older than the log. [`ProofResult::n_confirmed`] says how many rows were compared. The
 //!   others are checked at their next change, because its row before must be the copied one.
-//! - A change at or before the place of its key's chunk must not be applied, and a later one must be. If no chunk
-//!   contained the key, its first changes up to the newest place may be missing. The remaining ones must fit the row as
-//!   it was.
+//! - A change at or before the position of its key's chunk must not be applied, and a later one must be. If no chunk
+//!   contained the key, its first changes up to the newest position may be missing. The remaining ones must fit the row
+//!   as it was.
 //! - Sometimes a value may have moved from one chunk to another: with a second unique key, with an order that only the
-//!   server knows, or with shards of one target table. If the chunks of such a table have several places, every change
-//!   between the oldest and the newest place must be repeated. Afterwards the row must be as in the source; the row
-//!   before is not compared. Such a REPLACE may remove another row that had the same value in the other key. This row
-//!   must then have a change of its own later. After the newest place, the table is compared as any other.
+//!   server knows, or with shards of one target table. If the chunks of such a table have several positions, every
+//!   change between the oldest and the newest position must be repeated. Afterwards the row must be as in the source;
+//!   the row before is not compared. Such a REPLACE may remove another row that had the same value in the other key.
+//!   This row must then have a change of its own later. After the newest position, the table is compared as any other.
 //!
 //! # What is not proven
 //!
@@ -90,7 +91,7 @@ mod text;
 mod verdict;
 
 pub use checker::{Config, SubtaskLog, Tail, check};
-pub use log::{Log, LogFile, Place};
+pub use log::{Log, LogFile, LogPosition};
 pub use source::Rules;
 pub use tables::TableFacts;
 pub use text::Error;

@@ -1,25 +1,25 @@
-//! A server's binlog as text: its files in order, and places in them.
+//! A server's binlog as text: its files in order, and positions in them.
 //!
 //! Whoever runs the server's tool provides the text of each file. It is read once, from the beginning, line by line, so
 //! it can come from a pipe.
 
 use std::{collections::VecDeque, fmt, io};
 
-/// A place in a server's binlog: the end of an event. The files of a server have numbers with a fixed number of digits,
-/// so sorting their names gives the right order.
+/// A position in a server's binlog: the end of an event. The files of a server have numbers with a fixed number of
+/// digits, so sorting their names gives the right order.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Place {
+pub struct LogPosition {
     pub file: String,
     pub offset: u64,
 }
 
-impl Place {
+impl LogPosition {
     pub fn new(file: impl Into<String>, offset: u64) -> Self {
         Self { file: file.into(), offset }
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for LogPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.file, self.offset)
     }

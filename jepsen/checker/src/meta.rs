@@ -7,7 +7,7 @@ use dm_fence::{CommittedAbove, DdlEffect, ProgressColumns, SequenceNumber, Strea
 use dm_model::{TableName, UnixMillis};
 
 use crate::{
-    log::Place,
+    log::LogPosition,
     streams::Move,
     text::value::{unquote, unsigned},
 };
@@ -22,8 +22,8 @@ pub(crate) struct ProgressImage {
     pub(crate) epoch: u64,
     pub(crate) row_version: u64,
     pub(crate) low_watermark: u64,
-    /// The place where transaction `low_watermark` ended; `None` if this is not known yet.
-    pub(crate) place: Option<Place>,
+    /// The position where transaction `low_watermark` ended; `None` if this is not known yet.
+    pub(crate) position: Option<LogPosition>,
     pub(crate) done: CommittedAbove,
     pub(crate) source_uuid: String,
     pub(crate) slice_rows: u32,
@@ -41,7 +41,7 @@ pub(crate) struct ChunkImage {
     pub(crate) epoch: u64,
     pub(crate) state: ChunkState,
     pub(crate) n_rows: u64,
-    pub(crate) place: Option<Place>,
+    pub(crate) position: Option<LogPosition>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,7 +63,7 @@ pub(crate) struct IntentImage {
     pub(crate) statement: String,
     pub(crate) target: TableName,
     pub(crate) effect: DdlEffect,
-    /// The hash of the target's structure before the DDL; empty if the table did not exist.
+    /// The hash of the target's definition before the DDL; empty if the table did not exist.
     pub(crate) hash: String,
 }
 
@@ -116,10 +116,10 @@ impl<'a> Fields<'a> {
         }
     }
 
-    fn place(&self, file: usize, offset: usize) -> Option<Option<Place>> {
+    fn position(&self, file: usize, offset: usize) -> Option<Option<LogPosition>> {
         let file = self.text(file)?;
         let offset = self.number(offset)?;
-        Some((!file.is_empty()).then(|| Place::new(file, offset)))
+        Some((!file.is_empty()).then(|| LogPosition::new(file, offset)))
     }
 }
 
@@ -138,7 +138,7 @@ pub(crate) fn applier(image: &[u8]) -> Option<ProgressImage> {
         epoch: fields.number(6)?,
         row_version: fields.number(7)?,
         low_watermark,
-        place: fields.place(9, 10)?,
+        position: fields.position(9, 10)?,
         done: CommittedAbove::decode(&fields.bytes(12)?, SequenceNumber(low_watermark)).ok()?,
         source_uuid: fields.text(14)?,
         slice_rows: u32::try_from(fields.number(18)?).ok()?,
@@ -181,7 +181,7 @@ pub(crate) fn chunk(image: &[u8]) -> Option<ChunkImage> {
         epoch: fields.number(6)?,
         state,
         n_rows: fields.number(11)?,
-        place: fields.place(13, 14)?,
+        position: fields.position(13, 14)?,
     })
 }
 

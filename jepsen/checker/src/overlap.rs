@@ -7,13 +7,13 @@
 
 use dm_model::TableName;
 
-use crate::{log::Place, subtask::Subtask, tables::TableId};
+use crate::{log::LogPosition, subtask::Subtask, tables::TableId};
 
-/// The places at which the rows of a source table were read.
+/// The positions at which the rows of a source table were read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Bounds {
-    pub(crate) oldest: Place,
-    pub(crate) newest: Place,
+    pub(crate) oldest: LogPosition,
+    pub(crate) newest: LogPosition,
     /// The target table of these rows.
     pub(crate) target: Option<TableId>,
 }
@@ -22,16 +22,16 @@ pub(crate) struct Bounds {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Held<'a> {
     Nothing,
-    UpTo(&'a Place),
-    /// For each key, the changes up to the place of its chunk.
+    UpTo(&'a LogPosition),
+    /// For each key, the changes up to the position of its chunk.
     ByChunk {
-        oldest: &'a Place,
-        newest: &'a Place,
+        oldest: &'a LogPosition,
+        newest: &'a LogPosition,
     },
-    /// All changes up to the oldest place. Those from there to the newest place are repeated.
+    /// All changes up to the oldest position. Those from there to the newest position are repeated.
     Mixed {
-        oldest: &'a Place,
-        newest: &'a Place,
+        oldest: &'a LogPosition,
+        newest: &'a LogPosition,
     },
 }
 
@@ -48,11 +48,11 @@ pub(crate) enum Fate {
 }
 
 impl Held<'_> {
-    /// `copied`: the place where the key's row was read, if this is known.
-    pub(crate) fn fate(self, end: &Place, copied: Option<&Place>) -> Fate {
+    /// `copied`: the position where the key's row was read, if this is known.
+    pub(crate) fn fate(self, end: &LogPosition, copied: Option<&LogPosition>) -> Fate {
         let (oldest, newest) = match self {
             Self::Nothing => return Fate::Made,
-            Self::UpTo(place) => (place, place),
+            Self::UpTo(position) => (position, position),
             Self::ByChunk { oldest, newest } | Self::Mixed { oldest, newest } => (oldest, newest),
         };
         if end <= oldest {
@@ -94,9 +94,10 @@ impl Subtask {
         tables.any(|(table, _)| matches!(self.held(table, target, is_coupled), Held::Mixed { .. }))
     }
 
-    /// The place up to which the copy contains the rows of a table without a key. Such a table is read as a whole, at
-    /// one place. If all shards were read at one place, this is also the place of a table that was not copied.
-    pub(crate) fn held_whole(&self, table: &TableName, target: TableId) -> Option<&Place> {
+    /// The position up to which the copy contains the rows of a table without a key. Such a table is read as a whole,
+    /// at one position. If all shards were read at one position, this is also the position of a table that was not
+    /// copied.
+    pub(crate) fn held_whole(&self, table: &TableName, target: TableId) -> Option<&LogPosition> {
         if let Some(own) = self.copied.get(table) {
             return Some(&own.newest);
         }

@@ -1,6 +1,6 @@
 //! The known state of all rows, according to a log: for each key a hash of the row, or that it does not exist.
 //!
-//! This needs about fifty bytes for each key. After a structure change, a row is unknown until its next change.
+//! This needs about fifty bytes for each key. After a table definition change, a row is unknown until its next change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ pub(crate) struct Entry {
     pub(crate) row: KnownRow,
     /// The last transaction that changed it (of any subtask), or 0.
     pub(crate) transaction: u64,
-    /// The number of the place at which it was copied, counted from 1; 0 if it was not copied.
+    /// The number of the position at which it was copied, counted from 1; 0 if it was not copied.
     pub(crate) copied: u32,
 }
 
@@ -76,7 +76,7 @@ impl Rows {
         n_rows
     }
 
-    /// The structure has changed: the rows still exist, but with other values.
+    /// The table definition has changed: the rows still exist, but with other values.
     pub(crate) fn forget(&mut self, table: TableId) {
         for (_, entry) in self.entries.range_mut((table, Key(0))..=(table, Key(u64::MAX))) {
             if matches!(entry.row, KnownRow::Is(_)) {

@@ -1,5 +1,5 @@
-//! The source of a subtask: its binlog as numbered transactions of routed changes, and the rows at the place that was
-//! read last.
+//! The source of a subtask: its binlog as numbered transactions of routed changes, and the rows at the position that
+//! was read last.
 //!
 //! It numbers the transactions independently of the product, by exactly-once.md rule 10. Every transaction counts, and
 //! every statement outside of one, before any filter is applied. A transaction with more than `slice_rows` rows, or
@@ -21,7 +21,7 @@ use dm_rules::{
 
 use crate::{
     columns::{Columns, Names},
-    log::{Log, Place},
+    log::{Log, LogPosition},
     rows::Rows,
     statement::{Effect, effect, is_ddl, names},
     tables::{Step, TableId, Tables},
@@ -51,7 +51,7 @@ struct Change {
 #[derive(Debug)]
 pub(crate) struct ExpectedChange {
     pub(crate) transaction: u64,
-    pub(crate) end: Place,
+    pub(crate) end: LogPosition,
     pub(crate) source_table: usize,
     pub(crate) columns: Option<Names>,
     pub(crate) step: Step,
@@ -64,7 +64,7 @@ struct Transaction {
     steps: Vec<Change>,
     /// The statement, if the transaction is one.
     statement: Option<String>,
-    end: Place,
+    end: LogPosition,
 }
 
 /// The target of a source table.
@@ -107,10 +107,10 @@ pub(crate) struct Source {
     /// The number of the next transaction; `None` until the start of the stream is known.
     next: Option<u64>,
     /// The end of the last transaction that was taken.
-    taken: Place,
+    taken: LogPosition,
     /// The ends of recent transactions.
-    ends: BTreeMap<u64, Place>,
-    /// The source's rows at the place `taken`, as far as the log shows them.
+    ends: BTreeMap<u64, LogPosition>,
+    /// The source's rows at the position `taken`, as far as the log shows them.
     pub(crate) rows: Rows,
     is_recording: bool,
     /// The task has a full copy, so the log is followed from its beginning.
@@ -140,7 +140,7 @@ impl Source {
             held: VecDeque::new(),
             pending: BTreeMap::new(),
             next: None,
-            taken: Place::default(),
+            taken: LogPosition::default(),
             ends: BTreeMap::new(),
             rows: Rows::default(),
             is_recording: false,
@@ -152,7 +152,7 @@ impl Source {
         self.next.is_some()
     }
 
-    pub(crate) fn taken(&self) -> &Place {
+    pub(crate) fn taken(&self) -> &LogPosition {
         &self.taken
     }
 
@@ -196,14 +196,14 @@ impl Source {
         due
     }
 
-    /// Rows were copied at this place, so the changes up to it must lead to the copied rows.
-    pub(crate) fn copied_at(&mut self, place: &Place, tables: &mut Tables) -> Result<(), text::Error> {
+    /// Rows were copied at this position, so the changes up to it must lead to the copied rows.
+    pub(crate) fn copied_at(&mut self, position: &LogPosition, tables: &mut Tables) -> Result<(), text::Error> {
         self.is_recording = true;
-        while self.peek(tables)?.is_some_and(|transaction| transaction.end <= *place) {
+        while self.peek(tables)?.is_some_and(|transaction| transaction.end <= *position) {
             if let Some(transaction) = self.take(tables)? {
                 match self.next {
                     Some(number) => self.number(number, transaction),
-                    // After the first place, everything must be replicated.
+                    // After the first position, everything must be replicated.
                     None if self.is_copied => self.held.push_back(transaction),
                     None => {}
                 }
@@ -213,9 +213,14 @@ impl Source {
         Ok(())
     }
 
-    /// The stream begins after `place`, where transaction `low_watermark` ended.
-    pub(crate) fn begin(&mut self, low_watermark: u64, place: &Place, tables: &mut Tables) -> Result<(), text::Error> {
-        while self.held.front().is_some_and(|transaction| transaction.end <= *place) {
+    /// The stream begins after `position`, where transaction `low_watermark` ended.
+    pub(crate) fn begin(
+        &mut self,
+        low_watermark: u64,
+        position: &LogPosition,
+        tables: &mut Tables,
+    ) -> Result<(), text::Error> {
+        while self.held.front().is_some_and(|transaction| transaction.end <= *position) {
             self.held.pop_front();
         }
         self.next = Some(low_watermark + 1);
@@ -223,7 +228,7 @@ impl Source {
             self.number(number, transaction);
         }
         if self.pending.is_empty() {
-            while self.peek(tables)?.is_some_and(|transaction| transaction.end <= *place) {
+            while self.peek(tables)?.is_some_and(|transaction| transaction.end <= *position) {
                 self.take(tables)?;
             }
         }
@@ -245,12 +250,12 @@ impl Source {
         self.reach(u64::MAX, tables).map(|_| ())
     }
 
-    /// Whether transaction `low_watermark` ends at `place` or before, and the next one after it. `None` if this is not
-    /// known any more.
+    /// Whether transaction `low_watermark` ends at `position` or before, and the next one after it. `None` if this is
+    /// not known any more.
     pub(crate) fn is_end_of(
         &mut self,
         low_watermark: u64,
-        place: &Place,
+        position: &LogPosition,
         tables: &mut Tables,
     ) -> Result<Option<bool>, text::Error> {
         if !self.reach(low_watermark, tables)? {
@@ -263,8 +268,8 @@ impl Source {
             }
             None => return Ok(None),
         };
-        let ends_before = self.ends.get(&low_watermark).is_none_or(|end| end <= place);
-        Ok(Some(ends_before && next.is_none_or(|end| end > *place)))
+        let ends_before = self.ends.get(&low_watermark).is_none_or(|end| end <= position);
+        Ok(Some(ends_before && next.is_none_or(|end| end > *position)))
     }
 
     fn number(&mut self, number: u64, transaction: Transaction) {
@@ -302,10 +307,10 @@ impl Source {
             let Some(Some(route)) = route else { continue };
             let name = self.reader.table(number);
             match effect(statement) {
-                Effect::Structure if names(statement, &name.table) => self.rows.forget(route.table),
+                Effect::TableDef if names(statement, &name.table) => self.rows.forget(route.table),
                 Effect::Rows if names(statement, &name.table) => self.rows.lose(route.table),
                 Effect::Schema if names(statement, &name.schema) => self.rows.lose(route.table),
-                Effect::Structure | Effect::Rows | Effect::Schema => {}
+                Effect::TableDef | Effect::Rows | Effect::Schema => {}
             }
         }
     }
@@ -379,7 +384,7 @@ impl Source {
         self.ahead.push_back(Transaction {
             steps: std::mem::take(&mut self.steps),
             statement,
-            end: self.reader.place().clone(),
+            end: self.reader.position().clone(),
         });
     }
 
@@ -397,7 +402,7 @@ impl Source {
             (Some(_), Some(_)) => EventName::Update,
             (Some(_), None) => EventName::Delete,
         };
-        if matches!(self.rules.event_filter.judge_dml(name, kind), FilterDecision::Drop) {
+        if matches!(self.rules.event_filter.evaluate_dml(name, kind), FilterDecision::Drop) {
             return;
         }
         let extend = |image: Option<text::Image>| {

@@ -9,7 +9,7 @@ pub(crate) fn is_ddl(sql: &str) -> bool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Effect {
     /// It changes their columns.
-    Structure,
+    TableDef,
     /// It adds, removes or moves rows.
     Rows,
     /// It affects all rows of a schema.
@@ -29,9 +29,9 @@ pub(crate) fn effect(sql: &str) -> Effect {
     let deletes = second_word(sql).eq_ignore_ascii_case("IGNORE");
     if renames || deletes || !["ALTER", "CREATE"].iter().any(|word| first.eq_ignore_ascii_case(word)) {
         let is_index = second_word(sql).eq_ignore_ascii_case("INDEX");
-        return if is_index { Effect::Structure } else { Effect::Rows };
+        return if is_index { Effect::TableDef } else { Effect::Rows };
     }
-    Effect::Structure
+    Effect::TableDef
 }
 
 fn second_word(sql: &str) -> &str {

@@ -10,7 +10,7 @@ use dm_fence::{SequenceNumber, StreamId};
 use dm_model::TableName;
 
 use crate::{
-    log::Place,
+    log::LogPosition,
     meta::{ChunkImage, ChunkState, ProgressImage},
     overlap::Bounds,
     source::Source,
@@ -34,10 +34,10 @@ pub(crate) struct Subtask {
     pub(crate) earlier: BTreeSet<u64>,
     pub(crate) n_changes: u64,
     pub(crate) chunks: BTreeMap<(TableName, u64), ChunkImage>,
-    /// The places at which the chunks of a source table were read.
+    /// The positions at which the chunks of a source table were read.
     pub(crate) copied: BTreeMap<TableName, Bounds>,
-    /// The newest of these places.
-    pub(crate) newest_copy: Option<Place>,
+    /// The newest of these positions.
+    pub(crate) newest_copy: Option<LogPosition>,
     pub(crate) is_copied: bool,
 }
 
@@ -50,8 +50,8 @@ pub(crate) struct Fence {
     pub(crate) transactions: Vec<u64>,
     /// A new owner has raised the epoch of the row, or the row is a new one of the main stream.
     pub(crate) is_claim: bool,
-    /// `low_watermark` and its place, if one of them is new.
-    pub(crate) reached: Option<(u64, Place)>,
+    /// `low_watermark` and its position, if one of them is new.
+    pub(crate) reached: Option<(u64, LogPosition)>,
 }
 
 impl Subtask {
@@ -79,7 +79,7 @@ impl Subtask {
         before: Option<&ProgressImage>,
         after: Option<&ProgressImage>,
         first: Option<StreamId>,
-        at: &Place,
+        at: &LogPosition,
         verdict: &mut ProofResult,
     ) -> Option<Fence> {
         let Some(after) = after else {
@@ -90,7 +90,7 @@ impl Subtask {
         };
         let (stream, epoch) = (after.stream, after.epoch);
         let who = format!("{} stream {stream} applier {}", self.name, after.applier);
-        let reached = after.place.clone().map(|place| (after.low_watermark, place));
+        let reached = after.position.clone().map(|position| (after.low_watermark, position));
         let is_reset =
             first == Some(StreamId::CONTROL) && self.streams.is_free_catch_up(stream) && after.done.is_empty();
         if is_reset {
@@ -152,7 +152,7 @@ impl Subtask {
         Some(self.progress(before, after, &format!("{at}: {who}"), verdict))
     }
 
-    /// What a row commits. `who` names the place and the row.
+    /// What a row commits. `who` names the position and the row.
     fn progress(&self, before: &ProgressImage, after: &ProgressImage, who: &str, verdict: &mut ProofResult) -> Fence {
         if after.low_watermark < before.low_watermark {
             verdict.violation(|| {
@@ -181,8 +181,8 @@ impl Subtask {
         if is_claim && (after.done != before.done || after.low_watermark != before.low_watermark) {
             verdict.violation(|| format!("{who}: a takeover changes what is committed"));
         }
-        let is_new = (after.low_watermark, &after.place) != (before.low_watermark, &before.place);
-        let reached = after.place.clone().filter(|_| is_new).map(|place| (after.low_watermark, place));
+        let is_new = (after.low_watermark, &after.position) != (before.low_watermark, &before.position);
+        let reached = after.position.clone().filter(|_| is_new).map(|position| (after.low_watermark, position));
         Fence { stream: after.stream, epoch: after.epoch, transactions, is_claim, reached }
     }
 
@@ -199,9 +199,9 @@ impl Subtask {
         before: Option<ChunkImage>,
         after: Option<ChunkImage>,
         target: Option<TableId>,
-        at: &Place,
+        at: &LogPosition,
         verdict: &mut ProofResult,
-    ) -> Option<(i128, Option<Place>)> {
+    ) -> Option<(i128, Option<LogPosition>)> {
         let Some(after) = after else {
             if let Some(before) = before {
                 self.chunks.remove(&(before.table.clone(), before.chunk));
@@ -222,15 +222,15 @@ impl Subtask {
         verdict.n_chunks += u64::from(after.state == ChunkState::Done && !was_done);
         let writes = after.state != ChunkState::Planned;
         self.is_copied |= writes;
-        Some((added, after.place.filter(|_| writes)))
+        Some((added, after.position.filter(|_| writes)))
     }
 
     fn bounds(&mut self, table: &TableName, target: Option<TableId>) {
         let first = (table.clone(), 0);
         let of_table = self.chunks.range(first..).take_while(|((name, _), _)| name == table);
         let begun = of_table.filter(|(_, row)| row.state != ChunkState::Planned);
-        let places: Vec<&Place> = begun.filter_map(|(_, row)| row.place.as_ref()).collect();
-        match (places.iter().min(), places.iter().max()) {
+        let positions: Vec<&LogPosition> = begun.filter_map(|(_, row)| row.position.as_ref()).collect();
+        match (positions.iter().min(), positions.iter().max()) {
             (Some(oldest), Some(newest)) => {
                 let bounds = Bounds { oldest: (*oldest).clone(), newest: (*newest).clone(), target };
                 self.copied.insert(table.clone(), bounds)

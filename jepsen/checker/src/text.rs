@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, io::BufRead};
 
 use dm_model::{Flavor, TableName};
 
-use crate::log::{Log, Place};
+use crate::log::{Log, LogPosition};
 
 /// Why a text cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -49,7 +49,7 @@ pub(crate) enum Event {
     Row(Row),
     /// A statement other than BEGIN and COMMIT.
     Query(String),
-    /// XID or COMMIT. [`Reader::place`] is the end of the transaction.
+    /// XID or COMMIT. [`Reader::position`] is the end of the transaction.
     Commit,
     RolledBack,
 }
@@ -61,7 +61,7 @@ pub(crate) struct Reader {
     file: Option<OpenFile>,
     is_mysql: bool,
     schema: String,
-    place: Place,
+    position: LogPosition,
     line: Vec<u8>,
     n_lines: u64,
     /// The line in `line` has not been processed yet.
@@ -78,7 +78,7 @@ pub(crate) struct Reader {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Alter {
     Done,
-    /// Nothing changes at this place.
+    /// Nothing changes at this position.
     Deferred,
 }
 
@@ -103,7 +103,7 @@ impl Reader {
             file: None,
             is_mysql: false,
             schema: String::new(),
-            place: Place::default(),
+            position: LogPosition::default(),
             line: Vec::new(),
             n_lines: 0,
             is_kept: false,
@@ -116,8 +116,8 @@ impl Reader {
     }
 
     /// The end of the event that was read last.
-    pub(crate) fn place(&self) -> &Place {
-        &self.place
+    pub(crate) fn position(&self) -> &LogPosition {
+        &self.position
     }
 
     /// The default schema of the statement that was read last.
@@ -146,7 +146,7 @@ impl Reader {
                 }
                 self.statement = None;
                 let Some(file) = self.log.next_file() else { return Ok(None) };
-                self.place = Place::new(file.name, 4);
+                self.position = LogPosition::new(file.name, 4);
                 self.n_lines = 0;
                 self.file = Some(OpenFile(file.text));
                 return Ok(Some(Event::File));
@@ -166,7 +166,7 @@ impl Reader {
         self.line.clear();
         let n_bytes = text
             .read_until(b'\n', &mut self.line)
-            .map_err(|source| Error::Read { file: self.place.file.clone(), source })?;
+            .map_err(|source| Error::Read { file: self.position.file.clone(), source })?;
         if n_bytes == 0 {
             self.file = None;
             return Ok(false);
@@ -179,7 +179,7 @@ impl Reader {
     }
 
     fn error(&self, what: &'static str) -> Error {
-        Error::Line { file: self.place.file.clone(), line: self.n_lines, what }
+        Error::Line { file: self.position.file.clone(), line: self.n_lines, what }
     }
 
     fn read_line(&mut self) -> Result<Option<Event>, Error> {
@@ -228,7 +228,7 @@ impl Reader {
     /// The tool prints an ALTER in two phases as `### ALTER …`. Only the next event or the end of the file ends it.
     fn end_of_alter(&mut self) -> Option<Event> {
         let alter = self.alter?;
-        let is_over = self.line == format!("# at {}", self.place.offset).as_bytes() || self.line == b"DELIMITER ;";
+        let is_over = self.line == format!("# at {}", self.position.offset).as_bytes() || self.line == b"DELIMITER ;";
         let sql = self.statement.take_if(|_| is_over)?;
         self.alter = None;
         Some(match alter {
@@ -330,7 +330,7 @@ impl Reader {
             return Err(self.error("an XA transaction, which the checker does not follow"));
         }
         if offset > 0 {
-            self.place.offset = offset;
+            self.position.offset = offset;
         }
         Ok(event)
     }

@@ -23,7 +23,7 @@ pub struct ProofResult {
     pub n_target_changes: u64,
     /// The number of rows that were copied.
     pub n_copied: u64,
-    /// The number of copied rows that agree with the source's log at the place of the copy.
+    /// The number of copied rows that agree with the source's binlog at the position of the copy.
     pub n_confirmed: u64,
     /// The number of chunks that were copied completely.
     pub n_chunks: u64,

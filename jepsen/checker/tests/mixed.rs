@@ -1,9 +1,9 @@
 //! Copies with several snapshot positions (exactly-once.md rule 11). The tests prove that what the product does is
 //! accepted, and that each possible error is found. They create the texts themselves, in the format of MariaDB's tool.
 //!
-//! The source has the table `k (id, u)`, in which `u` is another unique key. At place 100 it contains (1, 10) and (2,
-//! 20). Then come (2, 21) at 110, (1, 20) at 120, (3, 10) at 130 and (2, 22) at 140. Rows up to id 1 were read at 100,
-//! the others at 130.
+//! The source has the table `k (id, u)`, in which `u` is another unique key. At position 100 it contains (1, 10) and
+//! (2, 20). Then come (2, 21) at 110, (1, 20) at 120, (3, 10) at 130 and (2, 22) at 140. Rows up to id 1 were read at
+//! 100, the others at 130.
 
 #[path = "mixed/streams.rs"]
 mod streams;
@@ -31,15 +31,15 @@ use Change::{Delete, Insert, Update};
 #[derive(Clone)]
 struct Fenced {
     transactions: Vec<u64>,
-    /// The new `low_watermark`, and the place where this transaction ended.
+    /// The new `low_watermark`, and the position where this transaction ended.
     low_watermark: (u64, u64),
-    /// Source table, number of the chunk, number of rows, place.
+    /// Source table, number of the chunk, number of rows, position.
     chunk: Option<(&'static str, u64, u32, u64)>,
     rows: Vec<Change>,
 }
 
-fn chunk(table: &'static str, number: u64, n_rows: u32, place: u64, rows: Vec<Change>) -> Fenced {
-    Fenced { transactions: vec![], low_watermark: (0, 0), chunk: Some((table, number, n_rows, place)), rows }
+fn chunk(table: &'static str, number: u64, n_rows: u32, position: u64, rows: Vec<Change>) -> Fenced {
+    Fenced { transactions: vec![], low_watermark: (0, 0), chunk: Some((table, number, n_rows, position)), rows }
 }
 
 fn batch(transactions: &[u64], rows: Vec<Change>) -> Fenced {
@@ -113,7 +113,7 @@ fn number(value: u64) -> Vec<u8> {
     value.to_string().into_bytes()
 }
 
-/// A progress row: its `row_version`, the low watermark with its place, and the committed-above set.
+/// A progress row: its `row_version`, the low watermark with its position, and the committed-above set.
 fn applier(row_version: u64, low_watermark: (u64, u64), done: &CommittedAbove) -> Vec<Vec<u8>> {
     let file = if low_watermark.1 == 0 { "''".to_owned() } else { format!("'{SOURCE}'") };
     let null = || b"NULL".to_vec();
@@ -143,7 +143,7 @@ fn log(text: Text) -> Log {
     Log::new([LogFile::new(SOURCE, std::io::Cursor::new(text.bytes))])
 }
 
-/// The source's log: at each place a transaction with these changes ends.
+/// The source's binlog: at each position a transaction with these changes ends.
 fn source(history: &[(u64, Change)]) -> Log {
     let mut text = Text::new();
     for (end, change) in history {
@@ -174,7 +174,7 @@ fn target(transactions: &[Fenced]) -> Log {
         for change in &transaction.rows {
             text.change("there", change);
         }
-        if let Some((table, chunk, n_rows, place)) = transaction.chunk {
+        if let Some((table, chunk, n_rows, position)) = transaction.chunk {
             let null = || b"NULL".to_vec();
             let values = vec![
                 b"'t'".to_vec(),
@@ -190,7 +190,7 @@ fn target(transactions: &[Fenced]) -> Log {
                 number(n_rows.into()),
                 number(0),
                 format!("'{SOURCE}'").into_bytes(),
-                number(place),
+                number(position),
                 null(),
             ];
             text.row("INSERT INTO `dm_meta`.`dm_snapshot_chunk`", &[("SET", values)]);

@@ -320,7 +320,7 @@ fn a_ddl_that_runs_twice() {
     });
 }
 
-/// Announces the DDL again after it has run, with this hash of the structure before it, and executes it again.
+/// Announces the DDL again after it has run, with this hash of the table definition before it, and executes it again.
 fn begin_anew(blocks: &mut Vec<String>, hash: &str) {
     let at = find(blocks, DDL);
     let announcement = blocks[find(blocks, ANNOUNCEMENT)].replace("###   @13=NULL", &format!("###   @13={hash}"));

@@ -41,7 +41,7 @@ const FIRST_SOURCE_HOST: u8 = 200;
 const TARGET_HOST: u8 = 211;
 
 #[derive(Debug)]
-pub struct Place {
+pub struct Environment {
     nodes: Mutex<Nodes>,
     pub proxy: LossyProxy,
     /// The address at which workers reach the target.
@@ -56,7 +56,7 @@ pub struct Place {
     folder: TempDir,
 }
 
-impl Place {
+impl Environment {
     /// Starts servers and nodes, creates the rows and starts the tasks. Returns when all subtasks replicate.
     ///
     /// # Errors
@@ -82,7 +82,7 @@ impl Place {
         let clocks = if plan.needs_clock() { Some(Clocks::new(folder.path().join("clocks"))?) } else { None };
         let nodes = folder.path().join("nodes");
         let nodes = Nodes::start(&nodes, network, clocks, plan.n_masters, plan.n_workers, plan.keepalive_ttl_s)?;
-        let place = Self {
+        let env = Self {
             nodes: Mutex::new(nodes),
             target_at: SocketAddrV4::new(target_host, proxy.port()),
             sources_at: vec![SocketAddrV4::new(hosts[0], first.port()), SocketAddrV4::new(hosts[1], second.port())],
@@ -94,9 +94,9 @@ impl Place {
             begun: Instant::now(),
             folder,
         };
-        place.note_leftovers().await?;
-        place.begin(plan).await.with_context(|| place.log_tails())?;
-        Ok(place)
+        env.note_leftovers().await?;
+        env.begin(plan).await.with_context(|| env.log_tails())?;
+        Ok(env)
     }
 
     async fn begin(&self, plan: &Plan) -> Result<()> {

@@ -44,7 +44,7 @@ pub enum Asked {
 /// The result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Told {
+pub enum Completion {
     /// It took effect. `read` is the value that a read got. `revision` is the revision in the answer, if there was one.
     Ok { read: Option<u64>, revision: Option<u64> },
     /// A compare-and-swap found another value.
@@ -62,7 +62,7 @@ pub struct Operation {
     pub asked: Asked,
     /// Nanoseconds since the run began.
     pub invoked: u64,
-    pub told: Told,
+    pub completion: Completion,
     /// When the answer arrived. For `info` it has no meaning.
     pub completed: u64,
 }
@@ -70,7 +70,7 @@ pub struct Operation {
 impl Operation {
     /// Returns true if the operation took effect, or was a comparison that found another value.
     pub fn is_certain(&self) -> bool {
-        matches!(self.told, Told::Ok { .. } | Told::Differs { .. })
+        matches!(self.completion, Completion::Ok { .. } | Completion::Differs { .. })
     }
 }
 
@@ -106,14 +106,14 @@ pub fn to_edn(operations: &[Operation], faults: &[Happened]) -> String {
         let f = name(&operation.asked);
         let asked = value(&operation.asked, None);
         lines.push((operation.invoked, 1, format!(":type :invoke, :process {process}, :f {f}, :value {asked}")));
-        let (kind, seen, error) = match &operation.told {
-            Told::Ok { read, .. } => (":ok", *read, None),
-            Told::Differs { .. } => (":fail", None, Some("differs")),
-            Told::Fail { error } => (":fail", None, Some(error.as_str())),
-            Told::Info { error } => (":info", None, Some(error.as_str())),
+        let (kind, seen, error) = match &operation.completion {
+            Completion::Ok { read, .. } => (":ok", *read, None),
+            Completion::Differs { .. } => (":fail", None, Some("differs")),
+            Completion::Fail { error } => (":fail", None, Some(error.as_str())),
+            Completion::Info { error } => (":info", None, Some(error.as_str())),
         };
-        let told = value(&operation.asked, seen);
-        let mut line = format!(":type {kind}, :process {process}, :f {f}, :value {told}");
+        let completion = value(&operation.asked, seen);
+        let mut line = format!(":type {kind}, :process {process}, :f {f}, :value {completion}");
         if let Some(error) = error {
             // writing to a String cannot fail
             let _ = write!(line, ", :error {}", quoted(error));
@@ -180,21 +180,21 @@ mod tests {
                 process: 0,
                 asked: Asked::Write { key: 7, value: 3 },
                 invoked: 10,
-                told: Told::Ok { read: None, revision: Some(5) },
+                completion: Completion::Ok { read: None, revision: Some(5) },
                 completed: 20,
             },
             Operation {
                 process: 1,
                 asked: Asked::Cas { key: 7, expect: Some(3), value: 4 },
                 invoked: 15,
-                told: Told::Info { error: "timeout".to_owned() },
+                completion: Completion::Info { error: "timeout".to_owned() },
                 completed: 30,
             },
             Operation {
                 process: 2,
                 asked: Asked::Read { key: 7 },
                 invoked: 21,
-                told: Told::Ok { read: Some(3), revision: Some(5) },
+                completion: Completion::Ok { read: Some(3), revision: Some(5) },
                 completed: 22,
             },
         ]

@@ -1,8 +1,8 @@
-//! Fault runs: a cluster in network namespaces, clients, a plan of faults, and checkers that decide whether every
-//! guarantee was kept.
+//! Fault-injection tests: a cluster in network namespaces, clients, a plan of faults, and checkers that decide whether
+//! every guarantee was kept.
 //!
 //! These modules do no I/O: plans from seeds ([`plan`]), the record of operations ([`history`]), the checkers
-//! ([`check`]), numbers ([`figures`]) and the report ([`report`]). The others do: namespaces ([`net`]), processes
+//! ([`check`]), numbers ([`measurements`]) and the report ([`report`]). The others do: namespaces ([`net`]), processes
 //! ([`nodes`], [`environment`]), clients ([`workload`]), samples ([`samples`]), faults ([`nemesis`]), and the execution
 //! of a run ([`play`], [`run`]). jepsen/README.md explains how to use it.
 
@@ -11,8 +11,8 @@ pub mod check;
 pub mod clock;
 pub mod data;
 pub mod environment;
-pub mod figures;
 pub mod history;
+pub mod measurements;
 pub mod nemesis;
 pub mod net;
 pub mod nodes;

@@ -17,7 +17,7 @@ use anyhow::Result;
 
 use super::{
     check::coverage::Effect,
-    environment::Place,
+    environment::Environment,
     plan::{Fault, Role},
     random::Random,
 };
@@ -51,46 +51,44 @@ enum Undo {
 ///
 /// # Errors
 /// It cannot be started. Then nothing of it is left.
-pub async fn install(place: &Arc<Place>, fault: &Fault, random: &mut Random) -> Result<Struck> {
+pub async fn install(env: &Arc<Environment>, fault: &Fault, random: &mut Random) -> Result<Struck> {
     let (whom, undo) = match fault {
         Fault::Partition { cut } => {
-            let cut = partition::install(place, *cut, random).await?;
+            let cut = partition::install(env, *cut, random).await?;
             (cut.whom.clone(), Undo::Partition(cut))
         }
         Fault::Kill { who } => {
-            let names = resolve(place, *who).await?;
-            (names.join(", "), Undo::Killed(process::kill(place, names)?))
+            let names = resolve(env, *who).await?;
+            (names.join(", "), Undo::Killed(process::kill(env, names)?))
         }
         Fault::Pause { who } => {
-            let names = resolve(place, *who).await?;
-            (names.join(", "), Undo::Paused(process::pause(place, names).await?))
+            let names = resolve(env, *who).await?;
+            (names.join(", "), Undo::Paused(process::pause(env, names).await?))
         }
         Fault::Clock { who, offset_s } => {
-            let moved = clock::shift(place, *who, *offset_s).await?;
+            let moved = clock::shift(env, *who, *offset_s).await?;
             (moved.names.join(", "), Undo::Clock(moved))
         }
         Fault::TransferStorm { pause_ms } => {
-            ("the leadership".to_owned(), Undo::Storm(leadership::begin(place, Duration::from_millis(*pause_ms))))
+            ("the leadership".to_owned(), Undo::Storm(leadership::begin(env, Duration::from_millis(*pause_ms))))
         }
         Fault::ReplaceMaster => {
-            let replaced = membership::replace(place).await?;
+            let replaced = membership::replace(env).await?;
             (replaced.name.clone(), Undo::Replaced(replaced))
         }
         Fault::GrowAndShrink => {
-            membership::grow(place).await?;
+            membership::grow(env).await?;
             (membership::EXTRA_MASTERS.join(", "), Undo::Grown)
         }
         Fault::LoseCommits { n, part } => {
-            ("the appliers' connections".to_owned(), Undo::Commits(commit::lose(place, *n, *part).await?))
+            ("the appliers' connections".to_owned(), Undo::Commits(commit::lose(env, *n, *part).await?))
         }
-        Fault::KillDatabase { which } => {
-            (which.words().to_owned(), Undo::Database(database::kill(place, *which).await?))
-        }
+        Fault::KillDatabase { which } => (which.words().to_owned(), Undo::Database(database::kill(env, *which).await?)),
         Fault::PauseDatabase { which } => {
-            (which.words().to_owned(), Undo::Database(database::pause(place, *which).await?))
+            (which.words().to_owned(), Undo::Database(database::pause(env, *which).await?))
         }
         Fault::KillSessions => {
-            let n = database::kill_sessions(place).await?;
+            let n = database::kill_sessions(env).await?;
             ("the target server".to_owned(), Undo::Sessions(n))
         }
     };
@@ -101,33 +99,33 @@ pub async fn install(place: &Arc<Place>, fault: &Fault, random: &mut Random) -> 
 ///
 /// # Errors
 /// It cannot be ended, so the run cannot continue.
-pub async fn heal(place: &Arc<Place>, struck: Struck) -> Result<Effect> {
+pub async fn heal(env: &Arc<Environment>, struck: Struck) -> Result<Effect> {
     match struck.undo {
-        Undo::Partition(cut) => partition::heal(place, cut).await,
-        Undo::Killed(killed) => process::start(place, killed),
-        Undo::Paused(paused) => process::go_on(place, paused),
-        Undo::Clock(moved) => clock::set_right(place, moved).await,
+        Undo::Partition(cut) => partition::heal(env, cut).await,
+        Undo::Killed(killed) => process::start(env, killed),
+        Undo::Paused(paused) => process::go_on(env, paused),
+        Undo::Clock(moved) => clock::set_right(env, moved).await,
         Undo::Storm(storm) => Ok(storm.end().await),
         Undo::Replaced(replaced) => Ok(Effect::Proven(replaced.proof)),
-        Undo::Grown => membership::shrink(place).await,
+        Undo::Grown => membership::shrink(env).await,
         Undo::Commits(lost) => Ok(lost.effect()),
-        Undo::Database(down) => database::up(place, down).await,
+        Undo::Database(down) => database::up(env, down).await,
         Undo::Sessions(0) => Ok(Effect::NotSeen("the target had no session of ours".to_owned())),
         Undo::Sessions(n) => Ok(Effect::Proven(format!("the server ended {n} sessions"))),
     }
 }
 
 /// The processes that have a role now.
-async fn resolve(place: &Place, role: Role) -> Result<Vec<String>> {
+async fn resolve(env: &Environment, role: Role) -> Result<Vec<String>> {
     Ok(match role {
-        Role::Leader => vec![place.leader(WHO_LIMIT).await?],
+        Role::Leader => vec![env.leader(WHO_LIMIT).await?],
         Role::Follower => {
-            let leader = place.leader(WHO_LIMIT).await?;
-            place.nodes().master_names().into_iter().filter(|name| *name != leader).take(1).collect()
+            let leader = env.leader(WHO_LIMIT).await?;
+            env.nodes().master_names().into_iter().filter(|name| *name != leader).take(1).collect()
         }
-        Role::AllMasters => place.nodes().master_names(),
-        Role::FirstOwner => vec![place.owner(1, WHO_LIMIT).await?],
-        Role::SecondOwner => vec![place.owner(2, WHO_LIMIT).await?],
-        Role::AllWorkers => place.nodes().worker_names(),
+        Role::AllMasters => env.nodes().master_names(),
+        Role::FirstOwner => vec![env.owner(1, WHO_LIMIT).await?],
+        Role::SecondOwner => vec![env.owner(2, WHO_LIMIT).await?],
+        Role::AllWorkers => env.nodes().worker_names(),
     })
 }

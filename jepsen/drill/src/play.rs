@@ -16,8 +16,8 @@ use dm_tests::wait;
 use super::{
     check::coverage::{Effect, Happened},
     data::N_SOURCES,
-    environment::Place,
-    figures, nemesis,
+    environment::Environment,
+    measurements, nemesis,
     plan::{Group, Plan, Step},
     random::Random,
     samples::Samples,
@@ -32,7 +32,7 @@ const N_CALM_ACKS: usize = 8;
 /// The data with which a step is measured.
 #[derive(Debug, Clone)]
 pub struct Gauges {
-    pub place: Arc<Place>,
+    pub env: Arc<Environment>,
     pub samples: Samples,
     pub acks: Acks,
     pub ticks: Vec<Ticks>,
@@ -69,8 +69,8 @@ async fn play_group(gauges: &Gauges, plan: &Plan, group: Group, over: &(dyn Fn(H
 
 /// Returns what happened, and whether the fault could be ended.
 async fn play_step(gauges: &Gauges, number: usize, step: &Step, random: &mut Random) -> (Happened, Result<()>) {
-    let place = &gauges.place;
-    let begin_ms = place.now_ms();
+    let env = &gauges.env;
+    let begin_ms = env.now_ms();
     let mut fault = Happened {
         step: number,
         what: step.fault.to_string(),
@@ -84,18 +84,18 @@ async fn play_step(gauges: &Gauges, number: usize, step: &Step, random: &mut Ran
         takeover_ms: Vec::new(),
         trouble: None,
     };
-    let struck = match Box::pin(nemesis::install(place, &step.fault, random)).await {
+    let struck = match Box::pin(nemesis::install(env, &step.fault, random)).await {
         Ok(struck) => struck,
         Err(error) => {
             fault.effect = Effect::Skipped(format!("{error:#}"));
-            fault.heal_ms = place.now_ms();
+            fault.heal_ms = env.now_ms();
             return (fault, Ok(()));
         }
     };
     fault.whom.clone_from(&struck.whom);
     tokio::time::sleep(Duration::from_millis(step.hold_ms)).await;
-    let undone = Box::pin(nemesis::heal(place, struck)).await;
-    fault.heal_ms = place.now_ms();
+    let undone = Box::pin(nemesis::heal(env, struck)).await;
+    fault.heal_ms = env.now_ms();
     match undone {
         Ok(effect) => fault.effect = effect,
         Err(error) => {
@@ -105,8 +105,8 @@ async fn play_step(gauges: &Gauges, number: usize, step: &Step, random: &mut Ran
         }
     }
     match recover(gauges).await {
-        Ok(()) => fault.recovered_ms = Some(place.now_ms()),
-        Err(error) => fault.trouble = Some(format!("{error:#}; {}", complaints(place).await)),
+        Ok(()) => fault.recovered_ms = Some(env.now_ms()),
+        Err(error) => fault.trouble = Some(format!("{error:#}; {}", complaints(env).await)),
     }
     measure(gauges, &mut fault);
     (fault, Ok(()))
@@ -114,7 +114,7 @@ async fn play_step(gauges: &Gauges, number: usize, step: &Step, random: &mut Ran
 
 /// Waits until the masters acknowledge writes, and until each source's present tick has arrived in the target.
 async fn recover(gauges: &Gauges) -> Result<()> {
-    let from_ns = gauges.place.now_ms() * 1_000_000;
+    let from_ns = gauges.env.now_ms() * 1_000_000;
     let wanted: Vec<u64> = gauges.ticks.iter().map(|ticks| ticks.last() + 1).collect();
     wait::until("acknowledged writes and new rows of every source", RECOVERY_LIMIT, || async {
         let found = gauges.samples.ticks_now();
@@ -128,9 +128,9 @@ async fn recover(gauges: &Gauges) -> Result<()> {
     .await
 }
 
-async fn complaints(place: &Place) -> String {
-    let not_running = place.nodes().not_running();
-    let status = match place.status().await {
+async fn complaints(env: &Environment) -> String {
+    let not_running = env.nodes().not_running();
+    let status = match env.status().await {
         Ok(status) => {
             let states = status["sources"].as_array().cloned().unwrap_or_default();
             let of = |state: &serde_json::Value| {
@@ -146,14 +146,14 @@ async fn complaints(place: &Place) -> String {
 }
 
 fn measure(gauges: &Gauges, fault: &mut Happened) {
-    let end_ms = fault.recovered_ms.unwrap_or_else(|| gauges.place.now_ms());
-    let gap = figures::longest_gap(&gauges.acks.times(), fault.begin_ms * 1_000_000, end_ms * 1_000_000);
+    let end_ms = fault.recovered_ms.unwrap_or_else(|| gauges.env.now_ms());
+    let gap = measurements::longest_gap(&gauges.acks.times(), fault.begin_ms * 1_000_000, end_ms * 1_000_000);
     fault.write_gap_ms = Some(gap as f64 / 1e6);
     gauges.samples.with(|seen| {
         for k in 0..N_SOURCES {
             let at = usize::try_from(k).unwrap_or_default();
-            let moved = figures::movements(&seen.ticks, at);
-            fault.row_gap_ms.push(Some(figures::longest_gap(&moved, fault.begin_ms, end_ms) as f64));
+            let moved = measurements::movements(&seen.ticks, at);
+            fault.row_gap_ms.push(Some(measurements::longest_gap(&moved, fault.begin_ms, end_ms) as f64));
             let source = super::data::source_id(k + 1);
             let epochs: Vec<(u64, u64)> = seen
                 .epochs

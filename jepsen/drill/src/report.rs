@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     check::{Finding, coverage::Happened},
-    figures::Series,
     history::{self, Operation},
+    measurements::Series,
     plan::Plan,
     run::is_pass,
 };

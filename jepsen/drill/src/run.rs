@@ -28,9 +28,9 @@ use tokio::task::JoinHandle;
 use super::{
     check::{self, Finding, append, bank, control, coverage, log_scan, register, revision, votes},
     data::{FIRST_BALANCE, N_ACCOUNTS, N_SOURCES, Shard, TASKS},
-    environment::{self, Place},
-    figures::{self, Series},
+    environment::{self, Environment},
     history::{Asked, Operation},
+    measurements::{self, Series},
     net::Network,
     plan::Plan,
     play::{self, Gauges},
@@ -61,13 +61,13 @@ const TO_ITS_END: &str = "run: played to its end";
 pub async fn run(plan: &Plan, options: Options<'_>) -> Outcome {
     let Options { network, out, say } = options;
     let wall = Instant::now();
-    let mut outcome = match Place::start(network, plan).await {
+    let mut outcome = match Environment::start(network, plan).await {
         Err(error) => broken_off(plan, &error.context("start the cluster")),
-        Ok(place) => {
-            let place = Arc::new(place);
+        Ok(env) => {
+            let env = Arc::new(env);
             say(&format!("up after {:.1} s: all subtasks replicate", wall.elapsed().as_secs_f64()));
-            let mut outcome = drill(plan, &place, say).await.unwrap_or_else(|error| broken_off(plan, &error));
-            if let Err(error) = place.keep_logs(&out.join("logs")).await {
+            let mut outcome = drill(plan, &env, say).await.unwrap_or_else(|error| broken_off(plan, &error));
+            if let Err(error) = env.keep_logs(&out.join("logs")).await {
                 outcome.findings.push(unknown("run: logs are kept", &error));
             }
             outcome
@@ -90,20 +90,20 @@ fn broken_off(plan: &Plan, error: &anyhow::Error) -> Outcome {
     }
 }
 
-async fn drill(plan: &Plan, place: &Arc<Place>, say: &(dyn Fn(&str) + Sync)) -> Result<Outcome> {
-    let record = Record::new(place.begun());
+async fn drill(plan: &Plan, env: &Arc<Environment>, say: &(dyn Fn(&str) + Sync)) -> Result<Outcome> {
+    let record = Record::new(env.begun());
     // Samplers run until everything is replicated. Clients that write have a flag of their own, which stops them
     // earlier.
-    let writing = Record::new(place.begun());
-    let (samples, watchers) = samples::start(place, &record);
-    let (gauges, clients) = load(plan, place, &writing, samples.clone()).inspect_err(|_| {
-        // Tasks that have started keep the `Place` alive.
+    let writing = Record::new(env.begun());
+    let (samples, watchers) = samples::start(env, &record);
+    let (gauges, clients) = load(plan, env, &writing, samples.clone()).inspect_err(|_| {
+        // Tasks that have started keep the `Environment` alive.
         writing.stop();
         record.stop();
     })?;
-    let shard_clients = TASKS.map(|(_, mode)| shards::start(place, &writing, mode, plan.seed));
-    let churn = (plan.move_every_ms > 0)
-        .then(|| source_moves::start(place, &writing, Duration::from_millis(plan.move_every_ms)));
+    let shard_clients = TASKS.map(|(_, mode)| shards::start(env, &writing, mode, plan.seed));
+    let churn =
+        (plan.move_every_ms > 0).then(|| source_moves::start(env, &writing, Duration::from_millis(plan.move_every_ms)));
     tokio::time::sleep(Duration::from_millis(plan.calm_ms)).await;
     let (happened, played) = play::play(&gauges, plan, say).await;
     tokio::time::sleep(Duration::from_millis(plan.calm_ms)).await;
@@ -115,7 +115,7 @@ async fn drill(plan: &Plan, place: &Arc<Place>, say: &(dyn Fn(&str) + Sync)) -> 
         None => None,
     };
     let settled = match &played {
-        Ok(()) => settle(place).await,
+        Ok(()) => settle(env).await,
         Err(_) => Err(anyhow::anyhow!("the run broke off")),
     };
     record.stop();
@@ -132,9 +132,9 @@ async fn drill(plan: &Plan, place: &Arc<Place>, say: &(dyn Fn(&str) + Sync)) -> 
     findings.extend([coverage::check_effects(plan.steps.len(), &happened), coverage::check_recovery(&happened)]);
     findings.extend(n_moved.map(coverage::check_churn));
     if played.is_ok() {
-        findings.push(merged::check(place).await);
+        findings.push(merged::check(env).await);
     }
-    let proof = place.prove(if settled.is_ok() { Tail::Settled } else { Tail::Open }).await;
+    let proof = env.prove(if settled.is_ok() { Tail::Settled } else { Tail::Open }).await;
     findings.extend(match n_alters {
         Ok(n_alters) => proof.as_ref().ok().map(|proof| coverage::check_shards(n_alters, proof)),
         Err(error) => Some(unknown("run: shards are written and altered", &error)),
@@ -143,39 +143,44 @@ async fn drill(plan: &Plan, place: &Arc<Place>, say: &(dyn Fn(&str) + Sync)) -> 
     // If the run was not executed to its end, source and target need not be equal.
     if played.is_ok() {
         findings.push(rows(settled));
-        findings.push(money(place, &seen).await.unwrap_or_else(|error| unknown("8 bank: totals and accounts", &error)));
+        findings.push(money(env, &seen).await.unwrap_or_else(|error| unknown("8 bank: totals and accounts", &error)));
         findings.push(
-            appended(place, &history).await.unwrap_or_else(|error| unknown("8 appended rows exactly once", &error)),
+            appended(env, &history).await.unwrap_or_else(|error| unknown("8 appended rows exactly once", &error)),
         );
     }
     findings.push(control::check(&seen.masters, &seen.epochs));
-    let logs = place.nodes().logs();
+    let logs = env.nodes().logs();
     findings.push(votes::check(logs.iter().map(|(name, text)| (name.as_str(), text.as_str()))));
     findings.push(log_scan::check(logs.iter().map(|(name, text)| (name.as_str(), text.as_str()))));
     Ok(Outcome {
         plan: plan.clone(),
         seconds: 0.0,
-        end_ms: place.now_ms(),
+        end_ms: env.now_ms(),
         findings,
         happened,
-        series: series(&gauges, &seen, place.now_ms()),
+        series: series(&gauges, &seen, env.now_ms()),
         history,
     })
 }
 
 /// Starts all clients that write.
-fn load(plan: &Plan, place: &Arc<Place>, writing: &Record, samples: Samples) -> Result<(Gauges, Vec<JoinHandle<()>>)> {
-    let addrs = place.nodes().api_addrs();
+fn load(
+    plan: &Plan,
+    env: &Arc<Environment>,
+    writing: &Record,
+    samples: Samples,
+) -> Result<(Gauges, Vec<JoinHandle<()>>)> {
+    let addrs = env.nodes().api_addrs();
     let (acks, prober) = prober::start(writing, &addrs)?;
     let mut clients = register_clients::start(writing, &addrs, plan.n_clients, plan.seed)?;
     clients.push(prober);
     let mut ticks = Vec::new();
     for k in 1..=N_SOURCES {
-        let (tick, tasks) = source::start(writing, &place.source_opts(k)?, k, plan.tx_per_second, plan.seed);
+        let (tick, tasks) = source::start(writing, &env.source_opts(k)?, k, plan.tx_per_second, plan.seed);
         ticks.push(tick);
         clients.extend(tasks);
     }
-    Ok((Gauges { place: Arc::clone(place), samples, acks, ticks }, clients))
+    Ok((Gauges { env: Arc::clone(env), samples, acks, ticks }, clients))
 }
 
 fn unknown(checker: &str, error: &anyhow::Error) -> Finding {
@@ -188,9 +193,9 @@ async fn linearizable(history: Vec<Operation>) -> Finding {
 }
 
 /// Waits until all rows are equal and all subtasks run.
-async fn settle(place: &Place) -> Result<Differences> {
+async fn settle(env: &Environment) -> Result<Differences> {
     let settled = wait::until_every(SETTLE_PACE, "the target to have all rows", SETTLE_LIMIT, || async {
-        let found = compare(place).await?;
+        let found = compare(env).await?;
         anyhow::ensure!(
             found.is_equal(),
             "{} rows lost, {} doubled; {:?}",
@@ -201,22 +206,22 @@ async fn settle(place: &Place) -> Result<Differences> {
         Ok(Some(found))
     })
     .await?;
-    wait::until("all subtasks to run", SETTLE_LIMIT, || async { Ok(place.replicates().await?.then_some(())) }).await?;
+    wait::until("all subtasks to run", SETTLE_LIMIT, || async { Ok(env.replicates().await?.then_some(())) }).await?;
     Ok(settled)
 }
 
 /// Checker 7: compares every row of every table.
-async fn compare(place: &Place) -> Result<Differences> {
-    let target = |schema: &str, table: &str| TableAt::new(place.target_opts(), schema, table);
+async fn compare(env: &Environment) -> Result<Differences> {
+    let target = |schema: &str, table: &str| TableAt::new(env.target_opts(), schema, table);
     let mut accounts = Vec::new();
     let mut found = Differences::default();
     for (_, mode) in TASKS {
-        let at = |shard: Shard| Ok(TableAt::new(place.source_opts(shard.k)?, shard.schema, shard.table));
+        let at = |shard: Shard| Ok(TableAt::new(env.source_opts(shard.k)?, shard.schema, shard.table));
         let shards = Shard::all(mode).into_iter().map(at).collect::<Result<Vec<_>>>()?;
         found.add(read::keyed(&shards, &target(mode, "items"), "id").await?);
     }
     for k in 1..=N_SOURCES {
-        let (opts, schema) = (place.source_opts(k)?, format!("bank_{k}"));
+        let (opts, schema) = (env.source_opts(k)?, format!("bank_{k}"));
         let source = |table: &str| TableAt::new(opts.clone(), schema.as_str(), table);
         accounts.push(source("accounts"));
         for table in ["tokens", "ticks"] {
@@ -264,19 +269,19 @@ async fn accounts(opts: mysql_async::Opts, schema: &str) -> Result<bank::Account
     Ok(rows.into_iter().map(|(id, balance, n_changes)| (id, (balance, n_changes))).collect())
 }
 
-async fn money(place: &Place, seen: &Seen) -> Result<Finding> {
+async fn money(env: &Environment, seen: &Seen) -> Result<Finding> {
     let n_accounts = N_SOURCES * N_ACCOUNTS;
     let money = FIRST_BALANCE * i64::try_from(n_accounts).context("count accounts")?;
     let mut sources = BTreeMap::new();
     for k in 1..=N_SOURCES {
-        sources.extend(accounts(place.source_opts(k)?, &format!("bank_{k}")).await?);
+        sources.extend(accounts(env.source_opts(k)?, &format!("bank_{k}")).await?);
     }
-    let target = accounts(place.target_opts(), "bank").await?;
+    let target = accounts(env.target_opts(), "bank").await?;
     Ok(bank::check(&bank::Total { at_ms: 0, n_accounts, money }, &seen.totals, &sources, &target))
 }
 
-async fn appended(place: &Place, history: &[Operation]) -> Result<Finding> {
-    let mut conn = environment::connect(place.target_opts()).await?;
+async fn appended(env: &Environment, history: &[Operation]) -> Result<Finding> {
+    let mut conn = environment::connect(env.target_opts()).await?;
     let mut rows: Vec<append::Row> = Vec::new();
     for k in 1..=N_SOURCES {
         rows.extend(conn.query::<append::Row, _>(format!("SELECT source, writer, n FROM bank_{k}.entries")).await?);
@@ -287,8 +292,9 @@ async fn appended(place: &Place, history: &[Operation]) -> Result<Finding> {
 
 fn series(gauges: &Gauges, seen: &Seen, end_ms: u64) -> Series {
     let acks: Vec<u64> = gauges.acks.times().iter().map(|ns| ns / 1_000_000).collect();
-    let lag = gauges.ticks.iter().enumerate().map(|(k, ticks)| figures::lag(&seen.ticks, &ticks.all(), k)).collect();
-    Series { acks: figures::rate(&acks, 500, end_ms), rows: figures::growth(&seen.rows), lag }
+    let lag =
+        gauges.ticks.iter().enumerate().map(|(k, ticks)| measurements::lag(&seen.ticks, &ticks.all(), k)).collect();
+    Series { acks: measurements::rate(&acks, 500, end_ms), rows: measurements::growth(&seen.rows), lag }
 }
 
 /// The number of operations of each kind.

@@ -19,7 +19,7 @@ use super::{
         control::{EpochSample, MasterSample},
     },
     data::{META, N_SOURCES, TASK},
-    environment::{self, Place},
+    environment::{self, Environment},
     workload::Record,
 };
 
@@ -57,14 +57,14 @@ impl Samples {
 }
 
 /// Collects samples until the record is stopped.
-pub fn start(place: &Arc<Place>, record: &Record) -> (Samples, Vec<JoinHandle<()>>) {
+pub fn start(env: &Arc<Environment>, record: &Record) -> (Samples, Vec<JoinHandle<()>>) {
     let samples = Samples::default();
-    let target = tokio::spawn(look_at_target(Arc::clone(place), record.clone(), samples.clone()));
-    let masters = tokio::spawn(look_at_masters(Arc::clone(place), record.clone(), samples.clone()));
+    let target = tokio::spawn(look_at_target(Arc::clone(env), record.clone(), samples.clone()));
+    let masters = tokio::spawn(look_at_masters(Arc::clone(env), record.clone(), samples.clone()));
     (samples, vec![target, masters])
 }
 
-async fn look_at_target(place: Arc<Place>, record: Record, samples: Samples) {
+async fn look_at_target(env: Arc<Environment>, record: Record, samples: Samples) {
     let mut pace = tokio::time::interval(TICK_PACE);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut conn: Option<Conn> = None;
@@ -73,30 +73,30 @@ async fn look_at_target(place: Arc<Place>, record: Record, samples: Samples) {
         pace.tick().await;
         let mut open = match conn.take() {
             Some(conn) => conn,
-            None => match environment::connect(place.target_opts()).await {
+            None => match environment::connect(env.target_opts()).await {
                 Ok(conn) => conn,
                 Err(_) => continue,
             },
         };
         n += 1;
-        if let Ok(Ok(())) = tokio::time::timeout(LIMIT, look(&mut open, &place, &samples, n % SELDOM == 0)).await {
+        if let Ok(Ok(())) = tokio::time::timeout(LIMIT, look(&mut open, &env, &samples, n % SELDOM == 0)).await {
             conn = Some(open);
         }
     }
 }
 
-async fn look(conn: &mut Conn, place: &Place, samples: &Samples, also_seldom: bool) -> Result<()> {
+async fn look(conn: &mut Conn, env: &Environment, samples: &Samples, also_seldom: bool) -> Result<()> {
     let questions: Vec<String> =
         (1..=N_SOURCES).map(|k| format!("COALESCE((SELECT n FROM bank_{k}.ticks), 0)")).collect();
     let sql = format!("SELECT CONCAT_WS(' ', {})", questions.join(", "));
     let text: String = conn.query_first(sql).await?.context("read ticks")?;
     let ticks: Vec<u64> = text.split(' ').filter_map(|n| n.parse().ok()).collect();
-    let at_ms = place.now_ms();
+    let at_ms = env.now_ms();
     samples.with(|seen| seen.ticks.push((at_ms, ticks)));
     let sql =
         format!("SELECT source, MAX(epoch) FROM {META}.dm_applier_progress WHERE task = '{TASK}' GROUP BY source");
     let epochs: Vec<(String, u64)> = conn.query(sql).await?;
-    let at_ms = place.now_ms();
+    let at_ms = env.now_ms();
     samples.with(|seen| {
         seen.epochs.extend(epochs.into_iter().map(|(source, epoch)| EpochSample { at_ms, source, epoch }));
     });
@@ -109,7 +109,7 @@ async fn look(conn: &mut Conn, place: &Place, samples: &Samples, also_seldom: bo
     let sql = "SELECT CAST(SUM(variable_value) AS UNSIGNED) FROM information_schema.global_status \
                WHERE variable_name IN ('HANDLER_WRITE', 'HANDLER_UPDATE', 'HANDLER_DELETE')";
     let n_rows: Option<Option<u64>> = conn.query_first(sql).await?;
-    let at_ms = place.now_ms();
+    let at_ms = env.now_ms();
     samples.with(|seen| {
         seen.totals.push(Total { at_ms, n_accounts, money });
         if let Some(n_rows) = n_rows.flatten() {
@@ -119,17 +119,17 @@ async fn look(conn: &mut Conn, place: &Place, samples: &Samples, also_seldom: bo
     Ok(())
 }
 
-async fn look_at_masters(place: Arc<Place>, record: Record, samples: Samples) {
+async fn look_at_masters(env: Arc<Environment>, record: Record, samples: Samples) {
     let mut pace = tokio::time::interval(MASTER_PACE);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while !record.is_stopped() {
         pace.tick().await;
-        let masters = place.nodes().masters();
+        let masters = env.nodes().masters();
         let asked = masters.iter().map(|master| http::get(master.api, "/metrics"));
         let answers = futures::future::join_all(asked).await;
         // A process that was started in the meantime may have answered.
-        let now = place.nodes().masters();
-        let at_ms = place.now_ms();
+        let now = env.nodes().masters();
+        let at_ms = env.now_ms();
         for (master, answer) in masters.into_iter().zip(answers) {
             let Ok(answer) = answer else { continue };
             if !now.iter().any(|still| still.name == master.name && still.pid == master.pid) {

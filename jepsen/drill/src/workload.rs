@@ -19,7 +19,7 @@ use std::{
     time::Instant,
 };
 
-use super::history::{Asked, Operation, Told};
+use super::history::{Asked, Completion, Operation};
 
 /// The record of a run, shared by all clients.
 #[derive(Debug, Clone)]
@@ -46,9 +46,9 @@ impl Record {
     }
 
     /// Records that an operation has ended now. Returns the process number with which the client continues.
-    pub fn done(&self, process: u64, asked: Asked, invoked: u64, told: Told) -> u64 {
-        let is_open = matches!(told, Told::Info { .. });
-        let operation = Operation { process, asked, invoked, told, completed: self.now() };
+    pub fn done(&self, process: u64, asked: Asked, invoked: u64, completion: Completion) -> u64 {
+        let is_open = matches!(completion, Completion::Info { .. });
+        let operation = Operation { process, asked, invoked, completion, completed: self.now() };
         self.operations.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push(operation);
         if is_open { self.process() } else { process }
     }

@@ -71,7 +71,7 @@ async fn main() -> anyhow::Result<()> {
         for client in clients {
             n_done += client.await?;
         }
-        let writes = node.figures().writes;
+        let writes = node.stats().writes;
         println!(
             "{n_clients:4} clients: {:.0} writes/s (synced batch p50 {:?}, p99 {:?})",
             n_done as f64 / started.elapsed().as_secs_f64(),

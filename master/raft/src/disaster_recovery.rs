@@ -81,9 +81,9 @@ pub fn restore(
     founders: &InitialCluster,
     renewal: &Renewal,
 ) -> Result<(About, Recovered), BackupError> {
-    let place = data_dir.join("raft");
-    if place.exists() {
-        return Err(BackupError::NotPristine { path: place });
+    let destination = data_dir.join("raft");
+    if destination.exists() {
+        return Err(BackupError::NotPristine { path: destination });
     }
     let node = founders
         .node_id(name)
@@ -121,7 +121,7 @@ pub fn restore(
     clear(&building)?;
     let identity = StoreIdentity { cluster_id: group, node_id: node, store_uuid: uuid::Uuid::new_v4().to_string() };
     write_store(&building, &identity, term, &members, &state)?;
-    fs::rename(&building, &place).map_err(in_directory(&place))?;
+    fs::rename(&building, &destination).map_err(in_directory(&destination))?;
     sync_directory(data_dir)?;
     Ok((contents.about, made))
 }
@@ -137,11 +137,11 @@ pub async fn unsafe_recover(
     renewal: &Renewal,
     now: UnixMillis,
 ) -> Result<(Recovered, PathBuf), BackupError> {
-    let place = data_dir.join("raft");
-    if !place.join("db").exists() {
-        return Err(BackupError::NoStore { path: place });
+    let destination = data_dir.join("raft");
+    if !destination.join("db").exists() {
+        return Err(BackupError::NoStore { path: destination });
     }
-    let left = read_store(&place).await?;
+    let left = read_store(&destination).await?;
     let voters: BTreeSet<u64> = left.membership.voter_ids().collect();
     if voters.len() == 1 && voters.contains(&left.identity.node_id) {
         return Err(BackupError::NotLost { name: me.name.clone() });
@@ -162,7 +162,7 @@ pub async fn unsafe_recover(
     clear(&building)?;
     let identity = StoreIdentity { cluster_id: group, node_id: left.identity.node_id, store_uuid };
     write_store(&building, &identity, term, &members, &state)?;
-    exchange(&building, &place)?;
+    exchange(&building, &destination)?;
     let kept = data_dir.join(format!("raft.before-incarnation-{}", made.incarnation));
     fs::rename(&building, &kept).map_err(in_directory(&kept))?;
     sync_directory(data_dir)?;
@@ -178,11 +178,11 @@ struct Left {
 }
 
 /// Reads everything in a store, whether it was committed or not.
-async fn read_store(place: &Path) -> Result<Left, BackupError> {
-    let mut log = LogStore::open(place)?;
+async fn read_store(destination: &Path) -> Result<Left, BackupError> {
+    let mut log = LogStore::open(destination)?;
     let identity = log.identity().filter(|identity| identity.node_id != 0);
-    let identity = identity.ok_or_else(|| BackupError::NoStore { path: place.to_owned() })?;
-    let snapshots = SnapshotStore::open(&place.join("snapshots"))?;
+    let identity = identity.ok_or_else(|| BackupError::NoStore { path: destination.to_owned() })?;
+    let snapshots = SnapshotStore::open(&destination.join("snapshots"))?;
     snapshots.check_covers(log.purged())?;
     let (mut last, mut membership, mut state) = match snapshots.read().map_err(Error::ReadLog)? {
         None => (None, Membership::default(), State::default()),
@@ -218,7 +218,7 @@ async fn read_store(place: &Path) -> Result<Left, BackupError> {
     let committed = log.read_committed().await.map_err(Error::ReadLog)?.map(|id| id.index);
     let close = log.clone();
     tokio::task::spawn_blocking(move || close.close()).await.map_err(|error| Error::Fatal(error.to_string()))?;
-    let last = last.ok_or_else(|| BackupError::NoStore { path: place.to_owned() })?;
+    let last = last.ok_or_else(|| BackupError::NoStore { path: destination.to_owned() })?;
     tracing::warn!(last = last.index, committed, "everything in this store is taken for committed");
     Ok(Left { identity, term, last, membership, state })
 }

@@ -35,7 +35,7 @@ use prost::Message;
 
 use self::{
     cache::Cache,
-    writer::{LogWriter, Medium, WriteFigures, WriteJob},
+    writer::{LogWriter, Medium, WriteJob, WriteStats},
 };
 use crate::{
     entry_codec,
@@ -207,9 +207,9 @@ impl LogStore {
     }
 
     /// Writes per second, and the latency of synced writes.
-    pub fn figures(&self) -> WriteFigures {
+    pub fn stats(&self) -> WriteStats {
         let open = self.shared.open.read().unwrap_or_else(PoisonError::into_inner);
-        open.as_ref().map(|open| open.writer.figures()).unwrap_or_default()
+        open.as_ref().map(|open| open.writer.stats()).unwrap_or_default()
     }
 
     async fn put_meta(&self, key: Vec<u8>, value: Bytes) -> io::Result<()> {

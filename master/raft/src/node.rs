@@ -41,7 +41,7 @@ pub use self::{
     members::RaftMember,
     options::{InitialCluster, Listen, NodeOptions, NodeStart, Profile, SnapshotLimits},
     propose::{Committed, ProposeError},
-    statistics::Figures,
+    statistics::NodeStats,
     transfer::{SlowDisk, Transfer, TransferError},
 };
 pub use crate::disk::DiskLimits;
@@ -152,7 +152,7 @@ impl Node {
     /// Writes this master's own entry in the address book once more, through the leader. It changes nothing and shows
     /// whether writes succeed.
     pub async fn write_own_entry(&self) -> bool {
-        register::tell(&self.shared.service).await.is_ok()
+        register::notify(&self.shared.service).await.is_ok()
     }
 
     /// Stops Raft and the service for peers, and closes the store. After that no clone can be used. To transfer the

@@ -109,7 +109,7 @@ async fn writer() -> anyhow::Result<()> {
 
 /// What the children have reported.
 #[derive(Default)]
-struct Told {
+struct Reported {
     vote: u64,
     /// Index to term.
     written: BTreeMap<u64, u64>,
@@ -117,7 +117,7 @@ struct Told {
     n_lines: u64,
 }
 
-impl Told {
+impl Reported {
     fn hear(&mut self, line: &str) -> anyhow::Result<()> {
         let Some(words) = line.strip_prefix('@') else { return Ok(()) };
         let mut words = words.split(' ');
@@ -166,7 +166,7 @@ async fn a_killed_writer_loses_nothing_it_said_was_done() -> anyhow::Result<()> 
     let directory = tempfile::tempdir()?;
     let started = Instant::now();
     let mut random = StdRng::seed_from_u64(7);
-    let mut told = Told::default();
+    let mut reported = Reported::default();
     for round in 0..ROUNDS {
         ensure!(started.elapsed() < LIMIT, "only {round} rounds in {LIMIT:?}");
         let mut child = Command::new(std::env::current_exe()?)
@@ -180,17 +180,17 @@ async fn a_killed_writer_loses_nothing_it_said_was_done() -> anyhow::Result<()> 
         // Some are killed while they open the store, the others at any point of their work.
         let n_lines = if round % 6 == 5 { 0 } else { random.random_range(1..150) };
         for line in lines.by_ref().take(n_lines) {
-            told.hear(&line?)?;
+            reported.hear(&line?)?;
         }
         std::thread::sleep(Duration::from_micros(random.random_range(0..5_000)));
         child.kill()?;
         child.wait()?;
         for line in lines {
-            told.hear(&line?)?;
+            reported.hear(&line?)?;
         }
-        told.check(directory.path()).await.with_context(|| format!("round {round}"))?;
+        reported.check(directory.path()).await.with_context(|| format!("round {round}"))?;
     }
-    ensure!(told.n_lines > 500, "the children did only {} steps", told.n_lines);
-    println!("{} steps in {:?}, {} entries", told.n_lines, started.elapsed(), told.written.len());
+    ensure!(reported.n_lines > 500, "the children did only {} steps", reported.n_lines);
+    println!("{} steps in {:?}, {} entries", reported.n_lines, started.elapsed(), reported.written.len());
     Ok(())
 }

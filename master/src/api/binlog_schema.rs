@@ -1,4 +1,4 @@
-//! `binlog-schema list|update|delete`: the structures by which the rows in the binlog are decoded.
+//! `binlog-schema list|update|delete`: the table definitions by which the rows in the binlog are decoded.
 //!
 //! They are in the target, so the leader reads and changes them there. No worker is asked.
 
@@ -14,7 +14,7 @@ use dm_mysql::{
     Connector, Purpose,
     fence::{
         FenceTarget,
-        current_structure::{self, StructureOutcome},
+        current_table_def::{self, TableDefOutcome},
     },
     schema,
 };
@@ -59,7 +59,7 @@ async fn one(
     let table = TableName::new(&request.database, &request.table);
     let create_sql = match request.op() {
         SchemaOp::GetSchema => return list(&target, &table).await,
-        SchemaOp::SetSchema => new_structure(&subtask, &table, request).await?.to_create_sql(&table),
+        SchemaOp::SetSchema => new_table_def(&subtask, &table, request).await?.to_create_sql(&table),
         SchemaOp::RemoveSchema => list(&target, &table).await.map(|_| String::new())?,
         SchemaOp::InvalidSchemaOp => {
             return Err(Error::BadOperation {
@@ -71,12 +71,12 @@ async fn one(
     if !is_paused(leading, state, id) {
         return Err(refusal(&table, "the subtask must be paused in unit Sync; use `pause-task` first"));
     }
-    if tables::away(&subtask).await?.contains(&table) {
-        return Err(refusal(&table, "the table is away from the others; bring it back first, or use `table copy`"));
+    if tables::detached(&subtask).await?.contains(&table) {
+        return Err(refusal(&table, "the table is detached from the others; bring it back first, or use `table copy`"));
     }
-    match current_structure::replace(&target, &table, create_sql).await? {
-        StructureOutcome::Replaced => Ok(String::new()),
-        StructureOutcome::InUse => Err(refusal(
+    match current_table_def::replace(&target, &table, create_sql).await? {
+        TableDefOutcome::Replaced => Ok(String::new()),
+        TableDefOutcome::InUse => Err(refusal(
             &table,
             "the full copy or a later transaction has written with it; let replication go on first",
         )),
@@ -91,9 +91,9 @@ fn is_paused(leading: &LeaderState, state: &State, id: &SubtaskId) -> bool {
         && unit == Some(UnitKind::Sync)
 }
 
-/// A table's structure; or, where a part of the name is empty, the possible names as JSON.
+/// A table's definition; or, where a part of the name is empty, the possible names as JSON.
 async fn list(target: &FenceTarget, table: &TableName) -> Result<String, Error> {
-    let mut known = current_structure::list(target).await?;
+    let mut known = current_table_def::list(target).await?;
     let names: BTreeSet<&String> = match (table.schema.as_str(), table.table.as_str()) {
         ("", _) => known.keys().map(|name| &name.schema).collect(),
         (schema, "") => known.keys().filter(|name| name.schema == schema).map(|name| &name.table).collect(),
@@ -106,7 +106,7 @@ async fn list(target: &FenceTarget, table: &TableName) -> Result<String, Error> 
     Ok(serde_json::json!(names).to_string())
 }
 
-async fn new_structure(
+async fn new_table_def(
     subtask: &SubtaskConfig,
     table: &TableName,
     request: &OperateSchemaRequest,
@@ -126,13 +126,13 @@ async fn new_structure(
     } else {
         request.schema.clone()
     };
-    let (_, _, mut structure) =
+    let (_, _, mut table_def) =
         parse_create(&text, SqlMode::default()).map_err(|error| refusal(table, error.to_string()))?;
-    if !structure.charsets_resolved() {
+    if !table_def.charsets_resolved() {
         return Err(refusal(table, "the statement must name the charset of its text columns; add `DEFAULT CHARSET=…`"));
     }
     // The target's keys name target tables. Only the worker knows which tables the source had at its position.
-    for key in structure.foreign_keys.iter_mut().filter(|_| request.from_target && !request.from_source) {
+    for key in table_def.foreign_keys.iter_mut().filter(|_| request.from_target && !request.from_source) {
         let parent = key.parent(&routed.table);
         if rules.router.parent_keeps_name(&parent, &rules.block_allow) {
             key.set_parent(table, &parent);
@@ -145,14 +145,14 @@ async fn new_structure(
     }
     // The binlog does not have the columns that the route adds.
     let is_added = |name: &str| routed.extracted.iter().any(|(column, _)| column.eq_ignore_ascii_case(name));
-    structure.columns.retain(|column| !is_added(&column.name));
-    structure.indexes.retain_mut(|index| {
+    table_def.columns.retain(|column| !is_added(&column.name));
+    table_def.indexes.retain_mut(|index| {
         index.parts.retain(|part| !matches!(&part.on, IndexOn::Column(name) if is_added(name)));
         !index.parts.is_empty()
     });
-    Ok(structure)
+    Ok(table_def)
 }
 
 fn refusal(table: &TableName, why: impl Into<String>) -> Error {
-    Error::Structure { table: table.clone(), why: why.into() }
+    Error::TableDef { table: table.clone(), why: why.into() }
 }

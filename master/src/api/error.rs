@@ -22,7 +22,7 @@ pub(crate) enum ApiError {
     SourceNotInTask,
     #[error("{kind} not found")]
     ConfigNotFound { kind: &'static str },
-    #[error("{kind} {name} has not told its address yet; try again when it has started")]
+    #[error("{kind} {name} has not reported its address yet; try again when it has started")]
     MemberStarting { kind: &'static str, name: String },
     #[error("cannot ask {kind} {name} at {addr}: {reason}")]
     MemberUnreachable { kind: &'static str, name: String, addr: String, reason: String },

@@ -55,12 +55,12 @@ fn leader(context: &Context) -> pb::ListLeaderMember {
 }
 
 fn masters(context: &Context, state: &State, named: &dyn Fn(&str) -> bool) -> pb::ListMasterMember {
-    let figures = context.cluster.node().figures();
+    let stats = context.cluster.node().stats();
     let limit = context.cluster.node().timeout() / 2;
     let is_alive = |node: u64| {
-        node == figures.node
-            || Some(node) == figures.leader
-            || figures.heard.get(&node).copied().flatten().is_some_and(|ago| ago < limit)
+        node == stats.node
+            || Some(node) == stats.leader
+            || stats.heard.get(&node).copied().flatten().is_some_and(|ago| ago < limit)
     };
     let url = |addr: &str| if addr.is_empty() { Vec::new() } else { vec![format!("http://{addr}")] };
     let mut masters: Vec<pb::MasterInfo> = context
@@ -184,9 +184,9 @@ impl Rest {
 
     fn heard_within(limit: Duration, leading: &LeaderState, removed: u64) -> Self {
         let node = leading.cluster.node();
-        let figures = node.figures();
+        let stats = node.stats();
         let is_alive = |voter: u64| {
-            voter == figures.node || figures.heard.get(&voter).copied().flatten().is_some_and(|ago| ago < limit)
+            voter == stats.node || stats.heard.get(&voter).copied().flatten().is_some_and(|ago| ago < limit)
         };
         let voters: Vec<u64> = node
             .members()

@@ -25,7 +25,7 @@ use crate::{context::Context, error::Error, leader_state::LeaderState};
 /// Connecting to a source and reading its settings.
 const VERIFY_LIMIT: Duration = Duration::from_secs(30);
 /// How long the answer waits for the source to be placed on a worker.
-const PLACE_LIMIT: Duration = Duration::from_secs(2);
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 type SourceAnswer = Result<Vec<CommonWorkerResponse>, Error>;
 
@@ -138,7 +138,7 @@ async fn take_back(leading: &LeaderState, created: Vec<SourceId>) {
 
 /// Waits a moment until the sources have a worker. A source without one is reported as not bound.
 async fn placed(leading: &LeaderState, created: &[SourceId], worker: Option<WorkerName>) -> Vec<CommonWorkerResponse> {
-    let until = Instant::now() + PLACE_LIMIT;
+    let until = Instant::now() + PLACEMENT_TIMEOUT;
     loop {
         let state = leading.cluster.local();
         let is_placed = created.iter().all(|id| state.worker_of(id).is_some());
@@ -154,7 +154,7 @@ async fn placed(leading: &LeaderState, created: &[SourceId], worker: Option<Work
                 warn!(%source, error = error.text(), "source stays where it was placed");
             }
         }
-        let until = Instant::now() + PLACE_LIMIT;
+        let until = Instant::now() + PLACEMENT_TIMEOUT;
         while Instant::now() < until {
             let state = leading.cluster.local();
             if created.iter().all(|id| state.worker_of(id).is_some_and(|on| on.name == worker)) {

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use dm_model::{SubtaskId, TableName, TaskName};
-use dm_proto::pb::{AwayState, OperateTableRequest, TableOp, sub_task_status::Status};
+use dm_proto::pb::{DetachedState, OperateTableRequest, TableOp, sub_task_status::Status};
 use dm_state::{
     Command, State,
     command::{PutTableCommands, SetDesiredStage},
@@ -20,8 +20,7 @@ use crate::{context::Context, error::Error, leader::fence::config_of, leader_sta
 const COPY_OF_GONE: &str = "is gone from the source, so its remaining changes are left out; its target table is dropped, \
                             unless that is merged or a filter ignores `drop table`";
 
-const COPY_OF_SCHEMA: &str =
-    "is a schema, so its remaining DDLs are left out; its tables that are away are copied again";
+const COPY_OF_SCHEMA: &str = "is a schema, so its remaining DDLs are left out; its detached tables are copied again";
 
 /// The table that an operator has named.
 struct NamedTable {
@@ -95,7 +94,7 @@ async fn find(
     let (mut names, mut is_gone) = (BTreeSet::new(), false);
     let is_named = |name: &TableName| format!("{}.{}", name.schema, name.table) == text || name.to_string() == text;
     match action {
-        TableAction::Resume => names.extend(tables::away(&config).await?.into_iter().filter(is_named)),
+        TableAction::Resume => names.extend(tables::detached(&config).await?.into_iter().filter(is_named)),
         TableAction::Suspend | TableAction::Copy | TableAction::Add => {
             names.extend(tables::replicated(&config).await?.into_iter().filter(is_named));
             is_gone = names.is_empty();
@@ -118,9 +117,12 @@ fn check(leading: &LeaderState, id: &SubtaskId, command: &TableCommand) -> Resul
     let shown = leading.statuses.latest(id).and_then(|latest| latest.report.shown?.into_message().status);
     let (TableAction::Resume, Some(Status::Sync(sync))) = (command.action, shown) else { return Ok(()) };
     let name = command.table.to_string();
-    match sync.away_tables.iter().find(|away| away.table == name) {
-        Some(away) if matches!(away.state(), AwayState::WaitingForLock | AwayState::SetAside) => {
-            Err(refusal(&name, format!("it cannot be resumed on {}: {}; use {}", id.source, away.reason, away.command)))
+    match sync.detached_tables.iter().find(|detached| detached.table == name) {
+        Some(detached) if matches!(detached.state(), DetachedState::WaitingForLock | DetachedState::NeedsCopy) => {
+            Err(refusal(
+                &name,
+                format!("it cannot be resumed on {}: {}; use {}", id.source, detached.reason, detached.command),
+            ))
         }
         Some(_) | None => Ok(()),
     }

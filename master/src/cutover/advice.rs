@@ -2,7 +2,7 @@
 
 use dm_model::Location;
 use dm_proto::pb;
-use dm_validation::cutover::way_back::WayBack;
+use dm_validation::cutover::rollback_plan::RollbackPlan;
 
 use super::{inventory::Inventory, job::CutoverJob};
 use crate::error::Error;
@@ -20,9 +20,9 @@ pub(super) fn next_steps(job: &CutoverJob, inventory: &Inventory) -> Vec<String>
     steps
 }
 
-pub(super) async fn way_back(job: &CutoverJob, inventory: &Inventory) -> Result<pb::CutoverWayBack, Error> {
+pub(super) async fn rollback_plan(job: &CutoverJob, inventory: &Inventory) -> Result<pb::CutoverRollbackPlan, Error> {
     let task = &job.request.task;
-    let mut way = pb::CutoverWayBack::default();
+    let mut way = pb::CutoverRollbackPlan::default();
     let mut target = job.connect_target().await?;
     let is_one_to_one = job.sources.len() == 1
         && inventory
@@ -69,7 +69,7 @@ pub(super) async fn way_back(job: &CutoverJob, inventory: &Inventory) -> Result<
 
 fn task_file(job: &CutoverJob, inventory: &Inventory, start: &Location) -> Option<String> {
     let source = &job.sources.first()?.config.from;
-    let way = WayBack {
+    let way = RollbackPlan {
         task: &job.request.task,
         host: &source.host,
         port: source.port,

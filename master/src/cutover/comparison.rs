@@ -131,7 +131,7 @@ impl Comparison<'_> {
 }
 
 fn side(name: &TableName, create_sql: &str) -> Result<ComparisonSide, String> {
-    let (_, _, structure) = parse_create(create_sql, SqlMode::default())
-        .map_err(|error| format!("cannot read the structure of {name}: {error}"))?;
-    Ok(ComparisonSide { name: name.clone(), structure, extracted: Vec::new(), is_tidb: false })
+    let (_, _, table_def) = parse_create(create_sql, SqlMode::default())
+        .map_err(|error| format!("cannot read the definition of {name}: {error}"))?;
+    Ok(ComparisonSide { name: name.clone(), table_def, extracted: Vec::new(), is_tidb: false })
 }

@@ -1,4 +1,4 @@
-//! Raises AUTO_INCREMENT counters and sequences in the target. Repeating it does no harm, and replication can go on
+//! Raises AUTO_INCREMENT counters and sequences in the target. Repeating it does no harm, and replication can continue
 //! after it.
 
 use dm_validation::cutover::counter::Counter;

@@ -42,7 +42,7 @@ pub(super) struct InventoryTable {
 
 impl Inventory {
     pub(super) async fn read(job: &CutoverJob) -> Result<Self, Error> {
-        job.say("reading the structures of the tables");
+        job.say("reading the definitions of the tables");
         let mut target = job.connect_target().await?;
         let mut inventory = Self { ignores_case: target.facts().lower_case_table_names != 0, ..Self::default() };
         let objects = target.objects().await?.into_iter().map(|(kind, name)| (kind, inventory.key(&name))).collect();

@@ -34,8 +34,11 @@ pub(super) fn of(source: &JobSource, end: &Location, task: &pb::QueryStatusListR
 
 /// `gtids`: the set at `end`, if the subtask replicates by GTID.
 fn missing(sync: &pb::SyncStatus, end: &Location, gtids: Option<&GtidSet>) -> Option<String> {
-    if let Some(first) = sync.away_tables.first() {
-        return Some(format!("tables are away ({}), such as {}: {}", sync.away_table_count, first.table, first.reason));
+    if let Some(first) = sync.detached_tables.first() {
+        return Some(format!(
+            "tables are detached ({}), such as {}: {}",
+            sync.detached_table_count, first.table, first.reason
+        ));
     }
     if sync.pending_table_commands > 0 {
         return Some("a command about a table is not carried out yet".to_owned());

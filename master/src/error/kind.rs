@@ -42,7 +42,7 @@ impl Error {
             Self::LockUnknown { .. } => ErrorKind::NotFound,
             Self::RequestTooLarge { .. }
             | Self::PasswordKey { .. }
-            | Self::Structure { .. }
+            | Self::TableDef { .. }
             | Self::UnlockFlags { .. }
             | Self::Table { .. }
             | Self::BadOperation { .. }

@@ -34,7 +34,7 @@ pub(super) async fn run(
     Ok(Response::new(stream::select(ReceiverStream::new(rx), stream::once(work).flatten()).map(Ok).boxed()))
 }
 
-/// Asks this master with the rights of the operator. It forwards to the leader as for any request.
+/// Asks this master with the privileges of the operator. It forwards to the leader as for any request.
 struct AsCaller {
     service: ApiService,
     caller: Extensions,

@@ -50,7 +50,7 @@ pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
 }
 
 /// Adds the last reported lag of each subtask. Only this leader's memory has it.
-pub fn tell_lag(assignments: &mut wire::Assignments, statuses: &Statuses) {
+pub fn report_lag(assignments: &mut wire::Assignments, statuses: &Statuses) {
     for subtask in &mut assignments.subtasks {
         let names = (TaskName::parse(subtask.task.as_str()), SourceId::parse(subtask.source.as_str()));
         if let (Some(former), (Ok(task), Ok(source))) = (&mut subtask.former, names) {

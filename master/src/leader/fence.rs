@@ -134,7 +134,7 @@ async fn write_plan(target: &FenceTarget, plan: &ImportPlan, options: TakeoverOp
         return Err(Error::DmCheckpoint { source_id: target.subtask.source.clone(), refusal: ImportRefusal::DmRuns });
     }
     match plan {
-        ImportPlan::CopyAnew { .. } | ImportPlan::Import(_) => remove_all(target, options).await?,
+        ImportPlan::CopyFromScratch { .. } | ImportPlan::Import(_) => remove_all(target, options).await?,
         ImportPlan::Accept { .. } => {}
     }
     Ok(import::write(target, plan).await?)

@@ -54,7 +54,7 @@ fn look_at_clock(context: &Context, leading: &LeaderState, last: &mut Millis) {
     let gap = Millis(at.0.saturating_sub(last.0));
     *last = at;
     if Ttl::of_keepalive(context.session_ttl, Millis(0)).must_restart_timers(gap) {
-        warn!(gap_ms = gap.0, "this dm-master stood still, sessions get their full time again");
+        warn!(gap_ms = gap.0, "this dm-master was stalled; session leases are renewed");
         leading.sessions.restart_timers(at);
     }
 }

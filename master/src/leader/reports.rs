@@ -15,8 +15,8 @@ use crate::leader_state::{
     statuses::Statuses,
 };
 
-/// How many reports are ignored: of an unknown subtask, under an epoch that is not the present one, or of a session that does not
-/// own the subtask. A few are normal while ownership changes.
+/// How many reports are ignored: of an unknown subtask, under an epoch that is not the current one, or of a session
+/// that does not own the subtask. A few are normal while ownership changes.
 pub fn n_ignored(state: &State, session: SessionId, heartbeat: &Heartbeat) -> u64 {
     heartbeat.subtasks.iter().filter(|report| !is_of_owner(state, session, report)).count() as u64
 }
@@ -59,12 +59,13 @@ fn progress_of(report: &ObservedSubtask) -> Option<ProgressReport> {
     })
 }
 
-/// Commands that follow from a heartbeat. `told_to_drain` has the revision of the first assignments that left a source out.
+/// Commands that follow from a heartbeat. `asked_to_drain` has the revision of the first assignments that left a source
+/// out.
 pub fn commands(
     state: &State,
     session: SessionId,
     heartbeat: &Heartbeat,
-    told_to_drain: &BTreeMap<SourceId, u64>,
+    asked_to_drain: &BTreeMap<SourceId, u64>,
 ) -> Vec<Command> {
     let mut commands = Vec::new();
     for report in &heartbeat.subtasks {
@@ -79,7 +80,7 @@ pub fn commands(
             commands.push(Command::ClearStartTime(ClearStartTime { subtask: id.clone(), epoch }));
         }
     }
-    commands.extend(releases(state, session, heartbeat, told_to_drain));
+    commands.extend(releases(state, session, heartbeat, asked_to_drain));
     commands
 }
 
@@ -92,19 +93,19 @@ fn releases(
     state: &State,
     session: SessionId,
     heartbeat: &Heartbeat,
-    told_to_drain: &BTreeMap<SourceId, u64>,
+    asked_to_drain: &BTreeMap<SourceId, u64>,
 ) -> Vec<Command> {
     let reported: BTreeSet<(&SubtaskId, Epoch)> =
         heartbeat.subtasks.iter().map(|report| (&report.subtask, report.epoch)).collect();
     let mut releases = Vec::new();
     for assignment in state.assignment_for(session) {
         for (epoch, subtask) in &assignment.owned {
-            let told_at = match (assignment.draining, subtask.desired_stage) {
-                (true, _) => told_to_drain.get(&assignment.source.id).copied(),
+            let notified_at = match (assignment.draining, subtask.desired_stage) {
+                (true, _) => asked_to_drain.get(&assignment.source.id).copied(),
                 (false, DesiredStage::Stopped) => Some(subtask.desired_revision.0),
                 (false, DesiredStage::Running | DesiredStage::Paused) => None,
             };
-            let is_over = heartbeat.leaving || told_at.is_some_and(|told| heartbeat.revision >= told);
+            let is_over = heartbeat.leaving || notified_at.is_some_and(|notified| heartbeat.revision >= notified);
             if is_over && !reported.contains(&(&subtask.id, *epoch)) {
                 releases.push(Command::Release(Release { subtask: subtask.id.clone(), epoch: *epoch }));
             }

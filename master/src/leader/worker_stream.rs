@@ -197,11 +197,11 @@ async fn converse(
                     return WorkerStreamEnd::Expired;
                 }
                 let mut next = assignments::for_session(&state, stream.session);
-                assignments::tell_lag(&mut next, &leading.statuses);
+                assignments::report_lag(&mut next, &leading.statuses);
                 if hello.shares_texts {
                     next.share_texts();
                 }
-                leading.sessions.told(&state, stream.session, next.revision);
+                leading.sessions.mark_notified(&state, stream.session, next.revision);
                 // the revision is sent even if nothing else is new: it shows what the worker has seen
                 if sent.as_ref().is_none_or(|sent| *sent != next) {
                     let message = LeaderMessage { body: Some(Down::Assignments(next.clone())) };
@@ -249,7 +249,7 @@ fn take_heartbeat(
     for report in reports::progress(&state, session, &heartbeat) {
         leading.progress.put(report);
     }
-    let commands = reports::commands(&state, session, &heartbeat, &leading.sessions.told_to_drain());
+    let commands = reports::commands(&state, session, &heartbeat, &leading.sessions.asked_to_drain());
     if !commands.is_empty() {
         // in a task of its own: a heartbeat must not wait for a disk
         let (context_, leading) = (context.clone(), Arc::clone(leading));

@@ -33,7 +33,7 @@ struct Inner {
     live: BTreeMap<SessionId, Live>,
     unheard: BTreeMap<SessionId, Unheard>,
     /// For sources that are being moved away: the revision of the first assignments without them.
-    told_to_drain: BTreeMap<SourceId, u64>,
+    asked_to_drain: BTreeMap<SourceId, u64>,
 }
 
 /// A session whose stream has not reached this leader yet.
@@ -95,7 +95,7 @@ impl Sessions {
                 next_stream: 1,
                 live: BTreeMap::new(),
                 unheard: BTreeMap::new(),
-                told_to_drain: BTreeMap::new(),
+                asked_to_drain: BTreeMap::new(),
             }),
         }
     }
@@ -284,16 +284,16 @@ impl Sessions {
 
     /// Assignments of `revision` were made for a session. Notes which sources that are being moved away are missing in
     /// them.
-    pub fn told(&self, state: &State, session: SessionId, revision: u64) {
+    pub fn mark_notified(&self, state: &State, session: SessionId, revision: u64) {
         let mut inner = self.lock();
-        inner.told_to_drain.retain(|source, _| state.source(source).is_some_and(|source| source.moving_to.is_some()));
+        inner.asked_to_drain.retain(|source, _| state.source(source).is_some_and(|source| source.moving_to.is_some()));
         for source in state.sources_on(session).filter(|source| source.moving_to.is_some()) {
-            inner.told_to_drain.entry(source.id.clone()).or_insert(revision);
+            inner.asked_to_drain.entry(source.id.clone()).or_insert(revision);
         }
     }
 
-    pub fn told_to_drain(&self) -> BTreeMap<SourceId, u64> {
-        self.lock().told_to_drain.clone()
+    pub fn asked_to_drain(&self) -> BTreeMap<SourceId, u64> {
+        self.lock().asked_to_drain.clone()
     }
 
     /// Whether it makes sense to ask the worker: its stream has not ended. A new leader assumes that workers it has not

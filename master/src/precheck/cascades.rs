@@ -23,7 +23,7 @@ const NO_PARENT: &str = "it has a foreign key with CASCADE or SET NULL to a tabl
 const NO_INDEX: &str = "its target table has no index on the columns of a foreign key with CASCADE or SET NULL, so each change of a parent \
     reads the whole table. Add the index in the target";
 const STRICTER: &str = "a column of its foreign key with CASCADE or SET NULL has another collation in the target. Changes of rows that \
-    spell their parent's key otherwise ('a' for 'A') are LOST. If there are such rows, give them their parent's spelling, or create the \
+    spell their parent's key differently ('a' for 'A') are LOST. If there are such rows, give them their parent's spelling, or create the \
     target table with a collation that compares as the source's does";
 const NO_COLLATED_INDEX: &str = "a column of its foreign key with CASCADE or SET NULL has a binary collation in the target. Children are \
     found with the collation that is nearest to the source's, so each change of a parent reads the whole table. If it is large, create it \
@@ -92,15 +92,15 @@ impl CascadeSource<'_> {
         let replicated: BTreeSet<String> = self.tables.iter().map(|it| it.name.to_string().to_lowercase()).collect();
         let mut problems = Vec::new();
         for table in self.tables {
-            let (name, Ok(structure), Some(route)) = (&table.name, &table.structure, route(table)) else { continue };
-            if !structure.has_cascades() {
+            let (name, Ok(table_def), Some(route)) = (&table.name, &table.table_def, route(table)) else { continue };
+            if !table_def.has_cascades() {
                 continue;
             }
-            let keys = || structure.foreign_keys.iter().filter(|key| key.changes_rows());
+            let keys = || table_def.foreign_keys.iter().filter(|key| key.changes_rows());
             let (target, extracted) = &route;
             let in_other_sources = self.targets_of_others.contains(target) || self.others.name_table(target);
             let in_other_sources = in_other_sources.then_some(self.others);
-            if !marks.tell_apart(self.router, name, target, OtherWriters { in_this_source: false, in_other_sources }) {
+            if !marks.distinguish(self.router, name, target, OtherWriters { in_this_source: false, in_other_sources }) {
                 problems.push((name.clone(), MERGED));
             }
             if keys().any(|key| !replicated.contains(&key.parent(name).to_string().to_lowercase())) {
@@ -112,12 +112,12 @@ impl CascadeSource<'_> {
                 problems.push((name.clone(), NO_INDEX));
             }
             let there =
-                self.existing.get(target).map_or_else(|| self.translator.structure(structure), |it| it.clone().ok());
+                self.existing.get(target).map_or_else(|| self.translator.table_def(table_def), |it| it.clone().ok());
             let is_stricter = |column: &&String| {
-                there.as_ref().is_some_and(|it| self.translator.compares_stricter(structure, it, column))
+                there.as_ref().is_some_and(|it| self.translator.compares_stricter(table_def, it, column))
             };
             let text = |column: &String| {
-                if self.translator.comparison_of_key(structure, column).is_some() {
+                if self.translator.comparison_of_key(table_def, column).is_some() {
                     NO_COLLATED_INDEX
                 } else {
                     STRICTER
@@ -125,7 +125,7 @@ impl CascadeSource<'_> {
             };
             let texts: BTreeSet<_> = keys().flat_map(|key| &key.columns).filter(is_stricter).map(text).collect();
             problems.extend(texts.into_iter().map(|text| (name.clone(), text)));
-            if keys().any(|key| self.overlooks_children(name, structure, key)) {
+            if keys().any(|key| self.overlooks_children(name, table_def, key)) {
                 problems.push((name.clone(), PADDED));
             }
             // A row that is deleted by mistake is written again by the replay, but its children are not.
@@ -140,23 +140,23 @@ impl CascadeSource<'_> {
     }
 
     /// InnoDB stores a CHAR with spaces at its end, and a NO PAD collation counts them. Seen in MySQL 8.0 and MariaDB 10.11.
-    fn overlooks_children(&self, child: &TableName, structure: &Table, key: &ForeignKey) -> bool {
+    fn overlooks_children(&self, child: &TableName, table_def: &Table, key: &ForeignKey) -> bool {
         let parent = key.parent(child).to_string().to_lowercase();
         let parent = self.tables.iter().find(|table| table.name.to_string().to_lowercase() == parent);
-        let Some(Ok(parent)) = parent.map(|table| &table.structure) else { return false };
+        let Some(Ok(parent)) = parent.map(|table| &table.table_def) else { return false };
         key.columns.iter().zip(&key.parent_columns).any(|(own, referred)| {
-            let (Some((idx, own)), Some((_, referred))) = (structure.column(own), parent.column(referred)) else {
+            let (Some((idx, own)), Some((_, referred))) = (table_def.column(own), parent.column(referred)) else {
                 return false;
             };
             matches!((&own.data_type, &referred.data_type), (DataType::Char { .. }, DataType::VarChar { .. }))
-                && structure.column_collation(idx).is_some_and(is_no_pad)
+                && table_def.column_collation(idx).is_some_and(is_no_pad)
         })
     }
 
     /// The tables whose changes change other rows.
     fn parents(&self) -> BTreeSet<TableName> {
         let of_table = |table: &SourceTable| {
-            let keys = table.structure.iter().flat_map(|it| &it.foreign_keys).filter(|key| key.changes_rows());
+            let keys = table.table_def.iter().flat_map(|it| &it.foreign_keys).filter(|key| key.changes_rows());
             keys.map(|key| key.parent(&table.name)).collect::<Vec<_>>()
         };
         self.tables.iter().flat_map(of_table).collect()
@@ -183,7 +183,7 @@ mod tests {
 
     use super::*;
 
-    fn structure(columns: &str) -> Result<Table, String> {
+    fn table_def(columns: &str) -> Result<Table, String> {
         Ok(parse_create(&format!("CREATE TABLE t ({columns})"), SqlMode::default()).unwrap().2)
     }
 
@@ -200,7 +200,7 @@ mod tests {
                 create_sql: String::new(),
                 extracted: Vec::new(),
                 target: Ok(TableName::new("all", &name[2..])),
-                structure: structure(if name.ends_with('c') {
+                table_def: table_def(if name.ends_with('c') {
                     "p CHAR(3) COLLATE latin1_swedish_ci REFERENCES p (id) ON DELETE CASCADE"
                 } else if name.ends_with('g') {
                     "c INT REFERENCES c (id) ON DELETE CASCADE"
@@ -216,7 +216,7 @@ mod tests {
                 others: &OtherSources::default(),
                 targets_of_others: has_other_source.then_some(&merged).into_iter().collect(),
                 tables: &tables.split(' ').map(table).collect::<Vec<_>>(),
-                existing: &BTreeMap::from([(merged.clone(), structure(target_columns))]),
+                existing: &BTreeMap::from([(merged.clone(), table_def(target_columns))]),
                 translator: &capabilities::translator(
                     Capabilities::new(Product::MySql),
                     Capabilities::new(Product::TiDb),

@@ -50,9 +50,9 @@ pub(super) async fn find(subtasks: &[SubtaskConfig], seen: &[Both]) -> dm_mysql:
 
 /// The table's target and its quoted AUTO_INCREMENT column, if this column alone is a unique key there.
 fn counter<'a>(table: &'a SourceTable, target: &GatheredTarget) -> Option<(&'a TableName, String)> {
-    let (at, structure) = (table.target.as_ref().ok()?, table.structure.as_ref().ok()?);
-    let column = &structure.columns.iter().find(|column| column.auto_increment)?.name;
-    let merged = target.tables.get(at).and_then(|table| table.as_ref().ok()).unwrap_or(structure);
+    let (at, table_def) = (table.target.as_ref().ok()?, table.table_def.as_ref().ok()?);
+    let column = &table_def.columns.iter().find(|column| column.auto_increment)?.name;
+    let merged = target.tables.get(at).and_then(|table| table.as_ref().ok()).unwrap_or(table_def);
     let is_counter = |on: &IndexOn| matches!(on, IndexOn::Column(name) if name.eq_ignore_ascii_case(column));
     let is_key = merged.unique_keys().any(|key| key.parts.iter().all(|part| is_counter(&part.on)));
     is_key.then(|| (at, quote_identifier(column)))

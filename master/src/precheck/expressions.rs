@@ -17,12 +17,12 @@ pub fn check(subtask: &SubtaskConfig, source: &GatheredSource) -> Option<Check> 
         let about = format!("expression filter `{}` on {}", filter.name, filter.table);
         let table =
             source.tables.iter().find(|table| filter.is_about(&table.name, source.facts.lower_case_table_names == 0));
-        let Some(structure) = table.and_then(|table| table.structure.as_ref().ok()) else {
+        let Some(table_def) = table.and_then(|table| table.table_def.as_ref().ok()) else {
             findings.push(Finding::warn(format!("{about}: the task replicates no such table at present")));
             continue;
         };
         for expression in filter.old.iter().chain(&filter.new) {
-            findings.extend(match expression.compile(structure, zone.as_ref()) {
+            findings.extend(match expression.compile(table_def, zone.as_ref()) {
                 Ok(predicate) => predicate.ignores_case.then(|| {
                     Finding::warn(format!(
                         "{about}: a column's collation ignores case, and so do comparisons here and in MySQL. DM compares \

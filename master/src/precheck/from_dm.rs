@@ -72,10 +72,10 @@ pub async fn plans(subtasks: &[SubtaskConfig], new: &[SubtaskId], flags: StartFl
     let mut plans = Vec::new();
     for (idx, (stored, mut situation)) in found {
         let (subtask, (source, target)) = (&subtasks[idx], &seen[idx]);
-        let structures =
-            source.tables.iter().filter_map(|table| Some((table.name.clone(), table.structure.clone().ok()?)));
+        let table_defs =
+            source.tables.iter().filter_map(|table| Some((table.name.clone(), table.table_def.clone().ok()?)));
         situation.unequal.clone_from(&unequal);
-        situation.tables = structures.collect();
+        situation.tables = table_defs.collect();
         situation.server.clone_from(&source.facts.server_uuid);
         let others = seen.iter().enumerate().filter(|(other, _)| *other != idx);
         situation.shared = others.flat_map(|(_, (_, target))| target.tables.keys().cloned()).collect();

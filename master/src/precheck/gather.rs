@@ -75,7 +75,7 @@ pub struct SourceTable {
     /// The columns that its route adds, with their values.
     pub extracted: Vec<(String, String)>,
     pub create_sql: String,
-    pub structure: Result<Table, String>,
+    pub table_def: Result<Table, String>,
 }
 
 pub struct GatheredTarget {
@@ -137,10 +137,10 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
             let extracted = target.as_ref().map(|target| target.extracted.clone()).unwrap_or_default();
             let target = target.map(|target| target.table).map_err(|error| error.to_string());
             let Some(create) = schema::create_table(&mut conn, &entry.name).await? else { continue };
-            let structure = structure(&create, &facts);
-            tables.push(SourceTable { name: entry.name, target, extracted, create_sql: create, structure });
+            let table_def = table_def(&create, &facts);
+            tables.push(SourceTable { name: entry.name, target, extracted, create_sql: create, table_def });
             if tables.len() % 500 == 0 {
-                tracing::info!(subtask = %subtask.id, n_tables = tables.len(), "the precheck reads structures");
+                tracing::info!(subtask = %subtask.id, n_tables = tables.len(), "the precheck reads definitions");
             }
         }
         for name in schema::schemas(&mut conn).await? {
@@ -159,7 +159,7 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
     };
     let prepared = match xa::prepared(&mut conn).await? {
         None if xa::n_commits(&mut conn).await? == 0 => Some(Vec::new()),
-        told => told,
+        reported => reported,
     };
     // if the connection does not close, the server ends it
     let _ = conn.disconnect().await;
@@ -190,7 +190,7 @@ async fn look_at_target(
             continue;
         }
         if let Some(create) = schema::create_table(&mut conn, &name).await? {
-            tables.insert(name, structure(&create, &facts));
+            tables.insert(name, table_def(&create, &facts));
         }
     }
     let mut triggers: BTreeMap<TableName, Vec<String>> = BTreeMap::new();
@@ -205,6 +205,6 @@ async fn look_at_target(
     Ok(GatheredTarget { facts, grants, denied, tables, triggers, schemas, capabilities })
 }
 
-fn structure(create: &str, facts: &ServerFacts) -> Result<Table, String> {
+fn table_def(create: &str, facts: &ServerFacts) -> Result<Table, String> {
     parse_create(create, SqlMode::parse(&facts.sql_mode)).map(|(_, _, table)| table).map_err(|error| error.to_string())
 }

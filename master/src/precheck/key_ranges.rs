@@ -32,12 +32,12 @@ pub(super) async fn find(subtasks: &[SubtaskConfig], seen: &[Both]) -> dm_mysql:
         let (Ok(source), Ok(target)) = (&both.source, &both.target) else { continue };
         let mut server = Inspector::connect(&subtask.from).await?;
         for table in &source.tables {
-            let (Ok(at), Ok(structure)) = (&table.target, &table.structure) else { continue };
+            let (Ok(at), Ok(table_def)) = (&table.target, &table.table_def) else { continue };
             if !merged.contains(at) {
                 continue;
             }
             let existing = target.tables.get(at).and_then(|table| table.as_ref().ok());
-            for column in integer_keys(structure, existing.unwrap_or(structure)) {
+            for column in integer_keys(table_def, existing.unwrap_or(table_def)) {
                 let sql = format!("SELECT MIN({column}), MAX({column}) FROM {}", table.name);
                 let mut ends = Vec::new();
                 server.read_rows(&sql, |row| ends.extend(row.iter().filter_map(|text| integer((*text)?)))).await?;

@@ -13,12 +13,12 @@ use super::{
     verdict::{Check, CheckState, Finding},
 };
 
-/// A source table whose structure and route are known.
-struct RoutedStructure<'a> {
+/// A source table whose definition and route are known.
+struct RoutedTableDef<'a> {
     /// With its source, for messages.
     name: String,
     table: &'a SourceTable,
-    structure: &'a Table,
+    table_def: &'a Table,
     /// `None` when the target table does not exist yet.
     target: Option<&'a Table>,
 }
@@ -29,14 +29,14 @@ pub fn of_task(
     seen: &[Both],
     is_ignored: &dyn Fn(&str) -> bool,
 ) -> Vec<Check> {
-    let mut by_target: BTreeMap<&TableName, Vec<RoutedStructure<'_>>> = BTreeMap::new();
+    let mut by_target: BTreeMap<&TableName, Vec<RoutedTableDef<'_>>> = BTreeMap::new();
     for (subtask, both) in subtasks.iter().zip(seen) {
         let (Ok(source), Ok(target)) = (&both.source, &both.target) else { continue };
         for table in &source.tables {
-            let (Ok(at), Ok(structure)) = (&table.target, &table.structure) else { continue };
+            let (Ok(at), Ok(table_def)) = (&table.target, &table.table_def) else { continue };
             let target = target.tables.get(at).and_then(|table| table.as_ref().ok());
             let name = format!("{} of {}", table.name, subtask.id.source);
-            by_target.entry(at).or_default().push(RoutedStructure { name, table, structure, target });
+            by_target.entry(at).or_default().push(RoutedTableDef { name, table, table_def, target });
         }
     }
     let tables = || by_target.values().flatten();
@@ -63,7 +63,7 @@ pub fn of_task(
         "check whether keys of shards can collide",
         findings,
     );
-    let keyless = tables().filter(|it| it.structure.primary_key().is_none());
+    let keyless = tables().filter(|it| it.table_def.primary_key().is_none());
     let findings = naming("tables without a primary key", keyless).into_iter().collect();
     add("primary_key", "primary key existence check", "check whether every table has a primary key", findings);
     if let (true, Ok(ghosts)) =
@@ -78,10 +78,10 @@ pub fn of_task(
 }
 
 /// Columns of the target whose values depend on the session's zone. DM writes them in the task's or the target's zone.
-fn times_in_utc(routed: &RoutedStructure<'_>) -> Option<Finding> {
+fn times_in_utc(routed: &RoutedTableDef<'_>) -> Option<Finding> {
     let is_timestamp = |column: &Column| matches!(column.data_type, DataType::Timestamp { .. });
     let is_now = |text: &String| ["current_timestamp", "now("].iter().any(|name| text.to_lowercase().contains(name));
-    let depends = |column: &&Column| match routed.structure.column(&column.name) {
+    let depends = |column: &&Column| match routed.table_def.column(&column.name) {
         Some((_, source)) => is_timestamp(source) != is_timestamp(column),
         None => !is_timestamp(column) && column.default.iter().chain(&column.on_update).any(is_now),
     };
@@ -95,9 +95,9 @@ fn times_in_utc(routed: &RoutedStructure<'_>) -> Option<Finding> {
     })
 }
 
-fn extracted_columns(routed: &RoutedStructure<'_>) -> Vec<Finding> {
+fn extracted_columns(routed: &RoutedTableDef<'_>) -> Vec<Finding> {
     let finding = |(column, _): &(String, String)| {
-        let problem = match (routed.structure.column(column), routed.target.and_then(|target| target.column(column))) {
+        let problem = match (routed.table_def.column(column), routed.target.and_then(|target| target.column(column))) {
             (Some(_), _) => "the source's table has it already",
             (None, None) => "the target table must exist and have it",
             (None, Some(_)) => return None,
@@ -109,23 +109,23 @@ fn extracted_columns(routed: &RoutedStructure<'_>) -> Vec<Finding> {
 
 /// Fails only if the full copy of a task with `shard-mode` would make the target from one of them. An existing target
 /// may fit all of them, or the task may go on in the middle of a DDL.
-fn differences(task: &TaskConfig, at: &TableName, shards: &[RoutedStructure<'_>]) -> Option<Finding> {
+fn differences(task: &TaskConfig, at: &TableName, shards: &[RoutedTableDef<'_>]) -> Option<Finding> {
     let shape = |table: &Table| {
         let columns = table.columns.iter().map(|it| (it.name.to_lowercase(), it.data_type.clone(), it.unsigned));
         (columns.collect::<Vec<_>>(), table.unique_keys().map(|key| key.parts.clone()).collect::<Vec<_>>())
     };
     let (first, others) = shards.split_first()?;
-    let wanted = shape(first.structure);
+    let wanted = shape(first.table_def);
     let text = format!("shards of {at} have other columns or unique keys than {}", first.name);
-    let unlike = naming(&text, others.iter().filter(|it| shape(it.structure) != wanted));
+    let unlike = naming(&text, others.iter().filter(|it| shape(it.table_def) != wanted));
     if task.shard_mode.is_none() {
         return unlike;
     }
-    let text = match dm_shard::join(&shards.iter().map(|it| it.structure).collect::<Vec<_>>()) {
+    let text = match dm_shard::join(&shards.iter().map(|it| it.table_def).collect::<Vec<_>>()) {
         Ok(joined) => {
-            let is_stricter = |shard: &&RoutedStructure<'_>| {
+            let is_stricter = |shard: &&RoutedTableDef<'_>| {
                 // A join writes out the charsets that columns inherit from their table.
-                dm_shard::join(&[shard.structure]).unwrap_or_default().columns.iter().any(|own| {
+                dm_shard::join(&[shard.table_def]).unwrap_or_default().columns.iter().any(|own| {
                     joined
                         .column(&own.name)
                         .is_some_and(|(_, it)| it.nullable != own.nullable || it.charset != own.charset)
@@ -150,11 +150,11 @@ fn differences(task: &TaskConfig, at: &TableName, shards: &[RoutedStructure<'_>]
     ))
 }
 
-fn counters(at: &TableName, shards: &[RoutedStructure<'_>]) -> Option<Finding> {
+fn counters(at: &TableName, shards: &[RoutedTableDef<'_>]) -> Option<Finding> {
     let first = shards.first()?;
-    let counter = first.structure.columns.iter().find(|column| column.auto_increment)?;
+    let counter = first.table_def.columns.iter().find(|column| column.auto_increment)?;
     let extracted: Vec<_> = shards.iter().map(|it| it.table.extracted.as_slice()).collect();
-    (!keys_separate(first.target.unwrap_or(first.structure), &extracted)).then(|| {
+    (!keys_separate(first.target.unwrap_or(first.table_def), &extracted)).then(|| {
         Finding::warn(format!(
             "shards of {at} count `{}` by AUTO_INCREMENT: make sure that their keys differ",
             counter.name
@@ -163,7 +163,7 @@ fn counters(at: &TableName, shards: &[RoutedStructure<'_>]) -> Option<Finding> {
 }
 
 /// One warning for all these tables, if there are any.
-fn naming<'a>(text: &str, tables: impl Iterator<Item = &'a RoutedStructure<'a>>) -> Option<Finding> {
+fn naming<'a>(text: &str, tables: impl Iterator<Item = &'a RoutedTableDef<'a>>) -> Option<Finding> {
     let names: Vec<&str> = tables.map(|it| it.name.as_str()).collect();
     (!names.is_empty()).then(|| Finding::warn(format!("{text}: {}", names.join(", "))))
 }

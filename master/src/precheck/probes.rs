@@ -119,7 +119,7 @@ fn with_generated_keys(both: &Both) -> BTreeSet<&TableName> {
     let has_key = |table: &Result<Table, String>| {
         table.as_ref().is_ok_and(|it| it.columns.iter().any(Column::is_generated_invisible_key))
     };
-    let tables = source.tables.iter().filter(|it| has_key(&it.structure)).flat_map(|it| &it.target);
+    let tables = source.tables.iter().filter(|it| has_key(&it.table_def)).flat_map(|it| &it.target);
     tables.filter(|at| target.tables.get(*at).is_some_and(has_key)).collect()
 }
 

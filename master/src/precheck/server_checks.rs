@@ -156,7 +156,7 @@ pub fn of_target(subtasks: &[SubtaskConfig], seen: &[Both], is_ignored: &dyn Fn(
         Ok(_) if is_ignored("target_privilege") => Vec::new(),
         Ok(target) => {
             let has_foreign_keys = seen.source.as_ref().is_ok_and(|source| {
-                source.tables.iter().any(|one| one.structure.as_ref().is_ok_and(|table| !table.foreign_keys.is_empty()))
+                source.tables.iter().any(|one| one.table_def.as_ref().is_ok_and(|table| !table.foreign_keys.is_empty()))
             });
             let findings = target_privileges(target, &subtask.meta_schema, has_foreign_keys);
             let desc = "check privileges of target DB";

@@ -15,7 +15,7 @@ use super::{
     verdict::{Check, CheckState, Finding},
 };
 
-const STRUCTURE: &str = "table structure compatibility check";
+const TABLE_DEF: &str = "table structure compatibility check";
 const STRUCTURE_DESC: &str = "check compatibility of table structure";
 
 /// Storage engines that roll back completely.
@@ -37,7 +37,7 @@ pub fn of_task(
         let parents = Parents::of(subtask, &source.facts);
         let mut problems = Problems::default();
         for table in &source.tables {
-            structure(&mut problems, table, target, parents);
+            table_def(&mut problems, table, target, parents);
         }
         if parents == Parents::Replicated && subtask.mode.has_sync() {
             for (table, problem) in cascades::problems(task, subtask, both, seen) {
@@ -55,7 +55,7 @@ pub fn of_task(
                 .push(Finding::warn("`block-allow-list` matches no table of the source: nothing would be migrated"));
         }
         let extra = format!("source {}", subtask.id.source);
-        checks.push(Check::new(STRUCTURE, STRUCTURE_DESC, findings, "Please see the findings.", extra));
+        checks.push(Check::new(TABLE_DEF, STRUCTURE_DESC, findings, "Please see the findings.", extra));
     }
     checks
 }
@@ -90,7 +90,7 @@ fn triggers(target: &GatheredTarget) -> Option<Finding> {
     let all: Vec<String> = target.triggers.iter().map(named).collect();
     Some(Finding::fail(format!(
         "target tables have triggers, which would fire again on every row: {}. Keep their text \
-         (SHOW CREATE TRIGGER) and drop them; make them again when the application moves to the target",
+         (SHOW CREATE TRIGGER) and drop them; recreate them when the application moves to the target",
         all.join("; ")
     )))
 }
@@ -133,11 +133,11 @@ fn foreign_keys(table: &Table, parents: Parents) -> Option<String> {
     })
 }
 
-fn structure(problems: &mut Problems, source: &SourceTable, target: &GatheredTarget, parents: Parents) {
+fn table_def(problems: &mut Problems, source: &SourceTable, target: &GatheredTarget, parents: Parents) {
     let name = &source.name;
-    let table = match &source.structure {
+    let table = match &source.table_def {
         Ok(table) => table,
-        Err(error) => return problems.add(CheckState::Fail, name, format!("its structure cannot be read: {error}")),
+        Err(error) => return problems.add(CheckState::Fail, name, format!("its definition cannot be read: {error}")),
     };
     if table.is_system_versioned() {
         let text = "it is system-versioned, and such tables cannot be migrated: leave it out with `ignore-tables` of \
@@ -167,7 +167,7 @@ fn structure(problems: &mut Problems, source: &SourceTable, target: &GatheredTar
             problems.add(
                 CheckState::Fail,
                 format!("{at} of the target"),
-                format!("its structure cannot be read: {error}"),
+                format!("its definition cannot be read: {error}"),
             );
         }
         Some(Ok(existing)) => against_target(problems, table, at, existing, target),
@@ -234,7 +234,7 @@ fn routes(task: &TaskConfig, subtasks: &[SubtaskConfig], seen: &[Both]) -> Check
     findings.extend(clashes(task.shard_mode.is_some(), task.case_sensitive, &places));
     Check::new(
         "table route check",
-        "check whether tables are routed to one place each",
+        "check whether tables are routed to one target table each",
         findings,
         "Please check `routes`.",
         String::new(),
@@ -295,19 +295,19 @@ mod tests {
 
     #[test]
     fn foreign_keys_that_change_rows_are_told_with_the_way_to_have_them() {
-        let told = |actions: &str, parents| {
+        let reported = |actions: &str, parents| {
             let create = format!("CREATE TABLE c (p INT, FOREIGN KEY (p) REFERENCES p (id) {actions})");
             let table = dm_ddl::table::parse_create(&create, dm_ddl::SqlMode::default()).unwrap().2;
             foreign_keys(&table, parents)
         };
         for acts in ["ON DELETE CASCADE", "ON UPDATE SET NULL"] {
-            assert!(!told(acts, Parents::Replicated).unwrap().contains("LOST"));
-            assert_eq!(told(acts, Parents::InOrder), None);
-            assert!(told(acts, Parents::LoggedAndChecked).unwrap().contains("take `foreign_key_checks` out"));
-            assert!(!told(acts, Parents::Logged).unwrap().contains("LOST"));
+            assert!(!reported(acts, Parents::Replicated).unwrap().contains("LOST"));
+            assert_eq!(reported(acts, Parents::InOrder), None);
+            assert!(reported(acts, Parents::LoggedAndChecked).unwrap().contains("take `foreign_key_checks` out"));
+            assert!(!reported(acts, Parents::Logged).unwrap().contains("LOST"));
         }
-        assert!(told("ON DELETE RESTRICT", Parents::Replicated).unwrap().contains("not checked"));
-        assert_eq!(told("", Parents::InOrder), None);
+        assert!(reported("ON DELETE RESTRICT", Parents::Replicated).unwrap().contains("not checked"));
+        assert_eq!(reported("", Parents::InOrder), None);
     }
 
     #[test]

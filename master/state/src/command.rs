@@ -40,7 +40,7 @@ pub const COMMAND_VERSION: u32 = 3;
 pub struct Entry {
     /// The proposer's time, for display only.
     pub time: UnixMillis,
-    /// `None` for commands of the leader itself, which decides anew instead of sending one again.
+    /// `None` for commands of the leader itself, which decides again instead of sending one again.
     pub client: Option<ClientSeq>,
     pub command: Command,
 }

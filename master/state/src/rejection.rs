@@ -16,7 +16,7 @@ pub enum Rejection {
     NotBootstrapped,
     #[error("cluster is bootstrapped already with id {cluster_id}")]
     AlreadyBootstrapped { cluster_id: ClusterId },
-    #[error("cluster version {asked} is below the present one, {present}")]
+    #[error("cluster version {asked} is below the current one, {present}")]
     ClusterVersionFalls { asked: u32, present: u32 },
     #[error("command needs cluster version {needed}, the cluster has {present}")]
     ClusterVersionTooLow { needed: u32, present: u32 },
@@ -71,7 +71,7 @@ pub enum Rejection {
     #[error("task {task} was changed at revision {present}, expected was {expected}")]
     TaskChanged { task: TaskName, expected: Revision, present: Revision },
 
-    #[error("epoch {shown} of subtask {subtask} is not the present one")]
+    #[error("epoch {shown} of subtask {subtask} is not the current one")]
     EpochNotPresent { subtask: SubtaskId, shown: Epoch, present: Option<Epoch> },
     #[error("subtask {subtask} has no operator to remove")]
     NoOperator { subtask: SubtaskId },
@@ -88,7 +88,7 @@ pub enum Rejection {
     MetaDiffers { present: Option<Revision> },
     #[error("{what} has {n_bytes} bytes, more than {max_bytes}")]
     TooLarge { what: String, n_bytes: u64, max_bytes: u64 },
-    #[error("{what} has {present} entries, more are not taken")]
+    #[error("{what} has {present} entries, which is the limit")]
     TooMany { what: String, present: u64 },
 
     #[error("request {seq} of client {client} was answered before and the answer is no longer kept")]
@@ -182,7 +182,7 @@ impl Coded for Rejection {
             Self::NotUnlocked { .. } => (60621, "Please look at `shard-ddl-lock` again: the lock has just changed."),
             Self::NoSources { .. } => (60410, "Please name at least one source of the task."),
             Self::MasterStoreDiffers { .. } => {
-                (60411, "Please take the member off with `offline-member` and join it anew.")
+                (60411, "Please take the member off with `offline-member` and join it again.")
             }
             Self::MasterStoreRetired { .. } => (60412, "Please join with an empty data directory."),
             Self::MasterStoreTaken { .. } => (60425, "Please give each dm-master a data directory of its own."),

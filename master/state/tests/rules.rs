@@ -607,7 +607,7 @@ fn a_token_taken_without_its_owners_word_stays_to_be_fenced() {
         ("expired", |world| {
             world.ok(Command::ExpireSessions(ExpireSessions { sessions: vec![W1], reason: String::new() }));
         }),
-        ("expired and placed anew", |world| {
+        ("expired and placed again", |world| {
             let places = vec![Place { source: source(1), session: W2 }];
             world.ok(Command::ExpireAndAssign(ExpireAndAssign { sessions: vec![W1], places, reason: String::new() }));
         }),

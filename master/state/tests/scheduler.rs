@@ -166,7 +166,7 @@ fn a_draining_worker_is_emptied_in_order() {
     cluster.settle(Balance::Never);
     cluster.set(0, Health::Draining, None);
     expect![[r#"
-        begin to move s0 to w1: w0 is being emptied; it carries the fewest sources (1)
+        begin to move s0 to w1: w0 is being drained; it carries the fewest sources (1)
         place s0 on w1 (session 5): the former owner has released it
     "#]]
     .assert_eq(&cluster.settle(Balance::Never));
@@ -208,7 +208,7 @@ fn full_workers_get_nothing_and_the_explanation_says_so() {
     cluster.settle(Balance::Never);
     assert_eq!(cluster.loads(), [1, 0]);
     let view = SchedulerView::of(&cluster.state, &cluster.facts);
-    expect!["no worker can take it: 1 are full, 1 silent, 0 being emptied, 0 lost"]
+    expect!["no worker can take it: 1 are full, 1 silent, 0 being drained, 0 lost"]
         .assert_eq(&explain(&view, &source(2)).to_string());
 }
 

@@ -123,7 +123,7 @@ async fn unbuilt_commands_say_so() -> Result<()> {
     ] {
         let out = bench.dmctl().run(words).await?;
         ensure!(out.code == Some(1), "dmctl {words:?}: {out:?}");
-        ensure!(out.stderr.contains("not built yet"), "dmctl {words:?}: {out:?}");
+        ensure!(out.stderr.contains("not implemented yet"), "dmctl {words:?}: {out:?}");
     }
     Ok(())
 }

@@ -14,7 +14,7 @@ use super::fixture::{SOON, source_text};
 
 const UTF8: &str = "CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci";
 
-struct Place {
+struct Environment {
     cluster: Cluster,
     maria: Server,
     mysql: Server,
@@ -22,7 +22,7 @@ struct Place {
     folder: TempDir,
 }
 
-impl Place {
+impl Environment {
     async fn start(target: Version, n_masters: usize) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let (maria, mysql, target) = tokio::try_join!(
@@ -31,11 +31,11 @@ impl Place {
             Server::start(target, ServerOptions::default().with_server_id(2)),
         )?;
         let cluster = Cluster::start(folder.path(), Options { n_masters, n_workers: 1, ..Options::default() }).await?;
-        let place = Self { cluster, maria, mysql, target, folder };
-        let by_position = source_text("maria", &place.maria).replace("enable-gtid: true", "enable-gtid: false");
-        place.with_file(&["operate-source", "create"], &by_position).await?;
-        place.with_file(&["operate-source", "create"], &source_text("mysql", &place.mysql)).await?;
-        Ok(place)
+        let env = Self { cluster, maria, mysql, target, folder };
+        let by_position = source_text("maria", &env.maria).replace("enable-gtid: true", "enable-gtid: false");
+        env.with_file(&["operate-source", "create"], &by_position).await?;
+        env.with_file(&["operate-source", "create"], &source_text("mysql", &env.mysql)).await?;
+        Ok(env)
     }
 
     async fn with_file(&self, command: &[&str], text: &str) -> Result<()> {
@@ -112,35 +112,32 @@ const VALUES: [(&str, &str, &str, &str); 19] = [
     ("JSON", "JSON", r#"'{"bb":1.50,"c":["<ä",1e21]}'"#, r#"'{"bb":"1.5","c":["<ä",1e21]}'"#),
 ];
 
-async fn the_smallest_difference_of_each_type_is_found(place: &Place) -> Result<()> {
-    for server in [&place.maria, &place.mysql, &place.target] {
+async fn the_smallest_difference_of_each_type_is_found(env: &Environment) -> Result<()> {
+    for server in [&env.maria, &env.mysql, &env.target] {
         server.execute(&[&format!("CREATE DATABASE types {UTF8}")]).await?;
     }
     let mut damage = Vec::new();
     for (at, (from, to, value, other)) in VALUES.iter().enumerate() {
         let create = |kind| format!("CREATE TABLE types.t{at} (id INT PRIMARY KEY, v {kind})");
-        place
-            .maria
-            .execute(&[&create(from), &format!("INSERT INTO types.t{at} VALUES (1, {value}), (2, NULL)")])
-            .await?;
-        place.mysql.execute(&[&create(from), &format!("INSERT INTO types.t{at} VALUES (3, {value})")]).await?;
-        place.target.execute(&[&create(to)]).await?;
+        env.maria.execute(&[&create(from), &format!("INSERT INTO types.t{at} VALUES (1, {value}), (2, NULL)")]).await?;
+        env.mysql.execute(&[&create(from), &format!("INSERT INTO types.t{at} VALUES (3, {value})")]).await?;
+        env.target.execute(&[&create(to)]).await?;
         damage.push(format!("UPDATE types.t{at} SET v = {other} WHERE id = 1"));
     }
-    place.migrate("types", &["maria", "mysql"], "", "").await?;
-    ensure!(results(&place.cutover("types --dry-run", &[]).await?) == ["Equal"; VALUES.len()]);
-    place.target.execute(&damage.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-    let report = place.cutover("types --accept-incomplete", &[60544]).await?;
+    env.migrate("types", &["maria", "mysql"], "", "").await?;
+    ensure!(results(&env.cutover("types --dry-run", &[]).await?) == ["Equal"; VALUES.len()]);
+    env.target.execute(&damage.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    let report = env.cutover("types --accept-incomplete", &[60544]).await?;
     ensure!(results(&report) == ["Different"; VALUES.len()], "{report}");
 
     // cp1251 has no character for this byte
-    place.maria.execute(&["SET sql_log_bin = 0", "UPDATE types.t11 SET v = x'98' WHERE id = 1"]).await?;
-    place.target.execute(&["UPDATE types.t11 SET v = '?' WHERE id = 1"]).await?;
-    ensure!(results(&place.cutover("types", &[60544]).await?) == ["Different"; VALUES.len()]);
-    place.stop("types").await
+    env.maria.execute(&["SET sql_log_bin = 0", "UPDATE types.t11 SET v = x'98' WHERE id = 1"]).await?;
+    env.target.execute(&["UPDATE types.t11 SET v = '?' WHERE id = 1"]).await?;
+    ensure!(results(&env.cutover("types", &[60544]).await?) == ["Different"; VALUES.len()]);
+    env.stop("types").await
 }
 
-async fn shards_chunks_and_filters(place: &Place) -> Result<()> {
+async fn shards_chunks_and_filters(env: &Environment) -> Result<()> {
     let schema = format!("CREATE DATABASE shop {UTF8}");
     let in_maria = [
         &schema,
@@ -152,9 +149,8 @@ async fn shards_chunks_and_filters(place: &Place) -> Result<()> {
         "CREATE TABLE keyless (v INT) SELECT seq DIV 2 AS v FROM seq_0_to_3",
         "CREATE TABLE log (id INT PRIMARY KEY) SELECT seq AS id FROM seq_1_to_3",
     ];
-    place.maria.execute(&in_maria).await?;
-    place
-        .mysql
+    env.maria.execute(&in_maria).await?;
+    env.mysql
         .execute(&[
             &schema,
             "CREATE TABLE shop.orders_03 (id INT PRIMARY KEY, v INT)",
@@ -166,28 +162,28 @@ async fn shards_chunks_and_filters(place: &Place) -> Result<()> {
         "CREATE TABLE shop.orders (id INT, shard INT, v INT, own INT, PRIMARY KEY (id, shard))",
         "CREATE TABLE shop.words (k VARCHAR(9) COLLATE utf8mb4_bin PRIMARY KEY)",
     ];
-    place.target.execute(&in_target).await?;
+    env.target.execute(&in_target).await?;
     let sections = "routes: {r: {schema-pattern: shop, table-pattern: 'orders_*', target-schema: shop, target-table: orders, \
                     extract-table: {table-regexp: 'orders_(.*)', target-column: shard}}}\n\
                     filters: {f: {schema-pattern: shop, table-pattern: log, events: [delete], action: Ignore}}";
-    place.migrate("shop", &["maria", "mysql"], "route-rules: [r], filter-rules: [f]", sections).await?;
-    let findings = place.shown("check-task given.yaml").await?;
+    env.migrate("shop", &["maria", "mysql"], "route-rules: [r], filter-rules: [f]", sections).await?;
+    let findings = env.shown("check-task given.yaml").await?;
     ensure!(findings.starts_with("RESULT") && findings.contains("keyless"), "{findings}");
 
-    place.maria.execute(&["DELETE FROM shop.log WHERE id = 1"]).await?;
-    let report = place.cutover("shop", &[60545]).await?;
+    env.maria.execute(&["DELETE FROM shop.log WHERE id = 1"]).await?;
+    let report = env.cutover("shop", &[60545]).await?;
     ensure!(results(&report) == ["Equal", "NotCompared", "Equal", "Equal"], "{report}");
     ensure!(report["tables"][2]["sourceRows"] == "10504" && report["tables"][3]["targetRows"] == "10500", "{report}");
 
     let damage =
         ["UPDATE shop.keyless SET v = 0", "UPDATE shop.orders SET shard = 2 WHERE id = 10000", "DROP TABLE shop.words"];
-    place.target.execute(&damage).await?;
-    let report = place.cutover("shop", &[60544, 60545]).await?;
+    env.target.execute(&damage).await?;
+    let report = env.cutover("shop", &[60544, 60545]).await?;
     ensure!(results(&report) == ["Different", "NotCompared", "Different", "Different"], "{report}");
     ensure!(report["tables"][2]["msg"].to_string().contains("`id` is 10000 to 10099"), "{report}");
-    let report = place.cutover("shop --skip shop.* --accept-incomplete", &[]).await?;
-    ensure!(report["wayBack"]["taskFile"] == "", "{report}");
-    place.stop("shop").await
+    let report = env.cutover("shop --skip shop.* --accept-incomplete", &[]).await?;
+    ensure!(report["rollbackPlan"]["taskFile"] == "", "{report}");
+    env.stop("shop").await
 }
 
 /// Runs a cutover while a client repeats a statement.
@@ -204,7 +200,7 @@ async fn under_writes(source: &Server, sql: &str, cutover: impl Future<Output = 
     Ok(tokio::try_join!(async { cutover.await.inspect(|_| is_done.set(true)) }, writer)?.0)
 }
 
-async fn writes_and_lag_are_obstacles(place: &Place, id: &str, source: &Server) -> Result<()> {
+async fn writes_and_lag_are_obstacles(env: &Environment, id: &str, source: &Server) -> Result<()> {
     let task = format!("live_{id}");
     for schema in [task.as_str(), "heartbeat"] {
         let create = format!("CREATE DATABASE {schema} {UTF8}");
@@ -217,12 +213,12 @@ async fn writes_and_lag_are_obstacles(place: &Place, id: &str, source: &Server) 
             ])
             .await?;
     }
-    place.migrate(&task, &[id], "", "").await?;
+    env.migrate(&task, &[id], "", "").await?;
     let write = format!("UPDATE {task}.t SET v = v + 1");
     let report = under_writes(
         source,
         &write,
-        place.cutover(&format!("{task} --dry-run --quiet-time 2s --accept-incomplete"), &[60540]),
+        env.cutover(&format!("{task} --dry-run --quiet-time 2s --accept-incomplete"), &[60540]),
     )
     .await?;
     ensure!(report["obstacles"].to_string().contains(&format!("rows of `{task}`.`t`")), "{report}");
@@ -230,11 +226,11 @@ async fn writes_and_lag_are_obstacles(place: &Place, id: &str, source: &Server) 
     let mut open = source.session().await?;
     open.query_drop("BEGIN").await?;
     open.query_drop(&write).await?;
-    place.cutover(&format!("{task} --timeout 0s"), &[60541]).await?;
-    place.cluster.dmctl().ok(&["pause-task", &task]).await?;
+    env.cutover(&format!("{task} --timeout 0s"), &[60541]).await?;
+    env.cluster.dmctl().ok(&["pause-task", &task]).await?;
     open.query_drop("COMMIT").await?;
-    place.cutover(&task, &[60543]).await?;
-    place.cluster.dmctl().ok(&["resume-task", &task]).await?;
+    env.cutover(&task, &[60543]).await?;
+    env.cluster.dmctl().ok(&["resume-task", &task]).await?;
 
     // The lock holds the comparison up. The write comes in a later file, behind many other events, and changes nothing in the end.
     open.query_drop(format!("LOCK TABLES {task}.t WRITE")).await?;
@@ -251,14 +247,14 @@ async fn writes_and_lag_are_obstacles(place: &Place, id: &str, source: &Server) 
         Ok(())
     };
     let arguments = format!("{task} --accept-incomplete");
-    tokio::try_join!(place.cutover(&arguments, &[60540]), late_write)?;
+    tokio::try_join!(env.cutover(&arguments, &[60540]), late_write)?;
 
-    under_writes(source, "UPDATE heartbeat.t SET v = v + 1", place.cutover(&task, &[])).await?;
-    place.stop(&task).await
+    under_writes(source, "UPDATE heartbeat.t SET v = v + 1", env.cutover(&task, &[])).await?;
+    env.stop(&task).await
 }
 
-async fn the_application_moves_and_goes_back(place: &Place) -> Result<()> {
-    let is_tidb = place.target.version() == Version::TIDB;
+async fn the_application_moves_and_goes_back(env: &Environment) -> Result<()> {
+    let is_tidb = env.target.version() == Version::TIDB;
     let table = |name| format!("CREATE TABLE {name} (id BIGINT AUTO_INCREMENT PRIMARY KEY)");
     let in_source: [&str; 7] = [
         &format!("CREATE DATABASE app {UTF8}"),
@@ -269,12 +265,12 @@ async fn the_application_moves_and_goes_back(place: &Place) -> Result<()> {
         "CREATE PROCEDURE app.p() DO 1",
         "INSERT INTO app.t VALUES (1), (2)",
     ];
-    place.maria.execute(&in_source).await?;
+    env.maria.execute(&in_source).await?;
     let own = table("moved.u").replace("AUTO_INCREMENT", if is_tidb { "AUTO_RANDOM" } else { "AUTO_INCREMENT" });
-    place.target.execute(&[&format!("CREATE DATABASE moved {UTF8}"), &own, "CREATE SEQUENCE moved.s"]).await?;
+    env.target.execute(&[&format!("CREATE DATABASE moved {UTF8}"), &own, "CREATE SEQUENCE moved.s"]).await?;
     let routes = "routes: {s: {schema-pattern: app, target-schema: moved}, \
                   t: {schema-pattern: app, table-pattern: t, target-schema: moved, target-table: things}}";
-    place.migrate("app", &["maria"], "route-rules: [s, t]", routes).await?;
+    env.migrate("app", &["maria"], "route-rules: [s, t]", routes).await?;
     // ids that the binlog does not show
     let unseen = [
         "BEGIN",
@@ -283,113 +279,112 @@ async fn the_application_moves_and_goes_back(place: &Place) -> Result<()> {
         "SET sql_log_bin = 0",
         "CREATE SEQUENCE app.s START WITH 5000",
     ];
-    place.maria.execute(&unseen).await?;
+    env.maria.execute(&unseen).await?;
 
-    let report = place.cutover("app --dry-run", &[]).await?;
+    let report = env.cutover("app --dry-run", &[]).await?;
     ensure!(
         report["counters"].to_string().contains("900001") && items(&report["missingObjects"]).count() == 2,
         "{report}"
     );
-    ensure!(place.target.number("SELECT NEXTVAL(moved.s)").await? == 1);
-    ensure!(place.shown("query-status app").await?.contains("Running"));
-    ensure!(place.shown("query-status apps").await?.contains("Did you mean `app`?"));
-    ensure!(place.shown("list-member").await?.matches("alive").count() == place.cluster.master_names().len());
+    ensure!(env.target.number("SELECT NEXTVAL(moved.s)").await? == 1);
+    ensure!(env.shown("query-status app").await?.contains("Running"));
+    ensure!(env.shown("query-status apps").await?.contains("Did you mean `app`?"));
+    ensure!(env.shown("list-member").await?.matches("alive").count() == env.cluster.master_names().len());
 
-    let text = place.shown("cutover app --quiet-time 200ms").await?;
+    let text = env.shown("cutover app --quiet-time 200ms").await?;
     println!("{text}");
     ensure!(
-        text.contains("ready for the application") && place.shown("query-status app").await?.contains("Paused"),
+        text.contains("ready for the application") && env.shown("query-status app").await?.contains("Paused"),
         "{text}"
     );
     // It can be repeated, and any master can do it.
-    for master in place.cluster.master_addrs() {
-        let report = place.cluster.dmctl().at(master).json(&["cutover", "app", "--quiet-time", "200ms"]).await?;
+    for master in env.cluster.master_addrs() {
+        let report = env.cluster.dmctl().at(master).json(&["cutover", "app", "--quiet-time", "200ms"]).await?;
         ensure!(report["result"] == true, "{report}");
     }
-    place.cluster.dmctl().ok(&["resume-task", "app"]).await?;
-    place.maria.execute(&["INSERT INTO app.t VALUES (3)"]).await?;
-    let way_back = place.cutover("app", &[]).await?["wayBack"].take();
-    place.stop("app").await?;
-    place.target.execute(&["INSERT INTO moved.things VALUES ()", "INSERT INTO moved.u VALUES ()"]).await?;
-    ensure!(place.target.number("SELECT MAX(id) FROM moved.things").await? > 900_000);
-    ensure!(place.target.number("SELECT NEXTVAL(moved.s)").await? >= 5000);
+    env.cluster.dmctl().ok(&["resume-task", "app"]).await?;
+    env.maria.execute(&["INSERT INTO app.t VALUES (3)"]).await?;
+    let rollback_plan = env.cutover("app", &[]).await?["rollbackPlan"].take();
+    env.stop("app").await?;
+    env.target.execute(&["INSERT INTO moved.things VALUES ()", "INSERT INTO moved.u VALUES ()"]).await?;
+    ensure!(env.target.number("SELECT MAX(id) FROM moved.things").await? > 900_000);
+    ensure!(env.target.number("SELECT NEXTVAL(moved.s)").await? >= 5000);
     if is_tidb {
         ensure!(
-            way_back["steps"].to_string().contains("--start-ts=") && way_back["targetPosition"] != "TSO 0",
-            "{way_back}"
+            rollback_plan["steps"].to_string().contains("--start-ts=") && rollback_plan["targetPosition"] != "TSO 0",
+            "{rollback_plan}"
         );
         return Ok(());
     }
-    place.with_file(&["operate-source", "create"], &source_text("back", &place.target)).await?;
-    let file = way_back["taskFile"].as_str().context("a task file")?;
-    place
-        .with_file(
-            &["start-task"],
-            &file.replace("<user>", "dm").replace("<password>", "dm").replace("<source-id>", "back"),
-        )
-        .await?;
-    place.cutover("app-back", &[]).await?;
-    ensure!(place.maria.number("SELECT COUNT(*) FROM app.t").await? == 4);
+    env.with_file(&["operate-source", "create"], &source_text("back", &env.target)).await?;
+    let file = rollback_plan["taskFile"].as_str().context("a task file")?;
+    env.with_file(
+        &["start-task"],
+        &file.replace("<user>", "dm").replace("<password>", "dm").replace("<source-id>", "back"),
+    )
+    .await?;
+    env.cutover("app-back", &[]).await?;
+    ensure!(env.maria.number("SELECT COUNT(*) FROM app.t").await? == 4);
     Ok(())
 }
 
 /// MyISAM puts the row 9 where the deleted one was, so it gets the number 1 only in the source.
 #[tokio::test(flavor = "multi_thread")]
 async fn new_numbers_end_equal() -> Result<()> {
-    let place = &Place::start(ServerKind::MariaDb.into(), 1).await?;
+    let env = &Environment::start(ServerKind::MariaDb.into(), 1).await?;
     let on_both = async |script: &str| {
         let statements = ["plain", "own"].map(|table| script.replace('#', &format!("numbers.{table}"))).join("; ");
-        place.maria.execute(&statements.split("; ").collect::<Vec<_>>()).await
+        env.maria.execute(&statements.split("; ").collect::<Vec<_>>()).await
     };
-    place.maria.execute(&["CREATE DATABASE numbers"]).await?;
+    env.maria.execute(&["CREATE DATABASE numbers"]).await?;
     on_both("CREATE TABLE # (a INT) ENGINE=MyISAM; INSERT INTO # VALUES (1), (2); DELETE FROM # WHERE a = 1").await?;
-    place.migrate("numbers", &["maria"], "", "").await?;
-    place.target.execute(&["ALTER TABLE numbers.own ADD note INT"]).await?;
+    env.migrate("numbers", &["maria"], "", "").await?;
+    env.target.execute(&["ALTER TABLE numbers.own ADD note INT"]).await?;
     on_both("INSERT INTO # VALUES (9); ALTER TABLE # ADD id INT AUTO_INCREMENT PRIMARY KEY").await?;
     wait::until("the suspended table", SOON, || async {
-        let status = place.cluster.dmctl().json(&["query-status", "numbers"]).await?.to_string();
+        let status = env.cluster.dmctl().json(&["query-status", "numbers"]).await?.to_string();
         Ok((status.contains("60715") && status.contains("Suspended")).then_some(()))
     })
     .await?;
-    place.cluster.dmctl().ok(&["table", "resume", "numbers", "numbers.own"]).await?;
-    let report = place.cutover("numbers --dry-run --skip numbers.own --accept-incomplete", &[]).await?;
+    env.cluster.dmctl().ok(&["table", "resume", "numbers", "numbers.own"]).await?;
+    let report = env.cutover("numbers --dry-run --skip numbers.own --accept-incomplete", &[]).await?;
     ensure!(results(&report)[1] == "Equal", "{report}");
-    ensure!(place.target.number("SELECT id FROM numbers.own WHERE a = 9").await? == 2);
-    place.cluster.dmctl().ok(&["table", "copy", "numbers", "numbers.own"]).await?;
+    ensure!(env.target.number("SELECT id FROM numbers.own WHERE a = 9").await? == 2);
+    env.cluster.dmctl().ok(&["table", "copy", "numbers", "numbers.own"]).await?;
     wait::until("the copy", SOON, || async {
-        Ok((place.target.number("SELECT COUNT(*) FROM numbers.own WHERE a = 9 AND id = 1").await? == 1).then_some(()))
+        Ok((env.target.number("SELECT COUNT(*) FROM numbers.own WHERE a = 9 AND id = 1").await? == 1).then_some(()))
     })
     .await?;
-    place.cutover("numbers --dry-run", &[]).await?;
-    place.stop("numbers").await
+    env.cutover("numbers --dry-run", &[]).await?;
+    env.stop("numbers").await
 }
 
 /// Each case as one test into MariaDB and one into TiDB.
 macro_rules! on_targets {
-    ($place:ident: $($name:ident => $case:expr,)+) => {$(
+    ($env:ident: $($name:ident => $case:expr,)+) => {$(
         mod $name {
             use super::*;
 
             #[tokio::test(flavor = "multi_thread")]
             async fn into_mariadb() -> Result<()> {
-                let $place = &Place::start(ServerKind::MariaDb.into(), 1).await?;
+                let $env = &Environment::start(ServerKind::MariaDb.into(), 1).await?;
                 Box::pin($case).await
             }
 
             #[tokio::test(flavor = "multi_thread")]
             #[ignore = "needs TiDB"]
             async fn into_tidb() -> Result<()> {
-                let $place = &Place::start(Version::TIDB, 3).await?;
+                let $env = &Environment::start(Version::TIDB, 3).await?;
                 Box::pin($case).await
             }
         }
     )+};
 }
 
-on_targets! { place:
-    types => the_smallest_difference_of_each_type_is_found(place),
-    shards => shards_chunks_and_filters(place),
-    writes_in_mariadb => writes_and_lag_are_obstacles(place, "maria", &place.maria),
-    writes_in_mysql => writes_and_lag_are_obstacles(place, "mysql", &place.mysql),
-    there_and_back => the_application_moves_and_goes_back(place),
+on_targets! { env:
+    types => the_smallest_difference_of_each_type_is_found(env),
+    shards => shards_chunks_and_filters(env),
+    writes_in_mariadb => writes_and_lag_are_obstacles(env, "maria", &env.maria),
+    writes_in_mysql => writes_and_lag_are_obstacles(env, "mysql", &env.mysql),
+    there_and_back => the_application_moves_and_goes_back(env),
 }

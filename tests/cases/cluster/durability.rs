@@ -1,6 +1,6 @@
 //! Masters are killed repeatedly while clients write to them. Afterwards, every master has all acknowledged writes, no
 //! master has forgotten a vote, and replication was never interrupted. `DM_KILLS` sets how often each is killed (10 by
-//! default). Then their disks become full or fail, and one master is away for a long time.
+//! default). Then their disks become full or fail, and one master is down for a long time.
 
 #[path = "durability/disk.rs"]
 mod disk;

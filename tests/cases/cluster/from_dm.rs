@@ -1,4 +1,4 @@
-//! What a user of DM brings along: tasks that DM has run, and exported files. And the way back.
+//! What a user of DM brings along: tasks that DM has run, and exported files. And the rollback.
 
 #[path = "from_dm/answers.rs"]
 mod answers;
@@ -12,10 +12,10 @@ mod precheck;
 mod real_dm;
 #[path = "from_dm/recorded.rs"]
 mod recorded;
+#[path = "from_dm/rollback_plan.rs"]
+mod rollback_plan;
 #[path = "from_dm/updates.rs"]
 mod updates;
-#[path = "from_dm/way_back.rs"]
-mod way_back;
 
 use anyhow::Result;
 use dm_tests::{ServerKind, cluster::Options};

@@ -180,7 +180,7 @@ async fn a_ddl_nobody_understands() -> Result<()> {
     Ok(())
 }
 
-/// The operator finds the place of a statement in the source's log before the task has reached it.
+/// The operator finds the place of a statement in the source's binlog before the task has reached it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_skip_given_before() -> Result<()> {
     let bench = &start().await?;
@@ -232,7 +232,7 @@ async fn a_skip_given_before() -> Result<()> {
     Ok(())
 }
 
-/// An error has stopped the subtask, and the worker tries again by itself. The operators must reach it also at that
+/// An error has stopped the subtask, and the worker retries automatically. The operators must reach it also at that
 /// time.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_skip_given_while_the_task_waits_to_try_again() -> Result<()> {

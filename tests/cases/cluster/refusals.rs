@@ -259,7 +259,7 @@ async fn servers_that_do_not_fit() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rights_that_are_missing() -> Result<()> {
+async fn missing_privileges_are_reported() -> Result<()> {
     let bench = &start().await?;
     let dmctl = bench.dmctl();
     bench.make_rows("rights", 4).await?;

@@ -41,7 +41,7 @@ async fn a_lock_is_explained_and_survives_its_leader() -> Result<()> {
     let lock = merge.lock("listed", "s2").await?;
     ensure!(lock["synced"] == json!(["s1"]) && lock["unsynced"] == json!(["s2"]) && lock["kind"] == "switch", "{lock}");
     says(&lock["missing"], &["`s2`.`listed`", "Running in unit Sync", "bin.0"])?;
-    let status = merge.away("s1", "listed", "WaitingForLock").await?;
+    let status = merge.detached("s1", "listed", "WaitingForLock").await?;
     ensure!(status["unresolvedDDLLockID"] == lock["ID"] && status["sync"]["synced"] == false, "{status}");
     says(&status["sync"]["unresolvedGroups"][0]["synced"], &["`s1`.`listed`"])?;
     says(&status["sync"]["blockingDDLs"], &["CHANGE"])?;
@@ -72,7 +72,7 @@ async fn unlock_sets_the_missing_shard_aside() -> Result<()> {
         merge.rename("s1", table).await?;
         merge.lock(table, "s2").await?;
         merge.ok(&format!("unlock-ddl-lock merge-`m`.`{table}` {flags}")).await?;
-        merge.away("s2", table, "SetAside").await?;
+        merge.detached("s2", table, "NeedsCopy").await?;
         merge.target_has(&format!("SELECT COUNT(w) FROM m.{table}"), &["3".to_owned()]).await?;
         merge.rename("s2", table).await?;
         merge.ok(&format!("table copy merge s2.{table}")).await?;
@@ -124,14 +124,14 @@ async fn one_table_is_suspended_and_resumed() -> Result<()> {
         refused(&merge.dmctl(&format!("table {line}")).await?, 60624)?;
     }
     merge.ok("table suspend merge s1.single").await?;
-    merge.away("s1", "single", "Suspended").await?;
+    merge.detached("s1", "single", "Suspended").await?;
     merge.0.at_source(&["UPDATE s1.single SET v = 50", "UPDATE s1.alone SET v = 50"]).await?;
     merge.target_has("SELECT MAX(v) FROM m.alone", &["50".to_owned()]).await?;
     ensure!(rows(&merge.0.target, "SELECT MAX(v) FROM m.single").await? == ["2"]);
     let report = merge.dmctl("cutover merge --dry-run --quiet-time 200ms --timeout 200ms").await?;
-    says(&report["obstacles"], &["tables are away", "`s1`.`single`"])?;
+    says(&report["obstacles"], &["tables are detached", "`s1`.`single`"])?;
     merge.ok("pause-task merge").await?;
-    says(&merge.dmctl("binlog-schema update merge s1 single --from-source -s s1").await?, &["is away"])?;
+    says(&merge.dmctl("binlog-schema update merge s1 single --from-source -s s1").await?, &["is detached"])?;
     let rerouted = std::fs::read_to_string(merge.task_file(&[])?)?.replace("target-schema: m", "target-schema: n");
     let rerouted = merge.0.file("rerouted.yaml", &rerouted)?;
     refused(&merge.0.dmctl().json(&["config", "task", "update", &rerouted]).await?, 60624)?;
@@ -146,8 +146,8 @@ async fn mistaken(merge: &Merge) -> Result<()> {
     let lock = merge.lock("part", "1 of 4").await?;
     says(&lock["command"], &["--gone -s s1 -d s1 -t part1"])?;
     merge.obey(&lock).await?;
-    let away = merge.away_table("s1", "part1", "SetAside").await?;
-    says(&merge.obey(&away).await?, &["is gone from the source"])?;
+    let detached = merge.detached_table("s1", "part1", "NeedsCopy").await?;
+    says(&merge.obey(&detached).await?, &["is gone from the source"])?;
     merge.target_has("SELECT v FROM m.part ORDER BY id", &["1", "2", "3", "40"].map(str::to_owned)).await?;
     merge.back("`part").await
 }
@@ -160,11 +160,14 @@ async fn waiting_and_missing_shards_are_dropped() -> Result<()> {
     merge.rename("s1", "part2").await?;
     merge.rename("s2", "part4").await?;
     merge.0.at_source(&["DROP TABLE s1.part2, s1.part3"]).await?;
-    says(&merge.away_table("s1", "part3", "WaitingForLock").await?, &["`part2`", "only an unlock", "shard-ddl-lock"])?;
+    says(
+        &merge.detached_table("s1", "part3", "WaitingForLock").await?,
+        &["`part2`", "only an unlock", "shard-ddl-lock"],
+    )?;
     merge.obey(&merge.lock("part", "2 of 3").await?).await?;
-    let away = merge.away_table("s1", "part2", "SetAside").await?;
-    says(&away["command"], &["table copy merge s1.part3"])?;
-    merge.obey(&away).await?;
+    let detached = merge.detached_table("s1", "part2", "NeedsCopy").await?;
+    says(&detached["command"], &["table copy merge s1.part3"])?;
+    merge.obey(&detached).await?;
     merge.target_has("SELECT w FROM m.part ORDER BY id", &["1", "2", "3", "40", "2", "40"].map(str::to_owned)).await?;
     merge.back("`part").await
 }
@@ -178,7 +181,7 @@ async fn tables_that_the_source_has_lost_are_given_up() -> Result<()> {
     merge.0.at_source(&["RENAME TABLE own.old TO own.new"]).await?;
     merge.ok("table suspend merge own.old").await?;
     merge.ok("resume-task merge -s s1").await?;
-    merge.away("s1", "own.new", "Suspended").await?;
+    merge.detached("s1", "own.new", "Suspended").await?;
     merge.ok("table copy merge own.old").await?;
     merge.back("`own`").await?;
     merge.target_has(tables, &["new".to_owned()]).await?;
@@ -186,7 +189,10 @@ async fn tables_that_the_source_has_lost_are_given_up() -> Result<()> {
 
     merge.ok("table suspend merge own.new").await?;
     merge.0.at_source(&["INSERT INTO own.new VALUES (8)", "DROP DATABASE own", "UPDATE s1.alone SET v = 60"]).await?;
-    says(&merge.away_table("s1", "own.", "Suspended").await?, &["the schema itself", "table resume merge own.new"])?;
+    says(
+        &merge.detached_table("s1", "own.", "Suspended").await?,
+        &["the schema itself", "table resume merge own.new"],
+    )?;
     merge.target_has("SELECT MAX(v) FROM m.alone", &["60".to_owned()]).await?;
     says(&merge.ok("table copy merge own. --dry-run").await?, &["is a schema"])?;
     merge.ok("table resume merge own.").await?;
@@ -248,7 +254,7 @@ async fn a_source_is_declared_gone() -> Result<()> {
     merge.target_has("SELECT COUNT(w) FROM m.alone", &["3".to_owned()]).await?;
     let started = merge.0.dmctl().ok(&["start-task", &merge.task_file(&["later"])?, "-s", "s2"]).await?;
     says(&started["msg"], &["table copy", "`s2`.`later`"])?;
-    merge.away("s2", "alone", "SetAside").await?;
+    merge.detached("s2", "alone", "NeedsCopy").await?;
     merge.ok("table copy merge s2.later").await?;
     merge.target_has("SELECT v FROM m.later", &["2".to_owned()]).await?;
     merge.rename("s1", "single").await?;
@@ -328,23 +334,23 @@ impl Merge {
         .await
     }
 
-    /// Waits until the table is away in this state, and returns its subtask's status.
-    async fn away(&self, source: &str, table: &str, state: &str) -> Result<Value> {
-        Ok(self.until_away(source, table, state).await?.0)
+    /// Waits until the table is detached in this state, and returns its subtask's status.
+    async fn detached(&self, source: &str, table: &str, state: &str) -> Result<Value> {
+        Ok(self.until_detached(source, table, state).await?.0)
     }
 
     /// The same, but returns what the status says of the table.
-    async fn away_table(&self, source: &str, table: &str, state: &str) -> Result<Value> {
-        Ok(self.until_away(source, table, state).await?.1)
+    async fn detached_table(&self, source: &str, table: &str, state: &str) -> Result<Value> {
+        Ok(self.until_detached(source, table, state).await?.1)
     }
 
     /// A table without a schema is in that of its source.
-    async fn until_away(&self, source: &str, table: &str, state: &str) -> Result<(Value, Value)> {
+    async fn until_detached(&self, source: &str, table: &str, state: &str) -> Result<(Value, Value)> {
         let (schema, table) = table.split_once('.').unwrap_or((source, table));
         wait::until(&format!("{schema}.{table} to be {state}"), SOON, || async {
             let status = &self.ok(&format!("query-status merge -s {source}")).await?["sources"][0]["subTaskStatus"][0];
-            let mut away = status["sync"]["awayTables"].as_array().into_iter().flatten();
-            let found = away.find(|it| it["table"] == format!("`{schema}`.`{table}`") && it["state"] == state);
+            let mut detached = status["sync"]["detachedTables"].as_array().into_iter().flatten();
+            let found = detached.find(|it| it["table"] == format!("`{schema}`.`{table}`") && it["state"] == state);
             Ok(Some((status.clone(), found.context(status.clone())?.clone())))
         })
         .await

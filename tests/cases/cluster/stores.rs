@@ -24,15 +24,15 @@ const SOON_ENDED: Duration = Duration::from_secs(15);
 /// The number of writes in the store before it is damaged.
 const N_KEPT: u32 = 30;
 
-struct Place {
+struct Environment {
     cluster: Cluster,
     folder: TempDir,
 }
 
-async fn start() -> Result<Place> {
+async fn start() -> Result<Environment> {
     let folder = tempfile::Builder::new().prefix("dm-stores-").tempdir()?;
     let cluster = Cluster::start(folder.path(), Options { n_workers: 1, ..Options::default() }).await?;
-    Ok(Place { cluster, folder })
+    Ok(Environment { cluster, folder })
 }
 
 fn says(process: &Process, words: &[&str]) -> Result<()> {
@@ -47,34 +47,31 @@ fn says(process: &Process, words: &[&str]) -> Result<()> {
 /// The first worker keeps the name. The second one logs the reason and ends.
 #[tokio::test(flavor = "multi_thread")]
 async fn two_workers_with_one_name() -> Result<()> {
-    let place = &start().await?;
+    let env = &start().await?;
     let port = dm_tests::process::free_port()?;
     let args = [
         "--name=worker1".to_owned(),
         format!("--worker-addr=127.0.0.1:{port}"),
-        format!("--join={}", place.cluster.master_addrs().join(",")),
+        format!("--join={}", env.cluster.master_addrs().join(",")),
     ];
-    fs::create_dir_all(place.folder.path().join("second"))?;
-    let mut second = Process::start(&place.folder.path().join("second"), "worker1", "dm-worker", &args, &[])?;
+    fs::create_dir_all(env.folder.path().join("second"))?;
+    let mut second = Process::start(&env.folder.path().join("second"), "worker1", "dm-worker", &args, &[])?;
     let code = second.wait_exit(Duration::from_secs(45))?;
     ensure!(code == Some(1), "{code:?}");
     says(&second, &["46003", "worker1"])?;
-    let answer = place.cluster.dmctl().ok(&["list-member", "-w"]).await?;
+    let answer = env.cluster.dmctl().ok(&["list-member", "-w"]).await?;
     let worker = &answer["members"][0]["worker"]["workers"][0];
-    ensure!(
-        worker["stage"] == "free" && worker["addr"] == place.cluster.worker_addr("worker1")?.as_str(),
-        "{answer:#}"
-    );
+    ensure!(worker["stage"] == "free" && worker["addr"] == env.cluster.worker_addr("worker1")?.as_str(), "{answer:#}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_port_that_is_taken() -> Result<()> {
-    let place = &start().await?;
-    let folder = place.folder.path().join("taken");
+    let env = &start().await?;
+    let folder = env.folder.path().join("taken");
     fs::create_dir_all(&folder)?;
-    let addr = place.cluster.worker_addr("worker1")?;
-    let args = [format!("--worker-addr={addr}"), format!("--join={}", place.cluster.master_addrs().join(","))];
+    let addr = env.cluster.worker_addr("worker1")?;
+    let args = [format!("--worker-addr={addr}"), format!("--join={}", env.cluster.master_addrs().join(","))];
     let mut worker = Process::start(&folder, "worker", "dm-worker", &args, &[])?;
     ensure!(worker.wait_exit(SOON_ENDED)? == Some(1));
     says(&worker, &[&addr])?;
@@ -108,18 +105,18 @@ fn master_args(name: &str, client: u16, peer: u16, data: &Path, initial: &str) -
 /// A new master names a master of our cluster as one of its founders.
 #[tokio::test(flavor = "multi_thread")]
 async fn masters_of_two_clusters() -> Result<()> {
-    let place = &start().await?;
-    let folder = place.folder.path().join("stranger");
+    let env = &start().await?;
+    let folder = env.folder.path().join("stranger");
     fs::create_dir_all(&folder)?;
     let (client, peer) = (dm_tests::process::free_port()?, dm_tests::process::free_port()?);
-    let ours = place.cluster.peer_addr("master1")?;
+    let ours = env.cluster.peer_addr("master1")?;
     let initial = format!("stranger=http://127.0.0.1:{peer},master1=http://{ours}");
     let args = master_args("stranger", client, peer, &folder.join("data"), &initial);
     let mut stranger = Process::start(&folder, "stranger", "dm-master", &args, &[])?;
     let code = stranger.wait_exit(SOON_ENDED)?;
     ensure!(code == Some(1), "{code:?}");
     says(&stranger, &["60103", "--join"])?;
-    let answer = place.cluster.dmctl().ok(&["list-member", "-m"]).await?;
+    let answer = env.cluster.dmctl().ok(&["list-member", "-m"]).await?;
     ensure!(
         answer["members"][0]["master"]["masters"].as_array().is_some_and(|masters| masters.len() == 3),
         "{answer:#}"
@@ -127,13 +124,13 @@ async fn masters_of_two_clusters() -> Result<()> {
     Ok(())
 }
 
-async fn follower(place: &mut Place) -> Result<String> {
-    let leader = place.cluster.wait_leader(SOON).await?;
-    place.cluster.master_names().into_iter().find(|name| *name != leader).context("find a follower")
+async fn follower(env: &mut Environment) -> Result<String> {
+    let leader = env.cluster.wait_leader(SOON).await?;
+    env.cluster.master_names().into_iter().find(|name| *name != leader).context("find a follower")
 }
 
-async fn wait_alive(place: &Place, n_alive: usize) -> Result<()> {
-    let dmctl = place.cluster.dmctl();
+async fn wait_alive(env: &Environment, n_alive: usize) -> Result<()> {
+    let dmctl = env.cluster.dmctl();
     wait::until("masters alive", SOON, || async {
         let answer = dmctl.ok(&["list-member", "-m"]).await?;
         let masters = answer["members"][0]["master"]["masters"].as_array().context("masters")?;
@@ -144,29 +141,29 @@ async fn wait_alive(place: &Place, n_alive: usize) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wiped_store() -> Result<()> {
-    let place = &mut start().await?;
-    let name = follower(place).await?;
-    place.cluster.process(&name)?.kill()?;
-    let data = place.folder.path().join(format!("{name}.data"));
-    let kept = place.folder.path().join(format!("{name}.kept"));
+    let env = &mut start().await?;
+    let name = follower(env).await?;
+    env.cluster.process(&name)?.kill()?;
+    let data = env.folder.path().join(format!("{name}.data"));
+    let kept = env.folder.path().join(format!("{name}.kept"));
     fs::rename(&data, &kept)?;
-    place.cluster.start_master(&name)?;
-    let code = place.cluster.process(&name)?.wait_exit(SOON_ENDED)?;
+    env.cluster.start_master(&name)?;
+    let code = env.cluster.process(&name)?.wait_exit(SOON_ENDED)?;
     ensure!(code == Some(1), "{code:?}");
-    says(place.cluster.process(&name)?, &["60101", "offline-member --master", "--join"])?;
+    says(env.cluster.process(&name)?, &["60101", "offline-member --master", "--join"])?;
     // does what the message says: removes the master, and lets it join with an empty store
-    let dmctl = place.cluster.dmctl();
+    let dmctl = env.cluster.dmctl();
     dmctl.ok(&["offline-member", "--master", "-n", &name]).await?;
-    wait_alive(place, 2).await?;
-    let folder = place.folder.path().join("joined");
+    wait_alive(env, 2).await?;
+    let folder = env.folder.path().join("joined");
     fs::create_dir_all(&folder)?;
     let (client, peer) = (dm_tests::process::free_port()?, dm_tests::process::free_port()?);
     let mut args = master_args(&name, client, peer, &folder.join("data"), "");
     args.pop();
-    let others: Vec<String> = place.cluster.master_addrs();
+    let others: Vec<String> = env.cluster.master_addrs();
     args.push(format!("--join={}", others.join(",")));
     let mut joined = Process::start(&folder, &name, "dm-master", &args, &[])?;
-    let waited = wait_alive(place, 3).await;
+    let waited = wait_alive(env, 3).await;
     ensure!(joined.is_running(), "{}", joined.log_tail(10));
     waited.with_context(|| joined.log_tail(10))?;
     let through = dmctl.at(format!("127.0.0.1:{client}"));
@@ -174,9 +171,9 @@ async fn a_wiped_store() -> Result<()> {
     // removes it again
     ensure!(joined.terminate(Duration::from_secs(10))? == Some(0), "{}", joined.log_tail(20));
     dmctl.ok(&["offline-member", "--master", "-n", &name]).await?;
-    wait_alive(place, 2).await?;
+    wait_alive(env, 2).await?;
     // it must not come back with its first store
-    fs::rename(&data, place.folder.path().join(format!("{name}.wiped"))).ok();
+    fs::rename(&data, env.folder.path().join(format!("{name}.wiped"))).ok();
     fs::rename(&kept, &data)?;
     Ok(())
 }
@@ -185,8 +182,8 @@ async fn a_wiped_store() -> Result<()> {
 /// never has less data.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_store() -> Result<()> {
-    let place = &mut start().await?;
-    let folder = place.folder.path().join("damaged");
+    let env = &mut start().await?;
+    let folder = env.folder.path().join("damaged");
     fs::create_dir_all(&folder)?;
     let (client, peer) = (dm_tests::process::free_port()?, dm_tests::process::free_port()?);
     let data = folder.join("data");
@@ -212,8 +209,8 @@ async fn a_damaged_store() -> Result<()> {
         let (from, until) = (bytes.len() / 2, (bytes.len() / 2 + 64).min(bytes.len()));
         bytes[from..until].iter_mut().for_each(|byte| *byte ^= 0xa5);
         // uses a copy, because a successful start creates new files
-        let place = folder.join(at.to_string());
-        let copy = place.join("data");
+        let env = folder.join(at.to_string());
+        let copy = env.join("data");
         for file in walk(&data)?.iter().filter(|file| !is_named(file, "reserve")) {
             let to = copy.join(file.strip_prefix(&data)?);
             fs::create_dir_all(to.parent().context("find the folder")?)?;
@@ -221,7 +218,7 @@ async fn a_damaged_store() -> Result<()> {
         }
         fs::write(copy.join(damaged.strip_prefix(&data)?), bytes)?;
         let name = damaged.strip_prefix(&data)?.display();
-        let mut process = Process::start(&place, "alone", "dm-master", &args(&copy), &[])?;
+        let mut process = Process::start(&env, "alone", "dm-master", &args(&copy), &[])?;
         let begun = Instant::now();
         let found = loop {
             if !process.is_running() {
@@ -275,12 +272,12 @@ fn walk(folder: &Path) -> Result<Vec<std::path::PathBuf>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_that_another_process_holds() -> Result<()> {
-    let place = &mut start().await?;
-    let holder = place.cluster.wait_leader(SOON).await?;
-    let folder = place.folder.path().join("held");
+    let env = &mut start().await?;
+    let holder = env.cluster.wait_leader(SOON).await?;
+    let folder = env.folder.path().join("held");
     fs::create_dir_all(&folder)?;
     let (client, peer) = (dm_tests::process::free_port()?, dm_tests::process::free_port()?);
-    let data = place.folder.path().join(format!("{holder}.data"));
+    let data = env.folder.path().join(format!("{holder}.data"));
     let args = master_args(&holder, client, peer, &data, &format!("{holder}=http://127.0.0.1:{peer}"));
     let mut second = Process::start(&folder, "second", "dm-master", &args, &[])?;
     let code = second.wait_exit(SOON_ENDED)?;
@@ -290,14 +287,14 @@ async fn a_store_that_another_process_holds() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_mounted_disk() -> Result<()> {
-    let place = &start().await?;
-    let folder = place.folder.path().join("full");
+    let env = &start().await?;
+    let folder = env.folder.path().join("full");
     fs::create_dir_all(&folder)?;
     let mount = SmallDisk::mount(&folder.join("disk"), 512)?;
     let data = mount.path().join("data");
     let (client, peer) = (dm_tests::process::free_port()?, dm_tests::process::free_port()?);
     let args = master_args("alone", client, peer, &data, &format!("alone=http://127.0.0.1:{peer}"));
-    let dmctl = place.cluster.dmctl().at(format!("127.0.0.1:{client}"));
+    let dmctl = env.cluster.dmctl().at(format!("127.0.0.1:{client}"));
     let mut alone = Process::start(&folder, "alone", "dm-master", &args, &[])?;
     wait::until("it leads", SOON, || async { Ok(dmctl.ok(&["list-member", "-l"]).await.ok()) }).await?;
     // another program fills the disk

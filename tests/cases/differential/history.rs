@@ -10,8 +10,8 @@ use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use super::{
     column::pick,
     ddl,
-    family::Family,
-    family_ddl,
+    fk_group::FkGroup,
+    fk_group_ddl,
     layout::Layout,
     shards::Shards,
     step::{Start, Step},
@@ -53,7 +53,7 @@ impl History {
     /// Creates the history for a seed. Every third one is about foreign keys.
     pub(crate) fn new(seed: u64, servers: Servers, switches: &Switches) -> Self {
         if switches.is_only(FOREIGN_KEYS) || seed.is_multiple_of(3) && switches.is_on(FOREIGN_KEYS) {
-            return Self { servers, steps: of_family(&mut StdRng::seed_from_u64(seed), servers.source, switches) };
+            return Self { servers, steps: of_fk_group(&mut StdRng::seed_from_u64(seed), servers.source, switches) };
         }
         Self { servers, steps: of_world(World::new(seed, servers), switches) }
     }
@@ -114,7 +114,7 @@ fn of_world(mut world: World, switches: &Switches) -> Vec<Step> {
                     steps.push(Step::LoseAnswer);
                 }
                 steps.extend(make(&mut world).unwrap_or_default().into_iter().map(Step::Sql));
-                // a table without rows would not show whether its structure is right
+                // a table without rows would not show whether its definition is right
                 let at = world.some_table();
                 steps.extend(world.insert(at).map(Step::Sql));
             }
@@ -131,11 +131,11 @@ fn of_world(mut world: World, switches: &Switches) -> Vec<Step> {
     steps
 }
 
-fn of_family(dice: &mut StdRng, source: Version, switches: &Switches) -> Vec<Step> {
+fn of_fk_group(dice: &mut StdRng, source: Version, switches: &Switches) -> Vec<Step> {
     const N_STEPS: usize = 60;
     let sql = |text: &str| Step::Sql(text.to_owned());
     let layout = Layout::new(dice, switches).min(Layout::Routed);
-    let (mut family, statements) = Family::new(dice, layout.schemas()[0]);
+    let (mut fk_group, statements) = FkGroup::new(dice, layout.schemas()[0]);
     let mut steps: Vec<Step> = two_phases(dice, source).into_iter().chain(statements).map(Step::Sql).collect();
     let start = if dice.random_bool(0.5) { Start::Copy } else { Start::Follow };
     if start == Start::Follow && dice.random_bool(0.7) {
@@ -148,15 +148,15 @@ fn of_family(dice: &mut StdRng, source: Version, switches: &Switches) -> Vec<Ste
             0..3 if n > starts_at => steps.push(Step::Kill),
             3..5 if n > starts_at => steps.push(Step::Move),
             5..10 if n > starts_at => steps.push(Step::Compare),
-            10..22 => steps.extend(family_ddl::any(&mut family, dice, source).into_iter().map(Step::Sql)),
+            10..22 => steps.extend(fk_group_ddl::any(&mut fk_group, dice, source).into_iter().map(Step::Sql)),
             _ => {
                 steps.push(sql("BEGIN"));
-                steps.extend((0..dice.random_range(1..4)).flat_map(|_| family.rows(dice)).map(Step::Sql));
+                steps.extend((0..dice.random_range(1..4)).flat_map(|_| fk_group.rows(dice)).map(Step::Sql));
                 steps.push(sql("COMMIT"));
             }
         }
     }
-    steps.splice(0..0, layout.rules(dice, &family.table_names));
+    steps.splice(0..0, layout.rules(dice, &fk_group.table_names));
     steps
 }
 

@@ -16,7 +16,7 @@ pub(crate) enum Step {
     Route(Route),
     /// The task has a second source, wherever this stands in the history.
     SecondSource,
-    /// The task is started, or started anew after `stop-task`.
+    /// The task is started, or started again after `stop-task`.
     Start(Start),
     /// A worker copies all tables but the one called `late`, and dies. A later [`Start::Copy`] goes on.
     CopyPartly,

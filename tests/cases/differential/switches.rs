@@ -16,7 +16,7 @@ type Between = fn(Servers) -> bool;
 /// What a task refuses, and may: part of the error's text, the servers between which it may do so, and why that is right.
 const REFUSED: &[(&str, Between, &str)] = &[
     (
-        "the target's TIMESTAMP has no room for it",
+        "the target's TIMESTAMP cannot represent it",
         Servers::has_shorter_timestamps,
         "MariaDB has the first second of 1970, MySQL does not; only newer MariaDBs go beyond 2038",
     ),

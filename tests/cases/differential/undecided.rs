@@ -29,7 +29,7 @@ pub(crate) fn why(error: &str, history: &History) -> Option<&'static str> {
         let column = sql.split([' ', ',', '`']).find(|word| word.starts_with('c') && looks_new(word));
         return column.map(|_| "a column got its old type again, and the target does not show whether it has moved");
     }
-    let (_, rest) = error.split_once("the source does not show any more which ")?;
+    let (_, rest) = error.split_once("the source no longer shows which ")?;
     let column = rest.split('`').nth(1)?;
     let logs_collations = source.kind == ServerKind::MySql && source != Version::MYSQL_5_7;
     // At a DDL there is no table map.
@@ -75,10 +75,10 @@ fn is_text(data_type: &str) -> bool {
 fn only_what_the_history_has_replaced_excuses_a_stop() {
     let is_excused = |servers: &str, change: &str, reason: &str| {
         let script = format!("-- {servers}\nCREATE TABLE t (c1 TINYTEXT, c2 TEXT)\n-- dump\nALTER TABLE t {change}");
-        let error = format!("no known structure of t fits its rows: {reason}");
+        let error = format!("no known definition of t fits its rows: {reason}");
         why(&error, &History::parse(&script).unwrap()).is_some()
     };
-    let unknown = "the source does not show any more which charset column `c1` had; ";
+    let unknown = "the source no longer shows which charset column `c1` had; ";
     let (several, newer) =
         ("it may have been latin1 or koi8r", "the target's column may be from after a later statement");
     for (servers, change, reason, expected) in [

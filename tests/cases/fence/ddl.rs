@@ -25,7 +25,7 @@ async fn ddl_is_executed_once_whichever_answer_is_lost(version: impl Into<Versio
     let mut conn = bench.server.connect().await?;
     for (transaction, fate) in [(1, Loss::Pass), (2, Loss::Answer), (3, Loss::Statement)] {
         let statement = format!("ALTER TABLE t ADD COLUMN c{transaction} INT DEFAULT 7");
-        let piece = piece_of(transaction, &statement, "t", DdlEffect::Structure);
+        let piece = piece_of(transaction, &statement, "t", DdlEffect::TableDef);
         // The announcement also contains the statement's text.
         proxy.play("ALTER TABLE t", [Loss::Pass, fate]);
         let finish = owner.row.advance(progress(&owner.row, &[transaction])).expect("a new transaction");
@@ -64,7 +64,7 @@ async fn ddl_that_has_run_is_only_completed_again(version: impl Into<Version>) -
     for (n_done, (text, losses)) in (1..).zip(fates) {
         for (statement, table, effect) in [
             ("ALTER TABLE parts EXCHANGE PARTITION p0 WITH TABLE aside", "parts", DdlEffect::Identity),
-            ("ALTER TABLE t ADD INDEX (v)", "t", DdlEffect::Structure),
+            ("ALTER TABLE t ADD INDEX (v)", "t", DdlEffect::TableDef),
         ] {
             transaction += 1;
             let piece = piece_of(transaction, statement, table, effect);
@@ -94,7 +94,7 @@ async fn ddl_that_has_run_is_only_completed_again(version: impl Into<Version>) -
 async fn a_refused_ddl_is_executed_once_its_table_is_mended(version: impl Into<Version>) -> Result<()> {
     let bench = Bench::start(version).await?;
     let mut owner = bench.own(1).await?;
-    let piece = piece_of(1, "ALTER TABLE t ADD COLUMN c INT AFTER b", "t", DdlEffect::Structure);
+    let piece = piece_of(1, "ALTER TABLE t ADD COLUMN c INT AFTER b", "t", DdlEffect::TableDef);
     let finish = owner.row.advance(progress(&owner.row, &[1])).expect("a new transaction");
     let outcome = owner.applier.execute_ddl(&piece, &mut DdlRun::new(None), &finish, &[], &|_| {}).await;
     assert!(matches!(outcome, ApplierOutcome::Data { number: 1054, .. }), "{outcome:?}");
@@ -102,7 +102,7 @@ async fn a_refused_ddl_is_executed_once_its_table_is_mended(version: impl Into<V
     conn.query_drop("ALTER TABLE app.t ADD COLUMN b INT").await?;
 
     let mut next = bench.own(2).await?;
-    assert_eq!(next.report.taken.intents, [], "the mended structure is not taken for the statement's work");
+    assert_eq!(next.report.taken.intents, [], "the mended definition is not taken for the statement's work");
     let finish = next.row.advance(progress(&next.row, &[1])).expect("a new transaction");
     let outcome = next.applier.execute_ddl(&piece, &mut DdlRun::new(None), &finish, &[], &|_| {}).await;
     assert!(outcome.is_committed(), "{outcome:?}");
@@ -120,7 +120,7 @@ async fn reaches(conn: &mut Conn, sql: &str, n: u64) -> Result<()> {
     Ok(())
 }
 
-/// Whatever is lost, each of these statements takes effect once. The table's structure cannot show this.
+/// Whatever is lost, each of these statements takes effect once. The table's definition cannot show this.
 async fn swaps_take_effect_once_whichever_answer_is_lost(version: impl Into<Version>) -> Result<()> {
     let bench = Bench::start(version).await?;
     let proxy = LossyProxy::start(bench.server.port()).await?;
@@ -210,7 +210,7 @@ async fn a_running_ddl_is_adopted_and_not_begun_anew(kind: ServerKind) -> Result
     let bench = Bench::start(kind).await?;
     let mut reader = bench.server.connect().await?;
     reader.query_drop("BEGIN; SELECT COUNT(*) FROM app.t").await?;
-    let piece = piece_of(1, "ALTER TABLE app.t ADD INDEX (v)", "t", DdlEffect::Structure);
+    let piece = piece_of(1, "ALTER TABLE app.t ADD INDEX (v)", "t", DdlEffect::TableDef);
     let told: Arc<Mutex<Vec<Option<u64>>>> = Arc::default();
     let hears = |told: &Arc<Mutex<Vec<Option<u64>>>>| {
         let told = Arc::clone(told);
@@ -222,10 +222,10 @@ async fn a_running_ddl_is_adopted_and_not_begun_anew(kind: ServerKind) -> Result
     let mut first = bench.own(1).await?;
     let finish = first.row.advance(progress(&first.row, &[1])).expect("a new transaction");
     let mut run = DdlRun::new(None);
-    let tell = hears(&told);
+    let notify = hears(&told);
     tokio::select! {
         begun = reaches(&mut conn, waiting, 1) => begun?,
-        outcome = first.applier.execute_ddl(&piece, &mut run, &finish, &[], &tell) => panic!("{outcome:?}"),
+        outcome = first.applier.execute_ddl(&piece, &mut run, &finish, &[], &notify) => panic!("{outcome:?}"),
     }
     drop(first);
 
@@ -234,16 +234,16 @@ async fn a_running_ddl_is_adopted_and_not_begun_anew(kind: ServerKind) -> Result
     assert_eq!(found.state, IntentState::Sent);
     let finish = next.row.advance(progress(&next.row, &[1])).expect("a new transaction");
     let mut run = DdlRun::new(Some(found));
-    let tell = hears(&told);
-    let adopting = next.applier.execute_ddl(&piece, &mut run, &finish, &[], &tell);
+    let notify = hears(&told);
+    let adopting = next.applier.execute_ddl(&piece, &mut run, &finish, &[], &notify);
     let released = async {
         dm_tests::wait::until("the next owner waits for it", Duration::from_secs(30), || {
-            let has_told = told.lock().expect("no holder panics").len() > 1;
-            std::future::ready(Ok(has_told.then_some(())))
+            let has_reported = told.lock().expect("no holder panics").len() > 1;
+            std::future::ready(Ok(has_reported.then_some(())))
         })
         .await?;
         let n_waiting: Option<u64> = reader.query_first(waiting).await?;
-        assert_eq!(n_waiting, Some(1), "it was not begun anew");
+        assert_eq!(n_waiting, Some(1), "it was not begun again");
         reader.query_drop("COMMIT").await?;
         anyhow::Ok(())
     };
@@ -266,16 +266,16 @@ async fn a_blocked_ddl_names_the_transaction_before_it(kind: ServerKind) -> Resu
     let mut reader = bench.server.connect().await?;
     reader.query_drop("BEGIN; SELECT COUNT(*) FROM app.t").await?;
     let mut owner = bench.own(1).await?;
-    let piece = piece_of(1, "ALTER TABLE app.t ADD INDEX (v)", "t", DdlEffect::Structure);
+    let piece = piece_of(1, "ALTER TABLE app.t ADD INDEX (v)", "t", DdlEffect::TableDef);
     let finish = owner.row.advance(progress(&owner.row, &[1])).expect("a new transaction");
     let (mut run, (told, mut heard)) = (DdlRun::new(None), tokio::sync::watch::channel(Activity::Unknown));
-    let tell = |ddl: RunningDdl| drop(told.send_replace(ddl.activity));
+    let notify = |ddl: RunningDdl| drop(told.send_replace(ddl.activity));
     let named = heard.wait_for(|activity| {
         matches!(activity, Activity::Statement { older, .. } if older.iter().any(|it| it.connection == u64::from(reader.id())))
     });
     tokio::select! {
         named = tokio::time::timeout(Duration::from_secs(60), named) => ensure!(named.is_ok(), "{told:?}"),
-        outcome = owner.applier.execute_ddl(&piece, &mut run, &finish, &[], &tell) => panic!("{outcome:?}"),
+        outcome = owner.applier.execute_ddl(&piece, &mut run, &finish, &[], &notify) => panic!("{outcome:?}"),
     }
     Ok(())
 }
@@ -286,7 +286,7 @@ async fn an_interrupted_ddl_waits_for_a_person(kind: ServerKind) -> Result<()> {
     let mut reader = bench.server.connect().await?;
     reader.query_drop("BEGIN; SELECT COUNT(*) FROM app.t").await?;
     let mut owner = bench.own(1).await?;
-    let piece = piece_of(1, "ALTER TABLE app.t ADD INDEX (v)", "t", DdlEffect::Structure);
+    let piece = piece_of(1, "ALTER TABLE app.t ADD INDEX (v)", "t", DdlEffect::TableDef);
     let finish = owner.row.advance(progress(&owner.row, &[1])).expect("a new transaction");
     let mut run = DdlRun::new(None);
     let mut conn = bench.server.connect().await?;
@@ -332,12 +332,12 @@ async fn a_revoked_step_does_not_commit(version: impl Into<Version>) -> Result<(
     let piece = piece_of(1, "DELETE FROM app.t; COMMIT", "t", DdlEffect::Repeatable);
     let finish = old.row.advance(progress(&old.row, &[1])).expect("a new transaction");
     let (mut run, is_blocked) = (DdlRun::new(None), tokio::sync::Notify::new());
-    let tell = |ddl: RunningDdl| {
+    let notify = |ddl: RunningDdl| {
         if matches!(ddl.activity, Activity::Statement { state, .. } if state.contains("row lock")) {
             is_blocked.notify_one();
         }
     };
-    let (outcome, revoked) = tokio::join!(old.applier.execute_ddl(&piece, &mut run, &finish, &[], &tell), async {
+    let (outcome, revoked) = tokio::join!(old.applier.execute_ddl(&piece, &mut run, &finish, &[], &notify), async {
         let blocked = tokio::time::timeout(Duration::from_secs(60), is_blocked.notified()).await;
         let mut next = bench.own(2).await?;
         let revoke = dm_mysql::fence::stream::revoke_steps(&bench.target(2), &piece.target);

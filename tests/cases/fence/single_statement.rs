@@ -10,7 +10,7 @@ use super::{ddl::piece_of, *};
 const ATTACK: &str = "; INSERT INTO app.t VALUES (1, 1);COMMIT";
 
 async fn execute(owner: &mut Owner, transaction: u64, sql: &str) -> ApplierOutcome {
-    let piece = piece_of(transaction, sql, "t", DdlEffect::Structure);
+    let piece = piece_of(transaction, sql, "t", DdlEffect::TableDef);
     let finish = owner.row.advance(progress(&owner.row, &[transaction])).expect("a new transaction");
     let outcome = owner.applier.execute_ddl(&piece, &mut DdlRun::new(None), &finish, &[], &|_| {}).await;
     if let ApplierOutcome::Committed { batch_crc, .. } = &outcome {

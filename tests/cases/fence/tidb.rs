@@ -89,15 +89,15 @@ async fn submit_late(version: Version, trace_of_sender: &str) -> Result<()> {
     let piece = piece_of(1, "TRUNCATE nonsense nonsense", "t", DdlEffect::Repeatable);
     let finish = next.row.advance(progress(&next.row, &[1])).expect("a new transaction");
     let (mut run, waits) = (DdlRun::new(next.report.taken.intents.first().cloned()), tokio::sync::Notify::new());
-    let tell = |_| waits.notify_one();
-    let (outcome, sent) = tokio::join!(next.applier.execute_ddl(&piece, &mut run, &finish, &[], &tell), async {
+    let notify = |_| waits.notify_one();
+    let (outcome, sent) = tokio::join!(next.applier.execute_ddl(&piece, &mut run, &finish, &[], &notify), async {
         tokio::time::timeout(Duration::from_secs(60), waits.notified()).await?;
         anyhow::Ok(sender.query_drop("/* dm:late */ TRUNCATE app.t").await?)
     });
     sent?;
     let ApplierOutcome::Committed { batch_crc, .. } = outcome else { panic!("{outcome:?}") };
     next.row.apply(&finish, Some(batch_crc));
-    let outcome = next.applier.execute_ddl(&piece, &mut DdlRun::new(None), &next.row.touch(), &[], &tell).await;
+    let outcome = next.applier.execute_ddl(&piece, &mut DdlRun::new(None), &next.row.touch(), &[], &notify).await;
     assert!(matches!(outcome, ApplierOutcome::Data { number: 1064, .. }), "{outcome:?}");
     Ok(())
 }

@@ -80,9 +80,9 @@ pub(crate) fn start(opts: &Opts, schema: &str, seed: u64, ddls_from_start: bool)
         let mut conn = in_schema(opts, &schema).await?;
         let (mut n, mut n_left) = (0, N_LAST_DDLS);
         while n_left > 0 {
-            let is_told = control.is_stopped();
-            if is_told || ddls_from_start {
-                n_left -= u32::from(is_told);
+            let is_notified = control.is_stopped();
+            if is_notified || ddls_from_start {
+                n_left -= u32::from(is_notified);
                 ddl(&mut conn, n).await?;
                 n += 1;
             }

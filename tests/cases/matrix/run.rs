@@ -100,7 +100,7 @@ impl<'a> Run<'a> {
             life.wake()?;
         }
         if is_copy {
-            // `snapshot.rs` tests tables that change their structure during the copy
+            // `snapshot.rs` tests tables that change their definition during the copy
             self.wait_sync().await?;
         }
         load.stop().await.context("the application")?;

@@ -99,8 +99,9 @@ impl Life {
         let log = &self.process.log;
         wait::until("a former owner to end its work", Duration::from_secs(20), || async {
             let text = fs::read_to_string(log).unwrap_or_default();
-            let is_told = ["ending subtask", "another owner holds the target"].iter().any(|words| text.contains(words));
-            Ok(is_told.then_some(()))
+            let is_notified =
+                ["ending subtask", "another owner holds the target"].iter().any(|words| text.contains(words));
+            Ok(is_notified.then_some(()))
         })
         .await
     }

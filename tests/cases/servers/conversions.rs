@@ -154,7 +154,7 @@ async fn stop_and_go_on(target: Version, sql_mode: &str) -> Result<()> {
     let (kind, position) = (OperatorKind::Replace(vec![alter("accepted")]), failure.ddl_at.context("a position")?);
     pair.sections = "on-refused-ddl: suspend".to_owned();
     let run = pair.spawn_with(vec![Operator { id: 1, kind, position }]).await?;
-    run.until("the second refusal", |view| view.away.iter().any(|it| it.reason.contains("table copy"))).await?;
+    run.until("the second refusal", |view| view.detached.iter().any(|it| it.reason.contains("table copy"))).await?;
     run.command(TableName::new("app", "copied"), TableAction::Copy).await?;
     pair.settle_same(&run, &["app"]).await?;
     run.drain().await

@@ -1,4 +1,4 @@
-//! The rows of two random structures go into their joined table, and come out as they went in.
+//! The rows of two random definitions go into their joined table, and come out as they went in.
 //!
 //! The table is made twice: from the join itself, and by the statements that the lock gives to a worker. One shard is
 //! known by the server's spelling and one by the user's. `DM_JOIN_PAIRS` sets the number of pairs.
@@ -105,14 +105,14 @@ async fn check_pairs(version: Version) -> Result<()> {
     Ok(())
 }
 
-/// Two structures for which the lock claims a join.
+/// Two table definitions for which the lock claims a join.
 fn random_pair(rng: &mut StdRng) -> Result<[Shape; 2]> {
     let mut pair = <[Shape; 2]>::default();
     for name in (0..N_COLUMNS).map(|n| format!("c{n}")) {
         let family = FAMILIES.choose(rng).context("a family")?;
         let types = loop {
             let types = [(); 2].map(|()| family[rng.random_range(0..family.len())]);
-            let [one, other] = types.map(|(it, _)| structure(&format!("CREATE TABLE t (c {it}) CHARSET utf8mb4")));
+            let [one, other] = types.map(|(it, _)| table_def(&format!("CREATE TABLE t (c {it}) CHARSET utf8mb4")));
             if join(&[&one?, &other?]).is_ok() {
                 break types;
             }
@@ -135,7 +135,7 @@ fn random_pair(rng: &mut StdRng) -> Result<[Shape; 2]> {
     Ok(pair)
 }
 
-fn structure(create: &str) -> Result<Table> {
+fn table_def(create: &str) -> Result<Table> {
     Ok(parse_create(create, SqlMode::default())?.2)
 }
 
@@ -145,9 +145,9 @@ impl Shape {
         format!("CREATE TABLE j.{name} (id INT PRIMARY KEY, u INT{rest}) CHARSET utf8mb4 COLLATE utf8mb4_bin")
     }
 
-    /// Two rows from `id` on. The second has NULL and repeats `u` wherever the structure allows it.
+    /// Two rows from `id` on. The second has NULL and repeats `u` wherever the table definition allows it.
     fn insert(&self, name: &str, id: usize) -> Result<String> {
-        let table = structure(&self.create(name))?;
+        let table = table_def(&self.create(name))?;
         let u = id + usize::from(table.index("u").is_some());
         let (mut names, mut first, mut second) =
             ("id, u".to_owned(), format!("{id}, {id}"), format!("{}, {u}", id + 1));
@@ -167,7 +167,7 @@ impl Target {
             self.run([shape.create(name), shape.insert(name, id)?]).await?;
         }
         let (typed, shown) = (
-            [structure(&old.create("t"))?, structure(&new.create("t"))?],
+            [table_def(&old.create("t"))?, table_def(&new.create("t"))?],
             [self.show("old").await?, self.show("new").await?],
         );
         let create = join(&[&shown[0], &typed[1]])?.to_create_sql(&TableName::new("j", "joined"));
@@ -229,7 +229,7 @@ impl Target {
         group.report.merged_tables = vec![MergedTable { target, record, executing: None, refusal: None }];
         ensure!(matches!(group.call().verdicts[..], [(_, Verdict::Skip { .. })]));
         let member = &mut group.report.members[shard_idx];
-        (member.structure, member.state) = (Some(announcement.after), MemberState::Active);
+        (member.table_def, member.state) = (Some(announcement.after), MemberState::Active);
         Ok(())
     }
 
@@ -242,7 +242,7 @@ impl Target {
 
     async fn show(&mut self, name: &str) -> Result<Table> {
         let row: Option<(String, String)> = self.conn.query_first(format!("SHOW CREATE TABLE j.{name}")).await?;
-        structure(&row.context("a table")?.1)
+        table_def(&row.context("a table")?.1)
     }
 
     async fn rows(&mut self, name: &str, own: &Table, id: usize) -> Result<Vec<Vec<Value>>> {
@@ -258,7 +258,7 @@ impl Target {
     }
 }
 
-/// The ALTER from one structure to the other, as a user would write it.
+/// The ALTER from one table definition to the other, as a user would write it.
 fn alter(old: &Shape, new: &Shape, before: &Table) -> String {
     let is_new = |name: &String| new.values.iter().any(|(it, _)| it == name);
     let indexes = before.indexes.iter().filter(|it| it.name != "PRIMARY");
@@ -287,9 +287,9 @@ impl Group {
         locks.set_sources([source.clone()].into());
         let (mut report, mut announcements) = (ShardReport::default(), Vec::new());
         for ([before, after], name) in shards.into_iter().zip(["a", "b"]) {
-            report.structures.extend([before, after].map(|it| (it.hash(), it.clone())));
+            report.table_defs.extend([before, after].map(|it| (it.hash(), it.clone())));
             let (table, target) = (TableName::new("s", name), TableName::new("j", "altered"));
-            report.members.push(Member { table, target, structure: Some(before.hash()), state: MemberState::Active });
+            report.members.push(Member { table, target, table_def: Some(before.hash()), state: MemberState::Active });
             let (statements, after) = (vec![sql.clone()], after.hash());
             announcements.push(Announcement {
                 number: 1,

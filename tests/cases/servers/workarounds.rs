@@ -255,7 +255,7 @@ async fn every_workaround_works(kind: ServerKind) -> Result<()> {
     a_statement_that_the_target_does_not_know_is_replaced(&pair).await
 }
 
-/// Makes the table anew in both servers, and breaks it in the target.
+/// Makes the table again in both servers, and breaks it in the target.
 async fn prepare(pair: &Pair, case: &Case) -> Result<()> {
     let run = pair.begin().await?;
     pair.on_source(&["DROP TABLE IF EXISTS app.t, app.u", &format!("CREATE TABLE app.t ({})", case.table)]).await?;

@@ -282,13 +282,13 @@ async fn a_lost_reader_goes_on_with_another_view() -> Result<()> {
     Ok(())
 }
 
-async fn copies_with_fewer_rights(rights: &[&str]) -> Result<()> {
+async fn copies_with_fewer_privileges(privileges: &[&str]) -> Result<()> {
     let mut bench = Bench::start(ServerKind::MySql, "threads: 2").await?;
     bench.run_sql(&BIG).await?;
     let mut root = bench.server.root().await?;
     root.query_drop("CREATE USER reader IDENTIFIED BY 'dm'").await?;
-    for right in rights {
-        root.query_drop(format!("GRANT {right} TO reader")).await?;
+    for privilege in privileges {
+        root.query_drop(format!("GRANT {privilege} TO reader")).await?;
     }
     root.disconnect().await?;
     bench.reader = "reader";
@@ -299,11 +299,11 @@ async fn copies_with_fewer_rights(rights: &[&str]) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_the_global_lock_tables_are_locked() -> Result<()> {
-    copies_with_fewer_rights(&["REPLICATION CLIENT ON *.*", "SELECT, SHOW VIEW, LOCK TABLES ON src.*"]).await
+    copies_with_fewer_privileges(&["REPLICATION CLIENT ON *.*", "SELECT, SHOW VIEW, LOCK TABLES ON src.*"]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_any_lock_a_quiet_snapshot_position_is_found() -> Result<()> {
     // Source and target are the same server here, and it gets no writes until the copy's view is open.
-    copies_with_fewer_rights(&["REPLICATION CLIENT ON *.*", "SELECT, SHOW VIEW ON src.*"]).await
+    copies_with_fewer_privileges(&["REPLICATION CLIENT ON *.*", "SELECT, SHOW VIEW ON src.*"]).await
 }

@@ -176,7 +176,7 @@ async fn shards_read_at_two_snapshot_positions_become_one_table(kind: ServerKind
 }
 
 /// A shard is altered while nobody copies. If it was copied completely, the DDL comes with the binlog. If it was not
-/// read yet, earlier changes would be read with the wrong structure.
+/// read yet, earlier changes would be read with the wrong table definition.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shard_that_is_altered_between_two_owners_stops_the_task() -> Result<()> {
     let mut pair = Pair::start(ServerKind::MariaDb).await?;

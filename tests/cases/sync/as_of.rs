@@ -1,5 +1,5 @@
-//! Rows are read with the structure that their table had at their place in the source's binlog, not with today's
-//! structure.
+//! Rows are read with the definition that their table had at their place in the source's binlog, not with today's
+//! table definition.
 
 use anyhow::{Context as _, Result, ensure};
 use dm_model::{ClusterId, Epoch, Flavor, SourceId, SubtaskId, TableName, TaskName};
@@ -7,7 +7,7 @@ use dm_mysql::{
     Connector, Purpose,
     fence::{
         FenceTarget,
-        current_structure::{self, StructureOutcome},
+        current_table_def::{self, TableDefOutcome},
     },
 };
 use dm_worker::assignment::{Operator, OperatorKind};
@@ -34,7 +34,7 @@ const TABLES: [&str; 4] = [
     "CREATE TABLE app.same (id INT PRIMARY KEY, a INT, b INT)",
 ];
 
-async fn older_rows_have_older_structures(mut bench: Bench) -> Result<()> {
+async fn older_rows_have_older_table_defs(mut bench: Bench) -> Result<()> {
     bench.on_source(&TABLES).await?;
     bench.on_target(&TABLES).await?;
     begin_here(&mut bench).await?;
@@ -57,15 +57,15 @@ async fn older_rows_have_older_structures(mut bench: Bench) -> Result<()> {
     run.drain().await
 }
 
-on_pairs!(older_rows_have_older_structures:
+on_pairs!(older_rows_have_older_table_defs:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
     mysql_to_mysql = (MySql, MySql, true),
     mysql_to_mysql_by_position = (MySql, MySql, false),
 );
 
-/// The target table `swap` has the structure that the source's table had at the start time. The target table `wider`
+/// The target table `swap` has the definition that the source's table had at the start time. The target table `wider`
 /// has today's.
-async fn a_start_time_in_the_past_reads_older_structures(mut bench: Bench) -> Result<()> {
+async fn a_start_time_in_the_past_reads_older_definitions(mut bench: Bench) -> Result<()> {
     bench.on_source(&TABLES[..2]).await?;
     bench.on_source(&["CREATE TABLE app.wider (id INT PRIMARY KEY, a INT)", "SELECT SLEEP(2)"]).await?;
     bench.on_target(&TABLES[..2]).await?;
@@ -86,7 +86,7 @@ async fn a_start_time_in_the_past_reads_older_structures(mut bench: Bench) -> Re
     run.drain().await
 }
 
-on_pairs!(a_start_time_in_the_past_reads_older_structures:
+on_pairs!(a_start_time_in_the_past_reads_older_definitions:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
     mysql_to_mysql = (MySql, MySql, true),
 );
@@ -118,7 +118,7 @@ on_pairs!(ddl_that_changes_nothing_stops_nobody:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-/// The target tables have the source's newest structure, so nothing shows what the older rows mean.
+/// The target tables have the source's newest definition, so nothing shows what the older rows mean.
 async fn where_nothing_decides_the_task_stops(mut bench: Bench) -> Result<()> {
     bench.on_source(&TABLES[..2]).await?;
     bench.on_target(&[TABLES[0], "CREATE TABLE app.swap (id INT PRIMARY KEY, b INT, a INT)"]).await?;
@@ -202,7 +202,7 @@ on_pairs!(a_new_table_gets_the_default_that_its_schema_had:
 );
 
 /// MariaDB loses the foreign keys in an ALTER that copies and renames a table. The binlog does not show whether it did.
-async fn a_rename_that_may_have_lost_foreign_keys_stops_if_nothing_tells(mut bench: Bench) -> Result<()> {
+async fn a_rename_that_may_have_lost_foreign_keys_stops_if_nothing_shows(mut bench: Bench) -> Result<()> {
     bench.mode = "all";
     bench
         .on_source(&[
@@ -228,19 +228,19 @@ async fn a_rename_that_may_have_lost_foreign_keys_stops_if_nothing_tells(mut ben
     let copies = "ALTER TABLE app.p MODIFY v BIGINT, RENAME TO app.q";
     bench.on_source(&[copies, "DELETE FROM app.q", "RENAME TABLE app.q TO app.p"]).await?;
     ensure!(bench.spawn().await?.failure().await?.report.code == 60640);
-    give_structure(&bench, "CREATE TABLE c (id INT PRIMARY KEY)").await?;
+    give_table_def(&bench, "CREATE TABLE c (id INT PRIMARY KEY)").await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.c").await? == 1);
     run.drain().await
 }
 
-on_pairs!(a_rename_that_may_have_lost_foreign_keys_stops_if_nothing_tells:
+on_pairs!(a_rename_that_may_have_lost_foreign_keys_stops_if_nothing_shows:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );
 
 /// `c` is a shard. Its later MODIFY gives the same table whether the CREATE has found it or not.
-async fn a_guarded_create_of_a_shard_stops_if_nothing_tells_whether_it_was_there(mut bench: Bench) -> Result<()> {
+async fn a_guarded_create_of_a_shard_stops_if_nothing_shows_whether_it_was_there(mut bench: Bench) -> Result<()> {
     let route =
         |name| format!("{name}: {{schema-pattern: app, table-pattern: {name}, target-schema: app, target-table: m}}");
     bench.sections = format!("routes: {{{}}}", ["c", "d", "e"].map(route).join(", "));
@@ -258,29 +258,29 @@ async fn a_guarded_create_of_a_shard_stops_if_nothing_tells_whether_it_was_there
         .await?;
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.code == 60640 && failure.report.message.contains("may have found a shard"), "{failure:#?}");
-    give_structure(&bench, &old("c")).await?;
+    give_table_def(&bench, &old("c")).await?;
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.message.contains("MODIFY"), "{failure:#?}");
     ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.m WHERE s = 'draft'").await? == 1);
     Ok(())
 }
 
-on_pairs!(a_guarded_create_of_a_shard_stops_if_nothing_tells_whether_it_was_there:
+on_pairs!(a_guarded_create_of_a_shard_stops_if_nothing_shows_whether_it_was_there:
     mysql_to_mysql = (MySql, MySql, false),
 );
 
 /// As `binlog-schema update` does it, for `app.c`.
-async fn give_structure(bench: &Bench, create: &str) -> Result<()> {
+async fn give_table_def(bench: &Bench, create: &str) -> Result<()> {
     let subtask = SubtaskId::new(TaskName::parse("t")?, SourceId::parse("one")?);
     let (connector, cluster) = (Connector::new(&bench.target.config(), Purpose::TargetWrite), "cluster-a".to_owned());
     let target = FenceTarget::new(&connector, "dm_meta", subtask, ClusterId(cluster), Epoch(0), "", Flavor::MariaDb);
-    let outcome = current_structure::replace(&target, &TableName::new("app", "c"), create.to_owned()).await?;
-    ensure!(outcome == StructureOutcome::Replaced);
+    let outcome = current_table_def::replace(&target, &TableName::new("app", "c"), create.to_owned()).await?;
+    ensure!(outcome == TableDefOutcome::Replaced);
     Ok(())
 }
 
 /// The target has no foreign keys, so only the operator knows that `f` is one.
-async fn a_later_drop_constraint_stops_if_nothing_tells_what_it_removes(bench: Bench) -> Result<()> {
+async fn a_later_drop_constraint_stops_if_nothing_shows_what_it_removes(bench: Bench) -> Result<()> {
     let child = "CREATE TABLE app.c (id INT PRIMARY KEY, CONSTRAINT f FOREIGN KEY (id) REFERENCES app.p (id) ON DELETE CASCADE)";
     let (parent, rows) = ("CREATE TABLE app.p (id INT PRIMARY KEY) SELECT 1 AS id", "INSERT INTO app.c VALUES (1)");
     bench.on_source(&[TABLES[0], parent, child, rows]).await?;
@@ -289,18 +289,18 @@ async fn a_later_drop_constraint_stops_if_nothing_tells_what_it_removes(bench: B
     bench.on_source(&["DELETE FROM app.p", "ALTER TABLE app.c DROP CONSTRAINT f"]).await?;
     let failure = bench.spawn().await?.failure().await?;
     ensure!(failure.report.code == 60036, "{failure:?}");
-    give_structure(&bench, child).await?;
+    give_table_def(&bench, child).await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
 }
 
-on_pairs!(a_later_drop_constraint_stops_if_nothing_tells_what_it_removes:
+on_pairs!(a_later_drop_constraint_stops_if_nothing_shows_what_it_removes:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );
 
 /// The source keeps `f`, because the ALTER copies the table. The later guard hides that.
-async fn a_drop_constraint_that_may_be_ignored_stops_if_nothing_tells(bench: Bench) -> Result<()> {
+async fn a_drop_constraint_that_may_be_ignored_stops_if_nothing_shows(bench: Bench) -> Result<()> {
     let child =
         "CREATE TABLE app.c (id INT, v INT, CONSTRAINT f FOREIGN KEY (id) REFERENCES app.p (id) ON DELETE CASCADE)";
     let run = bench.begin().await?;
@@ -318,11 +318,11 @@ async fn a_drop_constraint_that_may_be_ignored_stops_if_nothing_tells(bench: Ben
     run.drain().await
 }
 
-on_pairs!(a_drop_constraint_that_may_be_ignored_stops_if_nothing_tells:
+on_pairs!(a_drop_constraint_that_may_be_ignored_stops_if_nothing_shows:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );
 
-/// The full copy has stored the structure, so the task has no question about the check.
+/// The full copy has stored the table definition, so the task has no question about the check.
 async fn a_copied_table_may_lose_a_check_while_the_task_is_behind(mut bench: Bench) -> Result<()> {
     bench.mode = "all";
     let table = "CREATE TABLE app.c (id INT PRIMARY KEY, CONSTRAINT f CHECK (id > 0)) SELECT 1 AS id";
@@ -342,8 +342,9 @@ on_pairs!(a_copied_table_may_lose_a_check_while_the_task_is_behind:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );
 
-/// The task has stored the structure after the ALTER. Then the target is restored, and the task goes back before it.
-async fn a_task_that_goes_back_forgets_its_structures(mut bench: Bench) -> Result<()> {
+/// The task has stored the table definition after the ALTER. Then the target is restored, and the task goes back before
+/// it.
+async fn a_task_that_goes_back_forgets_its_definitions(mut bench: Bench) -> Result<()> {
     bench.mode = "all";
     bench.on_source(&[TABLES[0], TABLES[1], "SELECT SLEEP(1.1)"]).await?;
     let run = bench.begin().await?;
@@ -362,6 +363,6 @@ async fn a_task_that_goes_back_forgets_its_structures(mut bench: Bench) -> Resul
     Ok(())
 }
 
-on_pairs!(a_task_that_goes_back_forgets_its_structures:
+on_pairs!(a_task_that_goes_back_forgets_its_definitions:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );

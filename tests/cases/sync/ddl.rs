@@ -1,4 +1,4 @@
-//! Changes of structure, and how operators handle those that cannot be replicated.
+//! Changes of table definition, and how operators handle those that cannot be replicated.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::{
     on_pairs,
 };
 
-async fn structures_change_as_in_the_source(bench: Bench) -> Result<()> {
+async fn definitions_change_as_in_the_source(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     bench
         .on_source(&[
@@ -104,7 +104,7 @@ async fn structures_change_as_in_the_source(bench: Bench) -> Result<()> {
     run.drain().await
 }
 
-on_pairs!(structures_change_as_in_the_source:
+on_pairs!(definitions_change_as_in_the_source:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
     mysql_to_mysql = (MySql, MySql, true),
     mariadb_to_mysql_by_position = (MariaDb, MySql, false),
@@ -199,7 +199,7 @@ async fn tables_that_come_and_go_are_forgotten(mut bench: Bench) -> Result<()> {
     bench.on_source(&["CREATE DATABASE app", tables[0], tables[1], "INSERT INTO app.old VALUES (1)"]).await?;
     let day = |numbers: std::ops::Range<u32>| {
         let hour = |n: u32| {
-            // rows of `t` are read with the structure that was valid at their time
+            // rows of `t` are read with the table definition that was valid at their time
             let change = if n.is_multiple_of(2) { "ADD COLUMN c INT FIRST" } else { "DROP COLUMN c" };
             [
                 format!("CREATE TABLE app.n{n} (id INT PRIMARY KEY)"),
@@ -349,7 +349,7 @@ on_pairs!(names_change_places_in_one_statement:
 );
 
 /// The time zone SYSTEM means different zones in source and target.
-async fn moments_stay_when_zones_differ(kind: ServerKind) -> Result<()> {
+async fn timestamps_stay_when_zones_differ(kind: ServerKind) -> Result<()> {
     let zone = |name: &str| (kind, ServerOptions::default().with_time_zone(name));
     let bench = Bench::start_both(zone("Asia/Tokyo"), zone("America/New_York")).await?;
     let run = bench.begin().await?;
@@ -439,12 +439,12 @@ mod servers_that_are_set_up_differently {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn mariadb_in_another_zone() -> anyhow::Result<()> {
-        super::moments_stay_when_zones_differ(MariaDb).await
+        super::timestamps_stay_when_zones_differ(MariaDb).await
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn mysql_in_another_zone() -> anyhow::Result<()> {
-        super::moments_stay_when_zones_differ(MySql).await
+        super::timestamps_stay_when_zones_differ(MySql).await
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use dm_tests::{Server, ServerKind, ServerOptions, wait};
-use dm_worker::{assignment::TableAction, status::AwayState};
+use dm_worker::{assignment::TableAction, status::DetachedState};
 use mysql_async::{Row, prelude::Queryable};
 
 use crate::{fixture::Bench, on_pairs, source_proxy::Middleman, suspended::command};
@@ -242,7 +242,7 @@ async fn a_suspended_table_returns_after_a_failover_with_numbers_that_go_back() 
     in_both_domains(&bench.source, 77, 900_000).await?;
     bench.settle(&run).await?;
     command(&run, "bag", TableAction::Suspend).await?;
-    run.until("bag is suspended", |view| view.away.iter().any(|it| it.state == AwayState::Suspended)).await?;
+    run.until("bag is suspended", |view| view.detached.iter().any(|it| it.state == DetachedState::Suspended)).await?;
     in_both_domains(&bench.source, 78, 500).await?;
     wait::until("the other table goes on", Duration::from_secs(30), || async {
         Ok((bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 2).then_some(()))
@@ -255,7 +255,7 @@ async fn a_suspended_table_returns_after_a_failover_with_numbers_that_go_back() 
     in_both_domains(&bench.source, 3, 7).await?;
     let run = bench.begin().await?;
     command(&run, "bag", TableAction::Resume).await?;
-    run.until("bag is back", |view| view.away.is_empty()).await?;
+    run.until("bag is back", |view| view.detached.is_empty()).await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
 }

@@ -495,7 +495,7 @@ on_pairs!(a_target_with_fewer_columns_is_refused_with_a_workaround:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-const FAMILY: [&str; 6] = [
+const FK_GROUP: [&str; 6] = [
     "CREATE DATABASE app",
     "CREATE TABLE app.a (id INT PRIMARY KEY, u INT UNIQUE)",
     "CREATE TABLE app.b (id INT PRIMARY KEY, a INT NULL, u INT UNIQUE, \
@@ -507,12 +507,12 @@ const FAMILY: [&str; 6] = [
     "INSERT INTO app.a VALUES (1, 1)",
 ];
 
-/// The number of kinds of statements in [`a_family_quarrels`]. The last kind changes a row's primary key.
+/// The number of kinds of statements in [`a_fk_group_quarrels`]. The last kind changes a row's primary key.
 const ALL_KINDS: u32 = 6;
 const WITHOUT_NEW_KEYS: u32 = 5;
 
 /// Parents are deleted, get other keys and are inserted again, with all effects on their children.
-async fn a_family_quarrels(bench: &Bench, seed: u64, n: usize, n_kinds: u32) -> Result<()> {
+async fn a_fk_group_quarrels(bench: &Bench, seed: u64, n: usize, n_kinds: u32) -> Result<()> {
     let mut dice = StdRng::seed_from_u64(seed);
     let mut conn = bench.source.session().await?;
     conn.query_drop("USE app").await?;
@@ -541,25 +541,25 @@ async fn a_family_quarrels(bench: &Bench, seed: u64, n: usize, n_kinds: u32) -> 
 async fn foreign_keys_act_in_a_target_that_checks_them(mut bench: Bench) -> Result<()> {
     bench.syncer = "worker-count: 8".to_owned();
     let run = bench.begin().await?;
-    bench.on_source(&FAMILY).await?;
+    bench.on_source(&FK_GROUP).await?;
     // if the target does not check foreign keys, replication makes these changes
-    a_family_quarrels(&bench, 0, 400, ALL_KINDS).await?;
+    a_fk_group_quarrels(&bench, 0, 400, ALL_KINDS).await?;
     bench.settle_same(&run, &["app"]).await.context("without checks")?;
     run.drain().await?;
     bench.session = "foreign_key_checks: 1".to_owned();
     let run = bench.begin().await?;
-    a_family_quarrels(&bench, 1, 400, ALL_KINDS).await?;
+    a_fk_group_quarrels(&bench, 1, 400, ALL_KINDS).await?;
     bench.settle_same(&run, &["app"]).await.context("with checks")?;
     run.drain().await?;
     // a backlog, so that many changes share a transaction
-    a_family_quarrels(&bench, 2, 2000, ALL_KINDS).await?;
+    a_fk_group_quarrels(&bench, 2, 2000, ALL_KINDS).await?;
     let run = bench.begin().await?;
     bench.settle_same(&run, &["app"]).await.context("a backlog")?;
     run.drain().await?;
     // in safe mode, a parent is replaced without deleting its children, and a new value of its own key does not change
     // them
     bench.syncer = "worker-count: 8, safe-mode: true".to_owned();
-    a_family_quarrels(&bench, 3, 1000, WITHOUT_NEW_KEYS).await?;
+    a_fk_group_quarrels(&bench, 3, 1000, WITHOUT_NEW_KEYS).await?;
     bench
         .on_source(&[
             "INSERT INTO app.a (id) VALUES (20), (21)",
@@ -584,8 +584,8 @@ async fn foreign_keys_act_in_a_target_that_checks_them(mut bench: Bench) -> Resu
 }
 
 /// The full copy writes children before their parents.
-async fn a_family_is_copied_to_a_target_that_checks_foreign_keys(mut bench: Bench) -> Result<()> {
-    bench.on_source(&FAMILY).await?;
+async fn a_fk_group_is_copied_to_a_target_that_checks_foreign_keys(mut bench: Bench) -> Result<()> {
+    bench.on_source(&FK_GROUP).await?;
     // in the order of names, the child comes first
     bench
         .on_source(&[
@@ -595,12 +595,12 @@ async fn a_family_is_copied_to_a_target_that_checks_foreign_keys(mut bench: Benc
             "INSERT INTO app.`0` VALUES (1, 1), (2, 2)",
         ])
         .await?;
-    a_family_quarrels(&bench, 4, 400, ALL_KINDS).await?;
+    a_fk_group_quarrels(&bench, 4, 400, ALL_KINDS).await?;
     bench.mode = "all";
     bench.syncer = "worker-count: 8".to_owned();
     bench.session = "foreign_key_checks: 1".to_owned();
     let run = bench.begin().await?;
-    a_family_quarrels(&bench, 5, 400, ALL_KINDS).await?;
+    a_fk_group_quarrels(&bench, 5, 400, ALL_KINDS).await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
 }
@@ -628,20 +628,20 @@ mod foreign_keys_that_act {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn mariadb_to_mariadb_with_a_copy() -> Result<()> {
         let bench = Bench::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
-        super::a_family_is_copied_to_a_target_that_checks_foreign_keys(bench).await
+        super::a_fk_group_is_copied_to_a_target_that_checks_foreign_keys(bench).await
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn mysql_to_mysql_with_a_copy() -> Result<()> {
-        super::a_family_is_copied_to_a_target_that_checks_foreign_keys(super::left_to_innodb().await?).await
+        super::a_fk_group_is_copied_to_a_target_that_checks_foreign_keys(super::left_to_innodb().await?).await
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn mysql_9_that_logs_them_needs_nothing() -> Result<()> {
         let bench = Bench::start(dm_tests::Version::MYSQL_9_7, ServerKind::MySql, true).await?;
         let run = bench.begin().await?;
-        bench.on_source(&super::FAMILY).await?;
-        super::a_family_quarrels(&bench, 6, 1000, super::ALL_KINDS).await?;
+        bench.on_source(&super::FK_GROUP).await?;
+        super::a_fk_group_quarrels(&bench, 6, 1000, super::ALL_KINDS).await?;
         bench.settle_same(&run, &["app"]).await?;
         run.drain().await
     }

@@ -244,7 +244,7 @@ async fn a_shard_is_added_to_the_allow_list(mut bench: Bench) -> Result<()> {
     bench.sections = sections("");
     let run = bench.begin().await?;
     run.command(TableName::new("app", "t_2"), TableAction::Add).await?;
-    run.until("the copy is over", |view| view.away.iter().all(|it| it.reason.contains("has failed"))).await?;
+    run.until("the copy is over", |view| view.detached.iter().all(|it| it.reason.contains("has failed"))).await?;
     run.drain().await?;
     has_rows(&bench, &[("t", 2)]).await
 }
@@ -261,7 +261,7 @@ async fn a_table_is_copied_after_the_one_before_it_was_dropped(mut bench: Bench)
     bench.on_target(&["INSERT INTO app.t VALUES (7)"]).await?;
     let run = bench.begin().await?;
     run.command(TableName::new("app", "t_2"), TableAction::Copy).await?;
-    run.until("the table is back", |view| view.away.is_empty()).await?;
+    run.until("the table is back", |view| view.detached.is_empty()).await?;
     run.drain().await?;
     has_rows(&bench, &[("t", 1)]).await
 }
@@ -300,8 +300,8 @@ async fn a_later_child_shares_nothing(mut bench: Bench) -> Result<()> {
 
 on_pairs!(a_later_child_shares_nothing: mariadb_to_mariadb = (MariaDb, MariaDb, true));
 
-/// The second shard of each target exists, but the task loses its structure.
-async fn a_shard_without_a_structure_keeps_its_rows(mut bench: Bench) -> Result<()> {
+/// The second shard of each target exists, but the task loses its definition.
+async fn a_shard_without_a_definition_keeps_its_rows(mut bench: Bench) -> Result<()> {
     let names = ["online", "staged", "old"];
     merge(&mut bench, &names, "online-ddl: true\nblock-allow-list: {b: {do-dbs: [app]}}").await?;
     (bench.mode, bench.instance) = ("all", format!("{}, block-allow-list: b", bench.instance));
@@ -324,7 +324,7 @@ async fn a_shard_without_a_structure_keeps_its_rows(mut bench: Bench) -> Result<
     replicate(&bench, operators).await?;
     script(&bench, "TRUNCATE app.online_1; TRUNCATE app.staged_1").await?;
     replicate(&bench, Vec::new()).await?;
-    // An earlier version stored the same for a structure that is not known as for a table that is gone.
+    // An earlier version stored the same for a definition that is not known as for a table that is gone.
     let as_before = [
         "UPDATE dm_meta.dm_table_structure SET create_sql = '' WHERE src_table = 'old_2' AND from_sequence_number > 0",
         "ALTER TABLE dm_meta.dm_table_structure DROP existence",
@@ -336,7 +336,7 @@ async fn a_shard_without_a_structure_keeps_its_rows(mut bench: Bench) -> Result<
     has_rows(&bench, &names.map(|name| (name, 2))).await
 }
 
-on_pairs!(a_shard_without_a_structure_keeps_its_rows: mariadb_to_mariadb = (MariaDb, MariaDb, true));
+on_pairs!(a_shard_without_a_definition_keeps_its_rows: mariadb_to_mariadb = (MariaDb, MariaDb, true));
 
 async fn a_renamed_child_stays_with_its_parent(mut bench: Bench) -> Result<()> {
     merge(&mut bench, &["t"], "").await?;
@@ -349,9 +349,10 @@ async fn a_renamed_child_stays_with_its_parent(mut bench: Bench) -> Result<()> {
     replicate(&bench, Vec::new()).await?;
     let run = bench.begin().await?;
     run.command(TableName::new("app", "p"), TableAction::Suspend).await?;
-    run.until("the parent is away", |view| !view.away.is_empty()).await?;
-    let away = Vec::from_iter(run.view().sync().iter().flat_map(|view| &view.away).map(|it| it.table.table.clone()));
-    ensure!(away == ["d", "p"], "{away:?}");
+    run.until("the parent is detached", |view| !view.detached.is_empty()).await?;
+    let detached =
+        Vec::from_iter(run.view().sync().iter().flat_map(|view| &view.detached).map(|it| it.table.table.clone()));
+    ensure!(detached == ["d", "p"], "{detached:?}");
     run.drain().await
 }
 

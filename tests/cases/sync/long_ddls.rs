@@ -8,7 +8,7 @@ use dm_shard::Unlock;
 use dm_tests::{Server, ServerKind, Version, subtask::LIMIT, wait};
 use dm_worker::{
     assignment::{Operator, OperatorKind, TableAction},
-    status::{AwayState, AwayTable},
+    status::{DetachedState, DetachedTable},
 };
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::{
@@ -36,12 +36,12 @@ async fn until_rows(target: &Server, table: &str, wanted: u64) -> Result<()> {
     wait::until(&sql, LIMIT, || async { Ok((target.number(&sql).await.ok() == Some(wanted)).then_some(())) }).await
 }
 
-/// Exactly these tables are away, and the status shows the DDL for which they wait.
+/// Exactly these tables are detached, and the status shows the DDL for which they wait.
 async fn until_waiting(run: &Run, tables: &[&str], statement: &str) -> Result<()> {
     run.until(&format!("{tables:?} wait for their DDL"), |view| {
-        view.away.iter().map(|it| it.table.table.as_str()).eq(tables.iter().copied())
-            && view.away.iter().all(|it| it.state == AwayState::WaitingForDdl && it.command.is_empty())
-            && view.away.iter().any(|it| it.reason.contains(statement))
+        view.detached.iter().map(|it| it.table.table.as_str()).eq(tables.iter().copied())
+            && view.detached.iter().all(|it| it.state == DetachedState::WaitingForDdl && it.command.is_empty())
+            && view.detached.iter().any(|it| it.reason.contains(statement))
     })
     .await
 }
@@ -146,7 +146,7 @@ async fn ddls_of_other_tables_pass_a_blocked_one(bench: Bench) -> Result<()> {
     .await?;
     until_rows(&bench.target, "app.b WHERE w = 2", 1).await?;
     until_rows(&bench.target, "more.t", 1).await?;
-    run.until("no table has left", |view| view.away.is_empty() && view.running_ddls.len() == 1).await?;
+    run.until("no table has left", |view| view.detached.is_empty() && view.running_ddls.len() == 1).await?;
     run.abort().await;
     let run = bench.begin().await?;
     script(&bench, "CREATE TABLE a (n INT); INSERT INTO a VALUES (3)").await?;
@@ -295,8 +295,8 @@ async fn a_schema_waits_alone_for_its_own_ddl(mut bench: Bench) -> Result<()> {
     until_waiting(&run, &["", "a", "new"], "ADD w INT").await?;
     run.abort().await;
     let run = bench.begin().await?;
-    let waits = |it: &AwayTable| it.table.table == "a" && it.state == AwayState::WaitingForDdl;
-    run.until("`a` waits again", |view| view.away.iter().any(waits)).await?;
+    let waits = |it: &DetachedTable| it.table.table == "a" && it.state == DetachedState::WaitingForDdl;
+    run.until("`a` waits again", |view| view.detached.iter().any(waits)).await?;
     script(&bench, "INSERT INTO b VALUES (3)").await?;
     timeout(LIMIT, until_rows(&bench.target, "app.b", 3)).await??;
     reader.query_drop("ROLLBACK").await?;
@@ -452,7 +452,7 @@ on_pairs!(a_blocked_truncate_of_a_shard_stops_only_its_table:
 
 /// Ways to leave a TRUNCATE while the target still executes its DELETE.
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum WayOut {
+enum WorkaroundKind {
     Skip,
     Filter,
     StartTime,
@@ -487,7 +487,9 @@ async fn a_step_that_is_given_up_deletes_no_later_row(mut bench: Bench) -> Resul
     let (instance, sections) = (bench.instance.clone(), bench.sections.clone());
     bench.target_port = Some(port_without_goodbye(&bench.target).await?);
     let mut lost = Vec::new();
-    for (n, way) in (1..).zip([WayOut::Skip, WayOut::Filter, WayOut::Copy, WayOut::StartTime]) {
+    for (n, way) in
+        (1..).zip([WorkaroundKind::Skip, WorkaroundKind::Filter, WorkaroundKind::Copy, WorkaroundKind::StartTime])
+    {
         let (locked, later) = (10 * n, 1000 + n);
         (bench.instance, bench.sections) = (instance.clone(), sections.clone());
         let mut run = bench.begin().await?;
@@ -499,20 +501,20 @@ async fn a_step_that_is_given_up_deletes_no_later_row(mut bench: Bench) -> Resul
         run.until("the step is blocked", |view| view.running_ddls.iter().any(|it| it.contains("row lock"))).await?;
         let mut operators = Vec::new();
         match way {
-            WayOut::Skip => operators.push(Operator { id: 1, kind: OperatorKind::Skip, position }),
-            WayOut::Filter => {
+            WorkaroundKind::Skip => operators.push(Operator { id: 1, kind: OperatorKind::Skip, position }),
+            WorkaroundKind::Filter => {
                 bench.instance += ", filter-rules: [f]";
                 bench.sections += "\nfilters: {f: {schema-pattern: app, events: [truncate table], action: Ignore}}";
             }
-            WayOut::StartTime => {
+            WorkaroundKind::StartTime => {
                 tokio::time::sleep(Duration::from_millis(1100)).await;
                 bench.start_time = bench.source.root().await?.query_first("SELECT CAST(NOW() AS CHAR)").await?;
             }
-            WayOut::Copy => crate::suspended::command(&run, "t_a", TableAction::Copy).await?,
+            WorkaroundKind::Copy => crate::suspended::command(&run, "t_a", TableAction::Copy).await?,
         }
         script(&bench, &format!("INSERT INTO t_a VALUES ({later}, 0)")).await?;
         let row = format!("app.t WHERE id = {later}");
-        if way != WayOut::Copy {
+        if way != WorkaroundKind::Copy {
             run.abort().await;
             run = bench.begin_with(operators).await?;
             until_rows(&bench.target, &row, 1).await.with_context(|| format!("{way:?}"))?;
@@ -615,7 +617,7 @@ async fn a_failover_that_renumbers_a_running_step_stops(mut bench: Bench) -> Res
         let report = bench.spawn().await?.failure().await?.report;
         ensure!(report.code == 60027, "{report:?}");
     }
-    // The way out: the old server until the step is over.
+    // The workaround: the old server until the step is over.
     std::mem::swap(&mut bench.source, &mut old);
     let run = bench.begin().await?;
     locker.query_drop("ROLLBACK").await?;
@@ -669,15 +671,18 @@ async fn a_lock_that_waits_for_a_swapped_parent_says_so(mut bench: Bench) -> Res
     let create = "CREATE TABLE p (id INT PRIMARY KEY)";
     script(&bench, &[create, &key("t_a"), "RENAME TABLE p TO old", create, &key("t_b")].join("; ")).await?;
     run.until("the status names the way out", |view| {
-        view.away.iter().any(|it| it.table.table == "t_b" && it.reason.contains("only an unlock ends the wait"))
+        view.detached.iter().any(|it| it.table.table == "t_b" && it.reason.contains("only an unlock ends the wait"))
     })
     .await?;
     script(&bench, "INSERT INTO p VALUES (1); INSERT INTO t_a VALUES (1, NULL); INSERT INTO t_b VALUES (2, 1)").await?;
     let unlock =
         || run.leader.with(|locks| locks.unlock(&TableName::new("app", "t"), &Unlock::Execute { member: None }));
     wait::until("the unlock", LIMIT, || async { Ok(unlock().ok()) }).await?;
-    run.until("only the shard is away", |view| matches!(&view.away[..], [it] if it.state == AwayState::SetAside))
-        .await?;
+    run.until(
+        "only the shard is detached",
+        |view| matches!(&view.detached[..], [it] if it.state == DetachedState::NeedsCopy),
+    )
+    .await?;
     crate::suspended::command(&run, "t_b", TableAction::Copy).await?;
     bench.settle(&run).await?;
     until_rows(&bench.target, "app.t, app.p", 2).await?;
@@ -753,12 +758,12 @@ async fn with_shards_a_new_key_follows_the_renames_of_its_parent(mut bench: Benc
     let key = |child| format!("ALTER TABLE {child} ADD CONSTRAINT f_{child} FOREIGN KEY (id) REFERENCES p (id)");
     let replace = |old| format!("RENAME TABLE p TO {old}; {}", create("p"));
     script(&bench, &["p", "b", "c", "other"].map(create).join("; ")).await?;
-    for (n, (away, first, second)) in (1..).zip([("b", key("b"), replace("p1")), ("p", replace("p2"), key("c"))]) {
+    for (n, (detached, first, second)) in (1..).zip([("b", key("b"), replace("p1")), ("p", replace("p2"), key("c"))]) {
         bench.settle(&run).await?;
-        crate::suspended::command(&run, away, TableAction::Suspend).await?;
+        crate::suspended::command(&run, detached, TableAction::Suspend).await?;
         script(&bench, &format!("{first}; {second}; INSERT INTO other VALUES ({n})")).await?;
         until_rows(&bench.target, "app.other", n).await?;
-        crate::suspended::command(&run, away, TableAction::Resume).await?;
+        crate::suspended::command(&run, detached, TableAction::Resume).await?;
     }
     // The first shard is two keys ahead when the second one begins, and the parent is renamed before the lock decides.
     let keys = |shard| {

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use dm_tests::Server;
 use dm_worker::{
     assignment::TableAction::{Copy, Resume},
-    status::AwayState,
+    status::DetachedState,
 };
 use mysql_async::prelude::Queryable;
 
@@ -51,7 +51,7 @@ async fn other_numbers_are_replaced_by_the_sources(bench: Bench) -> Result<()> {
         run.abort().await;
         let run = bench.begin().await?;
         until_reason(&run, "u", "has numbered its rows").await?;
-        run.until("all tables are checked", |view| view.away.is_empty()).await.map(|()| run)
+        run.until("all tables are checked", |view| view.detached.is_empty()).await.map(|()| run)
     };
     let writes = "INSERT INTO u VALUES (0, #); DELETE FROM u WHERE id = # - 3";
     let run = while_writing(source, writes, Box::pin(repair)).await?;
@@ -80,7 +80,8 @@ async fn only_an_operator_lets_other_tables_be_copied_for_new_numbers(bench: Ben
         script(source, &format!("ALTER TABLE {table} {ADD_ID}")).await?;
         if table != "equal" {
             until_reason(&run, table, "60715").await?;
-            run.until("it can be resumed", |view| view.away.iter().all(|it| it.state == AwayState::Suspended)).await?;
+            run.until("it can be resumed", |view| view.detached.iter().all(|it| it.state == DetachedState::Suspended))
+                .await?;
             command(&run, table, if table == "copied" { Copy } else { Resume }).await?;
         }
         if table != "accepted" {
@@ -118,7 +119,7 @@ async fn a_repair_removes_nothing_that_only_the_target_has(bench: Bench) -> Resu
         script(target, in_target).await?;
         script(source, &format!("ALTER TABLE {table} ADD id INT AUTO_INCREMENT, ADD PRIMARY KEY ({key})")).await?;
         run.until(reason, |view| {
-            view.away.iter().any(|it| it.state == AwayState::Suspended && it.reason.contains(reason))
+            view.detached.iter().any(|it| it.state == DetachedState::Suspended && it.reason.contains(reason))
         })
         .await?;
         ensure!(target.number(&format!("SELECT COUNT(*) FROM app.{table}")).await? == n_rows, "{table}");

@@ -195,7 +195,7 @@ async fn the_rows_of_a_dropped_shard_stay() -> Result<()> {
             second.command(shard, TableAction::Copy).await?;
         }
         settle(&two, &second).await?;
-        // Later transactions delete the structures that nobody needs.
+        // Later transactions delete the table definitions that nobody needs.
         for sql in ["CREATE TABLE app.t (v INT)", "INSERT INTO app.t VALUES (1)", "INSERT INTO app.t VALUES (2)"] {
             two.execute(&[sql]).await?;
             settle(&two, &second).await?;

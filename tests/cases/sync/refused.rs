@@ -94,7 +94,7 @@ async fn every_refusal_of_a_mysql_is_told_without_values() -> Result<()> {
 
 /// The complete path: the subtask stops with code, error number, key, statement, place and transaction, and the row is
 /// at this place in the binlog.
-async fn a_refused_row_is_told_by_its_place(bench: Bench) -> Result<()> {
+async fn a_refused_row_is_reported_by_its_position(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     bench
         .on_source(&[
@@ -130,7 +130,7 @@ async fn a_refused_row_is_told_by_its_place(bench: Bench) -> Result<()> {
     Ok(())
 }
 
-on_pairs!(a_refused_row_is_told_by_its_place:
+on_pairs!(a_refused_row_is_reported_by_its_position:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
     mysql_to_mysql = (MySql, MySql, true),
 );

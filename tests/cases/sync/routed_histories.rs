@@ -182,7 +182,7 @@ async fn play(bench: &mut Bench, seed: u64, targets: &mut [Target]) -> Result<()
             run.command(table, TableAction::Resume).await?;
         }
         bench.settle(&run).await?;
-        run.until("all tables are back", |view| view.away.is_empty()).await?;
+        run.until("all tables are back", |view| view.detached.is_empty()).await?;
     }
     for target in &*targets {
         target.compare(bench).await?;

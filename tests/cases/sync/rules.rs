@@ -76,7 +76,7 @@ filters:
     let schemas = "SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name IN ('other', 'plain', 'shop_01')";
     ensure!(bench.number_on_target(schemas).await? == 0);
 
-    // several tables are merged into `shop.users`, so a change of its structure waits for an operator
+    // several tables are merged into `shop.users`, so a change of its definition waits for an operator
     bench.on_source(&["ALTER TABLE shop_01.users ADD COLUMN n INT"]).await?;
     let failure = run.failure().await?;
     ensure!(failure.ddl_at.is_some(), "{failure:#?}");

@@ -10,7 +10,7 @@ use dm_tests::{
     pair::end_of_log,
     subtask::{Run, Subtask},
 };
-use dm_worker::status::AwayState;
+use dm_worker::status::DetachedState;
 use mysql_async::{Row, prelude::Queryable};
 
 pub(crate) struct Group {
@@ -120,10 +120,10 @@ impl Group {
         Ok(())
     }
 
-    pub(crate) async fn until_away(&self, source: usize, table: &str, state: AwayState) -> Result<()> {
-        let what = format!("{table} is away");
+    pub(crate) async fn until_detached(&self, source: usize, table: &str, state: DetachedState) -> Result<()> {
+        let what = format!("{table} is detached");
         self.runs[source]
-            .until(&what, |view| view.away.iter().any(|it| it.table.table == table && it.state == state))
+            .until(&what, |view| view.detached.iter().any(|it| it.table.table == table && it.state == state))
             .await
     }
 
@@ -135,7 +135,7 @@ impl Group {
         Ok(())
     }
 
-    /// Waits until no table is away. Then both targets have the columns and rows of their shards.
+    /// Waits until no table is detached. Then both targets have the columns and rows of their shards.
     pub(crate) async fn same(&self) -> Result<()> {
         self.settle().await?;
         for name in ["orders", "log"] {

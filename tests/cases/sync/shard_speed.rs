@@ -1,7 +1,7 @@
 //! One of eight shards waits for its DDL under writes: the lag of the others, and how fast it catches up.
 //!
-//! `DM_WAIT_SECONDS=600 make test-all TEST_ARGS='--no-capture shard_speed'` gives the figures of the documentation. Times
-//! are only printed.
+//! `DM_WAIT_SECONDS=600 make test-all TEST_ARGS='--no-capture shard_speed'` gives the measurements of the
+//! documentation. Times are only printed.
 
 use std::time::{Duration, Instant};
 

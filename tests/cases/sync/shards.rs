@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, subtask::LIMIT, wait};
-use dm_worker::status::AwayState;
+use dm_worker::status::DetachedState;
 use mysql_async::prelude::Queryable;
 
 use crate::{fixture::Bench, online_ddl::run_pt_osc, shard_group::Group};
@@ -27,7 +27,7 @@ async fn roll_out(kind: ServerKind, mode: &'static str) -> Result<()> {
                 group.fail_over(shard.0).await?;
             }
         }
-        // Every other DDL follows while tables are still away.
+        // Every other DDL follows while tables are still detached.
         if n % 2 == 0 {
             group.same().await?;
         }
@@ -90,7 +90,7 @@ async fn without_a_leader_only_the_altered_shard_waits() -> Result<()> {
     group.on((0, 0), alter).await?;
     group.write().await?;
     until_number(&group, "SELECT COUNT(*) FROM app.orders", 7).await?;
-    group.until_away(0, "orders_0", AwayState::WaitingForLock).await?;
+    group.until_detached(0, "orders_0", DetachedState::WaitingForLock).await?;
     group.runs[0].leader.with(|locks| locks.forget_reports());
     group.runs[0].leader.set_reachable(true);
     for shard in group.shards().into_iter().skip(1) {
@@ -136,7 +136,7 @@ async fn online_schema_changes_xa_and_new_shards_meet_a_waiting_table() -> Resul
         group.write().await?;
         if at == 0 {
             group.on(shard, "CREATE TABLE orders_7 LIKE orders_#; INSERT INTO orders_7 (id, g) VALUES (-7, 7)").await?;
-            group.until_away(0, "orders_7", AwayState::WaitingForLock).await?;
+            group.until_detached(0, "orders_7", DetachedState::WaitingForLock).await?;
             group.fail_over(0).await?;
         }
     }
@@ -147,7 +147,7 @@ async fn online_schema_changes_xa_and_new_shards_meet_a_waiting_table() -> Resul
     for shard in group.shards() {
         group.on(shard, "ALTER TABLE log_# ADD w INT").await?;
     }
-    group.until_away(1, "log_1", AwayState::WaitingForLock).await?;
+    group.until_detached(1, "log_1", DetachedState::WaitingForLock).await?;
     group.on((1, 8), "DELETE FROM log_#; DROP TABLE log_#").await?;
     group.finish().await
 }
@@ -161,7 +161,7 @@ async fn pt_osc_on_each_shard_is_one_ddl_for_the_lock() -> Result<()> {
         group.on((source, shard), "UPDATE orders_# SET remark = id").await?;
         group.write().await?;
         if at < 3 {
-            group.until_away(source, &table, AwayState::WaitingForLock).await?;
+            group.until_detached(source, &table, DetachedState::WaitingForLock).await?;
             group.fail_over(source).await?;
         }
     }
@@ -182,7 +182,7 @@ async fn rows_move_between_shards_while_one_is_away() -> Result<()> {
     group.on((0, 0), moves).await?;
     until_number(&group, "SELECT COUNT(*) FROM app.orders WHERE id = -2", 1).await?;
     group.on((0, 0), "INSERT INTO orders_1 (id, v) VALUES (-1, 1)").await?;
-    group.until_away(0, "orders_1", AwayState::Suspended).await?;
+    group.until_detached(0, "orders_1", DetachedState::Suspended).await?;
     group.runs[0].leader.set_reachable(true);
     group.finish().await
 }
@@ -211,7 +211,7 @@ async fn marked_shards_are_truncated_and_silent_ones_are_waited_for() -> Result<
         .await?;
     let run = bench.begin().await?;
     bench.on_source(&["INSERT INTO app.t_a VALUES (1, 1)", "ALTER TABLE app.t_a RENAME COLUMN v TO w"]).await?;
-    run.until("t_a waits for t_b", |view| view.away.iter().any(|it| it.reason.contains("1 of 2"))).await?;
+    run.until("t_a waits for t_b", |view| view.detached.iter().any(|it| it.reason.contains("1 of 2"))).await?;
     bench
         .on_source(&[
             "INSERT INTO app.t_b VALUES (1, 10)",

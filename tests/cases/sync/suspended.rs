@@ -3,7 +3,7 @@
 use anyhow::Result;
 use dm_model::TableName;
 use dm_tests::{ServerKind, subtask::LIMIT, wait};
-use dm_worker::{assignment::TableAction, status::AwayState};
+use dm_worker::{assignment::TableAction, status::DetachedState};
 use mysql_async::prelude::Queryable;
 
 use crate::{
@@ -24,9 +24,9 @@ async fn until_rows(bench: &Bench, table: &str, wanted: u64) -> Result<()> {
 
 async fn until_suspended(run: &Run, table: &str, reason: &str) -> Result<()> {
     run.until(&format!("{table} is suspended"), |view| {
-        view.away
+        view.detached
             .iter()
-            .any(|it| it.table.table == table && it.state == AwayState::Suspended && it.reason.contains(reason))
+            .any(|it| it.table.table == table && it.state == DetachedState::Suspended && it.reason.contains(reason))
     })
     .await
 }
@@ -94,15 +94,16 @@ async fn what_depends_on_a_suspended_table_waits_with_it(bench: Bench) -> Result
     // `b` is ready, but the RENAME needs `a`. The parent is ready, too.
     let held = [("b", "a"), ("x", "a"), ("parent", "child")];
     for (table, partner) in &held[..if bench.source.kind() == ServerKind::MariaDb { 3 } else { 2 }] {
-        until_suspended(&run, table, &format!("`{partner}` is away: an operator")).await?;
+        until_suspended(&run, table, &format!("`{partner}` is detached: an operator")).await?;
         let wanted = format!("dmctl table resume t app.{partner} -s one");
-        run.until(&wanted, |view| view.away.iter().any(|it| it.table.table == *table && it.command == wanted)).await?;
+        run.until(&wanted, |view| view.detached.iter().any(|it| it.table.table == *table && it.command == wanted))
+            .await?;
     }
     for table in ["child", "a"] {
         command(&run, table, TableAction::Resume).await?;
     }
     bench.settle_same(&run, &["app"]).await?;
-    // The main stream has the structures that the catch-up stream has left.
+    // The main stream has the table definitions that the catch-up stream has left.
     script(&bench, "INSERT INTO a VALUES (8); INSERT INTO b VALUES (9, 10); DELETE FROM parent").await?;
     bench.settle_same(&run, &["app"]).await?;
 
@@ -113,7 +114,7 @@ async fn what_depends_on_a_suspended_table_waits_with_it(bench: Bench) -> Result
         script(&bench, "CREATE TABLE a (n INT); INSERT INTO a VALUES (12)").await?;
         run.abort().await;
         run = bench.begin().await?;
-        until_suspended(&run, "", "`a` is away: an operator").await?;
+        until_suspended(&run, "", "`a` is detached: an operator").await?;
         command(&run, "a", workaround).await?;
         bench.settle_same(&run, &["app"]).await?;
     }
@@ -139,7 +140,7 @@ async fn a_drop_database_waits_for_tables_that_an_operator_has_suspended(bench: 
         command(&run, table, TableAction::Suspend).await?;
     }
     for table in ["a", "b", "c"] {
-        until_suspended(&run, "", &format!("`{table}` is away: an operator")).await?;
+        until_suspended(&run, "", &format!("`{table}` is detached: an operator")).await?;
         command(&run, table, TableAction::Resume).await?;
     }
     reader.query_drop("ROLLBACK").await?;
@@ -149,7 +150,7 @@ async fn a_drop_database_waits_for_tables_that_an_operator_has_suspended(bench: 
     command(&run, "c", TableAction::Suspend).await?;
     script(&bench, "DROP DATABASE app").await?;
     script(&bench, "CREATE TABLE d (n INT); INSERT INTO d VALUES (3)").await?;
-    until_suspended(&run, "d", "`c` is away: an operator").await?;
+    until_suspended(&run, "d", "`c` is detached: an operator").await?;
     command(&run, "", TableAction::Copy).await?;
     command(&run, "c", TableAction::Resume).await?;
     bench.settle_same(&run, &["app", "kept"]).await?;

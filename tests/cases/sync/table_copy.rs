@@ -36,11 +36,11 @@ pub(crate) async fn command(run: &Run, table: &str, action: TableAction) -> Resu
 }
 
 pub(crate) async fn until_reason(run: &Run, table: &str, text: &str) -> Result<()> {
-    run.until(text, |view| view.away.iter().any(|it| it.table.table == table && it.reason.contains(text))).await
+    run.until(text, |view| view.detached.iter().any(|it| it.table.table == table && it.reason.contains(text))).await
 }
 
 async fn until_back(run: &Run) -> Result<()> {
-    run.until("all tables are back", |view| view.away.is_empty()).await
+    run.until("all tables are back", |view| view.detached.is_empty()).await
 }
 
 /// A copy waits at the statement's row while the connection lives.
@@ -99,7 +99,8 @@ async fn a_table_with_its_own_target_is_copied_again(mut bench: Bench) -> Result
                   INSERT INTO other VALUES (#); COMMIT";
     let copies = async {
         command(&run, "t", Copy).await?;
-        run.until("the copy runs", |view| view.away.iter().all(|it| !it.reason.contains("waits for its copy"))).await?;
+        run.until("the copy runs", |view| view.detached.iter().all(|it| !it.reason.contains("waits for its copy")))
+            .await?;
         command(&run, "log", Copy).await?;
         run.abort().await;
         let run = bench.begin().await?;
@@ -109,14 +110,14 @@ async fn a_table_with_its_own_target_is_copied_again(mut bench: Bench) -> Result
     bench.settle_same(&run, &["app"]).await?;
     script(target, "ALTER TABLE t DROP KEY mine; ALTER TABLE t DROP KEY u").await?;
 
-    // A table that was renamed while it was away, and one whose schema was dropped.
+    // A table that was renamed while it was detached, and one whose schema was dropped.
     for change in [
         "RENAME TABLE log TO moved; CREATE TABLE log (n INT)",
         "DROP DATABASE app; CREATE DATABASE app; CREATE TABLE app.log (m INT)",
     ] {
         command(&run, "log", Suspend).await?;
         script(source, &format!("{change}; INSERT INTO app.log VALUES (7)")).await?;
-        run.until("the main stream is there", |view| view.away.len() >= 2).await?;
+        run.until("the main stream is there", |view| view.detached.len() >= 2).await?;
         command(&run, "log", Copy).await?;
         bench.settle_same(&run, &["app"]).await?;
     }
@@ -155,7 +156,7 @@ on_pairs!(a_copy_brings_the_partitions_that_the_source_has_now:
     mysql_to_mysql = (MySql, MySql, true),
 );
 
-async fn an_added_child_is_copied_with_its_family(mut bench: Bench) -> Result<()> {
+async fn an_added_child_is_copied_with_its_fk_group(mut bench: Bench) -> Result<()> {
     bench.on_source(&["CREATE DATABASE app"]).await?;
     let child =
         |name| format!("CREATE TABLE {name} (id INT, FOREIGN KEY (id) REFERENCES parent (id) ON DELETE CASCADE)");
@@ -190,7 +191,7 @@ async fn an_added_child_is_copied_with_its_family(mut bench: Bench) -> Result<()
     run.drain().await
 }
 
-on_pairs!(an_added_child_is_copied_with_its_family: mariadb_to_mariadb = (MariaDb, MariaDb, true));
+on_pairs!(an_added_child_is_copied_with_its_fk_group: mariadb_to_mariadb = (MariaDb, MariaDb, true));
 
 async fn no_row_of_another_shard_is_hit(mut bench: Bench) -> Result<()> {
     for server in [&bench.source, &bench.target] {
@@ -259,7 +260,7 @@ async fn same(bench: &Bench, in_source: &str, in_target: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn shards_that_were_set_aside_are_copied_when_they_fit() -> Result<()> {
+async fn shards_that_were_marked_for_copy_are_copied_when_they_fit() -> Result<()> {
     let mut group = Group::start(ServerKind::MariaDb, "optimistic", 1).await?;
     let rename = "ALTER TABLE orders_# CHANGE note remark VARCHAR(20)";
     group.on((0, 0), "INSERT INTO orders_0 VALUES (-1, 0, 'moves'), (-2, 0, 'goes')").await?;
@@ -273,7 +274,7 @@ async fn shards_that_were_set_aside_are_copied_when_they_fit() -> Result<()> {
     group.on((0, 1), "CREATE TABLE orders_1 (id INT PRIMARY KEY, v INT, note VARCHAR(20)); INSERT INTO orders_1 VALUES (-4, 0, 'new')").await?;
     command(&group.runs[0], "orders_0", Copy).await?;
     for table in ["orders_0", "orders_1"] {
-        until_reason(&group.runs[0], table, "when its structure fits").await?;
+        until_reason(&group.runs[0], table, "when its definition fits").await?;
     }
     for shard in [0, 1] {
         group.write().await?;
@@ -323,7 +324,7 @@ async fn refusals_have_a_workaround(group: &Group) -> Result<()> {
     for (run, table) in shards {
         group.write().await?;
         command(run, table, Copy).await?;
-        run.until("it is back", |view| view.away.iter().all(|it| it.table.table != table)).await?;
+        run.until("it is back", |view| view.detached.iter().all(|it| it.table.table != table)).await?;
     }
     group.same().await
 }

@@ -9,7 +9,7 @@ use dm_tests::{
 };
 use serde_json::Value;
 
-use super::setup::{blocker, job, n_finished, nonzero, pair, same_structure};
+use super::setup::{blocker, job, n_finished, nonzero, pair, same_table_def};
 
 /// Waits until the running subtask shows `text`, and returns its worker.
 async fn shows(dmctl: &Dmctl, text: &str) -> Result<String> {
@@ -85,7 +85,7 @@ async fn an_index_is_added_once_through_pause_move_restarts_and_a_killed_server_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs TiDB"]
-async fn an_alter_whose_key_tidb_would_lose_waits_for_the_structure() -> Result<()> {
+async fn an_alter_whose_key_tidb_would_lose_waits_for_the_definition() -> Result<()> {
     let mut pair = pair(Version::TIDB).await?;
     let key = ["ALTER TABLE app.t ADD KEY (v)"];
     tokio::try_join!(pair.on_source(&key), pair.on_target(&key))?;
@@ -110,6 +110,6 @@ async fn an_alter_whose_key_tidb_would_lose_waits_for_the_structure() -> Result<
     dmctl.ok(&["binlog-schema", "update", "t", "app", "t", &table]).await?;
     dmctl.ok(&["resume-task", "t"]).await?;
     nonzero(&pair.target, "SELECT v FROM app.t WHERE id = 3").await?;
-    same_structure(&pair, "the way out").await?;
+    same_table_def(&pair, "the way out").await?;
     pair.same(&["app"]).await
 }

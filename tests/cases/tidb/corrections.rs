@@ -6,9 +6,9 @@ use dm_tests::{
     server::{Loss, LossyProxy},
 };
 
-use super::setup::{TABLES, n_finished, pair, same_structure, stops_with};
+use super::setup::{TABLES, n_finished, pair, same_table_def, stops_with};
 
-/// Each owner dies when one more statement is done. The task has not seen the structure before the first ALTER.
+/// Each owner dies when one more statement is done. The task has not seen the table definition before the first ALTER.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs TiDB"]
 async fn owners_die_and_answers_get_lost_between_an_alter_and_its_corrections() -> Result<()> {
@@ -41,7 +41,7 @@ async fn owners_die_and_answers_get_lost_between_an_alter_and_its_corrections() 
         let run = pair.begin().await?;
         pair.settle_same(&run, &["app"]).await?;
         run.drain().await?;
-        same_structure(&pair, &clauses).await?;
+        same_table_def(&pair, &clauses).await?;
     }
     assert_eq!(n_finished(&pair.target, "DROP KEY v, ").await?, 2);
     Ok(())
@@ -49,14 +49,14 @@ async fn owners_die_and_answers_get_lost_between_an_alter_and_its_corrections() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs TiDB"]
-async fn an_alter_that_drops_the_key_itself_needs_no_structure() -> Result<()> {
+async fn an_alter_that_drops_the_key_itself_needs_no_definition() -> Result<()> {
     let pair = pair(Version::TIDB).await?;
     let key = ["ALTER TABLE app.t ADD KEY k (v)"];
     tokio::try_join!(pair.on_source(&key), pair.on_target(&key))?;
     let run = pair.begin().await?;
     pair.on_source(&["ALTER TABLE app.t DROP KEY k, DROP v, ADD v INT, ADD KEY k (v)"]).await?;
     pair.settle_same(&run, &["app"]).await?;
-    same_structure(&pair, "the new column").await?;
+    same_table_def(&pair, "the new column").await?;
     run.drain().await
 }
 
@@ -80,7 +80,7 @@ async fn a_duplicate_starts_the_steps_only_after_a_conversion() -> Result<()> {
     pair.on_target(&["DELETE FROM app.t WHERE id = 9"]).await?;
     let run = pair.begin().await?;
     pair.settle_same(&run, &["app"]).await?;
-    same_structure(&pair, "the duplicate").await?;
+    same_table_def(&pair, "the duplicate").await?;
     run.drain().await
 }
 
@@ -106,7 +106,7 @@ async fn implicit_keys_and_default_collations_follow_the_source() -> Result<()> 
                 format!("USE app; DROP TABLE IF EXISTS t; CREATE TABLE t (id INT PRIMARY KEY, p INT, q INT, {script}");
             pair.on_source(&all.split("; ").collect::<Vec<_>>()).await?;
             pair.settle(&run).await?;
-            same_structure(&pair, script).await?;
+            same_table_def(&pair, script).await?;
         }
         run.drain().await?;
     }

@@ -6,7 +6,7 @@ use dm_tests::Version;
 use dm_worker::assignment::TableAction;
 use mysql_async::prelude::Queryable;
 
-use super::setup::{blocker, job, n_finished, nonzero, pair, same_structure, shows, stops_with};
+use super::setup::{blocker, job, n_finished, nonzero, pair, same_table_def, shows, stops_with};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs TiDB"]
@@ -105,7 +105,7 @@ async fn an_alter_that_tidb_reads_otherwise_goes_whole_and_is_corrected() -> Res
         pair.settle_same(&run, &["app"]).await?;
         run.drain().await?;
         assert_eq!(n_finished(&pair.target, &format!("ADD w{number} %, ")).await?, 1, "{clauses}");
-        same_structure(&pair, clauses).await?;
+        same_table_def(&pair, clauses).await?;
     }
     Ok(())
 }

@@ -7,13 +7,14 @@ use dm_tests::{
     Version,
     subtask::{LIMIT, Run},
 };
-use dm_worker::status::{AwayState, SyncView};
+use dm_worker::status::{DetachedState, SyncView};
 use mysql_async::prelude::Queryable;
 
 use super::setup::{blocker, job, n_finished, nonzero, pair, shows};
 
 async fn until_waiting(run: &Run) -> Result<()> {
-    run.until("`t` waits alone", |view| matches!(&view.away[..], [it] if it.state == AwayState::WaitingForDdl)).await
+    run.until("`t` waits alone", |view| matches!(&view.detached[..], [it] if it.state == DetachedState::WaitingForDdl))
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -35,7 +36,7 @@ async fn a_table_waits_alone_for_its_job_and_returns_by_itself() -> Result<()> {
     let ours = job(&pair.target, "COLUMN big").await?;
     nonzero(&pair.target, "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'more'").await?;
     nonzero(&pair.target, "SELECT COUNT(*) FROM more.t").await?;
-    run.until("no table has left", |view| view.away.is_empty()).await?;
+    run.until("no table has left", |view| view.detached.is_empty()).await?;
     for id in 3..=52 {
         pair.on_source(&[&format!("INSERT INTO app.t VALUES ({id}, 0, REPEAT('x', 1 << 20))")]).await?;
     }
@@ -79,7 +80,7 @@ async fn other_schemas_go_on_while_the_schema_of_a_waiting_table_is_altered_and_
     .await?;
     // The status shows them only after the main stream has passed the DROP.
     let has_left = |view: &SyncView, name: &str| {
-        view.away.iter().any(|it| it.table.table == name && it.state == AwayState::WaitingForDdl)
+        view.detached.iter().any(|it| it.table.table == name && it.state == DetachedState::WaitingForDdl)
     };
     run.until("the schema waits", |view| has_left(view, "") && has_left(view, "other")).await?;
     pair.on_source(&["INSERT INTO more.t VALUES (1, '')"]).await?;

@@ -1,4 +1,5 @@
-//! Provokes the answers that the stand-in replays, and compares them with the recording. `DM_RECORD=1` records them anew.
+//! Provokes the answers that the stand-in replays, and compares them with the recording. `DM_RECORD=1` records them
+//! again.
 
 use std::collections::BTreeMap;
 

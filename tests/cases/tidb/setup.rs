@@ -62,7 +62,7 @@ pub(crate) async fn stops_with(run: Run, number: u16) -> Result<Report> {
 }
 
 /// Both servers have the same keys and collations in `app.t`.
-pub(crate) async fn same_structure(pair: &Pair, after: &str) -> Result<()> {
+pub(crate) async fn same_table_def(pair: &Pair, after: &str) -> Result<()> {
     for (what, view) in [
         ("index_name, non_unique, column_name", "statistics"),
         ("column_name, collation_name", "columns"),

@@ -146,7 +146,7 @@ impl Ownership {
     /// The applier's next step.
     pub fn step_applier(&mut self, scenario: &Scenario, target: &mut Target, at: u16) -> Result<Went, String> {
         let Some(applier) = self.tasks.get_mut(usize::from(at)).map(Arc::make_mut) else { return Ok(Went::On) };
-        applier.tell_connection(scenario.rules);
+        applier.report_connection(scenario.rules);
         let Some(task) = applier.task.clone() else { return Ok(Went::On) };
         match applier.stage.clone() {
             Stage::Answered => {
@@ -282,7 +282,7 @@ impl Ownership {
         let row = target.store.rows.get(&at).cloned();
         if row.as_ref().is_none_or(|row| row.epoch != self.epoch) {
             target.connections.remove(&id);
-            return Ok(of_fence(&rules.judge_update(&attempt, 0, row.as_ref())).unwrap_or(Went::TakeOverAgain));
+            return Ok(of_fence(&rules.classify_update(&attempt, 0, row.as_ref())).unwrap_or(Went::TakeOverAgain));
         }
         let session = RegisteredSession {
             alias: None,
@@ -309,7 +309,7 @@ impl Ownership {
         let attempt = applier.attempt(epoch, task);
         let row = target.store.rows.get(&at).cloned();
         let is_held = rules.matches(&attempt, row.as_ref());
-        let verdict = rules.judge_update(&attempt, u64::from(is_held), row.as_ref());
+        let verdict = rules.classify_update(&attempt, u64::from(is_held), row.as_ref());
         if let FenceVerdict::RowVersionMismatch { found, .. } = verdict
             && rules.is(Mutant::RemembersAcrossRestart)
         {
@@ -361,7 +361,7 @@ impl Ownership {
         answered: bool,
     ) -> Result<Went, String> {
         let rules = scenario.rules;
-        let verdict = rules.judge_unknown_commit(attempt, lost_probes, target.store.rows.get(&at));
+        let verdict = rules.classify_unknown_commit(attempt, lost_probes, target.store.rows.get(&at));
         let committed = match &verdict {
             CommitVerdict::Committed { .. } => true,
             CommitVerdict::NotCommitted { .. } => false,
@@ -450,7 +450,7 @@ impl Ownership {
             return Went::On;
         }
         let row = target.store.rows.get(&at);
-        of_fence(&rules.judge_update(&attempt, 0, row)).unwrap_or(Went::TakeOverAgain)
+        of_fence(&rules.classify_update(&attempt, 0, row)).unwrap_or(Went::TakeOverAgain)
     }
 
     /// The statement is over, and the server says how.
@@ -493,7 +493,7 @@ impl Ownership {
 
 impl Applier {
     /// Before each step of a DDL.
-    fn tell_connection(&mut self, rules: Rules) {
+    fn report_connection(&mut self, rules: Rules) {
         if let (Stage::Ready, Some(id), Some(Task::Ddl { run, .. })) = (&self.stage, self.id(), &mut self.task)
             && !rules.is(Mutant::CompletesUnseen)
         {

@@ -44,7 +44,7 @@ pub enum Mutant {
     LostDdlIsDone,
     /// Rule 7: a DDL without an answer is executed again without a look.
     LostDdlAgain,
-    /// Rule 7: a DDL that has run is begun anew when the transaction that completes it fails.
+    /// Rule 7: a DDL that has run is begun again when the transaction that completes it fails.
     ForgetsDdl,
     /// Rule 7: a DDL that has run is completed on another connection without a look, though the target may have lost it.
     CompletesUnseen,
@@ -104,11 +104,11 @@ impl Rules {
         ProgressRow { committed_above, ..row.clone() }
     }
 
-    pub fn judge_update(self, attempt: &Attempt, affected: u64, row: Option<&ProgressRow>) -> FenceVerdict {
+    pub fn classify_update(self, attempt: &Attempt, affected: u64, row: Option<&ProgressRow>) -> FenceVerdict {
         if self.is(Mutant::CommitWithFence) || self.is(Mutant::NoFence) {
             return FenceVerdict::Held;
         }
-        dm_fence::judge_update(attempt, affected, row)
+        dm_fence::classify_update(attempt, affected, row)
     }
 
     /// Does the UPDATE of a fence find its row?
@@ -119,7 +119,12 @@ impl Rules {
         })
     }
 
-    pub fn judge_unknown_commit(self, attempt: &Attempt, lost_probes: u64, row: Option<&ProgressRow>) -> CommitVerdict {
+    pub fn classify_unknown_commit(
+        self,
+        attempt: &Attempt,
+        lost_probes: u64,
+        row: Option<&ProgressRow>,
+    ) -> CommitVerdict {
         match row {
             Some(row) if self.is(Mutant::UnknownIsFailure) && row.epoch == attempt.epoch => {
                 CommitVerdict::NotCommitted { row_version: row.row_version }
@@ -127,7 +132,7 @@ impl Rules {
             Some(row) if self.is(Mutant::UnknownIsSuccess) && row.epoch == attempt.epoch => {
                 CommitVerdict::Committed { row_version: row.row_version }
             }
-            row => dm_fence::judge_unknown_commit(attempt, lost_probes, row),
+            row => dm_fence::classify_unknown_commit(attempt, lost_probes, row),
         }
     }
 

@@ -5,7 +5,7 @@ use crate::rules::{Mutant, Rules};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Rows,
-    /// Changes the structure of the one table.
+    /// Changes the definition of the one table.
     Ddl,
     /// Counted, with nothing to apply.
     Filtered,
@@ -265,7 +265,7 @@ pub const TWINS: Scenario = Scenario {
     ..BASE
 };
 
-/// No right to KILL: locks end when the server notices.
+/// No privilege to KILL: locks end when the server notices.
 pub const NO_KILL: Scenario = Scenario {
     name: "no kill",
     transactions: &[rows(&[1]), rows(&[1])],

@@ -74,7 +74,7 @@ pub enum Action {
     },
     IdleProgress(usize),
     /// The coordinator hears what the stream has committed. If the stream ends first, this answer is lost.
-    Tell(usize),
+    Notify(usize),
     Close(usize),
     TakeOver,
     Suspend {
@@ -138,13 +138,13 @@ impl Streams {
                 let run = state.runs[stream].filter(|run| run.low_watermark() > state.progress[stream].low)?;
                 state.save(stream, &run, 0);
             }
-            Action::Tell(stream) => require(state.runs[stream].is_some() && state.tell(stream))?,
+            Action::Notify(stream) => require(state.runs[stream].is_some() && state.notify(stream))?,
             Action::Close(stream) => {
                 state.count_fault()?;
                 let run = state.runs[stream].take()?;
                 state.stray_run = self.is(Mutant::StreamNotClosed).then_some((stream, run));
                 if !self.is(Mutant::RowsNotReadAgain) {
-                    state.tell(stream);
+                    state.notify(stream);
                 }
             }
             Action::TakeOver => {
@@ -202,8 +202,8 @@ impl Streams {
         let passes = if self.is(Mutant::PassesUnsavedSuspension) { 0 } else { others & run.unsaved() };
         let (applies, suspends) = match entry {
             Entry::ShardDdl(_) => (own, own),
-            Entry::JointDdl(_) if others != 0 && !self.is(Mutant::SplitsJointDdl) => (0, own),
-            Entry::Rows(..) | Entry::JointDdl(_) => (own, 0),
+            Entry::MultiTableDdl(_) if others != 0 && !self.is(Mutant::SplitsMultiTableDdl) => (0, own),
+            Entry::Rows(..) | Entry::MultiTableDdl(_) => (own, 0),
         };
         for table in members(suspends) {
             let waits = applies != 0;
@@ -232,7 +232,7 @@ impl Streams {
                 "twice"
             } else if conflicting & self.changes(table) & !state.applied[table] != 0 {
                 "before an earlier change"
-            } else if matches!(entry, Entry::JointDdl(tables) if tables != work.applies) {
+            } else if matches!(entry, Entry::MultiTableDdl(tables) if tables != work.applies) {
                 "without its other tables"
             } else {
                 state.applied[table] |= 1 << number;
@@ -276,7 +276,7 @@ impl Streams {
     fn meet(&self, state: &mut State, stream: usize) -> Option<()> {
         let (main, run) = (state.runs[MAIN]?, state.runs[stream].filter(|_| stream != MAIN)?);
         require(run.low_watermark() == run.read || self.is(Mutant::ReturnsUncommitted))?;
-        state.tell(stream);
+        state.notify(stream);
         let halt = |run: Run| Halt {
             read: if self.is(Mutant::ReturnsAnywhere) { main.read } else { run.read },
             resumed: if self.is(Mutant::ReturnsBeforeResumed) { 0 } else { run.resumed },
@@ -324,7 +324,7 @@ impl Model for Streams {
 
     fn kind(action: Action) -> &'static str {
         match action {
-            Action::Open(_) | Action::Read(_) | Action::Commit { .. } | Action::IdleProgress(_) | Action::Tell(_) => {
+            Action::Open(_) | Action::Read(_) | Action::Commit { .. } | Action::IdleProgress(_) | Action::Notify(_) => {
                 "stream"
             }
             Action::Close(_) | Action::TakeOver | Action::StrayCommit(_) | Action::StrayCatchUp => "fault",
@@ -344,7 +344,7 @@ impl Model for Streams {
                 continue;
             };
             actions.extend(
-                [Action::Read, Action::IdleProgress, Action::Tell, Action::Close, Action::Meet].map(|it| it(stream)),
+                [Action::Read, Action::IdleProgress, Action::Notify, Action::Close, Action::Meet].map(|it| it(stream)),
             );
             actions.extend(members(run.uncommitted()).map(|number| Action::Commit { stream, number }));
         }
@@ -398,7 +398,7 @@ impl State {
     }
 
     /// True when there was something to tell.
-    fn tell(&mut self, stream: usize) -> bool {
+    fn notify(&mut self, stream: usize) -> bool {
         let before = self.known;
         for table in (0..N_TABLES).filter(|table| stream_of(before[*table]) == Some(stream)) {
             self.known[table] = self.rows[table];

@@ -32,7 +32,7 @@ impl Store {
         self.rows.values().cloned().collect()
     }
 
-    /// What the structure of the one table shows: each DDL changes it.
+    /// What the definition of the one table shows: each DDL changes it.
     pub fn observe(&self) -> Observed {
         let n_ddls = self.effects.iter().filter(|effect| matches!(effect, Effect::Ddl(_))).count();
         Observed { hash: Some(n_ddls.to_string()), table_ids: None }

@@ -93,7 +93,7 @@ fn intent(transaction: SequenceNumber, rules: Rules, epoch: Epoch, target: &Targ
         state: IntentState::Open,
         statement: if rules.has_steps { "DELETE; COMMIT" } else { "" }.to_owned(),
         target: TableName::new("s", "t"),
-        effect: DdlEffect::Structure,
+        effect: DdlEffect::TableDef,
         before: target.store.observe(),
         job_floor: 0,
         gtid: None,

@@ -437,7 +437,7 @@ impl Scenario {
                 taking.abandon(target);
                 let end = match stop {
                     dm_fence::TakeoverError::Superseded { .. } => End::Superseded,
-                    // The caller begins anew after a pause.
+                    // The caller begins again after a pause.
                     dm_fence::TakeoverError::Lost { .. }
                     | dm_fence::TakeoverError::Locked { .. }
                     | dm_fence::TakeoverError::SessionStays { .. } => {

@@ -1,4 +1,4 @@
-//! Masters that are made anew while they do not run: restored from a backup, or left alone and recovered.
+//! Masters that are made again while they do not run: restored from a backup, or left alone and recovered.
 
 use anyhow::{Context, Result};
 

@@ -41,7 +41,7 @@ const TOO_LARGE: Code = Code::new(
     Class::SyncUnit,
     Scope::Upstream,
     Level::High,
-    "The event is larger than this program is willing to hold in memory.",
+    "The event is larger than the memory limit for one event.",
 );
 
 #[derive(Debug, thiserror::Error)]

@@ -68,7 +68,7 @@ impl<'a> TransactionPayload<'a> {
     }
 
     /// Where in the event `raw`, from which this was decoded, the packed bytes stand.
-    pub fn place(&self, raw: &[u8]) -> Option<PayloadRange> {
+    pub fn range_in(&self, raw: &[u8]) -> Option<PayloadRange> {
         let start = (self.data.as_ptr() as usize).checked_sub(raw.as_ptr() as usize)?;
         let range = start..start.checked_add(self.data.len())?;
         (range.end <= raw.len()).then_some(PayloadRange { compression: self.compression, range })

@@ -7,7 +7,7 @@ pub(crate) type ValueProblem = &'static str;
 pub(crate) const SHORT: ValueProblem = "the event ends within it";
 
 /// A value as it was sent. The event does not contain (or only optionally) the signedness of integers, charsets, the
-/// members of ENUM and the length of BINARY: whoever renders a value uses the tracked structure for them.
+/// members of ENUM and the length of BINARY: whoever renders a value uses the tracked table definition for them.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value<'a> {
     Null,

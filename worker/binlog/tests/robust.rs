@@ -103,10 +103,10 @@ proptest! {
         let mut tables = Tables::new();
         for (number, mut event) in recorded(name).into_iter().enumerate() {
             if number > 0 {
-                for (place, byte) in changes.iter().cycle().skip(number).take(rounds) {
+                for (position, byte) in changes.iter().cycle().skip(number).take(rounds) {
                     // The header stays as it is, or nothing after it would be reached.
                     if event.len() > Header::BYTES {
-                        let at = Header::BYTES + place.index(event.len() - Header::BYTES);
+                        let at = Header::BYTES + position.index(event.len() - Header::BYTES);
                         event[at] = *byte;
                     }
                 }

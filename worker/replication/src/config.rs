@@ -13,7 +13,7 @@ use dm_row::{expression_filter::ExpressionFilters, literal::Dialect, sqlgen::Wri
 use dm_rules::{
     OtherSources, block_allow::BlockAllowList, event_filter::EventFilter, online_ddl::OnlineDdl, route::Router,
 };
-use dm_schema::{StoredStructure, history, views::Views};
+use dm_schema::{StoredTableDef, history, views::Views};
 use dm_snapshot::{overlap_filter::Copied, timeline::SnapshotPosition};
 use dm_translate::Translator;
 
@@ -146,17 +146,18 @@ impl Default for Limits {
     }
 }
 
-/// Which target tables have several source tables. The structure of such a target must match all of them, so a DDL on
+/// Which target tables have several source tables. The definition of such a target must match all of them, so a DDL on
 /// one shard needs the shard-DDL lock.
 #[derive(Debug, Clone, Default)]
 pub struct Merges {
     /// Targets of several tables of this source, when the subtask started. With a list and without a lock, no DDL
     /// depends on it.
     pub targets: BTreeSet<TableName>,
-    /// Replicated tables that the source had when the subtask started, and that had no stored structure. Spelled as in the binlog.
+    /// Replicated tables that the source had when the subtask started, and that had no stored table definition. Spelled
+    /// as in the binlog.
     pub unseen: Vec<TableName>,
-    /// The stored structures name every replicated table ([`table_list`](crate::tables::table_list)). So one of `unseen` that they
-    /// do not name is created later.
+    /// The stored definitions name every replicated table ([`table_list`](crate::tables::table_list)). So one of
+    /// `unseen` that they do not name is created later.
     pub is_listed: bool,
     /// Where tables of the task's other sources can go.
     pub others: OtherSources,
@@ -172,7 +173,7 @@ pub struct Start {
     /// All progress rows, for the GTIDs that go with their committed-above sets.
     pub rows: Vec<ProgressRow>,
     /// All of `dm_table_structure`, in any order.
-    pub structures: Vec<StoredStructure>,
+    pub table_defs: Vec<StoredTableDef>,
     pub copied: Copied,
     /// The source's tables that have foreign keys now.
     pub children: Vec<TableName>,

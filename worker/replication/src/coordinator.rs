@@ -23,7 +23,7 @@ use std::{
 use dm_ddl::table::Table;
 use dm_fence::{Resume, SequenceNumber, StreamId, TableProgress};
 use dm_model::{TableName, UnixMillis};
-use dm_schema::StoredStructure;
+use dm_schema::StoredTableDef;
 use dm_shard::MergedTable;
 
 pub use self::{
@@ -40,7 +40,7 @@ use crate::{
     engine::{Config, Input, Reached, Status},
     name_case::Spelling,
     table_stream::{TableState, TableStream},
-    tables::{catalog::target_of, family::Families, table_list::History},
+    tables::{catalog::target_of, fk_group::FkGroups, table_list::History},
 };
 
 /// See the module.
@@ -49,7 +49,7 @@ pub struct Coordinator {
     config: Arc<Config>,
     rows: BTreeMap<TableName, TableStream>,
     /// The newest stored row of each table.
-    structures: BTreeMap<TableName, StoredStructure>,
+    table_defs: BTreeMap<TableName, StoredTableDef>,
     /// Which of them existed when. Catch-up streams get it.
     history: Arc<History>,
     merged: BTreeMap<TableName, MergedTable>,
@@ -73,7 +73,7 @@ impl Coordinator {
         let mut coordinator = Self {
             config,
             rows: BTreeMap::new(),
-            structures: BTreeMap::new(),
+            table_defs: BTreeMap::new(),
             history: Arc::default(),
             versions: merged.iter().map(|it| (it.target.clone(), 0)).collect(),
             merged: merged.into_iter().map(|it| (it.target.clone(), it)).collect(),
@@ -89,23 +89,23 @@ impl Coordinator {
         coordinator
     }
 
-    /// Takes what was committed. Rows must come in the order of their commits; structures may come in any.
+    /// Takes what was committed. Rows must come in the order of their commits; table definitions may come in any.
     pub fn committed(&mut self, metadata: Metadata) {
         self.revision += 1;
-        for entry in metadata.structures.into_iter().filter(|entry| !entry.table.table.is_empty()) {
+        for entry in metadata.table_defs.into_iter().filter(|entry| !entry.table.table.is_empty()) {
             let table = Spelling::new(&self.config).of_table(&entry.table);
             Arc::make_mut(&mut self.history).note(table.clone(), entry.from_sequence_number, entry.existence);
             if entry.needs_check {
                 self.add_checks([(entry.table.clone(), entry.from_sequence_number)]);
             }
-            if self.structures.get(&table).is_none_or(|known| entry.from_sequence_number >= known.from_sequence_number)
+            if self.table_defs.get(&table).is_none_or(|known| entry.from_sequence_number >= known.from_sequence_number)
             {
-                self.structures.insert(table, entry);
+                self.table_defs.insert(table, entry);
             }
         }
         for row in metadata.suspended {
             self.waits.remove(&row.table);
-            if !row.is_away() {
+            if !row.is_detached() {
                 self.retries.remove(&row.table);
             }
             if !row.is_to_copy() {
@@ -155,33 +155,33 @@ impl Coordinator {
     }
 
     fn existing(&self) -> impl Iterator<Item = (&TableName, &Table)> {
-        self.structures.iter().filter_map(|(table, row)| Some((table, row.structure.as_deref()?)))
+        self.table_defs.iter().filter_map(|(table, row)| Some((table, row.table_def.as_deref()?)))
     }
 
     /// These tables and all that foreign keys keep in one stream with them.
-    pub fn family(&self, tables: &[TableName]) -> BTreeSet<TableName> {
-        self.families().of(tables)
+    pub fn fk_group(&self, tables: &[TableName]) -> BTreeSet<TableName> {
+        self.fk_groups().of(tables)
     }
 
-    fn families(&self) -> Families {
+    fn fk_groups(&self) -> FkGroups {
         let (config, merged) = (&self.config, self.merged_targets());
         // Cascades are only applied to shards whose rows have extracted columns.
         let is_connected = |(table, _): &(&TableName, &Table)| {
             let routed = config.router.route_table(table, config.source.as_str());
             config.parent_keys || routed.is_ok_and(|it| !it.extracted.is_empty() || !merged.contains(&it.table))
         };
-        Families::by_foreign_keys(config, self.existing().filter(is_connected))
+        FkGroups::by_foreign_keys(config, self.existing().filter(is_connected))
     }
 
-    /// The rows that take these tables and their families out of their streams, ready to go on. Tables that are suspended
-    /// keep their rows. `closed` has what each of these streams has committed; none may commit any more.
+    /// The rows that take these tables and their foreign-key groups out of their streams, ready to go on. Tables that
+    /// are suspended keep their rows. `closed` has what each of these streams has committed; none may commit any more.
     pub fn suspended(
         &self,
         tables: &[TableName],
         closed: &BTreeMap<StreamId, Resume>,
         now: UnixMillis,
     ) -> Vec<TableStream> {
-        let families = self.families();
+        let fk_groups = self.fk_groups();
         let suspend = |table: TableName| {
             let old = self.rows.get(&table);
             let Some(stream) = self.stream_of(&table) else { return old.cloned() };
@@ -189,26 +189,26 @@ impl Coordinator {
             if let Some(old) = old {
                 progress = progress.union(&old.progress);
             }
-            let since = old.filter(|old| old.is_away()).map_or(now, |old| old.reason.since);
+            let since = old.filter(|old| old.is_detached()).map_or(now, |old| old.reason.since);
             let mut row = TableStream::new(table, progress, TableState::Ready, since);
-            row.reason.partners = families.neighbours(&row.table).to_vec();
+            row.reason.partners = fk_groups.neighbours(&row.table).to_vec();
             Some(row)
         };
-        families.of(tables).into_iter().filter_map(suspend).collect()
+        fk_groups.of(tables).into_iter().filter_map(suspend).collect()
     }
 
     fn partners(&self) -> impl Iterator<Item = (&TableStream, &TableName)> {
         self.rows().flat_map(|row| row.reason.partners.iter().map(move |partner| (row, partner)))
     }
 
-    fn is_away(&self, table: &TableName) -> bool {
-        self.rows.get(table).is_some_and(TableStream::is_away)
+    fn is_detached(&self, table: &TableName) -> bool {
+        self.rows.get(table).is_some_and(TableStream::is_detached)
     }
 
     /// Forgets the rows of returned tables that the main stream never needs again. True when there were some.
     pub fn forget_returned(&mut self, main_watermark: SequenceNumber) -> bool {
         let n_before = self.rows.len();
-        self.rows.retain(|_, row| row.is_away() || row.progress.last() > main_watermark);
+        self.rows.retain(|_, row| row.is_detached() || row.progress.last() > main_watermark);
         if self.rows.is_empty() && self.history.has_old_entries() {
             Arc::make_mut(&mut self.history).forget_up_to(main_watermark);
         }

@@ -81,7 +81,7 @@ impl Engine {
     /// An engine that continues after `start.resume`. Nothing happens before the first input.
     pub fn new(mut config: Config, mut start: Start) -> Self {
         // This comes first, because it needs the table names as they are stored.
-        let stored = SchemaVersions::new(&start.structures).keeping_drops_of(&config.merges.unseen);
+        let stored = SchemaVersions::new(&start.table_defs).keeping_drops_of(&config.merges.unseen);
         Spelling::new(&config).correct_start(&mut start);
         if start.role.combines {
             config.limits = Limits { batch_rows: usize::MAX, batch_bytes: usize::MAX, n_appliers: 1, ..config.limits };
@@ -113,7 +113,7 @@ impl Engine {
             self.read();
             self.complete_postponed();
             self.commit_what_was_read();
-            self.committer.keeps_history = self.reader.away.is_in_use();
+            self.committer.keeps_history = self.reader.detached.is_in_use();
             if !(self.combines && self.wants_events()) {
                 self.committer.dispatch(now, self.idle_progress());
             }
@@ -139,12 +139,12 @@ impl Engine {
             Input::ApplierFailed { applier, batch: _, report } => {
                 return Err(self.committer.applier_failed(applier, report));
             }
-            Input::SourceTable { table, structure, later } => self.reader.source_table(table, structure, later),
+            Input::SourceTable { table, table_def, later } => self.reader.source_table(table, table_def, later),
             Input::Consequences { effect, current, later } => self.reader.tracer.answer(effect, current, &later),
-            Input::TargetTable { table, structure } => self.reader.target_table(table, structure),
-            Input::Sharing { object, is_shared } => self.reader.sharing_told(object, is_shared),
+            Input::TargetTable { table, table_def } => self.reader.target_table(table, table_def),
+            Input::Sharing { object, is_shared } => self.reader.sharing_reported(object, is_shared),
             Input::Rollbacks { start, server_uuid, found } => {
-                self.reader.sequencer.rollbacks.rollbacks_told(&start, &server_uuid, found)
+                self.reader.sequencer.rollbacks.rollbacks_reported(&start, &server_uuid, found)
             }
             Input::DdlDone { transaction, piece, outcome } => return self.ddl_done(transaction, piece, outcome),
             Input::Operators(operators) => self.reader.set_operators(operators),
@@ -153,12 +153,12 @@ impl Engine {
             Input::ReadUntil(limit) => self.limit = limit,
             Input::Returned(tables) => self.reader.take_back(tables),
             Input::MainWatermark { reached, tables, history } => {
-                self.reader.away.main_has_reached(reached, tables, history)
+                self.reader.detached.main_has_reached(reached, tables, history)
             }
-            Input::Behind(tables) => self.reader.away.set_behind(tables),
+            Input::Behind(tables) => self.reader.detached.set_behind(tables),
             Input::MergedTarget(table) => self.reader.merged_target_changed(table),
-            Input::ToCheck(tables) => self.reader.schemas.unchecked.tell(tables),
-            Input::Tick => self.reader.away.forget_returned(self.committer.watermark().low_watermark()),
+            Input::ToCheck(tables) => self.reader.schemas.unchecked.notify(tables),
+            Input::Tick => self.reader.detached.forget_returned(self.committer.watermark().low_watermark()),
             Input::Drain => self.drain(),
         }
         Ok(())
@@ -175,14 +175,14 @@ impl Engine {
         self.ending == Ending::Running && !self.reader.has_more() && self.limit_reached().is_none()
     }
 
-    /// Where to open the source's log, at first and after every broken connection: the end of the last complete
+    /// Where to open the source's binlog, at first and after every broken connection: the end of the last complete
     /// transaction that was read. By GTID set where there is one, else by position.
     pub fn stream_location(&self) -> &Location {
         self.reader.stream().read()
     }
 
-    /// The newest watermark of an acknowledged progress row. It is reported, and the source's log may be purged up to
-    /// it.
+    /// The newest watermark of an acknowledged progress row. It is reported, and the source's binlog may be purged up
+    /// to it.
     pub fn watermark(&self) -> &Reached {
         self.committer.reached()
     }

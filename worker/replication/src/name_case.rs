@@ -52,7 +52,7 @@ impl Spelling {
 
     /// Corrects what was stored under the names of the source's catalogue.
     pub(crate) fn correct_start(self, start: &mut Start) {
-        for entry in &mut start.structures {
+        for entry in &mut start.table_defs {
             entry.table = self.of_table(&entry.table);
         }
         for table in start.copied.filters.iter_mut().map(|(table, _)| table).chain(&mut start.children) {

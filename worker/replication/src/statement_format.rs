@@ -50,7 +50,7 @@ impl Coded for Refusal {
             Self::Changes { .. } | Self::Reaches { .. } | Self::Redefined { .. } | Self::Unreadable => (
                 36014,
                 "set `binlog_format` = ROW in the source, for every session, and copy the rows this statement changed, \
-                 then go on after it with `binlog skip`. If only a tool uses the table, leave it out in `block-allow-list`",
+                 then continue after it with `binlog skip`. If only a tool uses the table, leave it out in `block-allow-list`",
             ),
         };
         Code::new(number, Class::SyncUnit, Scope::Upstream, Level::High, workaround)
@@ -171,7 +171,7 @@ fn replicated_table(effects: &BTreeSet<Effect>, config: &Config) -> Option<Table
             Operation::Update => EventName::Update,
             Operation::Delete => EventName::Delete,
         };
-        let is_filtered = config.event_filter.judge_dml(&table, event) == FilterDecision::Drop;
+        let is_filtered = config.event_filter.evaluate_dml(&table, event) == FilterDecision::Drop;
         (config.block_allow.allows_table(&table) && !is_filtered).then_some(table)
     })
 }

@@ -66,18 +66,18 @@ pub enum Error {
     )]
     ConstraintUnknown { table: TableName, names: String },
     #[error(
-        "only the target shows the foreign keys that {table} had at this position, and nothing tells which source table its parent {parent} stands for"
+        "only the target shows the foreign keys that {table} had at this position, and it cannot be determined which source table its parent {parent} stands for"
     )]
     ParentUnknown { table: TableName, parent: TableName },
     #[error(
         "a foreign key changes rows of {table}, but they cannot be found: the copy read them and their parents at different times"
     )]
-    FamilyApart { table: TableName },
+    FkGroupApart { table: TableName },
     #[error("the statement does not name its XA transaction as servers do")]
     XidUnreadable,
-    #[error("no known structure of {table} fits its rows: {why}")]
-    NoStructure { table: TableName, why: String },
-    #[error("cannot tell what this statement has made of {table}: {why}")]
+    #[error("no known definition of {table} fits its rows: {why}")]
+    NoTableDef { table: TableName, why: String },
+    #[error("cannot determine the effect of this statement on {table}: {why}")]
     DdlUndecided { table: TableName, why: String },
     #[error("DM may have written newer rows to {table} already, which the cascade of this change could hit by mistake")]
     CascadeReplay { table: TableName },
@@ -89,7 +89,7 @@ pub enum Error {
         #[source]
         source: mapping::Error,
     },
-    #[error("cannot tell whether the snapshot holds a change of {table}")]
+    #[error("cannot determine whether the snapshot holds a change of {table}")]
     OverlapFilter {
         table: TableName,
         #[source]
@@ -128,7 +128,7 @@ pub enum Error {
     #[error("table {table} shares its target {target} with other tables")]
     Merged { table: TableName, target: TableName },
     #[error(
-        "cannot tell whether table {table} shares its target {target} with {other}: the binlog does not show whether {other} exists at this position"
+        "cannot determine whether table {table} shares its target {target} with {other}: the binlog does not show whether {other} exists at this position"
     )]
     MaybeMerged { table: TableName, target: TableName, other: TableName },
     #[error("the shard-DDL lock cannot take this statement on the shard {table}: {why}")]
@@ -138,12 +138,12 @@ pub enum Error {
     #[error("the statement may remove rows of {table} or change their keys")]
     BeforeCopy { table: TableName },
     #[error("foreign keys connect {table} with {other}, which is not replicated from the same position")]
-    FamilySplit { table: TableName, other: TableName },
-    #[error("the source is another server ({found}, was {expected}) and has no GTIDs to go on by")]
+    FkGroupSplit { table: TableName, other: TableName },
+    #[error("the source is another server ({found}, was {expected}) and has no GTIDs to resume from")]
     OtherServer { expected: String, found: String },
     #[error("the source is another server, and the positions that DM has left are those of the former one")]
     ReplayElsewhere,
-    #[error("the source sends no positions and has no GTIDs to go on by")]
+    #[error("the source sends no positions and has no GTIDs to resume from")]
     NoPosition,
     #[error("transaction {transaction} is not the transaction that was committed under this number")]
     OtherOrder { transaction: SequenceNumber },
@@ -191,7 +191,7 @@ impl Coded for Error {
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "copy the tables that it changed again (`start-task --remove-meta`); if none of them is replicated, go on after it with \
+                "copy the tables that it changed again (`start-task --remove-meta`); if none of them is replicated, continue after it with \
                  `binlog skip`",
             ),
             Self::XaTooLarge { .. } => Code::new(
@@ -216,7 +216,7 @@ impl Coded for Error {
                 Level::High,
                 "give `binlog-schema update` a file with the source's CREATE TABLE as it was at this position, with its foreign keys, then resume the task",
             ),
-            Self::FamilyApart { .. } => Code::new(
+            Self::FkGroupApart { .. } => Code::new(
                 60036,
                 SyncUnit,
                 Upstream,
@@ -230,13 +230,13 @@ impl Coded for Error {
                     | mapping::Error::SystemVersioned { .. }),
                 ..
             } => source.code(),
-            Self::NoStructure { .. } | Self::Map { .. } | Self::OverlapFilter { .. } => Code::new(
+            Self::NoTableDef { .. } | Self::Map { .. } | Self::OverlapFilter { .. } => Code::new(
                 36027,
                 SyncUnit,
                 Internal,
                 Level::High,
                 "make the target table fit the rows as of this location and resume, or filter the table, or copy it again \
-                 (`start-task --remove-meta`); `binlog-schema update` sets the structure of these rows",
+                 (`start-task --remove-meta`); `binlog-schema update` sets the definition of these rows",
             ),
             Self::DdlUndecided { .. } => Code::new(
                 60640,
@@ -244,7 +244,7 @@ impl Coded for Error {
                 Upstream,
                 Level::High,
                 "for a CREATE TABLE without a charset, `binlog replace` it with one that names the charset; for an ALTER, or a CREATE \
-                 TABLE that may have found a shard, give the source's structure at that place \
+                 TABLE that may have found a shard, give the source's table definition at that position \
                  with `binlog-schema update` and resume. If the source's new key has replaced an old one, `binlog replace` the \
                  ALTER with three: RENAME INDEX of the old key, the new key with the source's name, and DROP KEY of the old key. If it \
                  has not, `binlog replace` the ALTER with itself. Use `binlog skip` if the target has the change already",
@@ -349,7 +349,7 @@ impl Coded for Error {
                 Level::High,
                 "change the target by hand so that it fits all its shards, then use `binlog skip`",
             ),
-            Self::CopiedLater { .. } | Self::BeforeCopy { .. } | Self::FamilySplit { .. } => Code::new(
+            Self::CopiedLater { .. } | Self::BeforeCopy { .. } | Self::FkGroupSplit { .. } => Code::new(
                 60701,
                 SyncUnit,
                 Internal,
@@ -361,7 +361,7 @@ impl Coded for Error {
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "point the source back to the old server, and switch `enable-gtid` on there before you change servers; or start anew with `--start-time`",
+                "point the source back to the old server, and switch `enable-gtid` on there before you change servers; or start over with `--start-time`",
             ),
             Self::ReplayElsewhere => {
                 Code::new(60566, SyncUnit, Upstream, Level::Low, "the task starts again by itself")
@@ -378,7 +378,7 @@ impl Coded for Error {
                 SyncUnit,
                 Upstream,
                 Level::High,
-                "the source has the transactions in another order than before: point the source back to the old server, or start anew in safe mode",
+                "the source has the transactions in another order than before: point the source back to the old server, or start over in safe mode",
             ),
         }
     }

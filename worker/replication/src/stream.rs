@@ -201,7 +201,7 @@ impl Stream {
     }
 
     /// The position of the current event, to find out whether the snapshot contains it.
-    pub(crate) fn place(&self) -> ChangePosition<'_> {
+    pub(crate) fn change_position(&self) -> ChangePosition<'_> {
         let gtid = self.transaction().and_then(|transaction| transaction.gtid.as_ref());
         ChangePosition { server: &self.server_uuid, read: &self.read, end: &self.event_end, gtid }
     }
@@ -212,7 +212,7 @@ impl Stream {
     }
 
     /// Where the server that is connected has the transaction that is being read. After a change of servers [`read`](Self::read) is
-    /// a place in the former one's log until the first transaction ends.
+    /// a position in the former one's log until the first transaction ends.
     pub(crate) fn transaction_location(&self) -> Location {
         Location::new(self.transaction_start().clone(), self.read.gtid.clone())
     }

@@ -21,8 +21,8 @@ impl Unchecked {
         Self { committed, own: TablesToCheck::new() }
     }
 
-    pub(crate) fn tell(&mut self, committed: TablesToCheck) {
-        self.own.retain(|table, ddl| committed.get(table).is_none_or(|told| told < ddl));
+    pub(crate) fn notify(&mut self, committed: TablesToCheck) {
+        self.own.retain(|table, ddl| committed.get(table).is_none_or(|reported| reported < ddl));
         self.committed = committed;
     }
 
@@ -93,11 +93,11 @@ mod tests {
     fn the_end_of_an_older_check_does_not_end_a_newer_one() {
         let mut unchecked = Unchecked::new(of_t(1));
         assert_eq!(follow(&mut unchecked, 5, "ALTER TABLE t ADD no INT AUTO_INCREMENT UNIQUE"), ["t"]);
-        unchecked.tell(of_t(1));
-        unchecked.tell(TablesToCheck::new());
+        unchecked.notify(of_t(1));
+        unchecked.notify(TablesToCheck::new());
         assert_eq!(follow(&mut unchecked, 6, "RENAME TABLE t TO u"), ["u"]);
-        unchecked.tell(of_t(5));
-        unchecked.tell(TablesToCheck::new());
+        unchecked.notify(of_t(5));
+        unchecked.notify(TablesToCheck::new());
         assert!(follow(&mut unchecked, 7, "RENAME TABLE t TO v").is_empty());
     }
 }

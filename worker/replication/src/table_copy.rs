@@ -30,10 +30,10 @@ use crate::{
     config::Config,
     name_case::Spelling,
     table_stream::{TableState, TableStream, TargetRows},
-    tables::{catalog::is_replicated, family::connects},
+    tables::{catalog::is_replicated, fk_group::connects},
 };
 
-/// Tables that are copied from one snapshot: one table and its family.
+/// Tables that are copied from one snapshot: one table and its foreign-key group.
 #[derive(Debug)]
 pub struct CopyOrder {
     pub tables: Vec<DueTable>,
@@ -48,9 +48,9 @@ pub struct CopyOrder {
 pub struct DueTable {
     pub row: TableStream,
     pub target: RouteTarget,
-    /// Its newest stored structure.
+    /// Its newest stored table definition.
     pub stored: Option<Arc<Table>>,
-    /// The structure with which the shard-DDL lock counts it.
+    /// The definition with which the shard-DDL lock counts it.
     pub joined: Option<Table>,
     /// The target is known to have rows of other tables, which may be dropped by now.
     pub is_merged: bool,
@@ -107,7 +107,7 @@ pub struct TableSurvey<'a> {
     pub source: Option<&'a Table>,
     pub target: Option<&'a Table>,
     pub is_target_empty: bool,
-    pub has_family: bool,
+    pub has_fk_group: bool,
 }
 
 impl DueTable {
@@ -133,7 +133,7 @@ impl DueTable {
             OtherWriters { in_this_source, in_other_sources: in_other_sources.then_some(&config.merges.others) };
         if !in_this_source && !in_other_sources {
             TargetKind::Own
-        } else if marks.tell_apart(&config.router, table, target, others) {
+        } else if marks.distinguish(&config.router, table, target, others) {
             TargetKind::Marked
         } else {
             TargetKind::Unmarked
@@ -208,7 +208,7 @@ impl DueTable {
             Some("a column of its key was changed")
         } else if config.filters_rows_of(&self.row.table) {
             Some("a filter leaves out some of its rows")
-        } else if has_cascades || (config.parent_keys && found.has_family) {
+        } else if has_cascades || (config.parent_keys && found.has_fk_group) {
             Some("foreign keys act on its rows")
         } else {
             None
@@ -229,22 +229,22 @@ impl DueTable {
         config.event_filter.judge(&table.schema, &table.table, Some(event), None) == FilterDecision::Keep
     }
 
-    /// The source's structure as it is stored. Columns that an operator has kept from the target stay out of it.
+    /// The source's table definition as it is stored. Columns that an operator has kept from the target stay out of it.
     pub fn to_store(&self, now: &Table) -> Table {
-        let mut structure = now.clone();
-        for column in &mut structure.columns {
+        let mut table_def = now.clone();
+        for column in &mut table_def.columns {
             column.left_out =
                 self.stored.as_ref().and_then(|it| it.column(&column.name)).is_some_and(|(_, it)| it.left_out);
         }
-        structure
+        table_def
     }
 
-    pub fn spec<'a>(&'a self, config: &Config, source_structure: &'a Table, target_structure: &'a Table) -> Spec<'a> {
+    pub fn spec<'a>(&'a self, config: &Config, source_table_def: &'a Table, target_table_def: &'a Table) -> Spec<'a> {
         Spec {
             source: &self.row.table,
-            source_structure,
+            source_table_def,
             target: &self.target.table,
-            target_structure,
+            target_table_def,
             extracted: &self.target.extracted,
             dialect: config.dialect,
             parent_keys: false,
@@ -266,10 +266,10 @@ pub fn mark_condition(mark: &[(String, String)]) -> String {
 }
 
 /// The tables that have to be copied together with a child.
-pub fn parents(config: &Config, child: &TableName, structure: &Table, kind: TargetKind) -> Vec<TableName> {
+pub fn parents(config: &Config, child: &TableName, table_def: &Table, kind: TargetKind) -> Vec<TableName> {
     // Cascades are only applied to shards whose rows have extracted columns.
     let is_connected = config.parent_keys || kind != TargetKind::Unmarked;
-    let keys = structure.foreign_keys.iter().filter(|key| is_connected && connects(config, key));
+    let keys = table_def.foreign_keys.iter().filter(|key| is_connected && connects(config, key));
     keys.map(|key| Spelling::new(config).of_table(&key.parent(child))).filter(|it| is_replicated(config, it)).collect()
 }
 

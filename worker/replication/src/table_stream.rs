@@ -1,6 +1,6 @@
-//! A table that is away from the main stream: one row of `dm_table_stream` (internals/shard-merge.md, "Streams").
+//! A table that is detached from the main stream: one row of `dm_table_stream` (internals/shard-merge.md, "Streams").
 //!
-//! A schema can be away, too. Its row has an empty table name, and says which stream executes its DDLs.
+//! A schema can be detached, too. Its row has an empty table name, and says which stream executes its DDLs.
 
 use std::sync::Arc;
 
@@ -17,12 +17,12 @@ pub struct TableStream {
     /// The source table.
     pub table: TableName,
     pub progress: TableProgress,
-    pub reason: AwayReason,
+    pub reason: DetachReason,
 }
 
-/// Why a table is away, and what it waits for.
+/// Why a table is detached, and what it waits for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AwayReason {
+pub struct DetachReason {
     pub state: TableState,
     /// An operator has suspended it. It gets no stream, whatever its state is.
     pub is_paused: bool,
@@ -57,15 +57,15 @@ pub enum TableState {
     /// It gets a catch-up stream when its partners are ready, too.
     Ready,
     /// As `Ready`. Its next DDL also names its partners, which were in other streams.
-    AtJointDdl,
+    AtMultiTableDdl,
     /// It waits for the verdict of the shard-DDL lock.
     AtShardDdl(Arc<ShardDdl>),
     /// Another shard has a key that it inserts. The row may have moved between the shards, so it is tried again.
     DuplicateKey(Box<Report>),
     /// It waits for an operator.
     Refused(Box<Report>),
-    /// It cannot go on from where it is. Only a new copy brings it back.
-    SetAside(String),
+    /// It cannot continue from where it is. Only a new copy brings it back.
+    NeedsCopy(String),
     /// It has to be copied.
     Copy {
         /// The copy has not begun, and the table could also go on without it.
@@ -79,7 +79,7 @@ pub enum TableState {
     },
 }
 
-/// A DDL of a merged table. The table's progress and its stored structure include it already.
+/// A DDL of a merged table. The table's progress and its stored definition include it already.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardDdl {
     pub number: SequenceNumber,
@@ -118,7 +118,7 @@ impl TableStream {
         Self {
             table,
             progress,
-            reason: AwayReason { state, is_paused: false, partners: Vec::new(), since, rows: TargetRows::Replicated },
+            reason: DetachReason { state, is_paused: false, partners: Vec::new(), since, rows: TargetRows::Replicated },
         }
     }
 
@@ -127,23 +127,24 @@ impl TableStream {
         if let TableState::Applied(stream) = self.reason.state { Some(stream) } else { None }
     }
 
-    pub fn is_away(&self) -> bool {
+    pub fn is_detached(&self) -> bool {
         self.stream() != Some(StreamId::MAIN)
     }
 
-    pub fn is_schema_away(&self) -> bool {
-        is_schema(&self.table) && self.is_away()
+    pub fn is_schema_detached(&self) -> bool {
+        is_schema(&self.table) && self.is_detached()
     }
 
     /// A stream applies it, or it only waits for one.
     pub(crate) fn is_on_its_way(&self) -> bool {
-        matches!(self.reason.state, TableState::Applied(_) | TableState::Ready | TableState::AtJointDdl)
+        matches!(self.reason.state, TableState::Applied(_) | TableState::Ready | TableState::AtMultiTableDdl)
     }
 
-    /// Where a table that is away goes on, at the earliest. `None` for one that only a copy brings back, and for a schema.
+    /// Where a table that is detached goes on, at the earliest. `None` for one that only a copy brings back, and for a
+    /// schema.
     pub(crate) fn next_transaction(&self) -> Option<SequenceNumber> {
-        let goes_on = !matches!(self.reason.state, TableState::SetAside(_) | TableState::Copy { .. });
-        (self.is_away() && goes_on && !is_schema(&self.table)).then_some(self.progress.since)
+        let goes_on = !matches!(self.reason.state, TableState::NeedsCopy(_) | TableState::Copy { .. });
+        (self.is_detached() && goes_on && !is_schema(&self.table)).then_some(self.progress.since)
     }
 
     pub fn is_to_copy(&self) -> bool {
@@ -158,10 +159,10 @@ impl TableStream {
     pub(crate) fn goes_on_by_itself(&self) -> bool {
         !self.reason.is_paused
             && match self.reason.state {
-                TableState::AtShardDdl(_) | TableState::Refused(_) | TableState::SetAside(_) => false,
+                TableState::AtShardDdl(_) | TableState::Refused(_) | TableState::NeedsCopy(_) => false,
                 TableState::Applied(_)
                 | TableState::Ready
-                | TableState::AtJointDdl
+                | TableState::AtMultiTableDdl
                 | TableState::DuplicateKey(_)
                 | TableState::Copy { .. } => true,
             }

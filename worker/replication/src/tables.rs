@@ -1,6 +1,6 @@
 //! The replicated tables: which exist, where they are routed, and which share foreign keys or a target.
 
 pub mod catalog;
-pub(crate) mod family;
+pub(crate) mod fk_group;
 pub mod sharing;
 pub mod table_list;

@@ -38,7 +38,7 @@ pub struct Children {
 
 impl Mapping {
     /// Renders and hashes a change: `before` alone is a delete, `after` alone an insert, both an update. Images are
-    /// complete rows in the order of the source structure.
+    /// complete rows in the order of the source table definition.
     pub fn change(
         self: &Arc<Self>,
         before: Option<&[Value<'_>]>,

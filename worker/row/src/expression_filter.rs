@@ -1,7 +1,7 @@
 //! Leaves out row changes because of their values (expression-filter.md).
 //!
-//! Expressions are compiled again when a structure changes. While a table lacks a column that a filter names, this filter leaves out
-//! nothing, as in DM.
+//! Expressions are compiled again when a definition changes. While a table lacks a column that a filter names, this
+//! filter leaves out nothing, as in DM.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -19,7 +19,7 @@ use crate::{
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("the filter `{name}` does not fit the table's structure")]
+    #[error("the filter `{name}` does not fit the table's definition")]
     Compile {
         name: String,
         #[source]
@@ -37,26 +37,26 @@ pub struct ExpressionFilters {
     pub zone: Option<TimeZone>,
 }
 
-/// The filters of one table, compiled for one structure.
+/// The filters of one table, compiled for one definition.
 #[derive(Debug)]
 pub struct RowFilter {
-    structure: Table,
+    table_def: Table,
     /// With the predicates for the old and the new row.
     filters: Vec<(FilteredChange, [Option<Predicate>; 2])>,
     folds: [Fold; FOLDED_COLLATIONS.len()],
 }
 
-/// Compiled filters by table, with the version of the structures for which they were compiled.
+/// Compiled filters by table, with the version of the definitions for which they were compiled.
 pub type RowFilters = BTreeMap<TableName, (u64, Arc<RowFilter>)>;
 
 impl RowFilter {
     pub fn compile<'a>(
         of_table: impl Iterator<Item = &'a Filter>,
-        structure: &Table,
+        table_def: &Table,
         zone: Option<&TimeZone>,
         source: Flavor,
     ) -> Result<Self, Error> {
-        let compile = |side: &Option<Expression>| side.as_ref().map(|it| it.compile(structure, zone)).transpose();
+        let compile = |side: &Option<Expression>| side.as_ref().map(|it| it.compile(table_def, zone)).transpose();
         let mut filters = Vec::new();
         for filter in of_table {
             match compile(&filter.old).and_then(|old| Ok([old, compile(&filter.new)?])) {
@@ -67,7 +67,7 @@ impl RowFilter {
         }
         let dialect = if source == Flavor::MariaDb { Dialect::MariaDb } else { Dialect::MySql };
         let folds = FOLDED_COLLATIONS.map(|name| fold_of_collation(name, None, dialect));
-        Ok(Self { structure: structure.clone(), filters, folds })
+        Ok(Self { table_def: table_def.clone(), filters, folds })
     }
 
     pub fn reads(&self, kind: RowsKind, column: usize) -> bool {
@@ -96,11 +96,11 @@ impl RowFilter {
     fn holds(&self, predicate: Option<&Predicate>, row: &[dm_binlog::Value<'_>]) -> Result<bool, Error> {
         let Some(predicate) = predicate else { return Ok(true) };
         let value = |idx: &usize| {
-            let column = &self.structure.columns[*idx];
+            let column = &self.table_def.columns[*idx];
             let invalid = || Error::Value { column: column.name.clone() };
             match row.get(*idx).ok_or_else(invalid)? {
                 dm_binlog::Value::Null => Ok(None),
-                value => convert(&self.structure, column, value).map(Some).ok_or_else(invalid),
+                value => convert(&self.table_def, column, value).map(Some).ok_or_else(invalid),
             }
         };
         let values = predicate.columns.iter().map(value).collect::<Result<Vec<_>, _>>()?;

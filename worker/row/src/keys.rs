@@ -68,7 +68,7 @@ enum Normal {
 impl RowKeys {
     pub(crate) fn new(spec: &Spec<'_>) -> Self {
         let mut keys = Vec::new();
-        for index in spec.target_structure.unique_keys() {
+        for index in spec.target_table_def.unique_keys() {
             let Some(columns) = index_columns(index) else {
                 // An expression: its value is not known here. Plain columns of the key may still be NULL, which is not
                 // used.
@@ -79,7 +79,7 @@ impl RowKeys {
             keys.push(key(spec, spec.target, &columns, &columns, prefixes));
         }
         if spec.parent_keys {
-            for foreign in &spec.target_structure.foreign_keys {
+            for foreign in &spec.target_table_def.foreign_keys {
                 let schema = foreign.parent_schema.as_ref().unwrap_or(&spec.target.schema);
                 let parent = TableName::new(schema.clone(), foreign.parent_table.clone());
                 let own: Vec<&str> = foreign.columns.iter().map(String::as_str).collect();
@@ -223,17 +223,17 @@ fn key(
 }
 
 fn part(spec: &Spec<'_>, name: &str, prefix: Option<usize>) -> Option<KeyComponent> {
-    let (_, target) = spec.target_structure.column(name)?;
+    let (_, target) = spec.target_table_def.column(name)?;
     if let Some((_, text)) = spec.extracted.iter().find(|(column, _)| column.eq_ignore_ascii_case(name)) {
-        let normal = Normal::Text(fold_of(spec.target_structure, target, spec.dialect));
+        let normal = Normal::Text(fold_of(spec.target_table_def, target, spec.dialect));
         return Some(KeyComponent { from: KeyOrigin::Constant(text.clone()), normal, prefix });
     }
-    let (column, source) = spec.source_structure.column(name)?;
+    let (column, source) = spec.source_table_def.column(name)?;
     // Some images lack the value: rows that agree in the other parts of the key count as equal.
     if source.generated.is_some() && !spec.logs_generated {
         return None;
     }
-    let plan = LiteralPlan::new(spec.source_structure, source, target, spec.dialect);
+    let plan = LiteralPlan::new(spec.source_table_def, source, target, spec.dialect);
     // Text in a charset that cannot be decoded here is only comparable with itself, but other shards may use another
     // charset.
     let unreadable = matches!(plan.charset(), Some(Charset::Other { decode: None, .. }));
@@ -255,7 +255,7 @@ fn normal(spec: &Spec<'_>, source: &Column, target: &Column) -> Normal {
         _ => true,
     };
     match to {
-        KeyClass::Text => Normal::Text(fold_of(spec.target_structure, target, spec.dialect)),
+        KeyClass::Text => Normal::Text(fold_of(spec.target_table_def, target, spec.dialect)),
         _ if from != to || !exact => Normal::Uncertain,
         KeyClass::Bytes => Normal::Bytes,
         KeyClass::Number

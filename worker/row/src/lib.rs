@@ -14,9 +14,9 @@
 //! let (_, _, table) = parse_create("CREATE TABLE t (id BIGINT PRIMARY KEY)", SqlMode(0))?;
 //! let mapping = Mapping::build(&Spec {
 //!     source: &TableName::new("shard_1", "t"),
-//!     source_structure: &table,
+//!     source_table_def: &table,
 //!     target: &TableName::new("shop", "t"),
-//!     target_structure: &table,
+//!     target_table_def: &table,
 //!     extracted: &[],
 //!     dialect: Dialect::MySql,
 //!     parent_keys: false,

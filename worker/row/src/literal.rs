@@ -2,7 +2,7 @@
 //! source.
 //!
 //! Handles signs, fractions, charsets, members and padding. A value that does not fit the column's type is an error: it
-//! means that the structure is not the row's.
+//! means that the table definition is not the row's.
 //!
 //! The same literal is used in VALUES and WHERE. FLOAT is written as a double, because only this finds the row again,
 //! and both store the same value. Only JSON needs a cast in WHERE, which the statement adds.
@@ -53,7 +53,7 @@ pub enum Error {
     #[error("{n_bytes} bytes are no vector")]
     Vector { n_bytes: usize },
     #[error(
-        "the target's TIMESTAMP has no room for it: it begins at 1970-01-01 00:00:01 and ends at 2038-01-19 03:14:07 UTC"
+        "the target's TIMESTAMP cannot represent it: it begins at 1970-01-01 00:00:01 and ends at 2038-01-19 03:14:07 UTC"
     )]
     Timestamp,
     #[error("not readable as binary JSON")]

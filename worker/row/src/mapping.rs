@@ -1,8 +1,8 @@
 //! How a source table's rows are written to the target: which columns are written, how each is rendered, how a row is
-//! found again, and what it conflicts with. It is compiled once per pair of structures and used for every row.
+//! found again, and what it conflicts with. It is compiled once per pair of table definitions and used for every row.
 //!
-//! It is an error if the structures do not match each other, or if a row does not match its structure; operators see
-//! both as 36027.
+//! It is an error if the table definitions do not match each other, or if a row does not match its definition;
+//! operators see both as 36027.
 
 mod error;
 mod non_strict;
@@ -59,8 +59,8 @@ impl ColumnComparison {
             Self::Json
         } else if source == Some(&DataType::Json) && is_mariadb && spec.rewrites_json_doubles {
             Self::JsonText
-        } else if plan::is_collated(spec.target_structure, target, spec.dialect) {
-            Self::Collated(Charset::of_column(spec.target_structure, target, spec.dialect).for_comparison())
+        } else if plan::is_collated(spec.target_table_def, target, spec.dialect) {
+            Self::Collated(Charset::of_column(spec.target_table_def, target, spec.dialect).for_comparison())
         } else {
             Self::Plain
         }
@@ -108,12 +108,12 @@ pub struct Mapping {
 
 impl Mapping {
     pub fn build(spec: &Spec<'_>) -> Result<Arc<Self>, Error> {
-        if spec.source_structure.is_system_versioned() {
+        if spec.source_table_def.is_system_versioned() {
             return Err(Error::SystemVersioned { table: spec.source.clone() });
         }
         let mut columns = Vec::new();
-        for (index, source) in spec.source_structure.columns.iter().enumerate() {
-            let Some((_, target)) = spec.target_structure.column(&source.name) else {
+        for (index, source) in spec.source_table_def.columns.iter().enumerate() {
+            let Some((_, target)) = spec.target_table_def.column(&source.name) else {
                 if source.generated.is_some() || source.left_out || source.is_generated_invisible_key() {
                     continue;
                 }
@@ -126,7 +126,7 @@ impl Mapping {
             if target.generated.is_some() {
                 continue;
             }
-            let plan = LiteralPlan::new(spec.source_structure, source, target, spec.dialect);
+            let plan = LiteralPlan::new(spec.source_table_def, source, target, spec.dialect);
             let plan = if spec.ends_in_2038 { plan.ending_in_2038() } else { plan };
             columns.push(MappedColumn {
                 quoted: quote_identifier(&target.name),
@@ -135,7 +135,7 @@ impl Mapping {
             });
         }
         for (name, text) in spec.extracted {
-            let target = spec.target_structure.column(name).map(|(_, column)| column);
+            let target = spec.target_table_def.column(name).map(|(_, column)| column);
             let Some(target) = target.filter(|column| column.generated.is_none()) else {
                 return Err(Error::ExtractedMissing { column: name.clone(), target: spec.target.clone() });
             };
@@ -150,17 +150,17 @@ impl Mapping {
         if columns.is_empty() {
             return Err(Error::NothingToWrite { source_table: spec.source.clone(), target: spec.target.clone() });
         }
-        let unique_keys = plan::unique_keys(spec.target_structure, &columns);
+        let unique_keys = plan::unique_keys(spec.target_table_def, &columns);
         let keys = RowKeys::new(spec);
-        let upsertable = plan::upsertable(spec.target_structure, &columns, &unique_keys, spec.dialect);
+        let upsertable = plan::upsertable(spec.target_table_def, &columns, &unique_keys, spec.dialect);
         Ok(Arc::new(Self {
             source: spec.source.clone(),
             target: spec.target.clone(),
             dialect: spec.dialect,
-            source_columns: spec.source_structure.columns.iter().map(|column| column.name.clone()).collect(),
-            spare: spec.source_structure.columns.iter().map(|column| is_spare(spec, column)).collect(),
+            source_columns: spec.source_table_def.columns.iter().map(|column| column.name.clone()).collect(),
+            spare: spec.source_table_def.columns.iter().map(|column| is_spare(spec, column)).collect(),
             key_columns: plan::key_columns(spec),
-            replaceable: upsertable && !spec.parent_keys && plan::writes_all(spec.target_structure, &columns),
+            replaceable: upsertable && !spec.parent_keys && plan::writes_all(spec.target_table_def, &columns),
             strictness: Strictness::of(spec, &columns),
             n_filled: 0,
             is_shard: false,
@@ -350,7 +350,7 @@ impl Mapping {
 }
 
 fn is_spare(spec: &Spec<'_>, source: &dm_ddl::table::Column) -> bool {
-    let target = spec.target_structure.column(&source.name);
+    let target = spec.target_table_def.column(&source.name);
     !spec.logs_generated && source.generated.is_some() && target.is_none_or(|(_, target)| target.generated.is_some())
 }
 

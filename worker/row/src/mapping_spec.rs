@@ -9,10 +9,10 @@ use crate::literal::Dialect;
 #[derive(Debug, Clone, Copy)]
 pub struct Spec<'a> {
     pub source: &'a TableName,
-    /// The structure by which the rows were written.
-    pub source_structure: &'a Table,
+    /// The table definition by which the rows were written.
+    pub source_table_def: &'a Table,
     pub target: &'a TableName,
-    pub target_structure: &'a Table,
+    pub target_table_def: &'a Table,
     /// Columns the route adds (`extract-table` and its like) with their text values, in order.
     pub extracted: &'a [(String, String)],
     pub dialect: Dialect,

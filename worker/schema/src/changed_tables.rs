@@ -1,4 +1,4 @@
-//! The tables whose structure a DDL changes, and the names that it frees.
+//! The tables whose definition a DDL changes, and the names that it frees.
 
 use dm_ddl::{Piece, StatementKind, statement::TableRole};
 use dm_model::TableName;

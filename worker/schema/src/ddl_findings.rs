@@ -25,7 +25,7 @@ pub struct DdlFindings {
 /// What is not known about the table of the DDL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Doubt {
-    /// The DDL can be executed, but does not show the table's structure.
+    /// The DDL can be executed, but does not show the table's definition.
     Result,
     /// Its translation would be a guess, for this reason.
     Translation(String),

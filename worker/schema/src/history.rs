@@ -1,9 +1,10 @@
-//! Which structure the rows of a place in the source's binlog have, when only the newest one can be read.
+//! Which table definition the rows of a position in the source's binlog have, when only the newest one can be read.
 //!
-//! The newest structure counts for older rows if no DDL in between changed their columns. Otherwise the target's may be the older one: it
-//! is, if the DDL in between leads from it to what the source has now. Some DDL can also be undone. A candidate that may be the result of a DDL
-//! tells nothing of what that DDL has replaced (`MODIFY a INT AFTER b`, when `a` is there already); only the table map of the rows can.
-//! Where nothing decides, the run stops: values in wrong columns would be worse.
+//! The newest table definition counts for older rows if no DDL in between changed their columns. Otherwise the target's
+//! may be the older one: it is, if the DDL in between leads from it to what the source has now. Some DDL can also be
+//! undone. A candidate that may be the result of a DDL tells nothing of what that DDL has replaced (`MODIFY a INT AFTER
+//! b`, when `a` is there already); only the table map of the rows can. Where nothing decides, the run stops: values in
+//! wrong columns would be worse.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,7 +25,7 @@ use dm_translate::Servers;
 use self::{applied::converts, lineage::Lineage};
 use crate::{
     changed_tables::changed_tables,
-    table_map_check::{fits, misfit},
+    table_map_check::{fits, mismatch},
 };
 
 mod applied;
@@ -39,7 +40,7 @@ mod substitutes;
 mod tests;
 mod undone;
 
-/// The part of a task's configuration that is needed to derive an earlier structure.
+/// The part of a task's configuration that is needed to derive an earlier table definition.
 #[derive(Debug, Clone, Copy)]
 pub struct Settings<'a> {
     /// The flavor of the source.
@@ -63,7 +64,8 @@ pub struct LaterStatement {
     pub is_guarded: bool,
     /// The definitions that it removes. A statement about a view or a stored program has no pieces.
     pub removed: Arc<[Removed]>,
-    /// Set in the last statement of an answer about a table that has another name by then: its structure under that name.
+    /// Set in the last statement of an answer about a table that has another name by then: its definition under that
+    /// name.
     pub renamed_table: Option<Arc<Table>>,
 }
 
@@ -90,13 +92,13 @@ impl LaterStatement {
 
 /// Where later statements take a table. While it stays the same, the table has not changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Whereabouts {
+pub struct FinalName {
     /// Its name after all of them.
     pub name: TableName,
     n_changes: usize,
 }
 
-impl Whereabouts {
+impl FinalName {
     pub fn of(table: &TableName, later: &[LaterStatement]) -> Self {
         let lineage = Lineage::of(table, None, later);
         let names = BTreeSet::from([table.clone(), lineage.last_name.clone()]);
@@ -105,12 +107,12 @@ impl Whereabouts {
     }
 }
 
-/// What happened to a table since some place in the binlog.
+/// What happened to a table since some position in the binlog.
 #[derive(Debug)]
 pub enum Since {
     /// Its rows have the same columns.
     Unchanged,
-    /// These pieces may have changed its columns, or made it anew; the text of the first one.
+    /// These pieces may have changed its columns, or made it again; the text of the first one.
     Changed(Vec<Piece>, String),
     /// A statement that cannot be read names it.
     Unclear(String),
@@ -143,8 +145,8 @@ impl<'a> TableFacts<'a> {
     }
 
     /// Without rows nothing is ruled out.
-    fn fits(&self, structure: &Table) -> bool {
-        self.rows.is_none_or(|(map, flavor)| fits(structure, map, flavor))
+    fn fits(&self, table_def: &Table) -> bool {
+        self.rows.is_none_or(|(map, flavor)| fits(table_def, map, flavor))
     }
 
     /// Whether the rows go with their table later, whatever they are read as.
@@ -169,7 +171,7 @@ impl<'a> TableFacts<'a> {
         Ok(Some(table).filter(|table| self.fits(table) && !self.lineage.leads_elsewhere(table)))
     }
 
-    /// Today's structure has another default charset than later columns have got.
+    /// The current table definition has another default charset than later columns have got.
     fn needs_older_default(&self) -> bool {
         self.lineage.with_same_default().is_none() && self.lineage.uses_default()
     }
@@ -181,7 +183,7 @@ type ColumnLayout<'a> = (String, Option<&'a [String]>, Option<String>);
 /// Name, type, UNSIGNED, NULL, charset and default of a column.
 type ColumnTraits = (String, DataType, bool, bool, Option<String>, Option<String>);
 
-/// What the changes say about a structure that may be the one before them.
+/// What the changes say about a table definition that may be the one before them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Evidence {
     /// None of them changed anything.
@@ -227,8 +229,8 @@ impl Since {
         }
     }
 
-    /// The structure that the rows had. The error says why nothing tells it.
-    pub(crate) fn structure(&self, known: TableFacts<'_>) -> Result<Table, String> {
+    /// The table definition that the rows had. The error says why nothing shows it.
+    pub(crate) fn table_def(&self, known: TableFacts<'_>) -> Result<Table, String> {
         let table = self.with_redefined_columns(self.columns(known)?, known)?;
         let indexes = known.lineage.keys(&table, known.target);
         Ok(Table { checks: table.checks.max(known.lineage.checks()), indexes, check_names: Vec::new(), ..table })
@@ -243,13 +245,13 @@ impl Since {
         // The column names in the binlog tell everything but charsets.
         let is_named = known.map().is_some_and(|map| map.metadata.names.is_some()) && self.keeps_charsets();
         let pieces = self.before_drop(known);
-        let is_told = |now: &&Table| known.check_columns(now, pieces).is_ok();
-        let of_now = now.filter(is_told).map_or(Evidence::Unsure, |now| self.judge(now, known));
+        let is_notified = |now: &&Table| known.check_columns(now, pieces).is_ok();
+        let of_now = now.filter(is_notified).map_or(Evidence::Unsure, |now| self.judge(now, known));
         // Without rows, only the target can show what a column was before it got a new definition.
         let is_same = of_now == Evidence::Same && known.rows.is_some() && !known.needs_older_default();
         // It also shows the default charset before a conversion.
         let is_converted = pieces.iter().any(converts);
-        // And the name that a column had, where today's table passes a guard that the older one has not passed.
+        // And the name that a column had, where the current table passes a guard that the older one has not passed.
         let may_rename = pieces.iter().any(|it| it.is_guarded() && it.renamed_columns().next().is_some());
         if let Some(now) = now.filter(|_| !known.needs_older_default())
             && (is_named || matches!(self, Self::Unchanged) || (is_same && !is_converted && !may_rename))
@@ -283,12 +285,12 @@ impl Since {
         known.check_columns(&target, self.maybe_applied(known)).map(|()| Some(target))
     }
 
-    /// The structure at a DDL; `None` when there was no such table.
-    pub(crate) fn structure_with_keys(&self, known: TableFacts<'_>) -> Result<Option<Table>, String> {
+    /// The table definition at a DDL; `None` when there was no such table.
+    pub(crate) fn table_def_with_keys(&self, known: TableFacts<'_>) -> Result<Option<Table>, String> {
         if known.lineage.is_created_later || (matches!(self, Self::Unchanged) && known.now.is_none()) {
             return Ok(None);
         }
-        self.structure(known).map(Some)
+        self.table_def(known).map(Some)
     }
 
     fn why(&self, known: TableFacts<'_>) -> String {
@@ -296,7 +298,7 @@ impl Since {
             (Self::Changed(_, sql), _) => format!("the source changed the table later ({})", shorten(sql)),
             (Self::Unclear(sql), _) => format!("a later statement cannot be read ({})", shorten(sql)),
             (Self::Unchanged, Some(now)) => {
-                known.rows.and_then(|(map, flavor)| misfit(now, map, flavor)).unwrap_or_default()
+                known.rows.and_then(|(map, flavor)| mismatch(now, map, flavor)).unwrap_or_default()
             }
             (Self::Unchanged, None) => "the source has no such table now".to_owned(),
         }

@@ -1,8 +1,8 @@
-//! Knows the structure that a source table had at a binlog position. The crate does no I/O.
+//! Knows the definition that a source table had at a binlog position. The crate does no I/O.
 //!
-//! Row events cannot be decoded without it. [`structures`] is the schema tracker: it follows the DDL in the binlog, and
-//! returns each new version as a [`StoredStructure`], which is committed together with the rows. For an unknown table,
-//! [`history`] derives the structure from the current one and the DDL since then, and [`table_map_check`] verifies it
+//! Row events cannot be decoded without it. [`table_defs`] is the schema tracker: it follows the DDL in the binlog, and
+//! returns each new version as a [`StoredTableDef`], which is committed together with the rows. For an unknown table,
+//! [`history`] derives the definition from the current one and the DDL since then, and [`table_map_check`] verifies it
 //! against the event. [`online_ddl`] reduces a run of gh-ost or pt-online-schema-change to DDL on the real table.
 //!
 //! After a restart, the tracker resumes with the version that was valid at the checkpoint:
@@ -11,12 +11,12 @@
 //! use dm_ddl::{SqlMode, table::parse_create};
 //! use dm_fence::SequenceNumber;
 //! use dm_model::TableName;
-//! use dm_schema::{StoredStructure, structures::{Knowledge, Structures}};
+//! use dm_schema::{StoredTableDef, structures::{Knowledge, Structures}};
 //!
 //! let name = TableName::new("shop", "t");
 //! let version = |from, sql| {
 //!     let (_, _, table) = parse_create(sql, SqlMode(0)).unwrap();
-//!     StoredStructure::new(name.clone(), SequenceNumber(from), Some(table.into()))
+//!     StoredTableDef::new(name.clone(), SequenceNumber(from), Some(table.into()))
 //! };
 //! let stored = vec![version(1, "CREATE TABLE t (a INT)"), version(20, "CREATE TABLE t (a INT, b INT)")];
 //!
@@ -30,9 +30,9 @@ pub mod history;
 pub mod online_ddl;
 pub mod schema_versions;
 mod stored;
-pub mod structures;
+pub mod table_defs;
 pub mod table_map_check;
 pub mod tool_table;
 pub mod views;
 
-pub use self::stored::{ObsoleteVersions, StoredStructure, is_schema};
+pub use self::stored::{ObsoleteVersions, StoredTableDef, is_schema};

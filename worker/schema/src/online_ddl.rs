@@ -20,11 +20,11 @@ use dm_rules::{
     online_ddl::{OnlineDdl, TableKind},
 };
 
-pub use self::derived::SwapStructures;
+pub use self::derived::SwapTableDefs;
 pub use self::problem::Problem;
 use crate::{
     changed_tables::changed_tables,
-    structures::Structures,
+    table_defs::TableDefs,
     tool_table::{Ghost, GhostDdl, ToolTable},
 };
 
@@ -34,7 +34,7 @@ use crate::{
 pub struct Undo {
     pub real: TableName,
     pub original: TableName,
-    structure: Table,
+    table_def: Table,
 }
 
 /// What a statement means.
@@ -45,11 +45,11 @@ pub struct Rewritten {
     /// The tool tables that it changes. `None`: the table is gone.
     pub tool_tables: BTreeMap<TableName, Option<ToolTable>>,
     pub undos: Vec<Undo>,
-    /// An operator has to say what the target executes. The pieces are then only good for following structures.
+    /// An operator has to say what the target executes. The pieces are then only good for following table definitions.
     pub problem: Option<(TableName, Problem)>,
-    /// The real tables that the pieces drop only to make their structures unknown.
+    /// The real tables that the pieces drop only to make their definitions unknown.
     pub living_on: Vec<TableName>,
-    /// The result is not valid: the statement must be rewritten again with the structures of this table.
+    /// The result is not valid: the statement must be rewritten again with the definitions of this table.
     pub needs: Option<TableName>,
 }
 
@@ -58,8 +58,8 @@ pub struct Rewriter<'a> {
     pub block_allow: &'a BlockAllowList,
     /// Whether the full copy read the table after this statement.
     pub is_copied_later: &'a dyn Fn(&TableName) -> bool,
-    pub structures: &'a Structures,
-    pub looked_up: &'a BTreeMap<TableName, SwapStructures>,
+    pub table_defs: &'a TableDefs,
+    pub looked_up: &'a BTreeMap<TableName, SwapTableDefs>,
     pub undos: &'a [Undo],
     pub context: ParseContext,
     pub result: Rewritten,
@@ -153,7 +153,7 @@ impl Rewriter<'_> {
     fn swap(&mut self, from: &TableName, real: &TableName, known: Option<ToolTable>) -> Result<(), dm_ddl::Error> {
         let original = self.release(real);
         let is_in_target = original.is_some() || known.as_ref().and_then(ToolTable::keeps) == Some(real);
-        let before = self.structures.table(real);
+        let before = self.table_defs.table(real);
         let is_named_ghost = self.patterns.kind(&from.table) == TableKind::Ghost;
         let pieces = match known {
             _ if !is_in_target => Err(Problem::NoOriginal),
@@ -170,14 +170,14 @@ impl Rewriter<'_> {
                 if let Some((original, before)) =
                     original.zip(before).filter(|(_, it)| equivalence::can_undo(it, &pieces))
                 {
-                    self.result.undos.push(Undo { real: real.clone(), original, structure: before.clone() });
+                    self.result.undos.push(Undo { real: real.clone(), original, table_def: before.clone() });
                 }
                 let problem = equivalence::check(&pieces).err();
                 self.result.pieces.extend(pieces);
                 problem
             }
             Err(problem) => {
-                // This is never executed. It makes the structure unknown, so that the source is asked for it.
+                // This is never executed. It makes the table definition unknown, so that the source is asked for it.
                 self.emit(&format!("DROP TABLE {real}"))?;
                 self.result.living_on.push(real.clone());
                 Some(problem)
@@ -188,17 +188,17 @@ impl Rewriter<'_> {
     }
 
     fn derive(&mut self, real: &TableName) -> Result<Vec<Piece>, Problem> {
-        let Some(structures) = self.looked_up.get(real) else {
+        let Some(table_defs) = self.looked_up.get(real) else {
             self.result.needs = Some(real.clone());
             return Ok(Vec::new());
         };
-        structures.pieces(real, self.structures.table(real), &self.context)
+        table_defs.pieces(real, self.table_defs.table(real), &self.context)
     }
 
     fn undo(&self, original: &TableName, real: &TableName) -> Result<Vec<Piece>, Problem> {
         let undo = self.undos.iter().find(|undo| undo.original == *original && undo.real == *real);
-        let (undo, now) = undo.zip(self.structures.table(real)).ok_or(Problem::OldRows)?;
-        derived::alter(real, &now.clauses_to(&undo.structure)?, &self.context)
+        let (undo, now) = undo.zip(self.table_defs.table(real)).ok_or(Problem::OldRows)?;
+        derived::alter(real, &now.clauses_to(&undo.table_def)?, &self.context)
     }
 
     /// An ordinary table takes the name, so the table that the target has kept is really gone.
@@ -243,11 +243,11 @@ impl Rewriter<'_> {
     }
 
     fn get(&self, table: &TableName) -> Option<ToolTable> {
-        self.result.tool_tables.get(table).cloned().unwrap_or_else(|| self.structures.tool_tables().get(table).cloned())
+        self.result.tool_tables.get(table).cloned().unwrap_or_else(|| self.table_defs.tool_tables().get(table).cloned())
     }
 
     fn all(&self) -> BTreeMap<TableName, ToolTable> {
-        let names = self.structures.tool_tables().keys().chain(self.result.tool_tables.keys());
+        let names = self.table_defs.tool_tables().keys().chain(self.result.tool_tables.keys());
         names.filter_map(|name| Some((name.clone(), self.get(name)?))).collect()
     }
 

@@ -1,8 +1,8 @@
 //! Which rows `dm_table_structure` contains, and which of them no successor needs.
 //!
-//! A successor continues after the largest watermark of all appliers. For each table it needs the newest structure at
+//! A successor continues after the largest watermark of all appliers. For each table it needs the newest definition at
 //! or below it, and all above. It needs none for a table that does not exist any more by then. So a transaction that
-//! writes a watermark may delete the others. The structures of the full copy, which are stored before the first
+//! writes a watermark may delete the others. The table definitions of the full copy, which are stored before the first
 //! transaction, are kept: as long as a successor is not past the copy, it needs them to find out which changes the copy
 //! contains. A new run begins with the rows in the target.
 
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_fence::SequenceNumber;
 use dm_model::TableName;
 
-use crate::{ObsoleteVersions, StoredStructure};
+use crate::{ObsoleteVersions, StoredTableDef};
 
 /// The meaning of a row for its table, from its transaction on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,8 +30,8 @@ pub struct SchemaVersions {
     /// Tables that would seem to exist without the row of their drop: those of the copy, or of a list. In lower case: a
     /// source that ignores case may spell names differently in its log and in its catalogue.
     listed: BTreeSet<TableName>,
-    /// Structures that appliers are storing and have not committed yet.
-    sent: BTreeMap<u16, Vec<StoredStructure>>,
+    /// Table definitions that appliers are storing and have not committed yet.
+    sent: BTreeMap<u16, Vec<StoredTableDef>>,
 }
 
 impl SchemaVersions {
@@ -39,7 +39,7 @@ impl SchemaVersions {
     /// that deleted none, or after one DROP DATABASE.
     const AT_ONCE: usize = 100;
 
-    pub fn new(rows: &[StoredStructure]) -> Self {
+    pub fn new(rows: &[StoredTableDef]) -> Self {
         let mut stored = Self::default();
         let (copied, own): (Vec<_>, Vec<_>) =
             rows.iter().partition(|row| row.from_sequence_number == SequenceNumber(0));
@@ -56,18 +56,18 @@ impl SchemaVersions {
         self
     }
 
-    /// An applier's next transaction stores these structures.
-    pub fn send(&mut self, applier: u16, structures: &[StoredStructure]) {
-        self.sent.insert(applier, structures.to_vec());
+    /// An applier's next transaction stores these table definitions.
+    pub fn send(&mut self, applier: u16, table_defs: &[StoredTableDef]) {
+        self.sent.insert(applier, table_defs.to_vec());
     }
 
     /// What appliers are storing and have not committed yet, by applier.
-    pub fn sent(&self) -> impl Iterator<Item = (u16, &StoredStructure)> {
+    pub fn sent(&self) -> impl Iterator<Item = (u16, &StoredTableDef)> {
         self.sent.iter().flat_map(|(applier, rows)| rows.iter().map(|row| (*applier, row)))
     }
 
     /// The applier's transaction is committed. Returns what it has stored, but only once.
-    pub fn committed(&mut self, applier: u16) -> Vec<StoredStructure> {
+    pub fn committed(&mut self, applier: u16) -> Vec<StoredTableDef> {
         let rows = self.sent.remove(&applier).unwrap_or_default();
         rows.iter().for_each(|row| self.add(row));
         rows
@@ -76,7 +76,7 @@ impl SchemaVersions {
     /// What the next transaction may delete if it writes this watermark. It is returned only once, because a
     /// transaction that fails permanently ends the run.
     pub fn take_obsolete(&mut self, low_watermark: SequenceNumber) -> Vec<ObsoleteVersions> {
-        // An older structure that is still being written would be taken for the newest one.
+        // An older table definition that is still being written would be taken for the newest one.
         let is_sent = |table: &TableName| self.sent.values().flatten().any(|row| row.table == *table);
         let found = self.outdated.iter().filter(|table| !is_sent(table));
         let found = found.filter_map(|table| {
@@ -95,7 +95,7 @@ impl SchemaVersions {
         found
     }
 
-    fn add(&mut self, row: &StoredStructure) {
+    fn add(&mut self, row: &StoredTableDef) {
         let presence = if row.existence.is_over() { Presence::Dropped } else { Presence::Exists };
         self.rows.entry(row.table.clone()).or_default().insert(row.from_sequence_number, presence);
         self.judge(&row.table);
@@ -133,16 +133,16 @@ mod tests {
 
     use super::*;
 
-    fn row(table: &str, from_sequence_number: u64, presence: Presence) -> StoredStructure {
-        let structure = (presence == Presence::Exists).then(Arc::default);
-        StoredStructure::new(TableName::new("s", table), SequenceNumber(from_sequence_number), structure)
+    fn row(table: &str, from_sequence_number: u64, presence: Presence) -> StoredTableDef {
+        let table_def = (presence == Presence::Exists).then(Arc::default);
+        StoredTableDef::new(TableName::new("s", table), SequenceNumber(from_sequence_number), table_def)
     }
 
-    fn here(table: &str, from_sequence_number: u64) -> StoredStructure {
+    fn here(table: &str, from_sequence_number: u64) -> StoredTableDef {
         row(table, from_sequence_number, Presence::Exists)
     }
 
-    fn gone(table: &str, from_sequence_number: u64) -> StoredStructure {
+    fn gone(table: &str, from_sequence_number: u64) -> StoredTableDef {
         row(table, from_sequence_number, Presence::Dropped)
     }
 
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_table_the_newest_structure_that_is_passed_stays() {
+    fn of_a_table_the_newest_definition_that_is_passed_stays() {
         let mut stored = SchemaVersions::new(&[here("t", 3), here("t", 5), here("t", 9), here("u", 4)]);
         assert_eq!(take(&mut stored, 4), "");
         assert_eq!(take(&mut stored, 8), "t<5");
@@ -190,14 +190,14 @@ mod tests {
         assert_eq!(take(&mut stored, 9), "");
         stored.committed(1);
         stored.send(2, &[here("t", 4)]);
-        assert_eq!(take(&mut stored, 9), "", "an older structure may still come");
+        assert_eq!(take(&mut stored, 9), "", "an older definition may still come");
         stored.committed(2);
         assert_eq!(take(&mut stored, 9), "t<6");
     }
 
     #[test]
     fn one_transaction_does_not_delete_everything() {
-        let rows: Vec<StoredStructure> = (0..250).map(|n| gone(&format!("t{n}"), 1)).collect();
+        let rows: Vec<StoredTableDef> = (0..250).map(|n| gone(&format!("t{n}"), 1)).collect();
         let mut stored = SchemaVersions::new(&rows);
         let n_deleted = [0; 4].map(|_| stored.take_obsolete(SequenceNumber(1)).len());
         assert_eq!(n_deleted, [100, 100, 50, 0]);

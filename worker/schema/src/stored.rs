@@ -1,4 +1,4 @@
-//! Rows of `dm_table_structure`: the versions of source structures that are stored in the target.
+//! Rows of `dm_table_structure`: the versions of source definitions that are stored in the target.
 
 use std::sync::Arc;
 
@@ -6,41 +6,42 @@ use dm_ddl::table::Table;
 use dm_fence::{Existence, SequenceNumber};
 use dm_model::TableName;
 
-/// A source structure that a transaction stores in `dm_table_structure`. With an empty table name: a schema's defaults.
+/// A source table definition that a transaction stores in `dm_table_structure`. With an empty table name: a schema's
+/// defaults.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StoredStructure {
+pub struct StoredTableDef {
     /// The source table.
     pub table: TableName,
-    /// The first transaction whose rows have this structure.
+    /// The first transaction whose rows have this table definition.
     pub from_sequence_number: SequenceNumber,
     pub existence: Existence,
     /// `None`: it is not known, or the table does not exist.
-    pub structure: Option<Arc<Table>>,
-    /// Set instead of the structure for a table of an online schema change tool.
+    pub table_def: Option<Arc<Table>>,
+    /// Set instead of the definition for a table of an online schema change tool.
     pub tool_table: Option<crate::tool_table::ToolTable>,
     /// The DDL also adds the table to `dm_table_check`. Never set in what is read from the target.
     pub needs_check: bool,
 }
 
-impl StoredStructure {
-    /// Without a structure, the table is gone.
-    pub fn new(table: TableName, from_sequence_number: SequenceNumber, structure: Option<Arc<Table>>) -> Self {
-        let existence = if structure.is_some() { Existence::Exists } else { Existence::Gone };
-        Self { table, from_sequence_number, existence, structure, tool_table: None, needs_check: false }
+impl StoredTableDef {
+    /// Without a definition, the table is gone.
+    pub fn new(table: TableName, from_sequence_number: SequenceNumber, table_def: Option<Arc<Table>>) -> Self {
+        let existence = if table_def.is_some() { Existence::Exists } else { Existence::Gone };
+        Self { table, from_sequence_number, existence, table_def, tool_table: None, needs_check: false }
     }
 
-    pub fn without_structure(table: TableName, from_sequence_number: SequenceNumber, existence: Existence) -> Self {
-        Self { table, from_sequence_number, existence, structure: None, tool_table: None, needs_check: false }
+    pub fn without_table_def(table: TableName, from_sequence_number: SequenceNumber, existence: Existence) -> Self {
+        Self { table, from_sequence_number, existence, table_def: None, tool_table: None, needs_check: false }
     }
 
     /// It comes from the initial table list, and does not show that anything of the table was replicated.
     pub fn is_only_listed(&self) -> bool {
-        self.from_sequence_number == SequenceNumber(0) && self.structure.is_none()
+        self.from_sequence_number == SequenceNumber(0) && self.table_def.is_none()
     }
 }
 
-/// Stored structures of a table that no successor needs: those of transactions before `before`. What the full copy stored is
-/// not among them.
+/// Stored definitions of a table that no successor needs: those of transactions before `before`. What the full copy
+/// stored is not among them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObsoleteVersions {
     pub table: TableName,

@@ -1,9 +1,9 @@
-//! Whether a structure matches a table map.
+//! Whether a definition matches a table map.
 //!
-//! A row event contains types, and sometimes names, but no structure. If rows were decoded with a wrong structure,
-//! values would end up in wrong columns. So every structure is compared with the table map before it is used. A match
-//! is necessary but not sufficient: if names are not logged, columns of the same type that changed places cannot be
-//! detected.
+//! A row event contains types, and sometimes names, but no table definition. If rows were decoded with a wrong
+//! definition, values would end up in wrong columns. So every definition is compared with the table map before it is
+//! used. A match is necessary but not sufficient: if names are not logged, columns of the same type that changed places
+//! cannot be detected.
 //!
 //! MariaDB has hidden columns: a unique key that is too long for an index (a whole TEXT, or `USING HASH`) is an index
 //! on a hash of its columns, and these hashes follow the other values in rows. Alibaba Cloud RDS appends a hidden row id
@@ -14,40 +14,41 @@ use dm_ddl::table::{Column, DataType, IndexKind, Table};
 use dm_model::Flavor;
 
 /// True when number, types, signs and names of columns agree, as far as the map contains them. Rows may have more
-/// values than the structure has columns; these are ignored.
-pub fn fits(structure: &Table, map: &dm_binlog::MappedTable, flavor: Flavor) -> bool {
-    misfit(structure, map, flavor).is_none()
+/// values than the table definition has columns; these are ignored.
+pub fn fits(table_def: &Table, map: &dm_binlog::MappedTable, flavor: Flavor) -> bool {
+    mismatch(table_def, map, flavor).is_none()
 }
 
-/// The first difference, for a message; `None` when the structure matches.
-pub fn misfit(structure: &Table, map: &dm_binlog::MappedTable, flavor: Flavor) -> Option<String> {
+/// The first difference, for a message; `None` when the table definition matches.
+pub fn mismatch(table_def: &Table, map: &dm_binlog::MappedTable, flavor: Flavor) -> Option<String> {
     let n_hidden = match flavor {
-        Flavor::MariaDb => n_hashes(structure, map),
-        Flavor::MySql => usize::from(map.metadata.names.is_some() && may_end_with_row_id(structure, map)),
+        Flavor::MariaDb => n_hashes(table_def, map),
+        Flavor::MySql => usize::from(map.metadata.names.is_some() && may_end_with_row_id(table_def, map)),
     };
-    misfit_with_hidden(structure, map, n_hidden)
+    mismatch_with_hidden(table_def, map, n_hidden)
 }
 
-/// Whether the structure matches if the map's last column is the row id of Alibaba Cloud RDS. Without column names in
-/// the map it may be an ordinary BIGINT, so the caller needs other evidence that the structure is complete.
-pub fn fits_with_row_id(structure: &Table, map: &dm_binlog::MappedTable, flavor: Flavor) -> bool {
-    flavor == Flavor::MySql && may_end_with_row_id(structure, map) && misfit_with_hidden(structure, map, 1).is_none()
+/// Whether the table definition matches if the map's last column is the row id of Alibaba Cloud RDS. Without column
+/// names in the map it may be an ordinary BIGINT, so the caller needs other evidence that the table definition is
+/// complete.
+pub fn fits_with_row_id(table_def: &Table, map: &dm_binlog::MappedTable, flavor: Flavor) -> bool {
+    flavor == Flavor::MySql && may_end_with_row_id(table_def, map) && mismatch_with_hidden(table_def, map, 1).is_none()
 }
 
-fn may_end_with_row_id(structure: &Table, map: &dm_binlog::MappedTable) -> bool {
+fn may_end_with_row_id(table_def: &Table, map: &dm_binlog::MappedTable) -> bool {
     let name = map.metadata.names.as_ref().and_then(|names| names.last());
-    matches!(map.columns.get(structure.columns.len()..), Some([ColumnType::Int { width: 8 }]))
-        && name.map_or_else(|| structure.identity().is_none(), |name| name == "__#alibaba_rds_row_id#__")
+    matches!(map.columns.get(table_def.columns.len()..), Some([ColumnType::Int { width: 8 }]))
+        && name.map_or_else(|| table_def.identity().is_none(), |name| name == "__#alibaba_rds_row_id#__")
 }
 
-fn misfit_with_hidden(structure: &Table, map: &dm_binlog::MappedTable, n_hidden: usize) -> Option<String> {
-    if let Some(column) = structure.columns.iter().find(|column| column.charset_guessed) {
+fn mismatch_with_hidden(table_def: &Table, map: &dm_binlog::MappedTable, n_hidden: usize) -> Option<String> {
+    if let Some(column) = table_def.columns.iter().find(|column| column.charset_guessed) {
         return Some(format!("the charset of column `{}` is a guess", column.name));
     }
-    if structure.columns.len() + n_hidden != map.columns.len() {
-        return Some(format!("{} columns, {} in the binlog", structure.columns.len(), map.columns.len()));
+    if table_def.columns.len() + n_hidden != map.columns.len() {
+        return Some(format!("{} columns, {} in the binlog", table_def.columns.len(), map.columns.len()));
     }
-    let (idx, column) = structure
+    let (idx, column) = table_def
         .columns
         .iter()
         .enumerate()
@@ -63,9 +64,9 @@ fn misfit_with_hidden(structure: &Table, map: &dm_binlog::MappedTable, n_hidden:
 
 /// How many columns at the map's end can only be hashes of unique keys: at most one for each key. Whether a key is
 /// hashed depends on the server's limits and cannot be seen in the text of a DDL.
-fn n_hashes(structure: &Table, map: &dm_binlog::MappedTable) -> usize {
-    let n_keys = structure.indexes.iter().filter(|index| index.kind == IndexKind::Unique).count();
-    let n_more = map.columns.len().saturating_sub(structure.columns.len());
+fn n_hashes(table_def: &Table, map: &dm_binlog::MappedTable) -> usize {
+    let n_keys = table_def.indexes.iter().filter(|index| index.kind == IndexKind::Unique).count();
+    let n_more = map.columns.len().saturating_sub(table_def.columns.len());
     let is_hash = |idx: usize| {
         let sign = map.metadata.unsigned.as_ref().and_then(|signs| signs.get(idx).copied().flatten());
         let name = map.metadata.names.as_ref().and_then(|names| names.get(idx));
@@ -73,7 +74,7 @@ fn n_hashes(structure: &Table, map: &dm_binlog::MappedTable) -> usize {
             && sign != Some(false)
             && name.is_none_or(|name| name.starts_with("DB_ROW_HASH_"))
     };
-    if n_more <= n_keys && (structure.columns.len()..map.columns.len()).all(is_hash) { n_more } else { 0 }
+    if n_more <= n_keys && (table_def.columns.len()..map.columns.len()).all(is_hash) { n_more } else { 0 }
 }
 
 fn column_fits(idx: usize, column: &Column, logged: ColumnType, metadata: &OptionalMetadata) -> bool {
@@ -202,8 +203,8 @@ mod tests {
         let spelled_out = format!("{own}, x BIGINT UNSIGNED, y BIGINT UNSIGNED");
         for metadata in [&[][..], SIGNS, &full] {
             let map = hashed(metadata);
-            assert_eq!(misfit(&parse(own), &map, Flavor::MariaDb), None);
-            assert_eq!(misfit(&parse(own), &map, Flavor::MySql).as_deref(), Some("3 columns, 5 in the binlog"));
+            assert_eq!(mismatch(&parse(own), &map, Flavor::MariaDb), None);
+            assert_eq!(mismatch(&parse(own), &map, Flavor::MySql).as_deref(), Some("3 columns, 5 in the binlog"));
             assert!(!fits(&parse(one_key), &map, Flavor::MariaDb));
             assert_eq!(fits(&parse(&spelled_out), &map, Flavor::MariaDb), metadata.len() < full.len());
         }
@@ -216,14 +217,14 @@ mod tests {
     }
 
     /// The CREATE TABLE of `t` in a script.
-    fn structure(script: &str) -> Table {
+    fn table_def(script: &str) -> Table {
         let start = script.find("CREATE TABLE t (").unwrap();
         let len = script[start..].find(";\n").unwrap();
         parse_create(&script[start..start + len], SqlMode::default()).unwrap().2
     }
 
     #[test]
-    fn structures_of_real_servers_fit_what_they_log() {
+    fn definitions_of_real_servers_fit_what_they_log() {
         for (flavor, file, script) in [
             (
                 Flavor::MySql,
@@ -236,13 +237,13 @@ mod tests {
                 include_str!("../../binlog/testdata/types-mariadb.sql"),
             ),
         ] {
-            let structure = structure(script);
+            let table_def = table_def(script);
             let maps = table_maps(flavor, file);
             let of_t: Vec<_> = maps.iter().filter(|map| map.name == "t").collect();
             assert!(!of_t.is_empty(), "{flavor}: no table map of `t`");
             for map in of_t {
-                assert_eq!(structure.columns.len(), map.columns.len(), "{flavor}");
-                let misfits: Vec<_> = structure
+                assert_eq!(table_def.columns.len(), map.columns.len(), "{flavor}");
+                let misfits: Vec<_> = table_def
                     .columns
                     .iter()
                     .zip(&map.columns)

@@ -1,6 +1,6 @@
 //! What is known about a table of an online schema change tool. The target never has such a table.
 //!
-//! It is stored as JSON in `dm_table_structure`, in place of a structure. So names of fields must not change.
+//! It is stored as JSON in `dm_table_structure`, in place of a definition. So names of fields must not change.
 
 use dm_model::TableName;
 use serde::{Deserialize, Serialize};
@@ -35,7 +35,8 @@ pub struct GhostDdl {
 }
 
 impl ToolTable {
-    /// Whether a stored structure says that an online schema change is in progress. The trash table of a finished one does not.
+    /// Whether a stored table definition says that an online schema change is in progress. The trash table of a
+    /// finished one does not.
     pub fn is_stored_ghost(text: &str) -> bool {
         matches!(serde_json::from_str(text), Ok(Self::Ghost(_)))
     }

@@ -22,7 +22,7 @@ use super::{
 #[derive(Debug)]
 pub struct Copy {
     mapping: Arc<Mapping>,
-    structure: Table,
+    table_def: Table,
     key: Option<ChunkKey>,
     select_list: String,
     columns: Vec<TextColumn>,
@@ -48,25 +48,25 @@ impl Copy {
 
     /// `mapping` was built from `spec`.
     pub fn with_mapping(spec: &Spec<'_>, mapping: Arc<Mapping>) -> Self {
-        let key = ChunkKey::of(spec.source_structure);
+        let key = ChunkKey::of(spec.source_table_def);
         let mut select_list = Vec::new();
         let mut columns = Vec::new();
         for column in (0..).map_while(|index| mapping.column(index)) {
             columns.push(match &column.from {
                 ValueOrigin::Row { column, plan } => {
-                    let Some(source) = spec.source_structure.columns.get(*column) else { continue };
-                    let kind = TextKind::of(source, spec.source_structure, spec.dialect);
-                    select_list.push(selected_value(spec.source_structure, source, kind));
+                    let Some(source) = spec.source_table_def.columns.get(*column) else { continue };
+                    let kind = TextKind::of(source, spec.source_table_def, spec.dialect);
+                    select_list.push(selected_value(spec.source_table_def, source, kind));
                     TextColumn::Selected { kind, plan: plan.clone() }
                 }
                 ValueOrigin::Constant { literal, .. } => TextColumn::Constant(literal.clone()),
             });
         }
-        let key_columns = key.as_ref().map(|key| key_plans(spec.source_structure, key)).unwrap_or_default();
-        select_list.extend(key.iter().flat_map(|key| key_list(spec.source_structure, key)));
+        let key_columns = key.as_ref().map(|key| key_plans(spec.source_table_def, key)).unwrap_or_default();
+        select_list.extend(key.iter().flat_map(|key| key_list(spec.source_table_def, key)));
         Self {
             mapping,
-            structure: spec.source_structure.clone(),
+            table_def: spec.source_table_def.clone(),
             key,
             n_selected: select_list.len(),
             select_list: select_list.join(","),
@@ -89,7 +89,7 @@ impl Copy {
     /// stored.
     pub fn select(&self, chunk: &Chunk, filter: Option<&str>, ordered: bool) -> Vec<u8> {
         let name = self.mapping.source();
-        select::chunk(name, &self.structure, self.key.as_ref(), &self.select_list, filter, chunk, ordered)
+        select::chunk(name, &self.table_def, self.key.as_ref(), &self.select_list, filter, chunk, ordered)
     }
 
     /// The beginning of a statement that writes rows: everything before the first `(…)`.

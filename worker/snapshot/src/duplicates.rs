@@ -56,7 +56,7 @@ fn is_unique_in(source: &Table, key: &Index) -> bool {
 #[derive(Debug, Clone)]
 pub struct CopiedShard {
     pub name: TableName,
-    pub structure: Table,
+    pub table_def: Table,
     /// The columns that its route adds, with their values.
     pub extracted: Vec<(String, String)>,
 }
@@ -69,7 +69,7 @@ impl CopiedShard {
         let condition = |key: &Index| {
             let mut columns = Vec::new();
             for name in index_columns(key)? {
-                if self.structure.column(name).is_some() && other.structure.column(name).is_some() {
+                if self.table_def.column(name).is_some() && other.table_def.column(name).is_some() {
                     columns.push(quote_identifier(name));
                 } else if self.extracted_value(name)? != other.extracted_value(name)? {
                     return None;
@@ -79,7 +79,7 @@ impl CopiedShard {
             let sql = format!("({filter}) AND ({columns}) IN (SELECT {columns} FROM {} WHERE ({filter}))", other.name);
             Some((columns, sql))
         };
-        target.unique_keys().filter(|key| is_unique_in(&other.structure, key)).filter_map(condition).collect()
+        target.unique_keys().filter(|key| is_unique_in(&other.table_def, key)).filter_map(condition).collect()
     }
 
     fn extracted_value(&self, column: &str) -> Option<&str> {

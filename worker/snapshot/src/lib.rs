@@ -2,7 +2,7 @@
 //! to be applied.
 //!
 //! This crate computes the plan, the bounds, the SELECT statements, the rendering of rows, and the overlap filter. It
-//! executes nothing: it returns statements and takes their results. A plan depends only on the structure and the
+//! executes nothing: it returns statements and takes their results. A plan depends only on the table definition and the
 //! answers, so it can be computed again until it is stored. Answers that do not match the table are errors.
 //!
 //! Chunks are `(lower, upper]`. The first has no lower bound, the last no upper one, so every possible key is in
@@ -29,7 +29,7 @@
 pub mod bound;
 pub mod copy;
 pub mod duplicates;
-pub mod family;
+pub mod fk_group;
 pub mod ledger;
 pub mod overlap_filter;
 pub mod probe;
@@ -76,7 +76,7 @@ pub enum Error {
     /// The value itself belongs to a row and must not appear in messages.
     #[error("a value of {n_bytes} bytes is no {wanted}")]
     Text { n_bytes: usize, wanted: &'static str },
-    #[error("a text has bytes that are no character of its charset")]
+    #[error("a string has bytes that are invalid in its charset")]
     NoCharacter,
     #[error("a stored chunk bound is corrupt")]
     Bound,
@@ -100,7 +100,7 @@ pub enum Order {
 /// The key a table is split by: the primary key, else the first unique key without NULL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChunkKey {
-    /// Indexes into the structure's columns, in the key's order.
+    /// Indexes into the table definition's columns, in the key's order.
     pub columns: Vec<usize>,
     pub order: Order,
     /// The name of the index, as the server knows it.

@@ -138,9 +138,9 @@ impl OverlapFilter {
         self.filters.get(table).and_then(TableFilter::newest).is_some_and(|newest| change <= *newest)
     }
 
-    /// True when the copy, and the structure with which it was read, include a DDL on `table` at `change`: everything
-    /// was read after it. A DDL between snapshot positions is replicated with the rows that are replayed, by the rules
-    /// for merged tables.
+    /// True when the copy, and the table definition with which it was read, include a DDL on `table` at `change`:
+    /// everything was read after it. A DDL between snapshot positions is replicated with the rows that are replayed, by
+    /// the rules for merged tables.
     ///
     /// # Errors
     /// [`Error::Altered`]: chunks were read before and after the DDL, and each is filtered by its own position.
@@ -209,18 +209,18 @@ mod tests {
     /// Tables `s1`, `s2`… all have the target `m`.
     fn overlap(filters: Vec<TableFilter<Rank>>) -> OverlapFilter {
         let filters = (1..).map(|n| name(&format!("s{n}"))).zip(filters).collect();
-        let snapshot_position = |offset| SnapshotPosition { server: "a".into(), location: place(offset) };
+        let snapshot_position = |offset| SnapshotPosition { server: "a".into(), location: position(offset) };
         // 5 and 9 are the snapshot positions
         let timeline = Timeline::new((0..10).map(snapshot_position)).unwrap();
         OverlapFilter::new(Copied { timeline, filters }, |_| Some(name("m")))
     }
 
-    fn place(offset: u64) -> Location {
+    fn position(offset: u64) -> Location {
         Location::new(BinlogPosition::new("bin.1", offset), None)
     }
 
     fn enter(overlap: &mut OverlapFilter, offset: u64) -> Rank {
-        let read = place(offset);
+        let read = position(offset);
         overlap.enter(&ChangePosition { server: "a", read: &read, end: &read.position, gtid: None }).unwrap()
     }
 

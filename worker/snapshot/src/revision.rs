@@ -34,17 +34,17 @@ pub enum OwnRows {
     NotCounted,
 }
 
-/// A table of the plan that is not copied completely, with its current structures in source and target.
+/// A table of the plan that is not copied completely, with its current table definitions in source and target.
 #[derive(Debug, Clone, Copy)]
 pub struct Unfinished<'a> {
-    /// The source's structure when the table was planned.
+    /// The source's definition when the table was planned.
     pub then: Option<&'a Table>,
     pub now: &'a Table,
     pub same_table: SameTable,
     /// The source reported that the table changed while it was read, or a chunk was interrupted that cannot be
     /// continued.
-    pub is_spoilt: bool,
-    /// The target table's structure; `None` when the table does not exist.
+    pub is_invalidated: bool,
+    /// The target table's definition; `None` when the table does not exist.
     pub target: Option<&'a Table>,
     pub copied: PartiallyCopied,
     pub own_rows: OwnRows,
@@ -67,7 +67,7 @@ pub enum CopyDecision {
 /// Decides about one unfinished table.
 pub fn judge(table: &Unfinished<'_>) -> CopyDecision {
     let is_like_then = table.then.is_some_and(|then| same_rows(then, table.now));
-    if !is_like_then || table.same_table == SameTable::No || table.is_spoilt {
+    if !is_like_then || table.same_table == SameTable::No || table.is_invalidated {
         return if is_read_by_old_changes(table, is_like_then) { CopyDecision::Refused } else { begin_again(table) };
     }
     let may_go_on = |target| snapshot_positions::may_go_on(table.now, target, table.copied, table.checks_parents);
@@ -95,7 +95,7 @@ fn begin_again(table: &Unfinished<'_>) -> CopyDecision {
 }
 
 /// True when the table's changes will be replayed together with those of its shards, and older changes have another
-/// structure than the table has now.
+/// definition than the table has now.
 fn is_read_by_old_changes(table: &Unfinished<'_>, is_like_then: bool) -> bool {
     let is_replayed = |target| snapshot_positions::are_replayed(table.now, target);
     !is_like_then && !table.copied.own && table.copied.of_shards && table.target.is_some_and(is_replayed)
@@ -105,7 +105,7 @@ fn is_read_by_old_changes(table: &Unfinished<'_>, is_like_then: bool) -> bool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Clearing {
     Nothing,
-    /// It was created from a structure that the source does not have any more: it is dropped and created again.
+    /// It was created from a table definition that the source does not have any more: it is dropped and created again.
     Drop,
     /// Its rows are deleted and will be read again.
     Delete,
@@ -114,7 +114,7 @@ pub enum Clearing {
 /// A table that will be planned, and what an earlier plan may have left in the target.
 #[derive(Debug, Clone, Copy)]
 pub struct Leftover<'a> {
-    /// The source's structure when it was planned before; `None` when it never was.
+    /// The source's table definition when it was planned before; `None` when it never was.
     pub then: Option<&'a Table>,
     pub now: &'a Table,
     pub target: Option<&'a Table>,
@@ -162,8 +162,8 @@ pub fn missing<'a>(
     Ok(targets.iter().filter(is_missing).map(|(name, _)| name).collect())
 }
 
-/// True when rows that were read with one structure have the same meaning with the other; options and counters are
-/// ignored.
+/// True when rows that were read with one table definition have the same meaning with the other; options and counters
+/// are ignored.
 pub fn same_rows(a: &Table, b: &Table) -> bool {
     a.columns == b.columns && a.indexes == b.indexes && a.foreign_keys == b.foreign_keys && a.charset == b.charset
 }

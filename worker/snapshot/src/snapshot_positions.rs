@@ -15,7 +15,7 @@ use super::{ChunkKey, Order, bound::Bound, is_coupled, table_filter::TableFilter
 /// The part of a source table that is in the target.
 #[derive(Debug)]
 pub struct CopiedChunks<'a, P> {
-    pub structure: &'a Table,
+    pub table_def: &'a Table,
     /// Ascending, each with its upper bound (the last has none) and the position at which it was read.
     pub chunks: Vec<(Option<Bound>, P)>,
 }
@@ -31,7 +31,7 @@ pub struct PartiallyCopied {
 
 /// Rows were read at several snapshot positions, and the target has no key with which they could be corrected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the target has no key without NULL by which rows of several snapshot positions can be put right")]
+#[error("the target has no key without NULL by which rows of several snapshot positions can be reconciled")]
 pub struct NoKey;
 
 /// Whether a target table can identify the rows of a source table.
@@ -57,7 +57,7 @@ fn row_identity(source: &Table, target: &Table) -> RowIdentity {
 /// written twice.
 fn row_identity_of_all<P>(tables: &[CopiedChunks<'_, P>], target: &Table) -> RowIdentity {
     let copied = tables.iter().filter(|table| !table.chunks.is_empty());
-    let mut each = copied.map(|table| row_identity(table.structure, target));
+    let mut each = copied.map(|table| row_identity(table.table_def, target));
     match each.next() {
         Some(first) if each.all(|other| other == first) => first,
         Some(_) | None => RowIdentity::Some,
@@ -123,7 +123,8 @@ pub fn are_replayed(source: &Table, target: &Table) -> bool {
     }
 }
 
-/// True when the tables' rows were read at several snapshot positions: then [`filters`] needs the target's structure.
+/// True when the tables' rows were read at several snapshot positions: then [`filters`] needs the target's table
+/// definition.
 pub fn are_several<P: Ord>(tables: &[CopiedChunks<'_, P>]) -> bool {
     let mut positions = tables.iter().flat_map(|table| &table.chunks).map(|(_, position)| position);
     positions.next().is_some_and(|first| positions.any(|other| other != first))
@@ -156,9 +157,9 @@ pub fn filters<P: Clone + Ord>(
         }
     }
     let alone = |table: CopiedChunks<'_, P>| {
-        let is_tied = is_tied(table.structure, target, checks_parents);
-        match TableFilter::new(table.structure, is_tied, table.chunks) {
-            Some(TableFilter::Safe { .. }) if row_identity(table.structure, target) != RowIdentity::All => Err(NoKey),
+        let is_tied = is_tied(table.table_def, target, checks_parents);
+        match TableFilter::new(table.table_def, is_tied, table.chunks) {
+            Some(TableFilter::Safe { .. }) if row_identity(table.table_def, target) != RowIdentity::All => Err(NoKey),
             filter => Ok(filter),
         }
     };
@@ -181,7 +182,7 @@ mod tests {
     const NUMBERED: &str = "CREATE TABLE t (pk BIGINT AUTO_INCREMENT PRIMARY KEY, id INT, v INT)";
 
     fn table(sql: &str) -> Table {
-        parse_create(sql, SqlMode::default()).expect("a structure").2
+        parse_create(sql, SqlMode::default()).expect("a definition").2
     }
 
     /// What becomes of shards of `source`, each with chunks of these positions.
@@ -190,7 +191,7 @@ mod tests {
         let copied = shards.iter().map(|positions| {
             let bounds = (1..).map(|n| Some(Bound::of_integer(n * 10))).take(positions.len().saturating_sub(1));
             let chunks = bounds.chain([None]).zip(positions.iter().copied()).collect();
-            CopiedChunks { structure: &source, chunks }
+            CopiedChunks { table_def: &source, chunks }
         });
         let found = match filters(&table(target), true, copied.collect()) {
             Ok(found) => found,
@@ -231,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_that_nothing_tells_apart_are_each_tables_own() {
+    fn indistinguishable_rows_are_each_tables_own() {
         assert_eq!(of(BAG, BAG, &[&[5], &[9]]), "at 5, at 9", "in safe mode they would come twice");
         assert_eq!(of(BY_ID, BAG, &[&[5, 6], &[9]]), "by [5, 6], at 9");
     }
@@ -278,7 +279,7 @@ mod tests {
     fn shards_of_which_only_some_write_the_targets_key_are_refused() {
         let (with, without) = (table(NUMBERED), table(BAG));
         let copied =
-            [(&with, 5), (&without, 9)].map(|(structure, at)| CopiedChunks { structure, chunks: vec![(None, at)] });
+            [(&with, 5), (&without, 9)].map(|(table_def, at)| CopiedChunks { table_def, chunks: vec![(None, at)] });
         assert_eq!(filters(&with, true, copied.into()).err(), Some(NoKey));
     }
 

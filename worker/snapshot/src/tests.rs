@@ -43,13 +43,13 @@ fn holds(chunk: &Chunk, key: i128) -> bool {
 }
 
 fn copy(sql: &str) -> Copy {
-    let structure = table(sql);
+    let table_def = table(sql);
     let name = TableName::new("src", "t");
     Copy::build(&Spec {
         source: &name,
-        source_structure: &structure,
+        source_table_def: &table_def,
         target: &name,
-        target_structure: &structure,
+        target_table_def: &table_def,
         extracted: &[],
         dialect: Dialect::MySql,
         parent_keys: false,
@@ -95,10 +95,10 @@ fn texts_of_questions_and_chunks() {
     expect!["SELECT `id`,`v`,`id` FROM `src`.`t` WHERE `id`>5 AND `id`<=9 AND (v > 1 OR v IS NULL) ORDER BY `id`"]
         .assert_eq(&text(copy_by_id.select(&chunk, Some("v > 1 OR v IS NULL"), true)));
     expect!["SELECT `id`,`v`,`id` FROM `src`.`t`"].assert_eq(&text(copy_by_id.select(&Chunk::ALL, None, false)));
-    let structure = table("CREATE TABLE t (a INT, b DATE, PRIMARY KEY (b, a))");
-    let key = ChunkKey::of(&structure).expect("key");
+    let table_def = table("CREATE TABLE t (a INT, b DATE, PRIMARY KEY (b, a))");
+    let key = ChunkKey::of(&table_def).expect("key");
     let name = TableName::new("src", "t");
-    let mut probes = Probes::new(&name, &structure, &key, None, 100);
+    let mut probes = Probes::new(&name, &table_def, &key, None, 100);
     expect!["SELECT `b`,`a` FROM `src`.`t` ORDER BY `b`,`a` LIMIT 1 OFFSET 99"]
         .assert_eq(&text(probes.question().expect("question")));
     probes.answer(Some(&[Some(b"2024-01-02"), Some(b"7")])).expect("answer");
@@ -110,21 +110,21 @@ fn texts_of_questions_and_chunks() {
     probes.answer(Some(&[Some(b"2024-05-01"), Some(b"1")])).expect("answer");
     assert_eq!(probes.question(), None);
     assert_eq!(probes.finish().len(), 3);
-    let structure = table(BY_ID);
-    let key = ChunkKey::of(&structure).expect("key");
-    expect!["SELECT MIN(`id`),MAX(`id`) FROM `src`.`t`"].assert_eq(&text(select::min_max(&name, &structure, &key)));
+    let table_def = table(BY_ID);
+    let key = ChunkKey::of(&table_def).expect("key");
+    expect!["SELECT MIN(`id`),MAX(`id`) FROM `src`.`t`"].assert_eq(&text(select::min_max(&name, &table_def, &key)));
     expect!["SELECT MIN(`id`),MAX(`id`) FROM `src`.`t` WHERE `id`>=-3 AND `id`<=9"]
-        .assert_eq(&text(select::min_max_in(&name, &structure, &key, -3, 9)));
+        .assert_eq(&text(select::min_max_in(&name, &table_def, &key, -3, 9)));
     expect!["EXPLAIN FORMAT=TRADITIONAL SELECT `id` FROM `src`.`t` USE INDEX (`PRIMARY`) WHERE `id`>=-3 AND `id`<=9"]
-        .assert_eq(&text(select::expected_rows(&name, &structure, &key, -3, 9)));
+        .assert_eq(&text(select::expected_rows(&name, &table_def, &key, -3, 9)));
 }
 
 #[test]
 fn members_are_asked_for_and_compared_by_number() {
-    let structure = table("CREATE TABLE t (e ENUM('b','a') PRIMARY KEY)");
-    let key = ChunkKey::of(&structure).expect("key");
+    let table_def = table("CREATE TABLE t (e ENUM('b','a') PRIMARY KEY)");
+    let key = ChunkKey::of(&table_def).expect("key");
     let name = TableName::new("src", "t");
-    let mut probes = Probes::new(&name, &structure, &key, None, 1);
+    let mut probes = Probes::new(&name, &table_def, &key, None, 1);
     probes.answer(Some(&[Some(b"1")])).expect("answer");
     expect!["SELECT `e`+0 FROM `src`.`t` WHERE `e`>1 ORDER BY `e` LIMIT 1 OFFSET 0"]
         .assert_eq(&text(probes.question().expect("question")));
@@ -221,10 +221,10 @@ fn unsigned_and_byte_keys_have_their_own_order() {
 proptest! {
     #[test]
     fn probed_chunks_hold_every_key_exactly_once(keys in proptest::collection::btree_set(-50i64..50, 0..40), n in 1u64..9) {
-        let structure = table(BY_ID);
-        let key = ChunkKey::of(&structure).expect("key");
+        let table_def = table(BY_ID);
+        let key = ChunkKey::of(&table_def).expect("key");
         let name = TableName::new("src", "t");
-        let mut probes = Probes::new(&name, &structure, &key, None, n);
+        let mut probes = Probes::new(&name, &table_def, &key, None, n);
         let mut after: Option<i64> = None;
         while let Some(question) = probes.question() {
             // The model of the server: it answers what the text asks for.
@@ -351,8 +351,8 @@ proptest! {
         }
         let at = |chunk: &Chunk| read.iter().find(|(_, other)| *other == chunk).map_or(0, |(at, _)| *at);
         let map = chunks.iter().map(|chunk| (chunk.upper.clone(), at(chunk))).collect();
-        let structure = table("CREATE TABLE t (id BIGINT PRIMARY KEY, v INT, UNIQUE (v))");
-        let test = TableFilter::new(&structure, false, map).expect("chunks");
+        let table_def = table("CREATE TABLE t (id BIGINT PRIMARY KEY, v INT, UNIQUE (v))");
+        let test = TableFilter::new(&table_def, false, map).expect("chunks");
         for (index, (before, after)) in changes.iter().enumerate() {
             let row = |row: &Option<(i64, i64)>| row.map(|(id, v)| [int(id), int(v)]);
             let (old, new) = (row(before), row(after));

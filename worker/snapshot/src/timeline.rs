@@ -13,7 +13,7 @@ use dm_model::{
 
 /// The order cannot be determined: there are two servers and no GTIDs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("positions of different servers have no order, and their GTIDs do not tell it")]
+#[error("positions of different servers have no order, and their GTIDs do not determine one")]
 pub struct Unordered;
 
 /// Everything that a snapshot of a source contains.

@@ -123,14 +123,14 @@ pub(crate) const LOST_COMMITS: Series = counted(
 pub(crate) const COUNTED: &[Series] = &[
     counted(
         "dumpling_exit_with_error_count",
-        "runs of the full copy that trouble with the source has ended",
+        "runs of the full copy that failed with a source error",
         SeriesKind::Counter,
         &["task", "source_id", "resumable_err"],
         EXITS,
     ),
     counted(
         "loader_exit_with_error_count",
-        "runs of the full copy that trouble with the target has ended",
+        "runs of the full copy that failed with a target error",
         SeriesKind::Counter,
         &["task", "source_id", "resumable_err"],
         EXITS,
@@ -139,7 +139,7 @@ pub(crate) const COUNTED: &[Series] = &[
     counted("syncer_binlog_event_size", "bytes of a binlog event", SIZES, TWS, PLAIN),
     counted(
         "syncer_binlog_transform_cost",
-        "time to make statements of an event, or to execute them",
+        "time to generate statements from an event, or to execute them",
         TIMES,
         &["stage", "task", "worker", "source_id"],
         &[
@@ -151,7 +151,7 @@ pub(crate) const COUNTED: &[Series] = &[
             &["gen-query"],
         ],
     ),
-    counted("syncer_conflict_detect_duration", "not told apart here: part of dispatch", TIMES, TS, PLAIN),
+    counted("syncer_conflict_detect_duration", "not measured separately: part of dispatch", TIMES, TS, PLAIN),
     counted(
         "syncer_add_job_duration",
         "time that rows wait for an applier",
@@ -191,7 +191,7 @@ pub(crate) const COUNTED: &[Series] = &[
         PLAIN,
     ),
     counted("syncer_txn_duration_time", "time of a target transaction, retries included", TIMES, TWS, PLAIN),
-    counted("syncer_query_duration_time", "time of a question about a structure", TIMES, TWS, PLAIN),
+    counted("syncer_query_duration_time", "duration of a table definition lookup", TIMES, TWS, PLAIN),
     counted(
         "syncer_stmt_duration_time",
         "time of a part of a target transaction",
@@ -243,7 +243,7 @@ pub(crate) const COUNTED: &[Series] = &[
     counted("syncer_read_bytes_total", "bytes of binlog read", SeriesKind::Counter, TSW, PLAIN),
     of_tools(counted(
         "dumpling_dump_error_count",
-        "runs of the full copy that trouble with the source has ended",
+        "runs of the full copy that failed with a source error",
         SeriesKind::Counter,
         TS,
         PLAIN,

@@ -12,7 +12,7 @@ use crate::{
         MetricValue,
         series::{NameOrigin, Series, SeriesKind, TS, TSW},
     },
-    status::{AwayState, LoadView, StatusView, SyncView},
+    status::{DetachedState, LoadView, StatusView, SyncView},
 };
 
 /// Values of the labels beside `task`, `source_id` and `worker`, and the value.
@@ -59,8 +59,8 @@ fn of_copy(view: &StatusView, read: fn(&LoadView) -> Samples<f64>) -> Samples<f6
     view.load().map_or_else(Vec::new, read)
 }
 
-fn by_state(value: impl Fn(AwayState) -> f64) -> Samples<f64> {
-    AwayState::ALL.map(|state| (vec![format!("{state:?}")], value(state))).into()
+fn by_state(value: impl Fn(DetachedState) -> f64) -> Samples<f64> {
+    DetachedState::ALL.map(|state| (vec![format!("{state:?}")], value(state))).into()
 }
 
 fn states<const N: usize>(values: [(&[&str], u64); N]) -> Samples<f64> {
@@ -121,7 +121,7 @@ pub(super) const READ: &[ReadSeries] = &[
     }),
     view(
         "syncer_replication_lag_gauge",
-        "seconds since the newest moment up to which all changes are in the target",
+        "seconds since the latest timestamp up to which all changes are in the target",
         TSW,
         // no sample while the lag is not known: 0 would look like good news
         |view, now| lag_seconds(view, now).map_or_else(Vec::new, one),
@@ -130,7 +130,7 @@ pub(super) const READ: &[ReadSeries] = &[
         one(view.sync().map_or(-1.0, |sync| sync.remaining_seconds.map_or(-1.0, |seconds| seconds as f64)))
     }),
     view("syncer_shard_lock_resolving", "1 while waiting for a shard DDL", TS, |view, _| {
-        one(f64::from(u8::from(view.away(AwayState::WaitingForLock).next().is_some())))
+        one(f64::from(u8::from(view.detached(DetachedState::WaitingForLock).next().is_some())))
     }),
     view(
         "syncer_unsynced_table_number",
@@ -143,17 +143,17 @@ pub(super) const READ: &[ReadSeries] = &[
     ),
     // ours
     view(
-        "syncer_away_tables",
+        "syncer_detached_tables",
         "tables that are not replicated with the others",
         &["task", "source_id", "state"],
-        |view, _| by_state(|state| view.away(state).count() as f64),
+        |view, _| by_state(|state| view.detached(state).count() as f64),
     ),
     view(
-        "syncer_away_seconds",
-        "how long the oldest of these tables is away",
+        "syncer_detached_seconds",
+        "how long the oldest of these tables is detached",
         &["task", "source_id", "state"],
         |view, now| {
-            by_state(|state| view.away(state).map(|table| now.0 - table.since.0).fold(0, i64::max) as f64 / 1_000.0)
+            by_state(|state| view.detached(state).map(|table| now.0 - table.since.0).fold(0, i64::max) as f64 / 1_000.0)
         },
     ),
     view("loader_progress", "share of the full copy that is done, 0 to 1", TSW, |view, _| {

@@ -13,7 +13,7 @@ pub enum Pause {
     Operator,
     Error {
         report: Report,
-        /// When the subtask is tried again by itself; `None`: a person has to act.
+        /// When the subtask is retried automatically; `None`: a person has to act.
         resumes_at: Option<UnixMillis>,
     },
 }
@@ -82,15 +82,15 @@ pub struct SyncView {
     pub prepared: Vec<String>,
     /// DDLs that the target executes now, with how long they have run and how to end them.
     pub running_ddls: Vec<String>,
-    pub away: Vec<AwayTable>,
+    pub detached: Vec<DetachedTable>,
 }
 
 /// A source table that the main stream does not replicate at present.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AwayTable {
+pub struct DetachedTable {
     pub table: TableName,
     pub target: TableName,
-    pub state: AwayState,
+    pub state: DetachedState,
     pub reason: String,
     pub since: UnixMillis,
     /// The table needs the source's binlog from here on.
@@ -105,9 +105,9 @@ pub struct AwayTable {
 
 /// In the order in which they are shown: the first two do not end without an operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum AwayState {
+pub enum DetachedState {
     /// It waits for `table copy`.
-    SetAside,
+    NeedsCopy,
     /// It waits for `table resume` or `table copy`.
     Suspended,
     WaitingForLock,
@@ -117,9 +117,9 @@ pub enum AwayState {
     CatchingUp,
 }
 
-impl AwayState {
+impl DetachedState {
     pub const ALL: [Self; 6] =
-        [Self::SetAside, Self::Suspended, Self::WaitingForLock, Self::WaitingForDdl, Self::Copying, Self::CatchingUp];
+        [Self::NeedsCopy, Self::Suspended, Self::WaitingForLock, Self::WaitingForDdl, Self::Copying, Self::CatchingUp];
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -210,7 +210,7 @@ impl StatusView {
     pub(super) fn inherit(&mut self, former: &Former, now: UnixMillis) {
         self.unit = Some(former.unit);
         if former.unit == UnitKind::Load {
-            // Scripts expect the field. The figures are in the target, which a paused subtask does not read.
+            // Scripts expect the field. The measurements are in the target, which a paused subtask does not read.
             self.unit_view = UnitView::Load(LoadView::default());
         }
         if former.unit == UnitKind::Sync && !former.location.is_empty() {
@@ -234,22 +234,22 @@ impl StatusView {
         }
     }
 
-    /// The tables that are away in this state.
-    pub fn away(&self, state: AwayState) -> impl Iterator<Item = &AwayTable> {
-        self.sync().into_iter().flat_map(|sync| &sync.away).filter(move |table| table.state == state)
+    /// The tables that are detached in this state.
+    pub fn detached(&self, state: DetachedState) -> impl Iterator<Item = &DetachedTable> {
+        self.sync().into_iter().flat_map(|sync| &sync.detached).filter(move |table| table.state == state)
     }
 
     /// The tables that wait for a shard-DDL lock, by their target.
-    pub fn waiting_by_target(&self) -> BTreeMap<&TableName, Vec<&AwayTable>> {
+    pub fn waiting_by_target(&self) -> BTreeMap<&TableName, Vec<&DetachedTable>> {
         let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for table in self.away(AwayState::WaitingForLock).filter(|table| !table.is_held_back) {
+        for table in self.detached(DetachedState::WaitingForLock).filter(|table| !table.is_held_back) {
             groups.entry(&table.target).or_default().push(table);
         }
         groups
     }
 
-    /// The replication lag in milliseconds: the time since the newest moment up to which all changes are in the target.
-    /// `None` while that is not known. It also grows while the subtask is blocked, paused, or hangs.
+    /// The replication lag in milliseconds: the time since the latest timestamp up to which all changes are in the
+    /// target. `None` while that is not known. It also grows while the subtask is blocked, paused, or hangs.
     pub fn lag_ms(&self, now: UnixMillis) -> Option<u64> {
         self.sync()?;
         let until = self.progress.applied_until?;

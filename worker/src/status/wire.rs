@@ -1,6 +1,6 @@
 //! The status as a message, field by field as DM's `query-status` has it (spec 17). Pure.
 
-mod away;
+mod detached;
 
 use dm_model::{Location, Stage, SubtaskId, UnixMillis};
 use dm_proto::{
@@ -141,7 +141,7 @@ fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
     let unknown = |n: Option<u64>| n.map_or(-1, to_i64);
     // nobody asks the source any more
     let is_asked = view.source_error.is_none();
-    let groups = away::groups(view);
+    let groups = detached::groups(view);
     pb::SyncStatus {
         // DM has the event counters as deprecated copies of the row counters
         total_events: to_i64(sync.total_rows),
@@ -155,7 +155,7 @@ fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
         unresolved_groups: groups,
         block_ddl_owner: String::new(),
         conflict_msg: String::new(),
-        synced: moves && is_asked && sync.is_synced && sync.away.is_empty(),
+        synced: moves && is_asked && sync.is_synced && sync.detached.is_empty(),
         binlog_type: "remote".to_owned(),
         seconds_behind_master: unknown(view.lag_ms(now).map(|lag_ms| lag_ms / 1_000)),
         total_rows: to_i64(sync.total_rows),
@@ -174,8 +174,8 @@ fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
         safe_mode: sync.safe_mode,
         diverged_rows: to_i64(view.n_rows_diverged),
         prepared_transactions: sync.prepared.clone(),
-        away_tables: away::tables(&sync.away),
-        away_table_count: to_i64(sync.away.len() as u64),
+        detached_tables: detached::tables(&sync.detached),
+        detached_table_count: to_i64(sync.detached.len() as u64),
         // the leader fills it in
         pending_table_commands: 0,
     }

@@ -32,7 +32,7 @@ pub enum SupervisorStep {
     /// It must run and does not.
     Start(SubtaskId),
     /// It runs under the right epoch, but it was told an older desired state or other operators.
-    Tell(SubtaskId),
+    Notify(SubtaskId),
     /// It belongs to this worker no longer: it finishes its transactions in flight and ends. If it is wanted under a
     /// new epoch, a later plan has `Start` once it has ended.
     End(SubtaskId),
@@ -52,7 +52,7 @@ pub fn plan(have: &BTreeMap<SubtaskId, Have>, want: &BTreeMap<SubtaskId, Want>) 
         match have.get(id) {
             None => rest.push(SupervisorStep::Start(id.clone())),
             Some(have) if !have.ending && have.epoch == want.epoch && is_news(have, want) => {
-                rest.push(SupervisorStep::Tell(id.clone()));
+                rest.push(SupervisorStep::Notify(id.clone()));
             }
             // it is ending already, or the instruction is old, or it was told before
             Some(_) => {}
@@ -89,7 +89,7 @@ mod tests {
         let one = |have: Have, want: Want| plan(&[(id(1), have)].into(), &[(id(1), want)].into());
         for operators in [vec![], vec![7, 9]] {
             let want = |epoch, revision| Want { operators: operators.clone(), ..want(epoch, revision) };
-            assert_eq!(one(have(5, 1, false), want(5, 1)), [SupervisorStep::Tell(id(1))]);
+            assert_eq!(one(have(5, 1, false), want(5, 1)), [SupervisorStep::Notify(id(1))]);
             assert_eq!(one(have(5, 2, false), want(5, 1)), [], "an older assignment has older operators");
             assert_eq!(one(have(5, 1, true), want(5, 1)), []);
         }
@@ -111,7 +111,7 @@ mod tests {
         assert_eq!(one(Some((5, 1, false)), None), [SupervisorStep::End(id(1))]);
         assert_eq!(one(Some((5, 1, true)), None), []);
         assert_eq!(one(Some((5, 1, false)), Some((5, 1))), []);
-        assert_eq!(one(Some((5, 1, false)), Some((5, 2))), [SupervisorStep::Tell(id(1))]);
+        assert_eq!(one(Some((5, 1, false)), Some((5, 2))), [SupervisorStep::Notify(id(1))]);
         assert_eq!(one(Some((5, 2, false)), Some((5, 1))), [], "an older assignment changes nothing");
         assert_eq!(
             one(Some((5, 1, false)), Some((6, 1))),
@@ -133,7 +133,7 @@ mod tests {
                         let want = &want[&id];
                         have.insert(id, self::have(want.epoch.0, want.revision, false));
                     }
-                    SupervisorStep::Tell(id) => have.get_mut(&id).unwrap().revision = want[&id].revision,
+                    SupervisorStep::Notify(id) => have.get_mut(&id).unwrap().revision = want[&id].revision,
                     SupervisorStep::End(id) => {
                         have.remove(&id);
                     }

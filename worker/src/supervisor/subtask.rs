@@ -43,7 +43,7 @@ pub struct Mailbox {
 
 impl Mailbox {
     /// There is a newer desired state under the same epoch.
-    pub fn tell(&self, assignment: Assignment) {
+    pub fn notify(&self, assignment: Assignment) {
         self.desired.send_replace(assignment);
     }
 
@@ -354,7 +354,7 @@ async fn drain(stop: &Stop, units: &mut (impl Future<Output = UnitEnd> + Unpin))
         () = sleep(DRAIN_LIMIT) => warn!(limit = ?DRAIN_LIMIT, "the units do not end, cutting them off"),
         () = stop.kill.cancelled() => {}
     }
-    let was_told = stop.kill.is_cancelled();
+    let was_notified = stop.kill.is_cancelled();
     stop.kill.cancel();
-    (units.await, !was_told)
+    (units.await, !was_notified)
 }

@@ -1,7 +1,7 @@
-//! Stores the default charsets of the source's schemas beside the structures of its tables, under an empty table name.
+//! Stores the default charsets of the source's schemas beside the definitions of its tables, under an empty table name.
 //!
-//! A CREATE TABLE in the binlog may name no charset. The source only tells today's default, which a later ALTER DATABASE
-//! may have changed; rows would then be decoded with the wrong charset.
+//! A CREATE TABLE in the binlog may name no charset. The source only tells the current default, which a later ALTER
+//! DATABASE may have changed; rows would then be decoded with the wrong charset.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use dm_fence::SequenceNumber;
 use dm_model::{TableName, name::quote_identifier};
 use dm_mysql::fence::{
     SqlWrite,
-    structure::{self, StructureRow},
+    table_def::{self, TableDefRow},
 };
 
 use super::{ownership::Ownership, source::charsets};
@@ -27,7 +27,7 @@ pub(super) async fn put_all(
     let now: BTreeMap<_, _> = now?.schemas.into_iter().collect();
     let schemas =
         ownership.source.charsets.schemas.iter().filter(|(name, _)| ownership.rules.block_allow.allows_schema(name));
-    let rows = schemas.map(|(name, defaults)| StructureRow {
+    let rows = schemas.map(|(name, defaults)| TableDefRow {
         existence: dm_fence::Existence::Exists,
         table: TableName::new(name.as_str(), ""),
         from_sequence_number,
@@ -38,7 +38,7 @@ pub(super) async fn put_all(
         },
         copied: None,
     });
-    Ok(rows.map(|row| structure::put(&ownership.target, &row)).collect())
+    Ok(rows.map(|row| table_def::put(&ownership.target, &row)).collect())
 }
 
 pub(super) fn to_create_sql(schema: &str, defaults: &Table) -> String {

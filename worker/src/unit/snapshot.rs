@@ -35,7 +35,7 @@ use dm_model::{
 };
 use dm_mysql::{
     Purpose,
-    fence::{chunk, outcome::OWNERSHIP_ENDED, structure, table_stream, task_fact},
+    fence::{chunk, outcome::OWNERSHIP_ENDED, table_def, table_stream, task_fact},
 };
 use dm_snapshot::{
     ledger::{CorruptPlan, Ledger},
@@ -88,7 +88,7 @@ struct SnapshotRun<'a> {
     options: CopyOptions,
     ledger: Arc<Mutex<Ledger>>,
     estimated: Arc<Mutex<Estimated>>,
-    /// The structures of the planned tables.
+    /// The definitions of the planned tables.
     known: BTreeMap<TableName, PlannedTable>,
     /// Tables that have changed in the source while they were read.
     changed: BTreeSet<TableName>,
@@ -96,10 +96,11 @@ struct SnapshotRun<'a> {
     n_shrinks: u32,
     rows: Vec<ProgressRow>,
     is_doubtful: bool,
-    /// Replication was started at another place since. So the copy does not tell which changes from there on are in it.
+    /// Replication was started at another position since. So the copy does not tell which changes from there on are in
+    /// it.
     is_left: bool,
     /// Some tables are behind the main stream, perhaps before the snapshot positions.
-    has_away_tables: bool,
+    has_detached_tables: bool,
 }
 
 /// The server's estimates of what there is to copy, and the position of the view.
@@ -131,7 +132,7 @@ impl<'a> SnapshotRun<'a> {
             rows: ownership.takeover.taken.rows.clone(),
             is_doubtful: false,
             is_left: false,
-            has_away_tables: false,
+            has_detached_tables: false,
         })
     }
 
@@ -184,9 +185,9 @@ impl<'a> SnapshotRun<'a> {
         let target = &self.ownership.target;
         let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
         let chunks = chunk::load(&mut conn, target).await?;
-        let stored = structure::load(&mut conn, target).await?;
+        let stored = table_def::load(&mut conn, target).await?;
         let facts = task_fact::load(&mut conn, target).await?;
-        self.has_away_tables = !table_stream::is_empty(&mut conn, target).await?;
+        self.has_detached_tables = !table_stream::is_empty(&mut conn, target).await?;
         Box::pin(self.discard_dm_load(&mut conn)).await?;
         // If the connection does not close, the server ends it.
         let _ = conn.disconnect().await;
@@ -251,15 +252,15 @@ impl<'a> SnapshotRun<'a> {
             end: &resume.location.position,
             gtid: None,
         };
-        // A table that is away now has left its stream after the copy was left.
-        let is_passed = !is_fresh && (self.is_left || !self.has_away_tables) && timeline.is_passed(&next);
+        // A table that is detached now has left its stream after the copy was left.
+        let is_passed = !is_fresh && (self.is_left || !self.has_detached_tables) && timeline.is_passed(&next);
         let filters = if is_passed { Vec::new() } else { self.filters(&timeline).await? };
         let view = CopyMeter::default().view(0, &locked(&self.ledger).counts(), &BTreeMap::new(), location.clone());
         self.show(view);
         if self.is_doubtful {
             // The applier's progress row may have a newer version than we counted; a takeover reads it.
             let report =
-                Report::new(OWNERSHIP_ENDED, Retry::Backoff, "the copy is complete; its appliers are read anew");
+                Report::new(OWNERSHIP_ENDED, Retry::Backoff, "the copy is complete; its appliers are read again");
             return Err(EarlyEnd::TakeOverAgain(report));
         }
         info!(%location, n_filters = filters.len(), "full copy complete");
@@ -280,10 +281,10 @@ impl<'a> SnapshotRun<'a> {
         for (target, shards) in shards {
             let mut copied = Vec::with_capacity(shards.len());
             for table in &shards {
-                let Some(PlannedTable { structure, .. }) = self.known.get(table) else {
+                let Some(PlannedTable { table_def, .. }) = self.known.get(table) else {
                     return Err(CorruptPlan { table: table.clone() }.into());
                 };
-                copied.push(CopiedChunks { structure, chunks: ledger.copied(table, timeline)? });
+                copied.push(CopiedChunks { table_def, chunks: ledger.copied(table, timeline)? });
             }
             let there = if snapshot_positions::are_several(&copied) {
                 // Keys that only the target has count, too.
@@ -291,11 +292,11 @@ impl<'a> SnapshotRun<'a> {
                     Some(to) => to,
                     to @ None => to.insert(self.target_conn().await?),
                 };
-                target::structure(to, &target).await?
+                target::table_def(to, &target).await?
             } else {
                 None
             };
-            let Some(there) = there.as_ref().or_else(|| copied.first().map(|table| table.structure)) else { continue };
+            let Some(there) = there.as_ref().or_else(|| copied.first().map(|table| table.table_def)) else { continue };
             let found = snapshot_positions::filters(there, checks_foreign_keys(&self.ownership.config), copied)
                 .map_err(|source| Error::Apart { target: target.clone(), source })?;
             filters.extend(shards.into_iter().zip(found).filter_map(|(table, filter)| Some((table, filter?))));
@@ -325,7 +326,7 @@ impl<'a> SnapshotRun<'a> {
         }
     }
 
-    /// A connection that reads the target's structures and creates tables.
+    /// A connection that reads the target's definitions and creates tables.
     async fn target_conn(&self) -> Result<Conn, Error> {
         Ok(self.ownership.target.connector().for_purpose(Purpose::TargetWrite).connect().await?)
     }

@@ -1,7 +1,7 @@
 //! Replication: from the source's binlog to the appliers of the target.
 //!
 //! This is the shell around `dm_replication::engine::Engine`. [`start`] finds the start location, [`applier`] executes
-//! transactions, [`structures`] reads the structures of tables, and [`driver`] is the event loop of one stream.
+//! transactions, [`table_defs`] reads the definitions of tables, and [`driver`] is the event loop of one stream.
 //! [`streams`] runs the main stream and those of tables that are behind. No rule about
 //! rows, tables, DDL or positions is decided here.
 
@@ -15,8 +15,8 @@ mod sharing;
 mod start;
 mod status;
 mod streams;
-mod structures;
 mod table_copy;
+mod table_defs;
 mod table_list;
 mod trailing_copy;
 

@@ -22,7 +22,7 @@ pub trait Snapshots: Send + Sync {
     /// Whether the task's `where` leaves rows out.
     fn has_condition(&self, ownership: &Ownership) -> bool;
 
-    /// Fails if the snapshot may have other structures than these.
+    /// Fails if the snapshot may have other table definitions than these.
     fn open(
         &self,
         ownership: Arc<Ownership>,
@@ -34,7 +34,7 @@ pub trait Snapshots: Send + Sync {
 pub trait TableSnapshot: Send {
     fn position(&self) -> SnapshotPosition;
 
-    /// The target's structure. Its schema and the table are created if they are missing.
+    /// The target's definition. Its schema and the table are created if they are missing.
     fn ensure_target<'a>(
         &'a mut self,
         table: &'a TableName,

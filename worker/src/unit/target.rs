@@ -16,7 +16,7 @@ const ROWS_GONE: Code = Code::new(
     Scope::Downstream,
     Level::High,
     "Rows of `dm_applier_progress` were deleted, and nothing else says what of the source is in the target: restore them, or make \
-     source and target equal and start anew with `start-task --remove-meta`.",
+     source and target equal and start over with `start-task --remove-meta`.",
 );
 
 /// An applier whose progress row is missing although others have theirs. Rows are created together and never deleted by
@@ -33,7 +33,7 @@ pub(super) fn no_appliers() -> Report {
     Report::new(
         ROWS_GONE,
         Retry::Never,
-        "no progress row says what was replicated, but structures of replicated tables are stored",
+        "no progress row says what was replicated, but definitions of replicated tables are stored",
     )
 }
 
@@ -63,14 +63,14 @@ impl Coded for CannotRollBack {
             Class::LoadUnit,
             Scope::Downstream,
             Level::High,
-            "Make the target table with a transactional engine (ALTER TABLE … ENGINE=InnoDB), then resume the task.",
+            "Convert the target table to a transactional engine (ALTER TABLE … ENGINE=InnoDB), then resume the task.",
         )
     }
 }
 
 /// Refuses a target table that cannot roll back.
-pub(super) fn refuse_engine(target: &TableName, structure: &Table) -> Result<(), CannotRollBack> {
-    match structure.engine.clone().filter(|engine| is_not_transactional(engine)) {
+pub(super) fn refuse_engine(target: &TableName, table_def: &Table) -> Result<(), CannotRollBack> {
+    match table_def.engine.clone().filter(|engine| is_not_transactional(engine)) {
         Some(engine) => Err(CannotRollBack { target: target.clone(), engine }),
         None => Ok(()),
     }

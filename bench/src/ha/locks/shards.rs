@@ -27,27 +27,27 @@ pub(super) struct Shards {
 }
 
 /// Ten columns. The last one is named after the round.
-fn structure(round: usize) -> Result<Table> {
+fn table_def(round: usize) -> Result<Table> {
     let columns: String = (0..8).map(|n| format!("value_{n} BIGINT, ")).collect();
     Ok(parse_create(&format!("CREATE TABLE t (id INT PRIMARY KEY, {columns}c{round} INT)"), SqlMode::default())?.2)
 }
 
 impl Shards {
     pub(super) fn new(client: LockClient, assigned: Assignment, n_tables: usize, n_targets: usize) -> Result<Self> {
-        let ((id, assigned), first) = (assignment::parse(assigned)?, structure(0)?);
+        let ((id, assigned), first) = (assignment::parse(assigned)?, table_def(0)?);
         let member = |n: usize| Member {
             table: TableName::new("shop", format!("orders_{n:04}")),
             target: TableName::new("merged", format!("orders_{:04}", n % n_targets)),
-            structure: Some(first.hash()),
+            table_def: Some(first.hash()),
             state: MemberState::Active,
         };
         let members = (0..n_tables).map(member).collect();
-        let report = ShardReport { members, structures: [(first.hash(), first)].into(), ..ShardReport::default() };
+        let report = ShardReport { members, table_defs: [(first.hash(), first)].into(), ..ShardReport::default() };
         Ok(Self { client, id, epoch: assigned.epoch, report: Arc::new(report) })
     }
 
     pub(super) fn rename(&mut self, round: usize, tables: Range<usize>) -> Result<()> {
-        let (report, after) = (Arc::make_mut(&mut self.report), structure(round + 1)?);
+        let (report, after) = (Arc::make_mut(&mut self.report), table_def(round + 1)?);
         for member in &mut report.members[tables] {
             member.state = MemberState::Waiting(Announcement {
                 number: round as u64 + 1,
@@ -58,7 +58,7 @@ impl Shards {
                 positions: Vec::new(),
             });
         }
-        report.structures.insert(after.hash(), after);
+        report.table_defs.insert(after.hash(), after);
         Ok(())
     }
 
@@ -94,7 +94,7 @@ impl Shards {
             if let (MemberState::Waiting(ddl), Some(Verdict::Skip { .. })) =
                 (&member.state, verdicts.get(&member.table))
             {
-                member.structure = Some(ddl.after.clone());
+                member.table_def = Some(ddl.after.clone());
                 member.state = MemberState::Active;
             }
         }

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 use dm_tests::Server;
 use mysql_async::{Conn, Row, prelude::Queryable};
 
-use super::run::Place;
+use super::run::Environment;
 use crate::ratios::data::ROWS_PER_TRANSACTION;
 
 /// How transactions may run beside each other.
@@ -61,13 +61,13 @@ impl Threads {
     }
 }
 
-/// Where a source's log begins: the folders are made so.
+/// Where a source's binlog begins: the folders are made so.
 pub const FIRST_BINLOG: &str = "mysql-bin.000001";
 /// Longest try of one setting.
 const TRY: Duration = Duration::from_millis(2500);
 const POLL: Duration = Duration::from_millis(10);
 
-/// Transactions in a source's log: every one has the next number.
+/// Transactions in a source's binlog: every one has the next number.
 ///
 /// # Errors
 /// The server does not answer or has other GTIDs than a source of ours.
@@ -76,7 +76,7 @@ pub async fn n_transactions(source: &Server) -> Result<u64> {
     let logs: Vec<Row> = root.query("SHOW BINARY LOGS").await.context("list binlogs")?;
     let first: Option<String> = logs.into_iter().next().and_then(|mut row| row.take(0));
     if first.as_deref() != Some(FIRST_BINLOG) {
-        bail!("the source's log begins with {first:?}");
+        bail!("the source's binlog begins with {first:?}");
     }
     let at: Option<String> = root.query_first("SELECT @@gtid_binlog_pos").await.context("read the source's GTIDs")?;
     root.disconnect().await?;
@@ -116,7 +116,7 @@ pub async fn check(conn: &mut Conn) -> Result<()> {
     Ok(())
 }
 
-/// Makes a server a replica from the start of the source's log. Does not start it.
+/// Makes a server a replica from the start of the source's binlog. Does not start it.
 ///
 /// # Errors
 /// The server refuses.
@@ -147,16 +147,15 @@ async fn set(conn: &mut Conn, threads: Threads) -> Result<()> {
 ///
 /// # Errors
 /// The replica fails.
-pub async fn find_best(place: &Place<'_>, out: &mut dyn Write) -> Result<Threads> {
+pub async fn find_best(env: &Environment<'_>, out: &mut dyn Write) -> Result<Threads> {
     let of = |mode: Mode| move |n_threads| Threads { n_threads, mode };
     let mut tried: Vec<Threads> = [0, 2, 4, 8].map(of(Mode::Optimistic)).to_vec();
-    tried.extend(
-        [2, 4, 8].map(of(Mode::Conservative)).into_iter().filter(|at| !place.options.quick || at.n_threads == 4),
-    );
-    let share = place.n_transactions / (tried.len() as u64 + 1);
-    let target = place.target().await?;
+    tried
+        .extend([2, 4, 8].map(of(Mode::Conservative)).into_iter().filter(|at| !env.options.quick || at.n_threads == 4));
+    let share = env.n_transactions / (tried.len() as u64 + 1);
+    let target = env.target().await?;
     let mut conn = target.root().await?;
-    point(&mut conn, place.source, Threads { n_threads: 0, mode: Mode::Optimistic }).await?;
+    point(&mut conn, env.source, Threads { n_threads: 0, mode: Mode::Optimistic }).await?;
     let mut best: Option<(Threads, f64)> = None;
     let mut line = Vec::new();
     for threads in tried {

@@ -40,7 +40,7 @@ impl fmt::Display for Contender {
 
 /// What the runs of a part share.
 #[derive(Debug)]
-pub struct Place<'a> {
+pub struct Environment<'a> {
     pub data: &'a Data,
     pub source: &'a Server,
     pub flush: u8,
@@ -49,7 +49,7 @@ pub struct Place<'a> {
     pub options: &'a Options,
 }
 
-impl Place<'_> {
+impl Environment<'_> {
     /// A fresh target.
     ///
     /// # Errors
@@ -127,23 +127,23 @@ struct Reading {
     commits: Option<Commits>,
 }
 
-/// Runs a contender on a fresh target and hands that over with the figures.
+/// Runs a contender on a fresh target and hands that over with the measurements.
 ///
 /// # Errors
 /// It fails or does not end in time.
-pub async fn run(place: &Place<'_>, contender: Contender) -> Result<(Outcome, Server)> {
-    let target = place.target().await?;
-    let (target_pid, source_pid) = (pid(&target)?, pid(place.source)?);
+pub async fn run(env: &Environment<'_>, contender: Contender) -> Result<(Outcome, Server)> {
+    let target = env.target().await?;
+    let (target_pid, source_pid) = (pid(&target)?, pid(env.source)?);
     let mut conn = target.root().await?;
     process::forget_peak(target_pid);
     let begun = Instant::now();
     let mut subtask = match contender {
         Contender::Replica(threads) => {
-            replica::point(&mut conn, place.source, threads).await?;
+            replica::point(&mut conn, env.source, threads).await?;
             conn.query_drop("START SLAVE").await.context("start the replica")?;
             None
         }
-        Contender::Worker => Some(worker(place, &target)?),
+        Contender::Worker => Some(worker(env, &target)?),
     };
     let worker_pid = subtask.as_ref().map(Subtask::pid);
     let mut first: Option<Reading> = None;
@@ -154,7 +154,7 @@ pub async fn run(place: &Place<'_>, contender: Contender) -> Result<(Outcome, Se
             bail!("the subtask ended before its work was done");
         }
         let (n_transactions, commits) = progress(&mut conn, contender).await?;
-        let is_end = n_transactions >= place.n_transactions;
+        let is_end = n_transactions >= env.n_transactions;
         if (first.is_none() && n_transactions > 0) || is_end {
             let now = Reading {
                 at: Instant::now(),
@@ -194,7 +194,7 @@ pub async fn run(place: &Place<'_>, contender: Contender) -> Result<(Outcome, Se
             return Ok((outcome, target));
         }
         if begun.elapsed() > LIMIT {
-            bail!("{n_transactions} of {} transactions after {LIMIT:?}", place.n_transactions);
+            bail!("{n_transactions} of {} transactions after {LIMIT:?}", env.n_transactions);
         }
         tokio::time::sleep(POLL).await;
     }
@@ -204,13 +204,13 @@ fn pid(server: &Server) -> Result<u32> {
     server.pid().and_then(|pid| u32::try_from(pid).ok()).context("the server does not run")
 }
 
-fn worker(place: &Place<'_>, target: &Server) -> Result<Subtask> {
+fn worker(env: &Environment<'_>, target: &Server) -> Result<Subtask> {
     let mut syncer = Vec::new();
-    syncer.extend(place.options.worker_count.map(|n| format!("worker-count: {n}")));
-    syncer.extend(place.options.batch.map(|n| format!("batch: {n}")));
+    syncer.extend(env.options.worker_count.map(|n| format!("worker-count: {n}")));
+    syncer.extend(env.options.batch.map(|n| format!("batch: {n}")));
     let instance = format!(", syncer-config-name: s, meta: {{binlog-name: {}, binlog-pos: 4}}", replica::FIRST_BINLOG);
     Subtask::start(
-        place.source,
+        env.source,
         target,
         "incremental",
         &instance,

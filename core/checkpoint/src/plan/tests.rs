@@ -26,7 +26,7 @@ fn outcome(stored: &StoredCheckpoint, change: impl Fn(&mut Situation)) -> String
     change(&mut situation);
     match decide(stored, &situation) {
         Ok(None) => "nothing".to_owned(),
-        Ok(Some(ImportPlan::CopyAnew { emptied })) => format!("copy {}", list(emptied)).trim_end().to_owned(),
+        Ok(Some(ImportPlan::CopyFromScratch { emptied })) => format!("copy {}", list(emptied)).trim_end().to_owned(),
         Ok(Some(ImportPlan::Accept { .. })) => "accept".to_owned(),
         Ok(Some(ImportPlan::Import(import))) => {
             import.replay.map_or("exact".to_owned(), |replay| format!("until {}", replay.until.position.offset))
@@ -105,7 +105,7 @@ fn a_gtid_set_that_is_not_the_one_of_its_position_is_refused() {
     assert_eq!(["0-1-5", "0-1-5,7-1-2", "0-1-6", "0-2-3"].map(with), ["exact", "60566", "60566", "60566"]);
 }
 
-/// Every place of the checkpoint, of a table's row, of the exit point and of our own progress.
+/// Every position of the checkpoint, of a table's row, of the exit point and of our own progress.
 #[test]
 fn the_binlog_tells_the_order_when_sequence_numbers_go_back() {
     let gtids = ["0-1-7", "0-77-900", "0-78-5", "0-78-6", "0-77-901", "0-1-8"];
@@ -139,7 +139,8 @@ fn the_binlog_tells_the_order_when_sequence_numbers_go_back() {
     }
 }
 
-/// This task has read from the server `b`, from every place to every place. DM has read from `a`, or from a third one.
+/// This task has read from the server `b`, from every position to every position. DM has read from `a`, or from a third
+/// one.
 #[test]
 fn after_a_failover_dm_is_behind_us_by_the_order_of_the_binlog() {
     let gtids = ["0-1-7", "0-77-900", "0-78-5", "0-78-6", "0-77-901", "0-1-8"];
@@ -229,8 +230,8 @@ fn our_own_copy_is_never_imported() {
 #[test]
 fn a_charset_that_dm_has_only_assumed_is_not_believed() {
     let of_dm = table_info::print("t", &table("(a TEXT) CHARSET=utf8mb4"), "").unwrap();
-    assert!(structure(&of_dm, Some(&table("(a TEXT, later INT) CHARSET=utf8mb4"))).is_some());
-    assert!(structure(&of_dm, Some(&table("(a TEXT CHARSET latin1) CHARSET=utf8mb4"))).is_none());
+    assert!(table_def(&of_dm, Some(&table("(a TEXT, later INT) CHARSET=utf8mb4"))).is_some());
+    assert!(table_def(&of_dm, Some(&table("(a TEXT CHARSET latin1) CHARSET=utf8mb4"))).is_none());
 }
 
 #[test]

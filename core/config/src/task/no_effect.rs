@@ -110,20 +110,23 @@ mod tests {
             ["dir: /x", "checksum-physical: required", "analyze: required", "range-concurrency: 2", "pd-addr: x"];
         for (section, keys) in [("mydumpers", &dumper[..]), ("loaders", &loader), ("syncers", &["compact: false"])] {
             for key in keys {
-                let told = of(&crate::yaml::parse(&format!("{section}: {{a: {{{key}}}, b: {{{key}}}}}")).unwrap());
-                assert!(told.len() == 1 && told[0].0.contains(key.split(':').next().unwrap()), "{key}: {told:?}");
+                let reported = of(&crate::yaml::parse(&format!("{section}: {{a: {{{key}}}, b: {{{key}}}}}")).unwrap());
+                assert!(
+                    reported.len() == 1 && reported[0].0.contains(key.split(':').next().unwrap()),
+                    "{key}: {reported:?}"
+                );
             }
         }
     }
 
     #[test]
     fn each_key_without_effect_is_told_once_and_with_its_reason() {
-        let told = |text: &str| -> Vec<String> {
+        let reported = |text: &str| -> Vec<String> {
             let raw: raw::Task = crate::yaml::parse(text).unwrap();
             of(&raw).into_iter().map(|warning| warning.0).collect()
         };
-        assert_eq!(told("clean-dump-file: true\ncollation_compatible: loose\ntimezone: ''\n"), [""; 0]);
-        let all = told(
+        assert_eq!(reported("clean-dump-file: true\ncollation_compatible: loose\ntimezone: ''\n"), [""; 0]);
+        let all = reported(
             "clean-dump-file: false\ncollation_compatible: strict\ntimezone: '+08:00'\n\
              experimental: {async-checkpoint-flush: true}\ntarget-database: {session: {SQL_MODE: '', wait_timeout: '9'}}\n\
              loaders: {a: {dir: 's3://b/c'}}\n\

@@ -10,7 +10,7 @@ use crate::syntax::column::ColumnDef;
 use crate::table::{Column, DataType, Index, IndexKind, IndexOn, Table, of_collation};
 
 /// `name` is the column's name before the change.
-pub(super) fn kind(name: &str, def: &ColumnDef, place: &ColumnPosition, before: Option<&Table>) -> EventKind {
+pub(super) fn kind(name: &str, def: &ColumnDef, position: &ColumnPosition, before: Option<&Table>) -> EventKind {
     use EventKind as E;
     // It cannot be shown to be harmless, so it counts as harmful.
     let Some(table) = before else { return E::ModifyColumn };
@@ -34,7 +34,7 @@ pub(super) fn kind(name: &str, def: &ColumnDef, place: &ColumnPosition, before: 
         (default_value(old) != default_value(&new), E::ModifyDefaultValue),
         (charset(old, table) != charset(&new, table), E::ModifyCharset),
         (collation(old, table) != collation(&new, table), E::ModifyCollation),
-        (*place != ColumnPosition::Same, E::ModifyColumnsOrder),
+        (*position != ColumnPosition::Same, E::ModifyColumnsOrder),
         (!new.name.eq_ignore_ascii_case(name), E::RenameColumn),
     ];
     by_gravity.into_iter().find_map(|(is_so, kind)| is_so.then_some(kind)).unwrap_or(E::AlterTable)

@@ -3,7 +3,7 @@ use expect_test::{Expect, expect};
 use crate::table::parse_create;
 use crate::{ParseContext, SqlMode, pieces};
 
-/// The kinds of each piece of each statement, with the structure that `create` gives.
+/// The kinds of each piece of each statement, with the table definition that `create` gives.
 fn check(create: &str, sqls: &[&str], expected: &Expect) {
     let (_, _, table) = parse_create(create, SqlMode::default()).unwrap();
     let mut out = String::new();

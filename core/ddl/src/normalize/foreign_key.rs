@@ -106,7 +106,7 @@ impl Piece {
         if is_shown { 0 } else { found.keys.len().max(self.adds_foreign_key().into()) }
     }
 
-    /// `before`: the structure of an altered table, if it is known. `unnamed`: applies if neither names the engine.
+    /// `before`: the definition of an altered table, if it is known. `unnamed`: applies if neither names the engine.
     /// `None`: nothing is left of an ALTER.
     ///
     /// # Errors

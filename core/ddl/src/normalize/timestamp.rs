@@ -22,7 +22,7 @@ pub enum Timestamps {
 }
 
 impl Piece {
-    /// The statement with its TIMESTAMP columns written out by the rule that was in effect. `before` is the structure
+    /// The statement with its TIMESTAMP columns written out by the rule that was in effect. `before` is the definition
     /// of the altered table; if it is not known, the target chooses the default.
     ///
     /// # Errors

@@ -23,8 +23,8 @@ impl Table {
         };
         for at in (0..self.indexes.len()).filter(is_in_doubt).take(MAX_DOUBTFUL_KEYS) {
             let implicit: Vec<Self> = variants.iter().map(|table| table.with_implicit_key(at)).collect();
-            let place = if self.is_for_foreign_key(&self.indexes[at]) { 0 } else { variants.len() };
-            variants.splice(place..place, implicit);
+            let position = if self.is_for_foreign_key(&self.indexes[at]) { 0 } else { variants.len() };
+            variants.splice(position..position, implicit);
         }
         variants
     }

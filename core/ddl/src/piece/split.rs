@@ -176,9 +176,9 @@ impl Split<'_> {
         let own_schema = self.names.first().filter(|_| self.default_schema.is_empty());
         let schema = own_schema.map_or(self.default_schema, |table| &table.schema);
         edits.extend(self.statement.sequences.iter().map(|it| (it.span, it.qualified(schema).to_string())));
-        for (place, name) in self.statement.tables.iter().zip(&self.names) {
-            if !more.iter().any(|(span, _)| *span == place.span) {
-                edits.push((place.span, name.to_string()));
+        for (position, name) in self.statement.tables.iter().zip(&self.names) {
+            if !more.iter().any(|(span, _)| *span == position.span) {
+                edits.push((position.span, name.to_string()));
             }
         }
         edits.sort_by_key(|(span, _)| (span.start, span.end));
@@ -229,10 +229,10 @@ impl Split<'_> {
 
     fn create_table(&self, create: &CreateTable) -> Vec<String> {
         let mut edits = Vec::new();
-        if let (Some(place), Some(name)) = (self.statement.tables.first(), self.names.first())
+        if let (Some(position), Some(name)) = (self.statement.tables.first(), self.names.first())
             && !create.if_not_exists
         {
-            edits.push((place.span, format!("IF NOT EXISTS {name}")));
+            edits.push((position.span, format!("IF NOT EXISTS {name}")));
         }
         let tokens = &self.statement.source.lexed.tokens;
         if let Some([first, .., last]) = create.start_transaction.clone().and_then(|run| tokens.get(run)) {

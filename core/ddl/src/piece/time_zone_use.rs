@@ -17,7 +17,7 @@ pub enum ZoneUse {
     /// The time of the statement: new columns are filled with it. A fixed offset is as good as a zone.
     Now,
     /// Times in rows or in the text.
-    AnyMoment,
+    AnyTimestamp,
 }
 
 impl Piece {
@@ -27,16 +27,16 @@ impl Piece {
                 alter.clauses.iter().map(|clause| of_change(&clause.change)).max().unwrap_or(ZoneUse::Nothing)
             }
             // The bounds of the partitions are times.
-            Body::CreateTable(create) if !create.tail.is_empty() => ZoneUse::AnyMoment,
+            Body::CreateTable(create) if !create.tail.is_empty() => ZoneUse::AnyTimestamp,
             Body::CreateTable(create) => {
-                let has_moment = create.elements.iter().any(|element| match element {
-                    Element::Column(def) => of_new_column(def) == ZoneUse::AnyMoment,
+                let has_timestamp_value = create.elements.iter().any(|element| match element {
+                    Element::Column(def) => of_new_column(def) == ZoneUse::AnyTimestamp,
                     Element::Constraint(_) => false,
                 });
-                if has_moment { ZoneUse::AnyMoment } else { ZoneUse::Nothing }
+                if has_timestamp_value { ZoneUse::AnyTimestamp } else { ZoneUse::Nothing }
             }
             Body::CreateIndex { def, .. } => of_index(&def.index),
-            Body::Head => ZoneUse::AnyMoment,
+            Body::Head => ZoneUse::AnyTimestamp,
             Body::Database(_)
             | Body::DropTable { .. }
             | Body::RenameTable { .. }
@@ -60,7 +60,7 @@ fn of_change(change: &Change) -> ZoneUse {
             | PartitionChange::Reorganize
             | PartitionChange::Split
             | PartitionChange::PartitionBy { .. },
-        ) => ZoneUse::AnyMoment,
+        ) => ZoneUse::AnyTimestamp,
         Change::AddConstraint(_)
         | Change::DropColumn { .. }
         | Change::RenameColumn { .. }
@@ -93,7 +93,7 @@ fn of_change(change: &Change) -> ZoneUse {
 /// An expression is computed for every row.
 fn of_index(index: &Index) -> ZoneUse {
     let is_plain = index.parts.iter().all(|part| matches!(part.on, IndexOn::Column(_)));
-    if is_plain { ZoneUse::Nothing } else { ZoneUse::AnyMoment }
+    if is_plain { ZoneUse::Nothing } else { ZoneUse::AnyTimestamp }
 }
 
 /// Existing rows get its default.
@@ -102,9 +102,10 @@ fn of_new_column(def: &ColumnDef) -> ZoneUse {
     let default = def.column.default.as_deref().unwrap_or("NULL");
     let word = default.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next().unwrap_or_default();
     let is_clock = CLOCKS.iter().any(|clock| clock.eq_ignore_ascii_case(word));
-    let is_literal_moment = matches!(def.column.data_type, DataType::Timestamp { .. }) && def.column.default.is_some();
-    if def.column.generated.is_some() || default.starts_with('(') || (is_literal_moment && !is_clock) {
-        ZoneUse::AnyMoment
+    let is_timestamp_literal =
+        matches!(def.column.data_type, DataType::Timestamp { .. }) && def.column.default.is_some();
+    if def.column.generated.is_some() || default.starts_with('(') || (is_timestamp_literal && !is_clock) {
+        ZoneUse::AnyTimestamp
     } else {
         ZoneUse::Now
     }
@@ -143,7 +144,7 @@ mod tests {
             "ALTER TABLE t ADD PARTITION (PARTITION p VALUES LESS THAN (UNIX_TIMESTAMP('2020-01-01')))",
             "CREATE TABLE t (a TIMESTAMP DEFAULT '2020-01-01')",
         ] {
-            assert_eq!(of(sql), ZoneUse::AnyMoment, "{sql}");
+            assert_eq!(of(sql), ZoneUse::AnyTimestamp, "{sql}");
         }
     }
 }

@@ -55,7 +55,7 @@ pub enum Change {
     AddColumn {
         if_not_exists: bool,
         def: Box<ColumnDef>,
-        place: ColumnPosition,
+        position: ColumnPosition,
     },
     AddList {
         if_not_exists: bool,
@@ -68,13 +68,13 @@ pub enum Change {
     },
     ModifyColumn {
         def: Box<ColumnDef>,
-        place: ColumnPosition,
+        position: ColumnPosition,
         if_exists: bool,
     },
     ChangeColumn {
         old: String,
         def: Box<ColumnDef>,
-        place: ColumnPosition,
+        position: ColumnPosition,
         if_exists: bool,
     },
     RenameColumn {
@@ -128,7 +128,8 @@ pub enum Change {
     },
     /// ALGORITHM, LOCK, WITH VALIDATION: how to do it, not what.
     Hint,
-    /// Without effect on the structure: FORCE, ENABLE KEYS, ORDER BY, tablespaces, TiDB's replicas and attributes.
+    /// Without effect on the table definition: FORCE, ENABLE KEYS, ORDER BY, tablespaces, TiDB's replicas and
+    /// attributes.
     Inert,
     NotModelled,
 }
@@ -208,7 +209,7 @@ impl Parser<'_> {
                 self.take(&["COLUMN"]);
                 let if_exists = self.if_exists();
                 let def = Box::new(self.column_def()?);
-                Ok(Change::ModifyColumn { def, place: self.place()?, if_exists })
+                Ok(Change::ModifyColumn { def, position: self.column_position()?, if_exists })
             }
             "CHANGE" => {
                 self.at += 1;
@@ -216,7 +217,7 @@ impl Parser<'_> {
                 let if_exists = self.if_exists();
                 let old = self.column_name()?;
                 let def = Box::new(self.column_def()?);
-                Ok(Change::ChangeColumn { old, def, place: self.place()?, if_exists })
+                Ok(Change::ChangeColumn { old, def, position: self.column_position()?, if_exists })
             }
             "ALTER" => self.change_alter(),
             "RENAME" => self.change_rename(),
@@ -289,7 +290,7 @@ impl Parser<'_> {
         Ok(options)
     }
 
-    fn place(&mut self) -> Result<ColumnPosition, Error> {
+    fn column_position(&mut self) -> Result<ColumnPosition, Error> {
         if self.take(&["FIRST"]) {
             return Ok(ColumnPosition::First);
         }
@@ -333,7 +334,7 @@ impl Parser<'_> {
             return Ok(Change::AddList { if_not_exists, elements });
         }
         let def = Box::new(self.column_def()?);
-        Ok(Change::AddColumn { if_not_exists, def, place: self.place()? })
+        Ok(Change::AddColumn { if_not_exists, def, position: self.column_position()? })
     }
 
     fn change_drop(&mut self) -> Result<Change, Error> {

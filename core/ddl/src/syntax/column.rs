@@ -1,5 +1,5 @@
-//! Column types and column definitions. Attributes that say nothing about a column's structure are read and dropped;
-//! what is not known at all is noted as not modelled.
+//! Column types and column definitions. Attributes that say nothing about a column's table definition are read and
+//! dropped; what is not known at all is noted as not modelled.
 
 use std::ops::Range;
 
@@ -38,7 +38,7 @@ pub struct ColumnDef {
     pub attribute_runs: Vec<Range<usize>>,
 }
 
-/// Our own keyword in stored structures, see [`Column::left_out`].
+/// Our own keyword in stored table definitions, see [`Column::left_out`].
 pub(crate) const LEFT_OUT: &str = "DM_LEFT_OUT";
 /// The same for [`Column::charset_guessed`].
 pub(crate) const CHARSET_GUESSED: &str = "DM_CHARSET_GUESSED";

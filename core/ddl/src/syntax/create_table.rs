@@ -34,7 +34,7 @@ pub enum Element {
     Constraint(Constraint),
 }
 
-/// A table option that the structure keeps.
+/// A table option that the definition keeps.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TableOption {
     Charset(String),

@@ -7,7 +7,7 @@ use crate::syntax::parser::Parser;
 use crate::syntax::statement::TableRole;
 use crate::table::{ForeignKey, Index, IndexKind, IndexOn, IndexPart, ReferentialAction};
 
-/// The word for [`Index::implicit`] in the text of a stored structure.
+/// The word for [`Index::implicit`] in the text of a stored table definition.
 pub const IMPLICIT: &str = "DM_IMPLICIT";
 
 /// An index as written; an empty name means that the server chooses one.
@@ -126,7 +126,7 @@ impl Parser<'_> {
         Ok(IndexDef { if_not_exists, ..self.index_body(name, kind)? })
     }
 
-    /// `(parts) options`. Of the options, only visibility matters to the structure.
+    /// `(parts) options`. Of the options, only visibility matters to the table definition.
     pub(crate) fn index_body(&mut self, name: String, kind: IndexKind) -> Result<IndexDef, Error> {
         let (parts, mut invisible, mut implicit) = (self.index_parts()?, false, false);
         while !self.at_item_end() && !self.at_partitioning() {

@@ -65,10 +65,10 @@ impl TokenizedText {
         let mut out = String::new();
         let mut at = span.start;
         let later = edits.iter().skip(edits.partition_point(|(p, _)| p.start < span.start));
-        for (place, text) in later.take_while(|(p, _)| p.start <= span.end).filter(|(p, _)| p.end <= span.end) {
-            out.push_str(self.text.get(at..place.start).unwrap_or_default());
+        for (position, text) in later.take_while(|(p, _)| p.start <= span.end).filter(|(p, _)| p.end <= span.end) {
+            out.push_str(self.text.get(at..position.start).unwrap_or_default());
             out.push_str(text);
-            at = place.end;
+            at = position.end;
         }
         out.push_str(self.text.get(at..span.end).unwrap_or_default());
         out
@@ -78,7 +78,7 @@ impl TokenizedText {
         let mut words: Vec<&str> = Vec::new();
         for token in tokens {
             match edits.iter().find(|(p, _)| p.start <= token.span.start && token.span.end <= p.end) {
-                Some((place, text)) if place.start == token.span.start => words.push(text),
+                Some((position, text)) if position.start == token.span.start => words.push(text),
                 Some(_) => {}
                 None => words.push(self.raw(token)),
             }

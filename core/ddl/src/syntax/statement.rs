@@ -1,4 +1,4 @@
-//! A statement: what it is, which tables it names, and its structure where that is read.
+//! A statement: what it is, which tables it names, and its definition where that is read.
 
 use crate::error::Error;
 use crate::syntax::alter::AlterTable;
@@ -170,7 +170,7 @@ pub struct Database {
     pub name_span: Span,
 }
 
-/// The structure of a statement that has one.
+/// The table definition of a statement that has one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Body {
     Database(Database),
@@ -204,7 +204,8 @@ pub struct Statement {
     /// The sequences that column defaults use, in text order.
     pub sequences: Vec<TableRef>,
     pub body: Body,
-    /// Bytes of clauses that were accepted without being understood. The structure must be read again after them.
+    /// Bytes of clauses that were accepted without being understood. The table definition must be read again after
+    /// them.
     pub not_modelled: Vec<Span>,
     pub(crate) source: TokenizedText,
 }

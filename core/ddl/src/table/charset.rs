@@ -150,7 +150,8 @@ impl Table {
     }
 
     /// The charset of a character column: its own, its collation's, or the table's. `None` for a column that has none,
-    /// or when the text the structure came from does not tell (a CREATE TABLE that relies on the schema's default).
+    /// or when the text the table definition came from does not tell (a CREATE TABLE that relies on the schema's
+    /// default).
     pub fn column_charset(&self, idx: usize) -> Option<&str> {
         let column = self.columns.get(idx).filter(|c| c.data_type.has_charset())?;
         column

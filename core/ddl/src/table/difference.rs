@@ -1,7 +1,8 @@
-//! The clauses of an ALTER TABLE that lead from one structure to another.
+//! The clauses of an ALTER TABLE that lead from one definition to another.
 //!
 //! It covers columns, indexes, foreign keys, the default charset and the comment. Two spellings of the same definition
-//! are no difference. Two structures cannot show that a column was renamed: where it looks so, there is no result.
+//! are no difference. Two table definitions cannot show that a column was renamed: where it looks so, there is no
+//! result.
 
 use dm_model::name::quote_identifier;
 
@@ -9,11 +10,11 @@ use super::print;
 use crate::table::{Column, DataType, ForeignKey, Index, IndexKind, IndexOn, Table};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("columns were renamed, replaced or moved, and the structures do not show which")]
+#[error("columns were renamed, replaced or moved, and the definitions do not show which")]
 pub struct AmbiguousColumns;
 
 impl Table {
-    /// The clauses also work one after the other. They are empty if the structures are the same.
+    /// The clauses also work one after the other. They are empty if the table definitions are the same.
     pub fn clauses_to(&self, after: &Self) -> Result<Vec<String>, AmbiguousColumns> {
         let mut clauses = Vec::new();
         let old_keys = self.foreign_keys_not_in(after).filter_map(|key| key.name.as_deref());
@@ -49,15 +50,15 @@ impl Table {
         let dropped = self.columns.iter().rev().filter(|column| after.column(&column.name).is_none());
         let mut clauses: Vec<String> =
             dropped.map(|it| format!("DROP COLUMN {}", quote_identifier(&it.name))).collect();
-        let mut place = "FIRST".to_owned();
+        let mut position = "FIRST".to_owned();
         for at in 0..after.columns.len() {
             let column = after.written_out(at);
             match self.column(&column.name) {
-                None => clauses.push(format!("ADD COLUMN {} {place}", print::column(&column))),
+                None => clauses.push(format!("ADD COLUMN {} {position}", print::column(&column))),
                 Some((old, _)) if is_same_column(&self.written_out(old), &column) => {}
                 Some(_) => clauses.push(format!("MODIFY COLUMN {}", print::column(&column))),
             }
-            place = format!("AFTER {}", quote_identifier(&column.name));
+            position = format!("AFTER {}", quote_identifier(&column.name));
         }
         Ok(clauses)
     }
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn the_clauses_lead_from_each_structure_to_each_other_one() {
+    fn the_clauses_lead_from_each_definition_to_each_other_one() {
         let tables = [
             "(id INT NOT NULL, a CHAR(5)) CHARSET=latin1",
             "(id INT PRIMARY KEY, a CHAR(5)) CHARSET=utf8mb4 COMMENT='it''s'",

@@ -1,4 +1,4 @@
-//! What identifies a row, and the digest of a structure.
+//! What identifies a row, and the digest of a table definition.
 
 use sha2::{Digest, Sha256};
 
@@ -48,7 +48,7 @@ impl Table {
         self.foreign_keys.iter().find(|k| k.name.as_deref().is_some_and(|n| n.eq_ignore_ascii_case(name)))
     }
 
-    /// 64 hexadecimal digits that are equal for equal structures. Stable over versions of this program as long as the
+    /// 64 hexadecimal digits that are equal for equal definitions. Stable over versions of this program as long as the
     /// first line of what is digested stays; the tail counts, so a change of partitions changes it.
     pub fn hash(&self) -> String {
         let mut digest = Sha256::new();

@@ -1,5 +1,6 @@
-//! A [`Table`] as CREATE TABLE, in the grammar both MySQL and MariaDB take. What the structure does not keep (display
-//! widths, the conditions of checks, index comments) is not there. Reading the text again gives the same structure.
+//! A [`Table`] as CREATE TABLE, in the grammar both MySQL and MariaDB take. What the table definition does not keep
+//! (display widths, the conditions of checks, index comments) is not there. Reading the text again gives the same table
+//! definition.
 
 use std::fmt::Write as _;
 

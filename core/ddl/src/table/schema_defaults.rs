@@ -10,7 +10,7 @@ pub struct SchemaDefaults {
 }
 
 impl SchemaDefaults {
-    /// A table without columns that has these defaults: in this form they are stored with the structures.
+    /// A table without columns that has these defaults: in this form they are stored with the table definitions.
     pub fn to_table(&self) -> Table {
         Table { charset: self.charset.clone(), collation: self.collation.clone(), ..Table::default() }
     }

@@ -1,5 +1,5 @@
 //! Results of real servers: SHOW CREATE TABLE before and after changes, and for the tables of the corpus. The tracker
-//! must arrive at the same structure as the server, or report that it does not know it.
+//! must arrive at the same table definition as the server, or report that it does not know it.
 
 use dm_model::Flavor;
 

@@ -22,7 +22,7 @@ fn name(table: &str) -> TableName {
     TableName::new("d", table)
 }
 
-/// The structure of `d.t` after `changes`, which must be that of `expected`.
+/// The table definition of `d.t` after `changes`, which must be that of `expected`.
 fn check(start: &str, changes: &[&str], expected: &str) {
     let mut tracker = tracker(start);
     for sql in changes {
@@ -252,7 +252,7 @@ fn what_does_not_fit_makes_a_table_stale() {
 }
 
 #[test]
-fn partitions_and_hints_leave_the_structure() {
+fn partitions_and_hints_leave_the_definition() {
     for sql in [
         "alter table t add partition (partition p1 values less than (3))",
         "alter table t force",

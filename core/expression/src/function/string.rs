@@ -11,7 +11,7 @@ use crate::{
 pub(super) fn binary(terms: &[Term]) -> Checked<Term> {
     let [term] = terms else { return Err(ARGUMENTS) };
     if !term.collation().has_same_bytes {
-        return Err("the bytes of a text can only be used if its charset is UTF-8 or ASCII");
+        return Err("the bytes of a string can only be used if its charset is UTF-8 or ASCII");
     }
     let text = term.to_text()?;
     Ok(Term::string(Collation::BINARY, move |row| text(row)))

@@ -20,24 +20,24 @@ fn attempt(row_version: u64, batch_crc: u32) -> Attempt {
 #[test]
 fn only_one_affected_row_holds_the_fence() {
     let attempt = attempt(4, 1);
-    assert_eq!(judge_update(&attempt, 1, None), FenceVerdict::Held);
-    assert_eq!(judge_update(&attempt, 0, None), FenceVerdict::RowMissing);
-    assert_eq!(judge_update(&attempt, 0, Some(&row(9, 5, None))), FenceVerdict::Fenced { owner: Epoch(9) });
+    assert_eq!(classify_update(&attempt, 1, None), FenceVerdict::Held);
+    assert_eq!(classify_update(&attempt, 0, None), FenceVerdict::RowMissing);
+    assert_eq!(classify_update(&attempt, 0, Some(&row(9, 5, None))), FenceVerdict::Fenced { owner: Epoch(9) });
     assert_eq!(
-        judge_update(&attempt, 0, Some(&row(7, 5, None))),
+        classify_update(&attempt, 0, Some(&row(7, 5, None))),
         FenceVerdict::RowVersionMismatch { expected: 4, found: 5 }
     );
     assert_eq!(
-        judge_update(&attempt, 0, Some(&row(6, 4, None))),
+        classify_update(&attempt, 0, Some(&row(6, 4, None))),
         FenceVerdict::Broken(Breach::EpochRegressed { found: Epoch(6) })
     );
     assert_eq!(
-        judge_update(&attempt, 2, Some(&row(7, 4, None))),
+        classify_update(&attempt, 2, Some(&row(7, 4, None))),
         FenceVerdict::Broken(Breach::Affected { affected: 2 })
     );
     let foreign = ProgressRow { cluster_id: ClusterId("theirs".to_owned()), ..row(9, 4, None) };
     assert_eq!(
-        judge_update(&attempt, 0, Some(&foreign)),
+        classify_update(&attempt, 0, Some(&foreign)),
         FenceVerdict::Broken(Breach::ForeignCluster { owner: ClusterId("theirs".to_owned()) })
     );
 }
@@ -61,7 +61,7 @@ fn explore(row: &ProgressRow, lost_probes: u64, batch_committed: bool) -> usize 
     if lost_probes > 5 {
         return 0;
     }
-    let verdict = judge_unknown_commit(&attempt(10, 77), lost_probes, Some(row));
+    let verdict = classify_unknown_commit(&attempt(10, 77), lost_probes, Some(row));
     let after_probe = match verdict {
         CommitVerdict::Committed { row_version } => {
             assert!(batch_committed, "{row:?} after {lost_probes} lost probes");
@@ -78,7 +78,7 @@ fn explore(row: &ProgressRow, lost_probes: u64, batch_committed: bool) -> usize 
     // The probe is acknowledged (the verdict stands), or lost before or after it took effect.
     let superseded = ProgressRow { epoch: Epoch(8), row_version: row.row_version + 1, batch_crc: None, ..row.clone() };
     assert_eq!(
-        judge_unknown_commit(&attempt(10, 77), lost_probes, Some(&superseded)),
+        classify_unknown_commit(&attempt(10, 77), lost_probes, Some(&superseded)),
         CommitVerdict::Fenced { owner: Epoch(8) }
     );
     1 + explore(row, lost_probes + 1, batch_committed) + explore(&after_probe, lost_probes + 1, batch_committed)
@@ -87,8 +87,8 @@ fn explore(row: &ProgressRow, lost_probes: u64, batch_committed: bool) -> usize 
 #[test]
 fn what_our_history_cannot_explain_ends_the_ownership() {
     let attempt = attempt(10, 77);
-    let judge = |lost, row: ProgressRow| judge_unknown_commit(&attempt, lost, Some(&row));
-    assert_eq!(judge_unknown_commit(&attempt, 0, None), CommitVerdict::Broken(Breach::RowMissing));
+    let judge = |lost, row: ProgressRow| classify_unknown_commit(&attempt, lost, Some(&row));
+    assert_eq!(classify_unknown_commit(&attempt, 0, None), CommitVerdict::Broken(Breach::RowMissing));
     let row_version = |found| CommitVerdict::Broken(Breach::RowVersion { expected: 10, found });
     assert_eq!(judge(0, row(7, 9, None)), row_version(9));
     assert_eq!(judge(0, row(7, 12, Some(77))), row_version(12));

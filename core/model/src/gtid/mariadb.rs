@@ -212,20 +212,20 @@ mod tests {
                 Gtid { domain: 0, server, sequence: next[server as usize] }
             };
             let log: Vec<Gtid> = (0..N).map(gtid_at).collect();
-            let (mut read, mut places) = (Set::default(), Vec::new());
+            let (mut read, mut positions) = (Set::default(), Vec::new());
             for gtid in &log {
                 read.follow(gtid);
                 read = Set::parse(&read.to_stored()).unwrap();
                 assert_eq!(read.to_string(), gtid.to_string());
-                places.push(read.clone());
+                positions.push(read.clone());
             }
             for (a, b) in (0..log.len()).flat_map(|a| (0..log.len()).map(move |b| (a, b))) {
-                assert_eq!(places[a].contains(&log[b]), b <= a, "{log:?} {a} {b}");
-                assert_eq!(places[a].contains_set(&places[b]), b <= a, "{log:?} {a} {b}");
-                assert_ne!(places[a].to_position().has(&log[b]), Some(b > a), "{log:?} {a} {b}");
-                let mut both = places[a].clone();
-                both.union(&places[b]);
-                assert_eq!(both.to_stored(), places[a.max(b)].to_stored(), "{log:?} {a} {b}");
+                assert_eq!(positions[a].contains(&log[b]), b <= a, "{log:?} {a} {b}");
+                assert_eq!(positions[a].contains_set(&positions[b]), b <= a, "{log:?} {a} {b}");
+                assert_ne!(positions[a].to_position().has(&log[b]), Some(b > a), "{log:?} {a} {b}");
+                let mut both = positions[a].clone();
+                both.union(&positions[b]);
+                assert_eq!(both.to_stored(), positions[a.max(b)].to_stored(), "{log:?} {a} {b}");
             }
         }
     }

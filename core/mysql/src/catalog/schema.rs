@@ -124,14 +124,14 @@ pub async fn create_schema(conn: &mut Conn, schema: &str) -> Result<Option<Strin
 
 /// A hash of SHOW CREATE TABLE without the AUTO_INCREMENT counter; `None` when the table does not exist. An empty table
 /// name stands for the schema.
-pub async fn structure_hash(conn: &mut Conn, target: &TableName) -> Result<Option<String>> {
+pub async fn table_def_hash(conn: &mut Conn, target: &TableName) -> Result<Option<String>> {
     if target.table.is_empty() {
         return Ok(create_schema(conn, &target.schema).await?.map(|sql| hash(&sql)));
     }
     Ok(create_table(conn, target).await?.map(|sql| hash(&without_counter(&sql))))
 }
 
-/// A hash of the storage engine's ids. It changes when a name refers to another table of the same structure, or when
+/// A hash of the storage engine's ids. It changes when a name refers to another table of the same definition, or when
 /// the table gets another partition. `None` when the table does not exist or the user may not read the ids (PROCESS).
 ///
 /// Creation times cannot be used: TRUNCATE and EXCHANGE PARTITION do not change them.
@@ -162,7 +162,7 @@ pub async fn table_ids(conn: &mut Conn, facts: &ServerFacts, target: &TableName)
         Ok(ids) => Ok(Some(hash(&format!("{ids:?}")))),
         // No privilege to read them.
         Err(mysql_async::Error::Server(error)) => {
-            tracing::warn!(code = error.code, table = %target, "the target does not tell the ids of tables (PROCESS)");
+            tracing::warn!(code = error.code, table = %target, "the target does not report table IDs (PROCESS)");
             Ok(None)
         }
         Err(source) => Err(Error::Query { doing: "read a table's ids", source }),
@@ -287,7 +287,7 @@ fn hash(text: &str) -> String {
     hex::encode(Sha256::digest(text.as_bytes()))
 }
 
-/// The counter changes with every row and is not part of the structure.
+/// The counter changes with every row and is not part of the table definition.
 fn without_counter(create: &str) -> String {
     let mut create = create.to_owned();
     for (before, after) in [(" AUTO_INCREMENT=", ""), (" /*T![auto_rand_base] AUTO_RANDOM_BASE=", " */")] {
@@ -304,7 +304,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_counter_is_not_part_of_the_structure() {
+    fn the_counter_is_not_part_of_the_definition() {
         assert_eq!(without_counter(") ENGINE=InnoDB AUTO_INCREMENT=17 DEFAULT"), ") ENGINE=InnoDB DEFAULT");
         assert_eq!(without_counter(") /*T![auto_rand_base] AUTO_RANDOM_BASE=30001 */"), ")");
         assert_eq!(without_counter(") ENGINE=InnoDB"), ") ENGINE=InnoDB");

@@ -16,7 +16,7 @@ use crate::{
     fence::{
         FenceTarget,
         records::{
-            structure::{self, StructureRow},
+            table_def::{self, TableDefRow},
             task_fact::Fact,
         },
         row::{self, Lock, RowColumns, Which},
@@ -40,7 +40,9 @@ pub async fn is_unchanged(target: &FenceTarget, import: &Import) -> Result<bool>
 pub async fn write(target: &FenceTarget, plan: &ImportPlan) -> Result<()> {
     let mut conn = begin(target).await?;
     let facts = match plan {
-        ImportPlan::CopyAnew { emptied } => vec![Fact::Handover(Some(Handover::Load { emptied: emptied.clone() }))],
+        ImportPlan::CopyFromScratch { emptied } => {
+            vec![Fact::Handover(Some(Handover::Load { emptied: emptied.clone() }))]
+        }
         ImportPlan::Import(import) => {
             write_progress(&mut conn, target, import).await?;
             vec![Fact::Handover(Some(Handover::of(&import.global))), Fact::Replay(import.replay.clone())]
@@ -81,17 +83,17 @@ async fn write_progress(conn: &mut Conn, target: &FenceTarget, import: &Import) 
     if conn.affected_rows() != 1 {
         return Err(Error::Takeover(TakeoverError::Lost { n_tries: 1 }));
     }
-    for (table, structure) in &import.structures {
+    for (table, table_def) in &import.table_defs {
         // DM does not store checks.
-        let create_sql = Table { checks: Checks::Any, ..structure.clone() }.to_create_sql(table);
-        let row = StructureRow {
+        let create_sql = Table { checks: Checks::Any, ..table_def.clone() }.to_create_sql(table);
+        let row = TableDefRow {
             table: table.clone(),
             from_sequence_number: SequenceNumber(0),
             create_sql,
             existence: dm_fence::Existence::Exists,
             copied: None,
         };
-        conn.query_drop(structure::put(target, &row).sql).await.map_err(Error::query("store DM's structures"))?;
+        conn.query_drop(table_def::put(target, &row).sql).await.map_err(Error::query("store DM's definitions"))?;
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Writes the subtask's progress into DM's checkpoint table, so that DM can go on from it.
 //!
-//! Location and structures are read from our meta tables in the same transaction, so they match and are never ahead of the rows. No
-//! progress row is locked. The epoch in the global row keeps former owners out.
+//! Location and definitions are read from our meta tables in the same transaction, so they match and are never ahead of
+//! the rows. No progress row is locked. The epoch in the global row keeps former owners out.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ use crate::{
     fence::{
         FenceTarget, intent,
         records::{
-            structure,
+            table_def,
             task_fact::{self, Fact},
         },
         row::{self, Lock, RowColumns, Which},
@@ -57,7 +57,7 @@ pub enum TrailingCopyOutcome {
 }
 
 /// `is_past_copy` tells whether the full copy holds no change after a location. Before that, DM would repeat such changes.
-/// `is_ghost` tells whether a stored structure is that of a ghost table.
+/// `is_ghost` tells whether a stored definition is that of a ghost table.
 pub async fn write(
     target: &FenceTarget,
     appliers: ApplierActivity,
@@ -122,8 +122,8 @@ async fn write_rows(
         execute(conn, &format!("UPDATE {facts} SET is_copy_left = TRUE WHERE {condition}")).await?;
     }
     // Nor would it read the events again that wait in our meta tables: those of an XA transaction, or the DDL of a ghost table.
-    let structures = structure::newest(structure::load(conn, target).await?, resume.low_watermark);
-    is_ready &= !has_undecided_xa(conn, target).await? && !structures.values().any(|text| is_ghost(text));
+    let table_defs = table_def::newest(table_def::load(conn, target).await?, resume.low_watermark);
+    is_ready &= !has_undecided_xa(conn, target).await? && !table_defs.values().any(|text| is_ghost(text));
     match task_fact::replay(conn, target).await? {
         Some(replay) if has_all_tables && replay.is_passed(&resume.source_uuid, &resume.location) => {
             store(conn, target, &Fact::Replay(None)).await?;
@@ -138,7 +138,7 @@ async fn write_rows(
         execute(conn, &upsert_sql(target, &global, &before.location, None, &writer)).await?;
         return Ok(TrailingCopyOutcome::Written);
     }
-    write_tables(conn, target, &resume, structures).await?;
+    write_tables(conn, target, &resume, table_defs).await?;
     let is_exact = appliers == ApplierActivity::Closed
         && resume.committed_above.is_empty()
         && intent::read(conn, target).await?.iter().all(|intent| intent.state == IntentState::Open);
@@ -154,17 +154,17 @@ async fn has_undecided_xa(conn: &mut Conn, target: &FenceTarget) -> Result<bool>
         .is_empty())
 }
 
-/// Writes the structures that have changed, and deletes the rows of tables without a known structure.
+/// Writes the table definitions that have changed, and deletes the rows of tables without a known definition.
 async fn write_tables(
     conn: &mut Conn,
     target: &FenceTarget,
     resume: &Resume,
-    structures: BTreeMap<TableName, String>,
+    table_defs: BTreeMap<TableName, String>,
 ) -> Result<()> {
     let points = table_points(conn, target, &format!("JSON_UNQUOTE(JSON_EXTRACT(table_info, '$.{DIGEST}'))")).await?;
     let mut outdated: BTreeMap<_, _> = points.iter().map(|point| (&point.table, point)).collect();
     let mut changed = Vec::new();
-    for (table, create_sql) in structure::only_tables(structures) {
+    for (table, create_sql) in table_def::only_tables(table_defs) {
         let digest = hex::encode(Sha256::digest(&create_sql));
         // After `--start-time` a table's location may be ahead, and DM would leave out the changes before it.
         if outdated
@@ -182,8 +182,8 @@ async fn write_tables(
             .await?;
     }
     for (table, create_sql, digest) in changed {
-        let structure = parse_create(&create_sql, SqlMode::default()).ok();
-        if let Some(info) = structure.and_then(|(_, _, structure)| table_info::print(&table.table, &structure, &digest))
+        let table_def = parse_create(&create_sql, SqlMode::default()).ok();
+        if let Some(info) = table_def.and_then(|(_, _, table_def)| table_info::print(&table.table, &table_def, &digest))
         {
             execute(conn, &upsert_sql(target, &table, &resume.location, None, &info)).await?;
         }

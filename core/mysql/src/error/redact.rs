@@ -1,7 +1,7 @@
 //! Removes the values of rows from servers' messages and from statements in errors.
 //!
-//! Lists server messages by number: those without values, and those with values at a known place. All others are hidden
-//! if the statement contained rows. Texts are only shortened here; what an error means is decided by its number
+//! Lists server messages by number: those without values, and those with values at a known position. All others are
+//! hidden if the statement contained rows. Texts are only shortened here; what an error means is decided by its number
 //! (`error_number`). It cannot fail; what is not understood is removed.
 
 pub mod shape;
@@ -33,7 +33,7 @@ enum Disclosure {
     Unknown,
 }
 
-/// Errors about privileges, names, sizes, structures, locks and states: these messages contain names at most.
+/// Errors about privileges, names, sizes, table definitions, locks and states: these messages contain names at most.
 /// Ascending.
 const WITHOUT_VALUES: &[u16] = &[
     1005, 1006, 1007, 1008, 1009, 1010, 1015, 1016, 1017, 1018, 1020, 1021, 1025, 1030, 1032, 1036, 1037, 1038, 1039,
@@ -50,7 +50,7 @@ const WITHOUT_VALUES: &[u16] = &[
     9012, 9013,
 ];
 
-const WITHHELD: &str = "(the server's words may hold values of rows and are not shown)";
+const WITHHELD: &str = "(the server's message may contain row values and is not shown)";
 
 /// The error without values.
 pub fn server_error(error: Error, sent: Sent) -> Error {

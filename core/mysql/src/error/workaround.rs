@@ -18,7 +18,7 @@ pub fn specific(code: Code, number: Option<u16>) -> Code {
 pub fn of(number: u16) -> Option<&'static str> {
     Some(match number {
         1044 | 1142 | 1143 | 1227 | 1370 => {
-            "The task's user lacks a right that RawCause names: GRANT it in that database (docs/operations/grants.md has the whole list), then `resume-task`."
+            "The task's user lacks a privilege that RawCause names: GRANT it in that database (docs/operations/grants.md has the whole list), then `resume-task`."
         }
         1045 | 1698 => {
             "The database does not accept the user and password of the configuration: give the user that password there (ALTER USER … IDENTIFIED BY …), then `resume-task`."
@@ -64,10 +64,10 @@ pub fn of(number: u16) -> Option<&'static str> {
             "The target wants a key on the AUTO_INCREMENT column in the same statement: execute one there that adds both (ALTER TABLE … ADD id … AUTO_INCREMENT, ADD PRIMARY KEY (id)), then leave the source's out with `binlog skip`."
         }
         3109 => {
-            "The target has no generated columns that refer to an AUTO_INCREMENT column: take AUTO_INCREMENT off that column there (ALTER TABLE … MODIFY …), or make the table there without it, since the values come from the source; then `resume-task`."
+            "The target has no generated columns that refer to an AUTO_INCREMENT column: take AUTO_INCREMENT off that column there (ALTER TABLE … MODIFY …), or create the table there without it, since the values come from the source; then `resume-task`."
         }
         1050 | 1060 | 1061 | 1091 => {
-            "The target's structure is already as this statement would make it, or was changed by others: make it what the source has after the statement, then leave the statement out with `binlog skip`."
+            "The target's definition is already as this statement would make it, or was changed by others: make it what the source has after the statement, then leave the statement out with `binlog skip`."
         }
         1064 | 1115 | 1273 | 1235 => {
             "The target does not know this syntax, charset or collation: give it a statement that means the same with `binlog replace`."

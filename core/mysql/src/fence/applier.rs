@@ -15,7 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use dm_fence::{Attempt, ComparisonMark, FenceUpdate, RegisteredSession, ServerRun, StreamId, judge_update};
+use dm_fence::{Attempt, ComparisonMark, FenceUpdate, RegisteredSession, ServerRun, StreamId, classify_update};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
@@ -294,7 +294,7 @@ impl Applier {
                 fail_point::pass("commit-unknown");
                 let refusal = refusal_at_commit(&error);
                 let outcome = self.resolve(&attempt, owner_row_version, error).await;
-                self.target.lost_commits.tell(&outcome);
+                self.target.lost_commits.notify(&outcome);
                 if !outcome.ends_ownership() {
                     self.target.known();
                 }
@@ -318,11 +318,11 @@ impl Applier {
         if takes_hints || settings().all(|setting| setting.is_none()) {
             return self.send(attempt, guard, statements).await;
         }
-        let (mut all, mut places) = (Vec::new(), Vec::new());
+        let (mut all, mut positions) = (Vec::new(), Vec::new());
         for (at, setting) in settings().enumerate() {
             all.extend(setting.map(SqlWrite::new));
             if let Some(statement) = statements.get(at) {
-                places.push(all.len());
+                positions.push(all.len());
                 all.push(statement.clone());
             }
         }
@@ -332,9 +332,9 @@ impl Applier {
             self.abandon();
         }
         match sent {
-            Ok(affected) => Ok(places.iter().filter_map(|at| affected.get(*at).copied()).collect()),
+            Ok(affected) => Ok(positions.iter().filter_map(|at| affected.get(*at).copied()).collect()),
             Err(ApplierOutcome::Data { number, statement, error }) => {
-                Err(ApplierOutcome::Data { number, statement: places.partition_point(|at| *at < statement), error })
+                Err(ApplierOutcome::Data { number, statement: positions.partition_point(|at| *at < statement), error })
             }
             Err(outcome) => Err(outcome),
         }
@@ -449,9 +449,11 @@ impl Applier {
         };
         self.roll_back().await;
         match read {
-            Ok(rows) => ApplierOutcome::of_fence(judge_update(attempt, affected, rows.first())).unwrap_or_else(|| {
-                ApplierOutcome::RowVersionMismatch { expected: attempt.row_version, found: attempt.row_version }
-            }),
+            Ok(rows) => {
+                ApplierOutcome::of_fence(classify_update(attempt, affected, rows.first())).unwrap_or_else(|| {
+                    ApplierOutcome::RowVersionMismatch { expected: attempt.row_version, found: attempt.row_version }
+                })
+            }
             Err(error) => {
                 self.abandon();
                 ApplierOutcome::NotCommitted { error: error.into() }

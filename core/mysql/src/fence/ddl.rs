@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use dm_fence::{
     DdlAnswer, DdlEffect, DdlRun, DdlStep, FenceUpdate, Intent, IntentState, Observed, SequenceNumber, TableEvidence,
-    as_row_step, judge_sent,
+    as_row_step, classify_sent,
 };
 use dm_model::{BinlogPosition, Pauses, TableName, name::quote_identifier};
 use mysql_async::prelude::Queryable;
@@ -98,9 +98,9 @@ impl Applier {
     /// `run` is the state of the piece. Its owner keeps it from the first call to the last, because a statement that
     /// has run must not run again when its completion failed. `finish` is the fence's update in the transaction that
     /// completes the piece: for the last piece of a transaction it contains the transaction's number, for others it is
-    /// a `touch`. `also` is executed in that transaction (the new source structure). `tell` is called with a statement
-    /// that the target is executing. After `Committed` the owner applies `finish`; `Data` and `NotCommitted` leave the
-    /// row unchanged, and the call may be repeated with the same `run`.
+    /// a `touch`. `also` is executed in that transaction (the new source table definition). `notify` is called with a
+    /// statement that the target is executing. After `Committed` the owner applies `finish`; `Data` and `NotCommitted`
+    /// leave the row unchanged, and the call may be repeated with the same `run`.
     ///
     /// This takes as long as the statement. If it is cancelled, the statement continues, and the next owner waits for
     /// it.
@@ -110,7 +110,7 @@ impl Applier {
         run: &mut DdlRun,
         finish: &FenceUpdate,
         also: &[SqlWrite],
-        tell: &(dyn Fn(RunningDdl) + Send + Sync),
+        notify: &(dyn Fn(RunningDdl) + Send + Sync),
     ) -> ApplierOutcome {
         let (mut n_tries, mut pauses) = (0, Self::DDL_PAUSES);
         loop {
@@ -131,7 +131,7 @@ impl Applier {
                     n_tries += 1;
                     self.announce(piece, finish).await.map(DdlAnswer::Announced)
                 }
-                DdlStep::Execute { announced } => match self.run_ddl(piece, announced, finish, tell).await {
+                DdlStep::Execute { announced } => match self.run_ddl(piece, announced, finish, notify).await {
                     Executed::Yes => Ok(DdlAnswer::Executed),
                     Executed::Never => Ok(DdlAnswer::NotExecuted),
                     Executed::Unanswered => Ok(DdlAnswer::Unanswered),
@@ -141,7 +141,7 @@ impl Applier {
                         return self.withdraw(piece, finish, outcome).await;
                     }
                 },
-                DdlStep::Look { sent } => match self.wait_or_look(piece, sent, tell).await {
+                DdlStep::Look { sent } => match self.wait_or_look(piece, sent, notify).await {
                     Err(failed @ ApplierOutcome::Data { .. }) => {
                         run.answer(DdlAnswer::NotExecuted);
                         return self.withdraw(piece, finish, failed).await;
@@ -234,7 +234,7 @@ impl Applier {
     }
 
     /// A refused statement leaves no intent. An operator may repair the table now, and the next owner would take the
-    /// table's new structure for the statement's effect.
+    /// table's new definition for the statement's effect.
     async fn withdraw(&mut self, piece: &DdlPiece, finish: &FenceUpdate, outcome: ApplierOutcome) -> ApplierOutcome {
         if !matches!(outcome, ApplierOutcome::Data { .. }) {
             return outcome;
@@ -290,10 +290,10 @@ impl Applier {
         &mut self,
         piece: &DdlPiece,
         sent: &Intent,
-        tell: &(dyn Fn(RunningDdl) + Send + Sync),
+        notify: &(dyn Fn(RunningDdl) + Send + Sync),
     ) -> Result<DdlAnswer, ApplierOutcome> {
         self.waiting.set(true);
-        let answer = self.look(piece, sent, tell).await;
+        let answer = self.look(piece, sent, notify).await;
         self.waiting.set(false);
         if self.waiting.is_left() && !matches!(answer, Ok(DdlAnswer::Running)) {
             return Err(self.left_behind());
@@ -312,7 +312,7 @@ impl Applier {
         &mut self,
         piece: &DdlPiece,
         sent: &Intent,
-        tell: &(dyn Fn(RunningDdl) + Send + Sync),
+        notify: &(dyn Fn(RunningDdl) + Send + Sync),
     ) -> Result<DdlAnswer, ApplierOutcome> {
         fail_point::pass("ddl-look");
         self.open().await?;
@@ -351,7 +351,7 @@ impl Applier {
                     let now = running_ddl::observe(conn, facts, &sent.target, sent.effect).await?;
                     return Ok(match self.target.left_answers.of(sent, &facts.run()) {
                         Some(Ok(())) => Ok(DdlAnswer::Executed),
-                        Some(Err((number, message))) if judge_sent(sent, &now) != TableEvidence::Done => {
+                        Some(Err((number, message))) if classify_sent(sent, &now) != TableEvidence::Done => {
                             failed_statement(piece, number, message)
                         }
                         Some(Err(_)) | None => Ok(DdlAnswer::Over(now)),
@@ -359,7 +359,7 @@ impl Applier {
                 }
             };
             let age = intent::age(conn, &self.target, sent).await?;
-            tell(RunningDdl { statement: sent.statement.clone(), connection, age, is_adopted: true, activity });
+            notify(RunningDdl { statement: sent.statement.clone(), connection, age, is_adopted: true, activity });
             tokio::time::sleep(running_ddl::POLL).await;
             Ok::<_, Error>(Ok(DdlAnswer::Running))
         };

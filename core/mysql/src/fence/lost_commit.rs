@@ -16,7 +16,7 @@ impl fmt::Debug for Listener {
 }
 
 impl Listener {
-    pub(super) fn tell(&self, outcome: &ApplierOutcome) {
+    pub(super) fn notify(&self, outcome: &ApplierOutcome) {
         if let Some(hear) = &self.0 {
             hear(outcome);
         }

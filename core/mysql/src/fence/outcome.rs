@@ -111,7 +111,7 @@ impl ApplierOutcome {
             Self::Undecided { statement } => Report::new(
                 UNDECIDED,
                 Retry::Never,
-                format!("cannot tell whether `{}` was executed", crate::text::shorten(statement)),
+                format!("cannot determine whether `{}` was executed", crate::text::shorten(statement)),
             ),
         };
         Some(report)

@@ -1,12 +1,12 @@
 //! What a subtask stores in the meta tables under the fence, mostly one module per table.
 
 pub mod chunk;
-pub mod current_structure;
+pub mod current_table_def;
 pub mod merged_table;
 pub mod prepared_xa;
 pub mod stream;
-pub mod structure;
 pub mod table_check;
 pub mod table_copy;
+pub mod table_def;
 pub mod table_stream;
 pub mod task_fact;

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use dm_fence::{DdlEffect, DdlJob, Intent, JobVerdict, Observed, as_row_step, judge_jobs};
+use dm_fence::{DdlEffect, DdlJob, Intent, JobVerdict, Observed, as_row_step, classify_jobs};
 use dm_model::TableName;
 use mysql_async::{Conn, prelude::Queryable};
 
@@ -162,7 +162,7 @@ async fn life_on_tidb(conn: &mut Conn, target: &FenceTarget, intent: &Intent) ->
 
 /// What TiDB's job for the statement says; `None` without a job.
 pub(super) async fn job(conn: &mut Conn, intent: &Intent) -> Result<Option<StatementState>> {
-    Ok(match judge_jobs(&ddl_jobs::find(conn, &intent.lock_name(), intent.job_floor).await?) {
+    Ok(match classify_jobs(&ddl_jobs::find(conn, &intent.lock_name(), intent.job_floor).await?) {
         JobVerdict::Absent => None,
         JobVerdict::Active(job) => Some(StatementState::Job(job)),
         JobVerdict::Done => Some(StatementState::Done),
@@ -179,10 +179,10 @@ pub(super) async fn observe(
     table: &TableName,
     effect: DdlEffect,
 ) -> Result<Observed> {
-    let hash = schema::structure_hash(conn, table).await?;
+    let hash = schema::table_def_hash(conn, table).await?;
     let table_ids = match effect {
         DdlEffect::Identity => schema::table_ids(conn, facts, table).await?,
-        DdlEffect::Structure | DdlEffect::Repeatable => None,
+        DdlEffect::TableDef | DdlEffect::Repeatable => None,
     };
     Ok(Observed { hash, table_ids })
 }

@@ -121,7 +121,10 @@ pub(crate) async fn kill(conn: &mut Conn, facts: &ServerFacts, session: &Registe
             // Unknown thread, or no privilege to kill it.
             Some(1094) => Ok(()),
             Some(1095) => {
-                tracing::warn!(connection = session.connection, "no right to kill the connection of an earlier owner");
+                tracing::warn!(
+                    connection = session.connection,
+                    "no privilege to kill the connection of an earlier owner"
+                );
                 Ok(())
             }
             Some(_) | None => Err(Error::Query { doing: "kill a connection of an earlier owner", source: error }),

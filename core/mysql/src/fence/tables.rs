@@ -12,7 +12,7 @@ pub const PROGRESS: &str = "dm_applier_progress";
 pub const SESSION: &str = "dm_fence_session";
 pub const INTENT: &str = "dm_ddl_intent";
 pub const CHUNK: &str = "dm_snapshot_chunk";
-pub const STRUCTURE: &str = "dm_table_structure";
+pub const TABLE_DEF: &str = "dm_table_structure";
 pub const FACT: &str = "dm_task_fact";
 pub const PREPARED: &str = "dm_prepared_transaction";
 pub const TABLE_STREAM: &str = "dm_table_stream";
@@ -22,7 +22,7 @@ pub const TABLE_CHECK: &str = "dm_table_check";
 
 /// All of them.
 pub const ALL: [&str; 11] =
-    [PROGRESS, SESSION, INTENT, CHUNK, STRUCTURE, FACT, PREPARED, TABLE_STREAM, MERGED_TABLE, TABLE_COPY, TABLE_CHECK];
+    [PROGRESS, SESSION, INTENT, CHUNK, TABLE_DEF, FACT, PREPARED, TABLE_STREAM, MERGED_TABLE, TABLE_COPY, TABLE_CHECK];
 
 const COLUMNS: [(&str, &str); 11] = [
     (
@@ -68,7 +68,7 @@ const COLUMNS: [(&str, &str); 11] = [
   PRIMARY KEY (task, source, src_schema(64), src_table(64), chunk)",
     ),
     (
-        STRUCTURE,
+        TABLE_DEF,
         "task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(255), src_table VARCHAR(255), from_sequence_number BIGINT UNSIGNED,
   create_sql MEDIUMTEXT, existence VARCHAR(16),
   src_created VARCHAR(32), src_table_id BIGINT UNSIGNED, target_was_empty BOOL,
@@ -136,7 +136,7 @@ const ADDED_COLUMNS: [(&str, &str, &str); 13] = [
     (FACT, "handover", "LONGTEXT"),
     (FACT, "copy_rules", "LONGTEXT"),
     (FACT, "listed_rules", "LONGTEXT"),
-    (STRUCTURE, "existence", "VARCHAR(16)"),
+    (TABLE_DEF, "existence", "VARCHAR(16)"),
 ];
 
 /// Creates the schema and missing tables.

@@ -21,12 +21,12 @@ pub const MISSING: Code = Code::new(
     Scope::Upstream,
     Level::High,
     "The source lacks transactions that are in the target already: wait until it has caught up, point the source to a \
-     server that has them, or, if they are lost for good, make source and target equal and start anew with \
+     server that has them, or, if they are lost for good, make source and target equal and start over with \
      `start-task --start-time` or `--remove-meta`.",
 );
 /// Refuses a source that lacks transactions of `known`.
 ///
-/// The first of `known` is the place from which the source is read. The others may be ahead of it.
+/// The first of `known` is the position from which the source is read. The others may be ahead of it.
 ///
 /// # Errors
 /// 60032. Another try may help when the server is only behind.
@@ -41,12 +41,12 @@ pub async fn check(conn: &mut Conn, found: &ServerFacts, known: &[GtidSet]) -> R
         Flavor::MySql if !of_mysql.is_empty() => {
             let executed = variable(conn, "gtid_executed").await?;
             let executed = mysql::Set::parse(&executed).map_err(|error| unreadable(&error))?;
-            judge_mysql(&of_mysql, &executed, &found.server_uuid)
+            check_mysql_gtids(&of_mysql, &executed, &found.server_uuid)
         }
         Flavor::MariaDb if !of_mariadb.is_empty() => {
             let mut has = last_of_each(&variable(conn, "gtid_binlog_state").await?)?;
             has.extend(last_of_each(&variable(conn, "gtid_slave_pos").await?)?);
-            judge_mariadb(of_mariadb.iter(), &has)
+            check_mariadb_gtids(of_mariadb.iter(), &has)
         }
         Flavor::MySql | Flavor::MariaDb => GtidComparison::Has,
     };
@@ -90,7 +90,7 @@ enum GtidComparison {
 
 /// If the server numbered the missing transactions itself, they are lost. Transactions of other servers may still
 /// arrive.
-fn judge_mysql(known: &mysql::Set, executed: &mysql::Set, server_uuid: &str) -> GtidComparison {
+fn check_mysql_gtids(known: &mysql::Set, executed: &mysql::Set, server_uuid: &str) -> GtidComparison {
     let missing = known.minus(executed);
     if missing.is_empty() {
         return GtidComparison::Has;
@@ -99,17 +99,17 @@ fn judge_mysql(known: &mysql::Set, executed: &mysql::Set, server_uuid: &str) -> 
     if is_own { GtidComparison::Other(missing.to_string()) } else { GtidComparison::Behind(missing.to_string()) }
 }
 
-/// The place, and the last transaction of each server id after it: the highest number does not stand for the others.
+/// The position, and the last transaction of each server id after it: the highest number does not stand for the others.
 /// Older server ids are left out, because a server that was made from a backup does not know them.
 fn wanted_of_mariadb(known: &[GtidSet]) -> BTreeSet<mariadb::Gtid> {
     let mut sets = known.iter().filter_map(|set| if let GtidSet::MariaDb(set) = set { Some(set) } else { None });
-    let Some(place) = sets.next() else { return BTreeSet::new() };
-    let ahead = sets.flat_map(mariadb::Set::known).filter(|gtid| !place.contains(gtid));
-    ahead.chain(place.iter().copied()).collect()
+    let Some(position) = sets.next() else { return BTreeSet::new() };
+    let ahead = sets.flat_map(mariadb::Set::known).filter(|gtid| !position.contains(gtid));
+    ahead.chain(position.iter().copied()).collect()
 }
 
 /// `has` holds the last transaction of each pair of domain and server.
-fn judge_mariadb<'a>(known: impl Iterator<Item = &'a mariadb::Gtid>, has: &[mariadb::Gtid]) -> GtidComparison {
+fn check_mariadb_gtids<'a>(known: impl Iterator<Item = &'a mariadb::Gtid>, has: &[mariadb::Gtid]) -> GtidComparison {
     let (mut behind, mut other) = (Vec::new(), Vec::new());
     for wanted in known {
         let in_domain = || has.iter().filter(|gtid| gtid.domain == wanted.domain);
@@ -165,7 +165,7 @@ mod tests {
     const B: &str = "4e11fa47-71ca-11e1-9e33-c80aa9429562";
 
     fn judge(known: &str, has: &str) -> GtidComparison {
-        judge_mariadb(mariadb::Set::parse(known).unwrap().iter(), &last_of_each(has).unwrap())
+        check_mariadb_gtids(mariadb::Set::parse(known).unwrap().iter(), &last_of_each(has).unwrap())
     }
 
     #[test]
@@ -184,7 +184,7 @@ mod tests {
     fn a_mariadb_from_a_backup_need_not_know_servers_before_the_place() {
         let judge = |above: &str, has: &str| {
             let known = ["0-2-90;0-1-50", above].map(|text| GtidSet::MariaDb(mariadb::Set::parse(text).unwrap()));
-            judge_mariadb(wanted_of_mariadb(&known).iter(), &last_of_each(has).unwrap())
+            check_mariadb_gtids(wanted_of_mariadb(&known).iter(), &last_of_each(has).unwrap())
         };
         assert_eq!(judge("0-2-95;0-1-50", "0-2-99"), GtidComparison::Has);
         assert_eq!(judge("0-2-95;0-1-50", "0-2-94"), GtidComparison::Behind("0-2-95".into()));
@@ -195,8 +195,11 @@ mod tests {
     fn a_mysql_that_lost_its_own_transactions_will_not_get_them_again() {
         let set = |text: &str| mysql::Set::parse(text).unwrap();
         let known = set(&format!("{A}:1-10"));
-        assert_eq!(judge_mysql(&known, &set(&format!("{A}:1-12,{B}:1")), B), GtidComparison::Has);
-        assert_eq!(judge_mysql(&known, &set(&format!("{A}:1-7")), B), GtidComparison::Behind(format!("{A}:8-10")));
-        assert_eq!(judge_mysql(&known, &set(&format!("{A}:1-7")), A), GtidComparison::Other(format!("{A}:8-10")));
+        assert_eq!(check_mysql_gtids(&known, &set(&format!("{A}:1-12,{B}:1")), B), GtidComparison::Has);
+        assert_eq!(
+            check_mysql_gtids(&known, &set(&format!("{A}:1-7")), B),
+            GtidComparison::Behind(format!("{A}:8-10"))
+        );
+        assert_eq!(check_mysql_gtids(&known, &set(&format!("{A}:1-7")), A), GtidComparison::Other(format!("{A}:8-10")));
     }
 }

@@ -143,7 +143,7 @@ impl Replica {
     }
 }
 
-/// Events in the order of the source's log.
+/// Events in the order of the source's binlog.
 #[derive(Debug)]
 pub struct Events {
     packets: PacketStream,

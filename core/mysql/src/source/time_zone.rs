@@ -15,13 +15,13 @@ use crate::{Error, Result};
 
 const WEEK: i64 = 7 * 24 * 3600;
 /// The length of the query for one offset; the answer is shorter.
-const BYTES_PER_MOMENT: usize = 40;
+const BYTES_PER_TIMESTAMP: usize = 40;
 /// The range of TIMESTAMP columns ends soon after.
 const END: i64 = 2_145_916_800;
 /// Names that every installation of the time zone database has come first; aliases may be missing.
 const REGIONS: [&str; 6] = ["Africa/", "America/", "Asia/", "Australia/", "Europe/", "Pacific/"];
 
-/// The offset from UTC at a moment, in seconds.
+/// The offset from UTC at a timestamp, in seconds.
 type Sample = (Timestamp, i32);
 
 /// Names of the time zone of the server's machine; all of them mean the same. If its offset never changes, the result
@@ -29,28 +29,29 @@ type Sample = (Timestamp, i32);
 pub async fn system_time_zone(conn: &mut Conn) -> Result<Vec<String>> {
     const DOING: &str = "ask the source for its time zone";
     conn.query_drop("SET SESSION time_zone = 'SYSTEM'").await.map_err(Error::query(DOING))?;
-    let moments: Vec<i64> = (0..END).step_by(WEEK as usize).collect();
+    let timestamps: Vec<i64> = (0..END).step_by(WEEK as usize).collect();
     let (now, max_packet): (i64, usize) = conn
         .query_first("SELECT UNIX_TIMESTAMP(), @@max_allowed_packet")
         .await
         .map_err(Error::query(DOING))?
         .unwrap_or((0, 1024));
     let mut samples: Vec<Sample> = Vec::new();
-    for some in moments.chunks((max_packet / BYTES_PER_MOMENT).clamp(10, moments.len())) {
-        // MariaDB 11.8 has no text for moment 0, and CONCAT_WS leaves NULL out.
-        let list: Vec<String> = some.iter().map(|moment| format!("IFNULL(FROM_UNIXTIME({moment}),'')")).collect();
+    for some in timestamps.chunks((max_packet / BYTES_PER_TIMESTAMP).clamp(10, timestamps.len())) {
+        // MariaDB 11.8 has no text for timestamp 0, and CONCAT_WS leaves NULL out.
+        let list: Vec<String> = some.iter().map(|timestamp| format!("IFNULL(FROM_UNIXTIME({timestamp}),'')")).collect();
         let sql = format!("SELECT CONCAT_WS(',', {}) AS moments", list.join(","));
         let texts: String = conn.query_first(sql).await.map_err(Error::query(DOING))?.unwrap_or_default();
-        samples.extend(some.iter().zip(texts.split(',')).filter_map(|(moment, text)| sample(*moment, text)));
+        samples.extend(some.iter().zip(texts.split(',')).filter_map(|(timestamp, text)| sample(*timestamp, text)));
     }
     let names = names(&samples);
     if !names.is_empty() {
         return Ok(names);
     }
-    let current = samples.iter().rev().find(|(moment, _)| moment.as_second() <= now).map_or(0, |(_, offset)| *offset);
+    let current =
+        samples.iter().rev().find(|(timestamp, _)| timestamp.as_second() <= now).map_or(0, |(_, offset)| *offset);
     tracing::warn!(
         offset = offset_text(current),
-        "the source's time zone is none that is known: its offset is taken for all times"
+        "the source's time zone is unknown: its current offset is used for all timestamps"
     );
     Ok(vec![offset_text(current)])
 }
@@ -65,7 +66,7 @@ pub async fn offset_of_local_time(conn: &mut Conn, local: DateTime) -> Result<i3
     offset.flatten().ok_or_else(|| Error::query(DOING)(mysql_async::Error::Other("the answer is NULL".into())))
 }
 
-/// The zone's offset at a moment, as `SET time_zone` takes it; `None` for a zone that is not known here.
+/// The zone's offset at a timestamp, as `SET time_zone` takes it; `None` for a zone that is not known here.
 pub fn offset_at(name: &str, unix_seconds: i64) -> Option<String> {
     if name.starts_with(['+', '-']) {
         return Some(name.to_owned());
@@ -74,11 +75,11 @@ pub fn offset_at(name: &str, unix_seconds: i64) -> Option<String> {
     Some(offset_text(zone.to_offset(Timestamp::from_second(unix_seconds).ok()?).seconds()))
 }
 
-/// Parses the server's local time for a moment, `2020-01-01 09:00:00`.
-fn sample(moment: i64, text: &str) -> Option<Sample> {
+/// Parses the server's local time for a timestamp, `2020-01-01 09:00:00`.
+fn sample(timestamp: i64, text: &str) -> Option<Sample> {
     let local: DateTime = text.parse().ok()?;
     let shown = local.to_zoned(jiff::tz::TimeZone::UTC).ok()?.timestamp().as_second();
-    Some((Timestamp::from_second(moment).ok()?, i32::try_from(shown - moment).ok()?))
+    Some((Timestamp::from_second(timestamp).ok()?, i32::try_from(shown - timestamp).ok()?))
 }
 
 fn names(samples: &[Sample]) -> Vec<String> {
@@ -108,9 +109,9 @@ mod tests {
     /// The answers of a server in that zone.
     fn samples(zone: &str) -> Vec<Sample> {
         let zone = TimeZoneDatabase::bundled().get(zone).unwrap();
-        let answer = |moment: i64| {
-            let local = Timestamp::from_second(moment).unwrap().to_zoned(zone.clone()).datetime();
-            sample(moment, &local.strftime("%Y-%m-%d %H:%M:%S").to_string()).unwrap()
+        let answer = |timestamp: i64| {
+            let local = Timestamp::from_second(timestamp).unwrap().to_zoned(zone.clone()).datetime();
+            sample(timestamp, &local.strftime("%Y-%m-%d %H:%M:%S").to_string()).unwrap()
         };
         (0..END).step_by(WEEK as usize).map(answer).collect()
     }

@@ -173,7 +173,12 @@ async fn log_in(
             }
             salt if matches!(plugin, AuthPlugin::MariadbParsec { .. }) => {
                 let salt = salt.strip_prefix(&[MORE]).unwrap_or(salt);
-                let invalid = || io_error(io::Error::new(io::ErrorKind::InvalidData, "the server's salt is none"));
+                let invalid = || {
+                    io_error(io::Error::new(
+                        io::ErrorKind::InvalidData,
+                        "the server's handshake has no authentication salt",
+                    ))
+                };
                 plugin.read_add_data(salt).ok_or_else(invalid)?;
                 packets.write(&plugin.gen_data(Some(password), &nonce).ok_or_else(invalid)?).await?;
             }

@@ -64,10 +64,10 @@ fn error_stops_and_names_its_rule() {
     let filter = filter(&[rule("shop", "orders", &["delete"], &[], "Error")]);
     let table = TableName::new("shop", "ORDERS");
     assert_eq!(
-        filter.judge_dml(&table, EventName::Delete),
+        filter.evaluate_dml(&table, EventName::Delete),
         FilterDecision::Error("`shop`.`orders` Error", Some(EventName::Delete))
     );
-    assert_eq!(filter.judge_dml(&table, EventName::Insert), FilterDecision::Keep);
+    assert_eq!(filter.evaluate_dml(&table, EventName::Insert), FilterDecision::Keep);
 }
 
 #[test]
@@ -113,14 +113,14 @@ fn of_changes_that_cannot_be_parted_the_strictest_verdict_counts() {
         (&["drop index", "modify constraint"], "Do", FilterDecision::Keep),
     ] {
         let filter = filter(&[rule("shop", "*", events, &[], action)]);
-        assert_eq!(filter.judge_together("shop", "t", &both, None), want, "{action} {events:?}");
+        assert_eq!(filter.evaluate_together("shop", "t", &both, None), want, "{action} {events:?}");
     }
     let mixed = filter(&[
         rule("shop", "", &["drop index"], &[], "Ignore"),
         rule("shop", "*", &["modify constraint"], &[], "Error"),
     ]);
     assert_eq!(
-        mixed.judge_together("shop", "t", &both, None),
+        mixed.evaluate_together("shop", "t", &both, None),
         FilterDecision::Error("`shop`.`*` Error", Some(both[0]))
     );
 }
@@ -128,8 +128,8 @@ fn of_changes_that_cannot_be_parted_the_strictest_verdict_counts() {
 #[test]
 fn a_statement_without_events_is_judged_by_its_text() {
     let filter = filter(&[rule("shop", "*", &["all ddl"], &["function"], "Ignore")]);
-    assert_eq!(filter.judge_together("shop", "t", &[], Some("create function f")), FilterDecision::Drop);
-    assert_eq!(filter.judge_together("shop", "t", &[], Some("create trigger x")), FilterDecision::Keep);
+    assert_eq!(filter.evaluate_together("shop", "t", &[], Some("create function f")), FilterDecision::Drop);
+    assert_eq!(filter.evaluate_together("shop", "t", &[], Some("create trigger x")), FilterDecision::Keep);
 }
 
 #[test]

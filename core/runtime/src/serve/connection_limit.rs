@@ -121,9 +121,9 @@ mod tests {
     }
 
     fn speaker(connections: &Connections, peer: IpAddr) -> ConnectionSlot {
-        let place = connections.arrive(peer).unwrap();
-        place.speaks();
-        place
+        let slot = connections.arrive(peer).unwrap();
+        slot.speaks();
+        slot
     }
 
     #[test]
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn one_address_does_not_get_all_places() {
         let connections = connections();
-        let _places = [(); 3].map(|()| speaker(&connections, HERE));
+        let _slots = [(); 3].map(|()| speaker(&connections, HERE));
         assert!(connections.arrive(HERE).is_none());
         let there = connections.arrive(THERE).unwrap();
         assert!(!there.leave.is_cancelled());

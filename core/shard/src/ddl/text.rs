@@ -1,4 +1,5 @@
-//! What only the text of a DDL tells: the structures before and after it do not show renames, checks or partitions.
+//! What only the text of a DDL tells: the table definitions before and after it do not show renames, checks or
+//! partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +29,7 @@ pub(crate) struct Text {
     pub(super) columns: BTreeMap<ElementKey, String>,
     pub(super) indexes: Vec<(Index, String)>,
     pub(super) dropped_constraints: Vec<String>,
-    /// Clauses whose effect no structure shows, in one spelling.
+    /// Clauses whose effect no table definition shows, in one spelling.
     pub(super) opaque: BTreeSet<String>,
     pub(super) empties_partitions: bool,
     /// Why it is wrong for a merged table even if all shards run it.
@@ -108,8 +109,8 @@ impl Text {
                     }
                 }
             }
-            Change::ModifyColumn { def, place, .. } => self.change_column(piece, &def.column.name, def, place),
-            Change::ChangeColumn { old, def, place, .. } => self.change_column(piece, old, def, place),
+            Change::ModifyColumn { def, position, .. } => self.change_column(piece, &def.column.name, def, position),
+            Change::ChangeColumn { old, def, position, .. } => self.change_column(piece, old, def, position),
             Change::RenameColumn { from, to } => self.rename(from, to),
             Change::DropColumn { name, .. } => {
                 self.name(name);
@@ -133,7 +134,7 @@ impl Text {
             Change::Options(options) if options.iter().any(|it| matches!(it, TableOption::Other(_))) => {
                 self.add_opaque(&sql)
             }
-            // The structures show these, or they are the maintenance of one shard.
+            // The table definitions show these, or they are the maintenance of one shard.
             Change::DropIndex { .. }
             | Change::DropPrimaryKey
             | Change::IndexVisibility { .. }
@@ -160,10 +161,10 @@ impl Text {
         self.define(piece, def);
     }
 
-    fn change_column(&mut self, piece: &Piece, old: &str, def: &ColumnDef, place: &ColumnPosition) {
+    fn change_column(&mut self, piece: &Piece, old: &str, def: &ColumnDef, position: &ColumnPosition) {
         self.rename(old, &def.column.name);
         self.define(piece, def);
-        if *place != ColumnPosition::Same {
+        if *position != ColumnPosition::Same {
             self.moved.insert(ElementKey::column(&def.column.name));
         }
     }

@@ -1,4 +1,5 @@
-//! Shards that come with a structure and without a DDL: at the start, when they are created, and when they are copied again.
+//! Shards that come with a definition and without a DDL: at the start, when they are created, and when they are copied
+//! again.
 //!
 //! They can only expand the target.
 
@@ -20,21 +21,21 @@ use crate::rollout::Writers;
 impl<'a> Draft<'a> {
     /// What the lock assumes before its first execution: the target is the join of its shards, or else like the first one.
     pub(crate) fn first_record(target: &'a TableName, shards: &Writers<'a>) -> Record {
-        let (mut tables, mut places) = (Vec::new(), BTreeMap::new());
+        let (mut tables, mut positions) = (Vec::new(), BTreeMap::new());
         for &(id, table) in shards.values() {
-            places.entry(id).or_insert_with(|| {
+            positions.entry(id).or_insert_with(|| {
                 let columns = table.columns.iter().filter(|it| !it.left_out).cloned().collect();
                 tables.push(Table { columns, ..table.clone() });
                 tables.len() - 1
             });
         }
         let joined = if tables.len() > 1 { join(&tables.iter().collect::<Vec<_>>()).ok() } else { None };
-        let structure = joined.or_else(|| tables.first().cloned()).unwrap_or_default();
+        let table_def = joined.or_else(|| tables.first().cloned()).unwrap_or_default();
         let mut draft =
-            Self::new(target, Record { version: 0, structure, history: History::default() }, Writers::new());
+            Self::new(target, Record { version: 0, table_def, history: History::default() }, Writers::new());
         let differences: Vec<_> = tables.iter().map(|table| draft.differences(table)).collect();
         for (shard, (id, _)) in shards {
-            for (element, definition) in &differences[places[id]] {
+            for (element, definition) in &differences[positions[id]] {
                 let fits = element.join(&draft.current(element), definition).is_some();
                 let rollout = draft.open(element);
                 rollout.announce(shard, definition, None);
@@ -55,8 +56,8 @@ impl<'a> Draft<'a> {
                 || !self.current(element).is_absent()
                 || self.writers.values().all(|(_, other)| element.of(other).is_absent())
         });
-        if let Some(why) = self.misfit(table, &differences, authority) {
-            return Err(self.turn_away(cohort, &differences, &why));
+        if let Some(why) = self.mismatch(table, &differences, authority) {
+            return Err(self.reject_joiner(cohort, &differences, &why));
         }
         let mut next = self.clone();
         for (element, definition) in &differences {
@@ -64,7 +65,7 @@ impl<'a> Draft<'a> {
             let current = self.current(element);
             let needed = element.join(&current, definition).unwrap_or_else(|| definition.clone());
             next.check_filler(element, &needed, authority)?;
-            element.set(&mut next.record.structure, needed, table);
+            element.set(&mut next.record.table_def, needed, table);
         }
         for rollout in &mut next.record.history.rollouts {
             for waiter in cohort.waiters() {
@@ -77,13 +78,13 @@ impl<'a> Draft<'a> {
             }
         }
         next.admit(cohort);
-        next.generate(self.record.structure.clone(), DdlKind::Expand, Some(&cohort.first().ticket.shard));
+        next.generate(self.record.table_def.clone(), DdlKind::Expand, Some(&cohort.first().ticket.shard));
         Ok(next)
     }
 
     /// The columns and unique keys in which a table differs from the target.
     fn differences(&self, table: &Table) -> Vec<(ElementKey, Definition)> {
-        let merged = &self.record.structure;
+        let merged = &self.record.table_def;
         let matters = |definition: &Definition, other: &Table| match definition {
             Definition::Absent => false,
             Definition::Column(_) => true,
@@ -98,13 +99,13 @@ impl<'a> Draft<'a> {
         differences.collect()
     }
 
-    fn misfit(
+    fn mismatch(
         &self,
         table: &Table,
         differences: &[(ElementKey, Definition)],
         authority: DdlAuthority,
     ) -> Option<String> {
-        let merged = &self.record.structure;
+        let merged = &self.record.table_def;
         let conflict = differences.iter().find(|(element, own)| element.join(&element.of(merged), own).is_none());
         if let Some((element, own)) = conflict.filter(|_| authority < DdlAuthority::ByHand) {
             return Some(format!("{element} is {own} there and {} in the target", element.of(merged)));
@@ -122,13 +123,18 @@ impl<'a> Draft<'a> {
         Some(format!("the target can get {} only from the DDL of another shard", ElementKey::column(&unknown.name)))
     }
 
-    fn turn_away(&self, cohort: &Cohort<'_>, differences: &[(ElementKey, Definition)], why: &str) -> CohortObstacle {
+    fn reject_joiner(
+        &self,
+        cohort: &Cohort<'_>,
+        differences: &[(ElementKey, Definition)],
+        why: &str,
+    ) -> CohortObstacle {
         let is_retired = |(element, own): &(ElementKey, Definition)| {
             self.record.history.retired.iter().any(|(it, old)| it == element && old.is_same(own))
         };
         let shards = some_of(&cohort.shards());
         if differences.iter().any(is_retired) {
-            let reason = format!("{shards} has a structure that the other shards have left: {why}.");
+            let reason = format!("{shards} has a definition that the other shards no longer have: {why}.");
             return CohortObstacle { reason, cause: WaitCause::TooOld };
         }
         CohortObstacle {

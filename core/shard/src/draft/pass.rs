@@ -1,4 +1,4 @@
-//! Decides whether the DDL of a cohort may pass, and which structure the target needs for it.
+//! Decides whether the DDL of a cohort may pass, and which table definition the target needs for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,15 +32,15 @@ impl<'a> Draft<'a> {
             }
         }
         next.admit(cohort);
-        let from = next.record.structure.clone();
+        let from = next.record.table_def.clone();
         for &(change, after) in &changed {
             let needed = next.needed(cohort, change, authority)?;
             next.check_filler(&change.element, &needed, authority)?;
-            change.element.set(&mut next.record.structure, needed, after);
+            change.element.set(&mut next.record.table_def, needed, after);
         }
         // The key that replaces that of a foreign key comes only with the last shard.
         for &(ElementChange { element, .. }, after) in &changed {
-            let (old, merged) = (element.of(&from), &mut next.record.structure);
+            let (old, merged) = (element.of(&from), &mut next.record.table_def);
             if element.of(merged).is_absent() && is_missed(&old, merged, &after.foreign_keys) {
                 element.set(merged, old, after);
             }
@@ -127,7 +127,7 @@ impl<'a> Draft<'a> {
         if (current.is_absent() && after.as_column().is_some())
             || self.writers.values().all(|(_, table)| element.of(table).is_same(before))
         {
-            element.set(&mut self.record.structure, before.clone(), class.waiters[0].after.1);
+            element.set(&mut self.record.table_def, before.clone(), class.waiters[0].after.1);
             return true;
         }
         !after.is_absent() || !current.is_absent()
@@ -235,7 +235,7 @@ impl<'a> Draft<'a> {
     /// The comment and the default charset limit no rows. The target takes them from every DDL that changes them.
     fn follow_options(&mut self, cohort: &Cohort<'_>) {
         let (Some((_, before)), (_, after)) = (cohort.first().before, cohort.first().after) else { return };
-        let merged: &mut Table = &mut self.record.structure;
+        let merged: &mut Table = &mut self.record.table_def;
         if before.comment != after.comment {
             merged.comment.clone_from(&after.comment);
         }

@@ -19,7 +19,7 @@ impl<'a> Draft<'a> {
         Err(CohortObstacle { reason, cause: WaitCause::Turn })
     }
 
-    /// The structures do not show for ever who has a DDL behind it: a later DDL may undo it.
+    /// The table definitions do not show for ever who has a DDL behind it: a later DDL may undo it.
     pub(crate) fn release(&mut self, cohort: &Cohort<'_>) {
         if cohort.ddl().is_switch() || cohort.ddl().changes.is_empty() {
             return;

@@ -1,6 +1,6 @@
-//! Chooses the statements that give the target its new structure.
+//! Chooses the statements that give the target its new definition.
 //!
-//! A shard's own statements come first, because they have what structures do not keep.
+//! A shard's own statements come first, because they have what table definitions do not keep.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::element::{Definition, ElementKey};
 use crate::operator::DdlKind;
 
 impl<'a> Draft<'a> {
-    /// The record has the new structure already. It differs from `from` in the `changed` elements.
+    /// The record has the new table definition already. It differs from `from` in the `changed` elements.
     pub(super) fn choose_statements(
         &mut self,
         cohort: &Cohort<'a>,
@@ -21,7 +21,7 @@ impl<'a> Draft<'a> {
         changed: &BTreeSet<&ElementKey>,
         authority: DdlAuthority,
     ) -> Result<(), CohortObstacle> {
-        let (ddl, first, to) = (cohort.ddl(), cohort.first(), &self.record.structure);
+        let (ddl, first, to) = (cohort.ddl(), cohort.first(), &self.record.table_def);
         let alter = Alter { target: self.target, from: &from, to, renames: &ddl.renames };
         let generated = alter.statements(&self.record.history, first.sql_mode);
         let is_maintenance = authority == DdlAuthority::OnlyShard && ddl.changes.is_empty();
@@ -61,7 +61,7 @@ impl<'a> Draft<'a> {
             kind => kind,
         };
         if let Some(reached) = reached {
-            self.record.structure = reached;
+            self.record.table_def = reached;
         }
         self.run = Some(TargetStatements { kind, owner: Some(&owner.ticket.shard), from, statements, sql_mode });
         Ok(())

@@ -74,7 +74,7 @@ impl Group {
         history.left_behind.retain(|source| self.present(task).any(|it| it.shard.source == *source && it.has_joined()));
         history.left_behind.extend(task.gone.iter().cloned());
         let (from, statements, sql_mode) =
-            run.map_or_else(|| (record.structure.clone(), Vec::new(), 0), |it| (it.from, it.statements, it.sql_mode));
+            run.map_or_else(|| (record.table_def.clone(), Vec::new(), 0), |it| (it.from, it.statements, it.sql_mode));
         let (target, member) = (self.target.clone(), owner.map(|it| it.table.clone()));
         let execution = Execution { target, member, attempt: 0, from, statements, sql_mode, record };
         Some(RunningExecution { source, execution, refusal: None })
@@ -99,9 +99,9 @@ impl Group {
         waiting.or_else(|| self.members.keys().find(|it| !task.gone.contains(it)))
     }
 
-    /// Whether the shards that an operator has set aside have stopped.
+    /// Whether the shards that an operator has marked `NeedsCopy` have stopped.
     fn are_orders_due(&self, task: &TaskSettings) -> bool {
-        self.orders.set_aside.iter().all(|it| task.gone.contains(&it.source))
+        self.orders.require_copy.iter().all(|it| task.gone.contains(&it.source))
     }
 
     /// A table with one shard and no stored record follows that shard, whose DDLs do not ask the lock.
@@ -115,7 +115,7 @@ impl Group {
         let mut shards = self.writers(task);
         if shards.is_empty() {
             shards =
-                self.entries().filter_map(|it| Some((&it.shard, task.structure(it.structure.as_ref()?)?))).collect();
+                self.entries().filter_map(|it| Some((&it.shard, task.table_def(it.table_def.as_ref()?)?))).collect();
         }
         self.record = match first {
             None if is_alone || shards.is_empty() => None,
@@ -131,7 +131,7 @@ impl Group {
 
     fn next(&self, task: &TaskSettings) -> GroupDecision {
         let Some(mut draft) = self.draft(task) else { return GroupDecision::Wait(Vec::new(), None) };
-        let cohorts = Cohort::all(&self.target, &draft.record.structure, self.waiters(task));
+        let cohorts = Cohort::all(&self.target, &draft.record.table_def, self.waiters(task));
         let waiting: BTreeSet<&Shard> = cohorts.iter().flat_map(Cohort::waiters).map(|it| &it.ticket.shard).collect();
         let forced = if self.are_orders_due(task) { self.orders.contract.clone() } else { BTreeSet::new() };
         let (mut passed, mut blocked) = (Vec::new(), Vec::new());
@@ -163,7 +163,7 @@ impl Group {
         let verdicts = blocked.into_iter().map(|(cohort, CohortObstacle { reason, cause })| {
             (
                 cohort.shards(),
-                if cause == WaitCause::TooOld { Verdict::SetAside { reason } } else { Verdict::Suspend { reason } },
+                if cause == WaitCause::TooOld { Verdict::NeedsCopy { reason } } else { Verdict::Suspend { reason } },
             )
         });
         GroupDecision::Wait(verdicts.collect(), view.map(Box::new))

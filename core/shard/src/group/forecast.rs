@@ -20,9 +20,9 @@ impl Group {
     /// What the target drops if all workers obey the lock and every execution succeeds.
     pub(crate) fn coming_drops(&self, task: &TaskSettings) -> Vec<DataDrop> {
         let mut group = self.clone();
-        let stopping = std::mem::take(&mut group.orders.set_aside);
+        let stopping = std::mem::take(&mut group.orders.require_copy);
         let entries = group.members.values_mut().flat_map(|members| &mut members.entries);
-        entries.filter(|it| stopping.contains(&it.shard)).for_each(|it| it.state = MemberActivity::SetAside);
+        entries.filter(|it| stopping.contains(&it.shard)).for_each(|it| it.state = MemberActivity::NeedsCopy);
         let mut drops = Vec::new();
         let mut note = |statements: Vec<String>, sql_mode, is_deferred| {
             for statement in statements {

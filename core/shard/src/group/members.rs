@@ -10,7 +10,7 @@ use super::{Group, TaskSettings};
 use crate::cohort::Waiter;
 use crate::history::Ticket;
 use crate::operator::Shard;
-use crate::protocol::{Announcement, Member, MemberState, StructureId};
+use crate::protocol::{Announcement, Member, MemberState, TableDefId};
 use crate::rollout::Writers;
 
 /// The members in one source.
@@ -25,7 +25,7 @@ pub(crate) struct Members {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct MemberEntry {
     pub(super) shard: Shard,
-    pub(super) structure: Option<StructureId>,
+    pub(super) table_def: Option<TableDefId>,
     pub(super) state: MemberActivity,
     has_written: bool,
 }
@@ -37,30 +37,30 @@ pub(super) enum MemberActivity {
         ticket: Ticket,
         text_idx: usize,
         sql_mode: u64,
-        after: StructureId,
+        after: TableDefId,
         since: UnixMillis,
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         positions: Vec<BinlogPosition>,
     },
-    SetAside,
+    NeedsCopy,
 }
 
 impl Members {
     pub(crate) fn new(source: &SourceId, mut members: Vec<Member>) -> Self {
         members.sort_by(|one, other| one.table.cmp(&other.table));
         members.dedup_by(|one, other| one.table == other.table);
-        let mut places = BTreeMap::new();
-        let entries = members.into_iter().map(|Member { table, structure, state, .. }| {
+        let mut text_indexes = BTreeMap::new();
+        let entries = members.into_iter().map(|Member { table, table_def, state, .. }| {
             let shard = Shard { source: source.clone(), table };
             let state = match state {
                 MemberState::Active => MemberActivity::Active,
-                MemberState::SetAside => MemberActivity::SetAside,
+                MemberState::NeedsCopy => MemberActivity::NeedsCopy,
                 MemberState::Waiting(Announcement { number, statements, sql_mode, after, since, positions }) => {
                     let ticket = Ticket { shard: shard.clone(), number, after: after.chars().take(16).collect() };
-                    let n_texts = places.len();
+                    let n_texts = text_indexes.len();
                     MemberActivity::Waiting {
                         ticket,
-                        text_idx: *places.entry(statements).or_insert(n_texts),
+                        text_idx: *text_indexes.entry(statements).or_insert(n_texts),
                         sql_mode,
                         after,
                         since,
@@ -68,10 +68,10 @@ impl Members {
                     }
                 }
             };
-            MemberEntry { shard, has_written: structure.is_some() || state == MemberActivity::Active, structure, state }
+            MemberEntry { shard, has_written: table_def.is_some() || state == MemberActivity::Active, table_def, state }
         });
         let entries = entries.collect();
-        let texts: BTreeMap<usize, Vec<String>> = places.into_iter().map(|(text, at)| (at, text)).collect();
+        let texts: BTreeMap<usize, Vec<String>> = text_indexes.into_iter().map(|(text, at)| (at, text)).collect();
         Self { entries, texts: texts.into_values().collect() }
     }
 
@@ -94,32 +94,32 @@ impl Members {
 impl MemberEntry {
     /// It is a shard, but its worker does not know its definition yet.
     pub(super) fn is_undefined(&self) -> bool {
-        self.structure.is_none() && self.state == MemberActivity::Active
+        self.table_def.is_none() && self.state == MemberActivity::Active
     }
 
     /// False for a table that waits to join the group.
     pub(super) fn has_joined(&self) -> bool {
-        self.structure.is_some() || self.is_undefined()
+        self.table_def.is_some() || self.is_undefined()
     }
 
     pub(super) fn ticket(&self) -> Option<&Ticket> {
         if let MemberActivity::Waiting { ticket, .. } = &self.state { Some(ticket) } else { None }
     }
 
-    pub(super) fn after(&self) -> Option<&StructureId> {
+    pub(super) fn after(&self) -> Option<&TableDefId> {
         if let MemberActivity::Waiting { after, .. } = &self.state { Some(after) } else { None }
     }
 }
 
 impl TaskSettings {
-    pub(super) fn structure(&self, id: &str) -> Option<(&str, &Table)> {
-        self.structures.get_key_value(id).map(|(id, table)| (id.as_str(), &**table))
+    pub(super) fn table_def(&self, id: &str) -> Option<(&str, &Table)> {
+        self.table_defs.get_key_value(id).map(|(id, table)| (id.as_str(), &**table))
     }
 }
 
 impl Group {
-    pub(crate) fn structure_ids(&self) -> impl Iterator<Item = &StructureId> {
-        self.entries().flat_map(|entry| entry.structure.iter().chain(entry.after()))
+    pub(crate) fn table_def_ids(&self) -> impl Iterator<Item = &TableDefId> {
+        self.entries().flat_map(|entry| entry.table_def.iter().chain(entry.after()))
     }
 
     pub(super) fn entries(&self) -> impl Iterator<Item = &MemberEntry> {
@@ -134,16 +134,16 @@ impl Group {
         self.members.values().map(|members| members.entries.len()).sum()
     }
 
-    /// The members that are neither set aside nor gone.
+    /// The members that are neither marked `NeedsCopy` nor gone.
     pub(super) fn present<'a>(&'a self, task: &'a TaskSettings) -> impl Iterator<Item = &'a MemberEntry> {
-        self.entries().filter(|it| it.state != MemberActivity::SetAside && !task.gone.contains(&it.shard.source))
+        self.entries().filter(|it| it.state != MemberActivity::NeedsCopy && !task.gone.contains(&it.shard.source))
     }
 
     pub(super) fn writers<'a>(&'a self, task: &'a TaskSettings) -> Writers<'a> {
         let writers = self.present(task).filter_map(|entry| {
             let has_passed = entry.ticket().is_some_and(|it| self.has_passed(task, it));
-            let id = if has_passed { entry.after() } else { entry.structure.as_ref() };
-            Some((&entry.shard, task.structure(id?)?))
+            let id = if has_passed { entry.after() } else { entry.table_def.as_ref() };
+            Some((&entry.shard, task.table_def(id?)?))
         });
         writers.collect()
     }
@@ -162,8 +162,8 @@ impl Group {
                 since: *since,
                 statements: self.members.get(&entry.shard.source)?.texts.get(*text_idx)?,
                 sql_mode: *sql_mode,
-                before: entry.structure.as_ref().and_then(|id| task.structure(id)),
-                after: task.structure(after)?,
+                before: entry.table_def.as_ref().and_then(|id| task.table_def(id)),
+                after: task.table_def(after)?,
                 has_written: entry.has_written,
             })
         });

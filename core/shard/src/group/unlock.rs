@@ -1,4 +1,4 @@
-//! An operator's ways out of a lock. Each returns sentences that say what follows, and changes nothing if it fails.
+//! An operator's workarounds of a lock. Each returns sentences that say what follows, and changes nothing if it fails.
 
 use std::collections::BTreeSet;
 
@@ -13,11 +13,11 @@ use crate::rollout::shards_of;
 const NOTHING_RUNS: &str = "Nothing runs in the target. The lock assumes that you have changed the table as needed.";
 
 impl Group {
-    pub(crate) fn set_aside(&mut self, shard: &Shard) -> Result<Vec<String>, Error> {
-        if self.entry(shard).ok_or_else(|| Error::UnknownShard(shard.clone()))?.state != MemberActivity::SetAside {
-            self.orders.set_aside.insert(shard.clone());
+    pub(crate) fn require_copy(&mut self, shard: &Shard) -> Result<Vec<String>, Error> {
+        if self.entry(shard).ok_or_else(|| Error::UnknownShard(shard.clone()))?.state != MemberActivity::NeedsCopy {
+            self.orders.require_copy.insert(shard.clone());
         }
-        Ok(vec![is_set_aside(shard)])
+        Ok(vec![needs_new_copy(shard)])
     }
 
     pub(crate) fn execute(
@@ -32,7 +32,7 @@ impl Group {
             return Ok(self.running.insert(running).execution.statements.iter().map(|sql| runs(sql)).collect());
         }
         let draft = self.draft(task).ok_or_else(|| Error::NoLock(self.target.clone()))?;
-        let cohorts = Cohort::all(&self.target, &draft.record.structure, self.waiters(task));
+        let cohorts = Cohort::all(&self.target, &draft.record.table_def, self.waiters(task));
         let is_chosen = |it: &&Cohort<'_>| member.map_or(!it.is_joining(), |member| it.shards().contains(member));
         let chosen = cohorts.iter().find(is_chosen).or(cohorts.first());
         if let Some(cohort) = chosen.filter(|_| member.is_none() && loss == DataLoss::Refused)
@@ -50,7 +50,7 @@ impl Group {
             return self.force_remove(task);
         }
         self.orders = orders;
-        Ok(self.orders.set_aside.iter().map(is_set_aside).chain(effects).collect())
+        Ok(self.orders.require_copy.iter().map(needs_new_copy).chain(effects).collect())
     }
 
     pub(crate) fn skip(&mut self, task: &TaskSettings, member: Option<&Shard>) -> Result<Vec<String>, Error> {
@@ -77,7 +77,7 @@ impl Group {
             Some(mut draft) => {
                 waiters.retain(|it| member.is_none_or(|member| it.ticket.shard == *member));
                 draft.contract(&BTreeSet::new());
-                for cohort in Cohort::all(&self.target, &draft.record.structure, waiters.clone()) {
+                for cohort in Cohort::all(&self.target, &draft.record.table_def, waiters.clone()) {
                     draft = draft.pass(&cohort, DdlAuthority::ByHand).unwrap_or(draft);
                     if task.mode == Mode::Pessimistic {
                         draft.release(&cohort);
@@ -143,15 +143,16 @@ impl Group {
         Some((running, sentences))
     }
 
-    /// Sets shards aside until the cohort can pass.
+    /// Marks shards `NeedsCopy` until the cohort can pass.
     fn plan_ddl<'a>(&self, draft: &Draft<'a>, cohort: &Cohort<'a>, orders: &mut Orders) -> Vec<String> {
         orders.execute.extend(cohort.waiters().map(|it| it.ticket.clone()));
         let added = cohort.ddl().changes.iter().filter(|it| it.before.is_absent() && it.after.as_column().is_some());
         orders.contract.extend(added.map(|it| it.element.clone()));
         loop {
             let (draft, mut sentences) = after_orders(draft, orders);
-            let waiters = cohort.waiters().filter(|it| !orders.set_aside.contains(&it.ticket.shard)).copied().collect();
-            let Some(cohort) = Cohort::all(&self.target, &draft.record.structure, waiters).pop() else {
+            let waiters =
+                cohort.waiters().filter(|it| !orders.require_copy.contains(&it.ticket.shard)).copied().collect();
+            let Some(cohort) = Cohort::all(&self.target, &draft.record.table_def, waiters).pop() else {
                 return sentences;
             };
             let obstacle = match draft.pass(&cohort, DdlAuthority::Operator) {
@@ -164,31 +165,31 @@ impl Group {
                     return sentences;
                 }
             };
-            let n_before = orders.set_aside.len();
-            orders.set_aside.extend(match obstacle.cause {
+            let n_before = orders.require_copy.len();
+            orders.require_copy.extend(match obstacle.cause {
                 WaitCause::TooNew | WaitCause::TooOld => cohort.shards(),
                 cause => draft.missing(&cohort, &cause, &BTreeSet::new()),
             });
-            if orders.set_aside.len() == n_before {
+            if orders.require_copy.len() == n_before {
                 return vec![obstacle.reason];
             }
         }
     }
 }
 
-/// Runs a pending contract. Without one, it sets aside the shards that a contract waits for.
+/// Runs a pending contract. Without one, it marks as `NeedsCopy` the shards that a contract waits for.
 fn plan_contract(draft: &Draft<'_>, orders: &mut Orders) -> Vec<String> {
     let (pending, sentences) = after_orders(draft, orders);
     for rollout in draft.record.history.rollouts.iter().filter(|it| it.may_contract) {
         let element = &rollout.element;
-        if element.of(&pending.record.structure) != element.of(&draft.record.structure) {
+        if element.of(&pending.record.table_def) != element.of(&draft.record.table_def) {
             orders.contract.insert(element.clone());
         } else if let Some((_, newest)) = rollout.shown.as_ref().filter(|_| sentences.is_empty()) {
             let mut missing = shards_of(&rollout.parties(&draft.writers), |it| !element.covers(newest, &it.actual));
             let has_arrivals = missing.len() < draft.writers.len();
             missing.extend(draft.undefined.iter().copied().cloned());
             if !missing.is_empty() && has_arrivals {
-                orders.set_aside.extend(missing);
+                orders.require_copy.extend(missing);
                 orders.contract.insert(element.clone());
                 break;
             }
@@ -200,8 +201,8 @@ fn plan_contract(draft: &Draft<'_>, orders: &mut Orders) -> Vec<String> {
 /// The group when the shards have stopped and the contract has run.
 fn after_orders<'a>(draft: &Draft<'a>, orders: &Orders) -> (Draft<'a>, Vec<String>) {
     let mut draft = draft.clone();
-    draft.writers.retain(|shard, _| !orders.set_aside.contains(shard));
-    draft.undefined.retain(|shard| !orders.set_aside.contains(shard));
+    draft.writers.retain(|shard, _| !orders.require_copy.contains(shard));
+    draft.undefined.retain(|shard| !orders.require_copy.contains(shard));
     draft.contract(&orders.contract);
     let sentences: Vec<String> = draft.run.take().iter().flat_map(|it| &it.statements).map(|sql| runs(sql)).collect();
     if !sentences.is_empty() {
@@ -210,8 +211,8 @@ fn after_orders<'a>(draft: &Draft<'a>, orders: &Orders) -> (Draft<'a>, Vec<Strin
     (draft, sentences)
 }
 
-fn is_set_aside(shard: &Shard) -> String {
-    format!("{shard} is set aside: it is not replicated until it is copied again.")
+fn needs_new_copy(shard: &Shard) -> String {
+    format!("{shard} needs a new copy: it is not replicated until then.")
 }
 
 fn runs(sql: &str) -> String {

@@ -18,8 +18,8 @@ impl Group {
         let oldest = waiters.iter().min_by_key(|it| it.since).copied();
         let mut view = self.blank_view();
         if let Some(oldest) = oldest {
-            let (_, structure) = oldest.before.unwrap_or(oldest.after);
-            view = self.view_of_cohort(Cohort::all(&self.target, structure, vec![oldest]).first()?);
+            let (_, table_def) = oldest.before.unwrap_or(oldest.after);
+            view = self.view_of_cohort(Cohort::all(&self.target, table_def, vec![oldest]).first()?);
         }
         view.arrived = waiters.iter().map(|it| it.ticket.shard.clone()).collect();
         if let Some(source) = task.silent.first() {
@@ -76,15 +76,15 @@ impl Group {
                 }
                 // The DDL may be a mistake. Dropping the shard does not end its wait, because the DROP comes after it.
                 if *cause == WaitCause::Switch && view.arrived.len() < view.missing.len() {
-                    view.reason +=
-                        " If it is a mistake, set aside the shards that have come; `exec` sets aside all others.";
+                    view.reason += " If it is a mistake, detach the shards that have reached it; after `exec`, all others need a new copy.";
                     view.workaround = Unlock::TableGone(cohort.first().ticket.shard.clone());
                 }
                 view
             }
         };
         if let Some(entry) = self.present(task).find(|it| self.dismissal(it).is_some()) {
-            view.reason = format!("The lock waits until {} has stopped and is set aside.", entry.shard);
+            view.reason =
+                format!("The lock waits until {} has stopped and reports that it needs a new copy.", entry.shard);
             view.workaround = Unlock::SourceGone(entry.shard.source.clone());
         }
         Some(view)

@@ -154,7 +154,7 @@ impl Explorer {
 
     fn is_end(&mut self, state: State) -> bool {
         let mut shards = self.worlds.get(state.world).shards.values();
-        shards.all(|it| it.phase == Phase::SetAside || (it.todo.is_empty() && it.phase != Phase::Joining))
+        shards.all(|it| it.phase == Phase::NeedsCopy || (it.todo.is_empty() && it.phase != Phase::Joining))
             && self.is_quiet(state)
     }
 

@@ -5,7 +5,7 @@ use dm_model::TableName;
 use super::world::{Phase, World, deliver, source, table};
 use crate::{Locks, Member, Mode, Verdict};
 
-/// All shards wait at the same DDL. Each has a structure of its own.
+/// All shards wait at the same DDL. Each has a definition of its own.
 fn waiting(n_shards: usize, clauses: &str) -> World {
     let mut world = World::new(table("(x INT)"));
     world.checks_rows = false;
@@ -68,10 +68,10 @@ fn a_long_statement_runs_whole_is_kept_once_per_source_and_is_shown_cut() {
 }
 
 #[test]
-fn a_report_without_its_structures_decides_nothing() {
+fn a_report_without_its_definitions_decides_nothing() {
     let world = waiting(2, "ADD c INT");
     let (mut locks, mut broken) = (world.leader(Mode::Optimistic), world.report(&source("b")));
-    broken.structures.clear();
+    broken.table_defs.clear();
     deliver(&mut locks, &source("a"), world.report(&source("a")));
     deliver(&mut locks, &source("b"), broken);
     assert_eq!(locks.list()[0].missing_sources, [source("b")]);
@@ -85,7 +85,7 @@ fn a_table_with_one_shard_gets_no_version_from_a_silent_source_or_a_new_copy() {
     world.add("a1", table("(x INT)"), Phase::Active);
     world.add("b1", table("(x INT)"), Phase::Absent);
     let mut locks = world.leader(Mode::Optimistic);
-    for (from, phase) in [("a", Phase::Active), ("b", Phase::Active), ("a", Phase::SetAside), ("a", Phase::Joining)] {
+    for (from, phase) in [("a", Phase::Active), ("b", Phase::Active), ("a", Phase::NeedsCopy), ("a", Phase::Joining)] {
         world.shard("a1").phase = phase;
         deliver(&mut locks, &source(from), world.report(&source(from)));
         let answer = locks.answer(&own);

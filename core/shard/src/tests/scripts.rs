@@ -136,7 +136,7 @@ impl Stage {
             self.world.obey(&name.table, &verdict);
             match verdict {
                 Verdict::Skip { .. } => self.output.push(format!("{} goes on", name.table)),
-                Verdict::SetAside { reason } => self.output.push(format!("{} is set aside: {reason}", name.table)),
+                Verdict::NeedsCopy { reason } => self.output.push(format!("{} needs a new copy: {reason}", name.table)),
                 Verdict::Suspend { .. } => {}
             }
         }

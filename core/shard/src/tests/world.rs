@@ -47,7 +47,7 @@ pub(super) enum Phase {
     Undefined,
     Active,
     Waiting,
-    SetAside,
+    NeedsCopy,
 }
 
 pub(super) fn table(definition: &str) -> Table {
@@ -118,7 +118,7 @@ impl World {
         let mut report = ShardReport { merged_tables: vec![self.stored[of].clone()], ..ShardReport::default() };
         let mut id = |table: Table| {
             let id = table.hash();
-            report.structures.insert(id.clone(), table);
+            report.table_defs.insert(id.clone(), table);
             id
         };
         for (name, shard) in self.shards.iter().filter(|(name, _)| source(name) == *of) {
@@ -134,19 +134,19 @@ impl World {
                     positions: Vec::new(),
                 })
             };
-            let (structure, state) = match shard.phase {
+            let (table_def, state) = match shard.phase {
                 Phase::Absent => continue,
                 Phase::Joining => (None, waiting(Vec::new(), own)),
                 Phase::Undefined => (None, MemberState::Active),
                 Phase::Active => (Some(own), MemberState::Active),
-                Phase::SetAside => ((!shard.row.is_empty()).then_some(own), MemberState::SetAside),
+                Phase::NeedsCopy => ((!shard.row.is_empty()).then_some(own), MemberState::NeedsCopy),
                 Phase::Waiting => {
                     let (statements, mut after) = (statements(&shard.todo[0]), shard.table.clone());
                     alter(&mut after, Vec::new(), &statements, self.sql_mode);
                     (Some(own), waiting(statements, id(after)))
                 }
             };
-            report.members.push(Member { table: TableName::new("s", name), target: target(), structure, state });
+            report.members.push(Member { table: TableName::new("s", name), target: target(), table_def, state });
         }
         report
     }
@@ -163,8 +163,8 @@ impl World {
                 let clauses = shard.todo.pop_front().unwrap();
                 self.alter_shard(name, &clauses);
             }
-            (Verdict::SetAside { .. }, Phase::Joining | Phase::Undefined | Phase::Active | Phase::Waiting) => {
-                shard.phase = Phase::SetAside
+            (Verdict::NeedsCopy { .. }, Phase::Joining | Phase::Undefined | Phase::Active | Phase::Waiting) => {
+                shard.phase = Phase::NeedsCopy
             }
             _ => {}
         }

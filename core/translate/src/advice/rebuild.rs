@@ -1,4 +1,4 @@
-//! The `binlog replace` for an ALTER that the target cannot execute: create a table with the new structure, copy the
+//! The `binlog replace` for an ALTER that the target cannot execute: create a table with the new definition, copy the
 //! rows into it, and give it the name of the old one.
 //!
 //! It is offered and never run unasked, because it copies the table in one transaction and drops the old one.
@@ -36,7 +36,7 @@ pub fn fills_rebuild_table(statement: &Statement) -> bool {
 
 /// Follows the steps of an ALTER, so that its offer fits the table as the earlier steps have left it.
 pub(crate) struct Rebuild {
-    /// `None`: the structure is not known, or the target cannot compute the rows after the statement.
+    /// `None`: the table definition is not known, or the target cannot compute the rows after the statement.
     plan: Option<RebuildPlan>,
     /// The advice without a plan.
     copy_again: String,

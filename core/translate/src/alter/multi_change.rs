@@ -102,8 +102,8 @@ impl<'a> Whole<'a> {
     fn takes(&mut self, change: &Change) -> bool {
         let before = self.before;
         match change {
-            Change::AddColumn { def, place, .. } => {
-                self.define(&def.column, place);
+            Change::AddColumn { def, position, .. } => {
+                self.define(&def.column, position);
                 self.add_name(&def.column.name)
             }
             Change::DropColumn { name, .. } => {
@@ -112,12 +112,12 @@ impl<'a> Whole<'a> {
                     && !self.is_in_foreign_key(name)
                     && self.named_columns.insert(name.to_lowercase())
             }
-            Change::ModifyColumn { def, place, .. } => {
-                self.define(&def.column, place);
+            Change::ModifyColumn { def, position, .. } => {
+                self.define(&def.column, position);
                 self.change(&def.column.name, &def.column.name)
             }
-            Change::ChangeColumn { old, def, place, .. } => {
-                self.define(&def.column, place);
+            Change::ChangeColumn { old, def, position, .. } => {
+                self.define(&def.column, position);
                 self.change(old, &def.column.name)
             }
             Change::RenameColumn { from, to } => self.change(from, to),
@@ -161,8 +161,8 @@ impl<'a> Whole<'a> {
         self.add_name(new) && self.named_columns.insert(old.to_lowercase())
     }
 
-    fn define(&mut self, column: &Column, place: &ColumnPosition) {
-        if let ColumnPosition::After(other) = place {
+    fn define(&mut self, column: &Column, position: &ColumnPosition) {
+        if let ColumnPosition::After(other) = position {
             self.neighbours.insert(other.to_lowercase());
         }
         if let Some(generated) = &column.generated {
@@ -208,7 +208,8 @@ impl<'a> Whole<'a> {
 
     fn drop_key(&mut self, key: &Index) -> bool {
         let is_needed_for = |columns: &[String]| begins_with(key, columns) && !self.keeps_key_for(columns);
-        // The structure does not show the foreign keys of other tables. If one needs the key, a new key replaces it.
+        // The table definition does not show the foreign keys of other tables. If one needs the key, a new key replaces
+        // it.
         let own = columns(key);
         let is_added = |new: &&Index| !self.before.indexes.contains(new);
         let is_replaced = self.after.indexes.iter().filter(is_added).any(|new| columns(new).first() == own.first());

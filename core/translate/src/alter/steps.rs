@@ -87,10 +87,10 @@ impl<'a> StepPlan<'a> {
                 Change::RenameColumn { from, to } => self.column_renames.push((from.clone(), to.clone())),
                 Change::RenameIndex { from, to } => self.key_renames.push((from.clone(), to.clone())),
                 Change::DropIndex { name, .. } => self.drop_key(name),
-                Change::AddColumn { def, place: ColumnPosition::Same, .. }
-                    if self.place_of_computed(&def.column).is_some() =>
+                Change::AddColumn { def, position: ColumnPosition::Same, .. }
+                    if self.position_of_computed(&def.column).is_some() =>
                 {
-                    let previous = self.place_of_computed(&def.column).unwrap_or_default();
+                    let previous = self.position_of_computed(&def.column).unwrap_or_default();
                     self.steps.push((Phase::AddComputed, format!("{text} AFTER {}", quote_identifier(previous))));
                 }
                 Change::AddConstraint(Constraint::ForeignKey(key)) if has_other_key_for(translated, key) => {
@@ -130,8 +130,8 @@ impl<'a> StepPlan<'a> {
             Change::ConvertCharset { .. } => Phase::Convert,
             Change::Options(_) => Phase::Options,
             Change::RenameColumn { .. } | Change::RenameIndex { .. } => Phase::Rename,
-            Change::ModifyColumn { place: ColumnPosition::Same, .. }
-            | Change::ChangeColumn { place: ColumnPosition::Same, .. } => Phase::ChangeInPlace,
+            Change::ModifyColumn { position: ColumnPosition::Same, .. }
+            | Change::ChangeColumn { position: ColumnPosition::Same, .. } => Phase::ChangeInPlace,
             Change::ModifyColumn { .. }
             | Change::ChangeColumn { .. }
             | Change::AddColumn { .. }
@@ -151,7 +151,7 @@ impl<'a> StepPlan<'a> {
     }
 
     /// The column before an added one, if that is computed from an added column behind it.
-    fn place_of_computed(&self, column: &Column) -> Option<&'a str> {
+    fn position_of_computed(&self, column: &Column) -> Option<&'a str> {
         let (after, generated) = (self.ddl.after?, column.generated.as_ref()?);
         let (earlier, later) = after.columns.split_at(after.column(&column.name)?.0);
         let added = self.ddl.piece.added_columns();

@@ -39,7 +39,7 @@ impl<'a> Duplicates<'a> {
     }
 
     /// The DELETE that comes before the ALTER. Without one, the target refuses the new key if there are duplicates. Where
-    /// it would not notice them, because its key compares otherwise, there is a doubt.
+    /// it would not notice them, because its key compares differently, there is a doubt.
     pub(crate) fn delete_duplicates(&self, target: &TableName, doubts: &mut Vec<Doubt>) -> Option<String> {
         let after = self.ddl.after?;
         let delete = self.delete(target);
@@ -56,7 +56,7 @@ impl<'a> Duplicates<'a> {
                 }));
             }
         }
-        let what = "tell which rows ALTER IGNORE has deleted: its key compares otherwise";
+        let what = "determine which rows ALTER IGNORE has deleted: its key compares differently";
         let page = "character-set-and-collation/#character-sets-and-collations-supported-by-tidb";
         let reason = Unsupported::cannot(self.ddl.servers.target.product, what, page);
         doubts.extend(found.into_iter().reduce(StopsIf::or).map(|stops_if| Doubt { reason, stops_if }));

@@ -74,7 +74,7 @@ impl Rewrite<'_> {
                 return self.check(run);
             }
             "AUTO_INCREMENT" if self.ddl.mapping.loses_auto_increment(self.ddl.after, column) => {
-                self.warn("AUTO_INCREMENT is left out, because a generated column uses the column: after the cutover the application has to give the numbers");
+                self.warn("AUTO_INCREMENT is left out, because a generated column uses the column: after the cutover the application has to supply the values");
                 self.editor.replace(run, "NOT NULL");
                 return Ok(());
             }

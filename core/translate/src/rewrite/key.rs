@@ -73,8 +73,8 @@ impl<'a> Rewrite<'a> {
         let is_one_missing =
             self.ddl.after.iter().flat_map(|it| &it.indexes).any(|it| self.ddl.mapping.missing_kind(it).is_some());
         if let Some(name) = name.filter(|_| self.ddl.servers.is_to_tidb() || is_one_missing) {
-            let place = self.editor.find(run.start..open, &["USING"]).unwrap_or(open);
-            self.editor.append(place - 1, &quote_identifier(name));
+            let position = self.editor.find(run.start..open, &["USING"]).unwrap_or(open);
+            self.editor.append(position - 1, &quote_identifier(name));
         }
         self.key_options(options..run.end);
         self.expression(open..options)

@@ -23,19 +23,19 @@ pub struct RenamedTable<'a> {
     /// The same in the target.
     pub in_target: [TableName; 2],
     /// After the statement.
-    pub structure: &'a Table,
+    pub table_def: &'a Table,
 }
 
 impl Translator {
     /// The steps to run after a statement that has renamed tables. `piece`: any piece of that statement.
     ///
     /// # Errors
-    /// As [`parse`](dm_ddl::parse); it does not fail for structures that were parsed before.
+    /// As [`parse`](dm_ddl::parse); it does not fail for table definitions that were parsed before.
     pub fn after_renames(&self, piece: &Piece, tables: &[RenamedTable<'_>]) -> Result<Vec<Step>, Refusal> {
         let mut pending = Vec::new();
         for table in tables {
             let ([old, new], [old_target, new_target]) = (&table.in_source, &table.in_target);
-            for key in &table.structure.foreign_keys {
+            for key in &table.table_def.foreign_keys {
                 // A RENAME in MariaDB makes names that no statement can give.
                 let Some(wanted) = key.name.clone().filter(|it| it.chars().count() <= MAX_NAME_CHARS) else { continue };
                 let mut there = key.clone();
@@ -49,7 +49,7 @@ impl Translator {
         let mut steps = Vec::new();
         for ((table, key), from, to) in one_by_one(pending) {
             let mut changes = Vec::new();
-            for clauses in self.renaming_clauses(table.structure, key, &from, to) {
+            for clauses in self.renaming_clauses(table.table_def, key, &from, to) {
                 let sql = format!("ALTER TABLE {} {clauses}", table.in_source[1]);
                 changes.extend(dm_ddl::pieces(&sql, piece.statement().context(), "")?.into_iter().map(Step::of));
             }

@@ -315,7 +315,7 @@ fn tidb_gets_the_implicit_keys_of_the_source() {
 fn foreign_keys_are_renamed_where_the_target_does_not_do_it() {
     let create =
         "CREATE TABLE u (p INT, FOREIGN KEY (p) REFERENCES o (id), CONSTRAINT f FOREIGN KEY (p) REFERENCES o (id))";
-    let structure = &parse_create(create, SqlMode::default()).unwrap().2;
+    let table_def = &parse_create(create, SqlMode::default()).unwrap().2;
     let piece = pieces("RENAME TABLE t TO u", &ParseContext::default(), "d").unwrap().remove(0);
     let add = "ADD CONSTRAINT u_ibfk_1 FOREIGN KEY (p) REFERENCES d.o (id)";
     let or_nothing = |old| {
@@ -333,7 +333,7 @@ fn foreign_keys_are_renamed_where_the_target_does_not_do_it() {
     ] {
         let servers = Servers { source: Capabilities::new(Product::MySql), target: Capabilities::new(product) };
         let [in_source, in_target] = [["t", "u"], in_target].map(|names| names.map(|it| TableName::new("d", it)));
-        let renamed = [RenamedTable { in_source, in_target, structure }];
+        let renamed = [RenamedTable { in_source, in_target, table_def }];
         let steps = Translator { servers, policy: CollationPolicy::Loose }.after_renames(&piece, &renamed).unwrap();
         assert_eq!(steps.first().map_or(0, |query| query.n_fallbacks as usize), wanted.len());
         assert_eq!(texts(steps.get(1..).unwrap_or_default()), wanted);
@@ -344,10 +344,10 @@ fn foreign_keys_are_renamed_where_the_target_does_not_do_it() {
 fn a_foreign_key_keeps_its_name_if_the_new_one_is_too_long() {
     let long = "u".repeat(60);
     let create = format!("CREATE TABLE {long} (p INT, FOREIGN KEY (p) REFERENCES o (id))");
-    let structure = &parse_create(&create, SqlMode::default()).unwrap().2;
+    let table_def = &parse_create(&create, SqlMode::default()).unwrap().2;
     let piece = pieces(&format!("RENAME TABLE t TO {long}"), &ParseContext::default(), "d").unwrap().remove(0);
     let servers = Servers { source: Capabilities::new(Product::MariaDb), target: Capabilities::new(Product::TiDb) };
     let names = ["t", &long].map(|it| TableName::new("d", it));
-    let renamed = [RenamedTable { in_source: names.clone(), in_target: names, structure }];
+    let renamed = [RenamedTable { in_source: names.clone(), in_target: names, table_def }];
     assert!(Translator { servers, policy: CollationPolicy::Loose }.after_renames(&piece, &renamed).unwrap().is_empty());
 }

@@ -5,9 +5,9 @@ use dm_ddl::{SqlMode, table::parse_create};
 use super::*;
 
 fn side(columns: &str) -> ComparisonSide {
-    let (_, _, structure) =
+    let (_, _, table_def) =
         parse_create(&format!("CREATE TABLE t ({columns}) CHARSET=utf8mb4"), SqlMode::default()).unwrap();
-    ComparisonSide { name: TableName::new("s", "t"), structure, extracted: Vec::new(), is_tidb: false }
+    ComparisonSide { name: TableName::new("s", "t"), table_def, extracted: Vec::new(), is_tidb: false }
 }
 
 /// Rows are separated by spaces and values by commas.

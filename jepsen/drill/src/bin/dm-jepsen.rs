@@ -1,5 +1,5 @@
-//! The program `dm-jepsen`, which makes fault runs; see `dm_drill` and jepsen/README.md. It exits with 0 only if every
-//! run passed every checker.
+//! The program `dm-jepsen`, which makes fault-injection tests; see `dm_drill` and jepsen/README.md. It exits with 0
+//! only if every run passed every checker.
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
@@ -100,7 +100,8 @@ fn main() -> ExitCode {
             ExitCode::from(2)
         }
     };
-    // Clients and samplers that still run keep the `Place` alive. Processes and networks end with the last of them.
+    // Clients and samplers that still run keep the `Environment` alive. Processes and networks end with the last of
+    // them.
     runtime.shutdown_timeout(Duration::from_secs(20));
     code
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::Finding;
-use crate::history::{Asked, Operation, Told};
+use crate::history::{Asked, Completion, Operation};
 
 const NAME: &str = "8 appended rows exactly once";
 
@@ -27,20 +27,20 @@ pub fn check(history: &[Operation], target: impl IntoIterator<Item = Row>) -> Fi
         let Asked::Append { source, writer, n } = operation.asked else { continue };
         let row = (source, writer, n);
         let found = counts.remove(&row).unwrap_or(0);
-        match operation.told {
-            Told::Ok { .. } | Told::Differs { .. } => {
+        match operation.completion {
+            Completion::Ok { .. } | Completion::Differs { .. } => {
                 n_certain += 1;
                 if found != 1 {
                     violations.push(format!("row {row:?} was appended and is there {found} times"));
                 }
             }
-            Told::Info { .. } => {
+            Completion::Info { .. } => {
                 n_open += 1;
                 if found > 1 {
                     violations.push(format!("row {row:?} was perhaps appended and is there {found} times"));
                 }
             }
-            Told::Fail { .. } => {
+            Completion::Fail { .. } => {
                 if found > 0 {
                     violations.push(format!("row {row:?} was refused and is there {found} times"));
                 }
@@ -58,16 +58,16 @@ mod tests {
     use super::super::CheckOutcome;
     use super::*;
 
-    fn append(n: u64, told: Told) -> Operation {
-        Operation { process: 0, asked: Asked::Append { source: 1, writer: 0, n }, invoked: n, told, completed: n }
+    fn append(n: u64, completion: Completion) -> Operation {
+        Operation { process: 0, asked: Asked::Append { source: 1, writer: 0, n }, invoked: n, completion, completed: n }
     }
 
-    fn ok() -> Told {
-        Told::Ok { read: None, revision: None }
+    fn ok() -> Completion {
+        Completion::Ok { read: None, revision: None }
     }
 
-    fn open() -> Told {
-        Told::Info { error: "connection lost".to_owned() }
+    fn open() -> Completion {
+        Completion::Info { error: "connection lost".to_owned() }
     }
 
     #[test]

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{CheckOutcome, Finding};
-use crate::history::{Asked, Operation, Told};
+use crate::history::{Asked, Completion, Operation};
 
 pub const NAME: &str = "1 linearizability (WGL)";
 /// The largest number of steps for one register. This takes some seconds.
@@ -78,15 +78,17 @@ pub fn check(history: &[Operation]) -> Finding {
 
 fn call(operation: &Operation) -> Option<(u64, Call)> {
     let returned = if operation.is_certain() { operation.completed } else { u64::MAX };
-    let (key, step) = match (&operation.asked, &operation.told) {
-        (Asked::Read { key }, Told::Ok { read, .. }) => (*key, Step::Read { seen: *read }),
-        (Asked::Write { key, value }, Told::Ok { .. } | Told::Info { .. }) => (*key, Step::Write { value: *value }),
-        (Asked::Cas { key, expect, value }, told) => {
-            let swapped = match told {
-                Told::Ok { .. } => Some(true),
-                Told::Differs { .. } => Some(false),
-                Told::Info { .. } => None,
-                Told::Fail { .. } => return None,
+    let (key, step) = match (&operation.asked, &operation.completion) {
+        (Asked::Read { key }, Completion::Ok { read, .. }) => (*key, Step::Read { seen: *read }),
+        (Asked::Write { key, value }, Completion::Ok { .. } | Completion::Info { .. }) => {
+            (*key, Step::Write { value: *value })
+        }
+        (Asked::Cas { key, expect, value }, completion) => {
+            let swapped = match completion {
+                Completion::Ok { .. } => Some(true),
+                Completion::Differs { .. } => Some(false),
+                Completion::Info { .. } => None,
+                Completion::Fail { .. } => return None,
             };
             (*key, Step::Cas { expect: *expect, value: *value, swapped })
         }
@@ -231,25 +233,34 @@ mod tests {
     use super::*;
     use crate::random::Random;
 
-    fn operation(asked: Asked, invoked: u64, told: Told, completed: u64) -> Operation {
-        Operation { process: invoked, asked, invoked, told, completed }
+    fn operation(asked: Asked, invoked: u64, completion: Completion, completed: u64) -> Operation {
+        Operation { process: invoked, asked, invoked, completion, completed }
     }
 
     fn write(value: u64, invoked: u64, completed: u64) -> Operation {
-        operation(Asked::Write { key: 1, value }, invoked, Told::Ok { read: None, revision: None }, completed)
+        operation(Asked::Write { key: 1, value }, invoked, Completion::Ok { read: None, revision: None }, completed)
     }
 
     fn lost_write(value: u64, invoked: u64) -> Operation {
-        operation(Asked::Write { key: 1, value }, invoked, Told::Info { error: "timeout".to_owned() }, invoked + 1)
+        operation(
+            Asked::Write { key: 1, value },
+            invoked,
+            Completion::Info { error: "timeout".to_owned() },
+            invoked + 1,
+        )
     }
 
     fn read(seen: Option<u64>, invoked: u64, completed: u64) -> Operation {
-        operation(Asked::Read { key: 1 }, invoked, Told::Ok { read: seen, revision: None }, completed)
+        operation(Asked::Read { key: 1 }, invoked, Completion::Ok { read: seen, revision: None }, completed)
     }
 
     fn cas(expect: Option<u64>, value: u64, swapped: bool, invoked: u64, completed: u64) -> Operation {
-        let told = if swapped { Told::Ok { read: None, revision: None } } else { Told::Differs { revision: None } };
-        operation(Asked::Cas { key: 1, expect, value }, invoked, told, completed)
+        let completion = if swapped {
+            Completion::Ok { read: None, revision: None }
+        } else {
+            Completion::Differs { revision: None }
+        };
+        operation(Asked::Cas { key: 1, expect, value }, invoked, completion, completed)
     }
 
     fn verdict(history: &[Operation]) -> CheckOutcome {
@@ -369,7 +380,7 @@ mod tests {
                 0 if is_open => {}
                 0 => history.push(read(state, invoked, completed)),
                 _ if is_open => {
-                    history.push(operation(asked, invoked, Told::Info { error: String::new() }, completed));
+                    history.push(operation(asked, invoked, Completion::Info { error: String::new() }, completed));
                 }
                 1 => history.push(write(value, invoked, completed)),
                 _ => history.push(cas(expect, value, takes, invoked, completed)),

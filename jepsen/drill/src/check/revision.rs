@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Finding;
-use crate::history::{Asked, Operation, Told};
+use crate::history::{Asked, Completion, Operation};
 
 const NAME: &str = "2 revisions";
 
@@ -34,19 +34,19 @@ pub fn check(history: &[Operation]) -> Finding {
             Asked::Write { key, value } | Asked::Cas { key, value, .. } => (*key, Some(*value), false),
             Asked::Append { .. } | Asked::Transfer { .. } => continue,
         };
-        let (revision, is_write) = match (&operation.told, write) {
-            (Told::Ok { revision: Some(revision), .. }, Some(value)) => {
+        let (revision, is_write) = match (&operation.completion, write) {
+            (Completion::Ok { revision: Some(revision), .. }, Some(value)) => {
                 if let Some((other, _)) = written.insert(*revision, (key, value)) {
                     violations.push(format!("revision {revision} was given to writes of registers {other} and {key}"));
                 }
                 (*revision, true)
             }
-            (Told::Ok { revision: Some(revision), read: seen }, None) if read => {
+            (Completion::Ok { revision: Some(revision), read: seen }, None) if read => {
                 reads.push((key, *revision, *seen));
                 (*revision, false)
             }
-            (Told::Differs { revision: Some(revision) }, _) => (*revision, false),
-            (Told::Info { .. }, Some(value)) => {
+            (Completion::Differs { revision: Some(revision) }, _) => (*revision, false),
+            (Completion::Info { .. }, Some(value)) => {
                 open.insert((key, value));
                 continue;
             }
@@ -105,13 +105,13 @@ mod tests {
     use super::*;
 
     fn write(value: u64, revision: u64, invoked: u64) -> Operation {
-        let told = Told::Ok { read: None, revision: Some(revision) };
-        Operation { process: 0, asked: Asked::Write { key: 1, value }, invoked, told, completed: invoked + 5 }
+        let completion = Completion::Ok { read: None, revision: Some(revision) };
+        Operation { process: 0, asked: Asked::Write { key: 1, value }, invoked, completion, completed: invoked + 5 }
     }
 
     fn read(seen: Option<u64>, revision: u64, invoked: u64) -> Operation {
-        let told = Told::Ok { read: seen, revision: Some(revision) };
-        Operation { process: 1, asked: Asked::Read { key: 1 }, invoked, told, completed: invoked + 5 }
+        let completion = Completion::Ok { read: seen, revision: Some(revision) };
+        Operation { process: 1, asked: Asked::Read { key: 1 }, invoked, completion, completed: invoked + 5 }
     }
 
     fn verdict(history: &[Operation]) -> CheckOutcome {
@@ -142,7 +142,13 @@ mod tests {
         assert_eq!(verdict(&[write(1, 3, 0), read(Some(9), 3, 10)]), CheckOutcome::Fail);
         assert_eq!(verdict(&[write(1, 3, 0), read(Some(9), 4, 10)]), CheckOutcome::Fail);
         let asked = Asked::Write { key: 1, value: 9 };
-        let open = Operation { process: 2, asked, invoked: 1, told: Told::Info { error: String::new() }, completed: 2 };
+        let open = Operation {
+            process: 2,
+            asked,
+            invoked: 1,
+            completion: Completion::Info { error: String::new() },
+            completed: 2,
+        };
         assert_eq!(verdict(&[write(1, 3, 0), open, read(Some(9), 4, 10)]), CheckOutcome::Pass);
     }
 

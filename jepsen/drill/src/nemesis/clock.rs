@@ -11,7 +11,7 @@ use dm_tests::http;
 use dm_tests::wait;
 
 use super::{WHO_LIMIT, resolve};
-use crate::{check::coverage::Effect, clock::Clocks, environment::Place, plan::Role};
+use crate::{check::coverage::Effect, clock::Clocks, environment::Environment, plan::Role};
 
 /// A new leader may be a process whose clock was changed before. This can happen once for each master.
 const MAX_FRESH_TRIES: usize = 6;
@@ -31,27 +31,27 @@ pub(super) struct Moved {
     seen: Vec<String>,
 }
 
-pub(super) async fn shift(place: &Place, who: Role, offset_s: i64) -> Result<Moved> {
-    let clocks = place.nodes().clocks().cloned().context("find the clocks")?;
-    let names = fresh(place, &clocks, who).await?;
+pub(super) async fn shift(env: &Environment, who: Role, offset_s: i64) -> Result<Moved> {
+    let clocks = env.nodes().clocks().cloned().context("find the clocks")?;
+    let names = fresh(env, &clocks, who).await?;
     for name in &names {
-        let pid = place.nodes().process(name)?.pid();
+        let pid = env.nodes().process(name)?.pid();
         clocks.note_jump(pid);
     }
     for name in &names {
         clocks.set(name, offset_s)?;
     }
-    let seen = futures::future::join_all(names.iter().map(|name| sees(place, name, 0, offset_s))).await;
+    let seen = futures::future::join_all(names.iter().map(|name| sees(env, name, 0, offset_s))).await;
     Ok(Moved { names, offset_s, seen: seen.into_iter().filter_map(Result::ok).collect() })
 }
 
-pub(super) async fn set_right(place: &Place, moved: Moved) -> Result<Effect> {
+pub(super) async fn set_right(env: &Environment, moved: Moved) -> Result<Effect> {
     let Moved { names, offset_s, mut seen } = moved;
-    let clocks = place.nodes().clocks().cloned().context("find the clocks")?;
+    let clocks = env.nodes().clocks().cloned().context("find the clocks")?;
     for name in &names {
         clocks.set(name, 0)?;
     }
-    let right = futures::future::join_all(names.iter().map(|name| sees(place, name, offset_s, 0))).await;
+    let right = futures::future::join_all(names.iter().map(|name| sees(env, name, offset_s, 0))).await;
     let n_right = right.iter().filter(|right| right.is_ok()).count();
     let is_seen = seen.len() == names.len() && n_right == names.len();
     seen.push(format!("{n_right} of {} set right", names.len()));
@@ -61,12 +61,12 @@ pub(super) async fn set_right(place: &Place, moved: Moved) -> Result<Effect> {
 
 /// Finds the processes that have a role, and makes sure that their clocks were never changed. A process whose clock was
 /// changed may still answer with an old date, so its answers would prove nothing. Such a process is restarted first.
-async fn fresh(place: &Place, clocks: &Clocks, who: Role) -> Result<Vec<String>> {
+async fn fresh(env: &Environment, clocks: &Clocks, who: Role) -> Result<Vec<String>> {
     for _ in 0..MAX_FRESH_TRIES {
-        let names = resolve(place, who).await?;
+        let names = resolve(env, who).await?;
         let mut stale = Vec::new();
         for name in &names {
-            if clocks.has_jumped(place.nodes().process(name)?.pid()) {
+            if clocks.has_jumped(env.nodes().process(name)?.pid()) {
                 stale.push(name.clone());
             }
         }
@@ -75,11 +75,11 @@ async fn fresh(place: &Place, clocks: &Clocks, who: Role) -> Result<Vec<String>>
         }
         for name in stale {
             {
-                let mut nodes = place.nodes();
+                let mut nodes = env.nodes();
                 nodes.kill(&name)?;
                 nodes.start_node(&name)?;
             }
-            let api = place.nodes().api(&name)?;
+            let api = env.nodes().api(&name)?;
             wait::until("a process that was started again", WHO_LIMIT, || async {
                 Ok(Some(http::get(api, "/status").await?))
             })
@@ -93,8 +93,8 @@ async fn fresh(place: &Place, clocks: &Clocks, who: Role) -> Result<Vec<String>>
 ///
 /// Normally the date in its answers is wrong by the offset. A process that has answered before keeps the date that it
 /// has formatted until this date is over. So if its clock is set back, the date does not change for some time.
-async fn sees(place: &Place, name: &str, from_s: i64, to_s: i64) -> Result<String> {
-    let api = place.nodes().api(name)?;
+async fn sees(env: &Environment, name: &str, from_s: i64, to_s: i64) -> Result<String> {
+    let api = env.nodes().api(name)?;
     let before = Mutex::new(None::<(Instant, i64)>);
     wait::until("a moved clock", LIMIT, || async {
         let answer = http::get(api, "/status").await?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use dm_tests::{server::Loss, wait};
 
-use crate::{check::coverage::Effect, environment::Place, plan::LostPart};
+use crate::{check::coverage::Effect, environment::Environment, plan::LostPart};
 
 /// Appliers commit several times a second, so this is long enough.
 const LIMIT: Duration = Duration::from_secs(20);
@@ -17,15 +17,15 @@ pub(super) struct Lost {
     n_left: usize,
 }
 
-pub(super) async fn lose(place: &Place, n: u32, part: LostPart) -> Result<Lost> {
+pub(super) async fn lose(env: &Environment, n: u32, part: LostPart) -> Result<Lost> {
     let loss = match part {
         LostPart::Statement => Loss::Statement,
         LostPart::Answer => Loss::Answer,
     };
-    place.proxy.play("COMMIT", (0..n).map(|_| loss));
-    let all = wait::until("COMMITs to be lost", LIMIT, || async { Ok((place.proxy.n_left() == 0).then_some(())) });
-    let n_left = if all.await.is_ok() { 0 } else { place.proxy.n_left() };
-    place.proxy.play("COMMIT", []);
+    env.proxy.play("COMMIT", (0..n).map(|_| loss));
+    let all = wait::until("COMMITs to be lost", LIMIT, || async { Ok((env.proxy.n_left() == 0).then_some(())) });
+    let n_left = if all.await.is_ok() { 0 } else { env.proxy.n_left() };
+    env.proxy.play("COMMIT", []);
     Ok(Lost { n, n_left })
 }
 

@@ -8,7 +8,7 @@ use tokio::sync::Mutex;
 
 use crate::{
     check::coverage::Effect,
-    environment::{self, Place},
+    environment::{self, Environment},
     nodes::state_of,
     plan::Database,
 };
@@ -20,10 +20,10 @@ pub(super) struct Down {
     is_killed: bool,
 }
 
-fn server(place: &Place, which: Database) -> Result<&Mutex<Server>> {
+fn server(env: &Environment, which: Database) -> Result<&Mutex<Server>> {
     match which {
-        Database::FirstSource => place.source(1),
-        Database::Target => Ok(place.target()),
+        Database::FirstSource => env.source(1),
+        Database::Target => Ok(env.target()),
     }
 }
 
@@ -31,32 +31,32 @@ fn pid(server: &Server) -> Result<u32> {
     u32::try_from(server.pid().context("the server does not run")?).context("read a pid")
 }
 
-pub(super) async fn kill(place: &Place, which: Database) -> Result<Down> {
-    let mut server = server(place, which)?.lock().await;
+pub(super) async fn kill(env: &Environment, which: Database) -> Result<Down> {
+    let mut server = server(env, which)?.lock().await;
     let pid = pid(&server)?;
     server.kill();
     Ok(Down { which, pid, is_killed: true })
 }
 
-pub(super) async fn pause(place: &Place, which: Database) -> Result<Down> {
-    let server = server(place, which)?.lock().await;
+pub(super) async fn pause(env: &Environment, which: Database) -> Result<Down> {
+    let server = server(env, which)?.lock().await;
     let pid = pid(&server)?;
     server.freeze()?;
     Ok(Down { which, pid, is_killed: false })
 }
 
-pub(super) async fn up(place: &Place, down: Down) -> Result<Effect> {
+pub(super) async fn up(env: &Environment, down: Down) -> Result<Effect> {
     let Down { which, pid, is_killed } = down;
     let state = state_of(pid);
     {
-        let mut server = server(place, which)?.lock().await;
+        let mut server = server(env, which)?.lock().await;
         if is_killed {
             server.start_again().await.with_context(|| format!("start {} again", which.words()))?;
         } else {
             server.thaw()?;
         }
     }
-    place.note_leftovers().await?;
+    env.note_leftovers().await?;
     let wanted = if is_killed { None } else { Some('T') };
     let words = state.map_or("gone".to_owned(), |state| format!("in state {state}"));
     let words = format!("pid {pid} was {words} at the end");
@@ -64,8 +64,8 @@ pub(super) async fn up(place: &Place, down: Down) -> Result<Effect> {
 }
 
 /// Ends all sessions of the workers in the target, and returns how many there were.
-pub(super) async fn kill_sessions(place: &Place) -> Result<u64> {
-    let mut conn = environment::connect(place.target_opts()).await?;
+pub(super) async fn kill_sessions(env: &Environment) -> Result<u64> {
+    let mut conn = environment::connect(env.target_opts()).await?;
     let ids: Vec<u64> = conn.query("SELECT id FROM information_schema.processlist WHERE user = 'dm'").await?;
     let mut n = 0;
     for id in ids {

@@ -11,7 +11,7 @@ use std::{
 
 use tokio::task::JoinHandle;
 
-use crate::{check::coverage::Effect, environment::Place};
+use crate::{check::coverage::Effect, environment::Environment};
 
 /// On a slow machine the planned time may be over after one move. Then the storm goes on up to this many tries.
 const MIN_TRIES: usize = 6;
@@ -23,17 +23,17 @@ pub(super) struct Storm {
     task: JoinHandle<Vec<String>>,
 }
 
-pub(super) fn begin(place: &Arc<Place>, pause: Duration) -> Storm {
+pub(super) fn begin(env: &Arc<Environment>, pause: Duration) -> Storm {
     let stop = Arc::new(AtomicBool::new(false));
-    let (place, stopped) = (Arc::clone(place), Arc::clone(&stop));
+    let (env, stopped) = (Arc::clone(env), Arc::clone(&stop));
     let task = tokio::spawn(async move {
-        let names = place.nodes().master_names();
+        let names = env.nodes().master_names();
         let mut moved = Vec::new();
         for (n_tries, name) in names.iter().cycle().enumerate() {
             if stopped.load(Ordering::Relaxed) && (moved.len() >= 2 || n_tries >= MIN_TRIES) {
                 break;
             }
-            let dmctl = place.dmctl();
+            let dmctl = env.dmctl();
             let command = ["transfer-leader", name.as_str()];
             let answer = tokio::time::timeout(Duration::from_secs(5), dmctl.json(&command)).await;
             if let Ok(Ok(answer)) = answer

@@ -9,7 +9,7 @@ use dm_tests::wait;
 use serde_json::Value;
 
 use super::{WHO_LIMIT, resolve};
-use crate::{check::coverage::Effect, environment::Place, plan::Role};
+use crate::{check::coverage::Effect, environment::Environment, plan::Role};
 
 /// How long a change of members may take on a busy machine.
 const LIMIT: Duration = Duration::from_secs(40);
@@ -24,45 +24,45 @@ pub(super) struct Replaced {
 
 /// Kills a follower, deletes its disk and removes it from the members. Then a master with an empty disk joins under its
 /// name.
-pub(super) async fn replace(place: &Place) -> Result<Replaced> {
-    let name = resolve(place, Role::Follower).await?.pop().context("find a follower")?;
-    let old = member_id(place, &name).await?;
-    place.nodes().kill(&name)?;
-    take_off(place, &name).await?;
-    place.nodes().join_master(&name)?;
+pub(super) async fn replace(env: &Environment) -> Result<Replaced> {
+    let name = resolve(env, Role::Follower).await?.pop().context("find a follower")?;
+    let old = member_id(env, &name).await?;
+    env.nodes().kill(&name)?;
+    take_off(env, &name).await?;
+    env.nodes().join_master(&name)?;
     let new = wait::until("the new master to be a member", LIMIT, || async {
-        let new = member_id(place, &name).await?;
-        Ok((voters(place).await? == 3 && new != old).then_some(new))
+        let new = member_id(env, &name).await?;
+        Ok((voters(env).await? == 3 && new != old).then_some(new))
     })
     .await?;
     let proof = format!("{name} was member {old} and is member {new}, 3 voters");
     Ok(Replaced { name, proof })
 }
 
-pub(super) async fn grow(place: &Place) -> Result<()> {
+pub(super) async fn grow(env: &Environment) -> Result<()> {
     for name in EXTRA_MASTERS {
-        place.nodes().join_master(name).with_context(|| format!("let {name} join"))?;
+        env.nodes().join_master(name).with_context(|| format!("let {name} join"))?;
     }
-    wait::until("five voters", LIMIT, || async { Ok((voters(place).await? == 5).then_some(())) }).await
+    wait::until("five voters", LIMIT, || async { Ok((voters(env).await? == 5).then_some(())) }).await
 }
 
-pub(super) async fn shrink(place: &Place) -> Result<Effect> {
+pub(super) async fn shrink(env: &Environment) -> Result<Effect> {
     for name in EXTRA_MASTERS {
-        take_off(place, name).await?;
+        take_off(env, name).await?;
     }
-    wait::until("three voters", LIMIT, || async { Ok((voters(place).await? == 3).then_some(())) }).await?;
+    wait::until("three voters", LIMIT, || async { Ok((voters(env).await? == 3).then_some(())) }).await?;
     for name in EXTRA_MASTERS {
-        place.nodes().forget_master(name)?;
+        env.nodes().forget_master(name)?;
     }
     Ok(Effect::Proven("the leader counted 5 voters, then 3".to_owned()))
 }
 
 /// Removes a member. This is repeated until it succeeds, because it is refused while there may be no majority.
-async fn take_off(place: &Place, name: &str) -> Result<()> {
+async fn take_off(env: &Environment, name: &str) -> Result<()> {
     wait::until("a master to be taken off", LIMIT, || async {
-        let answer = place.dmctl().json(&["offline-member", "--master", "-n", name]).await?;
+        let answer = env.dmctl().json(&["offline-member", "--master", "-n", name]).await?;
         // A request that was interrupted may have succeeded.
-        let is_done = answer["result"] == true || !member_ids(place).await?.iter().any(|(known, _)| known == name);
+        let is_done = answer["result"] == true || !member_ids(env).await?.iter().any(|(known, _)| known == name);
         anyhow::ensure!(is_done, "refused: {answer}");
         Ok(Some(()))
     })
@@ -70,20 +70,20 @@ async fn take_off(place: &Place, name: &str) -> Result<()> {
 }
 
 /// The number of voters according to the leader.
-async fn voters(place: &Place) -> Result<u64> {
-    let leader = place.leader(WHO_LIMIT).await?;
-    let api = place.nodes().api(&leader)?;
+async fn voters(env: &Environment) -> Result<u64> {
+    let leader = env.leader(WHO_LIMIT).await?;
+    let api = env.nodes().api(&leader)?;
     Ok(http::get(api, "/metrics").await?.metric("dm_raft_voters").unwrap_or_default() as u64)
 }
 
-async fn member_ids(place: &Place) -> Result<Vec<(String, String)>> {
-    let answer: Value = place.dmctl().json(&["list-member", "-m"]).await?;
+async fn member_ids(env: &Environment) -> Result<Vec<(String, String)>> {
+    let answer: Value = env.dmctl().json(&["list-member", "-m"]).await?;
     let masters = answer["members"][0]["master"]["masters"].as_array().context("read list-member")?;
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     Ok(masters.iter().map(|master| (text(&master["name"]), text(&master["memberID"]))).collect())
 }
 
-async fn member_id(place: &Place, name: &str) -> Result<String> {
-    let found = member_ids(place).await?.into_iter().find(|(known, _)| known == name);
+async fn member_id(env: &Environment, name: &str) -> Result<String> {
+    let found = member_ids(env).await?.into_iter().find(|(known, _)| known == name);
     Ok(found.with_context(|| format!("find {name} among the members"))?.1)
 }

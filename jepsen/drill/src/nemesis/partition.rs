@@ -13,7 +13,7 @@ use dm_tests::wait;
 use super::WHO_LIMIT;
 use crate::{
     check::coverage::Effect,
-    environment::Place,
+    environment::Environment,
     net::filter::{Block, Side},
     nodes,
     plan::{self, generate::Ground},
@@ -48,17 +48,17 @@ struct Map {
     bridge: usize,
 }
 
-pub(super) async fn install(place: &Place, cut: plan::Cut, random: &mut Random) -> Result<Cut> {
-    ensure!(place.nodes().network().ground() == Ground::Namespaces, "networks of loopback cannot be cut");
-    let map = map(place, cut, random).await?;
+pub(super) async fn install(env: &Environment, cut: plan::Cut, random: &mut Random) -> Result<Cut> {
+    ensure!(env.nodes().network().ground() == Ground::Namespaces, "networks of loopback cannot be cut");
+    let map = map(env, cut, random).await?;
     let (whom, blocks) = blocks(cut, &map)?;
-    let network = network(place);
+    let network = network(env);
     // a connection that no other fault has cut already
     let first = blocks.iter().find(|block| !network.is_held(block)).context("find a way that is not cut yet")?.clone();
     let port = if first.peer == map.target {
-        place.target_at.port()
+        env.target_at.port()
     } else if first.peer == map.source {
-        place.sources_at.first().map_or(0, SocketAddrV4::port)
+        env.sources_at.first().map_or(0, SocketAddrV4::port)
     } else if map.masters.iter().any(|(_, address)| *address == first.peer) {
         if map.masters.iter().any(|(name, _)| *name == first.node) { nodes::PEER_PORT } else { nodes::API_PORT }
     } else {
@@ -79,8 +79,8 @@ pub(super) async fn install(place: &Place, cut: plan::Cut, random: &mut Random) 
     Ok(Cut { whom, blocks, lost_before, probe, probed: first, is_cut })
 }
 
-pub(super) async fn heal(place: &Place, cut: Cut) -> Result<Effect> {
-    let network = network(place);
+pub(super) async fn heal(env: &Environment, cut: Cut) -> Result<Effect> {
+    let network = network(env);
     let Cut { blocks, lost_before, probe: (node, to), probed, is_cut, .. } = cut;
     let mut n_lost = 0;
     for (node, before) in &lost_before {
@@ -101,31 +101,29 @@ pub(super) async fn heal(place: &Place, cut: Cut) -> Result<Effect> {
 }
 
 /// Returns a copy of names and addresses, which do not change. So the lock is not held while commands run.
-fn network(place: &Place) -> crate::net::View {
-    place.nodes().network().view()
+fn network(env: &Environment) -> crate::net::View {
+    env.nodes().network().view()
 }
 
-async fn map(place: &Place, cut: plan::Cut, random: &mut Random) -> Result<Map> {
+async fn map(env: &Environment, cut: plan::Cut, random: &mut Random) -> Result<Map> {
     use plan::Cut::{
         Bridge, FollowerFromMasters, LeaderDeaf, LeaderFromAll, LeaderFromMasters, LeaderMute, NoMajority, OwnerDeaf,
         OwnerFromMasters, OwnerFromSource, OwnerFromTarget, OwnerMute,
     };
-    let leader = place.leader(WHO_LIMIT).await?;
+    let leader = env.leader(WHO_LIMIT).await?;
     let owner = match cut {
-        OwnerFromMasters | OwnerDeaf | OwnerMute | OwnerFromTarget | OwnerFromSource => {
-            place.owner(1, WHO_LIMIT).await?
-        }
+        OwnerFromMasters | OwnerDeaf | OwnerMute | OwnerFromTarget | OwnerFromSource => env.owner(1, WHO_LIMIT).await?,
         LeaderFromMasters | LeaderFromAll | FollowerFromMasters | NoMajority | Bridge | LeaderDeaf | LeaderMute => {
             String::new()
         }
     };
-    let nodes = place.nodes();
+    let nodes = env.nodes();
     let at = |name: &String| Ok((name.clone(), nodes.network().address(name)?));
     let masters: Vec<(String, Ipv4Addr)> = nodes.master_names().iter().map(at).collect::<Result<_>>()?;
     let workers = nodes.worker_names().iter().map(at).collect::<Result<_>>()?;
     let bridge = usize::try_from(random.below(masters.len() as u64)).unwrap_or(0);
-    let source = *place.sources_at.first().context("find a source")?.ip();
-    Ok(Map { masters, workers, leader, owner, target: *place.target_at.ip(), source, bridge })
+    let source = *env.sources_at.first().context("find a source")?.ip();
+    Ok(Map { masters, workers, leader, owner, target: *env.target_at.ip(), source, bridge })
 }
 
 /// The directions to cut, and a text that names the processes.

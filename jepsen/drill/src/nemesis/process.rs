@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use dm_tests::wait;
 use nix::sys::signal::Signal;
 
-use crate::{check::coverage::Effect, environment::Place, nodes::state_of};
+use crate::{check::coverage::Effect, environment::Environment, nodes::state_of};
 
 #[derive(Debug)]
 pub(super) struct Killed {
@@ -15,21 +15,21 @@ pub(super) struct Killed {
     gone: Vec<(String, u32)>,
 }
 
-pub(super) fn kill(place: &Place, names: Vec<String>) -> Result<Killed> {
+pub(super) fn kill(env: &Environment, names: Vec<String>) -> Result<Killed> {
     let mut gone = Vec::new();
     for name in names {
-        let pid = place.nodes().kill(&name).with_context(|| format!("kill {name}"))?;
+        let pid = env.nodes().kill(&name).with_context(|| format!("kill {name}"))?;
         gone.push((name, pid));
     }
     Ok(Killed { gone })
 }
 
-pub(super) fn start(place: &Place, killed: Killed) -> Result<Effect> {
+pub(super) fn start(env: &Environment, killed: Killed) -> Result<Effect> {
     let stayed: Vec<&str> =
         killed.gone.iter().filter(|(_, pid)| state_of(*pid).is_some()).map(|(name, _)| name.as_str()).collect();
     let mut words = Vec::new();
     for (name, pid) in &killed.gone {
-        let mut nodes = place.nodes();
+        let mut nodes = env.nodes();
         nodes.start_node(name).with_context(|| format!("start {name} again"))?;
         words.push(format!("{name} pid {pid} gone, then {}", nodes.process(name)?.pid()));
     }
@@ -46,10 +46,10 @@ pub(super) struct Paused {
     is_stopped: bool,
 }
 
-pub(super) async fn pause(place: &Place, names: Vec<String>) -> Result<Paused> {
+pub(super) async fn pause(env: &Environment, names: Vec<String>) -> Result<Paused> {
     let mut stopped = Vec::new();
     for name in names {
-        let pid = place.nodes().signal(&name, Signal::SIGSTOP).with_context(|| format!("stop {name}"))?;
+        let pid = env.nodes().signal(&name, Signal::SIGSTOP).with_context(|| format!("stop {name}"))?;
         stopped.push((name, pid));
     }
     let pids: Vec<u32> = stopped.iter().map(|(_, pid)| *pid).collect();
@@ -63,11 +63,11 @@ fn all_stopped(pids: &[u32]) -> bool {
     pids.iter().all(|pid| state_of(*pid) == Some('T'))
 }
 
-pub(super) fn go_on(place: &Place, paused: Paused) -> Result<Effect> {
+pub(super) fn go_on(env: &Environment, paused: Paused) -> Result<Effect> {
     let pids: Vec<u32> = paused.stopped.iter().map(|(_, pid)| *pid).collect();
     let was_stopped = paused.is_stopped && all_stopped(&pids);
     for (name, _) in &paused.stopped {
-        place.nodes().signal(name, Signal::SIGCONT).with_context(|| format!("let {name} go on"))?;
+        env.nodes().signal(name, Signal::SIGCONT).with_context(|| format!("let {name} go on"))?;
     }
     let names: Vec<String> = paused.stopped.iter().map(|(name, pid)| format!("{name} pid {pid}")).collect();
     let names = names.join(", ");

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use crate::{
     check::coverage::Happened,
-    history::{Asked, Operation, Told},
+    history::{Asked, Completion, Operation},
 };
 
 const WIDTH: f64 = 1160.0;
@@ -51,11 +51,11 @@ fn seconds_axis(svg: &mut String, end_ms: u64, bottom: f64) {
         .unwrap_or(86_400_000);
     let mut at = 0;
     while at <= end_ms {
-        let place = x(at, end_ms);
+        let env = x(at, end_ms);
         let _ = write!(
             svg,
-            "<line class=\"grid\" x1=\"{place:.1}\" x2=\"{place:.1}\" y1=\"{TOP}\" y2=\"{bottom:.1}\"/>\
-             <text class=\"axis\" x=\"{place:.1}\" y=\"{:.1}\" text-anchor=\"middle\">{} s</text>",
+            "<line class=\"grid\" x1=\"{env:.1}\" x2=\"{env:.1}\" y1=\"{TOP}\" y2=\"{bottom:.1}\"/>\
+             <text class=\"axis\" x=\"{env:.1}\" y=\"{:.1}\" text-anchor=\"middle\">{} s</text>",
             bottom + 12.0,
             at / 1000
         );
@@ -148,15 +148,15 @@ pub(super) fn timeline(history: &[Operation], happened: &[Happened], end_ms: u64
 fn bar(operation: &Operation, row: usize, end_ms: u64) -> String {
     let from = x(operation.invoked / 1_000_000, end_ms);
     let to = x(operation.completed / 1_000_000, end_ms);
-    let class = match &operation.told {
-        Told::Ok { .. } => "ok",
-        Told::Differs { .. } => "differs",
-        Told::Fail { .. } => "failed",
-        Told::Info { .. } => "open",
+    let class = match &operation.completion {
+        Completion::Ok { .. } => "ok",
+        Completion::Differs { .. } => "differs",
+        Completion::Fail { .. } => "failed",
+        Completion::Info { .. } => "open",
     };
-    let words = match &operation.told {
-        Told::Ok { .. } | Told::Differs { .. } => String::new(),
-        Told::Fail { error } | Told::Info { error } => {
+    let words = match &operation.completion {
+        Completion::Ok { .. } | Completion::Differs { .. } => String::new(),
+        Completion::Fail { error } | Completion::Info { error } => {
             format!("<title>{} {}</title>", escape(&format!("{:?}", operation.asked)), escape(error))
         }
     };
@@ -187,16 +187,16 @@ mod tests {
 
     #[test]
     fn operations_without_an_answer_are_always_drawn() {
-        let operation = |invoked: u64, told| Operation {
+        let operation = |invoked: u64, completion| Operation {
             process: 0,
             asked: Asked::Read { key: 0 },
             invoked,
-            told,
+            completion,
             completed: invoked + 5,
         };
         let mut history: Vec<Operation> =
-            (0..10_000).map(|n| operation(n * 10, Told::Ok { read: None, revision: None })).collect();
-        history.push(operation(7, Told::Fail { error: "a <timeout>".to_owned() }));
+            (0..10_000).map(|n| operation(n * 10, Completion::Ok { read: None, revision: None })).collect();
+        history.push(operation(7, Completion::Fail { error: "a <timeout>".to_owned() }));
         let (svg, n_drawn, n) = timeline(&history, &[], 100);
         assert!(n_drawn <= MAX_OPERATIONS && n_drawn > MAX_OPERATIONS / 2, "{n_drawn}");
         assert_eq!(n, 10_001);

@@ -151,7 +151,7 @@ mod tests {
     use super::*;
     use crate::{
         check::Finding,
-        figures::Series,
+        measurements::Series,
         plan::{self, Profile, generate::Ground},
     };
 

@@ -1,4 +1,4 @@
-//! Checker 10: at the end each merged table has the columns of its shards, no lock is left, and no table is away.
+//! Checker 10: at the end each merged table has the columns of its shards, no lock is left, and no table is detached.
 
 use std::time::Duration;
 
@@ -9,19 +9,19 @@ use mysql_async::{Opts, prelude::Queryable};
 use crate::{
     check::Finding,
     data::{Shard, TASKS},
-    environment::{self, Place},
+    environment::{self, Environment},
 };
 
-const NAME: &str = "10 shards: structures, no lock, no table away";
+const NAME: &str = "10 shards: definitions, no lock, no table detached";
 /// The rows are equal already, so tables only have to return.
 const LIMIT: Duration = Duration::from_secs(30);
 const PACE: Duration = Duration::from_millis(200);
 
-pub(super) async fn check(place: &Place) -> Finding {
+pub(super) async fn check(env: &Environment) -> Finding {
     let mut violations = Vec::new();
     for (task, mode) in TASKS {
         let ended =
-            wait::until_every(PACE, "the end of all DDL", LIMIT, || async { look(place, task, mode).await.map(Some) });
+            wait::until_every(PACE, "the end of all DDL", LIMIT, || async { look(env, task, mode).await.map(Some) });
         violations.extend(ended.await.err().map(|error| format!("{mode}: {error:#}")));
     }
     let looked_at =
@@ -29,12 +29,11 @@ pub(super) async fn check(place: &Place) -> Finding {
     Finding::new(NAME, TASKS.len(), looked_at, violations)
 }
 
-async fn look(place: &Place, task: &str, mode: &str) -> Result<()> {
-    shard_state::ensure_nothing_waits(&place.dmctl(), &mut environment::connect(place.target_opts()).await?, task)
-        .await?;
-    let target = columns(place.target_opts(), mode, "items").await?;
+async fn look(env: &Environment, task: &str, mode: &str) -> Result<()> {
+    shard_state::ensure_nothing_waits(&env.dmctl(), &mut environment::connect(env.target_opts()).await?, task).await?;
+    let target = columns(env.target_opts(), mode, "items").await?;
     for shard in Shard::all(mode) {
-        let own = columns(place.source_opts(shard.k)?, &shard.schema, &shard.table).await?;
+        let own = columns(env.source_opts(shard.k)?, &shard.schema, &shard.table).await?;
         ensure!(!own.is_empty() && own == target, "{} has {own:?}, the target {target:?}", shard.name());
     }
     Ok(())

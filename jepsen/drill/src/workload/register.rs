@@ -12,7 +12,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::Record;
 use crate::{
-    history::{Asked, Told},
+    history::{Asked, Completion},
     random::Random,
 };
 
@@ -71,27 +71,29 @@ async fn run(record: Record, clients: Vec<MetaClient<Channel>>, mut random: Rand
             // the expected value is mostly the one that was seen last, so that some of these operations succeed
             _ => Asked::Cas { key, expect: if seen.0 == key { seen.1 } else { None }, value },
         };
-        let told = match tokio::time::timeout(LIMIT, ask(&mut client, &asked)).await {
-            Ok(told) => told,
+        let completion = match tokio::time::timeout(LIMIT, ask(&mut client, &asked)).await {
+            Ok(completion) => completion,
             Err(_) => without_answer(&asked, "timeout".to_owned()),
         };
-        match (&asked, &told) {
-            (Asked::Read { .. }, Told::Ok { read, .. }) => seen = (key, *read),
-            (Asked::Write { .. } | Asked::Cas { .. }, Told::Ok { .. }) => seen = (key, Some(value)),
+        match (&asked, &completion) {
+            (Asked::Read { .. }, Completion::Ok { read, .. }) => seen = (key, *read),
+            (Asked::Write { .. } | Asked::Cas { .. }, Completion::Ok { .. }) => seen = (key, Some(value)),
             _ => {}
         }
-        let is_open = matches!(told, Told::Info { .. });
-        process = record.done(process, asked, invoked, told);
+        let is_open = matches!(completion, Completion::Info { .. });
+        process = record.done(process, asked, invoked, completion);
         if is_open {
             tokio::time::sleep(BACKOFF).await;
         }
     }
 }
 
-fn without_answer(asked: &Asked, error: String) -> Told {
+fn without_answer(asked: &Asked, error: String) -> Completion {
     match asked {
-        Asked::Read { .. } => Told::Fail { error },
-        Asked::Write { .. } | Asked::Cas { .. } | Asked::Append { .. } | Asked::Transfer { .. } => Told::Info { error },
+        Asked::Read { .. } => Completion::Fail { error },
+        Asked::Write { .. } | Asked::Cas { .. } | Asked::Append { .. } | Asked::Transfer { .. } => {
+            Completion::Info { error }
+        }
     }
 }
 
@@ -99,17 +101,17 @@ fn name(key: u64) -> String {
     format!("drill/{key}")
 }
 
-async fn ask(client: &mut MetaClient<Channel>, asked: &Asked) -> Told {
+async fn ask(client: &mut MetaClient<Channel>, asked: &Asked) -> Completion {
     let client_name = String::new();
     let answer = match asked {
         Asked::Read { key } => match client.get(GetRequest { key: name(*key) }).await {
             Ok(answer) => {
                 let answer = answer.into_inner();
                 match answer.value.as_deref().map(str::parse::<u64>) {
-                    None => Ok(Told::Ok { read: None, revision: Some(answer.revision) }),
-                    Some(Ok(read)) => Ok(Told::Ok { read: Some(read), revision: Some(answer.revision) }),
+                    None => Ok(Completion::Ok { read: None, revision: Some(answer.revision) }),
+                    Some(Ok(read)) => Ok(Completion::Ok { read: Some(read), revision: Some(answer.revision) }),
                     // Nobody writes such a value, so the checkers report it.
-                    Some(Err(_)) => Ok(Told::Ok { read: Some(u64::MAX), revision: Some(answer.revision) }),
+                    Some(Err(_)) => Ok(Completion::Ok { read: Some(u64::MAX), revision: Some(answer.revision) }),
                 }
             }
             Err(status) => Err(status),
@@ -117,7 +119,7 @@ async fn ask(client: &mut MetaClient<Channel>, asked: &Asked) -> Told {
         Asked::Write { key, value } => {
             let request = PutRequest { key: name(*key), value: value.to_string(), client: client_name, seq: 0 };
             let answer = client.put(request).await;
-            answer.map(|answer| Told::Ok { read: None, revision: Some(answer.into_inner().revision) })
+            answer.map(|answer| Completion::Ok { read: None, revision: Some(answer.into_inner().revision) })
         }
         Asked::Cas { key, expect, value } => {
             let expect = expect.map(|expect| expect.to_string());
@@ -125,13 +127,13 @@ async fn ask(client: &mut MetaClient<Channel>, asked: &Asked) -> Told {
             client.cas(request).await.map(|answer| {
                 let answer = answer.into_inner();
                 if answer.swapped {
-                    Told::Ok { read: None, revision: Some(answer.revision) }
+                    Completion::Ok { read: None, revision: Some(answer.revision) }
                 } else {
-                    Told::Differs { revision: Some(answer.revision) }
+                    Completion::Differs { revision: Some(answer.revision) }
                 }
             })
         }
-        Asked::Append { .. } | Asked::Transfer { .. } => Ok(Told::Fail { error: "no register".to_owned() }),
+        Asked::Append { .. } | Asked::Transfer { .. } => Ok(Completion::Fail { error: "no register".to_owned() }),
     };
     answer.unwrap_or_else(|status| without_answer(asked, format!("{:?}", status.code())))
 }

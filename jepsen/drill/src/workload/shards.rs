@@ -1,7 +1,7 @@
 //! The client of one merged table: it writes to the shards of both sources, and alters them one after the other.
 //!
 //! A transaction changes two shards, so streams have to split it. Every statement is repeated until its source answers.
-//! When the client is stopped, it brings all shards to the same structure.
+//! When the client is stopped, it brings all shards to the same definition.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use super::{Record, alters::Alters};
 use crate::{
     data::Shard,
-    environment::{self, Place},
+    environment::{self, Environment},
     random::Random,
 };
 
@@ -28,10 +28,10 @@ const N_IDS: u64 = 40;
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Runs until the record is stopped. Returns how many ALTERs each shard has got.
-pub fn start(place: &Arc<Place>, record: &Record, mode: &str, seed: u64) -> JoinHandle<Result<usize>> {
+pub fn start(env: &Arc<Environment>, record: &Record, mode: &str, seed: u64) -> JoinHandle<Result<usize>> {
     let shards = Shard::all(mode);
     let client = Client {
-        place: Arc::clone(place),
+        env: Arc::clone(env),
         n_done: vec![0; shards.len()],
         shards,
         alters: Alters::new(Random::derive(seed, &format!("alters {mode}"))),
@@ -41,7 +41,7 @@ pub fn start(place: &Arc<Place>, record: &Record, mode: &str, seed: u64) -> Join
 }
 
 struct Client {
-    place: Arc<Place>,
+    env: Arc<Environment>,
     shards: Vec<Shard>,
     /// The number of ALTERs of each shard.
     n_done: Vec<usize>,
@@ -77,18 +77,18 @@ impl Client {
 
     /// The row that follows shows in the target that the shard has passed its ALTER.
     async fn alter(&mut self, at: usize) -> Result<()> {
-        let (opts, name) = (self.place.source_opts(self.shards[at].k)?, self.shards[at].name());
+        let (opts, name) = (self.env.source_opts(self.shards[at].k)?, self.shards[at].name());
         let sql = format!("ALTER TABLE {name} {}", self.alters.clause(self.n_done[at]));
-        let structure = || async {
+        let table_def = || async {
             let mut conn = environment::connect(opts.clone()).await?;
             conn.query_first::<(String, String), _>(format!("SHOW CREATE TABLE {name}"))
                 .await
-                .context("read a structure")
+                .context("read a definition")
         };
-        let before = wait::until("a source", LIMIT, structure).await?;
+        let before = wait::until("a source", LIMIT, table_def).await?;
         wait::until(&sql, LIMIT, || async {
             // The source may have died after it had executed the statement.
-            if structure().await?.as_ref() == Some(&before) {
+            if table_def().await?.as_ref() == Some(&before) {
                 environment::connect(opts.clone()).await?.query_drop(sql.as_str()).await?;
             }
             Ok(Some(()))
@@ -103,7 +103,7 @@ impl Client {
         let other = self.pick(|shard, _| shard.k == k).unwrap_or(at);
         let count = format!("UPDATE {} SET n = n + 1 WHERE id = {}", self.shards[at].name(), self.shards[at].first_id);
         let statements = ["BEGIN".to_owned(), count, self.change(at), self.change(other), "COMMIT".to_owned()];
-        let opts = self.place.source_opts(k)?;
+        let opts = self.env.source_opts(k)?;
         wait::until("a transaction on shards", LIMIT, || async {
             let mut conn = environment::connect(opts.clone()).await?;
             for sql in &statements {

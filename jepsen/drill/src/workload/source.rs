@@ -18,7 +18,7 @@ use super::Record;
 use crate::{
     data::{self, N_ACCOUNTS, N_TOKENS},
     environment,
-    history::{Asked, Told},
+    history::{Asked, Completion},
     random::Random,
 };
 
@@ -80,13 +80,13 @@ impl Writer {
         Ok(())
     }
 
-    async fn told(&mut self, sql: &str) -> Told {
+    async fn completion(&mut self, sql: &str) -> Completion {
         match self.execute(sql).await {
-            Ok(()) => Told::Ok { read: None, revision: None },
+            Ok(()) => Completion::Ok { read: None, revision: None },
             Err(error) => {
                 // There is no need to hurry while a server does not answer.
                 tokio::time::sleep(TICK).await;
-                Told::Info { error: format!("{error:#}") }
+                Completion::Info { error: format!("{error:#}") }
             }
         }
     }
@@ -101,7 +101,7 @@ impl Writer {
             let sql = format!(
                 "BEGIN; UPDATE bank_{k}.tokens SET v = v + 1 WHERE id = {token}; UPDATE bank_{k}.ticks SET n = {n}; COMMIT"
             );
-            if let Told::Ok { .. } = self.told(&sql).await {
+            if let Completion::Ok { .. } = self.completion(&sql).await {
                 let at_ms = self.record.now() / 1_000_000;
                 ticks.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push((n, at_ms));
             }
@@ -122,8 +122,8 @@ impl Writer {
                  UPDATE bank_{k}.accounts SET balance = balance + {amount}, n_changes = n_changes + 1 WHERE id = {to}; COMMIT"
             );
             let invoked = self.record.now();
-            let told = self.told(&sql).await;
-            process = self.record.done(process, Asked::Transfer { source: k, from, to, amount }, invoked, told);
+            let completion = self.completion(&sql).await;
+            process = self.record.done(process, Asked::Transfer { source: k, from, to, amount }, invoked, completion);
         }
     }
 
@@ -137,8 +137,8 @@ impl Writer {
             let k = self.k;
             let sql = format!("INSERT INTO bank_{k}.entries VALUES ({k}, 0, {n}, 'entry {n} of {k}')");
             let invoked = self.record.now();
-            let told = self.told(&sql).await;
-            process = self.record.done(process, Asked::Append { source: k, writer: 0, n }, invoked, told);
+            let completion = self.completion(&sql).await;
+            process = self.record.done(process, Asked::Append { source: k, writer: 0, n }, invoked, completion);
         }
     }
 }

@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use super::Record;
 use crate::{
     data::{self, N_SOURCES},
-    environment::Place,
+    environment::Environment,
 };
 
 /// How often to check whether the clients have stopped.
@@ -23,8 +23,8 @@ const LIMIT: Duration = Duration::from_secs(12);
 const START_PACE: Duration = Duration::from_secs(1);
 
 /// Moves the sources in turn until the record is stopped. Returns the number of moves.
-pub fn start(place: &Arc<Place>, record: &Record, every: Duration) -> JoinHandle<u64> {
-    let (place, record) = (Arc::clone(place), record.clone());
+pub fn start(env: &Arc<Environment>, record: &Record, every: Duration) -> JoinHandle<u64> {
+    let (env, record) = (Arc::clone(env), record.clone());
     tokio::spawn(async move {
         let mut n_moved = 0;
         for k in (1..=N_SOURCES).cycle() {
@@ -35,10 +35,10 @@ pub fn start(place: &Arc<Place>, record: &Record, every: Duration) -> JoinHandle
                 }
                 tokio::time::sleep(LOOK).await;
             }
-            if let Ok(Ok(())) = tokio::time::timeout(LIMIT, send_on(&place, k)).await {
+            if let Ok(Ok(())) = tokio::time::timeout(LIMIT, send_on(&env, k)).await {
                 n_moved += 1;
                 // On a busy machine a start may take longer than `every`. Then no subtask would ever replicate.
-                let is_over = || async { Ok((record.is_stopped() || place.replicates().await?).then_some(())) };
+                let is_over = || async { Ok((record.is_stopped() || env.replicates().await?).then_some(())) };
                 let _late = wait::until_every(START_PACE, "the moved subtasks", LIMIT, is_over).await;
             }
         }
@@ -47,8 +47,8 @@ pub fn start(place: &Arc<Place>, record: &Record, every: Duration) -> JoinHandle
 }
 
 /// Moves a source to a worker that does not have it.
-async fn send_on(place: &Place, k: u64) -> Result<()> {
-    let here = place.owner(k, LIMIT).await?;
-    let there = place.nodes().worker_names().into_iter().find(|name| *name != here).context("find another worker")?;
-    place.dmctl().ok(&["transfer-source", &data::source_id(k), &there]).await.map(|_| ())
+async fn send_on(env: &Environment, k: u64) -> Result<()> {
+    let here = env.owner(k, LIMIT).await?;
+    let there = env.nodes().worker_names().into_iter().find(|name| *name != here).context("find another worker")?;
+    env.dmctl().ok(&["transfer-source", &data::source_id(k), &there]).await.map(|_| ())
 }

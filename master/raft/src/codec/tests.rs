@@ -109,7 +109,7 @@ fn a_command_that_is_not_known_stops_the_reader_with_a_clear_error() {
     assert!(decode_command(&labelled(1, "Bootstrap")).is_ok());
     for since in [1, COMMAND_VERSION + 1] {
         let error = decode_command(&labelled(since, "FlyToTheMoon")).unwrap_err();
-        assert!(matches!(error, Corrupt::UnknownCommand { since: told, .. } if told == since));
+        assert!(matches!(error, Corrupt::UnknownCommand { since: reported, .. } if reported == since));
         assert!(error.to_string().contains("FlyToTheMoon") && error.to_string().contains("upgrade"), "{error}");
     }
 }

@@ -51,7 +51,7 @@ pub(crate) fn open(path: &Path) -> Result<DB, Error> {
 }
 
 pub(crate) fn family<'a>(database: &'a DB, name: &str) -> &'a ColumnFamily {
-    database.cf_handle(name).expect("invariant: both families are created when the database is opened")
+    database.cf_handle(name).expect("invariant: both column families are created when the database is opened")
 }
 
 pub(crate) fn get_meta(database: &DB, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {

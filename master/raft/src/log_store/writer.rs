@@ -64,7 +64,7 @@ pub(crate) enum WriteJob {
 
 /// Numbers and latencies of synced batches since the start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct WriteFigures {
+pub struct WriteStats {
     pub n_batches: u64,
     pub n_entries: u64,
     /// Percentiles over the last 1024 batches; zero before the first.
@@ -148,14 +148,14 @@ impl LogWriter {
         self.jobs.as_ref().ok_or_else(stopped)?.send(job).map_err(|_| stopped())
     }
 
-    pub(crate) fn figures(&self) -> WriteFigures {
+    pub(crate) fn stats(&self) -> WriteStats {
         let samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
         let mut sorted = samples.recent.clone();
         sorted.sort_unstable();
         let at = |percent: usize| {
             sorted.get((sorted.len() * percent / 100).min(sorted.len().saturating_sub(1))).copied().unwrap_or_default()
         };
-        WriteFigures {
+        WriteStats {
             n_batches: samples.n_batches,
             n_entries: samples.n_entries,
             p50: at(50),

@@ -179,9 +179,9 @@ impl RaftPeer for PeerService {
 
     async fn ping(&self, request: Request<pb::PingRequest>) -> Result<Response<pb::PingReply>, Status> {
         self.peers.admit(&request.into_inner().header).await?;
-        let figures = self.peers.log().figures();
+        let stats = self.peers.log().stats();
         Ok(self.peers.reply(pb::PingReply {
-            write_p99_micros: u64::try_from(figures.p99.as_micros()).unwrap_or(u64::MAX),
+            write_p99_micros: u64::try_from(stats.p99.as_micros()).unwrap_or(u64::MAX),
             last_log_index: self.raft.metrics().borrow_watched().last_log_index.unwrap_or_default(),
             free_disk_bytes: self.disk.free(),
             disk_low: self.disk.is_low(),

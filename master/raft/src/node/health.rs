@@ -38,7 +38,7 @@ const ANSWER: Duration = Duration::from_millis(500);
 
 /// What a peer has last told about itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Told {
+struct PeerHealth {
     free_disk_bytes: u64,
     disk_low: bool,
     hashes: StateHashes,
@@ -46,7 +46,7 @@ struct Told {
     is_silent: bool,
 }
 
-impl From<pb::PingReply> for Told {
+impl From<pb::PingReply> for PeerHealth {
     fn from(reply: pb::PingReply) -> Self {
         let hashes = reply.hashes.into_iter().filter(|_| reply.hash_format == DIGEST_FORMAT);
         Self {
@@ -61,7 +61,7 @@ impl From<pb::PingReply> for Told {
 /// What is known of all others.
 #[derive(Default)]
 pub(super) struct GroupHealth {
-    told: Mutex<BTreeMap<u64, Told>>,
+    reported: Mutex<BTreeMap<u64, PeerHealth>>,
     agreement: Mutex<Agreement>,
 }
 
@@ -83,8 +83,8 @@ pub struct Alarm {
 }
 
 impl GroupHealth {
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<u64, Told>> {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<u64, PeerHealth>> {
+        self.reported.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn agreement(&self) -> Agreement {
@@ -93,7 +93,7 @@ impl GroupHealth {
 
     /// Members that have reported that their disk is nearly full.
     pub(super) fn low_disks(&self) -> BTreeSet<u64> {
-        self.lock().iter().filter(|(_, told)| told.disk_low).map(|(node, _)| *node).collect()
+        self.lock().iter().filter(|(_, reported)| reported.disk_low).map(|(node, _)| *node).collect()
     }
 }
 
@@ -192,18 +192,18 @@ async fn ask_others(watched: &Watched) {
         let mut client = peers.client(addr, Traffic::Control).ok()?;
         let ping = client.ping(pb::PingRequest { header: Some(peers.header(*node)) });
         let reply = tokio::time::timeout(ANSWER, ping).await.ok()?.ok()?.into_inner();
-        Some((*node, Told::from(reply)))
+        Some((*node, PeerHealth::from(reply)))
     });
     let answers = futures::future::join_all(asked).await;
-    let mut told = health.lock();
-    told.retain(|node, _| members.iter().any(|(member, _)| member == node));
-    told.values_mut().for_each(|told| told.is_silent = true);
-    told.extend(answers.into_iter().flatten());
+    let mut reported = health.lock();
+    reported.retain(|node, _| members.iter().any(|(member, _)| member == node));
+    reported.values_mut().for_each(|reported| reported.is_silent = true);
+    reported.extend(answers.into_iter().flatten());
 }
 
 fn compare(watched: &Watched) -> Result<(), Error> {
     let metrics = watched.raft.metrics().borrow_watched().clone();
-    let others = watched.health.lock().iter().map(|(node, told)| (*node, told.hashes.clone())).collect();
+    let others = watched.health.lock().iter().map(|(node, reported)| (*node, reported.hashes.clone())).collect();
     let voters = metrics.membership_config.voter_ids().collect();
     let me = watched.peers.identity().node_id;
     match judge(me, &watched.hashes.known(), &others, &voters, metrics.current_leader) {
@@ -240,8 +240,8 @@ impl Node {
         if self.shared.disk.is_low() {
             alarms.push(Alarm { name: name(self.node_id()), text: full(self.shared.disk.free()) });
         }
-        for (node, told) in self.shared.health.lock().iter().filter(|(_, told)| told.disk_low) {
-            alarms.push(Alarm { name: name(*node), text: full(told.free_disk_bytes) });
+        for (node, reported) in self.shared.health.lock().iter().filter(|(_, reported)| reported.disk_low) {
+            alarms.push(Alarm { name: name(*node), text: full(reported.free_disk_bytes) });
         }
         for node in self.shared.health.agreement().differing {
             alarms.push(Alarm { name: name(node), text: "state differs from that of the other masters".to_owned() });
@@ -257,8 +257,9 @@ impl Node {
     /// Whether another master should lead because the disk here is nearly full. As long as this one leads, commands
     /// that add to the state are refused. True only while a voter with enough space answers that is not in `left_out`.
     pub fn should_make_way(&self, left_out: &BTreeSet<u64>) -> bool {
-        let told = self.shared.health.lock();
-        let has_room = |node: &u64| told.get(node).is_some_and(|told| !told.disk_low && !told.is_silent);
+        let reported = self.shared.health.lock();
+        let has_room =
+            |node: &u64| reported.get(node).is_some_and(|reported| !reported.disk_low && !reported.is_silent);
         let membership = self.shared.raft.metrics().borrow_watched().membership_config.clone();
         self.shared.disk.is_low() && membership.voter_ids().any(|voter| !left_out.contains(&voter) && has_room(&voter))
     }
@@ -277,8 +278,9 @@ impl Node {
         let voters: BTreeSet<u64> = self.shared.raft.metrics().borrow_watched().membership_config.voter_ids().collect();
         let n_low = self.shared.health.low_disks().intersection(&voters).count();
         let blocks = n_low > 0 && voters.len() - n_low <= voters.len() / 2;
-        let told = self.shared.health.lock();
-        let fullest = told.values().filter(|told| told.disk_low).map(|told| told.free_disk_bytes).min();
+        let reported = self.shared.health.lock();
+        let fullest =
+            reported.values().filter(|reported| reported.disk_low).map(|reported| reported.free_disk_bytes).min();
         fullest.filter(|_| blocks)
     }
 }
@@ -317,13 +319,13 @@ mod tests {
 
     #[test]
     fn only_hashes_of_the_same_format_are_compared() {
-        let told = |hash_format| {
+        let reported = |hash_format| {
             let hashes = vec![pb::StateHash { index: 64, hash: 8 }];
-            Told::from(pb::PingReply { hashes, hash_format, disk_low: true, ..pb::PingReply::default() })
+            PeerHealth::from(pb::PingReply { hashes, hash_format, disk_low: true, ..pb::PingReply::default() })
         };
-        assert_eq!(told(DIGEST_FORMAT).hashes, hashes(&[(64, 8)]));
+        assert_eq!(reported(DIGEST_FORMAT).hashes, hashes(&[(64, 8)]));
         // a master of another version, and one from before hashes had formats
-        for other in [told(DIGEST_FORMAT + 1), told(0)] {
+        for other in [reported(DIGEST_FORMAT + 1), reported(0)] {
             assert!(other.hashes.is_empty() && other.disk_low);
         }
     }

@@ -27,12 +27,12 @@ impl Node {
         membership
             .nodes()
             .map(|(node, master)| {
-                let told = if *node == self.node_id() { Some(peers.me().clone()) } else { peers.known(*node) };
+                let reported = if *node == self.node_id() { Some(peers.me().clone()) } else { peers.known(*node) };
                 let mut master = master.clone();
-                if let Some(told) = told {
-                    master.api_addr = told.api_addr;
-                    master.store_uuid = told.store_uuid;
-                    master.version = told.version;
+                if let Some(reported) = reported {
+                    master.api_addr = reported.api_addr;
+                    master.store_uuid = reported.store_uuid;
+                    master.version = reported.version;
                 }
                 RaftMember { node: *node, master, voter: voters.contains(node) }
             })

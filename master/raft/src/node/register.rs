@@ -22,18 +22,18 @@ const LOOK: Duration = Duration::from_millis(200);
 const ANSWER: Duration = Duration::from_secs(2);
 
 pub(super) async fn keep_registered(service: PeerService, stop: CancellationToken) {
-    let mut told: Option<String> = None;
+    let mut reported: Option<String> = None;
     loop {
         if !is_registered(&service) {
-            let outcome = tokio::time::timeout(ANSWER, tell(&service)).await;
+            let outcome = tokio::time::timeout(ANSWER, notify(&service)).await;
             let reason = match outcome {
                 Ok(Ok(())) => None,
                 Ok(Err(status)) => Some(status.message().to_owned()),
                 Err(_) => Some("no answer".to_owned()),
             };
-            if let Some(reason) = reason.filter(|reason| told.as_ref() != Some(reason)) {
+            if let Some(reason) = reason.filter(|reason| reported.as_ref() != Some(reason)) {
                 tracing::info!(%reason, "this master is not registered yet");
-                told = Some(reason);
+                reported = Some(reason);
             }
         }
         tokio::select! {
@@ -58,7 +58,7 @@ fn is_registered(service: &PeerService) -> bool {
 }
 
 /// Writes this master's own entry, through the leader.
-pub(super) async fn tell(service: &PeerService) -> Result<(), Status> {
+pub(super) async fn notify(service: &PeerService) -> Result<(), Status> {
     let peers = &service.peers;
     let me = peers.identity().node_id;
     let metrics = service.raft.metrics().borrow_watched().clone();

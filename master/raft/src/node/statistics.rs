@@ -5,11 +5,11 @@ use std::{collections::BTreeMap, time::Duration};
 use openraft::{Instant as _, async_runtime::watch::WatchReceiver as _};
 
 use super::Node;
-use crate::log_store::writer::WriteFigures;
+use crate::log_store::writer::WriteStats;
 
 /// A snapshot of the node's numbers.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Figures {
+pub struct NodeStats {
     pub node: u64,
     /// In Raft's words: `Leader`, `Follower`, `Candidate`, `Learner`, `Shutdown`.
     pub role: String,
@@ -32,14 +32,14 @@ pub struct Figures {
     pub replicated: BTreeMap<u64, Option<u64>>,
     /// The time since each peer last answered; only on the leader.
     pub heard: BTreeMap<u64, Option<Duration>>,
-    pub writes: WriteFigures,
+    pub writes: WriteStats,
     pub free_disk_bytes: u64,
     pub disk_low: bool,
     pub agreement: super::Agreement,
 }
 
 impl Node {
-    pub fn figures(&self) -> Figures {
+    pub fn stats(&self) -> NodeStats {
         let metrics = self.shared.raft.metrics().borrow_watched().clone();
         let heard: BTreeMap<u64, Option<Duration>> = metrics
             .heartbeat
@@ -55,7 +55,7 @@ impl Node {
         } else {
             0
         };
-        Figures {
+        NodeStats {
             node: me,
             role: format!("{:?}", metrics.state),
             term: metrics.current_term,
@@ -77,7 +77,7 @@ impl Node {
                 .map(|(node, id)| (*node, id.as_ref().map(|id| id.index)))
                 .collect(),
             heard,
-            writes: self.shared.peers.log().figures(),
+            writes: self.shared.peers.log().stats(),
             free_disk_bytes: self.shared.disk.free(),
             disk_low: self.shared.disk.is_low(),
             agreement: self.agreement(),

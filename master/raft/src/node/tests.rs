@@ -166,7 +166,7 @@ async fn what_the_leader_commits_is_read_everywhere() {
     let token = leader.leadership().borrow().token().unwrap();
     leader.propose_as(token, put("k", "w")).await.unwrap();
     assert!(leader.has_quorum_lease() && !follower.has_quorum_lease());
-    assert_eq!(leader.figures().n_voters_alive, 3);
+    assert_eq!(leader.stats().n_voters_alive, 3);
     cluster.shut_down().await;
 }
 
@@ -278,7 +278,7 @@ async fn a_pre_vote_against_a_live_leader_is_refused_and_changes_no_term() {
     let leader = cluster.leader().await;
     let [asking, asked] = <[Node; 2]>::try_from(cluster.followers(&leader)).ok().unwrap();
     applied(&asked, leader.state().applied()).await;
-    let term = leader.figures().term;
+    let term = leader.stats().term;
     let mut client = asking.shared.peers.client(&asked.peer_addr().to_string(), Traffic::Control).unwrap();
     let request = pb::VoteRequest {
         header: Some(asking.shared.peers.header(asked.node_id())),
@@ -288,7 +288,7 @@ async fn a_pre_vote_against_a_live_leader_is_refused_and_changes_no_term() {
     };
     let reply = client.pre_vote(request).await.unwrap().into_inner();
     assert!(!reply.granted);
-    assert_eq!(asked.figures().term, term);
+    assert_eq!(asked.stats().term, term);
     cluster.shut_down().await;
 }
 

@@ -86,7 +86,7 @@ impl Node {
             if let Some(leader) = self.wait_for_other_leader(me, max).await {
                 return Ok(Transfer { leader, gap: started.elapsed() });
             }
-            tracing::warn!(to, round, "transfer of leadership went nowhere; asking other voters to stand");
+            tracing::warn!(to, round, "leadership transfer failed; asking other voters to start an election");
             self.ask_others_to_stand().await;
         }
         Err(TransferError::NobodyLeads { waited: started.elapsed() })
@@ -100,15 +100,15 @@ impl Node {
     /// The best voter to transfer the leadership to: it answers, is not in `left_out`, and has the longest log. `None`
     /// when there is none.
     pub fn best_successor(&self, left_out: &BTreeSet<u64>) -> Option<u64> {
-        let figures = self.figures();
+        let stats = self.stats();
         let limit = self.shared.profile.election_max();
         let voters: Vec<u64> =
             self.members().into_iter().filter(|member| member.voter).map(|member| member.node).collect();
-        figures
+        stats
             .replicated
             .iter()
             .filter(|(node, _)| **node != self.node_id() && voters.contains(node) && !left_out.contains(node))
-            .filter(|(node, _)| figures.heard.get(node).copied().flatten().is_some_and(|ago| ago < limit))
+            .filter(|(node, _)| stats.heard.get(node).copied().flatten().is_some_and(|ago| ago < limit))
             .max_by_key(|(_, index)| **index)
             .map(|(node, _)| *node)
     }

@@ -72,7 +72,8 @@ async fn check_server(old: &SubtaskConfig, new: &SubtaskConfig) -> Result<(), Er
     timeout(LIMIT, Box::pin(compare)).await.map_err(silent)?
 }
 
-/// A sentence for each subtask that still goes by position after the update, although the source has `enable-gtid`.
+/// A sentence for each subtask that still replicates by binlog position after the update, although the source has
+/// `enable-gtid`.
 pub(super) async fn without_gtids(context: &Context, state: &State, source: &SourceId) -> Vec<String> {
     let mut notes = Vec::new();
     for subtask in state.subtasks_of_source(source) {
@@ -93,7 +94,7 @@ pub(super) async fn without_gtids(context: &Context, state: &State, source: &Sou
         // The subtask itself reports a target that cannot be read.
         if config.enable_gtid && config.mode.has_sync() && in_target(&config, Box::pin(stays)).await.unwrap_or(false) {
             notes.push(format!(
-                "task {} still goes by position: let it catch up until no table is away, then use `pause-task` and `resume-task`",
+                "task {} still replicates by binlog position: let it catch up until no table is detached, then use `pause-task` and `resume-task`",
                 subtask.id.task
             ));
         }

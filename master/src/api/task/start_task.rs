@@ -220,7 +220,7 @@ async fn uncopied(subtasks: &[SubtaskConfig], new: &[SubtaskId]) -> String {
         return String::new();
     }
     format!(
-        "the task goes on from its meta data, which does not know these tables; use `table copy` for those that were \
+        "the task continues from its meta data, which does not know these tables; use `table copy` for those that were \
          added to the allow list after the full copy: {}",
         names.join(", ")
     )

@@ -74,7 +74,7 @@ pub(crate) async fn update(
     info!(task = %name, "task updated");
     let ids: Vec<SubtaskId> = state.subtasks_of_task(&name).map(|subtask| subtask.id.clone()).collect();
     let mut msg = not_running(leading, &ids, done.revision).await;
-    if let Err(error) = add_latecomers(leading, &pairs, &added).await {
+    if let Err(error) = add_late_tables(leading, &pairs, &added).await {
         msg = format!("use `table copy` for tables that were created during the update ({}). {msg}", error.text());
     }
     Ok(pb::UpdateTaskResponse { result: true, msg: with_verdict(&msg), changes })
@@ -98,7 +98,7 @@ async fn added_tables(pairs: &[Pair]) -> Result<Added, Error> {
 }
 
 /// Adds tables that were created after the first look: the old allow list may have dropped their first events.
-async fn add_latecomers(leading: &LeaderState, pairs: &[Pair], added: &Added) -> Result<(), Error> {
+async fn add_late_tables(leading: &LeaderState, pairs: &[Pair], added: &Added) -> Result<(), Error> {
     let mut now = added_tables(pairs).await?;
     for (_, new) in pairs {
         let mut late = now.remove(&new.id.source).unwrap_or_default();
@@ -111,19 +111,19 @@ async fn add_latecomers(leading: &LeaderState, pairs: &[Pair], added: &Added) ->
     Ok(())
 }
 
-/// A table that is away still has older changes for its present target.
+/// A table that is detached still has older changes for its present target.
 async fn check_routes(pairs: &[Pair]) -> Result<(), Error> {
     for (old, new) in pairs {
         if old.routes == new.routes {
             continue;
         }
-        let away = tables::away(new).await?;
+        let detached = tables::detached(new).await?;
         let routers = [old.rules()?.router, new.rules()?.router];
-        for table in away {
+        for table in detached {
             let [before, after] =
                 routers.each_ref().map(|router| router.route_table(&table, new.id.source.as_str()).ok());
             if before != after {
-                let why = format!("its route cannot change while it is away on {}", new.id.source);
+                let why = format!("its route cannot change while it is detached on {}", new.id.source);
                 return Err(Error::Table { table: table.to_string(), why });
             }
         }

@@ -98,23 +98,23 @@ fn a_successor_is_told_how_far_its_task_is() {
         ..report(owner(&state))
     };
     let heartbeat = heartbeat(0, &[report]);
-    let told = |state: &State, statuses: &Statuses| {
+    let reported = |state: &State, statuses: &Statuses| {
         let mut assignments = assignments::for_session(state, SESSION);
-        assignments::tell_lag(&mut assignments, statuses);
+        assignments::report_lag(&mut assignments, statuses);
         assignments.subtasks.remove(0).former
     };
     let statuses = Statuses::default();
-    assert_eq!(told(&state, &statuses), None, "nobody has run it");
+    assert_eq!(reported(&state, &statuses), None, "nobody has run it");
     let progress = progress(&state, SESSION, &heartbeat);
     run(&mut state, Command::ReportProgress(dm_state::command::ReportProgress { reports: progress }));
-    let former = told(&state, &statuses).unwrap();
+    let former = reported(&state, &statuses).unwrap();
     assert_eq!(
         (former.unit(), former.low_watermark_file.as_str(), former.low_watermark_offset),
         (pb::UnitType::Sync, "b.000001", 9)
     );
     assert_eq!(former.seconds_behind, None, "a new leader has not heard it");
     statuses.take(&state, SESSION, &heartbeat);
-    assert!(told(&state, &statuses).unwrap().seconds_behind.is_some_and(|seconds| seconds >= 70));
+    assert!(reported(&state, &statuses).unwrap().seconds_behind.is_some_and(|seconds| seconds >= 70));
 }
 
 #[test]
@@ -142,16 +142,16 @@ fn a_stopped_subtask_is_released_when_its_worker_knows_and_reports_it_no_more() 
     let mut state = state();
     let epoch = owner(&state);
     let set = SetDesiredStage { task: id().task, sources: Vec::new(), desired_stage: DesiredStage::Stopped };
-    let told = run(&mut state, Command::SetDesiredStage(set)).0;
+    let reported = run(&mut state, Command::SetDesiredStage(set)).0;
     let assignments = assignments::for_session(&state, SESSION);
     assert_eq!(assignments.subtasks, []);
     let [ending] = &assignments.ending[..] else { panic!("{assignments:?}") };
     assert_eq!((ending.task.as_str(), ending.source.as_str(), ending.epoch), ("t", "s", epoch.0), "it is owned still");
     let release = [Command::Release(Release { subtask: id(), epoch })];
     let none = BTreeMap::new();
-    assert_eq!(commands(&state, SESSION, &heartbeat(told - 1, &[]), &none), [], "it does not know yet");
-    assert_eq!(commands(&state, SESSION, &heartbeat(told, &[report(epoch)]), &none), [], "it is still at it");
-    assert_eq!(commands(&state, SESSION, &heartbeat(told, &[]), &none), release);
+    assert_eq!(commands(&state, SESSION, &heartbeat(reported - 1, &[]), &none), [], "it does not know yet");
+    assert_eq!(commands(&state, SESSION, &heartbeat(reported, &[report(epoch)]), &none), [], "it is still at it");
+    assert_eq!(commands(&state, SESSION, &heartbeat(reported, &[]), &none), release);
 }
 
 #[test]
@@ -160,13 +160,13 @@ fn a_draining_source_is_released_after_assignments_without_it() {
     let epoch = owner(&state);
     let other = WorkerName::parse("other").unwrap();
     run(&mut state, Command::RegisterWorker(RegisterWorker { name: other.clone(), addr: "h:2".into() }));
-    let told = run(&mut state, Command::BeginMove(BeginMove { source: id().source, to: Some(other) })).0;
+    let reported = run(&mut state, Command::BeginMove(BeginMove { source: id().source, to: Some(other) })).0;
     assert_eq!(assignments::for_session(&state, SESSION).subtasks, []);
-    assert_eq!(commands(&state, SESSION, &heartbeat(told, &[]), &BTreeMap::new()), [], "not told yet");
-    let noted = BTreeMap::from([(id().source, told)]);
-    assert_eq!(commands(&state, SESSION, &heartbeat(told - 1, &[]), &noted), []);
+    assert_eq!(commands(&state, SESSION, &heartbeat(reported, &[]), &BTreeMap::new()), [], "not told yet");
+    let noted = BTreeMap::from([(id().source, reported)]);
+    assert_eq!(commands(&state, SESSION, &heartbeat(reported - 1, &[]), &noted), []);
     assert_eq!(
-        commands(&state, SESSION, &heartbeat(told, &[]), &noted),
+        commands(&state, SESSION, &heartbeat(reported, &[]), &noted),
         [Command::Release(Release { subtask: id(), epoch })]
     );
 }

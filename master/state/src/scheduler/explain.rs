@@ -53,7 +53,7 @@ impl fmt::Display for Reason {
             Self::SubtasksWaiting { n_subtasks } => write!(f, "{n_subtasks} subtasks wait for an owner"),
             Self::Drained => f.write_str("the former owner has released it"),
             Self::DrainOverdue => f.write_str("the former owner did not release it in time"),
-            Self::WorkerDraining { worker, choice } => write!(f, "{worker} is being emptied; {choice}"),
+            Self::WorkerDraining { worker, choice } => write!(f, "{worker} is being drained; {choice}"),
             Self::TargetGone { worker } => write!(f, "{worker} can not take it any more"),
             Self::Uneven { most, least } => write!(f, "one worker carries {most} sources, another {least}"),
         }
@@ -117,7 +117,7 @@ impl fmt::Display for Explanation {
                 let health = match health {
                     Health::Healthy => "is healthy",
                     Health::Suspect => "has been silent for a while",
-                    Health::Draining => "is being emptied, and no other worker has room",
+                    Health::Draining => "is being drained, and no other worker has room",
                     Health::Lost => "is lost, its session is about to end",
                 };
                 write!(f, "on {worker}, which {health}")
@@ -129,7 +129,7 @@ impl fmt::Display for Explanation {
             Self::AboutToBePlaced => f.write_str("about to be placed"),
             Self::NoRoom { n_full, n_suspect, n_draining, n_lost } => write!(
                 f,
-                "no worker can take it: {n_full} are full, {n_suspect} silent, {n_draining} being emptied, {n_lost} lost"
+                "no worker can take it: {n_full} are full, {n_suspect} silent, {n_draining} being drained, {n_lost} lost"
             ),
         }
     }

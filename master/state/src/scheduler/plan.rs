@@ -41,7 +41,7 @@ pub enum PlacementStep {
     /// All sessions that have to end, and new places for their sources, in one entry.
     Expire {
         sessions: Vec<SessionId>,
-        places: Vec<ChosenPlace>,
+        places: Vec<ChosenPlacement>,
     },
     Assign {
         source: SourceId,
@@ -56,7 +56,7 @@ pub enum PlacementStep {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ChosenPlace {
+pub struct ChosenPlacement {
     pub source: SourceId,
     pub worker: WorkerName,
     pub session: SessionId,
@@ -180,7 +180,7 @@ impl Planner<'_> {
             let Some((worker, choice)) = self.loads.choose(self.view, source) else { continue };
             let Some(session) = self.session(&worker) else { continue };
             self.take_load(&worker, choice);
-            places.push(ChosenPlace { source: id.clone(), worker, session, choice });
+            places.push(ChosenPlacement { source: id.clone(), worker, session, choice });
         }
         let workers = lost.keys().map(|name| (*name).clone()).collect();
         self.push(

@@ -25,10 +25,10 @@ pub(crate) fn waiting(subtask: SubtaskId, epoch: Epoch, version: u64) -> Command
     let member = Member {
         table: table(),
         target: table(),
-        structure: Some(before.hash()),
+        table_def: Some(before.hash()),
         state: MemberState::Waiting(announcement),
     };
-    let structures = [before, after].map(|table| (table.hash(), table)).into();
-    let report = ShardReport { version, members: vec![member], structures, merged_tables: Vec::new() };
+    let table_defs = [before, after].map(|table| (table.hash(), table)).into();
+    let report = ShardReport { version, members: vec![member], table_defs, merged_tables: Vec::new() };
     Command::ReportShards(ReportShards { subtask, epoch, report })
 }

@@ -1,4 +1,4 @@
-//! A master is away for longer than log entries are kept. It gets a snapshot when it comes back, while clients write.
+//! A master is down for longer than log entries are kept. It gets a snapshot when it comes back, while clients write.
 
 use anyhow::{Context, Result, ensure};
 use dm_proto::meta::{PutRequest, meta_client::MetaClient};
@@ -26,8 +26,8 @@ pub(super) async fn snapshot(bench: &mut Bench) -> Result<()> {
     let leader = bench.cluster.wait_leader(SOON).await?;
     let mut others = bench.cluster.master_names();
     let at = others.iter().position(|name| *name != leader).context("find a follower")?;
-    let away = others.remove(at);
-    bench.cluster.process(&away)?.kill()?;
+    let offline = others.remove(at);
+    bench.cluster.process(&offline)?.kill()?;
     // the master has no entry above this one
     let missed = number(bench, &leader, "dm_raft_last_log_index").await?;
     let writes = Writes::start(bench, 300_000_000);
@@ -39,12 +39,12 @@ pub(super) async fn snapshot(bench: &mut Bench) -> Result<()> {
     for name in &others {
         wait_short_log(bench, name, missed).await?;
     }
-    bench.cluster.start_master(&away)?;
+    bench.cluster.start_master(&offline)?;
     let goal = number(bench, &others[0], "dm_raft_committed_index").await?;
-    wait_applied(bench, &away, goal).await?;
+    wait_applied(bench, &offline, goal).await?;
     // no other master has the next entry that it needs
-    let snapshot = number(bench, &away, "dm_raft_snapshot_index").await?;
-    ensure!(snapshot > missed, "{away} has a snapshot up to {snapshot}, and missed all from {missed} on");
+    let snapshot = number(bench, &offline, "dm_raft_snapshot_index").await?;
+    ensure!(snapshot > missed, "{offline} has a snapshot up to {snapshot}, and missed all from {missed} on");
     writes.go_on(10).await?;
     let acked = writes.stop().await?;
     nothing_lost(bench, acked).await

@@ -1,4 +1,5 @@
-//! The way back with a real DM. `REAL_DM` names the folder with its `dm-master`, `dm-worker` and `dmctl`; the target is TiDB.
+//! Rollback with a real DM. `REAL_DM` names the folder with its `dm-master`, `dm-worker` and `dmctl`; the target is
+//! TiDB.
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{

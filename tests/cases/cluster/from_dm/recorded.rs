@@ -58,8 +58,8 @@ on_targets!(sync, exit, load, shard);
 /// DM was killed, and the target is ahead of its checkpoint.
 async fn sync(harbour: &mut Harbour<'_>) -> Result<()> {
     let (task, dmctl) = (harbour.restore("sync").await?, harbour.bench.dmctl());
-    let structures = format!("SELECT table_info FROM {CHECKPOINT} WHERE NOT is_global ORDER BY id, cp_table");
-    let (meta, of_dm) = (harbour.meta().await?, rows(harbour.target, &structures).await?);
+    let table_defs = format!("SELECT table_info FROM {CHECKPOINT} WHERE NOT is_global ORDER BY id, cp_table");
+    let (meta, of_dm) = (harbour.meta().await?, rows(harbour.target, &table_defs).await?);
     let checked = dmctl.ok(&["check-task", &task]).await?;
     ensure!(harbour.meta().await? == meta, "check-task has written");
     let mut master = MasterClient::connect(format!("http://{}", harbour.bench.cluster.master_addr("master1")?)).await?;
@@ -93,7 +93,7 @@ async fn sync(harbour: &mut Harbour<'_>) -> Result<()> {
     }
     harbour.same().await?;
     dmctl.ok(&["stop-task", "harbour"]).await?;
-    let ours = rows(harbour.target, &structures).await?;
+    let ours = rows(harbour.target, &table_defs).await?;
     ensure!(ours.len() == 8, "{ours:?}");
     for (ours, of_dm) in ours.iter().zip(&of_dm) {
         let mut ours: Value = serde_json::from_str(ours)?;
@@ -194,7 +194,7 @@ async fn load(harbour: &mut Harbour<'_>) -> Result<()> {
     for command in ["check-task", "start-task"] {
         ensure!(harbour.target.number("SELECT COUNT(*) FROM port_north.visits").await? == 602);
         let answer = dmctl.ok(&[command, "--discard-load", &task]).await?;
-        says(&answer["msg"], &["unit Load", "copied anew", "EMPTIED", "`port_north`.`visits`", "000001, 3503"])?;
+        says(&answer["msg"], &["unit Load", "copied again", "EMPTIED", "`port_north`.`visits`", "000001, 3503"])?;
     }
     harbour.same().await?;
     ensure!(harbour.target.number("SELECT COUNT(*) FROM port_north.visits").await? == 1002);

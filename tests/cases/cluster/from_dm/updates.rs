@@ -174,7 +174,7 @@ async fn updates_of_the_address() -> Result<()> {
     refused(&update(by_gtid(&other)).await?, 60662)?;
     // The set must be that of the position, not of the source's end.
     bench.add_rows("moving", 3, 1).await?;
-    says(&update(by_gtid(&bench.source)).await?, &["still goes by position", "resume-task"])?;
+    says(&update(by_gtid(&bench.source)).await?, &["still replicates by binlog position", "resume-task"])?;
     dmctl.ok(&["resume-task", "moving"]).await?;
     bench.same_rows("moving").await?;
     until_all_gtids(&bench.source, &bench.target, "moving", "moving").await?;

@@ -1,5 +1,6 @@
 //! The verdicts of a real TiDB, for machines without one. A recording has the capabilities of both servers, and for each
-//! form the verdict and the statements that TiDB got. If today's translation gives other statements, no TiDB has seen them.
+//! form the verdict and the statements that TiDB got. If the current translation gives other statements, no TiDB has
+//! seen them.
 
 use std::{collections::BTreeMap, fmt::Write as _, fs, path::PathBuf};
 

@@ -1,9 +1,10 @@
 //! TiDB gets an ALTER in steps only if it refuses the whole, and the table is then that of the source.
 //!
-//! Pairs of the clauses in `clauses.txt` are tried, and some longer lists, each with and without the table's structure.
-//! `together.txt` has for both how a real TiDB took the translation, and the fallbacks of each of its statements: `whole:2,0,0`
-//! is a statement with two fallbacks that were not needed. `DM_RECORD=1` tries those that the file lacks or has with other
-//! figures, and writes it (empty it to try all, for a quarter of an hour). Without that, every 25th is tried.
+//! Pairs of the clauses in `clauses.txt` are tried, and some longer lists, each with and without the table's
+//! definition. `together.txt` has for both how a real TiDB took the translation, and the fallbacks of each of its
+//! statements: `whole:2,0,0` is a statement with two fallbacks that were not needed. `DM_RECORD=1` tries those that the
+//! file lacks or has with other measurements, and writes it (empty it to try all, for a quarter of an hour). Without
+//! that, every 25th is tried.
 
 use std::{collections::BTreeMap, fmt::Write as _, fs};
 
@@ -127,7 +128,7 @@ async fn try_cases(
             write!(line, "{verdict}:{} ", plan.figures())?;
             match facts {
                 _ if plan.is_never_sent => {}
-                // Without the structure, nothing tells which keys are in the way of a step.
+                // Without the table definition, nothing shows which keys are in the way of a step.
                 Err(_) if !is_known && !is_whole => {}
                 Err(error) => faults.push(error),
                 Ok(ours) if ours != wanted => {
@@ -186,7 +187,7 @@ struct Plan {
     steps: Vec<(String, u32)>,
     /// The one that has all changes of the source's statement, and is no fallback.
     whole: Option<usize>,
-    /// The task stops and asks for the structure.
+    /// The task stops and asks for the table definition.
     is_never_sent: bool,
 }
 
@@ -199,14 +200,14 @@ struct Outcome {
 }
 
 impl Plan {
-    /// With and without the structure of the table.
+    /// With and without the definition of the table.
     fn both(translator: &Translator, table: &str, clauses: &str) -> Result<[Self; 2]> {
         let (definition, _) = table.split_once(" | ").context("values")?;
         let mut before = parse_create(&format!("CREATE TABLE t {definition}"), SqlMode::default())?.2;
         before.charset.get_or_insert_with(|| "utf8mb4".to_owned());
         before.collation.get_or_insert_with(|| COLLATION.to_owned());
         let piece = dm_ddl::pieces(&format!("ALTER TABLE t {clauses}"), &ParseContext::default(), "d")?.remove(0);
-        let needs_structure = translator.needs_structure(&piece, &before);
+        let needs_table_def = translator.needs_table_def(&piece, &before);
         let plan = |before: Option<_>| {
             let mut steps = translator.translate(&piece, Subject { before, ..Subject::default() })?.steps;
             steps.retain(|step| step.piece.kind() == StatementKind::AlterTable);
@@ -217,7 +218,7 @@ impl Plan {
             anyhow::Ok(Self {
                 steps: steps.iter().map(text).collect(),
                 whole,
-                is_never_sent: needs_structure && before.is_none(),
+                is_never_sent: needs_table_def && before.is_none(),
             })
         };
         Ok([plan(Some(&before))?, plan(None)?])

@@ -10,7 +10,7 @@ use dm_replication::apply::{
     graph::{Access, Graph, Resource, TransactionLoad},
 };
 use dm_row::cascade::{CascadeAction, Cascades, CopyTime, Link, Reach, Walk};
-use dm_snapshot::family::{CopyFamilies, CopyState};
+use dm_snapshot::fk_group::{CopyFkGroups, CopyState};
 
 use super::source::{Change, Rows, Schema};
 
@@ -33,7 +33,7 @@ pub enum Mutant {
     ChildByChunk,
     /// No table begins again after an interruption.
     NeverBeginsAgain,
-    /// Replication goes on where it cannot find the right children.
+    /// Replication continues where it cannot find the right children.
     NeverStops,
 }
 
@@ -64,7 +64,7 @@ pub(super) struct Replica {
     mutant: Option<Mutant>,
     names: [TableName; 3],
     cascades: Arc<Cascades>,
-    families: CopyFamilies,
+    fk_groups: CopyFkGroups,
 }
 
 fn number(table: &TableName) -> usize {
@@ -87,8 +87,8 @@ impl Replica {
             table
         });
         let links = names.iter().zip(&tables).flat_map(|(name, table)| Link::all(name, table));
-        let (cascades, families) = (Arc::new(Cascades::new(links)), CopyFamilies::new(names.iter().zip(&tables)));
-        Self { mutant, names, cascades, families }
+        let (cascades, fk_groups) = (Arc::new(Cascades::new(links)), CopyFkGroups::new(names.iter().zip(&tables)));
+        Self { mutant, names, cascades, fk_groups }
     }
 
     fn is(&self, mutant: Mutant) -> bool {
@@ -99,7 +99,7 @@ impl Replica {
     pub(super) fn copies(&self) -> impl Iterator<Item = SplitCopy> {
         (0..27).map(|n| [n % 3, n / 3 % 3, n / 9]).flat_map(|mut n_read_before: [usize; 3]| {
             let progress = n_read_before.map(|n| [CopyState::NotCopied, CopyState::Partial, CopyState::Done][n]);
-            let again = self.families.to_begin_again(|table| progress[number(table)]);
+            let again = self.fk_groups.to_begin_again(|table| progress[number(table)]);
             let as_it_is =
                 SplitCopy { n_read_before, may_stop: !again.is_empty() && !self.is(Mutant::NeverBeginsAgain) };
             again.iter().for_each(|table| n_read_before[number(table)] = 0);

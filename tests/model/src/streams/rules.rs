@@ -39,7 +39,7 @@ pub(super) struct Row {
     pub(super) start: u8,
     /// `None` while it is suspended.
     pub(super) stream: Option<u8>,
-    /// The tables of the joint DDL at which it stands.
+    /// The tables of the multi-table DDL at which it stands.
     pub(super) partners: Set,
     /// It waits for the lock or for an operator.
     pub(super) waits: bool,
@@ -99,12 +99,12 @@ impl Rules {
 
     fn decide(&self, rows: Rows, question: Question) -> Answer {
         let before: Vec<TableStream> = (0..N_TABLES).filter_map(|table| Some(expand(table, rows[table]?))).collect();
-        let stored = Metadata { structures: Vec::new(), suspended: before.clone() };
+        let stored = Metadata { table_defs: Vec::new(), suspended: before.clone() };
         let mut core = Coordinator::new(Arc::clone(&self.config), stored, Vec::new());
         let held = |it: Halt| ReaderPause {
             point: point(it.read),
             resumed: numbers(it.resumed),
-            structures: Vec::new(),
+            table_defs: Vec::new(),
             waits_for_main: false,
         };
         let (changed, start) = match question {
@@ -160,7 +160,7 @@ fn resume(committed: Progress) -> Resume {
 
 fn expand(table: usize, row: Row) -> TableStream {
     let progress = TableProgress { start: point(row.start), ..TableProgress::of_stream(&resume(row.progress)) };
-    let suspended = if row.partners == 0 { TableState::Ready } else { TableState::AtJointDdl };
+    let suspended = if row.partners == 0 { TableState::Ready } else { TableState::AtMultiTableDdl };
     let state = row.stream.map_or(suspended, |stream| TableState::Applied(StreamId(stream.into())));
     let mut expanded = TableStream::new(name(table), progress, state, NOW);
     (expanded.reason.partners, expanded.reason.is_paused) = (members(row.partners).map(name).collect(), row.waits);

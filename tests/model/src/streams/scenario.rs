@@ -8,14 +8,14 @@ pub(super) enum Entry {
     /// Changes the row with this key in each of them.
     Rows(Set, u8),
     ShardDdl(Set),
-    JointDdl(Set),
+    MultiTableDdl(Set),
 }
 
-use Entry::{JointDdl, Rows, ShardDdl};
+use Entry::{MultiTableDdl, Rows, ShardDdl};
 
 impl Entry {
     pub(super) fn tables(self) -> Set {
-        let (Rows(tables, _) | ShardDdl(tables) | JointDdl(tables)) = self;
+        let (Rows(tables, _) | ShardDdl(tables) | MultiTableDdl(tables)) = self;
         tables
     }
 
@@ -38,15 +38,19 @@ const B: Set = 2;
 const C: Set = 4;
 
 pub const SCENARIOS: [Scenario; 7] = [
-    Scenario { name: "two shards", log: &[ShardDdl(A), ShardDdl(B), JointDdl(B | C), Rows(A | C, 0)], n_faults: 0 },
-    Scenario { name: "joint ddl", log: &[ShardDdl(A), JointDdl(A | B), Rows(A | B, 0)], n_faults: 1 },
+    Scenario {
+        name: "two shards",
+        log: &[ShardDdl(A), ShardDdl(B), MultiTableDdl(B | C), Rows(A | C, 0)],
+        n_faults: 0,
+    },
+    Scenario { name: "multi-table ddl", log: &[ShardDdl(A), MultiTableDdl(A | B), Rows(A | B, 0)], n_faults: 1 },
     Scenario { name: "shard ddl", log: &[Rows(A, 0), ShardDdl(A), Rows(A | B, 0), Rows(B, 1)], n_faults: 1 },
     Scenario { name: "second ddl", log: &[ShardDdl(A), Rows(A, 0), ShardDdl(A), Rows(A, 0)], n_faults: 2 },
     Scenario { name: "refusals", log: &[Rows(A | B, 0), Rows(A | B, 1)], n_faults: 2 },
     Scenario { name: "four owners", log: &[Rows(A, 0), Rows(A, 1), Rows(A, 0)], n_faults: 3 },
     Scenario {
         name: "three tables",
-        log: &[Rows(A | C, 0), JointDdl(A | B), JointDdl(B | C), Rows(A | C, 0)],
+        log: &[Rows(A | C, 0), MultiTableDdl(A | B), MultiTableDdl(B | C), Rows(A | C, 0)],
         n_faults: 1,
     },
 ];
@@ -67,7 +71,7 @@ pub enum Mutant {
     ReturnsAnywhere,
     ReturnsBeforeResumed,
     RemovesRowAtOnce,
-    SplitsJointDdl,
+    SplitsMultiTableDdl,
     PurgesForTablesOnly,
     PurgesForStreamsOnly,
     ClaimsMainOnly,
@@ -89,7 +93,7 @@ impl Mutant {
         Self::ReturnsAnywhere,
         Self::ReturnsBeforeResumed,
         Self::RemovesRowAtOnce,
-        Self::SplitsJointDdl,
+        Self::SplitsMultiTableDdl,
         Self::PurgesForTablesOnly,
         Self::PurgesForStreamsOnly,
         Self::ClaimsMainOnly,

@@ -125,7 +125,7 @@ async fn converse(leading: &Arc<Leading>, stream: &SessionStream, inbox: &mut In
                     return End::Expired;
                 }
                 let next = assignments::for_session(&state, stream.session);
-                leading.sessions.told(&state, stream.session, next.revision);
+                leading.sessions.mark_notified(&state, stream.session, next.revision);
                 if sent.as_ref().is_none_or(|sent| *sent != next) {
                     if outbox.send(LeaderMessage { body: Some(Down::Assignments(next.clone())) }).is_err() {
                         return End::Broken;
@@ -155,7 +155,7 @@ fn take_heartbeat(leading: &Arc<Leading>, session: SessionId, message: wire::Hea
     for report in reports::progress(&state, session, &heartbeat) {
         leading.progress().insert(report.subtask.clone(), report);
     }
-    let commands = reports::commands(&state, session, &heartbeat, &leading.sessions.told_to_drain());
+    let commands = reports::commands(&state, session, &heartbeat, &leading.sessions.asked_to_drain());
     if !commands.is_empty() {
         let leading = Arc::clone(leading);
         runtime::spawn(async move {

@@ -8,7 +8,7 @@ use std::{
 
 use dm_fence::{
     Progress, ProgressRow, SequenceNumber,
-    verdict::{Attempt, CommitVerdict, FenceVerdict, judge_unknown_commit, judge_update},
+    verdict::{Attempt, CommitVerdict, FenceVerdict, classify_unknown_commit, classify_update},
 };
 use dm_model::{BinlogPosition, Epoch, Location};
 
@@ -170,7 +170,7 @@ impl Applier {
             transactions: vec![transaction],
         };
         match self.execute(request).await {
-            Ok(Reply::Affected(affected, row)) => match judge_update(&attempt, affected, row.as_ref()) {
+            Ok(Reply::Affected(affected, row)) => match classify_update(&attempt, affected, row.as_ref()) {
                 FenceVerdict::Held => {}
                 FenceVerdict::Fenced { .. } => return Err(End::Fenced),
                 FenceVerdict::RowVersionMismatch { .. } | FenceVerdict::RowMissing | FenceVerdict::Broken(_) => {
@@ -222,7 +222,7 @@ impl Applier {
                 Ok(Reply::Row(row)) => row,
                 Ok(_) | Err(_) => continue,
             };
-            let verdict = judge_unknown_commit(attempt, lost_probes, row.as_ref());
+            let verdict = classify_unknown_commit(attempt, lost_probes, row.as_ref());
             if let (Some(guess), Some(row)) = (guess, row) {
                 let _ = self.execute(Request::RollBack).await;
                 self.row.row_version = row.row_version;

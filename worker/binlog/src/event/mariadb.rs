@@ -64,8 +64,8 @@ impl<'a> MariaDbGtid<'a> {
     }
 
     /// The statement that follows has no effect. With `binlog_alter_two_phase`, a server logs an ALTER when it begins,
-    /// and again when it is completed or given up; rows in between have the old structure. Only the completed one
-    /// counts.
+    /// and again when it is completed or given up; rows in between have the old table definition. Only the completed
+    /// one counts.
     pub fn defers_statement(&self) -> bool {
         self.extra_flags & (Self::EXTRA_FLAG_START_ALTER | Self::EXTRA_FLAG_ROLLBACK_ALTER) != 0
     }

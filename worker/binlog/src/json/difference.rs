@@ -51,18 +51,18 @@ enum Leg<'p> {
     Cell(usize),
 }
 
-const NO_SUCH_PLACE: Error = Error::JsonDiff { reason: "the document has no such place" };
+const NO_SUCH_PATH: Error = Error::JsonDiff { reason: "the document has no such path" };
 const BAD_PATH: Error = Error::JsonDiff { reason: "a path is not one" };
 
 fn seek<'t, 'a>(tree: &'t mut Tree<'a>, path: &[Leg<'_>]) -> Result<&'t mut Tree<'a>, Error> {
     path.iter().try_fold(tree, |tree, leg| match (tree, leg) {
         (Tree::Object(members), Leg::Member(name)) => {
-            members.iter_mut().find(|(key, _)| key == name).map(|(_, value)| value).ok_or(NO_SUCH_PLACE)
+            members.iter_mut().find(|(key, _)| key == name).map(|(_, value)| value).ok_or(NO_SUCH_PATH)
         }
-        (Tree::Array(elements), Leg::Cell(index)) => elements.get_mut(*index).ok_or(NO_SUCH_PLACE),
+        (Tree::Array(elements), Leg::Cell(index)) => elements.get_mut(*index).ok_or(NO_SUCH_PATH),
         // A value that is no array counts as an array with one element.
         (tree @ (Tree::Scalar(_) | Tree::Object(_)), Leg::Cell(0)) => Ok(tree),
-        _ => Err(NO_SUCH_PLACE),
+        _ => Err(NO_SUCH_PATH),
     })
 }
 
@@ -84,7 +84,7 @@ fn insert<'a>(tree: &mut Tree<'a>, mut path: Vec<Leg<'a>>, value: Tree<'a>) -> R
             elements.insert(index.min(elements.len()), value);
             Ok(())
         }
-        _ => Err(NO_SUCH_PLACE),
+        _ => Err(NO_SUCH_PATH),
     }
 }
 
@@ -92,7 +92,7 @@ fn remove(tree: &mut Tree<'_>, path: &[Leg<'_>]) -> Result<(), Error> {
     let (last, parents) = path.split_last().ok_or(BAD_PATH)?;
     match (seek(tree, parents)?, last) {
         (Tree::Object(members), Leg::Member(name)) => {
-            let at = members.iter().position(|(key, _)| key == name).ok_or(NO_SUCH_PLACE)?;
+            let at = members.iter().position(|(key, _)| key == name).ok_or(NO_SUCH_PATH)?;
             members.remove(at);
             Ok(())
         }
@@ -100,7 +100,7 @@ fn remove(tree: &mut Tree<'_>, path: &[Leg<'_>]) -> Result<(), Error> {
             elements.remove(*index);
             Ok(())
         }
-        _ => Err(NO_SUCH_PLACE),
+        _ => Err(NO_SUCH_PATH),
     }
 }
 

@@ -37,7 +37,8 @@ impl KeptRow {
 }
 
 impl Rows<'_> {
-    /// Copies the row between two places, given by the results of [`RowReader::remaining_bytes`] before and after it.
+    /// Copies the row between two positions, given by the results of [`RowReader::remaining_bytes`] before and after
+    /// it.
     pub fn keep(&self, left_before: usize, left_after: usize) -> KeptRow {
         let end = self.data.len().saturating_sub(left_after);
         let start = self.data.len().saturating_sub(left_before);

@@ -55,7 +55,7 @@ impl OptionalMetadata {
                     metadata.unsigned = Some(columns.iter().map(entry).collect::<Result<_, _>>()?);
                 }
                 2 => {
-                    // The most common one, then pairs of a place in the list and another one.
+                    // The most common one, then pairs of a position in the list and another one.
                     let list = read_list(&mut value)?;
                     let (common, others) = list.split_first().ok_or(Error::Truncated { what: WHAT })?;
                     let other =
@@ -110,7 +110,7 @@ pub(super) fn names(optional: &[u8]) -> Result<Option<Vec<String>>, Error> {
     Ok(None)
 }
 
-/// `listed` gives the collation at a place in the list of columns that have one. Only MariaDB counts a geometry.
+/// `listed` gives the collation at a position in the list of columns that have one. Only MariaDB counts a geometry.
 fn by_column(columns: &[ColumnType], flavor: Flavor, listed: impl Fn(usize) -> Option<u64>) -> Vec<Option<u64>> {
     use ColumnType::{Blob, CompressedBlob, CompressedVarchar, Geometry, String, Varchar, Vector};
     let mut collations = vec![None; columns.len()];

@@ -13,7 +13,7 @@ use dm_row::{
     change::RowChange,
     sqlgen::{self, Dml, WriteMode},
 };
-use dm_schema::{ObsoleteVersions, StoredStructure};
+use dm_schema::{ObsoleteVersions, StoredTableDef};
 
 pub use self::pick::{Limit, MAX_GROWTH};
 pub use crate::source::ddl_session::DdlSession;
@@ -29,17 +29,17 @@ pub struct BatchId(pub u64);
 /// What transactions write to the meta tables beside their progress.
 #[derive(Debug, Clone, Default)]
 pub struct Metadata {
-    pub structures: Vec<StoredStructure>,
+    pub table_defs: Vec<StoredTableDef>,
     /// Tables that leave the stream.
     pub suspended: Vec<TableStream>,
 }
 
-/// One target transaction: the fence, the structures, the rows, COMMIT.
+/// One target transaction: the fence, the table definitions, the rows, COMMIT.
 #[derive(Debug, Clone)]
 pub struct Batch {
     pub id: BatchId,
     pub progress: Progress,
-    pub structures: Vec<StoredStructure>,
+    pub table_defs: Vec<StoredTableDef>,
     /// Events of XA transactions that it stores and deletes, in this order.
     pub xa: Vec<StoredEvents>,
     pub archived: Vec<ArchivedEvents>,
@@ -130,7 +130,7 @@ pub struct DdlCommand {
     pub session: DdlSession,
     /// Whether the session's time zone matters to this piece.
     pub zone_use: ZoneUse,
-    /// The target tables whose structure is hashed before the piece runs (`pre_hash`), and read again after it.
+    /// The target tables whose definition is hashed before the piece runs (`pre_hash`), and read again after it.
     pub targets: Vec<TableName>,
     /// The target schemas it creates, alters or drops.
     pub target_schemas: Vec<String>,
@@ -150,7 +150,7 @@ pub struct DdlCommand {
     /// piece.
     pub done: Progress,
     /// Stored in the same transaction.
-    pub structures: Vec<StoredStructure>,
+    pub table_defs: Vec<StoredTableDef>,
     /// Deleted in the same transaction.
     pub obsolete: Vec<ObsoleteVersions>,
     pub start: BinlogPosition,
@@ -159,7 +159,7 @@ pub struct DdlCommand {
     pub src_ts: Option<UnixMillis>,
 }
 
-/// A DDL that is not executed but must be counted, because the source's structures changed with it.
+/// A DDL that is not executed but must be counted, because the source's table definitions changed with it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SkipDdl {
     pub applier: u16,
@@ -170,6 +170,6 @@ pub struct SkipDdl {
     /// Those of a translation that has left nothing to execute.
     pub warnings: Vec<String>,
     pub done: Progress,
-    pub structures: Vec<StoredStructure>,
+    pub table_defs: Vec<StoredTableDef>,
     pub obsolete: Vec<ObsoleteVersions>,
 }

@@ -28,9 +28,9 @@ pub(crate) enum DdlSubject {
     SchemaDefaults(String),
     /// The name of a foreign key, which is unique in its schema.
     ForeignKeyName(TableName),
-    /// All names of CHECK constraints in a schema. Structures do not have them.
+    /// All names of CHECK constraints in a schema. Table definitions do not have them.
     CheckNames(String),
-    /// The foreign keys of tables whose structure is not known. They may refer to any table.
+    /// The foreign keys of tables whose definition is not known. They may refer to any table.
     UnknownForeignKeys,
     Everything,
 }

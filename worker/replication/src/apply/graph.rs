@@ -1,9 +1,9 @@
 //! The dependency graph of transactions in flight: which must be committed before which.
 //!
-//! A transaction waits for the last writer of each of its keys, and for changes of the structures that it uses. A
-//! structure change waits for all transactions that use the structure. A transaction is ready when all its predecessors
-//! are *acknowledged*, not only sent (exactly-once.md rule 8). Keys are hashes: if two keys have the same hash, their
-//! transactions wait for each other unnecessarily.
+//! A transaction waits for the last writer of each of its keys, and for changes of the table definitions that it uses.
+//! A definition change waits for all transactions that use the table definition. A transaction is ready when all its
+//! predecessors are *acknowledged*, not only sent (exactly-once.md rule 8). Keys are hashes: if two keys have the same
+//! hash, their transactions wait for each other unnecessarily.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,11 +16,11 @@ pub struct Resource(pub u32);
 /// How a transaction uses a [`Resource`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Access {
-    /// Writes rows under this structure.
+    /// Writes rows under this table definition.
     Shared,
-    /// Changes the structure.
+    /// Changes the table definition.
     Exclusive,
-    /// Waits for earlier changes of the structure. Later ones do not wait for it.
+    /// Waits for earlier changes of the table definition. Later ones do not wait for it.
     After,
 }
 
@@ -246,7 +246,7 @@ impl Graph {
         }
     }
 
-    /// True when a transaction in flight changes the structure of `resource`.
+    /// True when a transaction in flight changes the table definition of `resource`.
     pub fn is_changing(&self, resource: Resource) -> bool {
         self.holders.get(&resource).is_some_and(|holders| holders.exclusive.is_some())
     }
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_structure_change_waits_for_its_users_and_later_users_wait_for_it() {
+    fn a_definition_change_waits_for_its_users_and_later_users_wait_for_it() {
         let mut graph = Graph::default();
         let (a, b) = (Resource(0), Resource(1));
         graph.add(transaction(1), ONE_ROW, vec![1], vec![(a, Access::Shared)]);

@@ -53,7 +53,7 @@ struct CommittedRun {
     end: Option<TransactionEnd>,
 }
 
-/// Where the source's log continues after a transaction, relative to the beginning of its run.
+/// Where the source's binlog continues after a transaction, relative to the beginning of its run.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct TransactionEnd {
     number: SequenceNumber,
@@ -104,7 +104,7 @@ pub struct Watermark {
 }
 
 impl Watermark {
-    /// Everything up to `low_watermark` is committed and the source's log goes on at `location`.
+    /// Everything up to `low_watermark` is committed and the source's binlog goes on at `location`.
     pub fn new(low_watermark: SequenceNumber, location: Location, src_ts: Option<UnixMillis>) -> Self {
         let (pending, committed) = (BTreeMap::new(), BTreeMap::new());
         Self {
@@ -220,7 +220,7 @@ impl Watermark {
         self.advance();
     }
 
-    /// The source's log advanced to `position` without a transaction (another file, an ignored event between
+    /// The source's binlog advanced to `position` without a transaction (another file, an ignored event between
     /// transactions).
     pub fn pass(&mut self, position: BinlogPosition) {
         if self.last == self.low_watermark {

@@ -12,7 +12,7 @@ use dm_schema::is_schema;
 use super::Coordinator;
 use crate::{
     table_stream::{TableState, TableStream},
-    tables::family::Families,
+    tables::fk_group::FkGroups,
 };
 
 /// A catch-up stream that can begin.
@@ -55,7 +55,7 @@ impl CatchUpPlanner<'_> {
             let why = "the source has failed over, and it has no common start with the tables that it needs".to_owned();
             return Some(CatchUp {
                 start,
-                rows: vec![oldest.clone().with_state(TableState::SetAside(why))],
+                rows: vec![oldest.clone().with_state(TableState::NeedsCopy(why))],
                 combines: false,
             });
         }
@@ -86,7 +86,7 @@ impl CatchUpPlanner<'_> {
         }
         // A table waits for its schema, but the schema does not wait for it. Schemas may wait for each other.
         let followers: Vec<_> =
-            self.coordinator.partners().filter(|(_, it)| is_schema(it) && self.coordinator.is_away(it)).collect();
+            self.coordinator.partners().filter(|(_, it)| is_schema(it) && self.coordinator.is_detached(it)).collect();
         let mut n_before = None;
         while n_before.replace(held.len()) != Some(held.len()) {
             for (row, schema) in &followers {
@@ -101,8 +101,8 @@ impl CatchUpPlanner<'_> {
     }
 
     /// The tables that have to begin in one stream.
-    fn bonds(&self) -> Families {
-        let by_keys = LazyCell::new(|| self.coordinator.families());
+    fn bonds(&self) -> FkGroups {
+        let by_keys = LazyCell::new(|| self.coordinator.fk_groups());
         let waits_for_schema = |row: &&TableStream| {
             self.coordinator.copy_planner().schema_before_copy(std::slice::from_ref(&row.table)).is_some()
         };
@@ -115,11 +115,11 @@ impl CatchUpPlanner<'_> {
             .collect();
         let binds = |(row, partner): &(&TableStream, &TableName)| match row.reason.state {
             _ if is_schema(partner) => false,
-            TableState::AtJointDdl => true,
+            TableState::AtMultiTableDdl => true,
             // Such a copy waits for its schema, which may wait for the other table.
             _ if !is_schema(&row.table) && (late_copies.contains(&row.table) || late_copies.contains(partner)) => false,
             // It never comes to their DDL. They apply what comes before that, which a copy of a dropped shard cannot do.
-            TableState::SetAside(_) if by_keys.neighbours(&row.table).is_empty() => false,
+            TableState::NeedsCopy(_) if by_keys.neighbours(&row.table).is_empty() => false,
             // The lock may wait for this very table.
             TableState::Ready
                 if self.is_wait_for_target_over(row, partner) && by_keys.neighbours(&row.table).is_empty() =>
@@ -129,7 +129,7 @@ impl CatchUpPlanner<'_> {
             // A partner in the main stream is only missed by a DDL that names it.
             _ => self.coordinator.stream_of(partner) != Some(StreamId::MAIN),
         };
-        Families::new(
+        FkGroups::new(
             self.coordinator.partners().filter(binds).map(|(row, partner)| (row.table.clone(), partner.clone())),
         )
     }
@@ -151,12 +151,12 @@ impl CatchUpPlanner<'_> {
             && self.coordinator.awaited_ddl(&row.table).is_none()
             && !self.coordinator.is_schema_busy(&row.table)
             && match row.reason.state {
-                TableState::Ready | TableState::AtJointDdl => true,
+                TableState::Ready | TableState::AtMultiTableDdl => true,
                 TableState::DuplicateKey(_) => self.coordinator.retries.get(&row.table).is_none_or(|it| it.is_due(now)),
                 TableState::Applied(_)
                 | TableState::AtShardDdl(_)
                 | TableState::Refused(_)
-                | TableState::SetAside(_)
+                | TableState::NeedsCopy(_)
                 | TableState::Copy { .. } => false,
             }
     }
@@ -164,15 +164,16 @@ impl CatchUpPlanner<'_> {
     /// Tables that would wait for ever at a DDL: the main stream has passed it, and applies one of its tables. That one
     /// was copied again in between.
     pub fn left_behind(&self, main_watermark: SequenceNumber) -> Vec<TableStream> {
-        let is_passed =
-            |row: &&TableStream| row.reason.state == TableState::AtJointDdl && row.progress.since <= main_watermark;
-        let set_aside = |row: &TableStream| {
+        let is_passed = |row: &&TableStream| {
+            row.reason.state == TableState::AtMultiTableDdl && row.progress.since <= main_watermark
+        };
+        let require_copy = |row: &TableStream| {
             let partner =
                 row.reason.partners.iter().find(|it| self.coordinator.stream_of(it) == Some(StreamId::MAIN))?;
             let why = format!("its next DDL needs {partner} as it was then, but that table was copied later");
-            Some(row.clone().with_state(TableState::SetAside(why)))
+            Some(row.clone().with_state(TableState::NeedsCopy(why)))
         };
-        self.coordinator.rows().filter(is_passed).filter_map(set_aside).collect()
+        self.coordinator.rows().filter(is_passed).filter_map(require_copy).collect()
     }
 }
 

@@ -112,7 +112,7 @@ impl Coordinator {
 
     /// The tables of the main stream that wait for their check: since when, and why the last comparison has failed.
     pub fn open_checks(&self) -> impl Iterator<Item = (&TableName, Option<UnixMillis>, Option<&Report>)> {
-        self.checks.iter().filter(|(table, _)| !self.is_away(table)).map(|(table, check)| match &check.last {
+        self.checks.iter().filter(|(table, _)| !self.is_detached(table)).map(|(table, check)| match &check.last {
             Some((_, CheckResult::Failed(error))) => (table, check.since, Some(error)),
             Some(_) | None => (table, check.since, None),
         })
@@ -154,7 +154,7 @@ impl Coordinator {
             match check.last.as_ref().map(|(_, result)| result) {
                 Some(CheckResult::Equal | CheckResult::NotInSource) => return Some(CheckStep::End(table, check.ddl)),
                 Some(CheckResult::Different) if check.n_differences >= N_DIFFERENCES => {
-                    let state = match self.family(std::slice::from_ref(&table)).len() {
+                    let state = match self.fk_group(std::slice::from_ref(&table)).len() {
                         0 | 1 => TableState::Copy { can_resume: true, is_added: false, is_repair: true },
                         _ => unrepaired(
                             &table,
@@ -185,7 +185,7 @@ impl Coordinator {
     }
 
     fn version_of(&self, table: &TableName) -> Option<Version> {
-        Some((self.checks.get(table)?.ddl, self.structures.get(table).map(|it| it.from_sequence_number)))
+        Some((self.checks.get(table)?.ddl, self.table_defs.get(table).map(|it| it.from_sequence_number)))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Which tables are copied next, and how shards join their groups before that.
 //!
-//! Tries and memberships are not stored. A new owner reports such a table as set aside, and begins its copy again.
+//! Tries and memberships are not stored. A new owner reports such a table as `NeedsCopy`, and begins its copy again.
 
 mod planner;
 
@@ -29,9 +29,9 @@ const PAUSES: Pauses = Pauses::new(Duration::from_millis(250), Duration::from_se
 pub enum CopyStep {
     /// End the table's copy if it has one, and write [`Coordinator::without_copy`].
     GiveUp(TableName),
-    /// Suspend these tables and mark them for a copy. They belong to the family that is due.
+    /// Suspend these tables and mark them for a copy. They belong to the foreign-key group that is due.
     Mark(Vec<TableName>),
-    /// Copy this family.
+    /// Copy this foreign-key group.
     Start(Vec<TableName>),
     /// Write this row: the table goes on without its repair, and is compared again.
     Postpone(Box<TableStream>),
@@ -43,8 +43,8 @@ pub enum CopyWait<'a> {
     Failed(&'a Report),
     /// What the lock has said.
     Lock(&'a str),
-    /// Why the lock does not take its structure.
-    Structure(&'a str),
+    /// Why the lock does not take its definition.
+    TableDef(&'a str),
 }
 
 #[derive(Debug)]
@@ -61,9 +61,9 @@ pub(super) struct Attempts {
 #[derive(Debug)]
 enum JoinState {
     Out,
-    Joining { structure: Table, number: u64, reason: String },
+    Joining { table_def: Table, number: u64, reason: String },
     Joined(Table),
-    Rejected { structure: Table, reason: String },
+    Rejected { table_def: Table, reason: String },
 }
 
 impl Default for Attempts {
@@ -94,10 +94,10 @@ impl TableStream {
     pub fn mark_for_copy(&mut self) {
         let can_resume = match self.reason.state {
             TableState::Copy { can_resume, .. } => can_resume,
-            TableState::AtShardDdl(_) | TableState::SetAside(_) => false,
+            TableState::AtShardDdl(_) | TableState::NeedsCopy(_) => false,
             TableState::Applied(_)
             | TableState::Ready
-            | TableState::AtJointDdl
+            | TableState::AtMultiTableDdl
             | TableState::DuplicateKey(_)
             | TableState::Refused(_) => true,
         };
@@ -117,9 +117,9 @@ impl Coordinator {
         self.revision += u64::from(self.copies.remove(table).is_some());
     }
 
-    pub fn copy_failed(&mut self, family: &[TableName], error: &Report, now: UnixMillis) {
+    pub fn copy_failed(&mut self, fk_group: &[TableName], error: &Report, now: UnixMillis) {
         self.revision += 1;
-        for table in family.iter().filter(|it| self.rows.get(it).is_some_and(TableStream::is_to_copy)) {
+        for table in fk_group.iter().filter(|it| self.rows.get(it).is_some_and(TableStream::is_to_copy)) {
             let (attempts, is_refusal) = (self.copies.entry(table.clone()).or_default(), error.code == Error::ROWS);
             attempts.n_failures = attempts.n_failures.saturating_add(1);
             attempts.n_refusals += u32::from(is_refusal);
@@ -132,22 +132,23 @@ impl Coordinator {
         }
     }
 
-    /// These shards of the family ask to join with these structures. The source is asked again until they have.
-    pub fn join(&mut self, family: &[TableName], shards: Vec<(TableName, Table)>, now: UnixMillis) {
+    /// These shards of the foreign-key group ask to join with these definitions. The source is asked again until they
+    /// have.
+    pub fn join(&mut self, fk_group: &[TableName], shards: Vec<(TableName, Table)>, now: UnixMillis) {
         self.revision += 1;
-        for table in family {
+        for table in fk_group {
             let attempts = self.copies.entry(table.clone()).or_default();
             attempts.error = None;
             attempts.pause(now);
         }
-        for (table, structure) in shards {
+        for (table, table_def) in shards {
             let membership = &mut self.copies.entry(table).or_default().membership;
-            if !matches!(membership, JoinState::Joining { structure: asked, .. } | JoinState::Rejected { structure: asked, .. } if *asked == structure)
+            if !matches!(membership, JoinState::Joining { table_def: asked, .. } | JoinState::Rejected { table_def: asked, .. } if *asked == table_def)
             {
                 // The lock remembers the numbers that have passed, so each try has a new one.
                 let (number, reason) =
                     (now.0.unsigned_abs(), "it waits for the answer of the shard-DDL lock".to_owned());
-                *membership = JoinState::Joining { structure, number, reason };
+                *membership = JoinState::Joining { table_def, number, reason };
             }
         }
     }
@@ -161,12 +162,12 @@ impl Coordinator {
             let Some((target, row)) = self.target_of(table).zip(self.rows.get(table)) else { continue };
             let (own, number) = match &attempts.membership {
                 JoinState::Out | JoinState::Rejected { .. } => continue,
-                JoinState::Joining { structure, number, .. } => (structure, Some(*number)),
-                JoinState::Joined(structure) => (structure, None),
+                JoinState::Joining { table_def, number, .. } => (table_def, Some(*number)),
+                JoinState::Joined(table_def) => (table_def, None),
             };
             let (after, since) = (own.hash(), row.reason.since);
-            report.structures.insert(after.clone(), own.clone());
-            let (structure, state) = match number {
+            report.table_defs.insert(after.clone(), own.clone());
+            let (table_def, state) = match number {
                 Some(number) => (
                     None,
                     MemberState::Waiting(Announcement {
@@ -180,7 +181,7 @@ impl Coordinator {
                 ),
                 None => (Some(after), MemberState::Active),
             };
-            let member = Member { table: table.clone(), target, structure, state };
+            let member = Member { table: table.clone(), target, table_def, state };
             match report.members.binary_search_by(|it| it.table.cmp(table)) {
                 Ok(at) => report.members[at] = member,
                 Err(at) => report.members.insert(at, member),
@@ -196,12 +197,12 @@ impl Coordinator {
         rows: &mut Vec<TableStream>,
     ) -> bool {
         let Some(row) = self.rows.get(table) else { return false };
-        // A new shard with an old structure is copied when its structure fits. Other tables are never copied unasked.
-        if let (TableState::AtShardDdl(ddl), Verdict::SetAside { reason }) = (&row.reason.state, verdict)
+        // A new shard with an old definition is copied when its definition fits. Other tables are never copied unasked.
+        if let (TableState::AtShardDdl(ddl), Verdict::NeedsCopy { reason }) = (&row.reason.state, verdict)
             && ddl.before.is_none()
-            && self.copy_planner().copy_family(table).len() == 1
+            && self.copy_planner().copy_fk_group(table).len() == 1
         {
-            let membership = JoinState::Rejected { structure: ddl.after.clone(), reason: reason.clone() };
+            let membership = JoinState::Rejected { table_def: ddl.after.clone(), reason: reason.clone() };
             self.copies.insert(table.clone(), Attempts { membership, ..Attempts::default() });
             let mut row = row.clone();
             give_up_binlog(&mut row, TableState::Copy { can_resume: false, is_added: true, is_repair: false });
@@ -213,13 +214,13 @@ impl Coordinator {
         }
         let attempts = self.copies.entry(table.clone()).or_default();
         attempts.membership = match (&mut attempts.membership, verdict) {
-            (JoinState::Joined(_), Verdict::SetAside { .. }) => return false,
-            (JoinState::Joining { structure, number: own, .. }, Verdict::Skip { number }) if *own == *number => {
+            (JoinState::Joined(_), Verdict::NeedsCopy { .. }) => return false,
+            (JoinState::Joining { table_def, number: own, .. }, Verdict::Skip { number }) if *own == *number => {
                 attempts.wait.1 = attempts.wait.0;
-                JoinState::Joined(structure.clone())
+                JoinState::Joined(table_def.clone())
             }
-            (JoinState::Joining { structure, .. }, Verdict::SetAside { reason }) => {
-                JoinState::Rejected { structure: structure.clone(), reason: reason.clone() }
+            (JoinState::Joining { table_def, .. }, Verdict::NeedsCopy { reason }) => {
+                JoinState::Rejected { table_def: table_def.clone(), reason: reason.clone() }
             }
             (JoinState::Joining { reason: known, .. }, Verdict::Suspend { reason }) => {
                 known.clone_from(reason);

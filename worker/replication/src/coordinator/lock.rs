@@ -8,7 +8,7 @@ use dm_model::TableName;
 use dm_row::keys::ddl_key;
 use dm_rules::route::Reachability;
 use dm_shard::{
-    Announcement, Execution, LockAnswer, Member, MemberState, MergedTable, ShardReport, StructureId, Verdict,
+    Announcement, Execution, LockAnswer, Member, MemberState, MergedTable, ShardReport, TableDefId, Verdict,
 };
 
 use super::Coordinator;
@@ -23,14 +23,14 @@ use crate::{
 pub struct LockChanges {
     /// Rows of tables that have passed their DDL.
     pub passed: Vec<TableStream>,
-    pub set_aside: BTreeMap<TableName, String>,
+    pub require_copy: BTreeMap<TableName, String>,
     /// To be stored before anything is executed.
     pub merged: Vec<MergedTable>,
     /// They may be running already.
     pub to_execute: Vec<Execution>,
     /// Targets that have refused the execution which the leader still wants.
     pub refused: Vec<TableName>,
-    /// Targets whose structure the streams have to read again.
+    /// Targets whose definition the streams have to read again.
     pub changed: Vec<TableName>,
 }
 
@@ -47,13 +47,13 @@ impl Coordinator {
     pub fn report(&self) -> ShardReport {
         let mut report =
             ShardReport { merged_tables: self.merged.values().cloned().collect(), ..ShardReport::default() };
-        // Shards have few structures, and it is cheaper to compare than to hash them.
-        let mut recent: Vec<(&Table, StructureId)> = Vec::new();
-        for (table, stored) in self.structures.iter().filter(|(_, it)| !it.existence.is_over()) {
+        // Shards have few definitions, and it is cheaper to compare than to hash them.
+        let mut recent: Vec<(&Table, TableDefId)> = Vec::new();
+        for (table, stored) in self.table_defs.iter().filter(|(_, it)| !it.existence.is_over()) {
             let Some(target) = self.target_of(table) else { continue };
-            let structure = stored.structure.as_deref();
-            let mut id = |structure| identify(structure, &mut recent, &mut report.structures);
-            let (structure, state) = match self.rows.get(table).map(|row| (&row.reason.state, row.reason.since)) {
+            let table_def = stored.table_def.as_deref();
+            let mut id = |table_def| identify(table_def, &mut recent, &mut report.table_defs);
+            let (table_def, state) = match self.rows.get(table).map(|row| (&row.reason.state, row.reason.since)) {
                 Some((TableState::AtShardDdl(ddl), since)) => {
                     let announcement = Announcement {
                         number: ddl.number.0,
@@ -65,13 +65,13 @@ impl Coordinator {
                     };
                     (ddl.before.as_ref().map(id), MemberState::Waiting(announcement))
                 }
-                Some((TableState::SetAside(_) | TableState::Copy { can_resume: false, .. }, _)) => {
-                    let Some(structure) = structure else { continue };
-                    (Some(id(structure)), MemberState::SetAside)
+                Some((TableState::NeedsCopy(_) | TableState::Copy { can_resume: false, .. }, _)) => {
+                    let Some(table_def) = table_def else { continue };
+                    (Some(id(table_def)), MemberState::NeedsCopy)
                 }
-                Some(_) | None => (structure.map(id), MemberState::Active),
+                Some(_) | None => (table_def.map(id), MemberState::Active),
             };
-            report.members.push(Member { table: table.clone(), target, structure, state });
+            report.members.push(Member { table: table.clone(), target, table_def, state });
         }
         self.report_copies(&mut report);
         report
@@ -107,8 +107,8 @@ impl Coordinator {
                 (Verdict::Skip { number }, Some(TableState::AtShardDdl(ddl))) if ddl.number.0 == number => {
                     changes.passed.extend(row.map(|row| row.clone().with_state(TableState::Ready)));
                 }
-                (Verdict::Skip { .. }, _) | (Verdict::SetAside { .. }, Some(TableState::SetAside(_))) => {}
-                (Verdict::SetAside { reason }, _) => drop(changes.set_aside.insert(table, reason)),
+                (Verdict::Skip { .. }, _) | (Verdict::NeedsCopy { .. }, Some(TableState::NeedsCopy(_))) => {}
+                (Verdict::NeedsCopy { reason }, _) => drop(changes.require_copy.insert(table, reason)),
                 (Verdict::Suspend { reason }, _) => drop(self.waits.insert(table, reason)),
             }
         }
@@ -193,22 +193,22 @@ impl Coordinator {
     }
 }
 
-/// The id of a structure, which is added to `all`.
+/// The id of a table definition, which is added to `all`.
 fn identify<'a>(
-    structure: &'a Table,
-    recent: &mut Vec<(&'a Table, StructureId)>,
-    all: &mut BTreeMap<StructureId, Table>,
-) -> StructureId {
+    table_def: &'a Table,
+    recent: &mut Vec<(&'a Table, TableDefId)>,
+    all: &mut BTreeMap<TableDefId, Table>,
+) -> TableDefId {
     const N_RECENT: usize = 4;
-    if let Some((_, id)) = recent.iter().rev().take(N_RECENT).find(|(known, _)| *known == structure) {
+    if let Some((_, id)) = recent.iter().rev().take(N_RECENT).find(|(known, _)| *known == table_def) {
         return id.clone();
     }
     // Shards do not differ by what is known about them.
-    let mut plain = structure.clone();
+    let mut plain = table_def.clone();
     plain.columns.iter_mut().for_each(|column| column.charset_guessed = false);
     plain.forget_implicit_keys();
     let id = plain.hash();
     all.entry(id.clone()).or_insert(plain);
-    recent.push((structure, id.clone()));
+    recent.push((table_def, id.clone()));
     id
 }

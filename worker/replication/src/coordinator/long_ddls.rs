@@ -13,7 +13,7 @@ use dm_schema::is_schema;
 use super::Coordinator;
 use crate::{
     engine::LongDdl,
-    tables::{catalog::is_reached_by_schema, family::Families},
+    tables::{catalog::is_reached_by_schema, fk_group::FkGroups},
 };
 
 /// A DDL that is shorter makes no table leave its stream, because transactions reach the target in two parts then.
@@ -39,7 +39,7 @@ pub struct DdlWait {
 
 impl Coordinator {
     /// The tables that have to leave a stream because of its long DDLs. `is_awaited`: another stream waits for this one's
-    /// watermark. A table that is away already keeps no catch-up stream, because there are few of them.
+    /// watermark. A table that is detached already keeps no catch-up stream, because there are few of them.
     pub fn leaving(&self, stream: StreamId, ddls: &[LongDdl], is_awaited: bool) -> Vec<DdlWait> {
         let must_leave = |ddl: &&LongDdl| {
             (ddl.holds_back_others || is_awaited || stream != StreamId::MAIN)
@@ -56,7 +56,7 @@ impl Coordinator {
     /// The shards that wait for a DDL on their merged target, which any source of the task may have begun.
     pub fn shards_behind(&self, number: SequenceNumber, statement: String, target: &TableName) -> DdlWait {
         let shards = self.existing().map(|(table, _)| table).filter(|it| self.target_of(it).as_ref() == Some(target));
-        let tables = self.family(&shards.cloned().collect::<Vec<_>>()).into_iter().collect();
+        let tables = self.fk_group(&shards.cloned().collect::<Vec<_>>()).into_iter().collect();
         DdlWait { number, statement, tables }
     }
 
@@ -94,8 +94,8 @@ impl Coordinator {
 
     /// Any foreign key counts here: the target may refuse a DDL of the parent that passes one of its child.
     fn tied(&self, tables: &[TableName]) -> Vec<TableName> {
-        let mut tied = Families::by_keys(&self.config, self.existing(), |_| true).of(tables);
-        let schemas = self.rows().filter(|row| row.is_schema_away()).map(|row| &row.table);
+        let mut tied = FkGroups::by_keys(&self.config, self.existing(), |_| true).of(tables);
+        let schemas = self.rows().filter(|row| row.is_schema_detached()).map(|row| &row.table);
         tied.extend(schemas.filter(|schema| tables.iter().any(|it| self.would_lock(schema, it))).cloned());
         tied.into_iter().collect()
     }

@@ -10,11 +10,11 @@ use crate::{
 
 impl Coordinator {
     /// The rows that give the stream's tables back to the main stream. `None` unless both streams stand at the same
-    /// place, and nothing after it is committed.
+    /// position, and nothing after it is committed.
     pub fn returned(&self, stream: StreamId, main: &ReaderPause, catch_up: &ReaderPause) -> Option<Vec<TableStream>> {
         let (here, there) = (&main.point, &catch_up.point);
         let gtids = here.location.gtid.as_ref().zip(there.location.gtid.as_ref());
-        let is_same_place = here.number == there.number && gtids.is_none_or(|(here, there)| here == there);
+        let is_same_position = here.number == there.number && gtids.is_none_or(|(here, there)| here == there);
         let has_nothing_later = main.resumed.last().max(catch_up.resumed.last()) <= Some(here.number);
         let fits = |TableStream { progress, .. }: &TableStream| {
             progress.last() <= here.number
@@ -25,7 +25,7 @@ impl Coordinator {
             let state = TableState::Applied(StreamId::MAIN);
             TableStream::new(row.table.clone(), TableProgress::at(here.clone()), state, row.reason.since)
         };
-        (is_same_place && has_nothing_later && self.tables_of(stream).all(fits))
+        (is_same_position && has_nothing_later && self.tables_of(stream).all(fits))
             .then(|| self.tables_of(stream).map(back).collect())
     }
 }

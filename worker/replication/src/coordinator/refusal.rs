@@ -8,7 +8,7 @@ use dm_model::{Pauses, TableName, UnixMillis, error::Report};
 use super::Coordinator;
 use crate::{stop::RunError, table_stream::TableState};
 
-/// How often a stream begins again for one table, to read the structure of a target that others change.
+/// How often a stream begins again for one table, to read the definition of a target that others change.
 const MAX_RESTARTS: u32 = 3;
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(500), Duration::from_secs(60));
 
@@ -110,7 +110,7 @@ impl Coordinator {
     fn behind_in_schemas(&self, stream: StreamId, tables: &[TableName]) -> Vec<TableName> {
         let schema = |table: &TableName| self.target_of(table).map(|target| target.schema.to_lowercase());
         let schemas: Vec<String> = tables.iter().filter_map(schema).collect();
-        let behind = self.rows().filter(|row| row.is_away() && row.is_on_its_way() && row.stream() != Some(stream));
+        let behind = self.rows().filter(|row| row.is_detached() && row.is_on_its_way() && row.stream() != Some(stream));
         behind.map(|row| row.table.clone()).filter(|it| schema(it).is_some_and(|it| schemas.contains(&it))).collect()
     }
 

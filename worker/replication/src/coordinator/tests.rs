@@ -7,13 +7,13 @@ use dm_model::{
 };
 use dm_row::literal::Dialect;
 use dm_rules::{CaseSensitivity, route};
-use dm_schema::StoredStructure;
+use dm_schema::StoredTableDef;
 
 use super::*;
 use crate::{
     engine::{
         Error, LongDdl, Reached,
-        testbed::{Shape, config, structure},
+        testbed::{Shape, config, table_def},
     },
     table_stream::{ShardDdl, TargetRows},
 };
@@ -52,15 +52,15 @@ fn coordinator(rows: Vec<TableStream>) -> Coordinator {
     config.router = route::Router::compile(&[shards], CaseSensitivity::Sensitive).unwrap();
     config.merges.is_sharded = true;
     let stored = |(table, key)| {
-        StoredStructure::new(
+        StoredTableDef::new(
             name(table),
             SequenceNumber(0),
-            Some(structure(&format!("CREATE TABLE t (id INT PRIMARY KEY{key})")).into()),
+            Some(table_def(&format!("CREATE TABLE t (id INT PRIMARY KEY{key})")).into()),
         )
     };
     let key = ", FOREIGN KEY (id) REFERENCES parent (id) ON DELETE CASCADE";
-    let structures = [("m1", ""), ("m2", ""), ("parent", ""), ("child", key)].map(stored).into();
-    Coordinator::new(Arc::new(config), Metadata { structures, suspended: rows }, Vec::new())
+    let table_defs = [("m1", ""), ("m2", ""), ("parent", ""), ("child", key)].map(stored).into();
+    Coordinator::new(Arc::new(config), Metadata { table_defs, suspended: rows }, Vec::new())
 }
 
 fn failure<'a>(report: &'a Report, table: &str, kind: RefusalKind) -> StreamFailure<'a> {
@@ -118,19 +118,19 @@ fn a_row_of_a_shard_is_tried_again() {
     let state = TableState::DuplicateKey(Box::new(report.clone()));
     let reaction = core.on_failure(failure(&report, "m1", RefusalKind::DuplicateKey), NOW);
     assert_eq!(reaction, Reaction::Suspend { tables: vec![name("m1")], state: state.clone() });
-    core.committed(Metadata { structures: Vec::new(), suspended: vec![row("m1", state, &[])] });
+    core.committed(Metadata { table_defs: Vec::new(), suspended: vec![row("m1", state, &[])] });
     let goes_on =
         [NOW, UnixMillis(60_000)].map(|now| core.catch_up_planner().catch_up(StreamId::CATCH_UP[0], now).is_some());
     assert_eq!(goes_on, [false, true]);
 }
 
 #[test]
-fn a_family_is_copied_when_all_its_tables_are_marked() {
-    let (mut core, family) = (coordinator(vec![row("child", TO_COPY, &[])]), vec![name("child"), name("parent")]);
+fn a_fk_group_is_copied_when_all_its_tables_are_marked() {
+    let (mut core, fk_group) = (coordinator(vec![row("child", TO_COPY, &[])]), vec![name("child"), name("parent")]);
     assert_eq!(core.copy_planner().copy_step(None, NOW), Some(CopyStep::Mark(vec![name("parent")])));
-    core.committed(Metadata { structures: Vec::new(), suspended: vec![row("parent", TO_COPY, &[])] });
+    core.committed(Metadata { table_defs: Vec::new(), suspended: vec![row("parent", TO_COPY, &[])] });
     assert_eq!(core.copy_planner().copy_step(Some(&[name("a")]), NOW), None);
-    assert_eq!(core.copy_planner().copy_step(None, NOW), Some(CopyStep::Start(family)));
+    assert_eq!(core.copy_planner().copy_step(None, NOW), Some(CopyStep::Start(fk_group)));
 }
 
 #[test]
@@ -152,13 +152,13 @@ fn a_copy_is_given_up_at_a_drop_database_unless_rows_lack_their_values() {
         let step = core.copy_planner().copy_step(Some(std::slice::from_ref(&table)), NOW);
         assert_eq!(step, is_given_up.then(|| CopyStep::GiveUp(table.clone())));
         let next = core.copy_planner().without_copy(&table, &main);
-        let place = next.map(|row| (row.reason.state, row.progress.start.number.0, row.progress.since.0));
-        assert_eq!(place, is_given_up.then_some((TableState::Ready, 3, 4)));
+        let position = next.map(|row| (row.reason.state, row.progress.start.number.0, row.progress.since.0));
+        assert_eq!(position, is_given_up.then_some((TableState::Ready, 3, 4)));
     }
 }
 
 #[test]
-fn no_table_is_copied_into_a_schema_that_is_away() {
+fn no_table_is_copied_into_a_schema_that_is_detached() {
     let step = |rows| coordinator(rows).copy_planner().copy_step(None, NOW);
     let (new, other) = (row("new", TO_COPY, &[""]), TableName::new("other", "t"));
     assert_eq!(step(vec![row("", TableState::Ready, &[]), new.clone()]), None);
@@ -198,7 +198,7 @@ fn a_table_that_is_ready_names_the_partner_that_needs_an_operator() {
     let chain = |last| {
         vec![
             row("a", TableState::Applied(StreamId::CATCH_UP[0]), &[]),
-            row("b", TableState::AtJointDdl, &["a", "b", "c"]),
+            row("b", TableState::AtMultiTableDdl, &["a", "b", "c"]),
             row("c", TableState::Ready, &["d"]),
             row("free", TableState::Ready, &["in_main"]),
             last,
@@ -207,23 +207,23 @@ fn a_table_that_is_ready_names_the_partner_that_needs_an_operator() {
     let mut paused = row("d", TableState::Ready, &[]);
     assert_eq!(held_back(chain(paused.clone())), "b<a c<a d<a");
     paused.reason.is_paused = true;
-    for last in [paused, row("d", refused(), &[]), row("d", TableState::SetAside(String::new()), &[])] {
+    for last in [paused, row("d", refused(), &[]), row("d", TableState::NeedsCopy(String::new()), &[])] {
         assert_eq!(held_back(chain(last)), "b<d c<d");
     }
 }
 
 #[test]
-fn a_table_that_is_set_aside_holds_back_its_family_but_others_only_at_their_ddl() {
-    let set_aside = |table, partners| row(table, TableState::SetAside(String::new()), partners);
-    let (shard, child) = (set_aside("m2", &["m1", "m2"]), set_aside("child", &["parent"]));
+fn a_table_that_is_marked_for_copy_holds_back_its_fk_group_but_others_only_at_their_ddl() {
+    let require_copy = |table, partners| row(table, TableState::NeedsCopy(String::new()), partners);
+    let (shard, child) = (require_copy("m2", &["m1", "m2"]), require_copy("child", &["parent"]));
     assert_eq!(held_back(vec![shard.clone(), row("m1", TableState::Ready, &[])]), "");
-    assert_eq!(held_back(vec![shard, row("m1", TableState::AtJointDdl, &["m1", "m2"])]), "m1<m2");
+    assert_eq!(held_back(vec![shard, row("m1", TableState::AtMultiTableDdl, &["m1", "m2"])]), "m1<m2");
     assert_eq!(held_back(vec![child, row("parent", TableState::Ready, &[])]), "parent<child");
 }
 
 #[test]
 fn a_ddl_does_not_wait_for_a_table_of_its_target_that_has_come_to_the_lock() {
-    let (number, after) = (SequenceNumber(7), structure("CREATE TABLE t (id INT)"));
+    let (number, after) = (SequenceNumber(7), table_def("CREATE TABLE t (id INT)"));
     let (statements, session, start, end, transaction_start) = Default::default();
     let ddl = ShardDdl { number, statements, session, before: None, after, start, end, transaction_start };
     let at_lock = row("m2", TableState::AtShardDdl(Arc::new(ddl)), &[]);
@@ -259,7 +259,7 @@ fn tables_that_wait_for_a_ddl_take_no_stream_before_its_end() {
     core.wait_for_ddl(wait);
     core.wait_for_ddl(core.shards_behind(SequenceNumber(8), String::new(), &name("m")));
     let suspended = ["child", "m1", "m2", "other", "parent"].map(|table| row(table, TableState::Ready, &[])).into();
-    core.committed(Metadata { structures: Vec::new(), suspended });
+    core.committed(Metadata { table_defs: Vec::new(), suspended });
     let next = |core: &Coordinator| {
         let rows = core.catch_up_planner().catch_up(StreamId::CATCH_UP[0], NOW).unwrap().rows;
         Vec::from_iter(rows.iter().map(|row| row.table.table.as_str())).join(" ")
@@ -279,7 +279,7 @@ fn in_mysql_a_schema_gets_no_stream_while_a_ddl_may_run_in_it() {
         let wait = core.leaving(first, &long_ddl("a", false), false).remove(0);
         assert_eq!(wait.tables.contains(&name("")), waits);
         core.wait_for_ddl(DdlWait { tables: vec![name("a")], ..wait });
-        core.committed(Metadata { structures: Vec::new(), suspended: vec![row("a", TableState::Ready, &[])] });
+        core.committed(Metadata { table_defs: Vec::new(), suspended: vec![row("a", TableState::Ready, &[])] });
         assert_eq!(core.catch_up_planner().catch_up(second, NOW).is_none(), waits);
     }
 }
@@ -295,9 +295,9 @@ fn long_ddls_of_merged_tables_make_room_for_others() {
 #[test]
 fn a_shard_without_a_known_definition_is_reported() {
     let mut core = coordinator(Vec::new());
-    let listed = |table, existence| StoredStructure::without_structure(name(table), SequenceNumber(0), existence);
-    let structures = vec![listed("m3", dm_fence::Existence::Exists), listed("m4", dm_fence::Existence::RowsLeft)];
-    core.committed(Metadata { structures, suspended: Vec::new() });
-    let undefined = core.report().members.into_iter().filter(|it| it.structure.is_none());
+    let listed = |table, existence| StoredTableDef::without_table_def(name(table), SequenceNumber(0), existence);
+    let table_defs = vec![listed("m3", dm_fence::Existence::Exists), listed("m4", dm_fence::Existence::RowsLeft)];
+    core.committed(Metadata { table_defs, suspended: Vec::new() });
+    let undefined = core.report().members.into_iter().filter(|it| it.table_def.is_none());
     assert_eq!(Vec::from_iter(undefined.map(|it| (it.table, it.state))), [(name("m3"), dm_shard::MemberState::Active)]);
 }

@@ -4,7 +4,7 @@
 use dm_ddl::effects::Effect;
 use dm_fence::{Progress, SequenceNumber};
 use dm_model::{BinlogPosition, Location, TableName};
-use dm_schema::{ObsoleteVersions, StoredStructure};
+use dm_schema::{ObsoleteVersions, StoredTableDef};
 
 use crate::{
     apply::{
@@ -27,19 +27,19 @@ pub enum Command {
         applier: u16,
         batch: BatchId,
         progress: Progress,
-        structures: Vec<StoredStructure>,
+        table_defs: Vec<StoredTableDef>,
         obsolete: Vec<ObsoleteVersions>,
     },
     /// Intent, execute, done; answer `DdlDone` or `ApplierFailed`. Boxed: it is large and rare.
     Ddl(Box<DdlCommand>),
-    /// One transaction with `done` and the structures; answer `DdlDone` (piece 0) or `ApplierFailed`.
+    /// One transaction with `done` and the table definitions; answer `DdlDone` (piece 0) or `ApplierFailed`.
     SkipDdl(Box<SkipDdl>),
-    /// Read a source table's structure, then the log of the server `server_uuid` from `from` to its end; answer `SourceTable`. Asked
-    /// once until answered. An empty table name stands for the defaults of the schema.
+    /// Read a source table's definition, then the log of the server `server_uuid` from `from` to its end; answer
+    /// `SourceTable`. Asked once until answered. An empty table name stands for the defaults of the schema.
     ReadSource { table: TableName, from: Location, server_uuid: String },
     /// Read the source's definitions behind an effect of a statement, then the log as for `ReadSource`; answer `Consequences`.
     ReadConsequences { effect: Effect, from: Location, server_uuid: String },
-    /// Read a target table's structure; answer `TargetTable`. Asked once until answered.
+    /// Read a target table's definition; answer `TargetTable`. Asked once until answered.
     ReadTarget { table: TableName },
     /// Look whether other sources of the task have something that goes there; answer `Sharing`. Asked once until
     /// answered.

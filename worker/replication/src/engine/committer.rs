@@ -1,7 +1,7 @@
 //! The committing half of the engine: it commits numbered transactions in the target.
 //!
 //! It keeps the dependencies between transactions, the batches, the appliers, the watermark, and the contents of each
-//! progress row. It does not know events, rules or structures. A transaction is removed when an applier has
+//! progress row. It does not know events, rules or table definitions. A transaction is removed when an applier has
 //! acknowledged its commit.
 
 mod answers;
@@ -16,7 +16,7 @@ use std::{
 use dm_fence::{CommittedAbove, SequenceNumber};
 use dm_model::UnixMillis;
 use dm_row::literal::Dialect;
-use dm_schema::{ObsoleteVersions, StoredStructure, schema_versions::SchemaVersions};
+use dm_schema::{ObsoleteVersions, StoredTableDef, schema_versions::SchemaVersions};
 
 pub(super) use self::dispatch::IdleProgress;
 use super::{
@@ -47,13 +47,14 @@ pub(super) struct Committer {
     /// Bytes of the transactions that wait or are being written.
     n_bytes: usize,
     appliers: Appliers,
-    /// Structures that the next commit stores.
-    unsaved: Vec<StoredStructure>,
-    /// By applier: the pieces of DDLs that are not slow yet, with their start and the unsaved structures that they store.
-    fresh_pieces: BTreeMap<u16, (UnixMillis, Vec<StoredStructure>)>,
-    /// The structures that the target has already.
+    /// Table definitions that the next commit stores.
+    unsaved: Vec<StoredTableDef>,
+    /// By applier: the pieces of DDLs that are not slow yet, with their start and the unsaved table definitions that
+    /// they store.
+    fresh_pieces: BTreeMap<u16, (UnixMillis, Vec<StoredTableDef>)>,
+    /// The table definitions that the target has already.
     stored: SchemaVersions,
-    /// Another stream may still need old structures.
+    /// Another stream may still need old table definitions.
     pub(super) keeps_history: bool,
     /// The tables that each applier is suspending.
     suspending: BTreeMap<u16, Vec<TableStream>>,
@@ -106,13 +107,13 @@ impl Committer {
         }
     }
 
-    /// Takes what the reader has read, in the order of the source's log.
+    /// Takes what the reader has read, in the order of the source's binlog.
     pub(super) fn accept(&mut self, read: Read) {
         match read {
             Read::Transaction(numbered) => self.register(numbered),
             Read::Completed { number, transaction } => self.complete(number, transaction),
             Read::Passed(position) => self.watermark.pass(position),
-            Read::Learned(structures) => self.unsaved.extend(structures),
+            Read::Learned(table_defs) => self.unsaved.extend(table_defs),
         }
     }
 
@@ -201,7 +202,7 @@ impl Committer {
         let stored = self.stored.committed(applier);
         // Written once more, the copy from a slow piece could bring back a version that was removed.
         self.unsaved.retain(|copy| !stored.contains(copy));
-        self.committed.structures.extend(stored);
+        self.committed.table_defs.extend(stored);
         self.committed.suspended.extend(self.suspending.remove(&applier).unwrap_or_default());
         self.fresh_pieces.remove(&applier);
         self.appliers.finish(applier);

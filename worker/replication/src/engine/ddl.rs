@@ -4,9 +4,9 @@
 //! |---|---|---|
 //! | [`parse`] | What does the statement say, and which objects does it name? | [`DdlEvent`], [`DdlObjects`] |
 //! | [`assign`] | Does this stream apply its tables? | [`Assignment`] |
-//! | [`lookup`] | What did source and target look like at this position? | structures in [`Schemas`] |
+//! | [`lookup`] | What did source and target look like at this position? | table definitions in [`Schemas`] |
 //! | [`plan`] | What runs in the target, and which tables are suspended for it? | [`PlannedDdl`] |
-//! | [`execute`] | How do the source structures change, and what does the DDL wait for? | [`Work`] |
+//! | [`execute`] | How do the source table definitions change, and what does the DDL wait for? | [`Work`] |
 //!
 //! Only [`DdlPipeline`] calls the stages. If one has to wait, the event starts over later. The DDL of a schema is
 //! assigned after planning, because its stream depends on the target tables that the plan drops. A statement that no
@@ -44,14 +44,14 @@ use super::{
     Command, Config, Counters, RunError,
     interrupt::Interrupt,
     read::Work,
-    state::{AwayTables, Cursor, ForeignKeys, Schemas, Sequencer},
+    state::{Cursor, DetachedTables, ForeignKeys, Schemas, Sequencer},
 };
 
 /// Takes one DDL event through the stages, and lends each the state that it needs.
 pub(super) struct DdlPipeline<'a> {
     pub(super) config: &'a Config,
     pub(super) cursor: &'a mut Cursor,
-    pub(super) away: &'a mut AwayTables,
+    pub(super) detached: &'a mut DetachedTables,
     pub(super) schemas: &'a mut Schemas,
     pub(super) foreign_keys: &'a mut ForeignKeys,
     pub(super) online_ddl: &'a mut OnlineDdl,
@@ -65,15 +65,15 @@ impl DdlPipeline<'_> {
     /// Gives the DDL a sequence number of its own, and queues its work for the committer.
     pub(super) fn handle(&mut self, event: DdlEvent<'_>, src_ts: Option<UnixMillis>) -> Result<(), Interrupt> {
         if self.cursor.stream.is_open() && self.cursor.intake.has_rows() {
-            self.sequencer.cut_slice(self.cursor, self.away, self.schemas, src_ts)?;
+            self.sequencer.cut_slice(self.cursor, self.detached, self.schemas, src_ts)?;
         }
         if self.cursor.stream.is_open() {
-            self.away.check_begun_ddls(self.cursor)?;
+            self.detached.check_begun_ddls(self.cursor)?;
         } else {
-            self.sequencer.check_order(self.cursor, self.away)?;
+            self.sequencer.check_order(self.cursor, self.detached)?;
         }
         let work = self.run_stages(event, src_ts)?;
-        self.sequencer.end_ddl(self.cursor, self.away, work, src_ts);
+        self.sequencer.end_ddl(self.cursor, self.detached, work, src_ts);
         Ok(())
     }
 
@@ -81,8 +81,8 @@ impl DdlPipeline<'_> {
         if self.cursor.numbering.is_handed_over(self.cursor.number()) {
             return Ok(Work::Nothing);
         }
-        self.schemas.take_stored_structures(self.cursor);
-        if self.away.before_copy().is_some() {
+        self.schemas.take_stored_table_defs(self.cursor);
+        if self.detached.before_copy().is_some() {
             return Ok(self.follow_before_copy(event, src_ts)?);
         }
         let named = named_tables(self.config, &event);
@@ -114,7 +114,7 @@ impl DdlPipeline<'_> {
     }
 
     fn plan(&mut self, event: &DdlEvent<'_>) -> Result<DdlPlan, RunError> {
-        let rank = self.overlap.enter(&self.cursor.stream.place());
+        let rank = self.overlap.enter(&self.cursor.stream.change_position());
         let planner = DdlPlanner {
             config: self.config,
             catalog: &self.schemas.catalog,
@@ -123,8 +123,8 @@ impl DdlPipeline<'_> {
             views: &self.schemas.views,
             overlap: self.overlap,
             rank,
-            place: self.cursor.stream.place(),
-            structures: self.schemas.structures.trial(self.cursor.number()),
+            position: self.cursor.stream.change_position(),
+            table_defs: self.schemas.table_defs.trial(self.cursor.number()),
         };
         planner.plan(event).map_err(|DdlRefusal { error, sql }| self.cursor.ddl_error(&error, &sql))
     }
@@ -133,7 +133,7 @@ impl DdlPipeline<'_> {
         DdlLookup {
             config: self.config,
             cursor: self.cursor,
-            away: self.away,
+            detached: self.detached,
             pending: &self.sequencer.pending,
             foreign_keys: self.foreign_keys,
             schemas: self.schemas,
@@ -147,7 +147,7 @@ impl DdlPipeline<'_> {
             cursor: self.cursor,
             pending: &self.sequencer.pending,
             overlap: self.overlap,
-            away: self.away,
+            detached: self.detached,
             schemas: self.schemas,
             foreign_keys: self.foreign_keys,
         }
@@ -157,7 +157,7 @@ impl DdlPipeline<'_> {
         DdlExecutor {
             config: self.config,
             cursor: self.cursor,
-            away: self.away,
+            detached: self.detached,
             schemas: self.schemas,
             foreign_keys: self.foreign_keys,
             online_ddl: self.online_ddl,
@@ -170,7 +170,7 @@ impl DdlPipeline<'_> {
         TableCensus {
             config: self.config,
             cursor: self.cursor,
-            away: self.away,
+            detached: self.detached,
             schemas: self.schemas,
             overlap: self.overlap,
         }

@@ -8,7 +8,7 @@ use dm_ddl::{
 };
 use dm_fence::SequenceNumber;
 use dm_model::{BinlogPosition, Location, TableName, error::Report};
-use dm_schema::{StoredStructure, history::LaterStatement};
+use dm_schema::{StoredTableDef, history::LaterStatement};
 
 use super::Reached;
 use crate::{
@@ -37,13 +37,14 @@ pub enum Input {
     Ack { applier: u16, batch: BatchId },
     /// The applier cannot continue, even after retries. The result is always a [`RunError`](super::RunError).
     ApplierFailed { applier: u16, batch: Option<BatchId>, report: Report },
-    /// Answer to `ReadSource`: the structure in the source now, `None` when there is no such table, and what a
-    /// [`LookAhead`](super::LookAhead) found between the asked place and the log's end after the structure was read.
-    SourceTable { table: TableName, structure: Option<Table>, later: Vec<LaterStatement> },
+    /// Answer to `ReadSource`: the table definition in the source now, `None` when there is no such table, and what a
+    /// [`LookAhead`](super::LookAhead) found between the asked position and the log's end after the table definition
+    /// was read.
+    SourceTable { table: TableName, table_def: Option<Table>, later: Vec<LaterStatement> },
     /// Answer to `ReadConsequences`; `later` is as in `SourceTable`. Late and repeated ones are ignored.
     Consequences { effect: Effect, current: Consequences, later: Vec<LaterStatement> },
-    /// Answer to `ReadTarget`: the structure in the target now, `None` when there is no such table.
-    TargetTable { table: TableName, structure: Option<Table> },
+    /// Answer to `ReadTarget`: the table definition in the target now, `None` when there is no such table.
+    TargetTable { table: TableName, table_def: Option<Table> },
     /// Answer to `ReadSharing`. Late and repeated ones are ignored.
     Sharing { object: TargetObject, is_shared: bool },
     /// Answer to `ReadRollbacks`. Late ones are ignored.
@@ -59,13 +60,13 @@ pub enum Input {
     Prepared { commit: UnknownCommit, found: PreparedTransactions },
     /// Begin no source transaction after this one. `None` removes the limit.
     ReadUntil(Option<SequenceNumber>),
-    /// These tables are back in the main stream, with these structures. Only valid while reading is held.
-    Returned(Vec<StoredStructure>),
+    /// These tables are back in the main stream, with these table definitions. Only valid while reading is held.
+    Returned(Vec<StoredTableDef>),
     /// For a catch-up stream: how far the main stream has committed, and the rows of `dm_table_stream` and the history of all
     /// tables as of then or later. Without it, it stops at the DDL of its tables' schemas, and of tables that may share a target.
     MainWatermark { reached: Reached, tables: Vec<TableStream>, history: Arc<History> },
-    /// For a catch-up stream, before each `MainWatermark`, once the main stream knows of foreign keys: the tables that
-    /// are away, and where each goes on.
+    /// For a catch-up stream, before each `MainWatermark`, once the main stream knows of foreign keys: the detached
+    /// tables, and where each goes on.
     Behind(Vec<(TableName, SequenceNumber)>),
     /// The target table is merged, and another stream or worker may have changed it. Twice: it is read once more.
     MergedTarget(TableName),

@@ -12,7 +12,7 @@ use dm_rules::{
 
 use super::{
     Blocked, Command, Config, DdlOutcome, Engine, Input, RunError,
-    testbed::{Binlog, Shape, config, start, structure},
+    testbed::{Binlog, Shape, config, start, table_def},
 };
 use crate::apply::batch::Batch;
 
@@ -92,12 +92,12 @@ impl Slow {
                     Command::ReadSource { table, .. } => {
                         inputs.push_back(Input::SourceTable {
                             table,
-                            structure: Some(structure(CREATE)),
+                            table_def: Some(table_def(CREATE)),
                             later: Vec::new(),
                         });
                     }
                     Command::ReadTarget { table } => {
-                        inputs.push_back(Input::TargetTable { table, structure: Some(structure(CREATE)) });
+                        inputs.push_back(Input::TargetTable { table, table_def: Some(table_def(CREATE)) });
                     }
                     Command::ReadRollbacks { start, server_uuid } => {
                         inputs.push_back(Input::Rollbacks { start, server_uuid, found: Vec::new() });

@@ -1,7 +1,8 @@
 //! Collects the DDL between the rows that are read now and the end of the source's binlog, or the rollbacks of one transaction.
 //!
-//! A driver reads the binlog from the rows' place on and gives every event to a [`LookAhead`]. Only statements are decoded; of all other
-//! events the header is enough. [`as_of`](dm_schema::history) decides what the statements mean for a table.
+//! A driver reads the binlog from the rows' position on and gives every event to a [`LookAhead`]. Only statements are
+//! decoded; of all other events the header is enough. [`as_of`](dm_schema::history) decides what the statements mean
+//! for a table.
 
 use std::sync::Arc;
 

@@ -3,7 +3,7 @@
 use dm_ddl::{StatementKind, ZoneUse};
 use dm_fence::{DdlEffect, SequenceNumber};
 use dm_model::{BinlogPosition, TableName, UnixMillis, gtid::Gtid};
-use dm_schema::StoredStructure;
+use dm_schema::StoredTableDef;
 
 use super::EventSpan;
 use crate::{
@@ -23,10 +23,10 @@ pub(super) enum Read {
     Transaction(Numbered),
     /// The changes of a transaction that was [`Work::Postponed`].
     Completed { number: SequenceNumber, transaction: Transaction },
-    /// The source's log advanced to here without a transaction.
+    /// The source's binlog advanced to here without a transaction.
     Passed(BinlogPosition),
-    /// Structures that the next commit of any applier stores.
-    Learned(Vec<StoredStructure>),
+    /// Table definitions that the next commit of any applier stores.
+    Learned(Vec<StoredTableDef>),
 }
 
 /// A transaction with its number.
@@ -60,7 +60,7 @@ pub(super) enum Work {
     },
 }
 
-/// A DDL transaction. Without pieces it only stores structures.
+/// A DDL transaction. Without pieces it only stores table definitions.
 #[derive(Debug)]
 pub(super) struct Ddl {
     pub(super) pieces: Vec<Part>,
@@ -79,7 +79,7 @@ pub(super) struct Ddl {
     pub(super) span: EventSpan,
     pub(super) gtid: Option<Gtid>,
     pub(super) src_ts: Option<UnixMillis>,
-    pub(super) structures: Vec<StoredStructure>,
+    pub(super) table_defs: Vec<StoredTableDef>,
 }
 
 impl Ddl {

@@ -1,9 +1,9 @@
-//! The reading half of the engine: it turns events of the source's log into numbered transactions.
+//! The reading half of the engine: it turns events of the source's binlog into numbered transactions.
 //!
-//! It keeps the position in the source's log, the numbering, the rules and the tables' structures. It does not know
+//! It keeps the position in the source's binlog, the numbering, the rules and the tables' definitions. It does not know
 //! when and by which applier a transaction is committed; it is only told when a DDL has changed the target. Its results
-//! are [`Read`]s, in the order of the source's log. An event that has to wait is decoded again later; until then it has
-//! no effect.
+//! are [`Read`]s, in the order of the source's binlog. An event that has to wait is decoded again later; until then it
+//! has no effect.
 //!
 //! [`Reader`] owns the [`state`](super::state) and dispatches events. The rules are in [`RowsHandler`], [`XaHandler`] and
 //! [`DdlPipeline`], which borrow parts of that state for one event.
@@ -21,7 +21,7 @@ use std::{collections::VecDeque, sync::Arc};
 use dm_fence::SequenceNumber;
 use dm_model::{Location, TableName, UnixMillis, error};
 use dm_row::expression_filter::RowFilters;
-use dm_schema::{StoredStructure, history::LaterStatement, structures::Structures};
+use dm_schema::{StoredTableDef, history::LaterStatement, table_defs::TableDefs};
 use dm_snapshot::overlap_filter::OverlapFilter;
 
 pub use self::prepare_search::PrepareSearch;
@@ -35,7 +35,7 @@ use super::{
     Blocked, Command, Config, Counters, Error, RunError, Start,
     ddl::{DdlPipeline, OnlineDdl},
     read::Read,
-    state::{AwayTables, Cursor, ForeignKeys, Schemas, Sequencer},
+    state::{Cursor, DetachedTables, ForeignKeys, Schemas, Sequencer},
 };
 use crate::{
     source::{
@@ -47,7 +47,7 @@ use crate::{
     tables::{sharing::TargetObject, table_list::History},
 };
 
-/// Whether the source's log still comes from the same server.
+/// Whether the source's binlog still comes from the same server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Server {
     Same,
@@ -70,7 +70,7 @@ pub(super) struct Reader {
     backlog: Backlog,
     table_maps: TableMaps,
     pub(super) cursor: Cursor,
-    pub(super) away: AwayTables,
+    pub(super) detached: DetachedTables,
     pub(super) schemas: Schemas,
     pub(super) sequencer: Sequencer,
     foreign_keys: ForeignKeys,
@@ -87,13 +87,13 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) fn new(config: Arc<Config>, start: Start) -> Self {
-        let Start { resume, rows: _, structures, copied, children, prepared, role } = start;
+        let Start { resume, rows: _, table_defs, copied, children, prepared, role } = start;
         let overlap = OverlapFilter::new(copied, |table| {
             // A table without a route stops the run at its first row.
             config.router.route_table(table, config.source.as_str()).ok().map(|routed| routed.table)
         });
-        let history = History::of(&structures);
-        let structures = Structures::new(structures, resume.low_watermark, config.case_sensitive);
+        let history = History::of(&table_defs);
+        let table_defs = TableDefs::new(table_defs, resume.low_watermark, config.case_sensitive);
         let cursor = Cursor::new(&config, resume);
         let has_foreign_keys = children.iter().any(|table| config.block_allow.allows_table(table));
         Self {
@@ -102,8 +102,8 @@ impl Reader {
             table_maps: TableMaps::new(),
             sequencer: Sequencer::new(&config, &cursor, PreparedTransactions::new(prepared)),
             cursor,
-            schemas: Schemas::new(&config, structures, &role),
-            away: AwayTables::new(role, history, has_foreign_keys),
+            schemas: Schemas::new(&config, table_defs, &role),
+            detached: DetachedTables::new(role, history, has_foreign_keys),
             foreign_keys: ForeignKeys::new(Arc::clone(&config), children),
             online_ddl: OnlineDdl::new(Arc::clone(&config)),
             xa: XaState::default(),
@@ -141,10 +141,10 @@ impl Reader {
         }
         self.backlog = Backlog::new(self.config.flavor);
         self.blocked_on = None;
-        self.schemas.structures.found.complete_for = None;
+        self.schemas.table_defs.found.complete_for = None;
         self.table_maps.clear();
         self.sequencer.rewind(&mut self.cursor);
-        self.away.set_server(&server_uuid);
+        self.detached.set_server(&server_uuid);
         self.cursor.stream.restart(server_uuid);
         Ok(if is_other { Server::Other } else { Server::Same })
     }
@@ -166,10 +166,10 @@ impl Reader {
         let Some(raw) = next else { return Ok(Turn::Idle) };
         let outcome = self.event(raw);
         self.schemas.move_questions_to(&mut self.questions);
-        let mut learned = self.schemas.structures.take_unsaved();
-        learned.retain(|entry| self.away.has_table(&entry.table));
+        let mut learned = self.schemas.table_defs.take_unsaved();
+        learned.retain(|entry| self.detached.has_table(&entry.table));
         if !learned.is_empty() {
-            self.sequencer.store_structures(learned);
+            self.sequencer.store_table_defs(learned);
         }
         outcome
     }
@@ -179,7 +179,7 @@ impl Reader {
         self.sequencer.take_reads()
     }
 
-    /// The next structure that the driver has to look up.
+    /// The next table definition that the driver has to look up.
     pub(super) fn poll(&mut self) -> Option<Command> {
         self.questions.pop_front()
     }
@@ -187,28 +187,28 @@ impl Reader {
     pub(super) fn source_table(
         &mut self,
         table: TableName,
-        structure: Option<dm_ddl::table::Table>,
+        table_def: Option<dm_ddl::table::Table>,
         later: Vec<LaterStatement>,
     ) {
         if self.config.cascades {
             self.foreign_keys.look_ahead(&later);
         }
-        self.schemas.structures.answer(table, structure, &later);
+        self.schemas.table_defs.answer(table, table_def, &later);
     }
 
-    pub(super) fn target_table(&mut self, table: TableName, structure: Option<dm_ddl::table::Table>) {
-        self.schemas.catalog.answer(table, structure);
+    pub(super) fn target_table(&mut self, table: TableName, table_def: Option<dm_ddl::table::Table>) {
+        self.schemas.catalog.answer(table, table_def);
         self.sequencer.pending.wake();
     }
 
-    pub(super) fn sharing_told(&mut self, object: TargetObject, is_shared: bool) {
+    pub(super) fn sharing_reported(&mut self, object: TargetObject, is_shared: bool) {
         self.schemas.sharing.answer(object, is_shared);
     }
 
-    /// Maps the rows of postponed transactions whose target structures are known by now.
+    /// Maps the rows of postponed transactions whose target table definitions are known by now.
     ///
     /// # Errors
-    /// A row does not fit the target's new structure.
+    /// A row does not fit the target's new table definition.
     pub(super) fn complete_postponed(&mut self) -> Result<(), RunError> {
         let outcome = self.sequencer.complete_postponed(&self.config, &mut self.schemas);
         self.schemas.move_questions_to(&mut self.questions);
@@ -216,14 +216,14 @@ impl Reader {
     }
 
     /// These tables have returned to the main stream.
-    pub(super) fn take_back(&mut self, tables: Vec<StoredStructure>) {
-        self.away.take_back(&self.cursor, &mut self.schemas, tables);
+    pub(super) fn take_back(&mut self, tables: Vec<StoredTableDef>) {
+        self.detached.take_back(&self.cursor, &mut self.schemas, tables);
         self.sequencer.pending.wake();
     }
 
-    /// See [`AwayTables::own_structures`].
-    pub(super) fn own_structures(&mut self) -> Vec<StoredStructure> {
-        self.away.own_structures(&self.cursor, &mut self.schemas)
+    /// See [`DetachedTables::own_table_defs`].
+    pub(super) fn own_table_defs(&mut self) -> Vec<StoredTableDef> {
+        self.detached.own_table_defs(&self.cursor, &mut self.schemas)
     }
 
     pub(super) fn prepare_found(&mut self, commit: &UnknownCommit, found: PreparedTransactions) {
@@ -282,8 +282,8 @@ impl Reader {
 
     fn is_over(&self, blocked: &Blocked) -> bool {
         match blocked {
-            Blocked::SourceStructure(table) => !self.schemas.structures.is_asked(table),
-            Blocked::TargetStructure(table) => !self.schemas.catalog.is_asked(table),
+            Blocked::SourceTableDef(table) => !self.schemas.table_defs.is_asked(table),
+            Blocked::TargetTableDef(table) => !self.schemas.catalog.is_asked(table),
             Blocked::OtherSources(object) => !self.schemas.sharing.is_asked(object),
             Blocked::Ddl(table) => {
                 let is_changing = self.sequencer.pending.changes_any(&self.schemas.catalog.uses(table));
@@ -293,7 +293,7 @@ impl Reader {
             Blocked::Archived => self.xa.has_archived(),
             Blocked::Rollbacks => !self.sequencer.rollbacks.waits_for_rollbacks(&self.cursor),
             Blocked::Prepare => !self.xa.is_searching(),
-            Blocked::SchemaDdl(_) => self.away.has_main_passed_ddl(&self.cursor),
+            Blocked::SchemaDdl(_) => self.detached.has_main_passed_ddl(&self.cursor),
             Blocked::OtherStream | Blocked::Memory | Blocked::TooFarAhead | Blocked::Ending => true,
         }
     }
@@ -304,7 +304,7 @@ impl Reader {
             xa: &mut self.xa,
             table_maps: &mut self.table_maps,
             cursor: &mut self.cursor,
-            away: &mut self.away,
+            detached: &mut self.detached,
             schemas: &mut self.schemas,
             sequencer: &mut self.sequencer,
             overlap: &mut self.overlap,
@@ -318,7 +318,7 @@ impl Reader {
             table_maps: &mut self.table_maps,
             row_filters: &mut self.row_filters,
             cursor: &mut self.cursor,
-            away: &mut self.away,
+            detached: &mut self.detached,
             schemas: &mut self.schemas,
             foreign_keys: &mut self.foreign_keys,
             online_ddl: &mut self.online_ddl,
@@ -332,7 +332,7 @@ impl Reader {
         DdlPipeline {
             config: &self.config,
             cursor: &mut self.cursor,
-            away: &mut self.away,
+            detached: &mut self.detached,
             schemas: &mut self.schemas,
             foreign_keys: &mut self.foreign_keys,
             online_ddl: &mut self.online_ddl,

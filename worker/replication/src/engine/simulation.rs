@@ -24,7 +24,7 @@ use dm_fence::{Progress, SequenceNumber, StreamId, resume};
 use dm_model::{BinlogPosition, TableName, UnixMillis};
 use dm_row::sqlgen::Dml;
 use dm_rules::{CaseSensitivity, route};
-use dm_schema::{ObsoleteVersions, StoredStructure, history::LaterStatement};
+use dm_schema::{ObsoleteVersions, StoredTableDef, history::LaterStatement};
 use proptest::prelude::ProptestConfig;
 
 use self::{
@@ -36,7 +36,7 @@ use self::{
 };
 use super::{
     Command, Config, DdlOutcome, Engine, Input, LookAhead, Merges, Start,
-    testbed::{config, start, structure},
+    testbed::{config, start, table_def},
 };
 use crate::apply::batch::BatchId;
 
@@ -67,9 +67,9 @@ fn run(plan: &Plan, schedule: u64, broken: Option<Broken>) -> Result<(), String>
     })
 }
 
-/// What a transaction does to the stored structures.
-struct Structures {
-    stored: Vec<StoredStructure>,
+/// What a transaction does to the stored table definitions.
+struct TableDefs {
+    stored: Vec<StoredTableDef>,
     obsolete: Vec<ObsoleteVersions>,
 }
 
@@ -81,7 +81,7 @@ enum Todo {
         applier: u16,
         batch: BatchId,
         progress: Progress,
-        structures: Structures,
+        table_defs: TableDefs,
         statements: Vec<Dml>,
     },
     Ddl {
@@ -90,7 +90,7 @@ enum Todo {
         piece: u32,
         sql: Option<String>,
         done: Progress,
-        structures: Structures,
+        table_defs: TableDefs,
     },
     Source(TableName, BinlogPosition),
     Target(TableName),
@@ -139,7 +139,7 @@ impl<'a> World<'a> {
         let mut source_now = Tracker::new(true);
         for (source, added) in plan.tables.iter().zip(&history.added) {
             let name = &source.name.table;
-            source_now.put(source.name.clone(), structure(&source.table.create(name, usize::MAX)));
+            source_now.put(source.name.clone(), table_def(&source.table.create(name, usize::MAX)));
             for column in added {
                 apply_ddl(&mut source_now, &format!("ALTER TABLE s.{name} ADD COLUMN {column} INT"));
             }
@@ -195,13 +195,13 @@ impl<'a> World<'a> {
             resume.committed_above = dm_fence::CommittedAbove::new();
             self.target.forget_committed_above();
         }
-        let structures = self.target.structures.clone();
+        let table_defs = self.target.table_defs.clone();
         let mut engine = Engine::new(
             config,
             Start {
                 resume,
                 rows,
-                structures,
+                table_defs,
                 copied: held,
                 children: Vec::new(),
                 role: super::StreamRole::default(),
@@ -314,7 +314,7 @@ impl<'a> World<'a> {
     fn execute(&mut self, work: &Todo) -> Result<Input, String> {
         Ok(match work {
             Todo::Open(applier) => Input::ApplierOpened { applier: *applier },
-            Todo::Run { applier, batch, progress, structures, statements } => {
+            Todo::Run { applier, batch, progress, table_defs, statements } => {
                 if self.is(Broken::TransactionsInHalves) && statements.len() > 1 {
                     let (first, second) = statements.split_at(statements.len() / 2);
                     self.target.write(first)?;
@@ -323,35 +323,35 @@ impl<'a> World<'a> {
                 } else {
                     self.target.write(statements)?;
                 }
-                self.target.commit(&self.config, *applier, progress, structures)?;
+                self.target.commit(&self.config, *applier, progress, table_defs)?;
                 self.target.check(&self.history)?;
                 Input::Ack { applier: *applier, batch: *batch }
             }
-            Todo::Ddl { applier, transaction, piece, sql, done, structures } => {
+            Todo::Ddl { applier, transaction, piece, sql, done, table_defs } => {
                 if self.is(Broken::DdlDoneFirst) {
-                    self.target.commit(&self.config, *applier, done, structures)?;
+                    self.target.commit(&self.config, *applier, done, table_defs)?;
                     self.target.check(&self.history)?;
                 }
                 if let Some(sql) = sql {
                     self.target.execute_ddl(*transaction, *piece, sql, &self.history)?;
                 }
                 if !self.is(Broken::DdlDoneFirst) {
-                    self.target.commit(&self.config, *applier, done, structures)?;
+                    self.target.commit(&self.config, *applier, done, table_defs)?;
                 }
                 self.target.check(&self.history)?;
                 Input::DdlDone { transaction: *transaction, piece: *piece, outcome: DdlOutcome::Committed }
             }
             Todo::Source(table, from) => Input::SourceTable {
                 table: table.clone(),
-                structure: self.source_now.table(table).cloned(),
+                table_def: self.source_now.table(table).cloned(),
                 later: self.look_ahead(from),
             },
             Todo::Rollbacks(start, server_uuid) => {
                 Input::Rollbacks { start: start.clone(), server_uuid: server_uuid.clone(), found: Vec::new() }
             }
             Todo::Target(table) => {
-                let structure: Option<Table> = self.target.tracker.table(table).cloned();
-                Input::TargetTable { table: table.clone(), structure }
+                let table_def: Option<Table> = self.target.tracker.table(table).cloned();
+                Input::TargetTable { table: table.clone(), table_def }
             }
         })
     }
@@ -398,12 +398,12 @@ fn note(command: Command) -> Option<Todo> {
         Command::OpenApplier { applier } => Todo::Open(applier),
         Command::Run { applier, batch } => {
             let statements = batch.statements();
-            let structures = Structures { stored: batch.structures, obsolete: Vec::new() };
-            Todo::Run { applier, batch: batch.id, progress: batch.progress, structures, statements }
+            let table_defs = TableDefs { stored: batch.table_defs, obsolete: Vec::new() };
+            Todo::Run { applier, batch: batch.id, progress: batch.progress, table_defs, statements }
         }
-        Command::IdleProgress { applier, batch, progress, structures, obsolete } => {
-            let structures = Structures { stored: structures, obsolete };
-            Todo::Run { applier, batch, progress, structures, statements: Vec::new() }
+        Command::IdleProgress { applier, batch, progress, table_defs, obsolete } => {
+            let table_defs = TableDefs { stored: table_defs, obsolete };
+            Todo::Run { applier, batch, progress, table_defs, statements: Vec::new() }
         }
         Command::Ddl(ddl) => Todo::Ddl {
             applier: ddl.applier,
@@ -411,7 +411,7 @@ fn note(command: Command) -> Option<Todo> {
             piece: ddl.piece,
             sql: Some(ddl.sql),
             done: ddl.done,
-            structures: Structures { stored: ddl.structures, obsolete: ddl.obsolete },
+            table_defs: TableDefs { stored: ddl.table_defs, obsolete: ddl.obsolete },
         },
         Command::SkipDdl(ddl) => Todo::Ddl {
             applier: ddl.applier,
@@ -419,7 +419,7 @@ fn note(command: Command) -> Option<Todo> {
             piece: ddl.piece,
             sql: None,
             done: ddl.done,
-            structures: Structures { stored: ddl.structures, obsolete: ddl.obsolete },
+            table_defs: TableDefs { stored: ddl.table_defs, obsolete: ddl.obsolete },
         },
         Command::ReadSource { table, from, .. } => Todo::Source(table, from.position),
         Command::ReadTarget { table } => Todo::Target(table),

@@ -5,14 +5,14 @@
 //! | Type | Subject |
 //! |---|---|
 //! | [`Cursor`] | the binlog position and the sequence number of the current event |
-//! | [`Schemas`] | routes, and the table structures of source and target |
-//! | [`AwayTables`] | which tables this stream applies |
+//! | [`Schemas`] | routes, and the table definitions of source and target |
+//! | [`DetachedTables`] | which tables this stream applies |
 //! | [`PendingWork`] | uncommitted DDLs, and the transactions that wait for them |
 //! | [`ForeignKeys`] | the source's foreign keys and their cascades |
 //! | [`Sequencer`] | transaction boundaries, and the queue to the committer |
 
-mod away;
 mod cursor;
+mod detached;
 mod foreign_keys;
 mod parents;
 mod pending;
@@ -22,8 +22,8 @@ mod schemas;
 mod sequencer;
 
 pub(super) use self::{
-    away::AwayTables,
     cursor::Cursor,
+    detached::DetachedTables,
     foreign_keys::{ForeignKeyResolver, ForeignKeys},
     pending::PendingWork,
     schemas::Schemas,

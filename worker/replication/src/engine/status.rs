@@ -36,9 +36,10 @@ pub struct Status {
 impl Status {
     pub const MAX_PREPARED: usize = 20;
 
-    /// Whether everything before this place is committed.
-    pub fn has_passed(&self, place: &Location) -> bool {
-        self.reached.location.has_reached(place) || (self.n_transactions_in_flight == 0 && self.read.has_reached(place))
+    /// Whether everything before this position is committed.
+    pub fn has_passed(&self, position: &Location) -> bool {
+        self.reached.location.has_reached(position)
+            || (self.n_transactions_in_flight == 0 && self.read.has_reached(position))
     }
 }
 
@@ -118,7 +119,7 @@ impl Engine {
             n_appliers_open: appliers.n_open(),
             n_appliers_busy: appliers.n_busy(),
             safe_mode: self.reader.sequencer.is_in_safe_mode(),
-            has_foreign_keys: self.reader.away.has_foreign_keys(),
+            has_foreign_keys: self.reader.detached.has_foreign_keys(),
             prepared: self
                 .reader
                 .sequencer
@@ -150,11 +151,11 @@ pub struct Lag {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Blocked {
     /// The answer to `ReadSource`.
-    SourceStructure(TableName),
+    SourceTableDef(TableName),
     /// The answer to `ReadConsequences` about this table, view or routine.
     Consequences(TableName),
     /// The answer to `ReadTarget`.
-    TargetStructure(TableName),
+    TargetTableDef(TableName),
     /// The answer to `ReadSharing`.
     OtherSources(TargetObject),
     /// A DDL in flight changes the target table of the next row event.

@@ -1,7 +1,7 @@
 //! What the coordinator of a subtask's streams needs to know of an engine, to move tables between engines.
 
 use dm_fence::{CommittedAbove, ReadPoint, SequenceNumber, StreamId};
-use dm_schema::StoredStructure;
+use dm_schema::StoredTableDef;
 
 use super::{Blocked, Ending, Engine, LongDdl};
 use crate::apply::batch::Metadata;
@@ -13,7 +13,7 @@ pub struct ReaderPause {
     /// What earlier runs have committed above their watermark. Some of it may be after `point`.
     pub resumed: CommittedAbove,
     /// The tables of a catch-up stream, as of `point`.
-    pub structures: Vec<StoredStructure>,
+    pub table_defs: Vec<StoredTableDef>,
     /// Its next statement is a DDL that needs a newer [`Input::MainWatermark`](super::Input::MainWatermark).
     pub waits_for_main: bool,
 }
@@ -30,11 +30,11 @@ impl Engine {
         let waits_for_main = matches!(self.reader.blocked_on(), Some(Blocked::SchemaDdl(_)));
         let is_held = (self.is_at_limit() || waits_for_main)
             && self.ending == Ending::Running
-            && (self.reader.away.stream() == StreamId::MAIN || self.committer.n_transactions() == 0);
+            && (self.reader.detached.stream() == StreamId::MAIN || self.committer.n_transactions() == 0);
         is_held.then(|| ReaderPause {
             point: self.reader.cursor.read_point(),
             resumed: self.reader.cursor.numbering.committed().committed_above,
-            structures: self.reader.own_structures(),
+            table_defs: self.reader.own_table_defs(),
             waits_for_main,
         })
     }
@@ -47,13 +47,13 @@ impl Engine {
     /// What was committed since the last call.
     pub fn take_committed(&mut self) -> Metadata {
         let committed = self.committer.take_committed();
-        committed.suspended.iter().for_each(|row| self.reader.away.saved(&row.table));
+        committed.suspended.iter().for_each(|row| self.reader.detached.saved(&row.table));
         committed
     }
 
     pub(super) fn is_at_limit(&self) -> bool {
         self.limit.is_some_and(|limit| {
-            self.last_read() >= limit || self.reader.away.has_reached_snapshot(&self.reader.cursor)
+            self.last_read() >= limit || self.reader.detached.has_reached_snapshot(&self.reader.cursor)
         }) && self.reader.cursor.is_between_transactions()
     }
 }

@@ -22,7 +22,7 @@ use super::{
 
 pub(super) const FILE: &str = "mysql-bin.000001";
 
-/// One event with its place.
+/// One event with its position.
 #[derive(Debug, Clone)]
 pub(super) struct Logged {
     pub(super) start: u64,
@@ -310,7 +310,7 @@ fn raw(seconds: u32, event_type: EventType, body: &[u8], log_pos: u32, flags: u1
     raw
 }
 
-pub(crate) fn structure(create: &str) -> Table {
+pub(crate) fn table_def(create: &str) -> Table {
     parse_create(create, SqlMode::default()).unwrap().2
 }
 
@@ -371,7 +371,7 @@ pub(super) fn start(shape: Shape, config: &Config) -> Start {
             src_ts: None,
         },
         rows: Vec::new(),
-        structures: Vec::new(),
+        table_defs: Vec::new(),
         copied: Copied::default(),
         children: Vec::new(),
         prepared: Vec::new(),

@@ -14,7 +14,7 @@ use expect_test::{Expect, expect};
 
 use super::{
     Blocked, Command, Config, DdlOutcome, Engine, Input, Merges, RunError, Start,
-    testbed::{Binlog, Shape, config, copied, start, structure},
+    testbed::{Binlog, Shape, config, copied, start, table_def},
 };
 use crate::source::{
     binlog_operator::{BinlogAction, Operator},
@@ -39,7 +39,7 @@ struct Script {
     log: String,
     /// The statements of all batches.
     sql: Vec<String>,
-    structure: Option<Table>,
+    table_def: Option<Table>,
     /// Answers to DDLs are kept here instead of given at once.
     held: Option<Vec<Input>>,
     /// Whether other sources have tables of all names that are asked for.
@@ -58,7 +58,7 @@ impl Script {
             now: UnixMillis(0),
             log: String::new(),
             sql: Vec::new(),
-            structure: Some(structure(create)),
+            table_def: Some(table_def(create)),
             held: None,
             others_have_all: false,
             rollbacks: Vec::new(),
@@ -106,9 +106,9 @@ impl Script {
                 Input::DdlDone { transaction: ddl.transaction, piece: ddl.piece, outcome: DdlOutcome::Committed }
             }
             Command::ReadSource { table, .. } => {
-                Input::SourceTable { table, structure: self.structure.clone(), later: Vec::new() }
+                Input::SourceTable { table, table_def: self.table_def.clone(), later: Vec::new() }
             }
-            Command::ReadTarget { table } => Input::TargetTable { table, structure: self.structure.clone() },
+            Command::ReadTarget { table } => Input::TargetTable { table, table_def: self.table_def.clone() },
             Command::ReadArchived { number, .. } => Input::Archived { number, events: None },
             Command::FindPrepare(commit) => xa::search(&self.engine, &self.files, commit),
             Command::ReadSharing { object } => Input::Sharing { object, is_shared: self.others_have_all },
@@ -141,17 +141,17 @@ impl Script {
                     changes.join(", ")
                 )
             }
-            Command::IdleProgress { applier, progress, structures, .. } => format!(
-                "applier {applier} idle low_watermark {} at {}, {} structures",
+            Command::IdleProgress { applier, progress, table_defs, .. } => format!(
+                "applier {applier} idle low_watermark {} at {}, {} definitions",
                 progress.low_watermark,
                 progress.low_watermark_location.position.offset,
-                structures.len()
+                table_defs.len()
             ),
             Command::Ddl(ddl) => {
                 let transactions: Vec<String> = ddl.done.transactions.iter().map(ToString::to_string).collect();
-                let changed: Vec<String> = ddl.structures.iter().map(|entry| entry.table.to_string()).collect();
+                let changed: Vec<String> = ddl.table_defs.iter().map(|entry| entry.table.to_string()).collect();
                 format!(
-                    "applier {} ddl {}.{} `{}` done [{}] structures [{}]",
+                    "applier {} ddl {}.{} `{}` done [{}] definitions [{}]",
                     ddl.applier,
                     ddl.transaction,
                     ddl.piece,
@@ -222,11 +222,11 @@ fn a_transaction_becomes_a_transaction_and_the_end_is_written_down() {
         expect![[r#"
         open applier 0
         report 0
-        applier 0 idle low_watermark 0 at 4, 0 structures
+        applier 0 idle low_watermark 0 at 4, 0 definitions
         read target `s`.`t`
         read source `s`.`t`
         applier 0 run transactions 1 above 0 at 4: +["1", "10"], +["2", "NULL"], ["1"]>["1", "11"]
-        applier 0 idle low_watermark 2 at 267, 0 structures
+        applier 0 idle low_watermark 2 at 267, 0 definitions
         report 2
         drained
     "#]],
@@ -276,12 +276,12 @@ fn a_statement_that_changes_rows_stops_after_what_came_before() {
         expect![[r#"
         open applier 0
         report 0
-        applier 0 idle low_watermark 0 at 4, 0 structures
+        applier 0 idle low_watermark 0 at 4, 0 definitions
         read target `s`.`t`
         read source `s`.`t`
         applier 0 run transactions 1 above 0 at 4: +["1", "NULL"]
-        applier 0 idle low_watermark 1 at 143, 0 structures
-        stop [code=36014:class=sync-unit:scope=upstream:level=high], Message: startLocation: [position: (mysql-bin.000001, 182), gtid-set: ], endLocation: [position: (mysql-bin.000001, 234), gtid-set: ], origin SQL: [UPDATE t SET v = ?]: only binlog_format = ROW can be replicated: this statement is in the binlog as text, and it changes `s`.`t`, Workaround: set `binlog_format` = ROW in the source, for every session, and copy the rows this statement changed, then go on after it with `binlog skip`. If only a tool uses the table, leave it out in `block-allow-list`
+        applier 0 idle low_watermark 1 at 143, 0 definitions
+        stop [code=36014:class=sync-unit:scope=upstream:level=high], Message: startLocation: [position: (mysql-bin.000001, 182), gtid-set: ], endLocation: [position: (mysql-bin.000001, 234), gtid-set: ], origin SQL: [UPDATE t SET v = ?]: only binlog_format = ROW can be replicated: this statement is in the binlog as text, and it changes `s`.`t`, Workaround: set `binlog_format` = ROW in the source, for every session, and copy the rows this statement changed, then continue after it with `binlog skip`. If only a tool uses the table, leave it out in `block-allow-list`
     "#]],
     );
 }
@@ -301,12 +301,12 @@ fn a_huge_transaction_is_cut_into_slices_and_low_waits_for_its_end() {
         expect![[r#"
         open applier 0
         report 0
-        applier 0 idle low_watermark 0 at 4, 0 structures
+        applier 0 idle low_watermark 0 at 4, 0 definitions
         read target `s`.`t`
         read source `s`.`t`
         applier 0 run transactions 1 2 above 0 at 4: +["1", "NULL"], +["2", "NULL"], +["3", "NULL"], +["4", "NULL"]
         applier 0 run transactions 3 above 0 at 4: +["5", "NULL"]
-        applier 0 idle low_watermark 3 at 163, 0 structures
+        applier 0 idle low_watermark 3 at 163, 0 definitions
         report 3
         drained
     "#]],
@@ -314,7 +314,7 @@ fn a_huge_transaction_is_cut_into_slices_and_low_waits_for_its_end() {
 }
 
 #[test]
-fn rows_that_fit_no_structure_stop_with_36027() {
+fn rows_that_fit_no_definition_stop_with_36027() {
     let mut binlog = Binlog::new(Shape::MariaDb);
     binlog.begin();
     binlog.table_map(1, &t(), 3);
@@ -326,10 +326,10 @@ fn rows_that_fit_no_structure_stop_with_36027() {
         expect![[r#"
             open applier 0
             report 0
-            applier 0 idle low_watermark 0 at 4, 0 structures
+            applier 0 idle low_watermark 0 at 4, 0 definitions
             read target `s`.`t`
             read source `s`.`t`
-            stop [code=36027:class=sync-unit:scope=internal:level=high], Message: startLocation: [position: (mysql-bin.000001, 81), gtid-set: ], endLocation: [position: (mysql-bin.000001, 117), gtid-set: 0-1-1]: no known structure of `s`.`t` fits its rows: 2 columns, 3 in the binlog, Workaround: make the target table fit the rows as of this location and resume, or filter the table, or copy it again (`start-task --remove-meta`); `binlog-schema update` sets the structure of these rows
+            stop [code=36027:class=sync-unit:scope=internal:level=high], Message: startLocation: [position: (mysql-bin.000001, 81), gtid-set: ], endLocation: [position: (mysql-bin.000001, 117), gtid-set: 0-1-1]: no known definition of `s`.`t` fits its rows: 2 columns, 3 in the binlog, Workaround: make the target table fit the rows as of this location and resume, or filter the table, or copy it again (`start-task --remove-meta`); `binlog-schema update` sets the definition of these rows
         "#]],
     );
 }
@@ -345,7 +345,7 @@ fn an_unknown_event_stops_the_run() {
         expect![[r#"
         open applier 0
         report 0
-        applier 0 idle low_watermark 0 at 4, 0 structures
+        applier 0 idle low_watermark 0 at 4, 0 definitions
         stop [code=60024:class=sync-unit:scope=upstream:level=high], Message: startLocation: [position: (mysql-bin.000001, 42), gtid-set: ], endLocation: [position: (mysql-bin.000001, 64), gtid-set: ]: event type 99 inside a transaction is not known, Workaround: the source writes something this version does not know: nothing is skipped on a guess
     "#]],
     );
@@ -369,7 +369,7 @@ fn a_filtered_stream_is_written_down_every_few_seconds() {
     script.now.0 += 5_000;
     script.input(Input::Tick).unwrap();
     expect![[r#"
-        applier 0 idle low_watermark 3 at 262, 0 structures
+        applier 0 idle low_watermark 3 at 262, 0 definitions
         report 3
     "#]]
     .assert_eq(&script.log);
@@ -437,12 +437,12 @@ fn events_inside_a_payload_are_events_like_others() {
         expect![[r#"
         open applier 0
         report 0
-        applier 0 idle low_watermark 0 at 4, 0 structures
+        applier 0 idle low_watermark 0 at 4, 0 definitions
         read target `s`.`t`
         read source `s`.`t`
         applier 0 run transactions 1 above 0 at 4: +["1", "NULL"]
         applier 0 run transactions 2 above 1 at 217: +["2", "NULL"]
-        applier 0 idle low_watermark 2 at 400, 0 structures
+        applier 0 idle low_watermark 2 at 400, 0 definitions
         report 2
         drained
     "#]],
@@ -462,8 +462,8 @@ fn statements_on_tables_that_are_not_replicated_are_passed() {
         expect![[r#"
         open applier 0
         report 0
-        applier 0 idle low_watermark 0 at 4, 0 structures
-        applier 0 idle low_watermark 2 at 331, 0 structures
+        applier 0 idle low_watermark 0 at 4, 0 definitions
+        applier 0 idle low_watermark 2 at 331, 0 definitions
         report 2
         drained
     "#]],
@@ -484,11 +484,11 @@ fn rows_the_snapshot_holds_are_not_applied_again() {
     expect![[r#"
         open applier 0
         report 0
-        applier 0 idle low_watermark 0 at 4, 0 structures
+        applier 0 idle low_watermark 0 at 4, 0 definitions
         read target `s`.`t`
         read source `s`.`t`
         applier 0 run transactions 2 above 1 at 143: +["2", "NULL"]
-        applier 0 idle low_watermark 2 at 282, 0 structures
+        applier 0 idle low_watermark 2 at 282, 0 definitions
         report 2
         drained
     "#]]
@@ -499,7 +499,7 @@ fn rows_the_snapshot_holds_are_not_applied_again() {
 /// transactions.
 #[test]
 fn what_the_copy_holds_is_told_by_gtid_on_another_server() {
-    for (place_of_copy, shape) in
+    for (position_of_copy, shape) in
         [(4, Shape::MariaDb), (1 << 40, Shape::MariaDb), (4, Shape::MySqlGtid), (1 << 40, Shape::MySqlGtid)]
     {
         let mut binlog = Binlog::new(shape);
@@ -507,7 +507,7 @@ fn what_the_copy_holds_is_told_by_gtid_on_another_server() {
         let config = config(shape);
         let mut start = start(shape, &config);
         let second_end = binlog.events.iter().map(|event| event.start).nth(binlog.events.len() / 2).unwrap();
-        let position = dm_model::BinlogPosition::new("old-bin.000007", place_of_copy);
+        let position = dm_model::BinlogPosition::new("old-bin.000007", position_of_copy);
         let location = dm_model::Location::new(position, binlog.gtids(second_end));
         start.resume.source_uuid = "old".to_owned();
         start.copied.timeline = Timeline::new([SnapshotPosition { server: "old".to_owned(), location }]).unwrap();
@@ -589,7 +589,7 @@ fn the_stream_is_held_back_by_bytes_in_flight() {
     let mut script = Script::new(config.clone(), start(Shape::MariaDb, &config), CREATE);
     let location = script.engine.stream_location().clone();
     script.input(Input::StreamStarted { location: location.clone(), server_uuid: "u".into() }).unwrap();
-    script.engine.handle(UnixMillis(1), Input::TargetTable { table: t(), structure: None }).unwrap();
+    script.engine.handle(UnixMillis(1), Input::TargetTable { table: t(), table_def: None }).unwrap();
     let mut n_read = 0;
     for raw in binlog.stream(&location.position) {
         if !script.engine.wants_events() {

@@ -17,7 +17,7 @@ pub struct Operator {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BinlogAction {
-    /// Execute nothing; the event still changes the source's structures.
+    /// Execute nothing; the event still changes the source's table definitions.
     Skip,
     /// Execute these statements instead of the event.
     Replace(Vec<String>),

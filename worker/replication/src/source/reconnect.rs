@@ -1,4 +1,4 @@
-//! When the stream of the source's log is opened again after it broke, and when that is given up.
+//! When the stream of the source's binlog is opened again after it broke, and when that is given up.
 //!
 //! Then the run ends with the error, and the subtask is tried again later or waits for an operator. Events alone do not count as
 //! progress, because each new stream begins with some: the position in the log has to advance.
@@ -27,7 +27,7 @@ pub enum ReconnectStep {
 #[derive(Debug)]
 pub struct Reconnects {
     pauses: Pauses,
-    /// How often in a row streams broke at one place.
+    /// How often in a row streams broke at one position.
     n_broken: u32,
     broken_at: Location,
     opened_ms: u64,
@@ -43,7 +43,7 @@ impl Default for Reconnects {
 impl Reconnects {
     const MAX_BROKEN: u32 = 20;
     const MAX_BROKEN_BY_CONTENTS: u32 = 4;
-    /// A stream that lived for longer was not broken by what is at its place.
+    /// A stream that lived for longer was not broken by what is at its position.
     const STEADY_MS: u64 = 60_000;
 
     /// A stream is opened.

@@ -1,8 +1,9 @@
 //! XA transactions that are prepared, and neither committed nor rolled back yet.
 //!
 //! PREPARE stores a transaction's events in the target, in the commit that counts it as done: the source's binlog may be purged then,
-//! and any worker can go on. COMMIT executes the events at its own place in the log and deletes them; ROLLBACK deletes them. Between
-//! PREPARE and the decision the source holds the locks of the rows and of the tables' structures, so nothing in between depends on them.
+//! and any worker can go on. COMMIT executes the events at its own position in the log and deletes them; ROLLBACK
+//! deletes them. Between PREPARE and the decision the source holds the locks of the rows and of the tables'
+//! definitions, so nothing in between depends on them.
 
 use std::{
     collections::BTreeMap,
@@ -95,7 +96,7 @@ impl StoredEvents {
     }
 }
 
-/// The events of a committed transaction, kept for tables that are away. Their stream may begin after the PREPARE.
+/// The events of a committed transaction, kept for tables that are detached. Their stream may begin after the PREPARE.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ArchivedEvents {
     /// Of the COMMIT.

@@ -27,12 +27,13 @@ struct Suspension {
 }
 
 impl EmptyTarget {
-    /// `away`: the rows of all sources of the task.
-    pub fn new(away: &[(String, TableStream)], last_batches: BTreeMap<String, u64>) -> Self {
+    /// `detached`: the rows of all sources of the task.
+    pub fn new(detached: &[(String, TableStream)], last_batches: BTreeMap<String, u64>) -> Self {
         let writes = |row: &TableStream| {
             row.stream().is_some() || (row.reason.rows == TargetRows::Partial && !row.reason.is_paused)
         };
-        let suspended = away.iter().filter(|(_, row)| !writes(row)).map(|(source, row)| Suspension::of(source, row));
+        let suspended =
+            detached.iter().filter(|(_, row)| !writes(row)).map(|(source, row)| Suspension::of(source, row));
         Self { suspended: suspended.collect(), last_batches }
     }
 

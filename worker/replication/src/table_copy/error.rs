@@ -1,4 +1,4 @@
-//! Why the copy of a table has ended. It concerns only that table and its family.
+//! Why the copy of a table has ended. It concerns only that table and its foreign-key group.
 
 use dm_model::{
     TableName,
@@ -7,17 +7,17 @@ use dm_model::{
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    #[error("nothing tells which rows of {target} belong to {table}: {why}")]
+    #[error("cannot determine which rows of {target} belong to {table}: {why}")]
     RowsUnknown { table: TableName, target: TableName, why: String },
     #[error("{table} was added to the task, but its target {target} has rows already")]
     NotEmpty { table: TableName, target: TableName },
     #[error("the target does not take the rows of {table}: {why}")]
     Rows { table: TableName, why: String, retry: Retry },
-    #[error("{target} cannot be given the structure of {table}: {why}")]
-    Structure { table: TableName, target: TableName, why: String },
+    #[error("{target} cannot be given the definition of {table}: {why}")]
+    TableDef { table: TableName, target: TableName, why: String },
     #[error(
         "{table} has got a new AUTO_INCREMENT column, and its rows may have other numbers in the target than in the source. \
-         The task cannot put that right by itself: {why}"
+         The task cannot repair that automatically: {why}"
     )]
     NoRepair { table: TableName, why: String },
     #[error("{0}")]
@@ -39,7 +39,7 @@ impl Coded for Error {
             ),
             Self::NotEmpty { .. } => (60711, "`table copy` deletes these rows and copies the table."),
             Self::Rows { .. } => (Self::ROWS, "Remove the cause, then run `table copy` again."),
-            Self::Structure { .. } => {
+            Self::TableDef { .. } => {
                 (60713, "Change the target table by hand, or drop it. Then run `table copy` again.")
             }
             Self::NotNow(_) => (60714, "The copy begins again by itself."),
@@ -56,7 +56,7 @@ impl Coded for Error {
 impl From<Error> for Report {
     fn from(error: Error) -> Self {
         let retry = match &error {
-            Error::RowsUnknown { .. } | Error::NotEmpty { .. } | Error::Structure { .. } | Error::NoRepair { .. } => {
+            Error::RowsUnknown { .. } | Error::NotEmpty { .. } | Error::TableDef { .. } | Error::NoRepair { .. } => {
                 Retry::Never
             }
             Error::Rows { retry, .. } => *retry,

@@ -8,7 +8,7 @@ use dm_model::TableName;
 use super::DueTable;
 use crate::{config::Config, tables::catalog::is_replicated};
 
-/// Two structures of a source table, both in the target's terms.
+/// Two definitions of a source table, both in the target's terms.
 #[derive(Debug)]
 pub struct Fit {
     pub(super) before: Table,
@@ -22,7 +22,7 @@ impl Fit {
             Ok(_) | Err(_) => table,
         };
         let translate = |source: &Table| {
-            let mut table = config.translator.structure(source).unwrap_or_else(|| source.clone());
+            let mut table = config.translator.table_def(source).unwrap_or_else(|| source.clone());
             table.columns.retain(|column| source.column(&column.name).is_none_or(|(_, it)| !it.left_out));
             for key in &mut table.foreign_keys {
                 key.set_parent(&due.target.table, &route(key.parent(&due.row.table)));
@@ -48,7 +48,7 @@ impl Fit {
         });
         kept.foreign_keys.retain(|it| !has_key(before, it) || has_key(now, it));
 
-        let (mut wanted, mut place) = (kept.clone(), 0);
+        let (mut wanted, mut position) = (kept.clone(), 0);
         for at in 0..now.columns.len() {
             let column = written_out(now, at);
             let alone = |column: Column| Table { columns: vec![column], ..Table::default() };
@@ -58,9 +58,9 @@ impl Fit {
             match found {
                 Some(at) if is_changed => wanted.columns[at] = column,
                 Some(_) => {}
-                None => wanted.columns.insert(place, column),
+                None => wanted.columns.insert(position, column),
             }
-            place = found.unwrap_or(place) + 1;
+            position = found.unwrap_or(position) + 1;
         }
         wanted.indexes.extend(
             now.indexes.iter().filter(|it| !is_same_index(it, before) && kept.index(&it.name).is_none()).cloned(),
@@ -88,7 +88,7 @@ impl Fit {
         Some(if now.is_empty() { "REMOVE PARTITIONING".to_owned() } else { now })
     }
 
-    /// Whether the target's columns and indexes are only those of the source. Then it may be created anew.
+    /// Whether the target's columns and indexes are only those of the source. Then it may be created again.
     pub fn is_plain(&self, there: &Table) -> bool {
         is_same(&self.before, there)
     }

@@ -25,7 +25,7 @@ pub fn give_up_binlog(row: &mut TableStream, state: TableState) {
     };
 }
 
-/// Without the structure `before` the piece, every column may belong to a key.
+/// Without the table definition `before` the piece, every column may belong to a key.
 pub(crate) fn are_kept_by(piece: &Piece, before: Option<&Table>) -> bool {
     let becomes = |name: &str, new: Option<&Column>| {
         before.is_some_and(|before| {

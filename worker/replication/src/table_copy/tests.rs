@@ -44,9 +44,9 @@ fn an_empty_target_says_nothing_about_a_shard_that_has_written_since() {
         let point = ReadPoint { number: SequenceNumber(number), ..ReadPoint::default() };
         TableStream::new(TableName::new("s", "t"), TableProgress::at(point), state, UnixMillis(since))
     };
-    let away =
+    let detached =
         [("a".to_owned(), row(5, TableState::Ready, 1)), ("b".to_owned(), row(5, TableState::Applied(StreamId(1)), 1))];
-    let empty = EmptyTarget::new(&away, [].into());
+    let empty = EmptyTarget::new(&detached, [].into());
     let covers = |(source, number, since)| empty.covers(source, &row(number, TableState::Ready, since));
     assert_eq!([("a", 5, 1), ("a", 6, 1), ("a", 5, 2), ("b", 5, 1)].map(covers), [true, false, false, false]);
 }

@@ -1,4 +1,4 @@
-//! Source tables and their targets: routes, target structures, compiled mappings, and the resources that transactions
+//! Source tables and their targets: routes, target definitions, compiled mappings, and the resources that transactions
 //! share.
 //!
 //! Everything is computed once per table and kept until a DDL changes it. If something is missing, the caller is told
@@ -42,7 +42,7 @@ pub struct Routed {
     pub uses: [Resource; 2],
 }
 
-/// The state of a target table's structure.
+/// The state of a target table's definition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TargetKnowledge {
     Known(Option<Arc<Table>>),
@@ -56,18 +56,18 @@ pub struct Catalog {
     needs_only_keys: bool,
     routes: BTreeMap<TableName, Route>,
     targets: BTreeMap<TableName, Option<Arc<Table>>>,
-    /// Each table whose structure is requested, with the tables that DDLs have changed since then.
+    /// Each table whose definition is requested, with the tables that DDLs have changed since then.
     asked: BTreeMap<TableName, BTreeSet<TableName>>,
     mappings: BTreeMap<TableName, Compiled>,
-    /// Structures of source tables whose rows are postponed, until they change.
-    structures: BTreeMap<TableName, (Arc<Table>, Arc<dm_binlog::MappedTable>)>,
+    /// Definitions of source tables whose rows are postponed, until they change.
+    table_defs: BTreeMap<TableName, (Arc<Table>, Arc<dm_binlog::MappedTable>)>,
     /// Targets that the shard-DDL lock knows as merged.
     merged: BTreeSet<TableName>,
     resources: BTreeMap<(String, Option<String>), Resource>,
     ddl_resources: BTreeMap<DdlSubject, Resource>,
 }
 
-/// A mapping with the table map for which its structure was checked.
+/// A mapping with the table map for which its definition was checked.
 #[derive(Debug, Clone)]
 pub struct Compiled {
     pub mapping: Arc<Mapping>,
@@ -130,8 +130,8 @@ impl Catalog {
     }
 
     pub fn target(&self, table: &TableName) -> TargetKnowledge {
-        if let Some(structure) = self.targets.get(table) {
-            TargetKnowledge::Known(structure.clone())
+        if let Some(table_def) = self.targets.get(table) {
+            TargetKnowledge::Known(table_def.clone())
         } else if self.is_asked(table) {
             TargetKnowledge::Asked
         } else {
@@ -144,27 +144,27 @@ impl Catalog {
         self.asked.contains_key(table)
     }
 
-    /// Notes that the structure is requested from the target. False when it already was.
+    /// Notes that the table definition is requested from the target. False when it already was.
     pub fn ask(&mut self, table: &TableName) -> bool {
         !self.is_asked(table) && self.asked.insert(table.clone(), BTreeSet::new()).is_none()
     }
 
     /// The target's answer. Ignored when nothing was requested, or when a DDL has changed the table or a parent of it
     /// in the meantime.
-    pub fn answer(&mut self, table: TableName, structure: Option<Table>) {
+    pub fn answer(&mut self, table: TableName, table_def: Option<Table>) {
         let Some(changed) = self.asked.remove(&table) else { return };
         let is_old =
-            |other: &TableName| *other == table || structure.as_ref().is_some_and(|it| refers_to(&table, it, other));
+            |other: &TableName| *other == table || table_def.as_ref().is_some_and(|it| refers_to(&table, it, other));
         if !changed.iter().any(is_old) {
-            self.targets.insert(table, structure.map(Arc::new));
+            self.targets.insert(table, table_def.map(Arc::new));
         }
     }
 
-    /// A DDL changed the target table: its structure has to be read again before its next row.
+    /// A DDL changed the target table: its definition has to be read again before its next row.
     pub fn target_changed(&mut self, table: &TableName) {
         self.targets.remove(table);
         // The foreign keys of its children follow its new names.
-        self.targets.retain(|child, structure| !structure.as_ref().is_some_and(|it| refers_to(child, it, table)));
+        self.targets.retain(|child, table_def| !table_def.as_ref().is_some_and(|it| refers_to(child, it, table)));
         for changed in self.asked.values_mut() {
             changed.insert(table.clone());
         }
@@ -180,10 +180,10 @@ impl Catalog {
         self.mappings.retain(|_, compiled| compiled.mapping.target().schema != schema);
     }
 
-    /// The source table has another structure from here on.
+    /// The source table has another definition from here on.
     pub(crate) fn source_changed(&mut self, table: &TableName) {
         self.mappings.remove(table);
-        self.structures.remove(table);
+        self.table_defs.remove(table);
     }
 
     /// There is no such source table any more: it shares no target.
@@ -208,19 +208,19 @@ impl Catalog {
         self.replicated().filter(move |routed| routed.target == *target)
     }
 
-    /// The structure that was kept for rows with this table map.
-    pub fn structure(&self, source: &TableName, map: &Arc<dm_binlog::MappedTable>) -> Option<&Arc<Table>> {
-        self.structures.get(source).filter(|(_, kept)| Arc::ptr_eq(kept, map)).map(|(structure, _)| structure)
+    /// The table definition that was kept for rows with this table map.
+    pub fn table_def(&self, source: &TableName, map: &Arc<dm_binlog::MappedTable>) -> Option<&Arc<Table>> {
+        self.table_defs.get(source).filter(|(_, kept)| Arc::ptr_eq(kept, map)).map(|(table_def, _)| table_def)
     }
 
-    /// Keeps a structure while rows of its table are postponed.
-    pub(crate) fn keep_structure(
+    /// Keeps a definition while rows of its table are postponed.
+    pub(crate) fn keep_table_def(
         &mut self,
         source: &TableName,
-        structure: Arc<Table>,
+        table_def: Arc<Table>,
         map: Arc<dm_binlog::MappedTable>,
     ) {
-        self.structures.insert(source.clone(), (structure, map));
+        self.table_defs.insert(source.clone(), (table_def, map));
     }
 
     pub fn mapping(&self, source: &TableName) -> Option<&Compiled> {
@@ -279,8 +279,8 @@ impl Catalog {
     }
 }
 
-fn refers_to(child: &TableName, structure: &Table, parent: &TableName) -> bool {
-    structure.foreign_keys.iter().any(|key| key.parent(child) == *parent)
+fn refers_to(child: &TableName, table_def: &Table, parent: &TableName) -> bool {
+    table_def.foreign_keys.iter().any(|key| key.parent(child) == *parent)
 }
 
 /// Whether the rows of a source table go to the target.
@@ -306,7 +306,7 @@ pub fn is_reached_by_schema(config: &Config, schema: &str, name: &TableName) -> 
     name.schema == schema || both.is_some_and(|(one, other)| one.to_lowercase() == other.to_lowercase())
 }
 
-/// How rows with one structure are written to a table with another one.
+/// How rows with one definition are written to a table with another one.
 pub fn build(
     config: &Config,
     routed: &Routed,
@@ -322,9 +322,9 @@ pub fn build(
 fn spec<'a>(config: &Config, routed: &'a Routed, source: &'a Table, target: &'a Table) -> Spec<'a> {
     Spec {
         source: &routed.source,
-        source_structure: source,
+        source_table_def: source,
         target: &routed.target,
-        target_structure: target,
+        target_table_def: target,
         extracted: &routed.extracted,
         dialect: config.dialect,
         parent_keys: config.parent_keys,
@@ -337,12 +337,12 @@ fn spec<'a>(config: &Config, routed: &'a Routed, source: &'a Table, target: &'a 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::testbed::structure;
+    use crate::engine::testbed::table_def;
 
     #[test]
     fn two_children_of_a_changed_table_do_not_keep_each_other_unknown() {
         let (mut catalog, children) = (Catalog::default(), ["a", "b"].map(|name| TableName::new("s", name)));
-        let child = structure("CREATE TABLE c (p INT, FOREIGN KEY (p) REFERENCES parent (id))");
+        let child = table_def("CREATE TABLE c (p INT, FOREIGN KEY (p) REFERENCES parent (id))");
         assert!(children.iter().all(|table| catalog.ask(table)));
         catalog.target_changed(&TableName::new("s", "parent"));
         for table in &children {

@@ -1,7 +1,8 @@
 //! Whether other sources of the task have tables that go to the same place in the target.
 //!
 //! Rules tell where their tables can go, but not whether there are any: the target's meta tables do. They are read for each DDL
-//! anew, since other sources get and lose tables at any time. Only with `shard-mode` a route is enough, because shards may come later.
+//! again, since other sources get and lose tables at any time. Only with `shard-mode` a route is enough, because shards
+//! may come later.
 
 use std::collections::{BTreeMap, BTreeSet};
 

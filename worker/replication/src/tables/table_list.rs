@@ -1,7 +1,8 @@
-//! Which tables the source had at the place where replication begins (ADR 30).
+//! Which tables the source had at the position where replication begins (ADR 30).
 //!
-//! A source only lists the tables that it has now. The first event about a name after the place tells whether the table
-//! was there before. A name that no event has is as it was. The result is stored once; after that each DDL keeps it true.
+//! A source only lists the tables that it has now. The first event about a name after the position tells whether the
+//! table was there before. A name that no event has is as it was. The result is stored once; after that each DDL keeps
+//! it true.
 
 mod history;
 #[cfg(test)]
@@ -12,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_ddl::{Piece, Statement, StatementKind, statement::Body};
 use dm_fence::{Existence, SequenceNumber};
 use dm_model::{BinlogPosition, Location, TableName};
-use dm_schema::{StoredStructure, changed_tables::changed_tables, views::Views};
+use dm_schema::{StoredTableDef, changed_tables::changed_tables, views::Views};
 use dm_snapshot::overlap_filter::Copied;
 
 pub use self::history::History;
@@ -26,8 +27,8 @@ use crate::{
 /// What the target has about the source's tables.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Stored<'a> {
-    pub structures: &'a [StoredStructure],
-    pub away: &'a [TableStream],
+    pub table_defs: &'a [StoredTableDef],
+    pub detached: &'a [TableStream],
     /// Of the main stream.
     pub low_watermark: SequenceNumber,
 }
@@ -50,12 +51,12 @@ impl Stored<'_> {
     }
 
     /// The tables that are stored as gone at the watermark. That may be wrong: earlier versions stored the same for a
-    /// structure that was not known, and nobody follows a table while the rules leave it out.
+    /// table definition that was not known, and nobody follows a table while the rules leave it out.
     fn seem_gone(&self, spelling: Spelling) -> BTreeSet<TableName> {
-        let mut rows = newest(spelling, self.structures);
+        let mut rows = newest(spelling, self.table_defs);
         rows.retain(|table, row| {
-            let is_away = || self.away.iter().any(|it| it.table == *table);
-            row.existence.is_over() && row.from_sequence_number <= self.low_watermark && !is_away()
+            let is_detached = || self.detached.iter().any(|it| it.table == *table);
+            row.existence.is_over() && row.from_sequence_number <= self.low_watermark && !is_detached()
         });
         rows.into_keys().collect()
     }
@@ -121,10 +122,10 @@ impl FirstEvents {
         now: &[TableName],
         stored: Stored<'_>,
         in_target: &[TableName],
-    ) -> Vec<StoredStructure> {
+    ) -> Vec<StoredTableDef> {
         let (spelling, any_case) = (Spelling::new(config), Spelling::with_case(false));
         now.iter().for_each(|table| self.note(spelling.of_table(table), Existence::Exists));
-        let (known, gone) = (newest(spelling, stored.structures), stored.seem_gone(spelling));
+        let (known, gone) = (newest(spelling, stored.table_defs), stored.seem_gone(spelling));
         let in_target: BTreeSet<TableName> = in_target.iter().map(|it| any_case.of_table(it)).collect();
         let is_needed = |(table, existence): &(TableName, Existence)| match existence {
             Existence::Exists => true,
@@ -136,7 +137,7 @@ impl FirstEvents {
         };
         let row = |(table, existence)| {
             let from = if gone.contains(&table) { stored.low_watermark } else { SequenceNumber(0) };
-            StoredStructure::without_structure(table, from, existence)
+            StoredTableDef::without_table_def(table, from, existence)
         };
         let is_open = |table: &TableName| !known.contains_key(table) || gone.contains(table);
         let unknown = self.tables.into_iter().filter(|(it, _)| is_replicated(config, it) && is_open(it));
@@ -145,7 +146,7 @@ impl FirstEvents {
 }
 
 /// The position from which the first events are read in the log of `server`, which ends at `end`. `counted_in`: the server
-/// that the position of `from` belongs to; empty if that is not known. `None`: nothing finds the place in this log.
+/// that the position of `from` belongs to; empty if that is not known. `None`: nothing finds the position in this log.
 pub fn first_position(from: &Location, counted_in: &str, server: &str, end: &BinlogPosition) -> Option<BinlogPosition> {
     let is_here = counted_in.is_empty() || counted_in == server;
     match is_here && from.position <= *end {
@@ -156,7 +157,7 @@ pub fn first_position(from: &Location, counted_in: &str, server: &str, end: &Bin
 }
 
 /// The newest row of each table, by its name in the binlog.
-pub fn newest(spelling: Spelling, stored: &[StoredStructure]) -> BTreeMap<TableName, &StoredStructure> {
+pub fn newest(spelling: Spelling, stored: &[StoredTableDef]) -> BTreeMap<TableName, &StoredTableDef> {
     let mut in_order = Vec::from_iter(stored);
     in_order.sort_by_key(|it| it.from_sequence_number);
     in_order.into_iter().map(|it| (spelling.of_table(&it.table), it)).collect()
@@ -168,12 +169,12 @@ pub fn merged_targets<'a>(config: &Config, tables: impl IntoIterator<Item = &'a 
     tables.into_iter().filter_map(|it| target_of(config, it)).filter(|target| !seen.insert(target.clone())).collect()
 }
 
-/// The tables whose first structure has to be looked up: those of `now` that are there when replication begins.
-pub fn without_structure(config: &Config, now: &[TableName], stored: Stored<'_>) -> Vec<TableName> {
+/// The tables whose first definition has to be looked up: those of `now` that are there when replication begins.
+pub fn without_table_def(config: &Config, now: &[TableName], stored: Stored<'_>) -> Vec<TableName> {
     let spelling = Spelling::new(config);
-    let newest = newest(spelling, stored.structures);
+    let newest = newest(spelling, stored.table_defs);
     let is_there = |table: &TableName| match newest.get(table) {
-        Some(row) if row.structure.is_some() || row.from_sequence_number > stored.low_watermark => false,
+        Some(row) if row.table_def.is_some() || row.from_sequence_number > stored.low_watermark => false,
         // A lock has to wait for every table that may be a shard.
         Some(row) => row.existence == Existence::Exists || (config.merges.is_sharded && !row.existence.is_over()),
         None => !config.merges.is_listed,

@@ -1,9 +1,9 @@
-//! Rows of tables whose structure in the target is not known yet, because a DDL in flight changes it.
+//! Rows of tables whose definition in the target is not known yet, because a DDL in flight changes it.
 //!
-//! Such rows are kept as the source wrote them, and reading continues. When the DDL is finished and the new structure
-//! is known, their changes are computed. For each target table this happens in the order of the source's log, so that
-//! later transactions find the keys of earlier ones. So as long as earlier rows of a table are postponed, all later
-//! ones are, too.
+//! Such rows are kept as the source wrote them, and reading continues. When the DDL is finished and the new table
+//! definition is known, their changes are computed. For each target table this happens in the order of the source's
+//! binlog, so that later transactions find the keys of earlier ones. So as long as earlier rows of a table are
+//! postponed, all later ones are, too.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

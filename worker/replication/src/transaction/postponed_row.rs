@@ -19,8 +19,8 @@ pub(crate) struct PostponedRow {
     pub row: KeptRow,
     pub map: Arc<dm_binlog::MappedTable>,
     pub routed: Arc<Routed>,
-    /// The source's structure as of the row.
-    pub structure: Arc<Table>,
+    /// The source's table definition as of the row.
+    pub table_def: Arc<Table>,
     /// Which images the overlap filter keeps.
     pub takes_old: bool,
     pub takes_new: bool,
@@ -36,8 +36,8 @@ pub(crate) enum Error {
 
 impl PostponedRow {
     /// True when both are converted in the same way.
-    pub(crate) fn has_structure_of(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.structure, &other.structure) && Arc::ptr_eq(&self.routed, &other.routed)
+    pub(crate) fn has_table_def_of(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.table_def, &other.table_def) && Arc::ptr_eq(&self.routed, &other.routed)
     }
 
     /// Makes the change.

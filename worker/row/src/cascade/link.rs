@@ -22,8 +22,8 @@ pub struct Link {
     pub parent: TableName,
     pub child: TableName,
     pub key: ForeignKey,
-    /// The child's structure in the source.
-    pub structure: Arc<Table>,
+    /// The child's table definition in the source.
+    pub table_def: Arc<Table>,
     /// The child's table in the target.
     pub target: TableName,
     /// The extracted columns and values that mark the child's rows in a merged table.
@@ -38,23 +38,23 @@ pub struct Link {
 
 impl Link {
     /// The keys of a table that change its rows, without routes and filters.
-    pub fn all(child: &TableName, structure: &Table) -> Vec<Self> {
-        if !structure.has_cascades() {
+    pub fn all(child: &TableName, table_def: &Table) -> Vec<Self> {
+        if !table_def.has_cascades() {
             return Vec::new();
         }
-        let structure = Arc::new(structure.clone());
+        let table_def = Arc::new(table_def.clone());
         let link = |key: &ForeignKey| Self {
             parent: key.parent(child),
             child: child.clone(),
             key: key.clone(),
-            structure: Arc::clone(&structure),
+            table_def: Arc::clone(&table_def),
             target: child.clone(),
             shard: Vec::new(),
             comparisons: Vec::new(),
             deletes: true,
             updates: true,
         };
-        structure.foreign_keys.iter().filter(|key| key.changes_rows()).map(link).collect()
+        table_def.foreign_keys.iter().filter(|key| key.changes_rows()).map(link).collect()
     }
 
     /// What happens to the children of rows to which `of_parent` happens.
@@ -98,7 +98,7 @@ impl Link {
     /// `ON UPDATE CASCADE` gave the row its value, or where a newer row has replaced it by a unique key.
     pub fn can_replay(&self, action: &CascadeAction) -> bool {
         let is_unique = |name: &str| {
-            self.structure.unique_keys().flat_map(|index| &index.parts).any(|part| match &part.on {
+            self.table_def.unique_keys().flat_map(|index| &index.parts).any(|part| match &part.on {
                 IndexOn::Column(column) => column.eq_ignore_ascii_case(name),
                 IndexOn::Expression(_) => true,
             })

@@ -16,7 +16,7 @@ impl CascadeStep {
         let selected = |name: &String| {
             let quoted = quote_identifier(name);
             // The usual text of these types does not equal the stored value.
-            match self.link.structure.column(name).map(|(_, column)| &column.data_type) {
+            match self.link.table_def.column(name).map(|(_, column)| &column.data_type) {
                 Some(DataType::Float) => format!("{quoted} + 0e0"),
                 Some(DataType::Bit { .. }) => format!("{quoted} + 0"),
                 Some(_) | None => quoted,
@@ -35,7 +35,7 @@ impl CascadeStep {
         };
         let mut set: Vec<_> = values.iter().map(|(name, new)| equal(name, new.as_deref().unwrap_or(b"NULL"))).collect();
         // An UPDATE sets columns with ON UPDATE CURRENT_TIMESTAMP to the present time. The source's cascade did not.
-        for column in self.link.structure.columns.iter().filter(|it| it.on_update.is_some() && !it.left_out) {
+        for column in self.link.table_def.columns.iter().filter(|it| it.on_update.is_some() && !it.left_out) {
             if !values.iter().any(|(name, _)| name.eq_ignore_ascii_case(&column.name)) {
                 set.push(equal(&column.name, quote_identifier(&column.name).as_bytes()));
             }

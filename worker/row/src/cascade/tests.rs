@@ -5,8 +5,8 @@ use dm_ddl::{SqlMode, table::parse_create};
 use super::*;
 
 fn links(child: &str, columns: &str) -> Vec<Link> {
-    let structure = parse_create(&format!("CREATE TABLE t ({columns})"), SqlMode::default()).unwrap().2;
-    Link::all(&TableName::new("s", child), &structure)
+    let table_def = parse_create(&format!("CREATE TABLE t ({columns})"), SqlMode::default()).unwrap().2;
+    Link::all(&TableName::new("s", child), &table_def)
 }
 
 /// Row `id = 1, tenant = 2, code = NULL` of `p` changes. Each read finds the next of `answers`.

@@ -8,7 +8,7 @@ use dm_model::Flavor;
 
 use crate::literal::{Dialect, charset::name_of};
 
-/// The fold of a column of `table`, from its collation, or from its charset's default collation if the structure
+/// The fold of a column of `table`, from its collation, or from its charset's default collation if the table definition
 /// contains none.
 pub fn fold_of(table: &Table, column: &Column, dialect: Dialect) -> Fold {
     let charset = name_of(table, column).map(str::to_ascii_lowercase);

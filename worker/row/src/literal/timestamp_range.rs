@@ -1,7 +1,8 @@
-//! Which moments a TIMESTAMP column of the target can hold.
+//! Which timestamps a TIMESTAMP column of the target can hold.
 //!
-//! MariaDB has the first second of 1970 and, from 11.5 on, moments up to 2106; MySQL and TiDB have neither. A server in strict mode refuses
-//! them. Without it, as rows are written that have ENUMs or generated columns, it would store the zero date in silence.
+//! MariaDB has the first second of 1970 and, from 11.5 on, timestamps up to 2106; MySQL and TiDB have neither. A server
+//! in strict mode refuses them. Without it, as rows are written that have ENUMs or generated columns, it would store
+//! the zero date in silence.
 
 use dm_ddl::table::{Column, DataType};
 

@@ -7,10 +7,10 @@ use dm_model::{
 
 use crate::literal;
 
-/// Most variants mean that a structure is not the one with which the rows were written, or not the target's.
+/// Most variants mean that a table definition is not the one with which the rows were written, or not the target's.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("a row of {table} has {n_values} values, its known structure has {n_columns} columns")]
+    #[error("a row of {table} has {n_values} values, its known definition has {n_columns} columns")]
     ColumnCount { table: TableName, n_values: usize, n_columns: usize },
     #[error("column `{column}` of {source_table} does not exist in {target} (Error 1054: Unknown column)")]
     ColumnMissing { column: String, source_table: TableName, target: TableName },
@@ -38,7 +38,7 @@ const NOT_MATCH: Code = Code::new(
     Class::SyncUnit,
     Scope::Internal,
     Level::High,
-    "compare the structures of the source and the target table; set the right one with \
+    "compare the definitions of the source and the target table; set the right one with \
      `binlog-schema update` (`--from-source`, `--from-target` or a file), or add the missing column in the target, then resume the task",
 );
 
@@ -50,7 +50,7 @@ const SYSTEM_VERSIONED: Code = Code::new(
     "leave the table out with `ignore-tables` of `block-allow-list`, then resume the task",
 );
 
-/// What helps where the target's TIMESTAMP has no room for a moment of the source's.
+/// What helps where the target's TIMESTAMP has no room for a timestamp of the source's.
 pub const USE_DATETIME: &str =
     "give the target's column the type DATETIME, which holds it (ALTER TABLE … MODIFY …), then resume the task";
 

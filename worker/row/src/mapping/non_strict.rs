@@ -41,21 +41,21 @@ pub(crate) struct NarrowColumn {
 
 impl Strictness {
     pub(super) fn of(spec: &Spec<'_>, written: &[MappedColumn]) -> Self {
-        let targets = &spec.target_structure.columns;
+        let targets = &spec.target_table_def.columns;
         let mut may_be_judged = targets.iter().any(|column| column.generated.is_some());
         let mut narrow = Vec::new();
         for target in targets {
             let quoted = quote_identifier(&target.name);
             let Some(at) = written.iter().position(|column| column.quoted == quoted) else { continue };
             let source = match &written[at].from {
-                ValueOrigin::Row { column, .. } => spec.source_structure.columns.get(*column),
+                ValueOrigin::Row { column, .. } => spec.source_table_def.columns.get(*column),
                 ValueOrigin::Constant { .. } => None,
             };
             may_be_judged |= source.is_some() && matches!(target.data_type, DataType::Enum { .. });
             let room = match source {
                 Some(source) if holds_all(spec, source, target) => continue,
                 Some(source) if holds_all_but_null(spec, source, target) => Room::All,
-                Some(_) | None => Room::of(spec.target_structure, target, source.map(|column| &column.data_type)),
+                Some(_) | None => Room::of(spec.target_table_def, target, source.map(|column| &column.data_type)),
             };
             narrow.push(NarrowColumn { at, room, is_nullable: target.nullable });
         }
@@ -114,7 +114,7 @@ fn holds_all_but_null(spec: &Spec<'_>, source: &Column, target: &Column) -> bool
     if let (Some(from), Some(to)) = (integer_range(source), integer_range(target)) {
         return to.0 <= from.0 && from.1 <= to.1;
     }
-    let (from_charset, to_charset) = (charset(spec.source_structure, source), charset(spec.target_structure, target));
+    let (from_charset, to_charset) = (charset(spec.source_table_def, source), charset(spec.target_table_def, target));
     // utf8mb4 has all characters, but they may take more of a TEXT's bytes.
     let is_widened = to_charset == "utf8mb4"
         && (source.data_type != target.data_type
@@ -174,9 +174,9 @@ mod tests {
         let name = TableName::new("s", "t");
         let spec = Spec {
             source: &name,
-            source_structure: &table(source),
+            source_table_def: &table(source),
             target: &name,
-            target_structure: &table(target),
+            target_table_def: &table(target),
             extracted: &[],
             dialect: Dialect::MariaDb,
             parent_keys: false,

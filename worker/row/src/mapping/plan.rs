@@ -36,7 +36,7 @@ pub(super) fn unique_keys(target: &Table, columns: &[MappedColumn]) -> Vec<Uniqu
 /// Source columns that any unique key of the target reads; `None` when an expression is among them, or a generated column that the source
 /// does not have or not always log.
 pub(super) fn key_columns(spec: &Spec<'_>) -> Option<Vec<usize>> {
-    let (source, target) = (spec.source_structure, spec.target_structure);
+    let (source, target) = (spec.source_table_def, spec.target_table_def);
     let mut columns = Vec::new();
     for index in target.unique_keys() {
         for name in index_columns(index)? {

@@ -24,9 +24,9 @@ pub(crate) fn try_mapping(
 ) -> Result<Arc<Mapping>, Error> {
     Mapping::build(&Spec {
         source: &TableName::new("src", "t"),
-        source_structure: &table(source),
+        source_table_def: &table(source),
         target: &TableName::new("dst", "t"),
-        target_structure: &table(target),
+        target_table_def: &table(target),
         extracted,
         dialect,
         parent_keys: true,
@@ -36,7 +36,7 @@ pub(crate) fn try_mapping(
     })
 }
 
-/// Source and target have the same structure.
+/// Source and target have the same table definition.
 pub(crate) fn mapping(dialect: Dialect, sql: &str) -> Arc<Mapping> {
     try_mapping(dialect, sql, sql, &[]).expect("test mapping")
 }

@@ -13,23 +13,23 @@ impl Mapping {
         let mut mapping = Arc::into_inner(built).expect("invariant: a mapping that was just built is not shared");
         let is_missing = |column: &MappedColumn| mapping.columns.iter().all(|written| written.quoted != column.quoted);
         let filled: Vec<MappedColumn> =
-            spec.target_structure.columns.iter().filter_map(filled).filter(is_missing).collect();
+            spec.target_table_def.columns.iter().filter_map(filled).filter(is_missing).collect();
         mapping.n_filled = filled.len();
         mapping.columns.extend(filled);
         mapping.is_shard = true;
 
         // Another stream may add the shard's unique keys to the target at any time. They order the changes, but only
         // the target's own keys can find a row.
-        let mut target = spec.target_structure.clone();
+        let mut target = spec.target_table_def.clone();
         let may_come = |key: &&Index| {
             let has_columns =
-                index_columns(key).into_iter().flatten().all(|name| spec.target_structure.column(name).is_some());
+                index_columns(key).into_iter().flatten().all(|name| spec.target_table_def.column(name).is_some());
             key.kind == IndexKind::Unique
                 && has_columns
-                && spec.target_structure.unique_keys().all(|it| it.parts != key.parts)
+                && spec.target_table_def.unique_keys().all(|it| it.parts != key.parts)
         };
-        target.indexes.extend(spec.source_structure.indexes.iter().filter(may_come).cloned());
-        let spec = &Spec { target_structure: &target, ..*spec };
+        target.indexes.extend(spec.source_table_def.indexes.iter().filter(may_come).cloned());
+        let spec = &Spec { target_table_def: &target, ..*spec };
         mapping.keys = RowKeys::new(spec);
         mapping.key_columns = plan::key_columns(spec);
         mapping.upsertable = plan::upsertable(&target, &mapping.columns, &mapping.unique_keys, spec.dialect);
@@ -39,17 +39,17 @@ impl Mapping {
 
     /// For a shard whose values a copy overwrites afterwards. Only its key has to fit: other columns that do not are left out.
     pub fn of_keys(spec: &Spec<'_>) -> Result<Arc<Self>, Error> {
-        let mut source = spec.source_structure.clone();
+        let mut source = spec.source_table_def.clone();
         let keys: Vec<usize> =
             source.identity_indexes().filter_map(|key| source.index_columns(key)).flatten().collect();
         for (at, column) in source.columns.iter_mut().enumerate() {
-            let target = spec.target_structure.column(&column.name);
+            let target = spec.target_table_def.column(&column.name);
             if !target.is_some_and(|(_, target)| keys.contains(&at) || holds_all(spec, column, target)) {
                 // No column of the target has an empty name.
                 (column.name, column.left_out) = (String::new(), true);
             }
         }
-        let mapping = Self::of_shard(&Spec { source_structure: &source, ..*spec })?;
+        let mapping = Self::of_shard(&Spec { source_table_def: &source, ..*spec })?;
         let is_key = |at: &usize| match &mapping.columns[*at].from {
             ValueOrigin::Row { column, .. } => keys.contains(column),
             ValueOrigin::Constant { .. } => true,

@@ -85,9 +85,9 @@ fn keyless_rows_are_ordered_by_their_table() {
 fn a_child_shares_its_parents_key() {
     let parent = super::Mapping::build(&super::Spec {
         source: &dm_model::TableName::new("src", "p"),
-        source_structure: &table("CREATE TABLE p (id INT PRIMARY KEY)"),
+        source_table_def: &table("CREATE TABLE p (id INT PRIMARY KEY)"),
         target: &dm_model::TableName::new("dst", "p"),
-        target_structure: &table("CREATE TABLE p (id INT PRIMARY KEY)"),
+        target_table_def: &table("CREATE TABLE p (id INT PRIMARY KEY)"),
         extracted: &[],
         dialect: Dialect::MySql,
         parent_keys: true,
@@ -132,9 +132,9 @@ fn of_shard(source: &str, target: &str) -> std::sync::Arc<Mapping> {
     let name = dm_model::TableName::new("s", "t");
     let spec = super::Spec {
         source: &name,
-        source_structure: &table(source),
+        source_table_def: &table(source),
         target: &name,
-        target_structure: &table(target),
+        target_table_def: &table(target),
         extracted: &[],
         dialect: Dialect::MySql,
         parent_keys: false,

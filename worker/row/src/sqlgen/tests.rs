@@ -35,9 +35,9 @@ fn change(mapping: &Arc<Mapping>, before: Option<Image>, after: Option<Image>) -
 fn unchecked(sql: &str) -> Arc<Mapping> {
     Mapping::build(&Spec {
         source: &TableName::new("src", "t"),
-        source_structure: &table(sql),
+        source_table_def: &table(sql),
         target: &TableName::new("dst", "t"),
-        target_structure: &table(sql),
+        target_table_def: &table(sql),
         extracted: &[],
         dialect: Dialect::MySql,
         parent_keys: false,

@@ -1,8 +1,8 @@
 //! Which later statements the target's table may have had already, and what it then cannot show.
 //!
-//! The target should be as the source was at the place. But it may be newer: after `--start-time`, or if it was made from a
-//! later dump. If it looks like the result of a statement, it says nothing of what that statement or an earlier one has
-//! replaced: the place of a column, its members, its sign, its charset.
+//! The target should be as the source was at the position. But it may be newer: after `--start-time`, or if it was made
+//! from a later dump. If it looks like the result of a statement, it says nothing of what that statement or an earlier
+//! one has replaced: the position of a column, its members, its sign, its charset.
 
 use dm_ddl::{
     Piece,
@@ -69,20 +69,22 @@ impl TableFacts<'_> {
         let is_added = |name: &str| added.iter().any(|it| it.eq_ignore_ascii_case(name));
         let may_have_gained = table.columns.iter().any(|column| is_added(&column.name));
         let mut moved = None;
-        // If two columns get new places and new types, they may have had each other's.
-        let mut has_one_place =
+        // If two columns get new positions and new types, they may have had each other's.
+        let mut has_one_position =
             |idx: usize| has_names || (*moved.get_or_insert(idx) == idx && !self.fits_elsewhere(table, idx, applied));
         for piece in applied {
-            let is_told = piece.alter_changes().all(|change| match change {
-                Change::ModifyColumn { def, place, .. } | Change::ChangeColumn { def, place, .. } => {
-                    let stays = *place == ColumnPosition::Same;
+            let is_notified = piece.alter_changes().all(|change| match change {
+                Change::ModifyColumn { def, position, .. } | Change::ChangeColumn { def, position, .. } => {
+                    let stays = *position == ColumnPosition::Same;
                     match table.column(&def.column.name) {
-                        Some((idx, column)) => (stays || has_one_place(idx)) && (logs_members || !has_members(column)),
+                        Some((idx, column)) => {
+                            (stays || has_one_position(idx)) && (logs_members || !has_members(column))
+                        }
                         None => has_names || is_added(&def.column.name) || (stays && !has_members(&def.column)),
                     }
                 }
                 Change::DropColumn { name, .. } => match table.column(name) {
-                    Some((idx, column)) => has_one_place(idx) && (logs_members || !has_members(column)),
+                    Some((idx, column)) => has_one_position(idx) && (logs_members || !has_members(column)),
                     // Only a table map tells how many columns there were.
                     None => has_names || is_added(name) || (self.rows.is_some() && !may_have_gained),
                 },
@@ -90,7 +92,7 @@ impl TableFacts<'_> {
                 Change::NotModelled => false,
                 _ => true,
             });
-            if !is_told {
+            if !is_notified {
                 let sql = shorten(piece.text());
                 return Err(format!("the target's table may be from before or after a later statement ({sql})"));
             }
@@ -98,7 +100,7 @@ impl TableFacts<'_> {
         Ok(())
     }
 
-    /// Whether the rows also fit with the column at another place, whatever types the redefined columns had.
+    /// Whether the rows also fit with the column at another position, whatever types the redefined columns had.
     fn fits_elsewhere(&self, table: &Table, idx: usize, applied: &[Piece]) -> bool {
         let signs = self.map().and_then(|map| map.metadata.unsigned.as_ref());
         (0..table.columns.len()).filter(|other| *other != idx).any(|other| {

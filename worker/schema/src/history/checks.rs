@@ -1,4 +1,5 @@
-//! The checks that a table may have had at an earlier place. The target cannot show them, because it may lack them all.
+//! The checks that a table may have had at an earlier position. The target cannot show them, because it may lack them
+//! all.
 
 use dm_ddl::{alter::Change, table::Checks};
 

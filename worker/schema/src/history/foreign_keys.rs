@@ -1,4 +1,4 @@
-//! Which foreign keys a table had at a position in the binlog, when only its newest structure can be read.
+//! Which foreign keys a table had at a position in the binlog, when only its newest table definition can be read.
 //!
 //! Later DDL is undone: added keys are removed, and tables and columns get their former names. The definition of a
 //! dropped key is not in the binlog; only the target table can still show it.
@@ -30,7 +30,7 @@ pub enum KeysThen {
         kept: Vec<ForeignKey>,
         doubtful: Vec<ForeignKey>,
     },
-    /// The source does not show the keys any more: the table was dropped later, it may have lost them, or nothing tells
+    /// The source does not show the keys any more: the table was dropped later, it may have lost them, or nothing shows
     /// whether they have followed a later rename.
     Hidden,
 }
@@ -208,7 +208,7 @@ impl KeysThen {
 }
 
 impl Lineage {
-    /// Whether the table still has the foreign key after its first statement. `None` if nothing tells.
+    /// Whether the table still has the foreign key after its first statement. `None` if nothing shows.
     pub fn outlives_first_piece(&self, key: &ForeignKey) -> Option<bool> {
         let mut key = key.clone();
         // Later keys without a name, which may have got the free number.
@@ -232,12 +232,12 @@ impl Lineage {
                 key.follow_table(&old.table, &new.table);
             }
         }
-        let Some(today) = self.last.as_deref()?.foreign_key(key.name.as_deref()?) else { return Some(false) };
+        let Some(current) = self.last.as_deref()?.foreign_key(key.name.as_deref()?) else { return Some(false) };
         if rivals.is_empty() {
             return Some(true);
         }
         let renames = self.pieces.iter().any(|piece| piece.renamed_columns().next().is_some());
-        (!renames && !rivals.iter().any(|it| has_same_columns(it, &key))).then(|| has_same_columns(today, &key))
+        (!renames && !rivals.iter().any(|it| has_same_columns(it, &key))).then(|| has_same_columns(current, &key))
     }
 }
 
@@ -334,7 +334,7 @@ mod tests {
     fn the_source_shows_whether_a_table_without_an_engine_has_got_its_key() {
         use dm_ddl::ForeignKeyFate::{Ignored, Kept};
         let add = "ALTER TABLE c ENGINE=InnoDB; ALTER TABLE c ADD FOREIGN KEY (a) REFERENCES p (id)";
-        for (later, engine, n_keys_today, expected) in [
+        for (later, engine, n_current_keys, expected) in [
             ("ALTER TABLE c ADD b INT", "Aria", 0, Some(Ignored)),
             ("ALTER TABLE c DROP FOREIGN KEY f", "InnoDB", 0, Some(Kept)),
             ("ALTER TABLE c ENGINE=InnoDB", "InnoDB", 0, Some(Ignored)),
@@ -345,7 +345,7 @@ mod tests {
             ("DROP TABLE c; CREATE TABLE c (a INT)", "MyISAM", 0, None),
         ] {
             let statements: Vec<_> = later.split("; ").map(LaterStatement::of_sql).collect();
-            let foreign_keys = vec![child("(a) REFERENCES p (id)").foreign_keys.remove(0); n_keys_today];
+            let foreign_keys = vec![child("(a) REFERENCES p (id)").foreign_keys.remove(0); n_current_keys];
             let now = Table { engine: Some(engine.to_owned()), foreign_keys, ..Table::default() };
             let lineage = Lineage::of(&TableName::new("d", "c"), Some(&now), &statements);
             assert_eq!(lineage.foreign_keys(1), expected, "{later}");
@@ -415,7 +415,7 @@ mod tests {
             let key = if name.is_empty() { String::new() } else { format!(", CONSTRAINT {name} {KEY}") };
             parse_create(&format!("CREATE TABLE c (a INT{key})"), SqlMode::default()).unwrap().2
         };
-        for (later, today, expected) in [
+        for (later, current, expected) in [
             (String::new(), "c_ibfk_1", Some(true)),
             (String::new(), "", Some(false)),
             ("ALTER TABLE c DROP FOREIGN KEY c_ibfk_1".to_owned(), "", Some(true)),
@@ -428,7 +428,7 @@ mod tests {
         ] {
             let all = ["ALTER TABLE c DROP CONSTRAINT c_ibfk_1, FORCE"].into_iter().chain(later.split_terminator("; "));
             let statements: Vec<_> = all.map(LaterStatement::of_sql).collect();
-            let lineage = Lineage::of(&TableName::new("d", "c"), Some(&table(today)), &statements);
+            let lineage = Lineage::of(&TableName::new("d", "c"), Some(&table(current)), &statements);
             assert_eq!(lineage.outlives_first_piece(&table("c_ibfk_1").foreign_keys[0]), expected, "{later}");
         }
     }

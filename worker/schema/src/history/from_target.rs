@@ -17,7 +17,7 @@ use dm_translate::Servers;
 use super::lineage::{ColumnFate, Lineage};
 
 impl Lineage {
-    /// Columns that were redefined later keep the target's type. The error says that nothing tells the default charset.
+    /// Columns that were redefined later keep the target's type. The error says that nothing shows the default charset.
     pub(super) fn in_source_terms(&self, target: &Table, servers: &Servers, drops_rows: bool) -> Result<Table, String> {
         let with_default = self.with_default_then(target);
         let mut table = with_default.clone().unwrap_or_else(|| target.clone());
@@ -41,7 +41,7 @@ impl Lineage {
         Ok(table)
     }
 
-    /// `table` with the default charset of the place, if the source still shows it.
+    /// `table` with the default charset of the position, if the source still shows it.
     pub(super) fn with_default_then(&self, table: &Table) -> Option<Table> {
         let same = self.with_same_default().map(|last| (last.charset.clone(), last.collation.clone()));
         let (charset, collation) = same.or_else(|| self.heir_of_default().map(|it| (it.charset, it.collation)))?;
@@ -74,7 +74,7 @@ impl Lineage {
             || self.with_same_default().is_some_and(|last| !is_same(last.default_charset(), target.default_charset()))
     }
 
-    /// True when the source's table of today cannot have come from `then`.
+    /// True when the source's current table cannot have come from `then`.
     pub fn contradicts(&self, then: &Table) -> bool {
         let differs = |(idx, column): (usize, &Column)| {
             // MariaDB shows JSON as LONGTEXT.
@@ -88,7 +88,7 @@ impl Lineage {
             || self.with_same_default().is_some_and(|last| !is_same(last.default_charset(), then.default_charset()))
     }
 
-    /// Whether today's table does not show all columns of `then` as they were.
+    /// Whether the current table does not show all columns of `then` as they were.
     pub fn redefines_columns_of(&self, then: &Table) -> bool {
         self.last.is_none() || then.columns.iter().any(|column| !matches!(self.fate(column), ColumnFate::Kept(_)))
     }
@@ -103,7 +103,7 @@ impl Lineage {
         table
     }
 
-    /// The keys at the place: today's without the added ones. Only the target can show those that are gone.
+    /// The keys at the position: today's without the added ones. Only the target can show those that are gone.
     pub fn keys(&self, then: &Table, target: Option<&Table>) -> Vec<Index> {
         if let Some(keys) = target.and_then(|target| self.keys_of_target(then, target)) {
             return keys;
@@ -162,10 +162,10 @@ impl Lineage {
     /// The source's definition of a column that has kept it, with its charset written out.
     pub(super) fn kept(&self, column: &Column) -> Option<Column> {
         let (ColumnFate::Kept(name), Some(last)) = (self.fate(column), &self.last) else { return None };
-        let (idx, today) = last.column(&name)?;
+        let (idx, current) = last.column(&name)?;
         let [charset, collation] =
             [last.column_charset(idx), last.column_collation(idx)].map(|it| it.map(str::to_owned));
-        Some(Column { name: column.name.clone(), charset, collation, ..today.clone() })
+        Some(Column { name: column.name.clone(), charset, collation, ..current.clone() })
     }
 }
 
@@ -233,5 +233,5 @@ pub(super) fn unknown(what: &str, possible: &BTreeSet<String>) -> String {
         1..=N_NAMES => format!("it may have been {}", names.join(" or ")),
         _ => format!("it may have been {} or another one", names[..N_NAMES].join(", ")),
     };
-    format!("the source does not show any more which charset {what} had; {others}")
+    format!("the source no longer shows which charset {what} had; {others}")
 }

@@ -1,5 +1,5 @@
-//! Tests a guess about a table's keys at a place of the binlog: the later statements have to lead from it to the keys that
-//! the source has today. That tells which keys were implicit, which no server shows (ADR 31).
+//! Tests a guess about a table's keys at a position of the binlog: the later statements have to lead from it to the
+//! keys that the source has today. That tells which keys were implicit, which no server shows (ADR 31).
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,8 @@ use super::{from_target::columns, lineage::Lineage};
 const MAX_VARIANTS: usize = 256;
 
 impl Lineage {
-    /// The variant that leads nearest to today's keys. Of equally good ones it is the first. `None` if nothing tells.
+    /// The variant that leads nearest to the current keys. Of equally good ones it is the first. `None` if nothing
+    /// shows.
     pub fn likeliest<'a>(&self, variants: &'a [Table]) -> Option<&'a Table> {
         let judged = variants.iter().filter_map(|variant| Some((self.n_wrong_keys(vec![variant.clone()])?, variant)));
         let possible: Vec<(usize, &Table)> = judged.collect();
@@ -41,8 +42,8 @@ impl Lineage {
         (has_foreign_keys && self.n_wrong_keys(variants) == Some(0)).then_some(guess.indexes)
     }
 
-    /// The later pieces as far as they have done something, which the columns of the place and the target's keys tell.
-    /// Undoing an ADD PRIMARY KEY IF NOT EXISTS that has found one would leave the table without its key.
+    /// The later pieces as far as they have done something, which the columns of the position and the target's keys
+    /// tell. Undoing an ADD PRIMARY KEY IF NOT EXISTS that has found one would leave the table without its key.
     pub(super) fn without_idle_clauses(&self, then: &Table, target: Option<&Table>) -> Vec<Piece> {
         let (mut table, mut pieces) =
             (Table { indexes: target.unwrap_or(then).indexes.clone(), ..then.clone() }, Vec::new());
@@ -77,7 +78,7 @@ impl Lineage {
             next.truncate(MAX_VARIANTS);
             tables = next;
         }
-        let at_end = |table| self.last.as_deref().map_or(0, |today| n_other_keys(table, today));
+        let at_end = |table| self.last.as_deref().map_or(0, |current| n_other_keys(table, current));
         tables.iter().map(|(n_wrong, table)| n_wrong + at_end(table)).min()
     }
 }
@@ -121,25 +122,25 @@ mod tests {
 
     #[test]
     fn a_foreign_key_has_its_key_also_if_the_later_statements_cannot_be_followed() {
-        let [target, today] =
+        let [target, current] =
             ["KEY p (p)", "UNIQUE p (p)"].map(|key| table(&format!("{key}, FOREIGN KEY (p) REFERENCES o (id)")));
         let later = ["ALTER TABLE t ADD UNIQUE (p)", "ALTER TABLE t DROP KEY x"].map(LaterStatement::of_sql);
-        let lineage = Lineage::of(&TableName::new("d", "t"), Some(&today), &later);
-        assert_eq!(lineage.keys(&today, Some(&target)), target.indexes);
+        let lineage = Lineage::of(&TableName::new("d", "t"), Some(&current), &later);
+        assert_eq!(lineage.keys(&current, Some(&target)), target.indexes);
     }
 
     #[test]
     fn the_key_of_a_later_foreign_key_is_undone_also_if_that_is_gone_again() {
-        let (target, today) = (table("KEY q (q)"), table("KEY q (q), KEY p (p)"));
+        let (target, current) = (table("KEY q (q)"), table("KEY q (q), KEY p (p)"));
         let later = ["ALTER TABLE t ADD FOREIGN KEY (p) REFERENCES o (id)", "ALTER TABLE t DROP FOREIGN KEY t_ibfk_1"];
-        let lineage = Lineage::of(&TableName::new("d", "t"), Some(&today), &later.map(LaterStatement::of_sql));
-        assert_eq!(lineage.keys(&today, Some(&target)), target.indexes);
+        let lineage = Lineage::of(&TableName::new("d", "t"), Some(&current), &later.map(LaterStatement::of_sql));
+        assert_eq!(lineage.keys(&current, Some(&target)), target.indexes);
     }
 
     #[test]
     fn the_keys_of_today_tell_whether_a_key_was_implicit() {
         const ADD: &str = "ALTER TABLE t ADD UNIQUE (p)";
-        for (later, today, is_implicit) in [
+        for (later, current, is_implicit) in [
             ("", Some("UNIQUE p (p)"), Some(true)),
             ("", Some("KEY p (p), UNIQUE p_2 (p)"), Some(false)),
             ("DROP INDEX p ON t", Some("UNIQUE p_2 (p)"), Some(false)),
@@ -151,7 +152,7 @@ mod tests {
         ] {
             let statements: Vec<_> =
                 [ADD].into_iter().chain(later.split_terminator("; ")).map(LaterStatement::of_sql).collect();
-            let lineage = Lineage::of(&TableName::new("d", "t"), today.map(table).as_ref(), &statements);
+            let lineage = Lineage::of(&TableName::new("d", "t"), current.map(table).as_ref(), &statements);
             let variants = table("KEY p (p)").variants_before(&lineage.pieces[0]);
             assert!(lead_apart(&variants, &lineage.pieces[0]));
             assert_eq!(lineage.likeliest(&variants).map(|it| it.indexes[0].implicit), is_implicit, "{later}");
@@ -160,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_guard_that_has_found_nothing_to_do_is_not_undone() {
-        for (clause, then, today) in [
+        for (clause, then, current) in [
             ("ADD PRIMARY KEY IF NOT EXISTS (q)", "PRIMARY KEY (p)", "PRIMARY KEY (p)"),
             ("ADD UNIQUE IF NOT EXISTS u (q)", "UNIQUE u (p)", "UNIQUE u (p)"),
             ("ADD UNIQUE IF NOT EXISTS u (q)", "KEY (p)", "KEY (p), UNIQUE u (q)"),
@@ -168,8 +169,8 @@ mod tests {
             ("RENAME KEY IF EXISTS gone TO u", "UNIQUE u (p)", "UNIQUE u (p)"),
         ] {
             let (then, later) = (table(then), [LaterStatement::of_sql(&format!("ALTER TABLE t {clause}"))]);
-            let lineage = Lineage::of(&TableName::new("d", "t"), Some(&table(today)), &later);
-            assert_eq!(lineage.keys(&table(today), Some(&then)), then.indexes, "{clause}");
+            let lineage = Lineage::of(&TableName::new("d", "t"), Some(&table(current)), &later);
+            assert_eq!(lineage.keys(&table(current), Some(&then)), then.indexes, "{clause}");
         }
     }
 }

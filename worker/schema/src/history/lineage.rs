@@ -1,4 +1,4 @@
-//! Follows one table from a place in the binlog to its end, through all its names.
+//! Follows one table from a position in the binlog to its end, through all its names.
 //!
 //! What no statement on the way has touched is in the source today as it was then: a column's type and charset, a key, the
 //! default charset. Only the rest has to come from the target, whose types and charsets may be substitutes.
@@ -30,7 +30,7 @@ pub struct Lineage {
     /// It is dropped under its first name. The old table of an online schema change is not, nor one that has exchanged
     /// a partition: their rows live on.
     pub is_dropped: bool,
-    /// No table had the name at the place.
+    /// No table had the name at the position.
     pub is_created_later: bool,
     /// The first statement about it is a CREATE TABLE IF NOT EXISTS, or a RENAME TABLE IF EXISTS to its name.
     pub may_be_created_later: bool,
@@ -98,19 +98,19 @@ impl Lineage {
         self.pieces.iter().any(|piece| piece.renamed_to().as_ref() == Some(name))
     }
 
-    /// Today's structure, if the table has kept its columns.
+    /// The current definition, if the table has kept its columns.
     pub(super) fn with_same_columns(&self) -> Option<&Table> {
         let keeps = |change: &Change| change.keeps_columns() || matches!(change, Change::RenameTable { .. });
         self.last.as_deref().filter(|_| self.changes().all(keeps))
     }
 
-    /// Today's structure, if the table has kept its default charset.
+    /// The current definition, if the table has kept its default charset.
     pub fn with_same_default(&self) -> Option<&Table> {
         self.last.as_deref().filter(|_| !self.changes().any(sets_default))
     }
 
     /// What the source did with the first foreign keys of the table, if it still shows that. `n_keys`: how many were
-    /// defined just before the place.
+    /// defined just before the position.
     pub fn foreign_keys(&self, n_keys: usize) -> Option<ForeignKeyFate> {
         let last = self.last.as_deref()?;
         let sets_engine = |change: &Change| match change {
@@ -128,14 +128,14 @@ impl Lineage {
         let is_key = |it: &&Change| matches!(it, Change::AddConstraint(Constraint::ForeignKey(_)));
         let at_least = (n_keys + self.changes().filter(is_key).count()).max(1);
         let at_most = n_keys + self.pieces.iter().map(|piece| piece.added_foreign_keys().len()).sum::<usize>();
-        let n_today = last.foreign_keys.len();
-        if n_today < at_least && !self.pieces.iter().any(may_lack) {
+        let n_current = last.foreign_keys.len();
+        if n_current < at_least && !self.pieces.iter().any(may_lack) {
             return Some(ForeignKeyFate::Ignored);
         }
-        (n_today >= at_most).then_some(ForeignKeyFate::Kept)
+        (n_current >= at_most).then_some(ForeignKeyFate::Kept)
     }
 
-    /// Whether a later column gets the default charset that the table had at the place.
+    /// Whether a later column gets the default charset that the table had at the position.
     pub fn uses_default(&self) -> bool {
         let before = self.pieces.iter().take_while(|piece| !piece.alter_changes().any(sets_default));
         before.flat_map(Piece::alter_changes).any(|change| match change {
@@ -149,7 +149,7 @@ impl Lineage {
         })
     }
 
-    /// Today's definition of a later column that has got the default charset of the place, and kept it.
+    /// The current definition of a later column that has got the default charset of the position, and kept it.
     pub(super) fn heir_of_default(&self) -> Option<Column> {
         let mut before = self.pieces.iter().take_while(|piece| !piece.alter_changes().any(sets_default)).zip(1..);
         before.find_map(|(piece, n)| {
@@ -162,7 +162,7 @@ impl Lineage {
                 | Change::ChangeColumn { def, if_exists: false, .. }
                     if inherits_charset(&def.column) && !def.binary_collation =>
                 {
-                    rest.kept(&def.column).filter(|today| today.charset.is_some())
+                    rest.kept(&def.column).filter(|current| current.charset.is_some())
                 }
                 _ => None,
             })
@@ -186,9 +186,9 @@ impl Lineage {
             name = piece.renamed_columns().find(|(old, _)| is_it(old)).map_or(name, |(_, new)| new);
         }
         // The target may show these as text, but a conversion leaves them alone.
-        let today = self.last.as_deref().and_then(|last| last.column(name)).map(|(_, it)| &it.data_type);
+        let current = self.last.as_deref().and_then(|last| last.column(name)).map(|(_, it)| &it.data_type);
         let is_text = column.data_type.has_charset()
-            && !matches!(today, Some(DataType::Json | DataType::Uuid | DataType::Inet4 | DataType::Inet6));
+            && !matches!(current, Some(DataType::Json | DataType::Uuid | DataType::Inet4 | DataType::Inet6));
         if is_redefined || (is_converted && is_text) {
             ColumnFate::Redefined
         } else {

@@ -23,7 +23,7 @@ use super::{
     substitutes::{TEXTS, address_behind, type_behind},
 };
 
-/// Why nothing tells what a column was.
+/// Why nothing shows what a column was.
 struct Unknown {
     why: String,
     /// The charsets that the target's column allows; empty if it shows nothing.
@@ -155,7 +155,7 @@ impl TableFacts<'_> {
         if may_be_newer && !is_bytes {
             let what = if needs_sign { "sign" } else { "charset" };
             return fails(format!(
-                "the source does not show any more which {what} column `{name}` had; the target's column may be from after a later statement"
+                "the source no longer shows which {what} column `{name}` had; the target's column may be from after a later statement"
             ));
         }
         if needs_sign && there.data_type == column.data_type {

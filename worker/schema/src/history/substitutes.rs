@@ -1,4 +1,4 @@
-//! What a column of the source may look like in the target, and the way back.
+//! What a column of the source may look like in the target, and the rollback.
 //!
 //! The target may have a substitute for a type or a collation. So a difference between the two shows a change only if no
 //! translation and no dump explains it. In doubt, these rules say that a column may be the other's copy.

@@ -64,7 +64,7 @@ fn servers(target: Product) -> Servers {
     }
 }
 
-fn structure(columns: &str) -> Table {
+fn table_def(columns: &str) -> Table {
     parse_create(&format!("CREATE TABLE t ({columns}) CHARSET=utf8mb4"), SqlMode::default()).unwrap().2
 }
 
@@ -78,7 +78,7 @@ fn since(changes: &[&str]) -> Since {
 
 /// The columns that rows are read with, by name; or why there are none.
 fn read(changes: &[&str], map: &dm_binlog::MappedTable, now: &str, target: Option<&str>) -> Result<String, String> {
-    let (now, target) = (structure(now), target.map(structure));
+    let (now, target) = (table_def(now), target.map(table_def));
     let known = TableFacts {
         table: &TableName::new("d", "t"),
         rows: Some((map, Flavor::MariaDb)),
@@ -89,7 +89,7 @@ fn read(changes: &[&str], map: &dm_binlog::MappedTable, now: &str, target: Optio
         collations: &COLLATIONS.map(|(number, name)| (number, name.to_owned())).into(),
         may_keep_dropped: false,
     };
-    let found = since(changes).structure(known)?;
+    let found = since(changes).table_def(known)?;
     Ok(found.columns.iter().map(|column| column.name.clone()).collect::<Vec<_>>().join(" "))
 }
 
@@ -120,7 +120,7 @@ fn only_what_changes_the_columns_of_the_table_counts() {
 }
 
 #[test]
-fn the_target_has_the_older_structure_if_the_changes_lead_from_it_to_the_newer_one() {
+fn the_target_has_the_older_definition_if_the_changes_lead_from_it_to_the_newer_one() {
     let swap = ["ALTER TABLE t MODIFY a INT AFTER b"];
     let ints = map(&[INT, INT]);
     assert_eq!(read(&swap, &ints, "b INT, a INT", Some("a INT, b INT")).as_deref(), Ok("a b"));
@@ -220,7 +220,7 @@ fn a_copy_that_takes_the_tables_place_is_followed() {
     assert!(read(&changes, &ints, "b INT, a INT", Some("b INT, a INT")).is_err());
 }
 
-/// `last` is today's table under its last name.
+/// `last` is the current table under its last name.
 fn find(
     changes: &str,
     map: Option<&dm_binlog::MappedTable>,
@@ -244,13 +244,13 @@ fn find_in(
     let name = TableName::new("d", "t");
     let mut later = later(&changes.split("; ").collect::<Vec<_>>());
     let is_dropped = changes.contains("DROP TABLE");
-    let now = Some(&last).filter(|_| is_dropped || Whereabouts::of(&name, &later).name == name);
+    let now = Some(&last).filter(|_| is_dropped || FinalName::of(&name, &later).name == name);
     later.last_mut().unwrap().renamed_table = Some(Arc::new(last.clone()));
     let (lineage, rows) = (&Lineage::of(&name, now, &later), map.map(|map| (map, Flavor::MariaDb)));
     let (servers, collations) = (&servers(to), &COLLATIONS.map(|(number, name)| (number, name.to_owned())).into());
     let known =
         TableFacts { table: &name, rows, lineage, now, target: Some(&target), servers, collations, may_keep_dropped };
-    Since::of(&name, &later).structure_with_keys(known)
+    Since::of(&name, &later).table_def_with_keys(known)
 }
 
 /// The columns with their charsets, the keys, and the default charset, with TiDB as the target. `?` marks a guess.
@@ -353,7 +353,7 @@ fn changed(table: &Table, changes: &str) -> Table {
 }
 
 fn translated(table: &Table, to: Product) -> Table {
-    Translator { servers: servers(to), policy: CollationPolicy::Loose }.structure(table).unwrap()
+    Translator { servers: servers(to), policy: CollationPolicy::Loose }.table_def(table).unwrap()
 }
 
 /// Each type that has a substitute, and some that look like these.
@@ -370,7 +370,7 @@ fn definitions() -> Vec<String> {
 }
 
 /// Every definition before and after a statement, both kinds of target, with and without metadata in the binlog. The
-/// target has the table of the place, or today's.
+/// target has the table of the position, or today's.
 #[test]
 fn rows_of_a_redefined_column_get_their_old_meaning_or_none() {
     for (old, to) in definitions().iter().flat_map(|old| [(old, Product::TiDb), (old, Product::MariaDb)]) {
@@ -502,7 +502,7 @@ fn a_guess_is_stored_and_fits_no_rows() {
     let tables = ["(v LONGTEXT) CHARSET utf8mb4", "(v VARCHAR(20)) CHARSET utf8mb4"];
     let guess = find("ALTER TABLE t MODIFY v LONGTEXT", None, tables, Product::TiDb).unwrap().unwrap();
     let stored = parse_create(&guess.to_create_sql(&TableName::new("d", "t")), SqlMode::default()).unwrap().2;
-    assert!(misfit(&stored, &map(&[VARCHAR_80_BYTES]), Flavor::MariaDb).unwrap().contains("is a guess"));
+    assert!(mismatch(&stored, &map(&[VARCHAR_80_BYTES]), Flavor::MariaDb).unwrap().contains("is a guess"));
 }
 
 #[test]
@@ -521,7 +521,7 @@ fn a_new_definition_that_fits_the_old_rows_does_not_give_them_their_meaning() {
         let tables = [new, in_target].map(|it| format!("(v {it}) CHARSET utf8mb4"));
         let change = format!("ALTER TABLE t MODIFY v {new}");
         let found = find(&change, Some(&map(&[logged])), [&tables[0], &tables[1]], Product::TiDb).unwrap().unwrap();
-        assert_eq!(traits(&found), traits(&structure(&format!("v {old}"))), "{old} becomes {new}");
+        assert_eq!(traits(&found), traits(&table_def(&format!("v {old}"))), "{old} becomes {new}");
     }
 }
 
@@ -538,7 +538,7 @@ fn a_copy_made_with_like_shows_the_charsets_that_it_has_kept() {
 }
 
 #[test]
-fn a_structure_is_found_without_rows() {
+fn a_definition_is_found_without_rows() {
     for (changes, last, target, expected) in [
         ("ALTER TABLE t ADD b INT", "(a INT, b INT)", "(a INT, b INT, shard INT)", Some("a:-")),
         ("ALTER TABLE t ADD KEY (a); DROP INDEX k ON t", "(a INT, KEY a (a))", "(a INT, KEY k (a))", Some("a:- key:k")),
@@ -562,13 +562,13 @@ fn an_alter_ignore_may_have_met_a_check_that_is_gone_today() {
         (&[ignore], "a TINYINT, CHECK (a > 200)", Checks::Any),
         (&[ignore, "ALTER TABLE t DROP CONSTRAINT c"], "a TINYINT", Checks::Any),
     ] {
-        let (now, target, later) = (structure(now), structure("a INT"), later(changes));
+        let (now, target, later) = (table_def(now), table_def("a INT"), later(changes));
         let lineage = &Lineage::of(&name, Some(&now), &later);
         let (servers, collations) = (&servers(Product::TiDb), &BTreeMap::new());
         let (now, target) = (Some(&now), Some(&target));
         let known =
             TableFacts { table: &name, rows: None, lineage, now, target, servers, collations, may_keep_dropped: false };
-        assert_eq!(Since::of(&name, &later).structure(known).unwrap().checks, checks, "{changes:?}");
+        assert_eq!(Since::of(&name, &later).table_def(known).unwrap().checks, checks, "{changes:?}");
     }
 }
 

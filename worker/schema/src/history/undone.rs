@@ -1,4 +1,4 @@
-//! The structure before some changes, computed backwards from the one after them.
+//! The table definition before some changes, computed backwards from the one after them.
 //!
 //! Only changes that leave no doubt are undone: columns that were added, and new names. What a column was before a new definition is not
 //! in the statement; the table map of the rows tells the widths and, from MySQL, the signs of integers.
@@ -53,10 +53,10 @@ fn undo(table: &mut Table, piece: &Piece, known: TableFacts<'_>) -> Option<()> {
             }
             Change::AddConstraint(constraint) => undo_constraint(table, constraint),
             Change::RenameColumn { from, to } if !clause.is_guarded() => renamed.push((from, to)),
-            Change::ModifyColumn { def, place: ColumnPosition::Same, if_exists: false }
-                if is_told(&def.column, known) => {}
-            Change::ChangeColumn { old, def, place: ColumnPosition::Same, if_exists: false }
-                if is_told(&def.column, known) =>
+            Change::ModifyColumn { def, position: ColumnPosition::Same, if_exists: false }
+                if is_notified(&def.column, known) => {}
+            Change::ChangeColumn { old, def, position: ColumnPosition::Same, if_exists: false }
+                if is_notified(&def.column, known) =>
             {
                 renamed.push((old, &def.column.name));
             }
@@ -97,7 +97,7 @@ fn undo_constraint(table: &mut Table, constraint: &Constraint) {
 }
 
 /// Whether the table map tells what the column was before it was defined so.
-fn is_told(column: &Column, known: TableFacts<'_>) -> bool {
+fn is_notified(column: &Column, known: TableFacts<'_>) -> bool {
     let Some(metadata) = known.map().map(|map| &map.metadata) else { return false };
     match &column.data_type {
         _ if has_members(column) => metadata.members.is_some(),

@@ -1,5 +1,5 @@
-//! Works out the DDL of an online schema change from the structures before and after it. This is for a task that has not
-//! seen the tool's statements, because it began in the middle.
+//! Works out the DDL of an online schema change from the table definitions before and after it. This is for a task that
+//! has not seen the tool's statements, because it began in the middle.
 
 use dm_ddl::{
     ParseContext, Piece, SqlMode,
@@ -11,16 +11,16 @@ use super::problem::Problem;
 
 /// What the servers say about the real table.
 #[derive(Debug)]
-pub struct SwapStructures {
+pub struct SwapTableDefs {
     /// In the source, directly after the swap. `None`: it was changed again.
     pub after: Option<Table>,
-    /// In the target, without extracted columns. It is read only if the source's former structure is not known.
+    /// In the target, without extracted columns. It is read only if the source's former table definition is not known.
     pub target: Option<Table>,
     /// The target executes an ALTER clause by clause.
     pub is_split: bool,
 }
 
-impl SwapStructures {
+impl SwapTableDefs {
     pub(super) fn pieces(
         &self,
         real: &TableName,

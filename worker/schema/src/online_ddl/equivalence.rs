@@ -61,7 +61,7 @@ pub(super) fn check(pieces: &[Piece]) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Whether the difference of the structures leads back to `before` with all its values.
+/// Whether the difference of the table definitions leads back to `before` with all its values.
 pub(super) fn can_undo(before: &Table, pieces: &[Piece]) -> bool {
     let keeps_values = |change: &Change| {
         matches!(

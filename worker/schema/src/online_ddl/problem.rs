@@ -11,7 +11,7 @@ pub enum Problem {
     NoOriginal,
     #[error("an old table was renamed back, and it may have other rows than the target")]
     OldRows,
-    #[error("no change of the structure was found, so the new table may have been filled with other rows")]
+    #[error("no change of the table definition was found, so the new table may have been filled with other rows")]
     NoChange,
     #[error("the ghost table was not created as a copy of this table")]
     NoCopy,
@@ -21,7 +21,7 @@ pub enum Problem {
     ChangedAgain,
     #[error("the task does not know the tool's ALTER; {0}")]
     Ambiguous(#[from] AmbiguousColumns),
-    #[error("the task does not know the table's former structure; the change may have been `{clauses}`")]
+    #[error("the task does not know the table's former definition; the change may have been `{clauses}`")]
     Unsure { clauses: String },
     #[error("`{sql}` has another meaning in the `sql_mode` of the swap")]
     OtherMode { sql: String },

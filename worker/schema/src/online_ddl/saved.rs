@@ -12,7 +12,7 @@ use dm_model::TableName;
 use super::{derived, equivalence::changes, problem::Problem};
 use crate::tool_table::GhostDdl;
 
-/// `statements` begin with the CREATE TABLE. `before` is the real table's structure, if it is known.
+/// `statements` begin with the CREATE TABLE. `before` is the real table's definition, if it is known.
 pub(super) fn pieces(
     statements: &[GhostDdl],
     real: &TableName,

@@ -28,11 +28,11 @@ impl Server {
     }
 
     fn plan(&self, believed_rows: u64, chunk_rows: u64) -> Plan {
-        let structure: Table = table("CREATE TABLE t (id BIGINT PRIMARY KEY, v INT)");
-        let key = ChunkKey::of(&structure).expect("key");
+        let table_def: Table = table("CREATE TABLE t (id BIGINT PRIMARY KEY, v INT)");
+        let key = ChunkKey::of(&table_def).expect("key");
         let name = TableName::new("src", "t");
         let estimate = Estimate { n_rows: believed_rows, n_bytes: believed_rows * 100 };
-        let mut ranges = Ranges::new(&name, &structure, &key, estimate, chunk_rows * 100);
+        let mut ranges = Ranges::new(&name, &table_def, &key, estimate, chunk_rows * 100);
         let mut n_questions = 0;
         while let Some(question) = ranges.question() {
             n_questions += 1;
@@ -145,10 +145,10 @@ fn estimates_that_are_old_do_not_matter() {
 
 #[test]
 fn a_server_that_does_not_answer_gets_equal_ranges() {
-    let structure = table("CREATE TABLE t (id BIGINT PRIMARY KEY)");
-    let key = ChunkKey::of(&structure).expect("key");
+    let table_def = table("CREATE TABLE t (id BIGINT PRIMARY KEY)");
+    let key = ChunkKey::of(&table_def).expect("key");
     let name = TableName::new("src", "t");
-    let mut ranges = Ranges::new(&name, &structure, &key, Estimate { n_rows: 10_000, n_bytes: 1_000_000 }, 100_000);
+    let mut ranges = Ranges::new(&name, &table_def, &key, Estimate { n_rows: 10_000, n_bytes: 1_000_000 }, 100_000);
     let mut is_first = true;
     while ranges.question().is_some() {
         if std::mem::take(&mut is_first) { ranges.answer(&[Some(1), Some(10_000)]) } else { ranges.answer(&[]) }

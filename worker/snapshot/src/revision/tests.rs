@@ -17,7 +17,7 @@ const COPIED: PartiallyCopied = PartiallyCopied { own: true, of_shards: false };
 const SHARDS_COPIED: PartiallyCopied = PartiallyCopied { own: false, of_shards: true };
 
 fn table(sql: &str) -> Table {
-    parse_create(sql, SqlMode::default()).expect("a structure").2
+    parse_create(sql, SqlMode::default()).expect("a definition").2
 }
 
 /// What becomes of a table that was `then` and is `now`, once its rows were counted where that is asked for.
@@ -27,7 +27,7 @@ fn of(then: &str, now: &str, same_table: SameTable, copied: PartiallyCopied, are
         then: Some(&then),
         now: &now,
         same_table,
-        is_spoilt: false,
+        is_invalidated: false,
         target: Some(&then),
         copied,
         own_rows: OwnRows::NotCounted,
@@ -66,26 +66,26 @@ fn a_table_that_may_have_been_emptied_begins_again_where_that_can_be_done() {
 }
 
 #[test]
-fn older_changes_of_shards_are_not_read_by_a_newer_structure() {
+fn older_changes_of_shards_are_not_read_by_a_newer_definition() {
     assert_eq!(of(BY_ID, WIDER, SameTable::Certain, SHARDS_COPIED, false), CopyDecision::Refused);
     assert_eq!(of(BAG, "CREATE TABLE t (id INT)", SameTable::Certain, SHARDS_COPIED, false), CopyDecision::BeginsAgain);
 }
 
-/// Every combination of structures and facts.
+/// Every combination of table definitions and facts.
 fn for_all(mut check: impl FnMut(&Unfinished<'_>)) {
-    let structures = [BY_ID, WIDER, BY_TEXT, BAG].map(table);
+    let table_defs = [BY_ID, WIDER, BY_TEXT, BAG].map(table);
     let pairs = || [(false, false), (false, true), (true, false), (true, true)];
-    for then in &structures {
-        for (now, target) in structures.iter().flat_map(|now| structures.iter().map(move |target| (now, target))) {
+    for then in &table_defs {
+        for (now, target) in table_defs.iter().flat_map(|now| table_defs.iter().map(move |target| (now, target))) {
             for (own, of_shards) in pairs() {
-                for (is_spoilt, checks_parents) in pairs() {
+                for (is_invalidated, checks_parents) in pairs() {
                     for same_table in [SameTable::Certain, SameTable::Likely, SameTable::No] {
                         for own_rows in [OwnRows::Yes, OwnRows::No, OwnRows::NotCounted] {
                             check(&Unfinished {
                                 then: Some(then),
                                 now,
                                 same_table,
-                                is_spoilt,
+                                is_invalidated,
                                 target: Some(target),
                                 copied: PartiallyCopied { own, of_shards },
                                 own_rows,
@@ -110,14 +110,14 @@ fn rows_of_others_never_go_and_are_counted_once_at_most() {
         }
         CopyDecision::GoesOn => {
             let is_same = unfinished.same_table != SameTable::No && unfinished.then == Some(unfinished.now);
-            assert!(is_same && !unfinished.is_spoilt, "{unfinished:?}");
+            assert!(is_same && !unfinished.is_invalidated, "{unfinished:?}");
         }
         CopyDecision::Refused => {}
     });
 }
 
 #[test]
-fn a_target_table_of_an_older_structure_is_made_again() {
+fn a_target_table_of_an_older_definition_is_made_again() {
     let (old, new, other) = (table(BY_ID), table(WIDER), table(BY_TEXT));
     let left = Leftover {
         then: Some(&old),
@@ -165,7 +165,7 @@ fn name(table: &str) -> TableName {
     TableName::new("s", table)
 }
 
-/// A plan of tables, each one chunk that was read at its place; 0: not read.
+/// A plan of tables, each one chunk that was read at its position; 0: not read.
 fn ledger(tables: &[(&str, u64)]) -> Ledger {
     let rows = tables.iter().flat_map(|(table, offset)| {
         planned(&name(table), &from_bounds(Vec::new())).into_iter().map(|row| match offset {

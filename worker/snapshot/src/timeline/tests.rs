@@ -148,9 +148,9 @@ fn a_copy_is_passed_in_the_end() {
             let timeline = Timeline::new([world.snapshot_position(View { on_second: false, n: 4 })]).unwrap();
             let view = View { on_second, n: 5 };
             let read = world.location(view, &view.seen());
-            let place =
+            let position =
                 ChangePosition { server: World::server(on_second), read: &read, end: &read.position, gtid: None };
-            assert!(timeline.is_passed(&place));
+            assert!(timeline.is_passed(&position));
         }
     }
 }
@@ -186,8 +186,8 @@ fn a_copy_goes_on_only_where_everything_copied_was_seen() {
 }
 
 /// Server 1 numbers its transactions from 11 on. Server 2 writes in between, with lower or higher numbers. The copy was read
-/// at two places of this order, on one server or on two. Another server sends the changes after the first place, and the
-/// subtask starts again before each.
+/// at two positions of this order, on one server or on two. Another server sends the changes after the first position,
+/// and the subtask starts again before each.
 #[test]
 fn mariadb_gtids_of_another_server_are_found_whatever_their_numbers() {
     const N: usize = 6;

@@ -11,7 +11,7 @@ use dm_proto::pb::sub_task_status::Status;
 use super::*;
 use crate::{
     assignment::Former,
-    status::{AwayState, AwayTable, Board},
+    status::{Board, DetachedState, DetachedTable},
 };
 
 fn id() -> SubtaskId {
@@ -41,10 +41,10 @@ fn load_of(view: &StatusView) -> pb::LoadStatus {
 }
 
 fn caught_up() -> StatusView {
-    let place = Location::new(BinlogPosition { file: "bin.000003".into(), offset: 1234 }, None);
+    let position = Location::new(BinlogPosition { file: "bin.000003".into(), offset: 1234 }, None);
     let mut view = view(UnitView::Sync(SyncView {
-        source: place.clone(),
-        synced: place,
+        source: position.clone(),
+        synced: position,
         is_synced: true,
         total_rows: 12,
         recent_rps: 3,
@@ -83,9 +83,9 @@ fn a_paused_subtask_falls_behind_and_its_rates_are_none() {
 
 #[test]
 fn a_successor_that_never_ran_shows_what_others_have_left() {
-    let place = Location::new(BinlogPosition { file: "bin.000003".into(), offset: 1234 }, None);
+    let position = Location::new(BinlogPosition { file: "bin.000003".into(), offset: 1234 }, None);
     let former =
-        |behind| Former { unit: UnitKind::Sync, location: place.clone(), behind: Some(Duration::from_secs(behind)) };
+        |behind| Former { unit: UnitKind::Sync, location: position.clone(), behind: Some(Duration::from_secs(behind)) };
     let board = Board::new();
     let view = board.succeed(id(), Epoch(3), 1, Some(&former(70)), UnixMillis(100_000)).read();
     let sync = sync_of(&view, 110);
@@ -207,11 +207,11 @@ fn errors_of_sources_are_reported_once_a_source() {
 }
 
 #[test]
-fn of_many_tables_that_are_away_those_come_first_that_need_an_operator() {
-    let table = |n| AwayTable {
+fn of_many_tables_that_are_detached_those_come_first_that_need_an_operator() {
+    let table = |n| DetachedTable {
         table: TableName::new("s", format!("t{n}")),
         target: TableName::new("all", format!("t{}", n / 4)),
-        state: if n == 1_999 { AwayState::SetAside } else { AwayState::WaitingForLock },
+        state: if n == 1_999 { DetachedState::NeedsCopy } else { DetachedState::WaitingForLock },
         reason: String::new(),
         since: UnixMillis(n),
         position: BinlogPosition::new("bin.000001", 4),
@@ -220,14 +220,14 @@ fn of_many_tables_that_are_away_those_come_first_that_need_an_operator() {
         is_held_back: n < 4,
     };
     let view = view(UnitView::Sync(SyncView {
-        away: (0..2_000).map(table).collect(),
+        detached: (0..2_000).map(table).collect(),
         is_synced: true,
         ..SyncView::default()
     }));
     let sync = sync_of(&view, 0);
-    assert_eq!((sync.away_table_count, sync.away_tables.len(), sync.unresolved_groups.len()), (2_000, 20, 20));
+    assert_eq!((sync.detached_table_count, sync.detached_tables.len(), sync.unresolved_groups.len()), (2_000, 20, 20));
     assert_eq!(
-        (sync.away_tables[0].table.as_str(), sync.away_tables[0].since.as_str()),
+        (sync.detached_tables[0].table.as_str(), sync.detached_tables[0].since.as_str()),
         ("`s`.`t1999`", "1970-01-01T00:00:01Z")
     );
     assert_eq!((sync.blocking_dd_ls[0].chars().count(), sync.synced), (1_001, false));

@@ -75,7 +75,7 @@ pub(super) struct CopyRound {
     /// See [`MAX_SHRINKS`].
     pub(super) n_shrinks: u32,
     pub(super) jobs: Mutex<VecDeque<ChunkJob>>,
-    /// Tables whose structure has changed since the plan.
+    /// Tables whose definition has changed since the plan.
     pub(super) changed: Mutex<BTreeSet<TableName>>,
     pub(super) ledger: Arc<Mutex<Ledger>>,
 }
@@ -178,7 +178,7 @@ async fn chunk_pair(
         (_, Some(ReadEnd::Lost(error))) => Some(PairEnd::ReaderLost(error)),
         (_, Some(ReadEnd::Failed(error))) => Some(PairEnd::Left(error.into())),
         (_, Some(ReadEnd::Changed)) => {
-            warn!(table = %name, "the structure changed while the table was read; it is copied again");
+            warn!(table = %name, "the definition changed while the table was read; it is copied again");
             locked(&round.changed).insert(name);
             None
         }

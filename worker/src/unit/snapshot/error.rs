@@ -44,7 +44,7 @@ pub const CANNOT_CREATE: Code = Code::new(
     Class::LoadUnit,
     Scope::Downstream,
     Level::High,
-    "RawCause has what the target said. Mend that, or make the target table by hand as the target takes it, then `resume-task`.",
+    "RawCause has what the target said. Fix that, or create the target table manually with a definition that the target accepts, then `resume-task`.",
 );
 /// The copy would lack rows that replication does not bring.
 const PREPARED: Code = Code::new(
@@ -52,7 +52,7 @@ const PREPARED: Code = Code::new(
     Class::DumpUnit,
     Scope::Upstream,
     Level::High,
-    "The copy begins by itself when they are decided. `XA RECOVER` on the source lists them; one that nobody will decide any more is ended with `XA COMMIT` or `XA ROLLBACK`.",
+    "The copy begins automatically when they are decided. `XA RECOVER` on the source lists them; one that nobody will decide any more is ended with `XA COMMIT` or `XA ROLLBACK`.",
 );
 /// An option of the dump that is not supported.
 pub const BAD_OPTION: Code = Code::new(
@@ -79,8 +79,8 @@ pub enum Error {
     Database(#[from] dm_mysql::Error),
     #[error("cannot read the source")]
     Read(#[source] mysql_async::Error),
-    #[error("the structure of {table} is not understood")]
-    Structure {
+    #[error("the definition of {table} is not understood")]
+    TableDef {
         table: TableName,
         #[source]
         source: dm_ddl::Error,
@@ -138,11 +138,11 @@ pub enum Error {
     #[error("the source has no binlog position to replicate from")]
     NoBinlog,
     #[error(
-        "no consistent view of the source: locks are denied, and it is written to all the time or has prepared XA transactions"
+        "no consistent snapshot of the source: locks are denied, and it is written to all the time or has prepared XA transactions"
     )]
     NoView(#[source] Option<mysql_async::Error>),
     #[error(
-        "no consistent view of the source: locks are denied, and without GTIDs nothing tells which commits are complete"
+        "no consistent snapshot of the source: locks are denied, and without GTIDs it cannot be determined which commits are complete"
     )]
     NoProof,
     #[error("connections to the source lead to several servers")]
@@ -158,7 +158,7 @@ pub enum Error {
     /// The cause would show the value.
     #[error("a value of chunk {chunk} of {table} is not what its column's type says")]
     Value { table: TableName, chunk: u32 },
-    #[error("a text of {table} has bytes that are no character of its charset, and the target takes only characters")]
+    #[error("a string in {table} has bytes that are invalid in its charset, and the target rejects them")]
     NoCharacter { table: TableName },
     #[error("a value of {table} does not fit its column in the target")]
     Timestamp {
@@ -192,7 +192,7 @@ impl Error {
             Self::Database(error)
             | Self::CreateTable { source: error, .. }
             | Self::CreateSchema { source: error, .. } => error.retry(),
-            // The table was altered after the view began; the next view has the new structure.
+            // The table was altered after the view began; the next view has the new table definition.
             Self::Read(mysql_async::Error::Server(error)) if matches!(error.code, 1412 | 1146 | 1054) => Retry::Backoff,
             Self::Read(error) => dm_mysql::retry(error),
             // A replica may only be behind.
@@ -202,7 +202,7 @@ impl Error {
             | Self::SeveralServers
             | Self::NotSeen { .. }
             | Self::Prepared { .. } => Retry::Backoff,
-            Self::Structure { .. }
+            Self::TableDef { .. }
             | Self::Translate { .. }
             | Self::Route(_)
             | Self::Mapping { .. }
@@ -233,7 +233,7 @@ impl Coded for Error {
             Self::Translate { source, .. } => source.code(),
             Self::Route(error) => error.code(),
             Self::Read(error) => workaround::specific(READ, dm_mysql::error_number::number(error)),
-            Self::Structure { .. }
+            Self::TableDef { .. }
             | Self::Plan { .. }
             | Self::SeveralServers
             | Self::ListMoves

@@ -5,7 +5,7 @@
 //! created later come with the binlog. There are exceptions: tables that must be read again, tables that were renamed
 //! before they were read completely, and tables that feed the same target as others that are still to be read. Then
 //! tables that the plan does not know are added to it. If nothing was copied yet, a new plan is made. A plan is stored
-//! in one transaction, together with the structures.
+//! in one transaction, together with the table definitions.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use dm_model::TableName;
 use dm_mysql::{
     fence::{
         SqlWrite, chunk,
-        structure::{self, StructureRow},
+        table_def::{self, TableDefRow},
         task_fact::{self, Fact},
     },
     schema::TableEntry,
@@ -24,7 +24,7 @@ use dm_mysql::{
 use dm_rules::route::{Reachability, RouteTarget};
 use dm_snapshot::{
     ChunkKey,
-    family::{CopyFamilies, CopyState},
+    fk_group::{CopyFkGroups, CopyState},
     ledger::planned,
     revision::{self, Clearing, CopyDecision, Leftover, OwnRows, SameTable, Unfinished},
     timeline::SnapshotPosition,
@@ -116,7 +116,7 @@ impl SnapshotRun<'_> {
     ) -> Result<(), EarlyEnd> {
         let mut plans = Vec::new();
         for (name, routed) in tables {
-            match source::structure(from, name).await? {
+            match source::table_def(from, name).await? {
                 Some(now) => {
                     self.clear(name, routed, &now.1, to, writer).await?;
                     plans.push(self.plan_table(name, routed, now, from, to).await?);
@@ -135,22 +135,22 @@ impl SnapshotRun<'_> {
     }
 
     /// Splits a table of which nothing is in the target yet. The target table is created later, after the plan is
-    /// stored, because the plan says from which structure.
+    /// stored, because the plan says from which table definition.
     async fn plan_table(
         &self,
         name: &TableName,
         routed: &RoutedTable,
-        (create_sql, structure): (String, Table),
+        (create_sql, table_def): (String, Table),
         from: &mut Conn,
         to: &mut Conn,
     ) -> Result<TablePlan, Error> {
         let found_empty = target::is_empty(to, &routed.target.table).await?;
-        if ChunkKey::of(&structure).is_none() && routed.is_alone && !found_empty {
+        if ChunkKey::of(&table_def).is_none() && routed.is_alone && !found_empty {
             return Err(Error::NotEmpty { table: name.clone(), target: routed.target.table.clone() });
         }
-        let chunks = source::split(from, name, &structure, &routed.entry, &self.options).await?;
+        let chunks = source::split(from, name, &table_def, &routed.entry, &self.options).await?;
         read_view::release(from).await?;
-        let known = PlannedTable { structure, identity: routed.identity.clone(), found_empty };
+        let known = PlannedTable { table_def, identity: routed.identity.clone(), found_empty };
         Ok(TablePlan { name: name.clone(), rows: planned(name, &chunks), create_sql, known })
     }
 
@@ -164,7 +164,7 @@ impl SnapshotRun<'_> {
             statements.extend(crate::unit::schema_defaults::put_all(self.ownership, from).await?);
         }
         for plan in &plans {
-            statements.push(self.structure_row(plan));
+            statements.push(self.table_def_row(plan));
             statements.extend(plan.rows.iter().map(|row| chunk::put(target, row)));
         }
         if !statements.is_empty() {
@@ -193,9 +193,9 @@ impl SnapshotRun<'_> {
         to: &mut Conn,
         writer: &mut Writer,
     ) -> Result<(), EarlyEnd> {
-        let mut verdicts = self.judge_unfinished(tables, from, to).await?;
+        let mut verdicts = self.classify_unfinished(tables, from, to).await?;
         if self.ownership.applies_cascades() && self.mark_children(&verdicts, tables, to, writer).await? {
-            verdicts = self.judge_unfinished(tables, from, to).await?;
+            verdicts = self.classify_unfinished(tables, from, to).await?;
         }
         // This is stored before anything is deleted, so that a new owner continues in the same way.
         let targets = tables.iter().map(|(name, routed)| (name.clone(), routed.target.table.clone())).collect();
@@ -225,7 +225,7 @@ impl SnapshotRun<'_> {
     }
 
     /// The verdict about each unfinished table; `None` for one that is gone.
-    async fn judge_unfinished(
+    async fn classify_unfinished(
         &self,
         tables: &BTreeMap<TableName, RoutedTable>,
         from: &mut Conn,
@@ -237,7 +237,7 @@ impl SnapshotRun<'_> {
         };
         let mut verdicts = BTreeMap::new();
         for name in unfinished {
-            let now = source::structure(from, &name).await?;
+            let now = source::table_def(from, &name).await?;
             read_view::release(from).await?;
             let verdict = match (tables.get(&name), now) {
                 (Some(routed), Some((_, now))) => Some(self.judge(&name, routed, &now, tables, to).await?),
@@ -248,8 +248,8 @@ impl SnapshotRun<'_> {
         Ok(verdicts)
     }
 
-    pub(super) fn families(&self) -> CopyFamilies {
-        CopyFamilies::new(self.known.iter().map(|(name, known)| (name, &known.structure)))
+    pub(super) fn fk_groups(&self) -> CopyFkGroups {
+        CopyFkGroups::new(self.known.iter().map(|(name, known)| (name, &known.table_def)))
     }
 
     /// Stores which tables have to begin again because of their foreign keys, and returns whether there are any. A
@@ -262,7 +262,7 @@ impl SnapshotRun<'_> {
         writer: &mut Writer,
     ) -> Result<bool, EarlyEnd> {
         let ledger = locked(&self.ledger).clone();
-        let again = self.families().to_begin_again(|table| match verdicts.get(table) {
+        let again = self.fk_groups().to_begin_again(|table| match verdicts.get(table) {
             None => CopyState::Done,
             Some(Some(CopyDecision::GoesOn)) if ledger.is_partially_copied(table) => CopyState::Partial,
             Some(Some(CopyDecision::GoesOn)) => CopyState::NotCopied,
@@ -306,12 +306,12 @@ impl SnapshotRun<'_> {
         to: &mut Conn,
     ) -> Result<CopyDecision, Error> {
         let then = self.known.get(name);
-        let target = target::structure(to, &routed.target.table).await?;
+        let target = target::table_def(to, &routed.target.table).await?;
         let mut unfinished = Unfinished {
-            then: then.map(|then| &then.structure),
+            then: then.map(|then| &then.table_def),
             now,
             same_table: then.map_or(SameTable::No, |then| then.identity.compare(&routed.identity)),
-            is_spoilt: self.changed.contains(name) || locked(&self.ledger).must_begin_again(name),
+            is_invalidated: self.changed.contains(name) || locked(&self.ledger).must_begin_again(name),
             target: target.as_ref(),
             copied: self.copied(name, routed, tables),
             own_rows: OwnRows::NotCounted,
@@ -326,7 +326,7 @@ impl SnapshotRun<'_> {
             warn!(
                 table = %name,
                 continues = verdict == CopyDecision::GoesOn,
-                "the source does not tell whether the table was emptied meanwhile; \
+                "the source does not report whether the table was emptied meanwhile; \
                  with the privilege PROCESS its copy could go on for certain"
             );
         }
@@ -338,7 +338,7 @@ impl SnapshotRun<'_> {
         }
     }
 
-    /// Removes what an earlier plan of a table has left in the target: its rows, or a table with an older structure.
+    /// Removes what an earlier plan of a table has left in the target: its rows, or a table with an older definition.
     async fn clear(
         &self,
         name: &TableName,
@@ -348,11 +348,11 @@ impl SnapshotRun<'_> {
         writer: &mut Writer,
     ) -> Result<(), EarlyEnd> {
         let target = &routed.target.table;
-        let there = target::structure(to, target).await?;
+        let there = target::table_def(to, target).await?;
         let is_empty = target::is_empty(to, target).await?;
-        // The target's table was made from the translated structure.
-        let translated = |table: &Table| self.ownership.translator.structure(table).unwrap_or_else(|| table.clone());
-        let then = self.known.get(name).map(|then| translated(&then.structure));
+        // The target's table was made from the translated definition.
+        let translated = |table: &Table| self.ownership.translator.table_def(table).unwrap_or_else(|| table.clone());
+        let then = self.known.get(name).map(|then| translated(&then.table_def));
         let leftover = Leftover {
             then: then.as_ref(),
             now: &translated(now),
@@ -364,7 +364,7 @@ impl SnapshotRun<'_> {
         match revision::clear(&leftover) {
             Clearing::Nothing => Ok(()),
             Clearing::Drop => {
-                warn!(table = %name, %target, "the source's structure has changed: the target table is made again");
+                warn!(table = %name, %target, "the source's definition has changed: the target table is recreated");
                 writer.ddl(target, format!("DROP TABLE IF EXISTS {target}")).await.map_err(WriteRefusal::into_early_end)
             }
             Clearing::Delete => {
@@ -397,14 +397,14 @@ impl SnapshotRun<'_> {
         *locked(&self.estimated) = estimated;
     }
 
-    fn structure_row(&self, plan: &TablePlan) -> SqlWrite {
-        let row = StructureRow {
+    fn table_def_row(&self, plan: &TablePlan) -> SqlWrite {
+        let row = TableDefRow {
             existence: dm_fence::Existence::Exists,
             table: plan.name.clone(),
             from_sequence_number: self.ownership.takeover.taken.resume.low_watermark,
             create_sql: plan.create_sql.clone(),
             copied: Some(plan.known.to_stored()),
         };
-        structure::put(&self.ownership.target, &row)
+        table_def::put(&self.ownership.target, &row)
     }
 }

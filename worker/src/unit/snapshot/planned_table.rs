@@ -1,14 +1,14 @@
 //! What is known of a source table since its copy was planned.
 
 use dm_ddl::table::Table;
-use dm_mysql::fence::structure::{CopiedTable, StructureRow};
+use dm_mysql::fence::table_def::{CopiedTable, TableDefRow};
 
 use super::{error::Error, identity::TableIdentity, source};
 
 /// A source table as it was when its copy was planned.
 #[derive(Debug, Clone)]
 pub(super) struct PlannedTable {
-    pub(super) structure: Table,
+    pub(super) table_def: Table,
     pub(super) identity: TableIdentity,
     /// The target table had no rows then. So all its rows come from this copy, unless others have written to it since.
     /// False when that is not known.
@@ -16,7 +16,7 @@ pub(super) struct PlannedTable {
 }
 
 impl PlannedTable {
-    /// What is stored together with the table's structure.
+    /// What is stored together with the table's definition.
     pub(super) fn to_stored(&self) -> CopiedTable {
         CopiedTable {
             created: self.identity.created.clone(),
@@ -25,11 +25,11 @@ impl PlannedTable {
         }
     }
 
-    /// Reads a stored row. Fails when its text is not the structure of a table.
-    pub(super) fn read(row: &StructureRow) -> Result<Self, Error> {
+    /// Reads a stored row. Fails when its text is not the definition of a table.
+    pub(super) fn read(row: &TableDefRow) -> Result<Self, Error> {
         let copied = row.copied.clone().unwrap_or_default();
         Ok(Self {
-            structure: source::parse(&row.table, &row.create_sql)?,
+            table_def: source::parse(&row.table, &row.create_sql)?,
             identity: TableIdentity { created: copied.created, number: copied.table_id },
             found_empty: copied.target_was_empty,
         })

@@ -30,7 +30,7 @@ pub(super) struct ReadView {
 }
 
 const SAVEPOINT: &str = "dm_view";
-/// How often a moment without writes is looked for.
+/// How often an interval without writes is looked for.
 const QUIET_TRIES: u32 = 20;
 const PAUSE_BETWEEN_TRIES: Duration = Duration::from_millis(200);
 
@@ -69,14 +69,14 @@ async fn try_open(
     };
     let without_lock = matches!(consistency, SnapshotConsistency::Auto | SnapshotConsistency::None);
     if without_lock && facts.flavor == Flavor::MariaDb && facts.log_bin {
-        if let Some(location) = told_by_server(&mut readers).await? {
+        if let Some(location) = reported_by_server(&mut readers).await? {
             info!(%location, "consistent view without a lock");
             return Ok(view(readers, location));
         }
         if consistency == SnapshotConsistency::None {
             // With a single connection its position is always right.
             readers.truncate(1);
-            if let Some(location) = told_by_server(&mut readers).await? {
+            if let Some(location) = reported_by_server(&mut readers).await? {
                 return Ok(view(readers, location));
             }
         }
@@ -100,7 +100,7 @@ async fn try_open(
         }
         LockOutcome::Busy => return Ok(None),
         LockOutcome::Denied => {
-            warn!("no lock on the source: looking for a moment without writes");
+            warn!("no lock on the source: looking for an interval without writes");
             quiet(&mut readers, facts).await?.ok_or(Error::NoView(None))?
         }
     };
@@ -194,7 +194,7 @@ async fn position(conn: &mut Conn, facts: &ServerFacts) -> Result<Location, Erro
 
 /// MariaDB tells the position of each view. If all positions are equal, no lock is needed. But that position counts an
 /// `XA COMMIT` before views show its rows, so none may be running.
-async fn told_by_server(readers: &mut [Conn]) -> Result<Option<Location>, Error> {
+async fn reported_by_server(readers: &mut [Conn]) -> Result<Option<Location>, Error> {
     const TRIES: u32 = 5;
     for _ in 0..TRIES {
         if !begin_between_xa_commits(readers).await? {
@@ -235,7 +235,7 @@ async fn quiet(readers: &mut [Conn], facts: &ServerFacts) -> Result<Option<Locat
     }
     for _ in 0..QUIET_TRIES {
         let found = match facts.flavor {
-            Flavor::MariaDb => told_by_server(readers).await?,
+            Flavor::MariaDb => reported_by_server(readers).await?,
             Flavor::MySql => between_commits(readers, facts).await?,
         };
         if found.is_some() {

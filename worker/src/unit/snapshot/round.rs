@@ -101,7 +101,7 @@ impl SnapshotRun<'_> {
             Ok(()) | Err(mysql_async::Error::Server(_)) => {}
             Err(error) => return Err(Error::Read(error)),
         }
-        // Replication goes on from the first view, and sees what is prepared after it.
+        // Replication continues from the first view, and sees what is prepared after it.
         let is_first = locked(&self.ledger).timeline()?.newest().is_none();
         if ownership.config.mode.has_sync() && is_first {
             prepared_xa::wait_for_decisions(&mut conn).await?;
@@ -155,18 +155,18 @@ impl SnapshotRun<'_> {
         let (mut copies, mut targets, mut changed) = (BTreeMap::new(), Vec::new(), Vec::new());
         for name in unfinished {
             let (Some(routed), Some(known)) = (tables.get(&name), self.known.get(&name)) else { continue };
-            let now = source::structure(from, &name).await?;
+            let now = source::table_def(from, &name).await?;
             read_view::release(from).await?;
-            // A table that was created from another structure than the planned one could not be told from somebody
+            // A table that was created from another definition than the planned one could not be told from somebody
             // else's table.
-            let Some((create_sql, _)) = now.filter(|(_, now)| revision::same_rows(&known.structure, now)) else {
+            let Some((create_sql, _)) = now.filter(|(_, now)| revision::same_rows(&known.table_def, now)) else {
                 info!(table = %name, "the table changed after it was planned");
                 changed.push(name);
                 continue;
             };
-            let target_structure = target::ensure_table(to, &name, &create_sql, &routed.target, self.ownership).await?;
-            copies.insert(name.clone(), self.compile(&name, routed, known, &target_structure)?);
-            targets.push((name, target_structure));
+            let target_table_def = target::ensure_table(to, &name, &create_sql, &routed.target, self.ownership).await?;
+            copies.insert(name.clone(), self.compile(&name, routed, known, &target_table_def)?);
+            targets.push((name, target_table_def));
         }
         self.changed.extend(changed);
         Ok((copies, targets))
@@ -207,9 +207,9 @@ impl SnapshotRun<'_> {
         name: &TableName,
         routed: &RoutedTable,
         known: &PlannedTable,
-        target_structure: &Table,
+        target_table_def: &Table,
     ) -> Result<TableCopy, Error> {
-        let structure = &known.structure;
+        let table_def = &known.table_def;
         let facts = &self.ownership.takeover.facts;
         let dialect = match facts.flavor {
             _ if facts.is_tidb => Dialect::TiDb,
@@ -218,9 +218,9 @@ impl SnapshotRun<'_> {
         };
         let copy = Copy::build(&Spec {
             source: name,
-            source_structure: structure,
+            source_table_def: table_def,
             target: &routed.target.table,
-            target_structure,
+            target_table_def,
             extracted: &routed.target.extracted,
             dialect,
             parent_keys: false,
@@ -242,8 +242,8 @@ impl SnapshotRun<'_> {
         let mut shards: BTreeMap<TableName, Vec<CopiedShard>> = BTreeMap::new();
         for (name, routed) in tables {
             let Some(known) = self.known.get(name) else { continue };
-            let (structure, extracted) = (known.structure.clone(), routed.target.extracted.clone());
-            let shard = CopiedShard { name: name.clone(), structure, extracted };
+            let (table_def, extracted) = (known.table_def.clone(), routed.target.extracted.clone());
+            let shard = CopiedShard { name: name.clone(), table_def, extracted };
             shards.entry(routed.target.table.clone()).or_default().push(shard);
         }
         let mut actions = BTreeMap::new();
@@ -253,9 +253,9 @@ impl SnapshotRun<'_> {
             let mut siblings = shards.get(&routed.target.table).into_iter().flatten();
             let origins = RowOrigins {
                 has_older_rows: !known.found_empty && self.options.on_duplicate != OnDuplicate::Error,
-                has_earlier_snapshot: snapshot_positions::must_replace(&known.structure, &target, copied),
+                has_earlier_snapshot: snapshot_positions::must_replace(&known.table_def, &target, copied),
                 hides_collisions: self.ownership.others.way_to(&routed.target.table) != Reachability::None
-                    || has_stricter_key(&known.structure, &target),
+                    || has_stricter_key(&known.table_def, &target),
                 has_collided: siblings.any(|shard| locked(&self.ledger).has_collided(&shard.name)),
             };
             let action = match self.options.on_duplicate {
@@ -282,7 +282,7 @@ impl SnapshotRun<'_> {
         let mut jobs = VecDeque::new();
         {
             let ledger = locked(&self.ledger);
-            for name in self.families().parents_first().into_iter().filter(|name| tables.contains_key(name)) {
+            for name in self.fk_groups().parents_first().into_iter().filter(|name| tables.contains_key(name)) {
                 jobs.extend(ledger.jobs(name).map_err(Error::from)?);
             }
         }

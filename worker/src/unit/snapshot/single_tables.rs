@@ -69,9 +69,9 @@ impl TableSnapshot for OpenedSnapshot {
             let schemas = [(table.schema.clone(), to.table.schema.clone())];
             target::ensure_schemas(&mut self.reader, &mut conn, &self.ownership, &schemas, &[]).await?;
             let create_sql = self.create_sqls.get(table).map_or("", String::as_str);
-            let structure = target::ensure_table(&mut conn, table, create_sql, to, &self.ownership).await?;
+            let table_def = target::ensure_table(&mut conn, table, create_sql, to, &self.ownership).await?;
             let _closed = conn.disconnect().await;
-            Ok(structure)
+            Ok(table_def)
         })
     }
 
@@ -90,7 +90,7 @@ impl OpenedSnapshot {
         let mut view = read_view::open(&ownership, 1, options.consistency, &names).await?;
         let mut create_sqls = BTreeMap::new();
         for (table, before) in &tables {
-            let now = source::structure(&mut conn, table).await?;
+            let now = source::table_def(&mut conn, table).await?;
             if now.as_ref().map(|(_, it)| it) != before.as_ref().map(|(_, it)| it) {
                 return Err(Error::Altered { table: table.clone() });
             }
@@ -104,11 +104,11 @@ impl OpenedSnapshot {
 
     async fn send_rows(&mut self, request: RowRequest) -> Result<(), Error> {
         let RowRequest { copy, verb, needs_conditions, n_shrinks, batches } = request;
-        let Some(Some((entry, structure))) = self.tables.get(copy.mapping().source()) else { return Ok(()) };
+        let Some(Some((entry, table_def))) = self.tables.get(copy.mapping().source()) else { return Ok(()) };
         let (name, reader) = (&entry.name, &mut self.reader);
         let table = TableCopy { copy, identity: self.identities.get(name).cloned().unwrap_or_default(), verb };
         let statement_bytes = options::statement_bytes(&self.ownership.config);
-        let chunks = source::split(reader, name, structure, entry, &self.options).await?;
+        let chunks = source::split(reader, name, table_def, entry, &self.options).await?;
         for (number, chunk) in (0_u32..).zip(&chunks) {
             reader.query_drop(format!("SELECT 1 FROM {name} LIMIT 1")).await.map_err(Error::Read)?;
             // Only the list of all tables has the engine's numbers, and it is too slow for every chunk.
@@ -116,8 +116,8 @@ impl OpenedSnapshot {
                 true => identity::all(reader).await?.remove(name),
                 false => identity::created(reader, name).await.map_err(Error::Read)?,
             };
-            let has_structure = source::structure(reader, name).await?.is_some_and(|(_, now)| now == *structure);
-            if !has_structure || !now.is_some_and(|now| now.may_be(&table.identity)) {
+            let has_table_def = source::table_def(reader, name).await?.is_some_and(|(_, now)| now == *table_def);
+            if !has_table_def || !now.is_some_and(|now| now.may_be(&table.identity)) {
                 return Err(Error::Altered { table: name.clone() });
             }
             let sql = table.copy.select(chunk, self.options.filter.as_deref(), false);

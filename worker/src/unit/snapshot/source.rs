@@ -1,4 +1,4 @@
-//! What there is to copy: the source's tables, their structures, and how each is split into chunks.
+//! What there is to copy: the source's tables, their definitions, and how each is split into chunks.
 //!
 //! Asks the source; dm-snapshot decides what follows from the answers. Views, sequences and tables that the
 //! block-allow list excludes are left out here.
@@ -51,36 +51,36 @@ pub(super) async fn schemas(conn: &mut Conn, rules: &Rules) -> Result<Vec<String
     Ok(all.into_iter().filter(|schema| rules.block_allow.allows_schema(schema)).collect())
 }
 
-/// The source's CREATE TABLE statement and its structure; `None` when the table is gone.
-pub(super) async fn structure(conn: &mut Conn, table: &TableName) -> Result<Option<(String, Table)>, Error> {
+/// The source's CREATE TABLE statement and its definition; `None` when the table is gone.
+pub(super) async fn table_def(conn: &mut Conn, table: &TableName) -> Result<Option<(String, Table)>, Error> {
     let Some(sql) = schema::create_table(conn, table).await? else { return Ok(None) };
-    let structure = parse(table, &sql)?;
-    Ok(Some((sql, structure)))
+    let table_def = parse(table, &sql)?;
+    Ok(Some((sql, table_def)))
 }
 
 pub(super) fn parse(table: &TableName, create_sql: &str) -> Result<Table, Error> {
     let parsed = parse_create(create_sql, SqlMode::default());
-    parsed.map(|(_, _, structure)| structure).map_err(|source| Error::Structure { table: table.clone(), source })
+    parsed.map(|(_, _, table_def)| table_def).map_err(|source| Error::TableDef { table: table.clone(), source })
 }
 
 /// Splits a table into chunks, with the connection's view.
 pub(super) async fn split(
     conn: &mut Conn,
     table: &TableName,
-    structure: &Table,
+    table_def: &Table,
     entry: &TableEntry,
     options: &CopyOptions,
 ) -> Result<Vec<Chunk>, Error> {
     if entry.engine.as_deref().is_some_and(is_not_transactional) {
         warn!(%table, engine = entry.engine.as_deref(), "the source table belongs to no consistent view: do not write to it while it is copied");
     }
-    let Some(key) = ChunkKey::of(structure) else { return Ok(vec![Chunk::ALL]) };
+    let Some(key) = ChunkKey::of(table_def) else { return Ok(vec![Chunk::ALL]) };
     let estimate = Estimate { n_rows: entry.rows, n_bytes: entry.data_bytes };
     let chunk_bytes = options.chunk_bytes_of(estimate);
     let failed = |source| Error::Plan { table: table.clone(), source };
     let filter = options.filter.as_deref();
     if key.order == Order::Integer {
-        let mut ranges = Ranges::new(table, structure, &key, estimate, chunk_bytes);
+        let mut ranges = Ranges::new(table, table_def, &key, estimate, chunk_bytes);
         while let Some(question) = ranges.question() {
             let numbers = match question {
                 RangeQuestion::MinMax(sql) => {
@@ -96,7 +96,7 @@ pub(super) async fn split(
     if estimate.n_bytes <= chunk_bytes {
         return Ok(vec![Chunk::ALL]);
     }
-    let mut probes = Probes::new(table, structure, &key, filter, estimate.chunk_rows(chunk_bytes));
+    let mut probes = Probes::new(table, table_def, &key, filter, estimate.chunk_rows(chunk_bytes));
     while let Some(question) = probes.question() {
         let row = ask(conn, question).await?;
         let row = row.as_ref().map(values);

@@ -77,7 +77,7 @@ async fn make_sequence(from: &mut Conn, to: &mut Conn, name: &TableName, ownersh
     Ok(run(to, &format!("SELECT SETVAL({}, {next}, 0)", to_name(name))).await?)
 }
 
-/// The target table's structure. The table is created first if it is missing.
+/// The target table's definition. The table is created first if it is missing.
 pub(super) async fn ensure_table(
     to: &mut Conn,
     table: &TableName,
@@ -103,13 +103,13 @@ pub(super) async fn ensure_table(
         crate::fail_point::pass("target-table");
         found = schema::create_table(to, &target.table).await?;
     }
-    let structure = source::parse(&target.table, &found.unwrap_or_default())?;
-    refuse_engine(&target.table, &structure)?;
-    Ok(structure)
+    let table_def = source::parse(&target.table, &found.unwrap_or_default())?;
+    refuse_engine(&target.table, &table_def)?;
+    Ok(table_def)
 }
 
-/// The target table's structure; `None` when there is no such table.
-pub(super) async fn structure(to: &mut Conn, target: &TableName) -> Result<Option<Table>, Error> {
+/// The target table's definition; `None` when there is no such table.
+pub(super) async fn table_def(to: &mut Conn, target: &TableName) -> Result<Option<Table>, Error> {
     let found = schema::create_table(to, target).await?;
     found.map(|sql| source::parse(target, &sql)).transpose()
 }

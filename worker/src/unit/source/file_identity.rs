@@ -18,7 +18,7 @@ const RESET: Code = Code::new(
     Class::SyncUnit,
     Scope::Upstream,
     Level::High,
-    "The source's binlogs were reset, or it is another server now: make source and target equal and start anew with \
+    "The source's binlogs were reset, or it is another server now: make source and target equal and start over with \
      `start-task --start-time` or `--remove-meta`.",
 );
 

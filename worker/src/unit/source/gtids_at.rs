@@ -21,10 +21,10 @@ pub async fn find(source: &Source, position: &BinlogPosition) -> Result<Option<G
         return Ok(None);
     }
     let (mut events, mut decoder) = (open(source, &position.file), Decoder::new(source.flavor));
-    let mut place = TransactionBoundary::new(source.flavor, &position.file);
+    let mut boundary = TransactionBoundary::new(source.flavor, &position.file);
     loop {
-        let here = BinlogPosition::new(place.end.position.file.clone(), place.offset);
-        if here >= *position && place.current.is_some() {
+        let here = BinlogPosition::new(boundary.end.position.file.clone(), boundary.offset);
+        if here >= *position && boundary.current.is_some() {
             return Ok(None);
         }
         if here == end {
@@ -36,12 +36,12 @@ pub async fn find(source: &Source, position: &BinlogPosition) -> Result<Option<G
             // everything was read
             Body::Heartbeat { .. } => break,
             Body::Gtid(gtid) if gtid.id.is_none() => return Ok(None),
-            Body::Query(_) if place.begins_transaction(&event.body) => return Ok(None),
+            Body::Query(_) if boundary.begins_transaction(&event.body) => return Ok(None),
             Body::Gtid(_) | Body::MariaDbGtid(_) if here >= *position => break,
-            _ => place.pass(&event),
+            _ => boundary.pass(&event),
         }
     }
-    Ok(place.end.gtid.map(|mut set| {
+    Ok(boundary.end.gtid.map(|mut set| {
         set.union(&purged);
         set
     }))

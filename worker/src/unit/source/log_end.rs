@@ -64,11 +64,11 @@ pub async fn follow(source: Connector, facts: ServerFacts, end: watch::Sender<So
         };
         // it may be in the middle of an answer
         drop(conn.take());
-        debug!(%error, "the source does not tell where its log ends");
+        debug!(%error, "the source does not report the end of its binlog");
         let report = Report::of(&error, error.retry());
         end.send_modify(|end| {
             if end.error.is_none() {
-                info!(%report, "the source does not tell where its log ends");
+                info!(%report, "the source does not report the end of its binlog");
             }
             end.error = Some(report);
         });

@@ -1,4 +1,4 @@
-//! Why the source's log cannot be read, and whether another try may help.
+//! Why the source's binlog cannot be read, and whether another try may help.
 
 use dm_model::error::{Class, Code, Level, Report, Retry, Scope};
 use dm_mysql::error_number;

@@ -68,7 +68,7 @@ async fn resolve_time(source: &Source, text: &str) -> Result<UnixMillis, Report>
         }
         None => 0,
     };
-    start.resolve(offset_seconds).ok_or_else(|| too_late(format!("`{text}` is not a moment")))
+    start.resolve(offset_seconds).ok_or_else(|| too_late(format!("`{text}` is not a valid timestamp")))
 }
 
 fn too_late(message: impl Into<String>) -> Report {
@@ -122,7 +122,7 @@ pub async fn first_time(source: &Source, file: &str) -> Result<UnixMillis, Repor
 async fn scan(source: &Source, file: &str, wanted: UnixMillis) -> Result<Location, Report> {
     let mut events = open(source, file);
     let mut decoder = Decoder::new(source.flavor);
-    let mut place = TransactionBoundary::new(source.flavor, file);
+    let mut boundary = TransactionBoundary::new(source.flavor, file);
     let after_last = || too_late("the start time is later than the source's last transaction");
     loop {
         let raw = match next(&mut events).await? {
@@ -135,10 +135,10 @@ async fn scan(source: &Source, file: &str, wanted: UnixMillis) -> Result<Locatio
             return Err(after_last());
         }
         let time = UnixMillis(i64::from(event.header.timestamp) * 1_000);
-        if time >= wanted && !event.header.is_artificial() && place.begins_transaction(&event.body) {
-            return Ok(place.end);
+        if time >= wanted && !event.header.is_artificial() && boundary.begins_transaction(&event.body) {
+            return Ok(boundary.end);
         }
-        place.pass(&event);
+        boundary.pass(&event);
     }
 }
 

@@ -35,7 +35,7 @@ use dm_replication::{
     source::xa::StoredEvents,
 };
 use dm_row::sqlgen::{Affected, Dml, spare_children};
-use dm_schema::{ObsoleteVersions, StoredStructure};
+use dm_schema::{ObsoleteVersions, StoredTableDef};
 use tokio::{
     sync::mpsc,
     time::{MissedTickBehavior, interval, sleep},
@@ -45,7 +45,7 @@ use tracing::{debug, info, warn};
 
 use self::divergence::Diverged;
 pub(super) use self::{divergence::DivergenceLog, left_ddl::LeftDdl};
-use super::{config::BUG, ddl_log::DdlLog, running_ddls::DdlStatuses, structures};
+use super::{config::BUG, ddl_log::DdlLog, running_ddls::DdlStatuses, table_defs};
 
 /// How often one transaction is tried. With the pauses below that takes about two minutes. Then the subtask pauses, and
 /// the supervisor tries again with its own backoff.
@@ -53,7 +53,7 @@ const TRIES: u32 = 70;
 const DUPLICATE_KEY: u16 = 1062;
 const WHERE_IS_THE_ROW: &str = "Values of rows are never in messages: the refused row is in the source's binlog between the two locations, which \
      `mysqlbinlog -vv` (`mariadb-binlog -vv`) shows with --start-position and --stop-position.";
-const REFUSED: &str = "RawCause has what the target said: mend that there, then `resume-task`.";
+const REFUSED: &str = "RawCause has what the target said: fix that there, then `resume-task`.";
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(20), Duration::from_secs(2));
 
 /// What an applier is given to do.
@@ -63,7 +63,7 @@ pub(super) enum ApplierJob {
     IdleProgress {
         batch: BatchId,
         progress: Progress,
-        structures: Vec<StoredStructure>,
+        table_defs: Vec<StoredTableDef>,
         obsolete: Vec<ObsoleteVersions>,
     },
     Ddl(Box<DdlCommand>),
@@ -228,8 +228,8 @@ impl ApplierTask {
     async fn act(&mut self, job: ApplierJob) -> ApplierAnswer {
         let done = match job {
             ApplierJob::Run(batch) => self.run_batch(batch).await,
-            ApplierJob::IdleProgress { batch, progress, structures, obsolete } => {
-                let statements = structures::put(&self.shared.target, &structures, &obsolete);
+            ApplierJob::IdleProgress { batch, progress, table_defs, obsolete } => {
+                let statements = table_defs::put(&self.shared.target, &table_defs, &obsolete);
                 self.commit(Some(batch), progress, &statements).await.map(|_| ApplierAnswer::Committed(batch))
             }
             ApplierJob::Ddl(command) => self.ddl(&command).await,
@@ -260,13 +260,13 @@ impl ApplierTask {
     }
 
     async fn write(&mut self, batch: &Batch, written: Vec<Dml>) -> Result<(), NotCommitted> {
-        let mut statements: Vec<SqlWrite> = structures::put(&self.shared.target, &batch.structures, &[]);
+        let mut statements: Vec<SqlWrite> = table_defs::put(&self.shared.target, &batch.table_defs, &[]);
         statements.extend(batch.xa.iter().flat_map(|stored| self.put_events(stored)));
         let target = &self.shared.target;
         statements.extend(
             batch.archived.iter().flat_map(|it| prepared_xa::archive(target, it.number, it.xid.as_str(), &it.events)),
         );
-        statements.extend(batch.suspended.iter().map(|row| structures::put_table(target, row)));
+        statements.extend(batch.suspended.iter().map(|row| table_defs::put_table(target, row)));
         let n_before = statements.len();
         let written = match &self.shared.foreign_key_checks {
             Some(on) => spare_children(written, on),
@@ -337,10 +337,10 @@ impl ApplierTask {
 
     async fn ddl(&mut self, command: &DdlCommand) -> Result<ApplierAnswer, ApplierEnd> {
         let piece = piece(command, &self.shared.source_zone);
-        let also = structures::put(&self.shared.target, &command.structures, &command.obsolete);
+        let also = table_defs::put(&self.shared.target, &command.table_defs, &command.obsolete);
         let update = self.update(None, command.done.clone())?;
         let (shared, number) = (Arc::clone(&self.shared), self.applier.number());
-        let tell = |ddl: RunningDdl| shared.running_ddls.begin(number, &piece, ddl);
+        let notify = |ddl: RunningDdl| shared.running_ddls.begin(number, &piece, ddl);
         log_translation(&command.warnings);
         let targets = command.targets.iter().chain([&piece.target]).cloned();
         shared.ddl_log.start(command.transaction, Some(&command.start), targets);
@@ -357,7 +357,7 @@ impl ApplierTask {
             if fallback.was_taken(&continuation) {
                 break DdlOutcome::FallBack;
             }
-            match self.applier.execute_ddl(&piece, &mut run, &update, &also, &tell).await {
+            match self.applier.execute_ddl(&piece, &mut run, &update, &also, &notify).await {
                 outcome if self.applier.ddl_waiting().is_left() => {
                     return Err(ApplierEnd::Failed { batch: None, report: report_of(&outcome) });
                 }
@@ -415,13 +415,13 @@ impl ApplierTask {
             piece: skip.piece,
             statement: skip.origin_sql.clone(),
             target: TableName::new("", ""),
-            effect: dm_fence::DdlEffect::Structure,
+            effect: dm_fence::DdlEffect::TableDef,
             position: BinlogPosition::default(),
             gtid: None,
             settings: DdlSettings::default(),
             ignorable: &[],
         };
-        let also = structures::put(&self.shared.target, &skip.structures, &skip.obsolete);
+        let also = table_defs::put(&self.shared.target, &skip.table_defs, &skip.obsolete);
         let shared = Arc::clone(&self.shared);
         let found = shared.intents.get(&(skip.transaction, skip.piece));
         let update = self.update(None, skip.done.clone())?;
@@ -615,7 +615,7 @@ fn time_zones(session: &DdlSession, zone_use: ZoneUse, source_zone: &[String]) -
             let now = i64::from(session.timestamp_secs);
             names.first().and_then(|name| offset_at(name, now)).map_or(names, |offset| vec![offset])
         }
-        ZoneUse::AnyMoment => names,
+        ZoneUse::AnyTimestamp => names,
     }
 }
 
@@ -653,16 +653,16 @@ mod tests {
         };
         let names = ["Europe/Berlin".to_owned(), "Europe/Oslo".to_owned()];
         let of = |zone: &str, zone_use| time_zones(&session(zone), zone_use, &names);
-        assert_eq!(of("SYSTEM", ZoneUse::AnyMoment), names);
+        assert_eq!(of("SYSTEM", ZoneUse::AnyTimestamp), names);
         assert_eq!(of("SYSTEM", ZoneUse::Now), ["+02:00"]);
         assert_eq!(of("SYSTEM", ZoneUse::Nothing), Vec::<String>::new());
-        assert_eq!(of("Asia/Tokyo", ZoneUse::AnyMoment), ["Asia/Tokyo"]);
+        assert_eq!(of("Asia/Tokyo", ZoneUse::AnyTimestamp), ["Asia/Tokyo"]);
         assert_eq!(of("-08:00", ZoneUse::Now), ["-08:00"]);
-        assert_eq!(time_zones(&DdlSession::default(), ZoneUse::AnyMoment, &names), Vec::<String>::new());
+        assert_eq!(time_zones(&DdlSession::default(), ZoneUse::AnyTimestamp, &names), Vec::<String>::new());
     }
 
     #[test]
-    fn sql_mode_bits_become_names_both_families_know() {
+    fn sql_mode_bits_become_names_both_flavors_know() {
         assert_eq!(sql_mode_text(0), "");
         assert_eq!(sql_mode_text((1 << 2) | (1 << 20)), "ANSI_QUOTES,NO_BACKSLASH_ESCAPES");
     }

@@ -1,4 +1,4 @@
-//! The event loop of one stream: its `select!` for stop, appliers, structures, requests, time and the source.
+//! The event loop of one stream: its `select!` for stop, appliers, table definitions, requests, time and the source.
 //!
 //! Passes every input to the engine and executes the engine's commands in order. Ends when the engine is drained or
 //! stops, when an applier says that the target has lost commits, or when its handle is closed. It says so
@@ -85,7 +85,7 @@ pub(super) struct Driver {
     /// The engine knows the changes that DM may have written by the positions of the server at the beginning.
     has_replay: bool,
     requests: mpsc::UnboundedReceiver<Request>,
-    told: mpsc::UnboundedSender<(StreamId, StreamEvent)>,
+    event_sender: mpsc::UnboundedSender<(StreamId, StreamEvent)>,
     last_read: Arc<AtomicU64>,
     wants_held: Option<oneshot::Sender<ReaderPause>>,
     /// The tables that have caused the error which ends this run.
@@ -114,7 +114,7 @@ impl Driver {
         ownership: Arc<Ownership>,
         setup: Setup,
         stop: &Stop,
-        told: mpsc::UnboundedSender<(StreamId, StreamEvent)>,
+        event_sender: mpsc::UnboundedSender<(StreamId, StreamEvent)>,
     ) -> Handle {
         let Setup { config, start, intents, source_zone, left_ddls, ddl_log } = setup;
         let (tasks, stream) = (Tasks::new(), start.role.stream);
@@ -147,7 +147,7 @@ impl Driver {
             binlog,
             has_replay,
             requests,
-            told,
+            event_sender,
             last_read: Arc::clone(&last_read),
             wants_held: None,
             refused: None,
@@ -166,13 +166,13 @@ impl Driver {
         let outcome = self.turn_until_end(&stop).await;
         self.show();
         let end = StreamEnd { outcome, refused: self.refused.take() };
-        self.tell(StreamEvent::Ended(Box::new(end)));
+        self.notify(StreamEvent::Ended(Box::new(end)));
         self.close().await;
     }
 
-    fn tell(&self, event: StreamEvent) {
+    fn notify(&self, event: StreamEvent) {
         // if nobody listens, the handle is gone, and that ends this stream
-        let _ = self.told.send((self.stream, event));
+        let _ = self.event_sender.send((self.stream, event));
     }
 
     async fn turn_until_end(&mut self, stop: &Stop) -> Result<UnitEnd, EarlyEnd> {
@@ -189,7 +189,7 @@ impl Driver {
                 }
                 DriverEvent::Applier(from) => self.on_applier(from)?,
                 DriverEvent::Answer(Answer::Schema(input)) => {
-                    self.meter.told();
+                    self.meter.mark_notified();
                     self.feed(input?)?;
                 }
                 DriverEvent::Answer(Answer::Other(input)) => self.feed(input?)?,
@@ -211,7 +211,7 @@ impl Driver {
                 }
             }
             self.execute()?;
-            self.tell_if_held();
+            self.report_if_held();
             if self.drained {
                 return Ok(UnitEnd::Drained);
             }
@@ -236,8 +236,8 @@ impl Driver {
     fn feed(&mut self, input: Input) -> Result<(), EarlyEnd> {
         let handled = self.engine.handle(clock::wall(), input);
         let committed = self.engine.take_committed();
-        if !committed.structures.is_empty() || !committed.suspended.is_empty() {
-            self.tell(StreamEvent::Committed(committed));
+        if !committed.table_defs.is_empty() || !committed.suspended.is_empty() {
+            self.notify(StreamEvent::Committed(committed));
         }
         self.last_read.store(self.engine.last_read().0, Ordering::Relaxed);
         handled.map_err(|stop| {
@@ -278,7 +278,7 @@ impl Driver {
         }
     }
 
-    fn tell_if_held(&mut self) {
+    fn report_if_held(&mut self) {
         let Some(waiting) = self.wants_held.take() else { return };
         match self.engine.held() {
             // whoever asked may have given up
@@ -335,8 +335,8 @@ impl Driver {
             match command {
                 Command::OpenApplier { applier } => self.appliers.open(applier, &self.ownership, &self.tasks),
                 Command::Run { applier, batch } => self.give(applier, ApplierJob::Run(batch)),
-                Command::IdleProgress { applier, batch, progress, structures, obsolete } => {
-                    self.give(applier, ApplierJob::IdleProgress { batch, progress, structures, obsolete });
+                Command::IdleProgress { applier, batch, progress, table_defs, obsolete } => {
+                    self.give(applier, ApplierJob::IdleProgress { batch, progress, table_defs, obsolete });
                 }
                 Command::Ddl(command) => self.give(command.applier, ApplierJob::Ddl(command)),
                 Command::SkipDdl(skip) => self.give(skip.applier, ApplierJob::SkipDdl(skip)),
@@ -376,7 +376,7 @@ impl Driver {
             long_ddls: self.engine.long_ddls(&self.appliers.running_ddls().older_than(LONG_DDL)),
             has_slow_batch: self.appliers.has_batch_older_than(LONG_DDL),
         };
-        self.tell(StreamEvent::Status { status: Box::new(self.engine.status()), waits });
+        self.notify(StreamEvent::Status { status: Box::new(self.engine.status()), waits });
     }
 
     /// Waits until every task has ended. Appliers end when they have finished their present work, or when they are

@@ -1,4 +1,4 @@
-//! What the source's log says of tables between the rows that are read now and its end.
+//! What the source's binlog says of tables between the rows that are read now and its end.
 //!
 //! A second stream beside the one that is replicated. What it found is kept: the next table that is asked about only needs what was
 //! logged since. Which statement matters to a table is decided by `dm_replication::engine::LookAhead`.
@@ -83,7 +83,7 @@ impl LogAhead {
         };
         let mut ahead = LookAhead::for_first_events(Arc::clone(&self.config), position, end);
         if !ahead.is_over() {
-            info!(location = %from, "looking in the source's log ahead for the tables that it had");
+            info!(location = %from, "looking in the source's binlog ahead for the tables that it had");
             self.scan(from.clone(), |raw| ahead.read(raw).map(|()| ahead.is_over().then_some(()))).await?;
         }
         Ok(ahead.into_first_events())
@@ -119,7 +119,7 @@ impl LogAhead {
         if ahead.is_over() {
             return Ok(Vec::new());
         }
-        info!(location = %from, "looking for changes of structure in the source's log ahead");
+        info!(location = %from, "looking for schema changes in the source's binlog ahead");
         self.scan(from, |raw| ahead.read(raw).map(|()| ahead.is_over().then_some(()))).await?;
         Ok(ahead.into_found())
     }

@@ -181,7 +181,7 @@ mod tests {
             piece: 0,
             statement: "A".to_owned(),
             target: TableName::new("s", "t"),
-            effect: dm_fence::DdlEffect::Structure,
+            effect: dm_fence::DdlEffect::TableDef,
             position: dm_model::BinlogPosition::default(),
             gtid: None,
             settings: dm_mysql::fence::DdlSettings::default(),

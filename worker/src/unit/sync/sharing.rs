@@ -9,7 +9,7 @@ use dm_model::{
 };
 use dm_mysql::{
     Purpose,
-    fence::{FenceTarget, structure, task_fact},
+    fence::{FenceTarget, table_def, task_fact},
 };
 use dm_replication::tables::sharing::{OtherTargets, SourceTables, TargetObject};
 use dm_rules::OtherSources;
@@ -26,7 +26,7 @@ const NOT_STARTED: Code = Code::new(
     Class::SyncUnit,
     Scope::Internal,
     Level::Medium,
-    "Start the task on that source, too. This subtask then goes on by itself.",
+    "Start the task on that source, too. This subtask then continues automatically.",
 );
 
 /// Where the tables of the other sources go, as of now.
@@ -37,7 +37,7 @@ pub(super) async fn other_targets<'a>(
 ) -> dm_mysql::Result<OtherTargets<'a>> {
     // In this order: a table leaves the first list only when it is in the second.
     let unseen = task_fact::unseen_tables(conn, target).await?;
-    let stored = structure::tables_of_task(conn, target).await?;
+    let stored = table_def::tables_of_task(conn, target).await?;
     let is_copied = stored.values().any(|it| it.is_copied);
     let mut tables: BTreeMap<String, SourceTables> = unseen
         .into_iter()

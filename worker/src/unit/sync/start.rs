@@ -1,6 +1,7 @@
 //! Finds the start location of replication. The first of these that exists is used: a `--start-time` that was not used
 //! yet, the progress rows, the position of the full copy, the task's `meta`. A new start
-//! location is written to the progress rows before anything is read, so that the next owner begins at the same place.
+//! location is written to the progress rows before anything is read, so that the next owner begins at the same
+//! position.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,7 @@ use dm_mysql::{
     fence::{
         SqlWrite,
         outcome::OWNERSHIP_ENDED,
-        prepared_xa, stream, structure, table_check, table_stream,
+        prepared_xa, stream, table_check, table_def, table_stream,
         task_fact::{self, Fact},
     },
     foreign_keys,
@@ -33,12 +34,12 @@ use dm_replication::{
     table_stream::TableStream,
     tables::table_list,
 };
-use dm_schema::StoredStructure;
+use dm_schema::StoredTableDef;
 use dm_snapshot::overlap_filter::Copied;
 use mysql_async::prelude::Queryable;
 use tracing::{info, warn};
 
-use super::structures;
+use super::table_defs;
 use crate::{
     assignment::Assignment,
     unit::{
@@ -73,7 +74,7 @@ const NO_START: Code = Code::new(
 pub(super) struct EngineStart {
     pub(super) resume: Resume,
     pub(super) rows: Vec<ProgressRow>,
-    pub(super) structures: Vec<StoredStructure>,
+    pub(super) table_defs: Vec<StoredTableDef>,
     /// Those of earlier owners with which the streams go on.
     pub(super) intents: Vec<Intent>,
     pub(super) to_check: TablesToCheck,
@@ -90,7 +91,7 @@ pub(super) struct EngineStart {
     pub(super) views: Views,
     /// The source's replicated tables as of now.
     pub(super) replicated: Vec<TableName>,
-    pub(super) away: Vec<TableStream>,
+    pub(super) detached: Vec<TableStream>,
     /// Empty while no table can leave the main stream.
     pub(super) control_rows: Vec<ProgressRow>,
 }
@@ -101,9 +102,9 @@ enum First {
     AsStored,
     /// The first location of a new subtask. `server` is empty if the full copy has stored it.
     Fresh { location: Location, server: String },
-    /// Begin again at another place: the committed-above sets belong to the old one and are emptied. So do the stored
-    /// structures, unless a copy has just been made with them.
-    Reset { location: Location, leaves_copy: bool, forgets_structures: bool },
+    /// Begin again at another position: the committed-above sets belong to the old one and are emptied. So do the
+    /// stored table definitions, unless a copy has just been made with them.
+    Reset { location: Location, leaves_copy: bool, forgets_table_defs: bool },
 }
 
 /// Finds the start location and stores it.
@@ -114,32 +115,32 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
     let StartTables { mut merges, targets, children, source_zone, views, replicated } =
         StartTables::of_source(ownership).await?;
     let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
-    let mut structures = structures::load(&mut conn, target).await?;
+    let mut table_defs = table_defs::load(&mut conn, target).await?;
     let facts = task_fact::load(&mut conn, target).await?;
     let mut replay = task_fact::replay(&mut conn, target).await?;
     let stored = prepared_xa::load(&mut conn, target).await?;
-    let mut away = structures::load_tables(&mut conn, target).await?;
+    let mut detached = table_defs::load_tables(&mut conn, target).await?;
     let to_check = table_check::load(&mut conn, target).await?;
     let triggers = triggers::find(&mut conn, &targets, &ownership.takeover.facts).await;
     let _ = conn.disconnect().await;
     if let Some(triggers) = triggers? {
         return Err(Failure::new(Report::of(&triggers, Retry::Never)).into());
     }
-    if ownership.takeover.taken.resume.location.is_empty() && !structures.is_empty() {
+    if ownership.takeover.taken.resume.location.is_empty() && !table_defs.is_empty() {
         return Err(Failure::new(no_appliers()).into());
     }
 
     let first = choose(ownership, copy.as_ref(), facts.start_time.as_deref()).await?;
     let leaves_copy = matches!(first, First::Reset { leaves_copy: true, .. });
-    // From another place on they may be prepared once more.
+    // From another position on they may be prepared once more.
     let is_reset = matches!(first, First::Reset { .. });
-    if matches!(first, First::Reset { forgets_structures: true, .. }) {
-        structures.clear();
+    if matches!(first, First::Reset { forgets_table_defs: true, .. }) {
+        table_defs.clear();
     }
-    for row in away.iter().filter(|row| is_reset && row.is_away()) {
-        warn!(table = %row.table, "the table was away from the main stream, and begins at the start time like all others");
+    for row in detached.iter().filter(|row| is_reset && row.is_detached()) {
+        warn!(table = %row.table, "the table was detached from the main stream, and begins at the start time like all others");
     }
-    away.retain(|_| !is_reset);
+    detached.retain(|_| !is_reset);
     let stored = if is_reset { Vec::new() } else { stored };
     let prepared = stored.into_iter().map(|(xid, events)| (Xid::stored(xid), events)).collect();
     let mut rows = ownership.takeover.taken.rows.clone();
@@ -175,7 +176,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
         add_gtids(ownership, &mut rows, &mut resume).await?;
     }
     let is_needed = |replay: &Replay| {
-        away.iter().any(TableStream::is_away) || !replay.is_passed(&resume.source_uuid, &resume.location)
+        detached.iter().any(TableStream::is_detached) || !replay.is_passed(&resume.source_uuid, &resume.location)
     };
     let on_source = |replay: Replay| replay.on(&ownership.source.facts.server_uuid).ok_or(ImportRefusal::OtherServer);
     let replay = replay.filter(is_needed).map(on_source).transpose();
@@ -186,7 +187,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
     {
         write_in_place(ownership, row, &[task_fact::put(target, &Fact::Appliers(n_appliers))]).await?;
     }
-    merges.unseen = unseen_tables(ownership, &replicated, &structures);
+    merges.unseen = unseen_tables(ownership, &replicated, &table_defs);
     if let Some(row) = rows.first_mut().filter(|_| !ownership.others.rules().is_empty()) {
         write_in_place(ownership, row, &[task_fact::put(target, &Fact::UnseenTables(merges.unseen.clone()))]).await?;
     }
@@ -196,7 +197,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
     Ok(EngineStart {
         resume,
         rows,
-        structures,
+        table_defs,
         intents,
         to_check,
         copied,
@@ -207,16 +208,16 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
         source_zone,
         views,
         replicated,
-        away,
+        detached,
         control_rows,
     })
 }
 
-/// The replicated tables without a stored structure, spelled as in the binlog.
-fn unseen_tables(ownership: &Ownership, replicated: &[TableName], structures: &[StoredStructure]) -> Vec<TableName> {
+/// The replicated tables without a stored definition, spelled as in the binlog.
+fn unseen_tables(ownership: &Ownership, replicated: &[TableName], table_defs: &[StoredTableDef]) -> Vec<TableName> {
     let spelling = Spelling::with_case(ownership.source.facts.lower_case_table_names == 0);
-    let newest = table_list::newest(spelling, structures);
-    let is_unseen = |table: &TableName| newest.get(table).is_none_or(|row| row.structure.is_none());
+    let newest = table_list::newest(spelling, table_defs);
+    let is_unseen = |table: &TableName| newest.get(table).is_none_or(|row| row.table_def.is_none());
     replicated.iter().map(|table| spelling.of_table(table)).filter(is_unseen).collect()
 }
 
@@ -228,16 +229,16 @@ async fn add_gtids(ownership: &Ownership, rows: &mut [ProgressRow], resume: &mut
     let is_all = source_position::is_all_progress(&mut conn, &ownership.target, resume).await;
     let _closed = conn.disconnect().await;
     if !is_all? || !(resume.source_uuid.is_empty() || resume.source_uuid == *server) {
-        warn!(%location, "replication goes on by position: a later start with nothing committed ahead finds its GTIDs");
+        warn!(%location, "replication continues by position: a later start with nothing committed ahead finds its GTIDs");
         return Ok(());
     }
     let gtid = match gtids_at::find(source, &location.position).await {
-        // Replication meets the same error, and tells its place.
+        // Replication meets the same error, and tells its position.
         Err(report) if report.retry == Retry::Never => None,
         found => found?,
     };
     if gtid.is_none() {
-        warn!(%location, "replication goes on by position: the binlog does not tell its GTIDs");
+        warn!(%location, "replication continues by position: the binlog does not show its GTIDs");
         return Ok(());
     }
     resume.location.gtid = gtid;
@@ -247,7 +248,7 @@ async fn add_gtids(ownership: &Ownership, rows: &mut [ProgressRow], resume: &mut
             Progress { low_watermark_location: resume.location.clone(), source_uuid: server.clone(), ..unchanged(row) };
         write(ownership, row, progress, &[]).await?;
     }
-    info!(location = %resume.location, "replication goes on by GTIDs");
+    info!(location = %resume.location, "replication continues by GTIDs");
     Ok(())
 }
 
@@ -308,7 +309,7 @@ async fn choose(
             if let Some(copy) = copy.filter(|copy| copy.is_fresh) {
                 copy.copied.timeline.prepare_start(&mut location);
             }
-            return Ok(First::Reset { location, leaves_copy, forgets_structures: leaves_copy || copy.is_none() });
+            return Ok(First::Reset { location, leaves_copy, forgets_table_defs: leaves_copy || copy.is_none() });
         }
     }
     if !ownership.takeover.taken.resume.location.is_empty() {
@@ -388,7 +389,7 @@ async fn persist(
             }
             Ok(())
         }
-        First::Reset { location, leaves_copy, forgets_structures } => {
+        First::Reset { location, leaves_copy, forgets_table_defs } => {
             let highest = rows
                 .iter()
                 .map(|row| row.committed_above.last().unwrap_or(row.low_watermark).max(row.low_watermark))
@@ -403,8 +404,8 @@ async fn persist(
                     statements.extend(leaves_copy.then(|| task_fact::put(&ownership.target, &Fact::CopyLeft)));
                     statements.push(prepared_xa::clear(&ownership.target));
                     statements.push(table_stream::clear(&ownership.target));
-                    if forgets_structures {
-                        statements.push(structure::clear(&ownership.target));
+                    if forgets_table_defs {
+                        statements.push(table_def::clear(&ownership.target));
                         statements.push(task_fact::put(&ownership.target, &Fact::ListedRules(None)));
                     }
                     statements.push(stream::clear_intents(&ownership.target, FIRST_EXECUTION_NUMBER));
@@ -470,7 +471,7 @@ async fn with_writer(
     if is_doubtful {
         // the row in the target may have a newer version than ours; a takeover reads it
         let report =
-            Report::new(OWNERSHIP_ENDED, Retry::Backoff, "the beginning is written; its progress row is read anew");
+            Report::new(OWNERSHIP_ENDED, Retry::Backoff, "the beginning is written; its progress row is read again");
         return Err(EarlyEnd::TakeOverAgain(report));
     }
     Ok(())

@@ -125,7 +125,7 @@ pub(super) fn show(
         safe_mode: status.safe_mode,
         prepared: status.prepared.clone(),
         running_ddls: Vec::new(),
-        away: Vec::new(),
+        detached: Vec::new(),
     };
     let applied_until = applied_until(status, source, now, cell.progress.applied_until);
     // a lag from before the pause is no sample of replication
@@ -210,9 +210,9 @@ fn remaining_bytes(from: &BinlogPosition, source: &SourceEnd) -> Option<u64> {
 
 fn blocked_text(blocked: &Blocked) -> String {
     match blocked {
-        Blocked::SourceStructure(table) => format!("the source's answer about the structure of {table}"),
+        Blocked::SourceTableDef(table) => format!("the source's answer about the definition of {table}"),
         Blocked::Consequences(object) => format!("the source's answer about the definition and triggers of {object}"),
-        Blocked::TargetStructure(table) => format!("the target's answer about the structure of {table}"),
+        Blocked::TargetTableDef(table) => format!("the target's answer about the definition of {table}"),
         Blocked::OtherSources(_) => "the tables of the task's other sources, which must have begun".to_owned(),
         Blocked::Ddl(table) => format!("a statement in flight that changes {table}"),
         Blocked::Prepare => "the search for the PREPARE of an XA transaction in older binlogs".to_owned(),
@@ -222,7 +222,7 @@ fn blocked_text(blocked: &Blocked) -> String {
         }
         Blocked::SchemaDdl(table) => format!("the main stream to pass a DDL of {table} or of its schema"),
         Blocked::OtherStream => "a catch-up stream to reach the same position".to_owned(),
-        Blocked::Memory => "the target: as much as memory may hold is on its way".to_owned(),
+        Blocked::Memory => "the target: the memory limit for transactions in flight is reached".to_owned(),
         Blocked::TooFarAhead => "the target: too many transactions are in flight".to_owned(),
         Blocked::Ending => "the end of what was read, to stop there".to_owned(),
     }

@@ -51,7 +51,7 @@ use super::{
     driver::{Handle, Setup, StreamEnd, StreamEvent},
     start::{self, EngineStart, StartTables},
     status::Totals,
-    structures, table_list,
+    table_defs, table_list,
     trailing_copy::TrailingCopy,
 };
 use crate::unit::{
@@ -61,7 +61,7 @@ use crate::unit::{
     table_snapshot::Snapshots,
 };
 
-/// The longest time between two steps: while tables are away or wait for a check, and while none does.
+/// The longest time between two steps: while tables are detached or wait for a check, and while none does.
 const SHORT_STEP: Duration = Duration::from_millis(25);
 const LONG_STEP: Duration = Duration::from_secs(1);
 
@@ -129,14 +129,14 @@ impl Streams {
             last_command =
                 task_fact::last_table_command(&mut conn, target, ownership.context.assignment.created).await?;
             let _closed = conn.disconnect().await;
-            let EngineStart { resume, copied, structures, away, .. } = &begin;
-            let start = members::Known { resume, copied, structures, away };
+            let EngineStart { resume, copied, table_defs, detached, .. } = &begin;
+            let start = members::Known { resume, copied, table_defs, detached };
             let learned = members::learn(&ownership, &config, start, &begin.replicated).await?;
-            control.write(&structures::put(target, &learned, &[])).await?;
-            begin.structures.extend(learned);
+            control.write(&table_defs::put(target, &learned, &[])).await?;
+            begin.table_defs.extend(learned);
         }
-        let EngineStart { resume, rows, structures, prepared, away, intents, to_check, .. } = begin;
-        let stored = Metadata { structures: structures.clone(), suspended: away };
+        let EngineStart { resume, rows, table_defs, prepared, detached, intents, to_check, .. } = begin;
+        let stored = Metadata { table_defs: table_defs.clone(), suspended: detached };
         let (tasks, source) = (Tasks::new(), &ownership.source);
         let (end_tx, source_end) = watch::channel(SourceEnd::default());
         tasks.spawn("source-end", log_end::follow(source.connector.clone(), source.facts.clone(), end_tx));
@@ -152,7 +152,7 @@ impl Streams {
             snapshots,
             copy: None,
             check: None,
-            first: Some(StoredStream { resume, rows, structures, prepared, intents, to_check }),
+            first: Some(StoredStream { resume, rows, table_defs, prepared, intents, to_check }),
             running: RunningStreams::new(),
             rounds: BTreeMap::new(),
             commands: UserCommands::new(ownership.context.desired.clone(), last_command),
@@ -198,7 +198,7 @@ impl Streams {
             } else if self.running.are_drained() {
                 return Ok(UnitEnd::Drained);
             }
-            let has_work = self.core.rows().any(TableStream::is_away) || self.core.open_checks().next().is_some();
+            let has_work = self.core.rows().any(TableStream::is_detached) || self.core.open_checks().next().is_some();
             let step = if has_work { SHORT_STEP } else { LONG_STEP };
             // every branch is cancel safe
             let turn = tokio::select! {
@@ -253,9 +253,9 @@ impl Streams {
     }
 
     fn open(&mut self, role: StreamRole, stored: StoredStream) {
-        let StoredStream { resume, rows, structures, prepared, intents, to_check } = stored;
+        let StoredStream { resume, rows, table_defs, prepared, intents, to_check } = stored;
         self.core.add_checks(to_check);
-        self.tell_checks();
+        self.send_checks();
         let mut config = Config { operators: self.commands.operators(), ..(*self.config).clone() };
         config.limits.n_appliers = config.limits.n_appliers.min(u16::try_from(rows.len()).unwrap_or(u16::MAX));
         if config.merges.is_sharded {
@@ -276,7 +276,7 @@ impl Streams {
         let start = Start {
             resume,
             rows,
-            structures,
+            table_defs,
             copied: self.source.copied.clone(),
             children: self.source.children.clone(),
             prepared,
@@ -307,12 +307,12 @@ impl Streams {
         let created = start::create_control_rows(&ownership, row).await?;
         self.control = Control::new(Arc::clone(&ownership), created.into_iter().next());
         let resume = self.close_stream(StreamId::MAIN).await?;
-        let stored = self.control.load(StreamId::MAIN).await?.structures;
-        let known = members::Known { resume: &resume, copied: &self.source.copied, structures: &stored, away: &[] };
+        let stored = self.control.load(StreamId::MAIN).await?.table_defs;
+        let known = members::Known { resume: &resume, copied: &self.source.copied, table_defs: &stored, detached: &[] };
         let replicated = StartTables::of_source(&ownership).await?.replicated;
         let learned = members::learn(&ownership, &self.config, known, &replicated).await?;
-        self.control.write(&structures::put(&ownership.target, &learned, &[])).await?;
-        self.core.committed(Metadata { structures: learned, suspended: Vec::new() });
+        self.control.write(&table_defs::put(&ownership.target, &learned, &[])).await?;
+        self.core.committed(Metadata { table_defs: learned, suspended: Vec::new() });
         Ok(())
     }
 
@@ -326,10 +326,10 @@ impl Streams {
 
     /// Writes the rows of tables and other statements in one fenced transaction.
     async fn commit(&mut self, rows: Vec<TableStream>, mut statements: Vec<SqlWrite>) -> Result<(), EarlyEnd> {
-        statements.extend(rows.iter().map(|row| structures::put_table(&self.ownership.target, row)));
+        statements.extend(rows.iter().map(|row| table_defs::put_table(&self.ownership.target, row)));
         self.control.write(&statements).await?;
         if !rows.is_empty() {
-            self.core.committed(Metadata { structures: Vec::new(), suspended: rows });
+            self.core.committed(Metadata { table_defs: Vec::new(), suspended: rows });
         }
         Ok(())
     }
@@ -353,10 +353,10 @@ impl Streams {
     fn note(&mut self, stream: StreamId, event: StreamEvent) {
         match event {
             StreamEvent::Committed(metadata) => {
-                let adds_check = metadata.structures.iter().any(|entry| entry.needs_check);
+                let adds_check = metadata.table_defs.iter().any(|entry| entry.needs_check);
                 self.core.committed(metadata);
                 if adds_check {
-                    self.tell_checks();
+                    self.send_checks();
                 }
             }
             StreamEvent::Status { status, waits } => self.on_status(stream, *status, waits),

@@ -1,4 +1,4 @@
-//! One try to copy a table and its family while the streams run (internals/table-copy.md).
+//! One try to copy a table and its foreign-key group while the streams run (internals/table-copy.md).
 //!
 //! [`survey`] chooses the methods, [`replay`] reads the binlog up to the snapshot, and [`rows`] writes. While it runs, it
 //! owns its tables' rows in `dm_table_stream`. It may be cancelled anywhere: these rows always say what the target has.
@@ -23,13 +23,13 @@ use dm_replication::{
     table_stream::{TableState, TableStream},
 };
 use dm_runtime::clock;
-use dm_schema::StoredStructure;
+use dm_schema::StoredTableDef;
 use dm_snapshot::overlap_filter::Copied;
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::sync::{Mutex, watch};
 use tracing::info;
 
-use super::structures;
+use super::table_defs;
 use crate::{
     log_field,
     unit::{
@@ -60,8 +60,8 @@ pub(super) struct CopyJob {
 pub(super) enum CopyEnd {
     Complete,
     /// Nothing was written, and the table goes on without its repair.
-    Needless,
-    /// These tables belong to the family, too.
+    Unnecessary,
+    /// These tables belong to the foreign-key group, too.
     NeedsParents(Vec<TableName>),
     /// These shards have to join their groups first.
     NeedsLock(Vec<(TableName, Table)>),
@@ -79,7 +79,7 @@ struct TableCopyPlan {
 }
 
 impl TableCopyPlan {
-    fn structure(&self) -> Option<Table> {
+    fn table_def(&self) -> Option<Table> {
         self.source.as_ref().map(|(_, now)| self.due.to_store(now))
     }
 }
@@ -89,17 +89,18 @@ impl CopyJob {
         Box::pin(self.end_old_ddl()).await?;
         let mut plans = Box::pin(self.survey()).await?;
         if plans.iter().any(|plan| plan.method == Method::Resume) {
-            return Ok(CopyEnd::Needless);
+            return Ok(CopyEnd::Unnecessary);
         }
-        let family: Vec<TableName> = plans.iter().map(|plan| plan.due.row.table.clone()).collect();
+        let fk_group: Vec<TableName> = plans.iter().map(|plan| plan.due.row.table.clone()).collect();
         let (mut missing, mut shards, mut begun) = (Vec::new(), Vec::new(), Vec::new());
         for plan in &mut plans {
             if let TableState::Copy { can_resume, .. } = &mut plan.due.row.reason.state {
                 *can_resume = false;
             }
             begun.push(self.put(&plan.due.row));
-            let (table, Some(now)) = (&plan.due.row.table, plan.structure()) else { continue };
-            missing.extend(parents(&self.config, table, &now, plan.kind).into_iter().filter(|it| !family.contains(it)));
+            let (table, Some(now)) = (&plan.due.row.table, plan.table_def()) else { continue };
+            missing
+                .extend(parents(&self.config, table, &now, plan.kind).into_iter().filter(|it| !fk_group.contains(it)));
             if self.config.merges.is_sharded && plan.kind != TargetKind::Own && plan.due.joined.as_ref() != Some(&now) {
                 shards.push((table.clone(), now));
             }
@@ -111,13 +112,13 @@ impl CopyJob {
         if !shards.is_empty() {
             return Ok(CopyEnd::NeedsLock(shards));
         }
-        Box::pin(self.copy(&plans, &family)).await?;
+        Box::pin(self.copy(&plans, &fk_group)).await?;
         Ok(CopyEnd::Complete)
     }
 
-    async fn copy(&self, plans: &[TableCopyPlan], family: &[TableName]) -> Result<(), EarlyEnd> {
+    async fn copy(&self, plans: &[TableCopyPlan], fk_group: &[TableName]) -> Result<(), EarlyEnd> {
         let main = self.main_watermark().await?;
-        self.tell("it takes a snapshot of the source".to_owned());
+        self.notify("it takes a snapshot of the source".to_owned());
         let tables: SourceTables = plans.iter().map(|plan| (plan.due.row.table.clone(), plan.source.clone())).collect();
         let mut snapshot = self.snapshots.open(Arc::clone(&self.ownership), tables).await?;
         let position = snapshot.position();
@@ -128,13 +129,13 @@ impl CopyJob {
             let state = self.state_after(plan, n_rows).await?;
             let (table, progress) = (plan.due.row.table.clone(), TableProgress::at(point.clone()));
             let mut row = TableStream::new(table, progress, state, clock::wall());
-            row.reason.partners.extend(family.first().cloned());
+            row.reason.partners.extend(fk_group.first().cloned());
             complete.push(self.put(&row));
-            complete.extend(self.put_structure(plan, &point));
+            complete.extend(self.put_table_def(plan, &point));
         }
         drop(snapshot);
         self.write(&complete).await?;
-        info!(tables = log_field::list(family), location = %point.location, "tables are copied");
+        info!(tables = log_field::list(fk_group), location = %point.location, "tables are copied");
         for plan in plans {
             self.remove_batches(plan, u64::MAX).await?;
         }
@@ -164,16 +165,16 @@ impl CopyJob {
     }
 
     fn put(&self, row: &TableStream) -> SqlWrite {
-        structures::put_table(&self.ownership.target, row)
+        table_defs::put_table(&self.ownership.target, row)
     }
 
-    fn put_structure(&self, plan: &TableCopyPlan, point: &ReadPoint) -> Vec<SqlWrite> {
-        let (table, structure) = (plan.due.row.table.clone(), plan.structure().map(Arc::new));
-        let mut stored = StoredStructure::new(table, point.number, structure);
+    fn put_table_def(&self, plan: &TableCopyPlan, point: &ReadPoint) -> Vec<SqlWrite> {
+        let (table, table_def) = (plan.due.row.table.clone(), plan.table_def().map(Arc::new));
+        let mut stored = StoredTableDef::new(table, point.number, table_def);
         if plan.method == Method::Leave {
             stored.existence = dm_fence::Existence::RowsLeft;
         }
-        structures::put(&self.ownership.target, &[stored], &[])
+        table_defs::put(&self.ownership.target, &[stored], &[])
     }
 
     async fn write(&self, statements: &[SqlWrite]) -> Result<Vec<u64>, EarlyEnd> {
@@ -188,7 +189,7 @@ impl CopyJob {
         Ok(Box::pin(self.ownership.target.connector().for_purpose(Purpose::Check).connect()).await?)
     }
 
-    fn tell(&self, progress: String) {
+    fn notify(&self, progress: String) {
         self.progress.send_replace(progress);
     }
 }

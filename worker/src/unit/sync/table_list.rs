@@ -19,14 +19,14 @@ use tracing::{info, warn};
 use super::{
     look_ahead::LogAhead,
     start::{self, EngineStart},
-    structures,
+    table_defs,
 };
 use crate::unit::{end::EarlyEnd, ownership::Ownership};
 
 /// Keeps each transaction in the target small.
 const ROWS_AT_ONCE: usize = 1000;
 
-/// Adds the list to the stored structures, and tells the configuration which targets are merged by it.
+/// Adds the list to the stored table definitions, and tells the configuration which targets are merged by it.
 pub(super) async fn complete(
     ownership: &Ownership,
     begin: &mut EngineStart,
@@ -35,7 +35,7 @@ pub(super) async fn complete(
     let is_needed = !ownership.config.routes.is_empty();
     config.merges.is_listed = is_needed && store(ownership, begin, config).await?;
     if config.merges.is_listed {
-        let newest = table_list::newest(Spelling::new(config), &begin.structures);
+        let newest = table_list::newest(Spelling::new(config), &begin.table_defs);
         let existing = newest.iter().filter(|(_, row)| row.existence == Existence::Exists);
         config.merges.targets = table_list::merged_targets(config, existing.map(|(table, _)| table));
     }
@@ -51,7 +51,7 @@ async fn store(ownership: &Ownership, begin: &mut EngineStart, config: &Config) 
         return Ok(true);
     }
     let (spelling, low_watermark) = (Spelling::new(config), begin.resume.low_watermark);
-    let stored = table_list::Stored { structures: &begin.structures, away: &begin.away, low_watermark };
+    let stored = table_list::Stored { table_defs: &begin.table_defs, detached: &begin.detached, low_watermark };
     let has_same_rules = task_fact::copy_rules(&mut conn, target).await?.as_ref() == Some(&rules);
     let copy = table_list::FullCopy { copied: &begin.copied, has_same_rules };
     let is_copied = stored.is_listed_by(copy, spelling, &begin.replicated);
@@ -61,7 +61,7 @@ async fn store(ownership: &Ownership, begin: &mut EngineStart, config: &Config) 
     if !is_copied {
         let log = LogAhead::new(ownership.source.clone(), Arc::new(config.clone()));
         let events = match log.first_events(&begin.resume.location, &begin.resume.source_uuid).await {
-            // Replication meets the same error, and tells its place.
+            // Replication meets the same error, and tells its position.
             Err(report) if report.retry == Retry::Never => {
                 warn!(error = %report, "cannot read the binlog ahead; the source's present tables count as those of the start");
                 return Ok(false);
@@ -74,11 +74,11 @@ async fn store(ownership: &Ownership, begin: &mut EngineStart, config: &Config) 
     }
     let Some(row) = begin.rows.first_mut() else { return Ok(false) };
     // The fact comes last. Until then, a successor completes the list.
-    let mut statements = structures::put(target, &list, &[]);
+    let mut statements = table_defs::put(target, &list, &[]);
     statements.push(task_fact::put(target, &Fact::ListedRules(Some(rules))));
     for some in statements.chunks(ROWS_AT_ONCE) {
         start::write_in_place(ownership, row, some).await?;
     }
-    begin.structures.extend(list);
+    begin.table_defs.extend(list);
     Ok(true)
 }

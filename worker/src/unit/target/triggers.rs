@@ -17,7 +17,7 @@ const TRIGGERS: Code = Code::new(
     Class::LoadUnit,
     Scope::Downstream,
     Level::High,
-    "Keep the text of each trigger (SHOW CREATE TRIGGER), drop it while the task runs, then resume the task. Make the triggers again when the \
+    "Keep the text of each trigger (SHOW CREATE TRIGGER), drop it while the task runs, then resume the task. Recreate the triggers when the \
      application moves to the target.",
 );
 /// At most this many triggers are named, the others are counted.

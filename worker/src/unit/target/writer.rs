@@ -24,7 +24,7 @@ pub const ROWS_REFUSED: Code = Code::new(
     Class::LoadUnit,
     Scope::Downstream,
     Level::High,
-    "Message has what the target said: mend that there, then `resume-task`.",
+    "Message has what the target said: fix that there, then `resume-task`.",
 );
 
 /// How often a transaction is tried. With the pauses that takes about half a minute.
@@ -45,7 +45,7 @@ pub struct Writer {
 enum WriteKind<'a> {
     Rows(&'a [SqlWrite]),
     EndDdl(&'a DdlPiece, &'a Intent),
-    Ddl { piece: &'a DdlPiece, found: Option<&'a Intent>, tell: &'a (dyn Fn(RunningDdl) + Send + Sync) },
+    Ddl { piece: &'a DdlPiece, found: Option<&'a Intent>, notify: &'a (dyn Fn(RunningDdl) + Send + Sync) },
 }
 
 /// Why a transaction is not committed.
@@ -132,15 +132,16 @@ impl Writer {
         }
     }
 
-    /// Executes a DDL, or goes on with the intent that was `found` of it. `tell` is called while the target executes it.
+    /// Executes a DDL, or goes on with the intent that was `found` of it. `notify` is called while the target executes
+    /// it.
     pub async fn ddl_piece(
         &mut self,
         piece: &DdlPiece,
         found: Option<&Intent>,
-        tell: &(dyn Fn(RunningDdl) + Send + Sync),
+        notify: &(dyn Fn(RunningDdl) + Send + Sync),
     ) -> Result<(), WriteRefusal> {
         let update = self.row.touch();
-        self.attempt(&update, WriteKind::Ddl { piece, found, tell }).await?;
+        self.attempt(&update, WriteKind::Ddl { piece, found, notify }).await?;
         Ok(())
     }
 
@@ -151,8 +152,8 @@ impl Writer {
             let outcome = match work {
                 WriteKind::Rows(statements) => self.applier.execute(update, statements).await,
                 WriteKind::EndDdl(piece, sent) => self.applier.skip_ddl(piece, Some(sent), update, &[]).await,
-                WriteKind::Ddl { piece, tell, .. } => {
-                    self.applier.execute_ddl(piece, &mut run, update, &[], tell).await
+                WriteKind::Ddl { piece, notify, .. } => {
+                    self.applier.execute_ddl(piece, &mut run, update, &[], notify).await
                 }
             };
             // Refused rows are rolled back, which leaves the progress row as it was.

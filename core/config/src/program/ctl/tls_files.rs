@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use serde_saphyr::Spanned;
 
-use crate::redact::{place_of_word, splice};
+use crate::redact::{position_of_word, splice};
 
 const KEYS: [&str; 3] = ["ssl-ca", "ssl-cert", "ssl-key"];
 
@@ -22,7 +22,7 @@ pub struct TlsFile {
     pub key: &'static str,
     pub path: String,
     /// The part of the text that the content replaces.
-    place: Range<usize>,
+    byte_range: Range<usize>,
     /// Text that is written before the content.
     lead: String,
 }
@@ -56,15 +56,15 @@ fn needed(text: &str, security: &Security, key: &'static str) -> Option<TlsFile>
         return None;
     }
     let content = format!("{key}-base64");
-    let (place, lead) = match security.get(&content) {
+    let (byte_range, lead) = match security.get(&content) {
         // DM's own texts have this key without a value
-        Some(given) => (place_of_word(text, &word(given).filter(|given| given.value.is_empty())?)?, String::new()),
+        Some(given) => (position_of_word(text, &word(given).filter(|given| given.value.is_empty())?)?, String::new()),
         None => {
-            let value = place_of_word(text, &path)?;
+            let value = position_of_word(text, &path)?;
             (start_of_key(text, value.start, key)?..value.end, format!("{content}: "))
         }
     };
-    Some(TlsFile { key, path: path.value, place, lead })
+    Some(TlsFile { key, path: path.value, byte_range, lead })
 }
 
 fn is_empty(bytes: &Value) -> bool {
@@ -88,7 +88,9 @@ fn start_of_key(text: &str, value: usize, key: &str) -> Option<usize> {
 pub fn inline(text: &str, contents: Vec<(TlsFile, Vec<u8>)>) -> String {
     let parts: BTreeMap<usize, (Range<usize>, String)> = contents
         .into_iter()
-        .map(|(file, bytes)| (file.place.start, (file.place, format!("{}\"{}\"", file.lead, STANDARD.encode(bytes)))))
+        .map(|(file, bytes)| {
+            (file.byte_range.start, (file.byte_range, format!("{}\"{}\"", file.lead, STANDARD.encode(bytes))))
+        })
         .collect();
     splice(text, parts.into_values())
 }

@@ -63,7 +63,7 @@ fn pieces_of_the_corpus_are_fixed_points_of_splitting() {
 }
 
 #[test]
-fn structures_of_the_corpus_survive_printing() {
+fn definitions_of_the_corpus_survive_printing() {
     let mut n = 0;
     for entry in corpus().iter().filter(|e| e.class.starts_with("create_table")) {
         let Ok((_, _, table)) = crate::table::parse_create(&entry.sql, SqlMode::parse(&entry.sql_mode)) else {
@@ -145,7 +145,7 @@ fn what_is_skipped_and_what_must_stop_is_told_by_kind() {
 }
 
 #[test]
-fn errors_name_the_place() {
+fn errors_name_the_position() {
     let error = parse("ALTER TABLE t ADD COLUMN a INT, DROP", &ParseContext::default()).unwrap_err();
     assert_eq!(error.position(), 36);
     let error = parse("CREATE TABLE t (a int b'", &ParseContext::default()).unwrap_err();

@@ -21,7 +21,7 @@ struct Defined<'a> {
     /// The column that it changes; `None` where it adds one.
     old: Option<&'a str>,
     def: &'a ColumnDef,
-    place: &'a ColumnPosition,
+    position: &'a ColumnPosition,
 }
 
 /// `next` has the table's new options, and the old columns as these options left them.
@@ -59,11 +59,11 @@ pub(super) fn altered(
             None => slots.push(Slot { column: kept(column, changes), was }),
         }
     }
-    let moves = |definition: &&Defined<'_>| definition.old.is_none() || *definition.place != ColumnPosition::Same;
+    let moves = |definition: &&Defined<'_>| definition.old.is_none() || *definition.position != ColumnPosition::Same;
     for definition in defined.iter().filter(moves) {
         // Until its own clause, a column is at its old place, and others can be put behind it there.
         slots.retain(|slot| !slot.was.as_deref().zip(definition.old).is_some_and(|(a, b)| a.eq_ignore_ascii_case(b)));
-        let at = match definition.place {
+        let at = match definition.position {
             ColumnPosition::Same => slots.len(),
             ColumnPosition::First => 0,
             ColumnPosition::After(name) => position(&slots, name).ok_or(Unknown)? + 1,
@@ -96,25 +96,25 @@ fn definitions<'a>(before: &Table, changes: &[&'a Change]) -> Vec<Defined<'a>> {
     };
     for change in changes {
         match change {
-            Change::AddColumn { if_not_exists, def, place }
+            Change::AddColumn { if_not_exists, def, position }
                 if !(*if_not_exists && (is_there(&def.column.name) || is_added(&defined, &def.column.name))) =>
             {
-                defined.push(Defined { old: None, def, place });
+                defined.push(Defined { old: None, def, position });
             }
             Change::AddList { if_not_exists, elements } => {
                 for listed in elements {
                     if let Element::Column(def) = &listed.element
                         && !(*if_not_exists && (is_there(&def.column.name) || is_added(&defined, &def.column.name)))
                     {
-                        defined.push(Defined { old: None, def, place: &ColumnPosition::Same });
+                        defined.push(Defined { old: None, def, position: &ColumnPosition::Same });
                     }
                 }
             }
-            Change::ModifyColumn { def, place, if_exists } if !*if_exists || is_there(&def.column.name) => {
-                defined.push(Defined { old: Some(&def.column.name), def, place });
+            Change::ModifyColumn { def, position, if_exists } if !*if_exists || is_there(&def.column.name) => {
+                defined.push(Defined { old: Some(&def.column.name), def, position });
             }
-            Change::ChangeColumn { old, def, place, if_exists } if !*if_exists || is_there(old) => {
-                defined.push(Defined { old: Some(old), def, place });
+            Change::ChangeColumn { old, def, position, if_exists } if !*if_exists || is_there(old) => {
+                defined.push(Defined { old: Some(old), def, position });
             }
             _ => {}
         }

@@ -1,8 +1,8 @@
 //! An applier that its stream leaves behind while the target executes its DDL.
 //!
 //! MySQL and MariaDB give up a statement that waits for a lock when its client goes. And only the client hears whether
-//! a statement that keeps the structure has run, or why one has failed. So such an applier keeps its connection until
-//! the answer comes, and passes it on to the applier that adopts the DDL. It never writes again.
+//! a statement that keeps the table definition has run, or why one has failed. So such an applier keeps its connection
+//! until the answer comes, and passes it on to the applier that adopts the DDL. It never writes again.
 
 use std::{
     collections::BTreeMap,

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use dm_fence::{Acknowledged, Attempt, judge_update};
+use dm_fence::{Acknowledged, Attempt, classify_update};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{Applier, ApplierConnection};
@@ -141,7 +141,7 @@ impl Applier {
                 fail_point::pass("registered");
                 return Ok(());
             }
-            let verdict = judge_update(&attempt, 0, rows.first());
+            let verdict = classify_update(&attempt, 0, rows.first());
             return Err(ApplierOutcome::of_fence(verdict).unwrap_or(ApplierOutcome::RowMissing));
         }
         Err(ApplierOutcome::RowMissing)

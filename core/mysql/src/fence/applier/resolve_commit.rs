@@ -1,12 +1,12 @@
 //! Finds out the outcome of a COMMIT that was not answered: reconnect, kill the old connection, lock and read the row,
 //! and write a probe.
 //!
-//! [`dm_fence::judge_unknown_commit`] gives the verdict. It is valid only after the probe's own COMMIT was
+//! [`dm_fence::classify_unknown_commit`] gives the verdict. It is valid only after the probe's own COMMIT was
 //! acknowledged.
 
 use std::time::Duration;
 
-use dm_fence::{Attempt, CommitVerdict, judge_unknown_commit};
+use dm_fence::{Attempt, CommitVerdict, classify_unknown_commit};
 use dm_model::Pauses;
 use mysql_async::prelude::Queryable;
 
@@ -77,7 +77,7 @@ impl Applier {
             Ok(rows) => rows,
             Err(error) => return ProbeResult::Failed(error.into()),
         };
-        let verdict = judge_unknown_commit(attempt, lost_probes, rows.first());
+        let verdict = classify_unknown_commit(attempt, lost_probes, rows.first());
         let (committed, row_version) = match verdict {
             CommitVerdict::Committed { row_version } => (true, row_version),
             CommitVerdict::NotCommitted { row_version } => (false, row_version),

@@ -7,7 +7,7 @@
 
 use std::time::{Duration, Instant};
 
-use dm_fence::{Attempt, FenceUpdate, Intent, IntentState, TableEvidence, as_row_step, judge_sent};
+use dm_fence::{Attempt, FenceUpdate, Intent, IntentState, TableEvidence, as_row_step, classify_sent};
 use mysql_async::prelude::Queryable;
 
 use super::{DdlPiece, Executed, INTERRUPTED, RunningDdl, settings_sql, watch::watch};
@@ -113,7 +113,7 @@ impl Applier {
         piece: &DdlPiece,
         announced: &Intent,
         finish: &FenceUpdate,
-        tell: &(dyn Fn(RunningDdl) + Send + Sync),
+        notify: &(dyn Fn(RunningDdl) + Send + Sync),
     ) -> Executed {
         // The server would only say so after all DDLs that run in the schema, and let later ones wait meanwhile.
         if piece.ignorable == [SCHEMA_EXISTS]
@@ -145,7 +145,7 @@ impl Applier {
         let show = |activity| {
             let connection = (product != Product::TiDb || step.is_some()).then_some(id);
             let statement = piece.statement.clone();
-            tell(RunningDdl { statement, connection, age: since.elapsed(), is_adopted: false, activity });
+            notify(RunningDdl { statement, connection, age: since.elapsed(), is_adopted: false, activity });
         };
         show(Activity::Unknown);
         self.target.sent();
@@ -326,7 +326,7 @@ impl Applier {
             }
             None => Err(Error::Query { doing: "look at a table", source: closed() }),
         };
-        match now.map(|now| judge_sent(&sent, &now)) {
+        match now.map(|now| classify_sent(&sent, &now)) {
             Ok(TableEvidence::Done) => Executed::Yes,
             Ok(TableEvidence::Again | TableEvidence::Unclear) => {
                 Executed::No(ApplierOutcome::Data { number: INTERRUPTED, statement: 0, error })

@@ -21,7 +21,7 @@ pub(super) async fn watch(
     connector: &Connector,
     (product, id): (Product, u64),
     sent: &Intent,
-    tell: &(dyn Fn(Activity) + Send + Sync),
+    notify: &(dyn Fn(Activity) + Send + Sync),
 ) -> Infallible {
     loop {
         tokio::time::sleep(INTERVAL).await;
@@ -29,9 +29,9 @@ pub(super) async fn watch(
             let mut conn = connector.for_purpose(Purpose::Check).connect().await?;
             while conn.ping().await.is_ok() {
                 if product != Product::TiDb || as_row_step(&sent.statement).is_some() {
-                    tell(activity::of_connection(&mut conn, product, id).await);
+                    notify(activity::of_connection(&mut conn, product, id).await);
                 } else if let Some(StatementState::Job(job)) = running_ddl::job(&mut conn, sent).await? {
-                    tell(activity::of_job(&mut conn, &job, &sent.target).await);
+                    notify(activity::of_job(&mut conn, &job, &sent.target).await);
                 }
                 tokio::time::sleep(INTERVAL).await;
             }
@@ -41,6 +41,6 @@ pub(super) async fn watch(
         if let Err(error) = watched {
             tracing::debug!(error = %dm_model::error::Chain(&error), "cannot watch a DDL");
         }
-        tell(Activity::Unknown);
+        notify(Activity::Unknown);
     }
 }

@@ -47,7 +47,7 @@ pub fn put(target: &FenceTarget, chunk: &ChunkRow) -> SqlWrite {
     ))
 }
 
-/// Removes the chunks of a table, to plan it anew.
+/// Removes the chunks of a table, to plan it again.
 pub fn remove(target: &FenceTarget, table: &TableName) -> SqlWrite {
     SqlWrite::new(format!(
         "DELETE FROM {} WHERE {} AND src_schema = {} AND src_table = {}",

@@ -1,7 +1,8 @@
 //! XA transactions that were prepared in the source and are not decided yet (`dm_prepared_transaction`): their binlog events.
 //!
 //! Written by statements of an applier in the transaction that counts the PREPARE as done, deleted in the one that applies the decision.
-//! While tables are away, the events of committed transactions are archived here for them, under names that begin with `@`.
+//! While tables are detached, the events of committed transactions are archived here for them, under names that begin
+//! with `@`.
 
 use dm_fence::SequenceNumber;
 use mysql_async::{Conn, Row, prelude::Queryable};
@@ -36,7 +37,7 @@ pub fn delete(target: &FenceTarget, xid: &str) -> SqlWrite {
     SqlWrite::new(format!("DELETE FROM {table} WHERE {condition} AND xid = {}", literal(xid)))
 }
 
-/// Replication begins anew at another place.
+/// Replication begins again at another position.
 pub fn clear(target: &FenceTarget) -> SqlWrite {
     SqlWrite::new(format!("DELETE FROM {} WHERE {}", target.table(tables::PREPARED), target.condition()))
 }

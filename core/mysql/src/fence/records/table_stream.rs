@@ -1,4 +1,4 @@
-//! Tables that are away from the main stream (`dm_table_stream`). A table without a row is in the main stream.
+//! Detached tables from the main stream (`dm_table_stream`). A table without a row is in the main stream.
 
 use dm_fence::{SequenceNumber, StreamId, TableProgress};
 use dm_model::TableName;
@@ -43,7 +43,7 @@ pub fn remove_returned(target: &FenceTarget, low_watermark: SequenceNumber) -> S
     SqlWrite::new(format!("DELETE FROM {table} WHERE {condition} AND stream = 0 AND since <= {}", low_watermark.next()))
 }
 
-/// Replication begins anew at another place, for all tables.
+/// Replication begins again at another position, for all tables.
 pub fn clear(target: &FenceTarget) -> SqlWrite {
     SqlWrite::new(format!("DELETE FROM {} WHERE {}", target.table(TABLE_STREAM), target.condition()))
 }
@@ -66,7 +66,7 @@ pub async fn load_of_task<R: DeserializeOwned>(
 ) -> Result<Vec<(String, TableName, TableProgress, R)>> {
     let (table, task) = (target.table(TABLE_STREAM), literal(target.subtask.task.as_str()));
     let sql = format!("SELECT src_schema, src_table, progress, reason, source FROM {table} WHERE task = {task}");
-    let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read which tables of the task are away"))?;
+    let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read which tables of the task are detached"))?;
     let read = |row: &Row| {
         let (source, progress) =
             (column(row, TABLE_STREAM, 4, "source")?, json_column(row, TABLE_STREAM, 2, "progress")?);
@@ -76,7 +76,7 @@ pub async fn load_of_task<R: DeserializeOwned>(
 }
 
 /// The tables that the main stream does not apply.
-pub async fn away_tables(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<TableName>> {
+pub async fn detached_tables(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<TableName>> {
     select(conn, target, "", " AND NOT (stream <=> 0)").await?.iter().map(name).collect()
 }
 
@@ -89,7 +89,7 @@ async fn select(conn: &mut Conn, target: &FenceTarget, more_columns: &str, tail:
     let (table, condition) = (target.table(TABLE_STREAM), target.condition());
     match conn.query(format!("SELECT src_schema, src_table{more_columns} FROM {table} WHERE {condition}{tail}")).await {
         Err(error) if schema::is_absent(&error) => Ok(Vec::new()),
-        rows => rows.map_err(Error::query("read which tables are away from the main stream")),
+        rows => rows.map_err(Error::query("read which tables are detached from the main stream")),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Facts about a subtask that are neither progress nor structure (`dm_task_fact`): one row with typed columns.
+//! Facts about a subtask that are neither progress nor table definition (`dm_task_fact`): one row with typed columns.
 //!
 //! Statements of an applier write them, in the transaction from which on they are true.
 
@@ -40,7 +40,7 @@ pub struct TaskFacts {
     pub n_appliers: u16,
     /// The last `--start-time` that was used. It must not be used again after a crash.
     pub start_time: Option<String>,
-    /// After the full copy, replication was restarted at another place. From there on, the source may have another
+    /// After the full copy, replication was restarted at another position. From there on, the source may have another
     /// history with the same server, positions and GTIDs, so the copy's snapshot positions cannot be compared with it.
     /// For MariaDB it is also set once replication has passed them.
     pub is_copy_left: bool,
@@ -55,7 +55,8 @@ pub enum Fact {
     StartTime(Option<String>),
     CopyLeft,
     BinlogFile(BinlogFileIdentity),
-    /// The source's replicated tables that had no stored structure at the last start. Other sources of the task read them.
+    /// The source's replicated tables that had no stored definition at the last start. Other sources of the task read
+    /// them.
     UnseenTables(Vec<TableName>),
     /// The last command for a table that was executed, and the revision in which its subtask was created.
     TableCommand {

@@ -52,7 +52,7 @@ impl Skip {
             return Ok(Some(event));
         }
         if self.at > self.until || kind == ROTATE {
-            return Err(invalid("no event of the binlog ends at the offset to go on from"));
+            return Err(invalid("no event of the binlog ends at the offset to resume from"));
         }
         if kind != FORMAT_DESCRIPTION {
             return Ok(None);
@@ -62,7 +62,7 @@ impl Skip {
     }
 }
 
-/// A format event that is sent for another place in the file has no position of its own.
+/// A format event that is sent for another position in the file has no position of its own.
 fn without_end(event: &mut [u8]) {
     let Some((bytes, checksum)) = event.split_last_chunk_mut::<4>() else { return };
     // servers before 5.6 have none

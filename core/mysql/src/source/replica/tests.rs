@@ -85,7 +85,7 @@ async fn an_offset_beyond_the_requests_field_is_reached_by_reading() {
     let mut events = sent(sent_by_server(&all)).await;
     events.skip = Some(Skip::to(214));
     assert_eq!(events.next().await.unwrap().as_ref(), Some(&rotate));
-    // as the server sends it ahead of a place in the middle: with no end of its own, and a checksum that fits
+    // as the server sends it ahead of a position in the middle: with no end of its own, and a checksum that fits
     assert_eq!(events.next().await.unwrap(), Some(event(15, 0, 0, 100)));
     assert_eq!(events.next().await.unwrap().as_ref(), Some(&wanted));
     let mut events = sent(sent_by_server(&all)).await;

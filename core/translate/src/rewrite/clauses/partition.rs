@@ -22,7 +22,7 @@ impl ClauseRewrite<'_> {
             self.ddl.before.filter(|_| change.removes_rows() && !self.rewrite.editor.is(run.end - 1, &["ALL"]))
             && let Some(kind) = self.places_rows_otherwise(table, change)
         {
-            let what = format!("tell which rows the source has in a partition by {kind}");
+            let what = format!("determine which rows the source has in a partition by {kind}");
             let reason =
                 Unsupported::cannot(self.ddl.servers.target.product, &what, "partitioned-table/#partitioning-types");
             if matches!(change, PartitionChange::Exchange { .. }) {

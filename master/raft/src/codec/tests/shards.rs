@@ -19,8 +19,8 @@ fn table(n: usize) -> TableName {
 }
 
 fn report(fill: &Fill, n_members: usize) -> ShardReport {
-    let record = Record { version: 1, structure: Default::default(), history: Default::default() };
-    let (id, statements) = (record.structure.hash(), vec![fill.text.clone()]);
+    let record = Record { version: 1, table_def: Default::default(), history: Default::default() };
+    let (id, statements) = (record.table_def.hash(), vec![fill.text.clone()]);
     let announcement = Announcement {
         number: fill.number,
         statements: statements.clone(),
@@ -29,13 +29,13 @@ fn report(fill: &Fill, n_members: usize) -> ShardReport {
         since: UnixMillis(7),
         positions: Vec::new(),
     };
-    let states = [MemberState::Active, MemberState::Waiting(announcement), MemberState::SetAside];
-    let member = |(n, state)| Member { table: table(n), target: table(0), structure: Some(id.clone()), state };
+    let states = [MemberState::Active, MemberState::Waiting(announcement), MemberState::NeedsCopy];
+    let member = |(n, state)| Member { table: table(n), target: table(0), table_def: Some(id.clone()), state };
     let executing = Execution {
         target: table(0),
         member: Some(table(2)),
         attempt: 1,
-        from: record.structure.clone(),
+        from: record.table_def.clone(),
         statements,
         sql_mode: 4,
         record: Record { version: 2, ..record.clone() },
@@ -43,7 +43,7 @@ fn report(fill: &Fill, n_members: usize) -> ShardReport {
     ShardReport {
         version: fill.number,
         members: (1..=n_members).zip(states.into_iter().cycle()).map(member).collect(),
-        structures: [(id, record.structure.clone())].into(),
+        table_defs: [(id, record.table_def.clone())].into(),
         merged_tables: vec![MergedTable {
             target: table(0),
             record: Some(record),

@@ -166,7 +166,7 @@ async fn snapshots_are_installed_while_writes_go_on_and_logs_stay_short() {
         logs_are_short(&cluster).await;
         let found = cluster.nodes[&follower].read().await.unwrap();
         assert_eq!(found, cluster.leader().await.read().await.unwrap());
-        assert!(cluster.nodes[&follower].figures().snapshot >= Some(missed - 100), "it got no snapshot");
+        assert!(cluster.nodes[&follower].stats().snapshot >= Some(missed - 100), "it got no snapshot");
     }
     println!("{n} writes, longest log {longest} with one away");
     for node in cluster.nodes.values() {
@@ -187,8 +187,8 @@ async fn logs_are_short(cluster: &Cluster) {
 
 fn longest_log(cluster: &Cluster) -> u64 {
     let length = |node: &Node| {
-        let figures = node.figures();
-        figures.last_log.unwrap_or(0).saturating_sub(figures.purged.unwrap_or(0))
+        let stats = node.stats();
+        stats.last_log.unwrap_or(0).saturating_sub(stats.purged.unwrap_or(0))
     };
     cluster.nodes.values().map(length).max().unwrap_or(0)
 }
@@ -255,8 +255,8 @@ async fn a_few_large_entries_make_a_snapshot_and_go() {
     }
     timeout(LIMIT, async {
         loop {
-            let figures = node.figures();
-            if figures.last_log.unwrap() - figures.purged.unwrap_or(0) <= 5 {
+            let stats = node.stats();
+            if stats.last_log.unwrap() - stats.purged.unwrap_or(0) <= 5 {
                 return;
             }
             tokio::task::yield_now().await;

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use dm_fence::{ReadPoint, TableProgress};
 use dm_model::BinlogPosition;
-use dm_schema::StoredStructure;
+use dm_schema::StoredTableDef;
 
 use super::*;
 use crate::{
     apply::batch::Metadata,
-    engine::testbed::{Shape, config, structure},
+    engine::testbed::{Shape, config, table_def},
     table_stream::TableStream,
 };
 
@@ -40,9 +40,9 @@ impl Bench {
     }
 
     fn commit_ddl(&mut self, number: u64, needs_check: bool) {
-        let after = Some(structure("CREATE TABLE t (id INT PRIMARY KEY)").into());
-        let entry = StoredStructure { needs_check, ..StoredStructure::new(table(), SequenceNumber(number), after) };
-        self.core.committed(Metadata { structures: vec![entry], suspended: Vec::new() });
+        let after = Some(table_def("CREATE TABLE t (id INT PRIMARY KEY)").into());
+        let entry = StoredTableDef { needs_check, ..StoredTableDef::new(table(), SequenceNumber(number), after) };
+        self.core.committed(Metadata { table_defs: vec![entry], suspended: Vec::new() });
     }
 
     fn next(&mut self) -> Option<CheckStep> {
@@ -112,6 +112,6 @@ fn a_comparison_that_cannot_succeed_is_left_to_an_operator() {
     bench.compare(failed(Retry::Never));
     let Some(CheckStep::Suspend(_, state @ TableState::Refused(_))) = bench.next() else { panic!("it goes on") };
     let row = TableStream::new(table(), TableProgress::at(ReadPoint::default()), state, UnixMillis(0));
-    bench.core.committed(Metadata { structures: Vec::new(), suspended: vec![row] });
+    bench.core.committed(Metadata { table_defs: Vec::new(), suspended: vec![row] });
     assert_eq!(bench.next(), Some(CheckStep::End(table(), SequenceNumber(1))));
 }

@@ -16,7 +16,7 @@ use crate::{
     engine::Reached,
     table_copy::{CopyOrder, DueTable, Error, TargetKind, parents, unrepaired},
     table_stream::{TableState, TableStream, TargetRows},
-    tables::{catalog::is_reached_by_schema, family::Families},
+    tables::{catalog::is_reached_by_schema, fk_group::FkGroups},
 };
 
 /// A read-only view of the [`Coordinator`]. The rows that it returns take effect when they are committed.
@@ -36,7 +36,7 @@ impl<'a> CopyPlanner<'a> {
     /// What the target has of a table that the allow list has taken in.
     pub fn rows_of_added(&self, table: &TableName) -> TargetRows {
         // It was in the task before, and its changes since then were left out.
-        if self.coordinator.structures.get(table).is_some_and(|row| !row.is_only_listed())
+        if self.coordinator.table_defs.get(table).is_some_and(|row| !row.is_only_listed())
             || self.coordinator.rows.get(table).is_some_and(|row| row.reason.rows == TargetRows::Inserted)
         {
             TargetRows::Unknown
@@ -45,20 +45,20 @@ impl<'a> CopyPlanner<'a> {
         }
     }
 
-    /// The parents in the family of a table whose structure is not stored.
-    pub fn parents_of(&self, table: &TableName, structure: &Table) -> Vec<TableName> {
+    /// The parents in the foreign-key group of a table whose definition is not stored.
+    pub fn parents_of(&self, table: &TableName, table_def: &Table) -> Vec<TableName> {
         let routed = self.coordinator.config.router.route_table(table, self.coordinator.config.source.as_str());
         let is_unmarked =
             routed.is_ok_and(|it| it.extracted.is_empty() && self.coordinator.merged_targets().contains(&it.table));
         parents(
             &self.coordinator.config,
             table,
-            structure,
+            table_def,
             if is_unmarked { TargetKind::Unmarked } else { TargetKind::Own },
         )
     }
 
-    /// `running`: the family that is being copied.
+    /// `running`: the foreign-key group that is being copied.
     pub fn copy_step(&self, running: Option<&[TableName]>, now: UnixMillis) -> Option<CopyStep> {
         let can_give_up =
             |table: &TableName| self.coordinator.rows.get(table).is_some_and(TableStream::can_give_up_copy);
@@ -71,19 +71,19 @@ impl<'a> CopyPlanner<'a> {
         {
             return Some(CopyStep::GiveUp(row.table.clone()));
         }
-        // To copy a schema means to leave out its DDLs. Then none of its tables that are away can go on.
+        // To copy a schema means to leave out its DDLs. Then none of its detached tables can go on.
         if let Some(schema) =
             self.coordinator.rows().find(|row| is_schema(&row.table) && row.is_to_copy()).map(|row| &row.table)
         {
             let is_left = |row: &&TableStream| {
-                (row.is_away() && !row.is_to_copy() && self.coordinator.target_of(&row.table).is_some())
+                (row.is_detached() && !row.is_to_copy() && self.coordinator.target_of(&row.table).is_some())
                     && is_reached_by_schema(&self.coordinator.config, &schema.schema, &row.table)
             };
             let left: Vec<TableName> = self.coordinator.rows().filter(is_left).map(|row| row.table.clone()).collect();
             return Some(if left.is_empty() { CopyStep::GiveUp(schema.clone()) } else { CopyStep::Mark(left) });
         }
-        let family = running.is_none().then(|| self.due_family(now))??;
-        if let Some(table) = family.iter().find(|table| self.coordinator.target_of(table).is_none()) {
+        let fk_group = running.is_none().then(|| self.due_fk_group(now))??;
+        if let Some(table) = fk_group.iter().find(|table| self.coordinator.target_of(table).is_none()) {
             return Some(CopyStep::GiveUp(table.clone()));
         }
         let is_repair = |table: &&TableName| self.coordinator.rows.get(table).is_some_and(TableStream::is_to_repair);
@@ -91,23 +91,23 @@ impl<'a> CopyPlanner<'a> {
             self.coordinator.rows.get(table).is_some_and(|it| it.is_to_copy() && !it.is_to_repair())
         };
         // A repair takes no other table along.
-        if let Some(table) = family.iter().find(is_repair).filter(|_| !family.iter().any(is_asked_for)) {
-            let must_wait = family.len() > 1 || self.schema_before_copy(&family).is_some();
+        if let Some(table) = fk_group.iter().find(is_repair).filter(|_| !fk_group.iter().any(is_asked_for)) {
+            let must_wait = fk_group.len() > 1 || self.schema_before_copy(&fk_group).is_some();
             let postponed = self.without_repair(table, None).filter(|_| must_wait).map(Box::new);
             return Some(postponed.map_or_else(|| CopyStep::Start(vec![table.clone()]), CopyStep::Postpone));
         }
-        let mut others: Vec<TableName> = family.iter().filter(|it| !is_asked_for(it)).cloned().collect();
-        if self.schema_before_copy(&family).is_some() {
+        let mut others: Vec<TableName> = fk_group.iter().filter(|it| !is_asked_for(it)).cloned().collect();
+        if self.schema_before_copy(&fk_group).is_some() {
             others.retain(|table| self.is_before_its_drop(table));
         } else if others.is_empty() {
-            return Some(CopyStep::Start(family));
+            return Some(CopyStep::Start(fk_group));
         }
         (!others.is_empty()).then_some(CopyStep::Mark(others))
     }
 
     /// The schema that has to return before one of these tables is copied. Its DROP DATABASE would take the copy along.
     pub fn schema_before_copy(&self, tables: &[TableName]) -> Option<&'a TableName> {
-        let mut schemas = self.coordinator.rows().filter(|row| row.is_schema_away()).map(|row| &row.table);
+        let mut schemas = self.coordinator.rows().filter(|row| row.is_schema_detached()).map(|row| &row.table);
         schemas.find(|it| tables.iter().any(|table| is_reached_by_schema(&self.coordinator.config, &it.schema, table)))
     }
 
@@ -148,37 +148,37 @@ impl<'a> CopyPlanner<'a> {
         Some(TableStream::new(table.clone(), progress, TableState::Ready, row.reason.since))
     }
 
-    /// The family of the table that has waited longest for its copy.
-    fn due_family(&self, now: UnixMillis) -> Option<Vec<TableName>> {
+    /// The foreign-key group of the table that has waited longest for its copy.
+    fn due_fk_group(&self, now: UnixMillis) -> Option<Vec<TableName>> {
         let is_due = |it: &Attempts| !it.needs_operator() && !(it.wait.0..it.wait.1).contains(&now);
         let rows = self.coordinator.rows().filter(|row| row.is_to_copy() && !row.reason.is_paused);
         let due = rows.map(|row| &row.table).filter(|table| self.coordinator.copies.get(table).is_none_or(is_due));
         let waits = |table| self.schema_before_copy(std::slice::from_ref(table)).is_some();
-        Some(self.copy_family(
+        Some(self.copy_fk_group(
             due.min_by_key(|table| (waits(table), self.coordinator.copies.get(table).map(|it| it.wait.1)))?,
         ))
     }
 
     /// A table that waits for this one at a DDL could never pass it after the copy, so it is copied, too.
-    pub(super) fn copy_family(&self, table: &TableName) -> Vec<TableName> {
-        let binds = |row: &&TableStream| row.is_to_copy() || row.reason.state == TableState::AtJointDdl;
+    pub(super) fn copy_fk_group(&self, table: &TableName) -> Vec<TableName> {
+        let binds = |row: &&TableStream| row.is_to_copy() || row.reason.state == TableState::AtMultiTableDdl;
         let pairs = self
             .coordinator
             .rows()
             .filter(binds)
             .flat_map(|row| row.reason.partners.iter().map(move |it| (row.table.clone(), it.clone())));
         let partners =
-            Families::new(pairs.filter(|(_, it)| self.coordinator.stream_of(it).is_none() && !is_schema(it)));
-        let (by_keys, mut family) = (self.coordinator.families(), BTreeSet::from([table.clone()]));
+            FkGroups::new(pairs.filter(|(_, it)| self.coordinator.stream_of(it).is_none() && !is_schema(it)));
+        let (by_keys, mut fk_group) = (self.coordinator.fk_groups(), BTreeSet::from([table.clone()]));
         loop {
-            let more = by_keys.of(&partners.of(&family));
-            if more == family {
-                return family
+            let more = by_keys.of(&partners.of(&fk_group));
+            if more == fk_group {
+                return fk_group
                     .into_iter()
                     .filter(|it| it == table || self.coordinator.target_of(it).is_some())
                     .collect();
             }
-            family = more;
+            fk_group = more;
         }
     }
 
@@ -197,16 +197,16 @@ impl<'a> CopyPlanner<'a> {
         Some(row.clone().with_state(state))
     }
 
-    /// All tables of the family must be in the state `Copy`.
-    pub fn copy_order(&self, family: &[TableName]) -> Result<CopyOrder, Report> {
-        let with_rows = self.coordinator.structures.iter().filter(|(_, row)| row.existence != Existence::Gone);
+    /// All tables of the foreign-key group must be in the state `Copy`.
+    pub fn copy_order(&self, fk_group: &[TableName]) -> Result<CopyOrder, Report> {
+        let with_rows = self.coordinator.table_defs.iter().filter(|(_, row)| row.existence != Existence::Gone);
         let known = with_rows
             .map(|(table, _)| table)
             .chain(self.coordinator.rows.keys())
             .filter(|it| !self.is_tool_table(it) && !is_schema(it));
         let known = known.cloned().collect();
         let mut order = CopyOrder { tables: Vec::new(), known, n_failures: 0, n_refusals: 0 };
-        for row in family.iter().filter_map(|table| self.coordinator.rows.get(table)) {
+        for row in fk_group.iter().filter_map(|table| self.coordinator.rows.get(table)) {
             if row.reason.is_paused {
                 return Err(Error::NotNow(format!(
                     "it is copied together with {}, which an operator has suspended",
@@ -222,7 +222,7 @@ impl<'a> CopyPlanner<'a> {
             order.n_refusals = order.n_refusals.max(attempts.map_or(0, |it| it.n_refusals.min(MAX_TRIES)));
             order.tables.push(DueTable {
                 row: row.clone(),
-                stored: self.coordinator.structures.get(&row.table).and_then(|it| it.structure.clone()),
+                stored: self.coordinator.table_defs.get(&row.table).and_then(|it| it.table_def.clone()),
                 joined: if let Some(JoinState::Joined(it)) = attempts.map(|it| &it.membership) {
                     Some(it.clone())
                 } else {
@@ -256,7 +256,7 @@ impl<'a> CopyPlanner<'a> {
         match (&attempts.error, &attempts.membership) {
             (Some(error), _) => Some(CopyWait::Failed(error)),
             (None, JoinState::Joining { reason, .. }) => Some(CopyWait::Lock(reason)),
-            (None, JoinState::Rejected { reason, .. }) => Some(CopyWait::Structure(reason)),
+            (None, JoinState::Rejected { reason, .. }) => Some(CopyWait::TableDef(reason)),
             (None, JoinState::Out | JoinState::Joined(_)) => None,
         }
     }
@@ -274,6 +274,6 @@ impl<'a> CopyPlanner<'a> {
             row.reason.is_paused &= member != table;
             Some(row)
         };
-        self.copy_family(table).iter().map(resumed).collect()
+        self.copy_fk_group(table).iter().map(resumed).collect()
     }
 }

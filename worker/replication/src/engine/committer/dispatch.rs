@@ -40,28 +40,29 @@ impl Committer {
         self.report(now);
     }
 
-    /// Other appliers store the structures that a slow piece would only store at its end.
+    /// Other appliers store the table definitions that a slow piece would only store at its end.
     fn note_slow_pieces(&mut self, now: UnixMillis) {
-        self.fresh_pieces.retain(|_, (since, structures)| {
+        self.fresh_pieces.retain(|_, (since, table_defs)| {
             let is_slow = ms_since(*since, now) >= Self::SLOW_DDL_MS;
             if is_slow {
-                self.unsaved.splice(..0, std::mem::take(structures));
+                self.unsaved.splice(..0, std::mem::take(table_defs));
             }
             !is_slow
         });
     }
 
-    fn has_structures_beside_slow_piece(&self) -> bool {
+    fn has_table_defs_beside_slow_piece(&self) -> bool {
         !self.unsaved.is_empty() && self.appliers.n_with_ddls() > self.fresh_pieces.len()
     }
 
-    /// A successor must compute the same steps for a DDL, so the structure that they come from is stored before the first one.
-    fn steps_wait_for_structures(&self) -> bool {
+    /// A successor must compute the same steps for a DDL, so the table definition that they come from is stored before
+    /// the first one.
+    fn steps_wait_for_table_defs(&self) -> bool {
         let is_soon_done = |applier: &u16| {
             self.fresh_pieces.contains_key(applier)
                 || !matches!(self.appliers.work(*applier), Some(ApplierWork::Ddl { .. }))
         };
-        let sent = self.stored.sent().filter(|(applier, _)| is_soon_done(applier)).map(|(_, structure)| structure);
+        let sent = self.stored.sent().filter(|(applier, _)| is_soon_done(applier)).map(|(_, table_def)| table_def);
         self.graph.has_ready_solo()
             && self.ddls.values().any(|ddl| ddl.pieces.len() > 1)
             && self.unsaved.iter().chain(sent).any(|it| !self.ddls.contains_key(&it.from_sequence_number))
@@ -75,7 +76,7 @@ impl Committer {
     }
 
     fn start_ddl(&mut self, now: UnixMillis) -> bool {
-        if !self.may_start_ddl() || self.steps_wait_for_structures() {
+        if !self.may_start_ddl() || self.steps_wait_for_table_defs() {
             return false;
         }
         let Some(applier) = self.appliers.free() else { return false };
@@ -85,7 +86,8 @@ impl Committer {
         true
     }
 
-    /// Sends a piece of a DDL to its applier. The last piece contains the transaction's number and the structures.
+    /// Sends a piece of a DDL to its applier. The last piece contains the transaction's number and the table
+    /// definitions.
     pub(super) fn start_piece(&mut self, applier: u16, transaction: SequenceNumber, piece: u32) {
         let Some(ddl) = self.ddls.get(&transaction) else { return };
         let n_pieces = ddl.pieces.len() as u32;
@@ -93,13 +95,13 @@ impl Committer {
         let transactions = if is_last { vec![(transaction, ddl.gtid.clone())] } else { Vec::new() };
         let work = ApplierWork::Ddl { transaction, piece };
         let done = self.appliers.start(applier, work, transactions, ddl.src_ts, &self.watermark);
-        let mut structures = std::mem::take(&mut self.unsaved);
-        self.fresh_pieces.insert(applier, (self.clock.dispatch_at, structures.clone()));
+        let mut table_defs = std::mem::take(&mut self.unsaved);
+        self.fresh_pieces.insert(applier, (self.clock.dispatch_at, table_defs.clone()));
         if is_last {
-            structures.extend(ddl.structures.iter().cloned());
+            table_defs.extend(ddl.table_defs.iter().cloned());
         }
         let obsolete = self.take_obsolete(done.low_watermark);
-        self.stored.send(applier, &structures);
+        self.stored.send(applier, &table_defs);
         let Some(ddl) = self.ddls.get(&transaction) else { return };
         let warnings = if piece == 0 { ddl.warnings.clone() } else { Vec::new() };
         let command = match ddl.pieces.get(piece as usize) {
@@ -121,7 +123,7 @@ impl Committer {
                 converts_charset: part.converts_charset,
                 warnings,
                 done,
-                structures,
+                table_defs,
                 obsolete,
                 start: ddl.span.start.position.clone(),
                 end: ddl.span.end.position.clone(),
@@ -135,7 +137,7 @@ impl Committer {
                 origin_sql: ddl.origin_sql.clone(),
                 warnings,
                 done,
-                structures,
+                table_defs,
                 obsolete,
             })),
         };
@@ -188,7 +190,7 @@ impl Committer {
         for (_, transaction) in transactions {
             archived.extend(transaction.archived.map(|events| *events));
             if let Some(metadata) = transaction.metadata {
-                self.unsaved.extend(metadata.structures);
+                self.unsaved.extend(metadata.table_defs);
                 suspended.extend(metadata.suspended);
             }
             if let Some(stored) = transaction.xa {
@@ -205,10 +207,10 @@ impl Committer {
                 Some(_) | None => runs.push(Run { mode, changes: transaction.changes }),
             }
         }
-        let structures = std::mem::take(&mut self.unsaved);
-        self.stored.send(applier, &structures);
+        let table_defs = std::mem::take(&mut self.unsaved);
+        self.stored.send(applier, &table_defs);
         self.suspending.insert(applier, suspended.clone());
-        let batch = Batch { id, progress, structures, xa, archived, suspended, runs, n_rows, n_bytes, start, end };
+        let batch = Batch { id, progress, table_defs, xa, archived, suspended, runs, n_rows, n_bytes, start, end };
         self.commands.push_back(Command::Run { applier, batch });
     }
 
@@ -225,7 +227,7 @@ impl Committer {
         }
         let n_waiting = self.graph.n_ready_rows();
         let is_kept_waiting = n_waiting > 0 && (self.appliers.n_with_batches() == 0 || self.has_waited(now));
-        let has_other_work = self.may_start_ddl() || self.has_structures_beside_slow_piece();
+        let has_other_work = self.may_start_ddl() || self.has_table_defs_beside_slow_piece();
         if is_kept_waiting || has_other_work || n_waiting >= self.config.limits.batch_rows.max(1) {
             self.open_applier();
         }
@@ -243,8 +245,8 @@ impl Committer {
         let last = *self.clock.progress_at.get_or_insert(now);
         let is_wanted = idle == IdleProgress::WhenSettled && self.graph.is_empty() && self.appliers.is_idle();
         let is_due = ms_since(last, now) >= self.config.limits.idle_progress_ms
-            || self.has_structures_beside_slow_piece()
-            || (!self.unsaved.is_empty() && self.steps_wait_for_structures());
+            || self.has_table_defs_beside_slow_piece()
+            || (!self.unsaved.is_empty() && self.steps_wait_for_table_defs());
         if !is_wanted && !is_due && self.appliers.has_row() {
             return;
         }
@@ -254,11 +256,11 @@ impl Committer {
         let Some(applier) = self.appliers.free() else { return };
         let batch = self.appliers.batch();
         let progress = self.appliers.start(applier, ApplierWork::Idle { batch }, Vec::new(), None, &self.watermark);
-        let structures = std::mem::take(&mut self.unsaved);
+        let table_defs = std::mem::take(&mut self.unsaved);
         let obsolete = self.take_obsolete(progress.low_watermark);
-        self.stored.send(applier, &structures);
+        self.stored.send(applier, &table_defs);
         self.clock.progress_at = Some(now);
-        self.commands.push_back(Command::IdleProgress { applier, batch, progress, structures, obsolete });
+        self.commands.push_back(Command::IdleProgress { applier, batch, progress, table_defs, obsolete });
     }
 
     /// The run ends: the last report.

@@ -25,7 +25,7 @@ struct Behind<'a> {
 
 impl Committer {
     /// A stream begins again at its oldest open transaction when tables leave it, and applies nothing until it is back
-    /// at its place. So a DDL leaves before the stream is further ahead than this many times its memory.
+    /// at its position. So a DDL leaves before the stream is further ahead than this many times its memory.
     const MAX_READ_AGAIN: u64 = 2;
 
     /// The DDLs of these appliers. `n_bytes_read`: as in [`Counters`](crate::engine::Counters).
@@ -100,9 +100,10 @@ impl Committer {
     }
 
     fn leaving(&self, running: &Ddl, behind: &Behind<'_>) -> Vec<TableName> {
-        // Another stream keeps a table's place behind the DDL only if that names the table or its schema.
-        let keeps_place = |_: &&TableName| !running.tables.is_empty();
-        let tables: BTreeSet<&TableName> = behind.ddls.iter().flat_map(|ddl| &ddl.tables).filter(keeps_place).collect();
+        // Another stream keeps a table's position behind the DDL only if that names the table or its schema.
+        let keeps_position = |_: &&TableName| !running.tables.is_empty();
+        let tables: BTreeSet<&TableName> =
+            behind.ddls.iter().flat_map(|ddl| &ddl.tables).filter(keeps_position).collect();
         tables.into_iter().cloned().collect()
     }
 }

@@ -19,7 +19,7 @@ use crate::{
     engine::{
         Blocked, Config, Error,
         interrupt::Interrupt,
-        state::{AwayTables, Cursor, ForeignKeyResolver, ForeignKeys, PendingWork, Schemas},
+        state::{Cursor, DetachedTables, ForeignKeyResolver, ForeignKeys, PendingWork, Schemas},
     },
     table_stream::{Owner, TableState, TableStream},
     tables::catalog::{Route, is_reached_by_schema, is_replicated},
@@ -39,7 +39,7 @@ pub(super) struct DdlAssigner<'a> {
     pub(super) cursor: &'a Cursor,
     pub(super) pending: &'a PendingWork,
     pub(super) overlap: &'a OverlapFilter,
-    pub(super) away: &'a mut AwayTables,
+    pub(super) detached: &'a mut DetachedTables,
     pub(super) schemas: &'a mut Schemas,
     pub(super) foreign_keys: &'a mut ForeignKeys,
 }
@@ -55,30 +55,30 @@ impl DdlAssigner<'_> {
         let is_committed = self.cursor.numbering.was_committed(number);
         // After a failover, another committed DDL may have had this number.
         let is_result_of_other = self.cursor.numbering.was_committed_elsewhere(number)
-            && !self.schemas.structures.last_taken().iter().any(|table| named.includes(table));
+            && !self.schemas.table_defs.last_taken().iter().any(|table| named.includes(table));
         if !is_committed || is_result_of_other {
-            self.schemas.structures.expect_result();
+            self.schemas.table_defs.expect_result();
         }
         if named.adds_foreign_key {
-            self.away.note_foreign_key();
+            self.detached.note_foreign_key();
         }
-        if !self.away.is_in_use() {
+        if !self.detached.is_in_use() {
             return Ok(Assignment::ThisStream);
         }
-        if named.schema.is_some() || (named.tables.is_empty() && self.away.stream() == StreamId::MAIN) {
-            self.away.pass_all();
+        if named.schema.is_some() || (named.tables.is_empty() && self.detached.stream() == StreamId::MAIN) {
+            self.detached.pass_all();
             return Ok(Assignment::ThisStream);
         }
         let (mut own, mut is_split, mut copied) = (Vec::new(), false, None);
         let is_needed = |parent: &&TableName| {
-            !is_committed && !self.config.merges.is_sharded && self.away.owner(parent, number) != Owner::Nobody
+            !is_committed && !self.config.merges.is_sharded && self.detached.owner(parent, number) != Owner::Nobody
         };
         let tables: Vec<TableName> =
             named.tables.iter().chain(named.loose_parents.iter().filter(is_needed)).cloned().collect();
         for table in &tables {
-            self.away.check_table_order(self.cursor, table)?;
-            self.away.pass(table);
-            match self.away.owner(table, number) {
+            self.detached.check_table_order(self.cursor, table)?;
+            self.detached.pass(table);
+            match self.detached.owner(table, number) {
                 Owner::This => own.push(table.clone()),
                 Owner::Other => is_split = true,
                 Owner::Nobody => copied = Some(table.clone()),
@@ -87,7 +87,7 @@ impl DdlAssigner<'_> {
         let mut former = Vec::new();
         if !is_committed {
             former = [self.awaited_by_tables(named, &own)?, self.schemas_behind(&own)].concat();
-            former.iter().for_each(|table| self.away.pass(table));
+            former.iter().for_each(|table| self.detached.pass(table));
         }
         if let Some(first) = own.first().filter(|_| !is_committed && own.len() == tables.len() && former.is_empty()) {
             former.extend(self.table_to_wait_for(named, first)?);
@@ -96,21 +96,21 @@ impl DdlAssigner<'_> {
         if own.is_empty() || (is_committed && own.len() < tables.len()) {
             // Nothing of it is left for this stream.
         } else if let Some(table) = copied {
-            self.away.check_passed(self.cursor, &table)?;
+            self.detached.check_passed(self.cursor, &table)?;
             // The tables of a tool and mere parents lose nothing if the statement is left out.
             let is_parent = |table| named.parents.contains(table) || named.loose_parents.contains(table);
             if own.iter().any(|it| is_replicated(self.config, it) && !is_parent(it)) {
                 return Err(self.cursor.error(&Error::CopiedLater { table }).about(own).into());
             }
         } else if is_split || !former.is_empty() {
-            let family = self.foreign_key_resolver().family(&own)?;
+            let fk_group = self.foreign_key_resolver().fk_group(&own)?;
             // The first row names all partners, each further one the table before it.
             let mut partners = [tables, if is_split { Vec::new() } else { former }].concat();
-            let state = if is_split { TableState::AtJointDdl } else { TableState::Ready };
-            for table in family {
-                if self.away.has_table(&table) {
+            let state = if is_split { TableState::AtMultiTableDdl } else { TableState::Ready };
+            for table in fk_group {
+                if self.detached.has_table(&table) {
                     let mut row =
-                        self.away.suspend(self.cursor, self.schemas, table.clone(), number, state.clone(), src_ts);
+                        self.detached.suspend(self.cursor, self.schemas, table.clone(), number, state.clone(), src_ts);
                     row.reason.partners = std::mem::replace(&mut partners, vec![table]);
                     suspended.push(row);
                 }
@@ -130,8 +130,9 @@ impl DdlAssigner<'_> {
         let existing = self.census().existing(|target| targets.contains(target));
         targets.retain(|target| !existing.stays_merged(target));
         // Then the main stream has applied the older rows of its tables, and has told which tables are behind.
-        let waits_for_main =
-            !targets.is_empty() && self.away.stream() != StreamId::MAIN && !self.away.has_main_passed_ddl(self.cursor);
+        let waits_for_main = !targets.is_empty()
+            && self.detached.stream() != StreamId::MAIN
+            && !self.detached.has_main_passed_ddl(self.cursor);
         if let Some(first) = own.first().filter(|_| waits_for_main) {
             return Err(Blocked::SchemaDdl(first.clone()));
         }
@@ -155,7 +156,7 @@ impl DdlAssigner<'_> {
         if is_marked || self.config.parent_keys {
             tables.extend(named.parents.iter().cloned());
         }
-        self.foreign_key_resolver().family(&tables)
+        self.foreign_key_resolver().fk_group(&tables)
     }
 
     /// The schemas that are behind, and whose earlier DDLs have to come before a DDL of these tables or schemas.
@@ -163,10 +164,10 @@ impl DdlAssigner<'_> {
         // A schema is not dropped or altered in the target while it holds a table of another one.
         let reaches = |schema: &TableName, name: &TableName| {
             name.schema == schema.schema
-                || (self.schemas.structures.table(name).is_none()
+                || (self.schemas.table_defs.table(name).is_none()
                     && is_reached_by_schema(self.config, &schema.schema, name))
         };
-        let behind = self.away.tables().filter(|it| is_schema(it) && self.away.is_behind_ddl(self.cursor, it));
+        let behind = self.detached.tables().filter(|it| is_schema(it) && self.detached.is_behind_ddl(self.cursor, it));
         behind.filter(|schema| names.iter().any(|name| reaches(schema, name))).cloned().collect()
     }
 
@@ -174,7 +175,7 @@ impl DdlAssigner<'_> {
         ForeignKeyResolver {
             config: self.config,
             cursor: self.cursor,
-            away: self.away,
+            detached: self.detached,
             pending: self.pending,
             schemas: self.schemas,
             foreign_keys: self.foreign_keys,
@@ -185,7 +186,7 @@ impl DdlAssigner<'_> {
         TableCensus {
             config: self.config,
             cursor: self.cursor,
-            away: self.away,
+            detached: self.detached,
             schemas: self.schemas,
             overlap: self.overlap,
         }

@@ -1,11 +1,11 @@
-//! DDL in the stream that runs before a table's copy: structures follow it, and nothing is executed.
+//! DDL in the stream that runs before a table's copy: definitions follow it, and nothing is executed.
 //!
 //! A statement that changes the keys of the stream's tables stops it.
 
 use dm_ddl::{Piece, StatementKind};
 use dm_model::{TableName, UnixMillis};
 use dm_rules::online_ddl::TableKind;
-use dm_schema::{changed_tables::changed_tables, structures::Runs};
+use dm_schema::{changed_tables::changed_tables, table_defs::Runs};
 
 use super::{DdlPipeline, parse::DdlEvent};
 use crate::{
@@ -22,10 +22,10 @@ impl DdlPipeline<'_> {
         src_ts: Option<UnixMillis>,
     ) -> Result<Work, RunError> {
         let (number, pieces) = (self.cursor.number(), event.ddl_pieces());
-        let is_ahead_of_main = self.away.before_copy().is_some_and(|it| number > it.main_watermark);
-        let (mut structures, mut is_altered) = (Vec::new(), false);
-        self.schemas.structures.expect_result();
-        for table in self.away.tables().cloned().collect::<Vec<_>>() {
+        let is_ahead_of_main = self.detached.before_copy().is_some_and(|it| number > it.main_watermark);
+        let (mut table_defs, mut is_altered) = (Vec::new(), false);
+        self.schemas.table_defs.expect_result();
+        for table in self.detached.tables().cloned().collect::<Vec<_>>() {
             let stop = || self.cursor.ddl_error(&Error::BeforeCopy { table: table.clone() }, &event.text.sql);
             let is_dropped = pieces
                 .iter()
@@ -34,21 +34,21 @@ impl DdlPipeline<'_> {
             let may_be_named =
                 event.parsed.is_err() && event.text.sql.to_lowercase().contains(&table.table.to_lowercase());
             if !own.is_empty() {
-                self.away.check_table_order(self.cursor, &table)?;
+                self.detached.check_table_order(self.cursor, &table)?;
             }
-            if !self.away.applies(&table, number) {
+            if !self.detached.applies(&table, number) {
                 // The main stream would drop the copy together with the schema.
                 if is_dropped && is_ahead_of_main {
                     return Err(stop());
                 }
             } else if self.is_online_swap(&table, &own) {
-                // Its next row looks the new structure up.
-                self.schemas.structures.forget(&table);
+                // Its next row looks the new table definition up.
+                self.schemas.table_defs.forget(&table);
                 self.schemas.catalog.source_changed(&table);
-                structures.push(self.schemas.structures.entry(&table, number));
+                table_defs.push(self.schemas.table_defs.entry(&table, number));
             } else if is_dropped
                 || may_be_named
-                || !own.iter().all(|it| keys::are_kept_by(it, self.schemas.structures.table(&table)))
+                || !own.iter().all(|it| keys::are_kept_by(it, self.schemas.table_defs.table(&table)))
             {
                 return Err(stop().about([table.clone()]));
             } else {
@@ -58,10 +58,10 @@ impl DdlPipeline<'_> {
         }
         if is_altered {
             let plan = self.plan(&DdlEvent { before: &[], instead: Some(&Instead::Nothing), ..event })?;
-            structures.extend(self.executor().follow(&plan, &[], number, Runs::AsInSource));
-            structures.retain(|entry| self.away.applies(&entry.table, number));
+            table_defs.extend(self.executor().follow(&plan, &[], number, Runs::AsInSource));
+            table_defs.retain(|entry| self.detached.applies(&entry.table, number));
         }
-        Ok(self.executor().metadata_only(Metadata { structures, suspended: Vec::new() }, src_ts))
+        Ok(self.executor().metadata_only(Metadata { table_defs, suspended: Vec::new() }, src_ts))
     }
 
     /// A ghost table with the same rows takes the table's place.

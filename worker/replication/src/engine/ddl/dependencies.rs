@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dm_ddl::{Piece, SqlMode, StatementKind, table::Table};
 use dm_model::TableName;
-use dm_schema::StoredStructure;
+use dm_schema::StoredTableDef;
 
 use super::{parse::DdlEvent, plan::DdlPlan};
 use crate::{
@@ -17,7 +17,7 @@ use crate::{
     source::binlog_operator::Instead,
 };
 
-/// What the statements and the old structures tell. Call it before the structures follow the DDL.
+/// What the statements and the old table definitions tell. Call it before the definitions follow the DDL.
 pub(super) fn scope_before(config: &Config, schemas: &Schemas, plan: &DdlPlan, event: &DdlEvent<'_>) -> DdlScope {
     let mut scope = DdlScope::new(config.dialect);
     let sql_mode = SqlMode(event.text.session.sql_mode.unwrap_or_default());
@@ -29,16 +29,16 @@ pub(super) fn scope_before(config: &Config, schemas: &Schemas, plan: &DdlPlan, e
     let mut new_names = BTreeSet::new();
     for piece in plan.followed.iter().filter(|piece| piece.kind() != StatementKind::TruncateTable) {
         let Some(table) = piece.target().filter(|table| schemas.target_name(table).is_some()) else { continue };
-        match schemas.structures.table(&table) {
-            Some(structure) => add_foreign_keys(config, schemas, &mut scope, &table, structure),
+        match schemas.table_defs.table(&table) {
+            Some(table_def) => add_foreign_keys(config, schemas, &mut scope, &table, table_def),
             None => is_known &= piece.kind() == StatementKind::CreateTable || new_names.contains(&table),
         }
         new_names.extend(piece.renamed_to());
     }
     let dropped = plan.followed.iter().filter(|piece| piece.kind() == StatementKind::DropDatabase);
     for routed in dropped.filter_map(Piece::database).flat_map(|schema| schemas.catalog.tables_of(schema)) {
-        match schemas.structures.table(&routed.source) {
-            Some(structure) => add_foreign_keys(config, schemas, &mut scope, &routed.source, structure),
+        match schemas.table_defs.table(&routed.source) {
+            Some(table_def) => add_foreign_keys(config, schemas, &mut scope, &routed.source, table_def),
             None => is_known = false,
         }
     }
@@ -48,22 +48,22 @@ pub(super) fn scope_before(config: &Config, schemas: &Schemas, plan: &DdlPlan, e
     scope
 }
 
-/// Adds the source tables that the DDL names, and their new structures.
+/// Adds the source tables that the DDL names, and their new definitions.
 pub(super) fn scope_after(
     config: &Config,
     schemas: &Schemas,
     mut scope: DdlScope,
     named: &[TableName],
-    changed: &[StoredStructure],
+    changed: &[StoredTableDef],
 ) -> DdlScope {
     let in_target = |table: &TableName| schemas.target_name(table).unwrap_or_else(|| table.clone());
     named.iter().for_each(|table| scope.add_table(&in_target(table), Access::Shared));
     let mut has_foreign_keys = false;
-    for StoredStructure { table, structure, .. } in changed.iter().filter(|it| !it.table.table.is_empty()) {
+    for StoredTableDef { table, table_def, .. } in changed.iter().filter(|it| !it.table.table.is_empty()) {
         scope.add_table(&in_target(table), Access::Exclusive);
-        if let Some(structure) = structure {
-            add_foreign_keys(config, schemas, &mut scope, table, structure);
-            has_foreign_keys |= !structure.foreign_keys.is_empty();
+        if let Some(table_def) = table_def {
+            add_foreign_keys(config, schemas, &mut scope, table, table_def);
+            has_foreign_keys |= !table_def.foreign_keys.is_empty();
         }
     }
     // The name of the new key is not known. An earlier DDL may have to free it.
@@ -92,9 +92,9 @@ pub(super) fn resources(schemas: &mut Schemas, ddl: &Ddl) -> Vec<(Resource, Acce
     uses
 }
 
-fn add_foreign_keys(config: &Config, schemas: &Schemas, scope: &mut DdlScope, table: &TableName, structure: &Table) {
+fn add_foreign_keys(config: &Config, schemas: &Schemas, scope: &mut DdlScope, table: &TableName, table_def: &Table) {
     let Some(child) = schemas.target_name(table) else { return };
-    for key in &structure.foreign_keys {
+    for key in &table_def.foreign_keys {
         let parent = Spelling::new(config).of_table(&key.parent(table));
         scope.add_foreign_key(&child, key.name.as_deref(), &schemas.target_name(&parent).unwrap_or(parent));
     }

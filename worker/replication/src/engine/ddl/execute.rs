@@ -1,6 +1,7 @@
-//! The execute stage: applies a plan to the tracked source structures, and builds the [`Work`] for the committer.
+//! The execute stage: applies a plan to the tracked source table definitions, and builds the [`Work`] for the
+//! committer.
 //!
-//! The source structures change at once, in binlog order; the target changes when the committer runs the work.
+//! The source table definitions change at once, in binlog order; the target changes when the committer runs the work.
 //! Nothing here waits, because these effects cannot be repeated.
 
 mod new_numbers;
@@ -13,7 +14,7 @@ use std::{
 use dm_ddl::statement::TableRole;
 use dm_fence::{Existence, SequenceNumber};
 use dm_model::{TableName, UnixMillis};
-use dm_schema::{StoredStructure, changed_tables::FreedNames, is_schema, structures::Runs};
+use dm_schema::{StoredTableDef, changed_tables::FreedNames, is_schema, table_defs::Runs};
 
 use super::{
     dependencies::{resources, scope_after, scope_before},
@@ -26,7 +27,7 @@ use crate::{
     engine::{
         Command, Config, Counters, Error, EventSpan, RunError,
         read::{Ddl, Part, Work},
-        state::{AwayTables, Cursor, ForeignKeys, Schemas},
+        state::{Cursor, DetachedTables, ForeignKeys, Schemas},
     },
     table_stream::{ShardDdl, TableState, TableStream, schema_name},
     tables::catalog::is_replicated,
@@ -47,7 +48,7 @@ pub(super) struct PlannedDdl<'a> {
 pub(super) struct DdlExecutor<'a> {
     pub(super) config: &'a Config,
     pub(super) cursor: &'a Cursor,
-    pub(super) away: &'a mut AwayTables,
+    pub(super) detached: &'a mut DetachedTables,
     pub(super) schemas: &'a mut Schemas,
     pub(super) foreign_keys: &'a mut ForeignKeys,
     pub(super) online_ddl: &'a mut OnlineDdl,
@@ -61,28 +62,28 @@ impl DdlExecutor<'_> {
         let transaction = self.cursor.number();
         self.schemas.sharing.forget();
         let scope = scope_before(self.config, self.schemas, &plan, event);
-        let structures = self.update_structures(event, online, &plan)?;
+        let table_defs = self.update_table_defs(event, online, &plan)?;
         if !self.cursor.numbering.was_committed(transaction) {
             for why in std::mem::take(&mut plan.left_out) {
                 self.questions.push_back(Command::LeftOut { why });
             }
         }
-        let has_streams = self.config.merges.is_sharded || self.away.is_in_use();
+        let has_streams = self.config.merges.is_sharded || self.detached.is_in_use();
         // An operator or a new filter may leave out a statement that runs. An applier ends it before later rows come.
-        let may_run = self.away.was_sent(transaction) && !named.tables.is_empty() && leaving.is_empty();
+        let may_run = self.detached.was_sent(transaction) && !named.tables.is_empty() && leaving.is_empty();
         let runs_nothing = plan.parts.is_empty() && plan.warnings.is_empty() && !may_run;
-        if has_streams && !(runs_nothing && structures.is_empty()) {
+        if has_streams && !(runs_nothing && table_defs.is_empty()) {
             // A table is only suspended after all DDLs that name it.
-            let tables = named.tables.iter().chain(structures.iter().map(|entry| &entry.table));
-            tables.chain(&named.loose_parents).for_each(|table| self.away.hold_table(self.schemas, table));
+            let tables = named.tables.iter().chain(table_defs.iter().map(|entry| &entry.table));
+            tables.chain(&named.loose_parents).for_each(|table| self.detached.hold_table(self.schemas, table));
         }
-        if self.cursor.numbering.was_committed(transaction) || (runs_nothing && (has_streams || structures.is_empty()))
+        if self.cursor.numbering.was_committed(transaction) || (runs_nothing && (has_streams || table_defs.is_empty()))
         {
             let suspended = self.suspend_shards(leaving, plan.shards, event, src_ts);
-            return Ok(self.metadata_only(Metadata { structures, suspended }, src_ts));
+            return Ok(self.metadata_only(Metadata { table_defs, suspended }, src_ts));
         }
         let ddl = Ddl {
-            scope: scope_after(self.config, self.schemas, scope, &named.tables, &structures),
+            scope: scope_after(self.config, self.schemas, scope, &named.tables, &table_defs),
             table_resources: named.tables.iter().map(|table| self.schemas.resource_of(table)).collect(),
             schema: named.schema.clone(),
             n_bytes_read: self.counters.n_bytes,
@@ -94,50 +95,50 @@ impl DdlExecutor<'_> {
             span: self.cursor.stream.span(),
             gtid: self.cursor.stream.transaction().and_then(|transaction| transaction.gtid.clone()),
             src_ts,
-            structures,
+            table_defs,
         };
         let mut uses = resources(self.schemas, &ddl);
         if has_streams && ddl.drops_schema() {
             // Shards whose target stays leave the lock only after their last rows.
-            uses.extend(ddl.structures.iter().map(|entry| (self.schemas.resource_of(&entry.table), Access::Exclusive)));
+            uses.extend(ddl.table_defs.iter().map(|entry| (self.schemas.resource_of(&entry.table), Access::Exclusive)));
         }
-        uses.extend(self.away.uses());
+        uses.extend(self.detached.uses());
         Ok(Work::Ddl { ddl: Box::new(ddl), uses })
     }
 
-    /// Applies the DDL to the source structures. Returns those that its transaction stores.
-    fn update_structures(
+    /// Applies the DDL to the source table definitions. Returns those that its transaction stores.
+    fn update_table_defs(
         &mut self,
         event: &DdlEvent<'_>,
         online: &OnlineChange,
         plan: &DdlPlan,
-    ) -> Result<Vec<StoredStructure>, RunError> {
+    ) -> Result<Vec<StoredTableDef>, RunError> {
         let transaction = self.cursor.number();
-        let runs = if event.instead.is_some() { Runs::Elsewise } else { Runs::AsInSource };
+        let runs = if event.instead.is_some() { Runs::Overridden } else { Runs::AsInSource };
         let to_check = self.tables_to_check(plan, event);
-        let mut structures = self.follow(plan, online.living_on(), transaction, runs);
-        structures.extend(self.online_ddl.follow_online_change(self.cursor, self.schemas, self.foreign_keys, online));
-        self.add_checks(to_check, &mut structures);
-        structures.retain(|entry| self.away.applies(&entry.table, transaction));
-        if !structures.is_empty() && self.cursor.numbering.was_committed_elsewhere(transaction) {
+        let mut table_defs = self.follow(plan, online.living_on(), transaction, runs);
+        table_defs.extend(self.online_ddl.follow_online_change(self.cursor, self.schemas, self.foreign_keys, online));
+        self.add_checks(to_check, &mut table_defs);
+        table_defs.retain(|entry| self.detached.applies(&entry.table, transaction));
+        if !table_defs.is_empty() && self.cursor.numbering.was_committed_elsewhere(transaction) {
             // Its result is stored under another number.
             return Err(self.cursor.error(&Error::OtherOrder { transaction }));
         }
-        Ok(structures)
+        Ok(table_defs)
     }
 
     /// This stream executes nothing, and only suspends these tables.
     pub(super) fn hand_off(&mut self, suspended: Vec<TableStream>, src_ts: Option<UnixMillis>) -> Work {
-        self.metadata_only(Metadata { structures: Vec::new(), suspended }, src_ts)
+        self.metadata_only(Metadata { table_defs: Vec::new(), suspended }, src_ts)
     }
 
     /// The work of a DDL for which this stream executes nothing. Its metadata is committed like rows, after all earlier
     /// changes of its tables.
     pub(super) fn metadata_only(&mut self, metadata: Metadata, src_ts: Option<UnixMillis>) -> Work {
         let tables =
-            metadata.structures.iter().map(|it| &it.table).chain(metadata.suspended.iter().map(|it| &it.table));
+            metadata.table_defs.iter().map(|it| &it.table).chain(metadata.suspended.iter().map(|it| &it.table));
         let mut uses: BTreeSet<_> = tables.map(|table| (self.schemas.resource_of(table), Access::Exclusive)).collect();
-        uses.extend(self.away.uses());
+        uses.extend(self.detached.uses());
         // Otherwise another stream could work on the table before an earlier DDL of its schema has run.
         for row in &metadata.suspended {
             if is_schema(&row.table) {
@@ -160,7 +161,7 @@ impl DdlExecutor<'_> {
             safe: false,
             start: self.cursor.stream.transaction_start().clone(),
             end: self.cursor.stream.event_end().clone(),
-            gtid: self.cursor.stream.place().gtid.cloned(),
+            gtid: self.cursor.stream.change_position().gtid.cloned(),
             src_ts,
             xa: None,
             archived: None,
@@ -177,7 +178,7 @@ impl DdlExecutor<'_> {
         event: &DdlEvent<'_>,
         src_ts: Option<UnixMillis>,
     ) -> Vec<TableStream> {
-        leaving.retain(|table| self.away.has_table(table));
+        leaving.retain(|table| self.detached.has_table(table));
         let (number, first) = (self.cursor.number(), shards.keys().next().cloned());
         let suspend = |table: TableName| {
             let state = shards.remove(&table).map_or(TableState::Ready, |ShardChange { statements, before, after }| {
@@ -187,15 +188,15 @@ impl DdlExecutor<'_> {
                 let ddl = ShardDdl { number, statements, session, before, after, start, end, transaction_start };
                 TableState::AtShardDdl(Arc::new(ddl))
             });
-            let mut row = self.away.suspend(self.cursor, self.schemas, table, number.next(), state, src_ts);
+            let mut row = self.detached.suspend(self.cursor, self.schemas, table, number.next(), state, src_ts);
             row.reason.partners.extend(first.clone().filter(|first| *first != row.table));
             row
         };
         leaving.into_iter().map(suspend).collect()
     }
 
-    /// Applies every piece about a replicated table to the source's structures, whether it is executed or not. Returns
-    /// what has to be stored: if a table has several new structures, only the last one, because one row is stored per
+    /// Applies every piece about a replicated table to the source's definitions, whether it is executed or not. Returns
+    /// what has to be stored: if a table has several new definitions, only the last one, because one row is stored per
     /// table and transaction. `living_on`: tables that exist afterwards, although a piece drops them.
     pub(super) fn follow(
         &mut self,
@@ -203,8 +204,8 @@ impl DdlExecutor<'_> {
         living_on: &[TableName],
         transaction: SequenceNumber,
         runs: Runs,
-    ) -> Vec<StoredStructure> {
-        let mut newest: BTreeMap<TableName, StoredStructure> = BTreeMap::new();
+    ) -> Vec<StoredTableDef> {
+        let mut newest: BTreeMap<TableName, StoredTableDef> = BTreeMap::new();
         for piece in &plan.followed {
             self.foreign_keys.note_foreign_keys(self.schemas, piece);
             let lives_on = piece.target().is_some_and(|it| living_on.contains(&it)) && piece.renamed_to().is_none();
@@ -218,7 +219,7 @@ impl DdlExecutor<'_> {
             {
                 gone.push(from);
             }
-            let mut changed = self.schemas.structures.follow(piece, &freed, &gone, transaction, runs);
+            let mut changed = self.schemas.table_defs.follow(piece, &freed, &gone, transaction, runs);
             for (role, table) in piece.tables() {
                 self.schemas.catalog.source_changed(&table);
                 // A foreign key may name a table that is created later.
@@ -230,7 +231,7 @@ impl DdlExecutor<'_> {
             changed.iter().for_each(|entry| self.schemas.catalog.source_changed(&entry.table));
             self.note_rows_left(&mut changed, &plan.parts, runs);
             let rules = &self.config.block_allow;
-            let replicated = changed.into_iter().filter(|StoredStructure { table, .. }| {
+            let replicated = changed.into_iter().filter(|StoredTableDef { table, .. }| {
                 if table.table.is_empty() { rules.allows_schema(&table.schema) } else { rules.allows_table(table) }
             });
             newest.extend(replicated.map(|entry| (entry.table.clone(), entry)));
@@ -239,7 +240,7 @@ impl DdlExecutor<'_> {
     }
 
     /// The rows of a table that is gone stay, unless the parts remove its target. That also removes what others have left.
-    fn note_rows_left(&mut self, changed: &mut Vec<StoredStructure>, parts: &[Part], runs: Runs) {
+    fn note_rows_left(&mut self, changed: &mut Vec<StoredTableDef>, parts: &[Part], runs: Runs) {
         let mut removed = BTreeMap::new();
         for entry in changed.iter_mut().filter(|entry| entry.existence == Existence::Gone) {
             let Some(target) = self.schemas.target_name(&entry.table) else { continue };
@@ -249,10 +250,10 @@ impl DdlExecutor<'_> {
                 removed.insert(target, entry.from_sequence_number);
             }
         }
-        for table in self.schemas.structures.with_rows_left().take_while(|_| !removed.is_empty()) {
+        for table in self.schemas.table_defs.with_rows_left().take_while(|_| !removed.is_empty()) {
             let at = self.schemas.target_name(table).and_then(|target| removed.get(&target));
-            changed.extend(at.map(|at| StoredStructure::new(table.clone(), *at, None)));
+            changed.extend(at.map(|at| StoredTableDef::new(table.clone(), *at, None)));
         }
-        changed.iter().for_each(|entry| self.schemas.structures.note_existence(entry));
+        changed.iter().for_each(|entry| self.schemas.table_defs.note_existence(entry));
     }
 }

@@ -1,4 +1,4 @@
-//! Which tables of this source go to a target at the place of a DDL (ADR 30). Only this module answers that.
+//! Which tables of this source go to a target at the position of a DDL (ADR 30). Only this module answers that.
 //!
 //! A stream knows its own tables from the binlog, and those of other streams from what these have stored. Of a table that
 //! is behind, nobody knows yet whether it exists here, and its older rows have still to arrive. So the DDL waits for it,
@@ -16,7 +16,7 @@ use dm_snapshot::overlap_filter::OverlapFilter;
 use crate::{
     engine::{
         Config,
-        state::{AwayTables, Cursor, Schemas},
+        state::{Cursor, DetachedTables, Schemas},
     },
     table_stream::TableState,
 };
@@ -27,9 +27,9 @@ pub(super) enum Presence {
     Exists,
     /// See [`Existence::MayExist`].
     MayExist,
-    /// Another stream has still to bring it to this place.
+    /// Another stream has still to bring it to this position.
     Behind,
-    /// It never comes to this place, because only a copy brings it back.
+    /// It never comes to this position, because only a copy brings it back.
     Stuck,
     /// It does not exist here, but a copy may have put its later rows into the target already.
     Later,
@@ -107,7 +107,7 @@ impl Existing {
 pub(super) struct TableCensus<'a> {
     pub(super) config: &'a Config,
     pub(super) cursor: &'a Cursor,
-    pub(super) away: &'a AwayTables,
+    pub(super) detached: &'a DetachedTables,
     pub(super) schemas: &'a Schemas,
     pub(super) overlap: &'a OverlapFilter,
 }
@@ -132,28 +132,28 @@ impl TableCensus<'_> {
         for routed in self.schemas.catalog.replicated().filter(|routed| is_wanted(&routed.target)) {
             existing.set(&routed.source, routed.target.clone(), Existence::Exists);
         }
-        for (table, existence) in self.schemas.structures.without_structure() {
+        for (table, existence) in self.schemas.table_defs.without_table_def() {
             target_of(table).into_iter().for_each(|target| existing.set(table, target, existence));
         }
         if self.cursor.numbering.was_committed(number) {
             // All that decided about it was stored before this stream began.
             return existing;
         }
-        // The main stream follows every table, or gets it back with its structure.
-        if self.away.stream() != StreamId::MAIN {
+        // The main stream follows every table, or gets it back with its definition.
+        if self.detached.stream() != StreamId::MAIN {
             for (table, existence) in
-                self.away.history().before(number).filter(|(table, _)| !self.away.has_table(table))
+                self.detached.history().before(number).filter(|(table, _)| !self.detached.has_table(table))
             {
                 target_of(table).into_iter().for_each(|target| existing.set(table, target, existence));
             }
         }
-        let copied = self.away.elsewhere().filter(|row| row.is_to_copy()).map(|row| &row.table);
-        for table in self.away.history().existing_after(number).chain(copied) {
+        let copied = self.detached.elsewhere().filter(|row| row.is_to_copy()).map(|row| &row.table);
+        for table in self.detached.history().existing_after(number).chain(copied) {
             let Some(target) = target_of(table) else { continue };
             existing.tables(target).entry(table.clone()).or_insert(Presence::Later);
         }
-        for row in self.away.elsewhere() {
-            let Some(target) = target_of(&row.table).filter(|_| self.away.is_behind_ddl(self.cursor, &row.table))
+        for row in self.detached.elsewhere() {
+            let Some(target) = target_of(&row.table).filter(|_| self.detached.is_behind_ddl(self.cursor, &row.table))
             else {
                 continue;
             };
@@ -168,7 +168,7 @@ impl TableCensus<'_> {
     fn merged_for_good(&self) -> impl Iterator<Item = TableName> {
         let merges = &self.config.merges;
         let at_start = merges.targets.iter().take_while(|_| merges.is_sharded || !merges.is_listed);
-        let at_lock = self.away.elsewhere().filter(|row| matches!(row.reason.state, TableState::AtShardDdl(_)));
+        let at_lock = self.detached.elsewhere().filter(|row| matches!(row.reason.state, TableState::AtShardDdl(_)));
         let known = at_start.chain(self.schemas.catalog.merged()).chain(self.overlap.merged());
         known.cloned().chain(at_lock.filter_map(|row| self.schemas.target_name(&row.table)))
     }

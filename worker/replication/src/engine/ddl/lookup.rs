@@ -1,7 +1,8 @@
 //! Looks up what a DDL takes for granted and the task has not seen yet: the table that it alters, renames or copies with LIKE, its implicit keys,
-//! the default charset of a new table's schema, and the engine of a table that gets foreign keys. All are those of the DDL's place in the binlog, not today's.
+//! the default charset of a new table's schema, and the engine of a table that gets foreign keys. All are those of the
+//! DDL's position in the binlog, not today's.
 //!
-//! Where nothing tells them, the table gets a [`Doubt`]. That stops the run only if the target would execute a guess.
+//! Where nothing shows them, the table gets a [`Doubt`]. That stops the run only if the target would execute a guess.
 
 mod ignored_drops;
 mod lost_foreign_keys;
@@ -24,7 +25,7 @@ use dm_schema::{
         keys::lead_apart,
         lineage::{inherits_charset, names_charset},
     },
-    structures::FOREIGN_KEYS_CHANGED,
+    table_defs::FOREIGN_KEYS_CHANGED,
 };
 use dm_snapshot::overlap_filter::OverlapFilter;
 use dm_translate::{Product, Translator};
@@ -33,7 +34,7 @@ use super::{existing::TableCensus, parse::DdlEvent};
 use crate::{
     engine::{
         Blocked, Config,
-        state::{AwayTables, Cursor, ForeignKeys, PendingWork, Schemas},
+        state::{Cursor, DetachedTables, ForeignKeys, PendingWork, Schemas},
     },
     tables::catalog::Route,
 };
@@ -42,7 +43,7 @@ use crate::{
 pub(super) struct DdlLookup<'a> {
     pub(super) config: &'a Config,
     pub(super) cursor: &'a Cursor,
-    pub(super) away: &'a AwayTables,
+    pub(super) detached: &'a DetachedTables,
     pub(super) pending: &'a PendingWork,
     pub(super) foreign_keys: &'a ForeignKeys,
     pub(super) schemas: &'a mut Schemas,
@@ -64,11 +65,11 @@ impl DdlLookup<'_> {
     fn learn_before_ddl(&mut self, event: &DdlEvent<'_>) -> Option<Blocked> {
         let transaction = self.cursor.number();
         // The DDL may wait for something else afterwards, also for another answer about its table. That one must stay.
-        if self.schemas.structures.found.complete_for == Some(transaction) {
+        if self.schemas.table_defs.found.complete_for == Some(transaction) {
             return None;
         }
-        self.schemas.structures.found = DdlFindings::default();
-        if self.schemas.structures.is_stored(transaction) || event.rewritten.is_some() {
+        self.schemas.table_defs.found = DdlFindings::default();
+        if self.schemas.table_defs.is_stored(transaction) || event.rewritten.is_some() {
             return None;
         }
         let statement = event.parsed.as_ref().ok().filter(|it| it.treatment() == Treatment::Ddl)?;
@@ -78,7 +79,7 @@ impl DdlLookup<'_> {
             return Some(blocked);
         }
         pieces.retain(|piece| {
-            piece.target().is_none_or(|it| !self.schemas.structures.found.missing_tables.contains(&it))
+            piece.target().is_none_or(|it| !self.schemas.table_defs.found.missing_tables.contains(&it))
         });
         if statement.kind == StatementKind::RenameTable {
             return self.learn_renamed_children(&pieces).err();
@@ -112,10 +113,10 @@ impl DdlLookup<'_> {
             learned = learned.and_then(|()| self.learn_lost_foreign_keys(&table, &piece));
         }
         if learned.is_ok() {
-            self.schemas.structures.found.complete_for = Some(transaction);
-            // The answers are about this place, and must not be used for later ones.
+            self.schemas.table_defs.found.complete_for = Some(transaction);
+            // The answers are about this position, and must not be used for later ones.
             for asked in [TableName::new(table.schema.as_str(), ""), table].iter().chain(&like) {
-                self.schemas.structures.forget_answer(asked);
+                self.schemas.table_defs.forget_answer(asked);
             }
         }
         learned.err()
@@ -124,35 +125,37 @@ impl DdlLookup<'_> {
     /// False also where the full copy has read the table after this DDL.
     fn is_replicated_from_here(&mut self, table: &TableName) -> bool {
         let Ok(Some(target)) = self.schemas.target_of(table) else { return false };
-        self.overlap.enter(&self.cursor.stream.place()).is_ok_and(|rank| !self.overlap.holds_all(table, &target, rank))
+        self.overlap
+            .enter(&self.cursor.stream.change_position())
+            .is_ok_and(|rank| !self.overlap.holds_all(table, &target, rank))
     }
 
     /// MySQL and TiDB have no IF EXISTS for an ALTER or a RENAME. So it is left out if the target has no such table.
     fn learn_missing_tables(&mut self, pieces: &[Piece]) -> Result<(), Blocked> {
         let transaction = self.cursor.number();
         // The target may show the statement's own result.
-        if self.cursor.numbering.was_committed(transaction) || self.away.was_begun(transaction) {
+        if self.cursor.numbering.was_committed(transaction) || self.detached.was_begun(transaction) {
             return Ok(());
         }
         let new_names: Vec<TableName> = pieces.iter().filter_map(Piece::renamed_to).collect();
         for table in pieces.iter().filter(|piece| piece.may_find_no_table()).filter_map(Piece::target) {
             let may_be_missing = !self.is_known_to_exist(&table) && !new_names.contains(&table);
             if may_be_missing && self.is_replicated_from_here(&table) && self.table_in_target(&table)?.is_none() {
-                self.schemas.structures.found.missing_tables.push(table);
+                self.schemas.table_defs.found.missing_tables.push(table);
             }
         }
         Ok(())
     }
 
     fn learn_table(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
-        if self.schemas.structures.table(table).is_some() {
+        if self.schemas.table_defs.table(table).is_some() {
             return Ok(());
         }
         let Ok(Route::To(routed)) = self.schemas.route(table) else { return Ok(()) };
         if self.pending.is_postponed(self.cursor, &routed) {
             return Err(Blocked::Ddl(routed.target.clone()));
         }
-        let mut target = self.schemas.target_structure(&routed.target)?.as_deref().cloned();
+        let mut target = self.schemas.target_table_def(&routed.target)?.as_deref().cloned();
         if let Some(target) = &mut target {
             target.columns.retain(|it| !routed.extracted.iter().any(|(name, _)| name.eq_ignore_ascii_case(&it.name)));
         }
@@ -161,8 +164,8 @@ impl DdlLookup<'_> {
             return Err(blocked);
         }
         let found =
-            answer.columns_and_keys(table, target.as_ref(), self.config.history_settings()).and_then(|structure| {
-                let with_keys = structure.map(|it| {
+            answer.columns_and_keys(table, target.as_ref(), self.config.history_settings()).and_then(|table_def| {
+                let with_keys = table_def.map(|it| {
                     self.foreign_keys.with_foreign_keys(
                         self.cursor,
                         self.schemas,
@@ -175,12 +178,12 @@ impl DdlLookup<'_> {
                 with_keys.transpose().map_err(|_| FOREIGN_KEYS_CHANGED.to_owned())
             });
         // If an earlier owner has begun the ALTER, the target may show keys that the ALTER itself has added.
-        let is_begun = self.away.was_begun(self.cursor.number());
-        let needs = if is_begun { Translator::needs_structure_for_rows } else { Translator::needs_structure };
+        let is_begun = self.detached.was_begun(self.cursor.number());
+        let needs = if is_begun { Translator::needs_table_def_for_rows } else { Translator::needs_table_def };
         match found {
-            Ok(Some(structure)) => self.keep_for_ddl(table.clone(), structure),
+            Ok(Some(table_def)) => self.keep_for_ddl(table.clone(), table_def),
             Err(why) if target.is_some_and(|target| needs(&self.config.translator, piece, &target)) => {
-                self.schemas.structures.found.doubts.insert(table.clone(), Doubt::Translation(why));
+                self.schemas.table_defs.found.doubts.insert(table.clone(), Doubt::Translation(why));
             }
             Ok(None) | Err(_) => {}
         }
@@ -190,7 +193,7 @@ impl DdlLookup<'_> {
     /// The source's later keys show whether the piece has replaced an implicit key. The result is not stored: a successor
     /// asks again.
     fn learn_implicit_keys(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
-        let Some(before) = self.schemas.structures.table(table) else { return Ok(()) };
+        let Some(before) = self.schemas.table_defs.table(table) else { return Ok(()) };
         let variants = before.variants_before(piece);
         if variants.len() < 2 || !lead_apart(&variants, piece) {
             return Ok(());
@@ -198,11 +201,11 @@ impl DdlLookup<'_> {
         let has_open_names = before.leaves_key_names_open(piece);
         let answer = self.schemas.answer_from(self.cursor, table, self.cursor.stream.transaction_location())?;
         match answer.lineage.likeliest(&variants) {
-            Some(variant) => self.schemas.structures.learn_before_ddl(table.clone(), Arc::new(variant.clone()), None),
+            Some(variant) => self.schemas.table_defs.learn_before_ddl(table.clone(), Arc::new(variant.clone()), None),
             None if has_open_names => {
-                let why = "it adds a key without a name, and the source does not show any more whether that has replaced the \
+                let why = "it adds a key without a name, and the source no longer shows whether that has replaced the \
                            key of a foreign key";
-                self.schemas.structures.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
+                self.schemas.table_defs.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
             }
             None => {}
         }
@@ -222,14 +225,14 @@ impl DdlLookup<'_> {
         }
         let mut new_names = Vec::new();
         for (table, piece) in pieces.iter().filter_map(|piece| Some((piece.target()?, piece))) {
-            let is_unknown = self.schemas.structures.table(&table).is_none() && !new_names.contains(&table);
+            let is_unknown = self.schemas.table_defs.table(&table).is_none() && !new_names.contains(&table);
             if is_unknown && self.is_replicated_from_here(&table) && self.has_foreign_keys_in_target(&table)? {
                 self.learn_table(&table, piece)?;
             }
             new_names.extend(piece.renamed_to());
         }
-        self.schemas.structures.found.complete_for = Some(transaction);
-        pieces.iter().filter_map(Piece::target).for_each(|table| self.schemas.structures.forget_answer(&table));
+        self.schemas.table_defs.found.complete_for = Some(transaction);
+        pieces.iter().filter_map(Piece::target).for_each(|table| self.schemas.table_defs.forget_answer(&table));
         Ok(())
     }
 
@@ -243,14 +246,14 @@ impl DdlLookup<'_> {
         if self.pending.changes_any(&self.schemas.catalog.uses(&target)) {
             return Err(Blocked::Ddl(target));
         }
-        self.schemas.target_structure(&target)
+        self.schemas.target_table_def(&target)
     }
 
     /// The main stream may have executed a later ALTER DATABASE, so a catch-up stream cannot leave `CHARACTER SET DEFAULT`
     /// to the target.
     fn learn_named_default(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
-        let is_known = self.schemas.structures.schema_defaults(&table.schema).is_some();
-        if self.away.stream() == StreamId::MAIN || is_known || !piece.names_schema_charset() {
+        let is_known = self.schemas.table_defs.schema_defaults(&table.schema).is_some();
+        if self.detached.stream() == StreamId::MAIN || is_known || !piece.names_schema_charset() {
             return Ok(());
         }
         let schema = TableName::new(table.schema.as_str(), "");
@@ -259,7 +262,7 @@ impl DdlLookup<'_> {
             (Some(defaults), None) => self.keep_for_ddl(schema, Arc::new(defaults.clone())),
             (Some(_), Some(change)) => {
                 let why = format!("it uses the default charset of its schema, which was changed later ({change})");
-                self.schemas.structures.found.doubts.insert(table.clone(), Doubt::Translation(why));
+                self.schemas.table_defs.found.doubts.insert(table.clone(), Doubt::Translation(why));
             }
             // The table is dropped with its schema.
             (None, _) => {}
@@ -269,10 +272,10 @@ impl DdlLookup<'_> {
 
     /// The schema shows its default unless it was changed later. Then the new table may still show it.
     fn learn_schema(&mut self, table: &TableName, create: &CreateTable) -> Result<(), Blocked> {
-        let tells_charsets = !self.config.charsets.collations.is_empty();
-        let is_known = self.schemas.structures.schema_defaults(&table.schema).is_some();
-        let finds_table = create.if_not_exists && self.schemas.structures.table(table).is_some();
-        if !tells_charsets || is_known || finds_table || names_charset(&create.options) {
+        let determines_charsets = !self.config.charsets.collations.is_empty();
+        let is_known = self.schemas.table_defs.schema_defaults(&table.schema).is_some();
+        let finds_table = create.if_not_exists && self.schemas.table_defs.table(table).is_some();
+        if !determines_charsets || is_known || finds_table || names_charset(&create.options) {
             return Ok(());
         }
         let schema = TableName::new(table.schema.as_str(), "");
@@ -295,7 +298,7 @@ impl DdlLookup<'_> {
             let change = of_schema.change_of_schema.as_deref().unwrap_or("the schema is gone");
             let why = format!("it names no charset, and the default of its schema was changed later ({change})");
             let doubt = if lineage.is_dropped { Doubt::Result } else { Doubt::Translation(why) };
-            self.schemas.structures.found.doubts.insert(table.clone(), doubt);
+            self.schemas.table_defs.found.doubts.insert(table.clone(), doubt);
         }
         Ok(())
     }
@@ -303,49 +306,49 @@ impl DdlLookup<'_> {
     /// Only InnoDB keeps foreign keys, and the binlog does not have the default engine of the session.
     fn learn_engine(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
         let is_new = piece.kind() == StatementKind::CreateTable;
-        let n_keys = piece.n_keys_without_engine(self.schemas.structures.table(table).filter(|_| !is_new));
+        let n_keys = piece.n_keys_without_engine(self.schemas.table_defs.table(table).filter(|_| !is_new));
         let by_default = self.config.default_engine.as_deref().map(ForeignKeyFate::in_engine);
         let Some(by_default) = by_default.filter(|_| n_keys > 0) else { return Ok(()) };
-        // From the same places as the other questions. So an ALTER is the first statement of its own answer.
+        // From the same positions as the other questions. So an ALTER is the first statement of its own answer.
         let (from, n_keys) =
             if is_new { (self.cursor.after_event(), n_keys) } else { (self.cursor.stream.transaction_location(), 0) };
         let lineage = &self.schemas.answer_from(self.cursor, table, from)?.lineage;
         let shown = lineage.foreign_keys(n_keys);
-        self.schemas.structures.found.unnamed_engine =
+        self.schemas.table_defs.found.unnamed_engine =
             Some(UnnamedEngine { keys: shown.unwrap_or(by_default), is_guess: shown.is_none() && !lineage.is_dropped });
         Ok(())
     }
 
     /// Servers also log a CREATE TABLE IF NOT EXISTS that has found a table, whose columns may be others.
     fn check_is_new(&mut self, table: &TableName, create: &CreateTable, piece: &Piece) -> Result<(), Blocked> {
-        if !create.if_not_exists || self.schemas.structures.table(table).is_some() {
+        if !create.if_not_exists || self.schemas.table_defs.table(table).is_some() {
             return Ok(());
         }
         if self.may_exist_already(table)? {
-            self.schemas.structures.found.doubts.insert(table.clone(), Doubt::Result);
+            self.schemas.table_defs.found.doubts.insert(table.clone(), Doubt::Result);
             return Ok(());
         }
         let answer = self.schemas.answer_from(self.cursor, table, self.cursor.after_event())?;
         // MariaDB does not log the statement if it finds a view.
         let is_view_now = answer.now.is_none() && self.schemas.views.contains(table);
         if self.config.flavor == Flavor::MySql && answer.is_removed_as_view.unwrap_or(is_view_now) {
-            self.schemas.structures.found.has_found_view = true;
+            self.schemas.table_defs.found.has_found_view = true;
             return Ok(());
         }
         let mut tracker = Tracker::new(true);
         for (_, like) in piece.tables().filter(|(role, _)| *role == TableRole::LikeSource) {
-            self.schemas.structures.table(&like).into_iter().for_each(|it| tracker.put(like.clone(), it.clone()));
+            self.schemas.table_defs.table(&like).into_iter().for_each(|it| tracker.put(like.clone(), it.clone()));
         }
-        let defaults = self.schemas.structures.schema_defaults(&table.schema).cloned().unwrap_or_default();
+        let defaults = self.schemas.table_defs.schema_defaults(&table.schema).cloned().unwrap_or_default();
         tracker.set_schema_defaults(&table.schema, defaults);
         tracker.apply(piece);
         let Some(created) = tracker.table(table) else { return Ok(()) };
         if answer.lineage.contradicts(created) {
-            self.schemas.structures.found.doubts.entry(table.clone()).or_insert(Doubt::Result);
+            self.schemas.table_defs.found.doubts.entry(table.clone()).or_insert(Doubt::Result);
         } else if answer.lineage.redefines_columns_of(created) && self.may_be_older_shard(table, created)? {
             let why = "the statement may have found a shard with the columns of the merged table, and a later one has \
                        redefined them";
-            self.schemas.structures.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
+            self.schemas.table_defs.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
         }
         Ok(())
     }
@@ -354,21 +357,21 @@ impl DdlLookup<'_> {
     fn may_be_older_shard(&mut self, table: &TableName, created: &Table) -> Result<bool, Blocked> {
         let merges = &self.config.merges;
         let may_exist = !merges.is_listed
-            || self.schemas.structures.without_structure().any(|(name, it)| name == table && it == Existence::MayExist);
+            || self.schemas.table_defs.without_table_def().any(|(name, it)| name == table && it == Existence::MayExist);
         let target = self.schemas.target_name(table);
         if !may_exist || !target.is_some_and(|it| merges.is_sharded || merges.targets.contains(&it)) {
             return Ok(false);
         }
         let Some(merged) = self.table_in_target(table)? else { return Ok(false) };
-        Ok(self.config.translator.structure(created).is_none_or(|own| !have_same_columns(&own, &merged)))
+        Ok(self.config.translator.table_def(created).is_none_or(|own| !have_same_columns(&own, &merged)))
     }
 
     fn is_known_to_exist(&self, table: &TableName) -> bool {
-        self.schemas.structures.table(table).is_some()
-            || self.schemas.structures.without_structure().any(|(name, it)| name == table && it == Existence::Exists)
+        self.schemas.table_defs.table(table).is_some()
+            || self.schemas.table_defs.without_table_def().any(|(name, it)| name == table && it == Existence::Exists)
     }
 
-    /// For a table whose structure is not known. The target of shards says nothing about one of them.
+    /// For a table whose definition is not known. The target of shards says nothing about one of them.
     fn may_exist_already(&mut self, table: &TableName) -> Result<bool, Blocked> {
         if self.is_known_to_exist(table) {
             return Ok(true);
@@ -382,16 +385,16 @@ impl DdlLookup<'_> {
         Ok(self.table_in_target(table)?.is_some())
     }
 
-    fn keep_for_ddl(&mut self, name: TableName, structure: Arc<Table>) {
+    fn keep_for_ddl(&mut self, name: TableName, table_def: Arc<Table>) {
         let earlier = self.pending.last_other_before(self.cursor.number());
-        self.schemas.structures.learn_before_ddl(name, structure, earlier);
+        self.schemas.table_defs.learn_before_ddl(name, table_def, earlier);
     }
 
     fn census(&self) -> TableCensus<'_> {
         TableCensus {
             config: self.config,
             cursor: self.cursor,
-            away: self.away,
+            detached: self.detached,
             schemas: self.schemas,
             overlap: self.overlap,
         }

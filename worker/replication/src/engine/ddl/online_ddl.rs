@@ -1,5 +1,5 @@
-//! Connects the reader with [`dm_schema::online_ddl`]: looks up the structures that a swap needs, and keeps what is known
-//! about the tables of the tools.
+//! Connects the reader with [`dm_schema::online_ddl`]: looks up the table definitions that a swap needs, and keeps what
+//! is known about the tables of the tools.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,10 +8,10 @@ use dm_model::TableName;
 use dm_row::literal::Dialect;
 use dm_rules::online_ddl::TableKind;
 use dm_schema::{
-    StoredStructure,
+    StoredTableDef,
     changed_tables::changed_tables,
     history::Since,
-    online_ddl::{Rewriter, Rewritten, SwapStructures, Undo},
+    online_ddl::{Rewriter, Rewritten, SwapTableDefs, Undo},
     tool_table::{Ghost, ToolTable},
 };
 use dm_snapshot::overlap_filter::OverlapFilter;
@@ -68,14 +68,14 @@ impl OnlineDdl {
     ) -> Result<OnlineChange, Interrupt> {
         let Some(patterns) = &self.config.online_ddl else { return Ok(OnlineChange::default()) };
         let own = event.ddl_pieces().to_vec();
-        if schemas.structures.is_stored(cursor.number()) {
+        if schemas.table_defs.is_stored(cursor.number()) {
             // A former owner has committed the statement and its effect on the tool tables.
             let is_real =
                 |piece: &&Piece| changed_tables(piece).iter().all(|it| patterns.kind(&it.table) == TableKind::Real);
             let rewritten = Rewritten { pieces: own.iter().filter(is_real).cloned().collect(), ..Rewritten::default() };
             return Ok(OnlineChange { own, rewritten });
         }
-        let rank = overlap.enter(&cursor.stream.place());
+        let rank = overlap.enter(&cursor.stream.change_position());
         let mut looked_up = BTreeMap::new();
         let mut rewritten = loop {
             let is_copied_later = |table: &TableName| match (schemas.target_of(table), rank) {
@@ -86,7 +86,7 @@ impl OnlineDdl {
                 patterns,
                 block_allow: &self.config.block_allow,
                 is_copied_later: &is_copied_later,
-                structures: &schemas.structures,
+                table_defs: &schemas.table_defs,
                 looked_up: &looked_up,
                 undos: &self.undos,
                 context: event.text.context,
@@ -94,8 +94,8 @@ impl OnlineDdl {
             };
             let rewritten = rewriter.rewrite(&own).map_err(|cause| cursor.ddl_error(&cause.into(), &event.text.sql))?;
             let Some(table) = rewritten.needs.clone() else { break rewritten };
-            let structures = self.swap_structures(cursor, pending, schemas, &table)?;
-            looked_up.insert(table, structures);
+            let table_defs = self.swap_table_defs(cursor, pending, schemas, &table)?;
+            looked_up.insert(table, table_defs);
         };
         if event.instead.is_some() {
             rewritten.undos.clear();
@@ -115,14 +115,14 @@ impl OnlineDdl {
         schemas: &mut Schemas,
         foreign_keys: &mut ForeignKeys,
         change: &OnlineChange,
-    ) -> Vec<StoredStructure> {
+    ) -> Vec<StoredTableDef> {
         for table in change.own.iter().flat_map(changed_tables) {
             self.forbid_undo(&table);
             if change.pieces().is_some() {
-                schemas.structures.forget_answer(&table);
+                schemas.table_defs.forget_answer(&table);
             }
             // In both cases a DROP TABLE may have been followed, although the table lives on.
-            let is_kept = schemas.structures.tool_tables().values().any(|known| known.keeps() == Some(&table));
+            let is_kept = schemas.table_defs.tool_tables().values().any(|known| known.keeps() == Some(&table));
             if is_kept || change.rewritten.problem.is_some() {
                 foreign_keys.look_up_again(table);
             }
@@ -130,7 +130,7 @@ impl OnlineDdl {
         self.undos.extend(change.rewritten.undos.clone());
         let transaction = cursor.number();
         let changed = change.rewritten.tool_tables.clone().into_iter();
-        changed.map(|(table, known)| schemas.structures.set_tool_table(table, known, transaction)).collect()
+        changed.map(|(table, known)| schemas.table_defs.set_tool_table(table, known, transaction)).collect()
     }
 
     /// Notes that rows of a table change, whether they are replicated or not.
@@ -143,7 +143,7 @@ impl OnlineDdl {
     ) {
         self.forbid_undo(table);
         let (Route::Ignored, Some(patterns)) = (route, &self.config.online_ddl) else { return };
-        let known = match schemas.structures.tool_tables().get(table) {
+        let known = match schemas.table_defs.tool_tables().get(table) {
             Some(ToolTable::Original { of, is_changed: false }) => {
                 ToolTable::Original { of: of.clone(), is_changed: true }
             }
@@ -155,28 +155,28 @@ impl OnlineDdl {
             }
             Some(_) | None => return,
         };
-        schemas.structures.learn_tool_table(table.clone(), known, cursor.number());
+        schemas.table_defs.learn_tool_table(table.clone(), known, cursor.number());
     }
 
     fn forbid_undo(&mut self, table: &TableName) {
         self.undos.retain(|undo| undo.real != *table && undo.original != *table);
     }
 
-    fn swap_structures(
+    fn swap_table_defs(
         &self,
         cursor: &Cursor,
         pending: &PendingWork,
         schemas: &mut Schemas,
         table: &TableName,
-    ) -> Result<SwapStructures, Interrupt> {
+    ) -> Result<SwapTableDefs, Interrupt> {
         let mut target = None;
-        if schemas.structures.table(table).is_none()
+        if schemas.table_defs.table(table).is_none()
             && let Route::To(routed) = schemas.route(table).map_err(|error| cursor.error(&error))?
         {
             if pending.is_postponed(cursor, &routed) {
                 return Err(Blocked::Ddl(routed.target.clone()).into());
             }
-            target = schemas.target_structure(&routed.target)?.as_deref().cloned();
+            target = schemas.target_table_def(&routed.target)?.as_deref().cloned();
             if let Some(target) = &mut target {
                 target
                     .columns
@@ -185,14 +185,14 @@ impl OnlineDdl {
         }
         let answer = schemas.answer_from(cursor, table, cursor.stream.span().end)?;
         let after = answer.now.clone().filter(|_| matches!(answer.since, Since::Unchanged));
-        Ok(SwapStructures { after, target, is_split: self.config.dialect == Dialect::TiDb })
+        Ok(SwapTableDefs { after, target, is_split: self.config.dialect == Dialect::TiDb })
     }
 }
 
 /// A statement that cannot be read may have altered every ghost that it names.
 fn forget_statements(schemas: &Schemas, sql: &str, rewritten: &mut Rewritten) {
     let sql = sql.to_lowercase();
-    for (name, known) in schemas.structures.tool_tables() {
+    for (name, known) in schemas.table_defs.tool_tables() {
         let is_gone = rewritten.tool_tables.get(name) == Some(&None);
         if let ToolTable::Ghost(ghost) = known
             && !is_gone

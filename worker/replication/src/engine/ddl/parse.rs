@@ -21,7 +21,7 @@ use crate::{
         binlog_operator::Instead,
         query_text::{ambiguity::is_ambiguous, decode, without_values},
     },
-    tables::{catalog::is_replicated, family::connects},
+    tables::{catalog::is_replicated, fk_group::connects},
 };
 
 /// The contents of a query event, independent of its bytes.

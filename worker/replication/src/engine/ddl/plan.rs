@@ -1,7 +1,7 @@
-//! What a DDL means: which pieces run in the target, and which change the source's structures.
+//! What a DDL means: which pieces run in the target, and which change the source's table definitions.
 //!
-//! The plan depends on the statement, the structures and the rules, and changes nothing. Pieces that depend on an
-//! earlier piece of the same statement are evaluated on a copy of the structures.
+//! The plan depends on the statement, the table definitions and the rules, and changes nothing. Pieces that depend on
+//! an earlier piece of the same statement are evaluated on a copy of the table definitions.
 
 mod dropped_schema;
 mod merged;
@@ -18,7 +18,7 @@ use dm_ddl::{
     table::Table,
 };
 use dm_model::TableName;
-use dm_schema::{changed_tables::changed_tables, structures::Trial, views::Views};
+use dm_schema::{changed_tables::changed_tables, table_defs::Trial, views::Views};
 use dm_snapshot::{
     overlap_filter::OverlapFilter,
     timeline::{ChangePosition, Rank, Unordered},
@@ -44,7 +44,7 @@ pub(super) struct DdlPlan {
     pub(super) warnings: Vec<String>,
     /// What is not executed because other tables share its target, in words for the log.
     pub(super) left_out: Vec<String>,
-    /// The pieces that change the source's structures, executed or not.
+    /// The pieces that change the source's table definitions, executed or not.
     pub(super) followed: Vec<Piece>,
     /// What the shard-DDL lock has to decide, by source table.
     pub(super) shards: BTreeMap<TableName, ShardChange>,
@@ -77,9 +77,9 @@ pub(super) struct DdlPlanner<'a> {
     pub(super) overlap: &'a OverlapFilter,
     /// The position of the DDL among the snapshot positions of the copy.
     pub(super) rank: Result<Rank, Unordered>,
-    pub(super) place: ChangePosition<'a>,
-    /// The source's structures as of the DDL.
-    pub(super) structures: Trial<'a>,
+    pub(super) position: ChangePosition<'a>,
+    /// The source's table definitions as of the DDL.
+    pub(super) table_defs: Trial<'a>,
 }
 
 impl DdlPlanner<'_> {
@@ -103,11 +103,11 @@ impl DdlPlanner<'_> {
         Ok(plan)
     }
 
-    /// The statement that the source executed. If an operator replaced it, it only changes the structures.
+    /// The statement that the source executed. If an operator replaced it, it only changes the table definitions.
     fn source_pieces(&mut self, event: &DdlEvent<'_>, plan: &mut DdlPlan) -> Result<(), Error> {
         let statement = match &event.parsed {
             Ok(statement) => statement,
-            // The operator decides what to execute; the source's structure has to be read again.
+            // The operator decides what to execute; the source's table definition has to be read again.
             Err(_) if event.instead.is_some() => return Ok(()),
             Err(_) if self.is_unknown_statement_dropped(&event.text.sql)? => return Ok(()),
             Err(cause) => return Err(Error::ParseDdl(cause.clone())),
@@ -124,24 +124,24 @@ impl DdlPlanner<'_> {
                 return Err(Error::StatementFormat(Refusal::Changes { table }));
             }
         }
-        if self.structures.found().has_found_view {
+        if self.table_defs.found().has_found_view {
             return Ok(());
         }
         let pieces = event.pieces().map_err(Error::ParseDdl)?;
         let named: Vec<TableName> = pieces.iter().flat_map(changed_tables).collect();
-        self.structures.include(named.iter().cloned());
+        self.table_defs.include(named.iter().cloned());
         let (n_before, mut renames) = (plan.parts.len(), Vec::new());
         for piece in pieces {
             if piece.may_find_no_table()
-                && piece.target().is_some_and(|table| self.structures.found().missing_tables.contains(&table))
+                && piece.target().is_some_and(|table| self.table_defs.found().missing_tables.contains(&table))
             {
                 continue;
             }
-            let before = piece.target().and_then(|table| self.structures.table(&table));
+            let before = piece.target().and_then(|table| self.table_defs.table(&table));
             let piece = piece.with_timestamps(event.text.session.timestamps, before).map_err(Error::ParseDdl)?;
-            let unnamed = self.structures.found().unnamed_engine.map_or(ForeignKeyFate::Kept, |engine| engine.keys);
+            let unnamed = self.table_defs.found().unnamed_engine.map_or(ForeignKeyFate::Kept, |engine| engine.keys);
             let Some(piece) = piece.without_ignored_keys(before, unnamed).map_err(Error::ParseDdl)? else { continue };
-            let ignored = &self.structures.found().ignored_drops;
+            let ignored = &self.table_defs.found().ignored_drops;
             let Some(piece) = piece.without_drops_of(ignored).map_err(Error::ParseDdl)? else { continue };
             if event.instead.is_none() {
                 self.check_exchange(&piece)?;
@@ -150,7 +150,7 @@ impl DdlPlanner<'_> {
                 continue;
             }
             // The target's defaults are its own: what the source took for granted is said.
-            let schema = piece.target().and_then(|table| self.structures.schema_defaults(&table.schema));
+            let schema = piece.target().and_then(|table| self.table_defs.schema_defaults(&table.schema));
             let written_out = piece.with_charsets(&event.text.charsets, schema).map_err(Error::ParseDdl)?;
             if event.instead.is_none() {
                 let sql = if event.rewritten.is_some() { piece.text() } else { &event.text.sql };
@@ -170,20 +170,20 @@ impl DdlPlanner<'_> {
             // Servers also log a CREATE DATABASE IF NOT EXISTS that has found the schema, and left its charset alone.
             let is_guarded = matches!(&statement.body, Body::Database(database) if database.guarded);
             let is_known = piece.database().is_some_and(|schema| {
-                self.structures.schema_defaults(schema).is_some()
+                self.table_defs.schema_defaults(schema).is_some()
                     || self.config.charsets.schemas.iter().any(|(name, _)| name.eq_ignore_ascii_case(schema))
             });
             if piece.kind() == StatementKind::CreateDatabase && is_guarded && is_known {
                 continue;
             }
-            self.structures.follow(&written_out);
+            self.table_defs.follow(&written_out);
             plan.followed.push(written_out);
         }
-        if let Some(engine) = self.structures.found().unnamed_engine.filter(|it| it.is_guess && plan.shards.is_empty())
+        if let Some(engine) = self.table_defs.found().unnamed_engine.filter(|it| it.is_guess && plan.shards.is_empty())
         {
             let done = if engine.keys == ForeignKeyFate::Kept { "created" } else { "left out" };
             plan.warnings.extend(named.last().map(|table| {
-                format!("{table}: the source does not show any more which engine it had; its foreign keys are {done}, as for the source's default_storage_engine")
+                format!("{table}: the source no longer shows which engine it had; its foreign keys are {done}, as for the source's default_storage_engine")
             }));
         }
         let parts = plan.parts.split_off(n_before);
@@ -203,7 +203,7 @@ impl DdlPlanner<'_> {
 
     pub(super) fn was_executed_by_dm(&self, piece: &Piece) -> bool {
         let Some(replay) = &self.config.replay else { return false };
-        changed_tables(piece).iter().any(|table| replay.has_ddl(table, self.place.end, self.place.gtid))
+        changed_tables(piece).iter().any(|table| replay.has_ddl(table, self.position.end, self.position.gtid))
     }
 
     /// DM may have executed the statement, and the user has not accepted that it runs twice.
@@ -211,7 +211,7 @@ impl DdlPlanner<'_> {
         self.config
             .replay
             .as_ref()
-            .is_some_and(|replay| !replay.is_accepted && replay.covers(self.place.end, self.place.gtid))
+            .is_some_and(|replay| !replay.is_accepted && replay.covers(self.position.end, self.position.gtid))
     }
 
     /// If the piece changes or creates a table that was copied, the copy was made after it. Tables that it only refers

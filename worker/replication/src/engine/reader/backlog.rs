@@ -94,9 +94,9 @@ impl Backlog {
     }
 
     /// A compressed transaction is unpacked event by event, as far as there is space for them.
-    pub(super) fn unpack(&mut self, place: PayloadRange, header: Header, event: Raw) -> Result<(), Error> {
+    pub(super) fn unpack(&mut self, position: PayloadRange, header: Header, event: Raw) -> Result<(), Error> {
         let (Raw::Outer(bytes) | Raw::Inner(bytes, _)) = event;
-        self.payload = Some(OpenPayload { events: place.events(bytes, self.decoder.limits())?, header });
+        self.payload = Some(OpenPayload { events: position.events(bytes, self.decoder.limits())?, header });
         Ok(())
     }
 }

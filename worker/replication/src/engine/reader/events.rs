@@ -37,8 +37,8 @@ impl Reader {
     pub(super) fn event(&mut self, raw: Raw) -> Result<Turn, RunError> {
         match self.decoded(&raw)? {
             Flow::Done => Ok(Turn::Read),
-            Flow::Unpack(place, header) => {
-                let unpacked = self.backlog.unpack(place, header, raw);
+            Flow::Unpack(position, header) => {
+                let unpacked = self.backlog.unpack(position, header, raw);
                 unpacked.map(|()| Turn::Read).map_err(|cause| self.cursor.error(&Error::Decode(cause)))
             }
             Flow::Replay(events, header) => {
@@ -116,7 +116,7 @@ impl Reader {
                 self.announce_mariadb(gtid).map(|()| Flow::Done)
             }
             Body::Query(query) => self.query(query, &event.header),
-            Body::Xid(_) => self.sequencer.end_transaction(&mut self.cursor, &mut self.away, src_ts).map(|()| Flow::Done),
+            Body::Xid(_) => self.sequencer.end_transaction(&mut self.cursor, &mut self.detached, src_ts).map(|()| Flow::Done),
             Body::TableMap(map) => {
                 self.table_maps.learn(&mut self.cursor, &mut self.schemas, map)?;
                 if self.cursor.is_xa() {
@@ -133,9 +133,9 @@ Flow::after(self.rows_handler().handle(rows, src_ts))
             }
             Body::TransactionPayload(payload) => {
                 let (Raw::Outer(bytes) | Raw::Inner(bytes, _)) = raw;
-                let place = payload.place(bytes).ok_or(dm_binlog::Error::Corrupt { what: "a transaction payload" });
-                let place = place.map_err(|cause| self.cursor.error(&Error::Decode(cause)))?;
-                Ok(Flow::Unpack(place, event.header))
+                let payload_range = payload.range_in(bytes).ok_or(dm_binlog::Error::Corrupt { what: "a transaction payload" });
+                let payload_range = payload_range.map_err(|cause| self.cursor.error(&Error::Decode(cause)))?;
+                Ok(Flow::Unpack(payload_range, event.header))
             }
             Body::XaPrepare(prepare) if prepare.one_phase => self.xa_handler().commit_in_one_phase(&event.header),
             Body::XaPrepare(prepare) => {
@@ -174,7 +174,7 @@ Flow::after(self.rows_handler().handle(rows, src_ts))
     }
 
     pub(super) fn begin_transaction(&mut self, gtid: Option<&Gtid>) -> Result<(), RunError> {
-        self.sequencer.begin(&mut self.cursor, &self.away, gtid)?;
+        self.sequencer.begin(&mut self.cursor, &self.detached, gtid)?;
         self.xa.begin_transaction();
         Ok(())
     }

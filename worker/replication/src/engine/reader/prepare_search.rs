@@ -115,9 +115,9 @@ impl PrepareSearch {
                 self.file.at.offset = event.header.end_offset(self.file.at.offset);
             }
             if let (Body::TransactionPayload(payload), Raw::Outer(bytes)) = (&event.body, &raw) {
-                let place = payload.place(bytes).ok_or(Error::Corrupt { what: "a transaction payload" })?;
+                let position = payload.range_in(bytes).ok_or(Error::Corrupt { what: "a transaction payload" })?;
                 let header = event.header;
-                self.file.backlog.unpack(place, header, raw)?;
+                self.file.backlog.unpack(position, header, raw)?;
             } else if self.follow(&event)?
                 && let Some(events) = &mut self.file.open
             {

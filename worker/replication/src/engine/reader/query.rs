@@ -94,12 +94,12 @@ impl Reader {
     }
 
     fn skipped_statement(&mut self, header: &Header) -> Result<Flow, RunError> {
-        self.sequencer.end_statement(&mut self.cursor, &mut self.away, source_time(header)).map(|()| Flow::Done)
+        self.sequencer.end_statement(&mut self.cursor, &mut self.detached, source_time(header)).map(|()| Flow::Done)
     }
 
     fn end_if_begun(&mut self, header: &Header) -> Result<Flow, RunError> {
         if self.cursor.stream.transaction().is_some() {
-            self.sequencer.end_transaction(&mut self.cursor, &mut self.away, source_time(header))?;
+            self.sequencer.end_transaction(&mut self.cursor, &mut self.detached, source_time(header))?;
         }
         Ok(Flow::Done)
     }

@@ -27,7 +27,7 @@ use dm_snapshot::{overlap_filter::OverlapFilter, timeline::Rank};
 
 use self::{
     cascades::{CascadePlanner, Parent},
-    mapper::{RowMapper, Way},
+    mapper::{RowConversion, RowMapper},
 };
 use super::table_maps::{TableMaps, readable, slices_of};
 use crate::{
@@ -35,7 +35,7 @@ use crate::{
         Blocked, Config, Counters, Error, RunError,
         ddl::OnlineDdl,
         interrupt::Interrupt,
-        state::{AwayTables, Cursor, ForeignKeyResolver, ForeignKeys, Schemas, Sequencer},
+        state::{Cursor, DetachedTables, ForeignKeyResolver, ForeignKeys, Schemas, Sequencer},
     },
     tables::catalog::{Route, Routed},
     transaction::postponed_row::PostponedRow,
@@ -63,7 +63,7 @@ enum Admission {
 #[derive(Clone, Copy)]
 struct Admitted {
     /// Its position among the snapshot positions.
-    place: Rank,
+    position: Rank,
     /// The original DM may have written the rows, so they need safe mode.
     is_replayed: bool,
     /// The rows may cascade to other tables.
@@ -73,7 +73,7 @@ struct Admitted {
 /// What all rows of an event need.
 struct RowsPlan {
     admitted: Admitted,
-    way: Way,
+    way: RowConversion,
     filter: Option<Arc<RowFilter>>,
     parent: Option<Parent>,
 }
@@ -101,7 +101,7 @@ pub(super) struct RowsHandler<'a> {
     pub(super) table_maps: &'a mut TableMaps,
     pub(super) row_filters: &'a mut RowFilters,
     pub(super) cursor: &'a mut Cursor,
-    pub(super) away: &'a mut AwayTables,
+    pub(super) detached: &'a mut DetachedTables,
     pub(super) schemas: &'a mut Schemas,
     pub(super) foreign_keys: &'a mut ForeignKeys,
     pub(super) online_ddl: &'a mut OnlineDdl,
@@ -120,7 +120,7 @@ impl RowsHandler<'_> {
         match table {
             Ok(table) => {
                 let source = TableName::new(table.schema.as_str(), table.name.as_str());
-                self.away.check_table_order(self.cursor, &source)?;
+                self.detached.check_table_order(self.cursor, &source)?;
                 self.table_rows(rows, &table, &source, src_ts).map_err(|error| error.about([source]))?
             }
             // The map of an ignored table could not be read.
@@ -140,11 +140,11 @@ impl RowsHandler<'_> {
         source: &TableName,
         src_ts: Option<UnixMillis>,
     ) -> Result<(), Interrupt> {
-        let is_elsewhere = |number| !self.away.applies(source, number);
+        let is_elsewhere = |number| !self.detached.applies(source, number);
         if is_elsewhere(self.cursor.number())
-            && (!self.away.has_table(source) || slices_of(self.cursor, rows, table).all(is_elsewhere))
+            && (!self.detached.has_table(source) || slices_of(self.cursor, rows, table).all(is_elsewhere))
         {
-            self.away.pass(source);
+            self.detached.pass(source);
             self.count_only(rows, table, src_ts)?;
         } else if let Some(routed) = self.keeps(source, rows.kind)? {
             return self.kept_rows(RowsEvent { rows, table, routed: &routed, src_ts });
@@ -156,7 +156,7 @@ impl RowsHandler<'_> {
 
     /// Whether the table's changes in this transaction need not be applied, or not by this stream.
     fn is_done(&self, table: &TableName, transaction: SequenceNumber) -> bool {
-        self.cursor.numbering.is_known(transaction) || !self.away.applies(table, transaction)
+        self.cursor.numbering.is_known(transaction) || !self.detached.applies(table, transaction)
     }
 
     /// Block-allow list, then event filter, then route. `None`: not replicated.
@@ -169,7 +169,7 @@ impl RowsHandler<'_> {
             RowsKind::Update => EventName::Update,
             RowsKind::Delete => EventName::Delete,
         };
-        match self.config.event_filter.judge_dml(source, event) {
+        match self.config.event_filter.evaluate_dml(source, event) {
             FilterDecision::Keep => {}
             FilterDecision::Drop => return Ok(None),
             FilterDecision::Error(rule, event) => {
@@ -208,14 +208,14 @@ impl RowsHandler<'_> {
         if is_replayed && self.sequencer.pending.is_postponed(self.cursor, routed) {
             return Err(Blocked::Ddl(routed.target.clone()).into());
         }
-        let place = self.overlap.enter(&self.cursor.stream.place()).map_err(|cause| {
+        let position = self.overlap.enter(&self.cursor.stream.change_position()).map_err(|cause| {
             self.cursor.error(&Error::OverlapFilter { table: routed.source.clone(), source: cause.into() })
         })?;
-        let is_parent = self.is_parent(rows, routed, place)?;
-        if !is_parent && self.overlap.holds_all(&routed.source, &routed.target, place) {
+        let is_parent = self.is_parent(rows, routed, position)?;
+        if !is_parent && self.overlap.holds_all(&routed.source, &routed.target, position) {
             return Ok(Admission::Filtered);
         }
-        Ok(Admission::Apply(Admitted { place, is_replayed, is_parent }))
+        Ok(Admission::Apply(Admitted { position, is_replayed, is_parent }))
     }
 
     fn plan_rows(&mut self, event: RowsEvent<'_>, admitted: Admitted) -> Result<RowsPlan, Interrupt> {
@@ -225,7 +225,7 @@ impl RowsHandler<'_> {
             return Err(self.cursor.error(&Error::KeylessReplay { table: routed.target.clone() }).into());
         }
         let filter = self.row_filter(&routed.source).map_err(|error| self.cursor.error(&error))?;
-        let parent = admitted.is_parent.then(|| self.cascades().parent(routed, admitted.place)).transpose()?;
+        let parent = admitted.is_parent.then(|| self.cascades().parent(routed, admitted.position)).transpose()?;
         Ok(RowsPlan { admitted, way, filter, parent })
     }
 
@@ -277,7 +277,7 @@ impl RowsHandler<'_> {
         let new = (rows.kind != RowsKind::Delete).then_some(after);
         let applies = self
             .overlap
-            .applies(&routed.source, &routed.target, plan.admitted.place, old, new)
+            .applies(&routed.source, &routed.target, plan.admitted.position, old, new)
             .map_err(|source| self.cursor.error(&Error::OverlapFilter { table: routed.source.clone(), source }))?;
         let walk = match (&plan.parent, old) {
             (Some(parent), Some(old)) => self.cascades().walk(parent, old, new)?,
@@ -303,24 +303,24 @@ impl RowsHandler<'_> {
     fn collect(
         &mut self,
         RowsEvent { rows, table, routed, .. }: RowsEvent<'_>,
-        way: &Way,
+        way: &RowConversion,
         SelectedRow { old, new, children, safe }: SelectedRow<'_>,
         row_at: (usize, usize),
     ) -> Result<(), RunError> {
         match way {
-            Way::Now(mapping) => {
+            RowConversion::Now(mapping) => {
                 let change = mapping.change(old, new);
                 let change =
                     change.map_err(|source| self.cursor.error(&Error::Map { table: routed.source.clone(), source }))?;
                 self.cursor.intake.push(change.with_children(children), routed.uses, safe);
             }
-            Way::Later(structure) => {
+            RowConversion::Later(table_def) => {
                 let row = PostponedRow {
                     at: 0,
                     row: rows.keep(row_at.0, row_at.1),
                     map: Arc::clone(table),
                     routed: Arc::clone(routed),
-                    structure: Arc::clone(structure),
+                    table_def: Arc::clone(table_def),
                     takes_old: old.is_some(),
                     takes_new: new.is_some(),
                     children,
@@ -331,27 +331,27 @@ impl RowsHandler<'_> {
         Ok(())
     }
 
-    /// The expression filters of a table whose structure is known by now; `None` when it has none.
+    /// The expression filters of a table whose definition is known by now; `None` when it has none.
     fn row_filter(&mut self, table: &TableName) -> Result<Option<Arc<RowFilter>>, Error> {
-        let (config, version) = (self.config, self.schemas.structures.version());
+        let (config, version) = (self.config, self.schemas.table_defs.version());
         if config.expression_filters_of(table).next().is_none() {
             return Ok(None);
         }
         if let Some((_, filter)) = self.row_filters.get(table).filter(|(compiled_for, _)| *compiled_for == version) {
             return Ok(Some(Arc::clone(filter)));
         }
-        let unknown = || Error::NoStructure { table: table.clone(), why: "its expression filter needs one".to_owned() };
-        let (structure, zone) =
-            (self.schemas.structures.table(table).ok_or_else(unknown)?, config.expression_filters.zone.as_ref());
-        let filter = RowFilter::compile(config.expression_filters_of(table), structure, zone, config.flavor);
+        let unknown = || Error::NoTableDef { table: table.clone(), why: "its expression filter needs one".to_owned() };
+        let (table_def, zone) =
+            (self.schemas.table_defs.table(table).ok_or_else(unknown)?, config.expression_filters.zone.as_ref());
+        let filter = RowFilter::compile(config.expression_filters_of(table), table_def, zone, config.flavor);
         let filter = Arc::new(filter.map_err(|source| Error::Expression { table: table.clone(), source })?);
         self.row_filters.insert(table.clone(), (version, Arc::clone(&filter)));
         Ok(Some(filter))
     }
 
     /// Safe mode needs a key to find the row that is there already.
-    fn may_repeat(&self, way: &Way) -> bool {
-        matches!(way, Way::Now(mapping) if mapping.has_row_key())
+    fn may_repeat(&self, way: &RowConversion) -> bool {
+        matches!(way, RowConversion::Now(mapping) if mapping.has_row_key())
             || self.config.replay.as_ref().is_some_and(|replay| replay.is_accepted)
     }
 
@@ -362,7 +362,7 @@ impl RowsHandler<'_> {
         }
         if self.cursor.intake.is_full() {
             self.cursor.check_cut()?;
-            self.sequencer.cut_slice(self.cursor, self.away, self.schemas, src_ts)?;
+            self.sequencer.cut_slice(self.cursor, self.detached, self.schemas, src_ts)?;
         }
         self.cursor.intake.count_row(n_bytes);
         Ok(())
@@ -383,20 +383,20 @@ impl RowsHandler<'_> {
     }
 
     /// Whether these rows may change others.
-    fn is_parent(&mut self, rows: &Rows<'_>, routed: &Routed, place: Rank) -> Result<bool, Interrupt> {
+    fn is_parent(&mut self, rows: &Rows<'_>, routed: &Routed, position: Rank) -> Result<bool, Interrupt> {
         let is_checked = rows.flags & Rows::FLAG_NO_FOREIGN_KEY_CHECKS == 0;
         if !self.config.cascades || !is_checked || rows.kind == RowsKind::Insert {
             return Ok(false);
         }
         self.foreign_key_resolver().refresh_cascades()?;
-        Ok(self.cascades().may_cascade(routed, place))
+        Ok(self.cascades().may_cascade(routed, position))
     }
 
     fn foreign_key_resolver(&mut self) -> ForeignKeyResolver<'_> {
         ForeignKeyResolver {
             config: self.config,
             cursor: self.cursor,
-            away: self.away,
+            detached: self.detached,
             pending: &self.sequencer.pending,
             schemas: self.schemas,
             foreign_keys: self.foreign_keys,
@@ -406,7 +406,7 @@ impl RowsHandler<'_> {
     fn cascades(&mut self) -> CascadePlanner<'_> {
         CascadePlanner {
             config: self.config,
-            away: self.away,
+            detached: self.detached,
             foreign_keys: self.foreign_keys,
             overlap: self.overlap,
             cursor: self.cursor,

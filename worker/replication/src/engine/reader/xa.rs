@@ -20,7 +20,7 @@ use super::{
 use crate::{
     engine::{
         Blocked, Command, Error, RunError,
-        state::{AwayTables, Cursor, Schemas, Sequencer},
+        state::{Cursor, DetachedTables, Schemas, Sequencer},
     },
     source::xa::{self, ArchivedEvents, PreparedTransactions, StoredEvents, UnknownCommit, Xid},
     stream::source_time,
@@ -80,7 +80,7 @@ pub(super) struct XaHandler<'a> {
     pub(super) xa: &'a mut XaState,
     pub(super) table_maps: &'a mut TableMaps,
     pub(super) cursor: &'a mut Cursor,
-    pub(super) away: &'a mut AwayTables,
+    pub(super) detached: &'a mut DetachedTables,
     pub(super) schemas: &'a mut Schemas,
     pub(super) sequencer: &'a mut Sequencer,
     pub(super) overlap: &'a mut OverlapFilter,
@@ -135,17 +135,20 @@ impl XaHandler<'_> {
             xa::note_left_out(&mut events, &table);
         }
         self.xa.found.remove(&xid);
-        if self.away.stream() == StreamId::MAIN && !self.cursor.numbering.is_known(self.cursor.number()) {
+        if self.detached.stream() == StreamId::MAIN && !self.cursor.numbering.is_known(self.cursor.number()) {
             self.sequencer.change_xa(StoredEvents::Store { xid, events: events.into() });
         }
-        self.sequencer.end_transaction(self.cursor, self.away, src_ts)
+        self.sequencer.end_transaction(self.cursor, self.detached, src_ts)
     }
 
     /// `XA COMMIT … ONE PHASE`: the rows before take effect here.
     pub(super) fn commit_in_one_phase(&mut self, header: &Header) -> Result<Flow, RunError> {
         let events = std::mem::take(self.cursor.intake.kept());
         if events.is_empty() || self.cursor.numbering.is_known(self.cursor.number()) {
-            return self.sequencer.end_transaction(self.cursor, self.away, source_time(header)).map(|()| Flow::Done);
+            return self
+                .sequencer
+                .end_transaction(self.cursor, self.detached, source_time(header))
+                .map(|()| Flow::Done);
         }
         Ok(self.replay(events, header))
     }
@@ -155,7 +158,7 @@ impl XaHandler<'_> {
         let xid = self.xid(sql)?;
         let flow = if self.cursor.numbering.is_known(self.cursor.number()) {
             self.skip(header)
-        } else if self.away.stream() != StreamId::MAIN {
+        } else if self.detached.stream() != StreamId::MAIN {
             self.commit_archived(xid.clone(), sql, header)
         } else if let Some(events) = self.stored_events(&xid)? {
             Ok(self.commit_events(xid.clone(), &events, header))
@@ -180,8 +183,8 @@ impl XaHandler<'_> {
     }
 
     fn commit_events(&mut self, xid: Xid, events: &Arc<[u8]>, header: &Header) -> Flow {
-        if self.away.stream() == StreamId::MAIN {
-            if self.away.is_in_use() {
+        if self.detached.stream() == StreamId::MAIN {
+            if self.detached.is_in_use() {
                 let archived =
                     ArchivedEvents { number: self.cursor.number(), xid: xid.clone(), events: Arc::clone(events) };
                 self.sequencer.archive_xa(archived);
@@ -194,8 +197,8 @@ impl XaHandler<'_> {
     /// A catch-up stream takes the events from the main stream.
     fn commit_archived(&mut self, xid: Xid, sql: &str, header: &Header) -> Result<Flow, RunError> {
         let number = self.cursor.number();
-        if !self.away.tables().any(|table| self.away.applies(table, number)) {
-            self.away.pass_all();
+        if !self.detached.tables().any(|table| self.detached.applies(table, number)) {
+            self.detached.pass_all();
             return self.skip(header);
         }
         match self.xa.from_archive.take().filter(|(answered, _)| *answered == number) {
@@ -215,9 +218,9 @@ impl XaHandler<'_> {
 
     /// The stream does not have its rows, so they are looked up in the binlog.
     fn commit_unknown(&mut self, xid: Xid, sql: &str, header: &Header) -> Result<Flow, RunError> {
-        let place = self.overlap.enter(&self.cursor.stream.place());
+        let position = self.overlap.enter(&self.cursor.stream.change_position());
         if self.sequencer.prepared().get(&xid).is_none()
-            && place.is_ok_and(|place| self.overlap.holds_everything(place))
+            && position.is_ok_and(|position| self.overlap.holds_everything(position))
         {
             return self.skip(header);
         }
@@ -267,6 +270,6 @@ impl XaHandler<'_> {
     }
 
     fn skip(&mut self, header: &Header) -> Result<Flow, RunError> {
-        self.sequencer.end_statement(self.cursor, self.away, source_time(header)).map(|()| Flow::Done)
+        self.sequencer.end_statement(self.cursor, self.detached, source_time(header)).map(|()| Flow::Done)
     }
 }

@@ -25,7 +25,7 @@ use super::{
     shrink,
     target::Target,
 };
-use crate::engine::testbed::{FILE, Shape, structure};
+use crate::engine::testbed::{FILE, Shape, table_def};
 
 /// One chunk: keys up to `upper`, read when the binlog ended at `position`.
 #[derive(Debug, Clone)]
@@ -165,7 +165,7 @@ impl SimulatedCopy {
             let shards: Vec<usize> = (0..plan.tables.len()).filter(is_shard).collect();
             let of_shards = shards.len() > 1 && shards.into_iter().any(is_later);
             let begun = PartiallyCopied { own: is_later(table), of_shards };
-            let (here, there) = self.structures(plan, source);
+            let (here, there) = self.table_defs(plan, source);
             let replaces = snapshot_positions::must_replace(&here, &there, begun);
             target.insert_rows(&source.target, &source.table, &chunk.rows, replaces)?;
         }
@@ -173,10 +173,10 @@ impl SimulatedCopy {
     }
 
     /// Of the source and of the target.
-    fn structures(&self, plan: &Plan, source: &SourceTable) -> (Table, Table) {
+    fn table_defs(&self, plan: &Plan, source: &SourceTable) -> (Table, Table) {
         let n_keys = if plan.fewer_keys { 1 } else { usize::MAX };
-        let there = structure(&source.table.create(&source.target.table, n_keys));
-        (structure(&source.table.create(&source.name.table, usize::MAX)), there)
+        let there = table_def(&source.table.create(&source.target.table, n_keys));
+        (table_def(&source.table.create(&source.name.table, usize::MAX)), there)
     }
 
     /// Where the stream begins.
@@ -199,8 +199,8 @@ impl SimulatedCopy {
         };
         let by_chunk = broken == Some(Broken::CoupledByChunk);
         let n_keys = if by_chunk { 1 } else { usize::MAX };
-        let structures: Vec<Table> =
-            plan.tables.iter().map(|source| structure(&source.table.create(&source.name.table, n_keys))).collect();
+        let table_defs: Vec<Table> =
+            plan.tables.iter().map(|source| table_def(&source.table.create(&source.name.table, n_keys))).collect();
         let mut groups: Vec<Vec<usize>> = Vec::new();
         for (table, source) in plan.tables.iter().enumerate() {
             let is_apart = broken == Some(Broken::ShardsApart);
@@ -214,11 +214,11 @@ impl SimulatedCopy {
         for group in groups {
             let first = &plan.tables[group[0]];
             let n_keys = if by_chunk || plan.fewer_keys { 1 } else { usize::MAX };
-            let there = structure(&first.table.create(&first.target.table, n_keys));
+            let there = table_def(&first.table.create(&first.target.table, n_keys));
             let copied = group.iter().map(|table| {
                 let at = |chunk: &Chunk| Rank(ends.iter().take_while(|end| **end < chunk.position).count());
                 let chunks = self.chunks[*table].iter().map(|chunk| (chunk.upper.as_ref().map(bound), at(chunk)));
-                snapshot_positions::CopiedChunks { structure: &structures[*table], chunks: chunks.collect() }
+                snapshot_positions::CopiedChunks { table_def: &table_defs[*table], chunks: chunks.collect() }
             });
             let found = snapshot_positions::filters(&there, false, copied.collect()).expect("a key for what is mixed");
             let names = group.iter().map(|table| plan.tables[*table].name.clone());

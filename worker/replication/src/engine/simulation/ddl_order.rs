@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_fence::{ProgressRow, SequenceNumber, StreamId};
 use dm_model::{ClusterId, Epoch, TableName, UnixMillis};
 use dm_row::literal::Dialect;
-use dm_schema::StoredStructure;
+use dm_schema::StoredTableDef;
 use proptest::prelude::ProptestConfig;
 
 use super::Dice;
 use crate::engine::{
     Command, Config, DdlOutcome, Engine, Input, Start,
-    testbed::{Binlog, Shape, config, start, structure},
+    testbed::{Binlog, Shape, config, start, table_def},
 };
 
 const SHAPE: Shape = Shape::MySqlGtid;
@@ -175,7 +175,7 @@ struct World {
     /// In their order. It also stands for the intents.
     executed: Vec<u64>,
     rows: Vec<ProgressRow>,
-    structures: Vec<StoredStructure>,
+    table_defs: Vec<StoredTableDef>,
 }
 
 impl World {
@@ -186,15 +186,15 @@ impl World {
         let (parent, child) = (TableName::new("s", "a"), TableName::new("d", "b"));
         let mut source =
             Server { schemas: ["s", "d"].map(|it| (it.to_owned(), "utf8mb4")).into(), ..Server::default() };
-        let mut structures = Vec::new();
+        let mut table_defs = Vec::new();
         for (table, key) in [(parent.clone(), None), (child, Some(("f", parent)))] {
             let create = Statement::Create(table.clone(), key, true);
             source = source.after(&create).unwrap();
             if dice.one_in(3) {
                 config.merges.unseen.push(table);
             } else {
-                let (structure, from_sequence_number) = (Some(structure(&create.sql()).into()), SequenceNumber(0));
-                structures.push(StoredStructure::new(table, from_sequence_number, structure));
+                let (table_def, from_sequence_number) = (Some(table_def(&create.sql()).into()), SequenceNumber(0));
+                table_defs.push(StoredTableDef::new(table, from_sequence_number, table_def));
             }
         }
         let (target, mut history) = (source.clone(), Vec::new());
@@ -208,7 +208,7 @@ impl World {
         let row =
             |applier| ProgressRow::first(StreamId::MAIN, applier, ClusterId("c".into()), Epoch(1), config.slicing);
         let rows = (0..N_APPLIERS).map(row).collect();
-        Self { dice, config, history, source, target, executed: Vec::new(), rows, structures }
+        Self { dice, config, history, source, target, executed: Vec::new(), rows, table_defs }
     }
 
     fn run(&mut self) -> Result<(), String> {
@@ -223,8 +223,8 @@ impl World {
         let fresh = start(SHAPE, &self.config);
         let stored = dm_fence::resume(&self.rows, StreamId::MAIN).filter(|resume| !resume.location.is_empty());
         let resume = stored.unwrap_or(fresh.resume.clone());
-        let (location, rows, structures) = (resume.location.clone(), self.rows.clone(), self.structures.clone());
-        let mut engine = Engine::new(self.config.clone(), Start { resume, rows, structures, ..fresh });
+        let (location, rows, table_defs) = (resume.location.clone(), self.rows.clone(), self.table_defs.clone());
+        let mut engine = Engine::new(self.config.clone(), Start { resume, rows, table_defs, ..fresh });
         let mut inputs: Vec<Input> = binlog.stream(&location.position).into_iter().rev().map(Input::RawEvent).collect();
         inputs.push(Input::StreamStarted { location, server_uuid: "source".into() });
         let (mut commands, mut now) = (Vec::new(), UnixMillis(0));
@@ -261,33 +261,33 @@ impl World {
     }
 
     fn answer(&mut self, command: Command) -> Result<Option<Input>, String> {
-        let (applier, progress, structures, answer) = match command {
+        let (applier, progress, table_defs, answer) = match command {
             Command::Ddl(ddl) => {
                 self.execute(ddl.transaction)?;
                 let (transaction, piece, outcome) = (ddl.transaction, ddl.piece, DdlOutcome::Committed);
-                (ddl.applier, ddl.done, ddl.structures, Input::DdlDone { transaction, piece, outcome })
+                (ddl.applier, ddl.done, ddl.table_defs, Input::DdlDone { transaction, piece, outcome })
             }
             // The end of a DDL whose fallback was not needed.
             Command::SkipDdl(ddl) if self.executed.contains(&ddl.transaction.0) => {
                 let (transaction, piece, outcome) = (ddl.transaction, ddl.piece, DdlOutcome::Committed);
-                (ddl.applier, ddl.done, ddl.structures, Input::DdlDone { transaction, piece, outcome })
+                (ddl.applier, ddl.done, ddl.table_defs, Input::DdlDone { transaction, piece, outcome })
             }
-            Command::IdleProgress { applier, batch, progress, structures, .. } => {
-                (applier, progress, structures, Input::Ack { applier, batch })
+            Command::IdleProgress { applier, batch, progress, table_defs, .. } => {
+                (applier, progress, table_defs, Input::Ack { applier, batch })
             }
             Command::OpenApplier { applier } => return Ok(Some(Input::ApplierOpened { applier })),
-            // A structure that is not stored stays unknown.
+            // A table definition that is not stored stays unknown.
             Command::ReadSource { table, .. } => {
-                return Ok(Some(Input::SourceTable { table, structure: None, later: Vec::new() }));
+                return Ok(Some(Input::SourceTable { table, table_def: None, later: Vec::new() }));
             }
-            Command::ReadTarget { table } => return Ok(Some(Input::TargetTable { table, structure: None })),
+            Command::ReadTarget { table } => return Ok(Some(Input::TargetTable { table, table_def: None })),
             Command::Report(_) => return Ok(None),
             other => return Err(format!("unexpected: {other:?}")),
         };
         let row = &mut self.rows[usize::from(applier)];
         let update = row.advance(progress).map_err(|error| error.to_string())?;
         row.apply(&update, None);
-        self.structures.extend(structures);
+        self.table_defs.extend(table_defs);
         Ok(Some(answer))
     }
 

@@ -80,7 +80,7 @@ pub(super) struct Plan {
     pub(super) slice_rows: u32,
     pub(super) batch_rows: usize,
     pub(super) memory_bytes: usize,
-    /// The target has an additional column, and the source's structures are stored from the start.
+    /// The target has an additional column, and the source's table definitions are stored from the start.
     pub(super) wide_target: bool,
     /// The target has only the first of the keys.
     pub(super) fewer_keys: bool,

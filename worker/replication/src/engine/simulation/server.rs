@@ -20,14 +20,14 @@ pub(super) struct ServerTable {
 }
 
 impl ServerTable {
-    /// Takes the columns and keys of a structure; rows get NULL for columns they do not have.
-    pub(super) fn follow(&mut self, structure: &dm_ddl::table::Table) {
+    /// Takes the columns and keys of a table definition; rows get NULL for columns they do not have.
+    pub(super) fn follow(&mut self, table_def: &dm_ddl::table::Table) {
         let kind = |column: &dm_ddl::table::Column| match (&column.data_type, column.collation.as_deref()) {
             (DataType::Int, _) => Kind::Int,
             (_, Some("utf8mb4_bin")) => Kind::Exact,
             _ => Kind::Folded,
         };
-        self.columns = structure.columns.iter().map(|column| (column.name.clone(), kind(column))).collect();
+        self.columns = table_def.columns.iter().map(|column| (column.name.clone(), kind(column))).collect();
         let at = |on: &IndexOn| match on {
             IndexOn::Column(name) => self.columns.iter().position(|(column, _)| column == name).unwrap_or_default(),
             IndexOn::Expression(_) => 0,
@@ -35,7 +35,7 @@ impl ServerTable {
         let parts = |index: &dm_ddl::table::Index| {
             index.parts.iter().map(|part| (at(&part.on), part.prefix.map(|n| n as usize))).collect()
         };
-        self.keys = structure.unique_keys().map(parts).collect();
+        self.keys = table_def.unique_keys().map(parts).collect();
         let n_columns = self.columns.len();
         self.rows.iter_mut().for_each(|row| row.resize(n_columns, Datum::Null));
     }

@@ -54,10 +54,10 @@ fn every_change_arrives_once_whichever_stream_has_its_table() {
             "crash",
             "refusal",
             "lock passed",
-            "joint DDL",
+            "multi-table DDL",
             "archive",
             "return",
-            "DDL of a schema that is away",
+            "DDL of a schema that is detached",
             "failover",
             "other order",
             "long DDL",
@@ -71,7 +71,7 @@ fn tables_share_their_target_as_in_a_task_without_lag() {
     play(
         World::routed,
         n_seeds() / 3,
-        &["crash", "refusal", "joint DDL", "return", "DDL of a schema that is away", "long DDL again"],
+        &["crash", "refusal", "multi-table DDL", "return", "DDL of a schema that is detached", "long DDL again"],
     );
 }
 
@@ -273,7 +273,7 @@ impl World {
         self.patience = self.patience.saturating_sub(1);
         self.close(stream)?;
         let tables: Vec<TableName> =
-            self.core.tables_of(stream).filter(|row| row.is_away()).map(|row| row.table.clone()).collect();
+            self.core.tables_of(stream).filter(|row| row.is_detached()).map(|row| row.table.clone()).collect();
         tables.into_iter().try_for_each(|table| self.refuse(table, report.clone()))
     }
 
@@ -331,7 +331,7 @@ impl World {
         let start = Start {
             resume,
             rows: target.progress[&stream].clone(),
-            structures: target.structures.clone(),
+            table_defs: target.table_defs.clone(),
             prepared: target.prepared.clone().into_iter().filter(|_| stream == MAIN).collect(),
             role: StreamRole {
                 stream,
@@ -363,7 +363,7 @@ impl World {
     fn commit(&mut self, kind: &'static str, rows: Vec<TableStream>) {
         self.trace.push((kind, describe(&rows)));
         self.target.tables.extend(rows.iter().map(|row| (row.table.clone(), row.clone())));
-        self.core.committed(Metadata { structures: Vec::new(), suspended: rows });
+        self.core.committed(Metadata { table_defs: Vec::new(), suspended: rows });
     }
 
     /// One step of the shell.
@@ -376,7 +376,7 @@ impl World {
             if let Some((main, catch_up)) = self.held(stream) {
                 if let Some(rows) = self.core.returned(stream, &main, &catch_up) {
                     self.commit("return", rows);
-                    self.feed(MAIN, Input::Returned(catch_up.structures));
+                    self.feed(MAIN, Input::Returned(catch_up.table_defs));
                 }
                 self.end_meeting();
             } else if self.dice.one_in(10) {
@@ -406,12 +406,12 @@ impl World {
             self.commit("catch up", catch_up.rows);
         }
         if self.core.forget_returned(watermark) {
-            self.target.tables.retain(|_, row| row.is_away() || row.progress.since > watermark.next());
+            self.target.tables.retain(|_, row| row.is_detached() || row.progress.since > watermark.next());
             let oldest = self.core.rows().map(|row| row.progress.start.number).fold(watermark, Ord::min);
             self.target.archive.retain(|(number, _), _| *number > oldest);
         }
         for row in self.core.catch_up_planner().left_behind(watermark) {
-            self.commit("set aside", vec![row]);
+            self.commit("needs a new copy", vec![row]);
         }
         let table = self.source.any_table(&mut self.dice);
         self.end_wait(table);
@@ -474,7 +474,7 @@ impl World {
                 let rows = self.core.resumed(&table).into_iter().collect();
                 self.commit("resume", rows);
             }
-            Some(TableState::SetAside(_)) if self.source.has_failed_over => self.patience = 0,
+            Some(TableState::NeedsCopy(_)) if self.source.has_failed_over => self.patience = 0,
             Some(_) | None => {}
         }
     }
@@ -491,16 +491,16 @@ fn describe<'a>(rows: impl IntoIterator<Item = &'a TableStream>) -> String {
 fn traced(stream: StreamId, command: &Command) -> Option<(&'static str, String)> {
     match command {
         Command::Run { batch, .. } => {
-            let is_joint = batch.suspended.iter().any(|row| row.reason.state == TableState::AtJointDdl);
+            let is_multi_table = batch.suspended.iter().any(|row| row.reason.state == TableState::AtMultiTableDdl);
             let numbers: Vec<u64> = batch.progress.transactions.iter().map(|number| number.0).collect();
             Some((
-                if is_joint { "joint DDL" } else { "rows" },
+                if is_multi_table { "multi-table DDL" } else { "rows" },
                 format!("{stream} {numbers:?} {}", describe(&batch.suspended)),
             ))
         }
         Command::Ddl(ddl) => {
-            let is_away = stream != MAIN && !ddl.target_schemas.is_empty();
-            let kind = if is_away { "DDL of a schema that is away" } else { "DDL" };
+            let is_detached = stream != MAIN && !ddl.target_schemas.is_empty();
+            let kind = if is_detached { "DDL of a schema that is detached" } else { "DDL" };
             Some((kind, format!("{stream} [{}] {}", ddl.transaction, ddl.sql)))
         }
         Command::ReadArchived { number, .. } => Some(("archive", format!("{stream} [{number}]"))),

@@ -1,4 +1,4 @@
-//! The target, with everything that survives a crash: tables, progress rows, structures; and the reference with which
+//! The target, with everything that survives a crash: tables, progress rows, definitions; and the reference with which
 //! it is compared.
 
 use std::{
@@ -10,21 +10,21 @@ use dm_ddl::tracker::Tracker;
 use dm_fence::{CommittedAbove, Progress, ProgressRow, SequenceNumber, StreamId};
 use dm_model::{ClusterId, Epoch, TableName};
 use dm_row::sqlgen::Dml;
-use dm_schema::{ObsoleteVersions, StoredStructure};
+use dm_schema::{ObsoleteVersions, StoredTableDef};
 
 use super::{
-    Structures, apply_ddl,
+    TableDefs, apply_ddl,
     history::{Effect, History, Plan},
     schema::{Datum, Table},
     server::{Server, ServerTable},
 };
-use crate::engine::{Config, testbed::structure};
+use crate::engine::{Config, testbed::table_def};
 
 pub(super) struct Target {
     server: Server,
     pub(super) tracker: Tracker,
     appliers: BTreeMap<u16, ProgressRow>,
-    pub(super) structures: Vec<StoredStructure>,
+    pub(super) table_defs: Vec<StoredTableDef>,
     committed: BTreeSet<SequenceNumber>,
     executed: BTreeSet<(SequenceNumber, u32)>,
     /// Columns that every table of the source has from the start.
@@ -41,7 +41,7 @@ impl Target {
             server: Server::default(),
             tracker: Tracker::new(true),
             appliers: BTreeMap::new(),
-            structures: Vec::new(),
+            table_defs: Vec::new(),
             committed: BTreeSet::new(),
             executed: BTreeSet::new(),
             base: BTreeMap::new(),
@@ -51,12 +51,12 @@ impl Target {
         for source in &plan.tables {
             let n_keys = if plan.fewer_keys { 1 } else { usize::MAX };
             let create = source.table.create(&source.target.table, n_keys);
-            target.tracker.put(source.target.clone(), structure(&create));
+            target.tracker.put(source.target.clone(), table_def(&create));
             let names = source.table.columns.iter().map(|column| column.name.clone()).collect();
             target.base.insert(source.target.clone(), names);
             if plan.wide_target {
-                let stored = Some(Arc::new(structure(&source.table.create(&source.name.table, usize::MAX))));
-                target.structures.push(StoredStructure::new(source.name.clone(), SequenceNumber(0), stored));
+                let stored = Some(Arc::new(table_def(&source.table.create(&source.name.table, usize::MAX))));
+                target.table_defs.push(StoredTableDef::new(source.name.clone(), SequenceNumber(0), stored));
             }
         }
         for name in target.base.keys() {
@@ -64,8 +64,8 @@ impl Target {
                 apply_ddl(&mut target.tracker, &format!("ALTER TABLE s.{} ADD COLUMN pad INT", name.table));
             }
             let table = target.server.tables.entry(name.clone()).or_default();
-            if let Some(structure) = target.tracker.table(name) {
-                table.follow(structure);
+            if let Some(table_def) = target.tracker.table(name) {
+                table.follow(table_def);
             }
         }
         target
@@ -117,7 +117,7 @@ impl Target {
         config: &Config,
         applier: u16,
         progress: &Progress,
-        structures: &Structures,
+        table_defs: &TableDefs,
     ) -> Result<(), String> {
         let first = || ProgressRow::first(StreamId::MAIN, applier, ClusterId("c".into()), Epoch(1), config.slicing);
         let row = self.appliers.entry(applier).or_insert_with(first);
@@ -128,12 +128,12 @@ impl Target {
         }
         let update = row.advance(progress.clone()).map_err(|error| format!("a progress row refuses: {error}"))?;
         row.apply(&update, None);
-        self.structures.extend(structures.stored.iter().cloned());
-        let is_obsolete = |row: &StoredStructure| {
+        self.table_defs.extend(table_defs.stored.iter().cloned());
+        let is_obsolete = |row: &StoredTableDef| {
             let is_named = |it: &ObsoleteVersions| it.table == row.table && row.from_sequence_number < it.before;
-            row.from_sequence_number > SequenceNumber(0) && structures.obsolete.iter().any(is_named)
+            row.from_sequence_number > SequenceNumber(0) && table_defs.obsolete.iter().any(is_named)
         };
-        self.structures.retain(|row| !is_obsolete(row));
+        self.table_defs.retain(|row| !is_obsolete(row));
         Ok(())
     }
 
@@ -146,8 +146,8 @@ impl Target {
     ) -> Result<(), String> {
         let pieces =
             dm_ddl::pieces(sql, &dm_ddl::ParseContext::default(), "").map_err(|error| format!("{error}, for {sql}"))?;
-        // Takeover concludes from the structure's hash that it has already run. A TRUNCATE is repeated, which must be
-        // harmless.
+        // Takeover concludes from the table definition's hash that it has already run. A TRUNCATE is repeated, which
+        // must be harmless.
         if !self.executed.insert((transaction, piece)) && !sql.starts_with("TRUNCATE") {
             return Ok(());
         }
@@ -158,8 +158,8 @@ impl Target {
             if sql.starts_with("TRUNCATE") {
                 table.rows.clear();
             }
-            if let Some(structure) = self.tracker.table(&name) {
-                table.follow(structure);
+            if let Some(table_def) = self.tracker.table(&name) {
+                table.follow(table_def);
             }
         }
         self.check(history)

@@ -46,7 +46,7 @@ impl Cursor {
             let (read, named) = (self.stream.span().end.gtid, &resume.committed_above_gtid);
             transaction == resume.low_watermark.next()
                 && resume.committed_above.contains(transaction)
-                && self.stream.place().gtid.is_some_and(|gtid| named.iter().any(|set| set.contains(gtid)))
+                && self.stream.change_position().gtid.is_some_and(|gtid| named.iter().any(|set| set.contains(gtid)))
                 && read.is_some_and(|read| named.iter().all(|set| read.contains_set(set)))
         };
         let is_among_committed = transaction <= *elsewhere && resume.committed_above.last() >= Some(transaction);
@@ -61,7 +61,7 @@ impl Cursor {
         self.stream.transaction().is_none() && !self.numbering.is_handed_over(self.number())
     }
 
-    /// The place before the source transaction that is being read.
+    /// The position before the source transaction that is being read.
     pub(in crate::engine) fn read_point(&self) -> ReadPoint {
         let source_uuid = self.stream.server_uuid().to_owned();
         ReadPoint { number: self.last_read(), location: self.stream.read().clone(), source_uuid }
@@ -78,8 +78,8 @@ impl Cursor {
     }
 
     pub(in crate::engine) fn written_by_dm(&self, config: &Config, table: &TableName) -> Written {
-        let place = self.stream.place();
-        config.replay.as_ref().map_or(Written::No, |replay| replay.of_rows(table, place.end, place.gtid))
+        let position = self.stream.change_position();
+        config.replay.as_ref().map_or(Written::No, |replay| replay.of_rows(table, position.end, position.gtid))
     }
 
     /// All servers count the same rows, but the bytes of their images may differ. So if the target contains slices that
@@ -162,7 +162,7 @@ impl Numbering {
         Ok(())
     }
 
-    /// A domain that is new to the committed transactions may have another place among them in another server's log.
+    /// A domain that is new to the committed transactions may have another position among them in another server's log.
     pub(super) fn check_domain(&self, transaction: SequenceNumber, gtid: Option<&Gtid>) -> Result<(), Error> {
         let is_among_committed =
             transaction <= self.elsewhere && self.resume.committed_above.last() >= Some(transaction);

@@ -1,7 +1,7 @@
 //! The source's foreign keys at the position that is being read.
 //!
-//! They are part of the children's structures. A child may never have a row in the binlog, so the structures of all
-//! tables that may have foreign keys are looked up before the first update or delete.
+//! They are part of the children's table definitions. A child may never have a row in the binlog, so the definitions of
+//! all tables that may have foreign keys are looked up before the first update or delete.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,16 +24,16 @@ use dm_schema::{
         LaterStatement, Since,
         foreign_keys::{self, KeysThen},
     },
-    structures::{Knowledge, SourceStructure},
+    table_defs::{Knowledge, SourceTableDef},
 };
 
-use super::{away::AwayTables, cursor::Cursor, parents, pending::PendingWork, schemas::Schemas};
+use super::{cursor::Cursor, detached::DetachedTables, parents, pending::PendingWork, schemas::Schemas};
 use crate::{
     engine::{Blocked, Config, Error, RunError, interrupt::Interrupt},
     name_case::Spelling,
     tables::{
         catalog::{Routed, TargetKnowledge},
-        family::Families,
+        fk_group::FkGroups,
         sharing::TargetObject,
     },
 };
@@ -52,11 +52,11 @@ pub(in crate::engine) struct ForeignKeys {
     renamed: BTreeSet<TableName>,
     /// Tables of which only the keys are certain, not the columns. Valid until the next DDL.
     looked_up: BTreeMap<TableName, Arc<Table>>,
-    /// The version of the structures from which `cascades` was made.
+    /// The version of the table definitions from which `cascades` was made.
     version: Option<u64>,
     cascades: Arc<Cascades>,
     /// The tables that `cascades` connects.
-    families: Families,
+    fk_groups: FkGroups,
 }
 
 impl ForeignKeys {
@@ -70,7 +70,7 @@ impl ForeignKeys {
             looked_up: BTreeMap::new(),
             version: None,
             cascades: Arc::default(),
-            families: Families::default(),
+            fk_groups: FkGroups::default(),
         }
     }
 
@@ -80,15 +80,15 @@ impl ForeignKeys {
     }
 
     /// As of the last [`ForeignKeyResolver::refresh_cascades`].
-    pub(in crate::engine) fn families(&self) -> &Families {
-        &self.families
+    pub(in crate::engine) fn fk_groups(&self) -> &FkGroups {
+        &self.fk_groups
     }
 
     pub(in crate::engine) fn children(&self) -> impl Iterator<Item = &TableName> {
         self.children.iter()
     }
 
-    /// The table may have foreign keys, and its structure may be unknown.
+    /// The table may have foreign keys, and its definition may be unknown.
     pub(in crate::engine) fn look_up_again(&mut self, table: TableName) {
         self.dropped.insert(table);
         self.version = None;
@@ -113,7 +113,7 @@ impl ForeignKeys {
         self.version = None;
     }
 
-    /// Call it before the structures follow the piece: afterwards its table's structure may be unknown.
+    /// Call it before the table definitions follow the piece: afterwards its table's definition may be unknown.
     pub(in crate::engine) fn note_foreign_keys(&mut self, schemas: &Schemas, piece: &Piece) {
         self.looked_up.clear();
         self.version = None;
@@ -123,20 +123,20 @@ impl ForeignKeys {
         }
         self.dropped.remove(&table);
         let was_listed = self.children.remove(&table);
-        let had_keys = schemas.structures.table(&table).map_or(was_listed, |it| !it.foreign_keys.is_empty());
+        let had_keys = schemas.table_defs.table(&table).map_or(was_listed, |it| !it.foreign_keys.is_empty());
         if piece.kind() != StatementKind::DropTable && (had_keys || piece.adds_foreign_key()) {
             self.children.insert(piece.renamed_to().unwrap_or(table));
         }
     }
 
-    /// The structure with the foreign keys that its table had at this position.
+    /// The table definition with the foreign keys that its table had at this position.
     pub(in crate::engine) fn with_foreign_keys(
         &self,
         cursor: &Cursor,
         schemas: &Schemas,
         routed: &Routed,
-        structure: &Table,
-        answer: &SourceStructure,
+        table_def: &Table,
+        answer: &SourceTableDef,
         target: Option<&Table>,
     ) -> Result<Arc<Table>, RunError> {
         // The keys of a later table with this name say nothing of a dropped one.
@@ -161,7 +161,7 @@ impl ForeignKeys {
             }
             (_, None) => Vec::new(),
         };
-        Ok(Arc::new(Table { foreign_keys, ..structure.clone() }))
+        Ok(Arc::new(Table { foreign_keys, ..table_def.clone() }))
     }
 
     /// A key of the target table, with the source table whose route leads to its parent.
@@ -171,11 +171,11 @@ impl ForeignKeys {
         schemas: &Schemas,
         child: &Routed,
         key: &ForeignKey,
-        answer: &SourceStructure,
+        answer: &SourceTableDef,
     ) -> Result<ForeignKey, RunError> {
         let (mut key, target) = (key.clone(), key.parent(&child.target));
         let routed = schemas.catalog.shards_of(&target).map(|routed| &routed.source);
-        let seen = schemas.structures.tables().map(|(name, _)| name).chain(routed);
+        let seen = schemas.table_defs.tables().map(|(name, _)| name).chain(routed);
         let parent = match parents::source_of(&target, seen, &answer.later, &self.config) {
             Some(parent) => parent,
             None if self.config.cascades && key.changes_rows() => {
@@ -201,14 +201,14 @@ impl ForeignKeys {
         child: &TableName,
     ) -> Option<Blocked> {
         schemas
-            .structures
+            .table_defs
             .answer_of(child)
             .filter(|answer| self.config.cascades && answer.foreign_keys.needs_target())?;
         let target_of = |table: &TableName| schemas.target_name(table);
         let child = target_of(child)?;
-        let TargetKnowledge::Known(Some(structure)) = schemas.catalog.target(&child) else { return None };
+        let TargetKnowledge::Known(Some(table_def)) = schemas.catalog.target(&child) else { return None };
         let is_running = |table: &TableName| pending.changes_any(&schemas.catalog.uses(table));
-        let mut parents = structure.foreign_keys.iter().map(|key| key.parent(&child));
+        let mut parents = table_def.foreign_keys.iter().map(|key| key.parent(&child));
         let is_renamed = |parent: &TableName| self.renamed.iter().any(|it| target_of(it).as_ref() == Some(parent));
         parents.find(|parent| is_running(parent) && is_renamed(parent)).map(Blocked::Ddl)
     }
@@ -218,7 +218,7 @@ impl ForeignKeys {
 pub(in crate::engine) struct ForeignKeyResolver<'a> {
     pub(in crate::engine) config: &'a Config,
     pub(in crate::engine) cursor: &'a Cursor,
-    pub(in crate::engine) away: &'a AwayTables,
+    pub(in crate::engine) detached: &'a DetachedTables,
     pub(in crate::engine) pending: &'a PendingWork,
     pub(in crate::engine) schemas: &'a mut Schemas,
     pub(in crate::engine) foreign_keys: &'a mut ForeignKeys,
@@ -226,28 +226,28 @@ pub(in crate::engine) struct ForeignKeyResolver<'a> {
 
 impl ForeignKeyResolver<'_> {
     /// These tables and all that have to stay in one stream with them, as of the DDL that is being read.
-    pub(in crate::engine) fn family(&mut self, tables: &[TableName]) -> Result<BTreeSet<TableName>, Interrupt> {
+    pub(in crate::engine) fn fk_group(&mut self, tables: &[TableName]) -> Result<BTreeSet<TableName>, Interrupt> {
         if self.config.parent_keys {
-            return Ok(Families::by_foreign_keys(self.config, self.schemas.structures.tables()).of(tables));
+            return Ok(FkGroups::by_foreign_keys(self.config, self.schemas.table_defs.tables()).of(tables));
         }
         if self.config.cascades {
             let refreshed = self.refresh_cascades();
             // Under the number of a DDL they would count as its result.
-            self.schemas.structures.take_unsaved();
+            self.schemas.table_defs.take_unsaved();
             refreshed?;
         }
-        Ok(self.foreign_keys.families.of(tables))
+        Ok(self.foreign_keys.fk_groups.of(tables))
     }
 
     /// Brings [`ForeignKeys::cascades`] up to date.
     pub(in crate::engine) fn refresh_cascades(&mut self) -> Result<(), Interrupt> {
-        self.schemas.take_stored_structures(self.cursor);
+        self.schemas.take_stored_table_defs(self.cursor);
         let keys = &*self.foreign_keys;
-        if keys.version == Some(self.schemas.structures.version()) {
+        if keys.version == Some(self.schemas.table_defs.version()) {
             return Ok(());
         }
         let is_unknown =
-            |it: &&TableName| self.schemas.structures.table(it).is_none() && !keys.looked_up.contains_key(it);
+            |it: &&TableName| self.schemas.table_defs.table(it).is_none() && !keys.looked_up.contains_key(it);
         let unknown: Vec<TableName> = keys.children.union(&keys.dropped).filter(is_unknown).cloned().collect();
         // All questions are asked at once.
         let mut waits_for = None;
@@ -273,21 +273,21 @@ impl ForeignKeyResolver<'_> {
         }
         let links = self.without_unmarked_shards(links)?;
         let acting = links.iter().filter(|link| crate::tables::catalog::is_replicated(self.config, &link.parent));
-        self.foreign_keys.families = Families::new(acting.map(|link| (link.child.clone(), link.parent.clone())));
+        self.foreign_keys.fk_groups = FkGroups::new(acting.map(|link| (link.child.clone(), link.parent.clone())));
         self.foreign_keys.cascades = Arc::new(Cascades::new(links));
-        self.foreign_keys.version = Some(self.schemas.structures.version());
+        self.foreign_keys.version = Some(self.schemas.table_defs.version());
         Ok(())
     }
 
     fn look_up(&mut self, table: &TableName) -> Result<(), Interrupt> {
         let Some(routed) = self.schemas.replicated(self.cursor, table)? else { return Ok(()) };
-        let Knowledge::Answered(answer) = self.schemas.structures.knowledge(table) else {
+        let Knowledge::Answered(answer) = self.schemas.table_defs.knowledge(table) else {
             return Err(self.schemas.ask_source(self.cursor, table).into());
         };
         let may_exist = || {
             !self.config.merges.is_listed
-                || self.schemas.structures.without_structure().any(|(name, _)| name == table)
-                || !self.away.applies(table, self.cursor.number())
+                || self.schemas.table_defs.without_table_def().any(|(name, _)| name == table)
+                || !self.detached.applies(table, self.cursor.number())
         };
         // Its keys would make it a shard of its target before it exists.
         if answer.lineage.is_created_later || (answer.lineage.may_be_created_later && !may_exist()) {
@@ -300,15 +300,15 @@ impl ForeignKeyResolver<'_> {
             if self.pending.changes_any(&routed.uses) {
                 return Err(Blocked::Ddl(routed.target.clone()).into());
             }
-            target = self.schemas.target_structure(&routed.target)?;
+            target = self.schemas.target_table_def(&routed.target)?;
         }
         let certain = certain.map(|now| Table { indexes: answer.lineage.keys(now, target.as_deref()), ..now.clone() });
-        let structure = match certain.as_ref().or(target.as_deref()) {
-            Some(structure) => self.foreign_keys.with_foreign_keys(
+        let table_def = match certain.as_ref().or(target.as_deref()) {
+            Some(table_def) => self.foreign_keys.with_foreign_keys(
                 self.cursor,
                 self.schemas,
                 &routed,
-                structure,
+                table_def,
                 &answer,
                 target.as_deref(),
             )?,
@@ -316,25 +316,25 @@ impl ForeignKeyResolver<'_> {
             None => Arc::default(),
         };
         if certain.is_some() {
-            self.schemas.structures.learn(table, structure, self.cursor.number());
+            self.schemas.table_defs.learn(table, table_def, self.cursor.number());
         } else {
-            self.keep_looked_up(table, structure);
+            self.keep_looked_up(table, table_def);
         }
         Ok(())
     }
 
     /// The answer is about this position, and must not be used for later rows.
-    fn keep_looked_up(&mut self, table: &TableName, structure: Arc<Table>) {
-        self.schemas.structures.forget(table);
+    fn keep_looked_up(&mut self, table: &TableName, table_def: Arc<Table>) {
+        self.schemas.table_defs.forget(table);
         self.schemas.catalog.source_gone(table);
-        self.foreign_keys.looked_up.insert(table.clone(), structure);
+        self.foreign_keys.looked_up.insert(table.clone(), table_def);
     }
 
     /// The keys of all replicated tables, with their routes and filters.
     fn links(&mut self) -> Result<Vec<Link>, RunError> {
         let looked_up =
-            self.foreign_keys.looked_up.iter().filter(|(name, _)| self.schemas.structures.table(name).is_none());
-        let tables = self.schemas.structures.tables().chain(looked_up.map(|(name, table)| (name, &**table)));
+            self.foreign_keys.looked_up.iter().filter(|(name, _)| self.schemas.table_defs.table(name).is_none());
+        let tables = self.schemas.table_defs.tables().chain(looked_up.map(|(name, table)| (name, &**table)));
         let all: Vec<Link> = tables.flat_map(|(name, table)| Link::all(name, table)).collect();
         let mut links = Vec::new();
         for mut link in all {
@@ -344,9 +344,9 @@ impl ForeignKeyResolver<'_> {
                 link.key.parent_columns = self.primary_key(&link.parent).unwrap_or_else(|| link.key.columns.clone());
             }
             let keeps =
-                |event| matches!(self.config.event_filter.judge_dml(&routed.source, event), FilterDecision::Keep);
+                |event| matches!(self.config.event_filter.evaluate_dml(&routed.source, event), FilterDecision::Keep);
             let (deletes, updates) = (keeps(EventName::Delete), keeps(EventName::Update));
-            let comparison = |column: &String| self.config.translator.comparison_of_key(&link.structure, column);
+            let comparison = |column: &String| self.config.translator.comparison_of_key(&link.table_def, column);
             let comparisons = link.key.columns.iter().map(comparison).collect();
             links.push(Link {
                 comparisons,
@@ -364,7 +364,7 @@ impl ForeignKeyResolver<'_> {
     fn primary_key(&self, table: &TableName) -> Option<Vec<String>> {
         let key = self
             .schemas
-            .structures
+            .table_defs
             .table(table)?
             .primary_key()
             .filter(|_| self.config.flavor == dm_model::Flavor::MySql)?;
@@ -390,9 +390,9 @@ impl ForeignKeyResolver<'_> {
         }
         let mut shards: BTreeMap<TableName, Vec<&TableName>> =
             links.iter().map(|link| (link.target.clone(), Vec::new())).collect();
-        let unknown = self.schemas.structures.without_structure().map(|(name, _)| name);
+        let unknown = self.schemas.table_defs.without_table_def().map(|(name, _)| name);
         for table in
-            self.schemas.structures.tables().map(|(name, _)| name).chain(unknown).take_while(|_| !links.is_empty())
+            self.schemas.table_defs.tables().map(|(name, _)| name).chain(unknown).take_while(|_| !links.is_empty())
         {
             if let Some(all) = self.schemas.target_name(table).and_then(|target| shards.get_mut(&target)) {
                 all.push(table);
@@ -408,7 +408,7 @@ impl ForeignKeyResolver<'_> {
                     .with_others(&merges.others, &TargetObject::Table(link.target.clone()))
                     .then_some(&merges.others),
             };
-            marks.tell_apart(&self.config.router, &link.child, &link.target, others)
+            marks.distinguish(&self.config.router, &link.child, &link.target, others)
         });
         // The next DDL has to ask again.
         self.schemas.sharing.forget();

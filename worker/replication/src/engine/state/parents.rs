@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn a_parent_is_the_only_table_that_can_lead_to_its_target() {
-        for (routes, today, later, parent, expected) in [
+        for (routes, current, later, parent, expected) in [
             ("", "a.p b.p", "", "a.p", Some("a.p")),
             ("", "a.Parent", "", "a.parent", Some("a.Parent")),
             ("", "", "", "a.p", Some("a.p")),
@@ -126,12 +126,12 @@ mod tests {
             let config = Config {
                 router: Router::compile(&rules, CaseSensitivity::Sensitive).unwrap(),
                 block_allow: BlockAllowList::compile(&allowed, CaseSensitivity::Sensitive).unwrap(),
-                views: Views::new(today.split_whitespace().map(|table| (name(table), false))),
+                views: Views::new(current.split_whitespace().map(|table| (name(table), false))),
                 ..config(Shape::MariaDb)
             };
             let statements: Vec<_> = later.split_terminator("; ").map(|sql| LaterStatement::parse(sql, "d")).collect();
             let found = source_of(&name(parent), [].iter(), &statements, &config);
-            assert_eq!(found, expected.map(name), "{routes}; {today}; {later}; {parent}");
+            assert_eq!(found, expected.map(name), "{routes}; {current}; {later}; {parent}");
         }
     }
 }

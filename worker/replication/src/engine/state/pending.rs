@@ -18,7 +18,8 @@ use crate::{
     },
 };
 
-/// The DDLs that are not committed yet, and the transactions whose rows need the target structures that they produce.
+/// The DDLs that are not committed yet, and the transactions whose rows need the target table definitions that they
+/// produce.
 #[derive(Debug, Default)]
 pub(in crate::engine) struct PendingWork {
     running_ddls: RunningDdls,
@@ -40,7 +41,7 @@ impl PendingWork {
         self.postponed.push(number, transaction);
     }
 
-    /// Has the postponed transactions checked again, because a target structure has arrived or changed.
+    /// Has the postponed transactions checked again, because a target table definition has arrived or changed.
     pub(in crate::engine) fn wake(&mut self) {
         self.may_complete = true;
     }
@@ -65,17 +66,17 @@ impl PendingWork {
         self.failed
     }
 
-    /// True when the target's structure for the next rows does not exist yet.
+    /// True when the target's table definition for the next rows does not exist yet.
     pub(in crate::engine) fn is_postponed(&self, cursor: &Cursor, routed: &Routed) -> bool {
         self.changes_any(&routed.uses)
             || self.postponed.holds(&routed.target)
             || cursor.intake.postpones(&routed.target)
     }
 
-    /// Computes the changes of postponed transactions, as far as the target's structures are known.
+    /// Computes the changes of postponed transactions, as far as the target's table definitions are known.
     ///
     /// # Errors
-    /// A row does not fit the target's new structure. From then on only earlier transactions are computed.
+    /// A row does not fit the target's new table definition. From then on only earlier transactions are computed.
     pub(in crate::engine) fn complete_postponed(
         &mut self,
         config: &Config,
@@ -90,7 +91,7 @@ impl PendingWork {
             if failed.is_some_and(|failed| number > failed) || running_ddls.change_before(number, &routed.uses) {
                 return false;
             }
-            schemas.target_structure(&routed.target).is_ok()
+            schemas.target_table_def(&routed.target).is_ok()
         });
         let mut last: Option<(PostponedRow, Arc<Mapping>)> = None;
         for (number, transaction) in ready {
@@ -108,7 +109,7 @@ impl PendingWork {
     }
 }
 
-/// `last`: the mapping of the last row, which is used for all rows with the same structure.
+/// `last`: the mapping of the last row, which is used for all rows with the same table definition.
 fn complete(
     config: &Config,
     schemas: &Schemas,
@@ -128,13 +129,13 @@ fn complete(
         );
     }
     let transaction = postponed.complete(|row| match last {
-        Some((known, mapping)) if known.has_structure_of(row) => Ok(Arc::clone(mapping)),
+        Some((known, mapping)) if known.has_table_def_of(row) => Ok(Arc::clone(mapping)),
         _ => {
             let target = match schemas.catalog.target(&row.routed.target) {
                 TargetKnowledge::Known(Some(target)) => target,
                 TargetKnowledge::Known(None) | TargetKnowledge::Asked | TargetKnowledge::Unknown => Arc::default(),
             };
-            let mapping = catalog::build(config, &row.routed, &row.structure, &target)?;
+            let mapping = catalog::build(config, &row.routed, &row.table_def, &target)?;
             *last = Some((row.clone(), Arc::clone(&mapping)));
             Ok(mapping)
         }

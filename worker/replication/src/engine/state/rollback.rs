@@ -75,7 +75,7 @@ impl Rollbacks {
         self.rollbacks_of_transaction(cursor).is_some_and(|it| it.found.is_none())
     }
 
-    pub(in crate::engine) fn rollbacks_told(
+    pub(in crate::engine) fn rollbacks_reported(
         &mut self,
         start: &BinlogPosition,
         server_uuid: &str,
@@ -128,7 +128,7 @@ fn roll_back(cursor: &mut Cursor, schemas: &Schemas, savepoint: Savepoint) -> Re
     // Rows of tables without transactions are logged in separate transactions, unless one statement changes both
     // kinds.
     let remains = changed.find(|table| {
-        let engine = schemas.structures.table(table).and_then(|structure| structure.engine.as_deref());
+        let engine = schemas.table_defs.table(table).and_then(|table_def| table_def.engine.as_deref());
         engine.is_some_and(|engine| !is_transactional(engine))
     });
     if let Some(table) = remains.cloned() {

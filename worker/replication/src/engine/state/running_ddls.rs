@@ -1,4 +1,4 @@
-//! DDLs that were read and are not committed yet, and the structures that they change in the target.
+//! DDLs that were read and are not committed yet, and the table definitions that they change in the target.
 
 use std::collections::BTreeMap;
 
@@ -28,12 +28,12 @@ impl RunningDdls {
         self.changes.remove(&transaction);
     }
 
-    /// True while a DDL before `transaction` is changing one of these structures, or will.
+    /// True while a DDL before `transaction` is changing one of these table definitions, or will.
     pub(super) fn change_before(&self, transaction: SequenceNumber, resources: &[Resource]) -> bool {
         self.changes.range(..transaction).any(|(_, changed)| resources.iter().any(|it| changed.contains(it)))
     }
 
-    /// True while a DDL is changing the structure of `resource`, or will.
+    /// True while a DDL is changing the table definition of `resource`, or will.
     pub(super) fn change(&self, resource: Resource) -> bool {
         self.changes.values().any(|changed| changed.contains(&resource))
     }

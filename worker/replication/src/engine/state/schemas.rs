@@ -1,4 +1,4 @@
-//! Routes and table structures at the current binlog position.
+//! Routes and table definitions at the current binlog position.
 //!
 //! What is not known yet is requested from the driver once, and the caller gets the [`Blocked`] to wait on.
 
@@ -7,7 +7,7 @@ use std::{collections::VecDeque, sync::Arc};
 use dm_fence::{Existence, SequenceNumber};
 use dm_model::{Location, TableName};
 use dm_schema::{
-    structures::{SourceStructure, Structures},
+    table_defs::{SourceTableDef, TableDefs},
     views::Views,
 };
 
@@ -28,7 +28,7 @@ use crate::{
 pub(in crate::engine) struct Schemas {
     config: Arc<Config>,
     pub(in crate::engine) catalog: Catalog,
-    pub(in crate::engine) structures: Structures,
+    pub(in crate::engine) table_defs: TableDefs,
     pub(in crate::engine) sharing: Sharing,
     pub(in crate::engine) views: Views,
     pub(in crate::engine) unchecked: Unchecked,
@@ -36,11 +36,11 @@ pub(in crate::engine) struct Schemas {
 }
 
 impl Schemas {
-    pub(in crate::engine) fn new(config: &Arc<Config>, structures: Structures, role: &StreamRole) -> Self {
+    pub(in crate::engine) fn new(config: &Arc<Config>, table_defs: TableDefs, role: &StreamRole) -> Self {
         let mut schemas = Self {
             config: Arc::clone(config),
             catalog: if role.before_copy.is_some() { Catalog::for_keys() } else { Catalog::default() },
-            structures,
+            table_defs,
             sharing: Sharing::default(),
             views: config.views.clone(),
             unchecked: Unchecked::new(role.to_check.clone()),
@@ -106,25 +106,25 @@ impl Schemas {
 
     /// The catalog has to know each table that exists, also one without rows in this run.
     pub(super) fn route_known_tables(&mut self) {
-        let listed = self.structures.without_structure().filter(|(_, existence)| *existence == Existence::Exists);
-        for table in self.structures.tables().map(|(name, _)| name).chain(listed.map(|(name, _)| name)) {
+        let listed = self.table_defs.without_table_def().filter(|(_, existence)| *existence == Existence::Exists);
+        for table in self.table_defs.tables().map(|(name, _)| name).chain(listed.map(|(name, _)| name)) {
             // A table without a route stops the run at its first change.
             let _route = self.catalog.route(&self.config, table);
         }
     }
 
-    pub(in crate::engine) fn target_structure(
+    pub(in crate::engine) fn target_table_def(
         &mut self,
         table: &TableName,
     ) -> Result<Option<Arc<dm_ddl::table::Table>>, Blocked> {
         match self.catalog.target(table) {
-            TargetKnowledge::Known(structure) => Ok(structure),
-            TargetKnowledge::Asked => Err(Blocked::TargetStructure(table.clone())),
+            TargetKnowledge::Known(table_def) => Ok(table_def),
+            TargetKnowledge::Asked => Err(Blocked::TargetTableDef(table.clone())),
             TargetKnowledge::Unknown => {
                 if self.catalog.ask(table) {
                     self.questions.push_back(Command::ReadTarget { table: table.clone() });
                 }
-                Err(Blocked::TargetStructure(table.clone()))
+                Err(Blocked::TargetTableDef(table.clone()))
             }
         }
     }
@@ -139,13 +139,13 @@ impl Schemas {
         }
     }
 
-    /// Asks for the source's structure and what its log says of later changes, once.
+    /// Asks for the source's table definition and what its log says of later changes, once.
     pub(in crate::engine) fn ask_source(&mut self, cursor: &Cursor, table: &TableName) -> Blocked {
-        if self.structures.ask(table) {
+        if self.table_defs.ask(table) {
             let (from, server_uuid) = (cursor.stream.transaction_location(), cursor.stream.server_uuid().to_owned());
             self.questions.push_back(Command::ReadSource { table: table.clone(), from, server_uuid });
         }
-        Blocked::SourceStructure(table.clone())
+        Blocked::SourceTableDef(table.clone())
     }
 
     pub(in crate::engine) fn answer_from(
@@ -153,25 +153,25 @@ impl Schemas {
         cursor: &Cursor,
         table: &TableName,
         from: Location,
-    ) -> Result<Arc<SourceStructure>, Blocked> {
-        if let Some(answer) = self.structures.answer_of(table) {
+    ) -> Result<Arc<SourceTableDef>, Blocked> {
+        if let Some(answer) = self.table_defs.answer_of(table) {
             return Ok(Arc::clone(answer));
         }
-        if self.structures.ask(table) {
+        if self.table_defs.ask(table) {
             let server_uuid = cursor.stream.server_uuid().to_owned();
             self.questions.push_back(Command::ReadSource { table: table.clone(), from, server_uuid });
         }
-        Err(Blocked::SourceStructure(table.clone()))
+        Err(Blocked::SourceTableDef(table.clone()))
     }
 
-    /// Structures that a former owner stored for the transaction that begins.
-    pub(in crate::engine) fn take_stored_structures(&mut self, cursor: &Cursor) {
-        self.take_structures_until(cursor.number());
+    /// Table definitions that a former owner stored for the transaction that begins.
+    pub(in crate::engine) fn take_stored_table_defs(&mut self, cursor: &Cursor) {
+        self.take_table_defs_until(cursor.number());
     }
 
-    /// Also those that another stream has stored: this one does not follow the DROP of a table that was away.
-    pub(super) fn take_structures_until(&mut self, transaction: SequenceNumber) {
-        for (table, existence) in self.structures.begin(transaction) {
+    /// Also those that another stream has stored: this one does not follow the DROP of a table that was detached.
+    pub(super) fn take_table_defs_until(&mut self, transaction: SequenceNumber) {
+        for (table, existence) in self.table_defs.begin(transaction) {
             self.catalog.source_changed(&table);
             if existence.is_over() {
                 self.catalog.source_gone(&table);

@@ -8,9 +8,9 @@ use std::{collections::VecDeque, sync::Arc};
 
 use dm_fence::SequenceNumber;
 use dm_model::{BinlogPosition, Flavor, UnixMillis, gtid::Gtid};
-use dm_schema::StoredStructure;
+use dm_schema::StoredTableDef;
 
-use super::{away::AwayTables, cursor::Cursor, pending::PendingWork, rollback::Rollbacks, schemas::Schemas};
+use super::{cursor::Cursor, detached::DetachedTables, pending::PendingWork, rollback::Rollbacks, schemas::Schemas};
 use crate::{
     apply::{safe_mode::SafeMode, watermark::Boundary},
     engine::{
@@ -64,8 +64,8 @@ impl Sequencer {
         std::mem::take(&mut self.queue)
     }
 
-    /// Queues structures for the next commit of any applier.
-    pub(in crate::engine) fn store_structures(&mut self, learned: Vec<StoredStructure>) {
+    /// Queues table definitions for the next commit of any applier.
+    pub(in crate::engine) fn store_table_defs(&mut self, learned: Vec<StoredTableDef>) {
         self.queue.push_back(Read::Learned(learned));
     }
 
@@ -92,26 +92,26 @@ impl Sequencer {
     pub(in crate::engine) fn end_transaction(
         &mut self,
         cursor: &mut Cursor,
-        away: &mut AwayTables,
+        detached: &mut DetachedTables,
         src_ts: Option<UnixMillis>,
     ) -> Result<(), RunError> {
         let start = cursor.stream.transaction_start().clone();
         let gtid = cursor.stream.transaction().and_then(|transaction| transaction.gtid.clone());
-        self.check_order(cursor, away)?;
+        self.check_order(cursor, detached)?;
         self.counters.n_transactions += 1;
         self.cut = None;
         let boundary = cursor.stream.finish();
         let (number, collected) = cursor.intake.end();
-        self.hand_over_rows(cursor, away, number, collected, Some(boundary), Ends { start, gtid, src_ts });
-        away.end_transaction();
+        self.hand_over_rows(cursor, detached, number, collected, Some(boundary), Ends { start, gtid, src_ts });
+        detached.end_transaction();
         Ok(())
     }
 
     /// Checks the number of a source transaction that ends with the current event, unless it has slices.
-    pub(in crate::engine) fn check_order(&self, cursor: &Cursor, away: &AwayTables) -> Result<(), RunError> {
-        away.check_begun_ddls(cursor)?;
+    pub(in crate::engine) fn check_order(&self, cursor: &Cursor, detached: &DetachedTables) -> Result<(), RunError> {
+        detached.check_begun_ddls(cursor)?;
         let is_whole = cursor.number() == cursor.intake.transaction_first();
-        if let (true, Some(gtid), Flavor::MySql) = (is_whole, cursor.stream.place().gtid, self.flavor) {
+        if let (true, Some(gtid), Flavor::MySql) = (is_whole, cursor.stream.change_position().gtid, self.flavor) {
             cursor.numbering.check_order(cursor.number(), gtid).map_err(|error| cursor.error(&error))?;
         }
         Ok(())
@@ -121,27 +121,27 @@ impl Sequencer {
     pub(in crate::engine) fn cut_slice(
         &mut self,
         cursor: &mut Cursor,
-        away: &AwayTables,
+        detached: &DetachedTables,
         schemas: &Schemas,
         src_ts: Option<UnixMillis>,
     ) -> Result<(), RunError> {
         let start = cursor.stream.transaction_start().clone();
         let gtid = cursor.stream.transaction().and_then(|transaction| transaction.gtid.clone());
-        self.check_slices(cursor, away)?;
-        away.check_begun_ddls(cursor)?;
+        self.check_slices(cursor, detached)?;
+        detached.check_begun_ddls(cursor)?;
         let coming = self.rollbacks.roll_back_ahead(cursor, schemas)?;
         self.cut = Some(gtid.clone());
         let (number, collected) = cursor.intake.cut();
         if let Some(rollback) = coming {
             self.rollbacks.carry_over(cursor, rollback);
         }
-        self.hand_over_rows(cursor, away, number, collected, None, Ends { start, gtid, src_ts });
+        self.hand_over_rows(cursor, detached, number, collected, None, Ends { start, gtid, src_ts });
         Ok(())
     }
 
     /// Fails if a failover has made it uncertain which slices of this transaction are committed.
-    fn check_slices(&self, cursor: &Cursor, away: &AwayTables) -> Result<(), RunError> {
-        if self.flavor == Flavor::MySql && (cursor.has_ambiguous_slices() || away.has_uncertain_slices(cursor)) {
+    fn check_slices(&self, cursor: &Cursor, detached: &DetachedTables) -> Result<(), RunError> {
+        if self.flavor == Flavor::MySql && (cursor.has_ambiguous_slices() || detached.has_uncertain_slices(cursor)) {
             return Err(cursor.error(&Error::OtherOrder { transaction: cursor.intake.transaction_first() }));
         }
         Ok(())
@@ -158,7 +158,7 @@ impl Sequencer {
     pub(in crate::engine) fn end_ddl(
         &mut self,
         cursor: &mut Cursor,
-        away: &mut AwayTables,
+        detached: &mut DetachedTables,
         work: Work,
         src_ts: Option<UnixMillis>,
     ) {
@@ -168,7 +168,7 @@ impl Sequencer {
         } else {
             self.cut = None;
             self.counters.n_transactions += 1;
-            away.end_transaction();
+            detached.end_transaction();
             (cursor.intake.end().0, Some(cursor.stream.finish()))
         };
         if cursor.numbering.is_handed_over(number) {
@@ -183,7 +183,7 @@ impl Sequencer {
     fn hand_over_rows(
         &mut self,
         cursor: &mut Cursor,
-        away: &AwayTables,
+        detached: &DetachedTables,
         number: SequenceNumber,
         rows: Collected,
         boundary: Option<Boundary>,
@@ -201,7 +201,7 @@ impl Sequencer {
         let Collected { changes, postponed, n_bytes, mut uses, safe: has_replayed_changes } = rows;
         let n_own = uses.len();
         if !cursor.numbering.was_committed(number) {
-            uses.extend(away.uses());
+            uses.extend(detached.uses());
         }
         let safe = is_in_safe_mode || has_replayed_changes;
         let xa = self.xa_change.take();
@@ -242,7 +242,7 @@ impl Sequencer {
     pub(in crate::engine) fn begin(
         &mut self,
         cursor: &mut Cursor,
-        away: &AwayTables,
+        detached: &DetachedTables,
         gtid: Option<&Gtid>,
     ) -> Result<(), RunError> {
         if let Some(cut) = &self.cut
@@ -254,7 +254,7 @@ impl Sequencer {
         self.rewind(cursor);
         self.rollbacks.begin_transaction(cursor);
         cursor.numbering.check_domain(cursor.number(), gtid).map_err(|error| cursor.error(&error))?;
-        away.check_fixed_orders(cursor, gtid)
+        detached.check_fixed_orders(cursor, gtid)
     }
 
     /// Discards what was collected of an unfinished transaction.
@@ -268,10 +268,10 @@ impl Sequencer {
     pub(in crate::engine) fn end_statement(
         &mut self,
         cursor: &mut Cursor,
-        away: &mut AwayTables,
+        detached: &mut DetachedTables,
         src_ts: Option<UnixMillis>,
     ) -> Result<(), RunError> {
-        if cursor.stream.is_open() { Ok(()) } else { self.end_transaction(cursor, away, src_ts) }
+        if cursor.stream.is_open() { Ok(()) } else { self.end_transaction(cursor, detached, src_ts) }
     }
 
     /// Passes a numbered transaction to the committer.

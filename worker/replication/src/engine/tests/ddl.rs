@@ -17,14 +17,14 @@ fn a_ddl_runs_between_the_rows_before_and_after_it() {
         expect![[r#"
         open applier 0
         report 0
-        applier 0 idle low_watermark 0 at 4, 0 structures
-        applier 0 ddl 1.0 `CREATE TABLE IF NOT EXISTS `s`.`t` (id INT NOT NULL, v INT, PRIMARY KEY (id))` done [1] structures [`s`.`t`]
+        applier 0 idle low_watermark 0 at 4, 0 definitions
+        applier 0 ddl 1.0 `CREATE TABLE IF NOT EXISTS `s`.`t` (id INT NOT NULL, v INT, PRIMARY KEY (id))` done [1] definitions [`s`.`t`]
         read target `s`.`t`
         applier 0 run transactions 2 above 1 at 133: +["1", "NULL"]
-        applier 0 ddl 3.0 `ALTER TABLE `s`.`t` COMMENT 'a', ADD INDEX k (v)` done [3] structures [`s`.`t`]
+        applier 0 ddl 3.0 `ALTER TABLE `s`.`t` COMMENT 'a', ADD INDEX k (v)` done [3] definitions [`s`.`t`]
         read target `s`.`t`
         applier 0 run transactions 4 above 3 at 386: +["2", "NULL"]
-        applier 0 idle low_watermark 5 at 618, 0 structures
+        applier 0 idle low_watermark 5 at 618, 0 definitions
         report 5
         drained
     "#]],
@@ -42,7 +42,7 @@ fn a_statement_not_understood_stops_with_a_workaround_and_skip_is_one() {
         expect![[r#"
         open applier 0
         report 0
-        applier 0 idle low_watermark 0 at 4, 0 structures
+        applier 0 idle low_watermark 0 at 4, 0 definitions
         stop [code=36067:class=sync-unit:scope=internal:level=high], Message: startLocation: [position: (mysql-bin.000001, 42), gtid-set: ], endLocation: [position: (mysql-bin.000001, 88), gtid-set: 0-1-1], origin SQL: [FROBNICATE t]: cannot understand the statement, RawCause: statement starting with "FROBNICATE t" is not known, Workaround: use `binlog skip` or `binlog replace` for this statement, or filter it in the task
     "#]],
     );
@@ -54,11 +54,11 @@ fn a_statement_not_understood_stops_with_a_workaround_and_skip_is_one() {
         expect![[r#"
         open applier 0
         report 0
-        applier 0 idle low_watermark 0 at 4, 0 structures
+        applier 0 idle low_watermark 0 at 4, 0 definitions
         read target `s`.`t`
         read source `s`.`t`
         applier 0 run transactions 2 above 1 at 88: +["1", "NULL"]
-        applier 0 idle low_watermark 2 at 227, 0 structures
+        applier 0 idle low_watermark 2 at 227, 0 definitions
         report 2
         drained
     "#]],
@@ -71,12 +71,12 @@ fn a_statement_not_understood_stops_with_a_workaround_and_skip_is_one() {
         expect![[r#"
         open applier 0
         report 0
-        applier 0 idle low_watermark 0 at 4, 0 structures
-        applier 0 ddl 1.0 `ALTER TABLE `s`.`t` COMMENT 'x'` done [1] structures []
+        applier 0 idle low_watermark 0 at 4, 0 definitions
+        applier 0 ddl 1.0 `ALTER TABLE `s`.`t` COMMENT 'x'` done [1] definitions []
         read target `s`.`t`
         read source `s`.`t`
         applier 0 run transactions 2 above 1 at 88: +["1", "NULL"]
-        applier 0 idle low_watermark 2 at 227, 0 structures
+        applier 0 idle low_watermark 2 at 227, 0 definitions
         report 2
         drained
     "#]],
@@ -84,7 +84,7 @@ fn a_statement_not_understood_stops_with_a_workaround_and_skip_is_one() {
 }
 
 #[test]
-fn a_skipped_ddl_still_changes_the_structure_of_later_rows() {
+fn a_skipped_ddl_still_changes_the_definition_of_later_rows() {
     let mut binlog = Binlog::new(Shape::MariaDb);
     binlog.statement("s", "CREATE TABLE u (id INT NOT NULL, PRIMARY KEY (id))");
     binlog.statement("s", "ALTER TABLE u ADD COLUMN v INT");
@@ -97,12 +97,12 @@ fn a_skipped_ddl_still_changes_the_structure_of_later_rows() {
         expect![[r#"
         open applier 0
         report 0
-        applier 0 idle low_watermark 0 at 4, 0 structures
-        applier 0 ddl 1.0 `CREATE TABLE IF NOT EXISTS `s`.`u` (id INT NOT NULL, PRIMARY KEY (id))` done [1] structures [`s`.`u`]
+        applier 0 idle low_watermark 0 at 4, 0 definitions
+        applier 0 ddl 1.0 `CREATE TABLE IF NOT EXISTS `s`.`u` (id INT NOT NULL, PRIMARY KEY (id))` done [1] definitions [`s`.`u`]
         applier 0 skip ddl 2
         read target `s`.`u`
         applier 0 run transactions 3 above 2 at 228: +["1", "NULL"]
-        applier 0 idle low_watermark 3 at 367, 0 structures
+        applier 0 idle low_watermark 3 at 367, 0 definitions
         report 3
         drained
     "#]],
@@ -122,10 +122,10 @@ fn a_merged_target_is_created_and_never_dropped_and_other_ddl_stops() {
         expect![[r#"
         open applier 0
         report 0
-        applier 0 idle low_watermark 0 at 4, 0 structures
-        applier 0 ddl 1.0 `CREATE TABLE IF NOT EXISTS `s`.`t` (id INT NOT NULL, v INT, PRIMARY KEY (id))` done [1] structures [`s`.`t`]
+        applier 0 idle low_watermark 0 at 4, 0 definitions
+        applier 0 ddl 1.0 `CREATE TABLE IF NOT EXISTS `s`.`t` (id INT NOT NULL, v INT, PRIMARY KEY (id))` done [1] definitions [`s`.`t`]
         left out: TRUNCATE of `s`.`t`: its rows stay in `s`.`t`, which other tables share
-        applier 0 idle low_watermark 2 at 221, 0 structures
+        applier 0 idle low_watermark 2 at 221, 0 definitions
         stop [code=60021:class=sync-unit:scope=upstream:level=high], Message: startLocation: [position: (mysql-bin.000001, 259), gtid-set: 0-1-2], endLocation: [position: (mysql-bin.000001, 323), gtid-set: 0-1-3], origin SQL: [ALTER TABLE t ADD COLUMN w INT]: table `s`.`t` shares its target `s`.`t` with other tables, Workaround: change the target by hand so that it fits all source tables, then `binlog skip` this statement on each source. A task with `shard-mode` does this by itself
     "#]],
     );
@@ -145,11 +145,11 @@ fn a_table_created_from_a_query_is_a_ddl_and_rows_in_one_transaction() {
         expect![[r#"
         open applier 0
         report 0
-        applier 0 idle low_watermark 0 at 4, 0 structures
-        applier 0 ddl 1.0 `CREATE TABLE IF NOT EXISTS `s`.`t` (id INT NOT NULL, v INT, PRIMARY KEY (id))` done [1] structures [`s`.`t`]
+        applier 0 idle low_watermark 0 at 4, 0 definitions
+        applier 0 ddl 1.0 `CREATE TABLE IF NOT EXISTS `s`.`t` (id INT NOT NULL, v INT, PRIMARY KEY (id))` done [1] definitions [`s`.`t`]
         read target `s`.`t`
         applier 0 run transactions 2 above 0 at 4: +["1", "NULL"]
-        applier 0 idle low_watermark 2 at 296, 0 structures
+        applier 0 idle low_watermark 2 at 296, 0 definitions
         report 2
         drained
     "#]],
@@ -169,17 +169,17 @@ fn a_ddl_before_the_copy_of_its_table_is_in_the_copy() {
     let config = config(Shape::MariaDb);
     let mut start = start(Shape::MariaDb, &config);
     start.copied = copied("", &[copied_to], vec![(t(), TableFilter::Single(Rank(0)))]);
-    let structure = Some(std::sync::Arc::new(structure(CREATE)));
-    start.structures = vec![dm_schema::StoredStructure::new(t(), dm_fence::SequenceNumber(0), structure)];
+    let table_def = Some(std::sync::Arc::new(table_def(CREATE)));
+    start.table_defs = vec![dm_schema::StoredTableDef::new(t(), dm_fence::SequenceNumber(0), table_def)];
     let mut script = Script::new(config, start, CREATE);
     script.run(&binlog).unwrap();
     expect![[r#"
         open applier 0
         report 0
-        applier 0 idle low_watermark 0 at 4, 0 structures
+        applier 0 idle low_watermark 0 at 4, 0 definitions
         read target `s`.`t`
         applier 0 run transactions 3 above 2 at 244: +["2", "NULL"]
-        applier 0 idle low_watermark 3 at 383, 0 structures
+        applier 0 idle low_watermark 3 at 383, 0 definitions
         report 3
         drained
     "#]]
@@ -209,8 +209,8 @@ fn changed_between_snapshot_positions(sql: &str, shards: &[&str]) -> (Result<(),
     let test = || TableFilter::Safe { oldest: Rank(0), newest: Rank(1) };
     let tests = shards.iter().map(|shard| (TableName::new("s", *shard), test())).collect();
     start.copied = copied("", &[oldest, newest], tests);
-    let structure = Some(std::sync::Arc::new(structure(CREATE)));
-    start.structures = vec![dm_schema::StoredStructure::new(s1, dm_fence::SequenceNumber(0), structure)];
+    let table_def = Some(std::sync::Arc::new(table_def(CREATE)));
+    start.table_defs = vec![dm_schema::StoredTableDef::new(s1, dm_fence::SequenceNumber(0), table_def)];
     let mut script = Script::new(config, start, CREATE);
     let end = script.run(&binlog).map(drop);
     (end, script.log)
@@ -248,8 +248,8 @@ fn a_ddl_that_only_looks_at_a_copied_table_is_replicated() {
     let config = config(Shape::MariaDb);
     let mut start = start(Shape::MariaDb, &config);
     start.copied = copied("", &[copied_to], vec![(t(), TableFilter::Single(Rank(0)))]);
-    let structure = Some(std::sync::Arc::new(structure(CREATE)));
-    start.structures = vec![dm_schema::StoredStructure::new(t(), dm_fence::SequenceNumber(0), structure)];
+    let table_def = Some(std::sync::Arc::new(table_def(CREATE)));
+    start.table_defs = vec![dm_schema::StoredTableDef::new(t(), dm_fence::SequenceNumber(0), table_def)];
     let mut script = Script::new(config, start, CREATE);
     script.run(&binlog).unwrap();
     assert!(
@@ -382,14 +382,14 @@ fn a_ddl_that_spells_its_table_in_another_case_waits_for_its_rows() {
         open applier 0
         report 0
         read target `s`.`t`
-        applier 0 idle low_watermark 0 at 4, 0 structures
+        applier 0 idle low_watermark 0 at 4, 0 definitions
         read source `s`.`t`
         applier 0 run transactions 1 above 0 at 4: +["1", "NULL"]
         the first rows are there
-        applier 0 ddl 2.0 `TRUNCATE TABLE `s`.`t`` done [2] structures []
+        applier 0 ddl 2.0 `TRUNCATE TABLE `s`.`t`` done [2] definitions []
         read target `s`.`t`
         applier 0 run transactions 3 above 2 at 231: +["2", "NULL"]
-        applier 0 idle low_watermark 3 at 370, 0 structures
+        applier 0 idle low_watermark 3 at 370, 0 definitions
         report 3
         drained
     "#]]
@@ -416,16 +416,16 @@ fn every_name_in_a_ddl_is_spelled_as_where_its_rows_are_logged() {
         expect![[r#"
             open applier 0
             report 0
-            applier 0 idle low_watermark 0 at 4, 0 structures
-            applier 0 ddl 1.0 `CREATE DATABASE IF NOT EXISTS `shop`` done [1] structures []
-            applier 0 ddl 2.0 `CREATE TABLE IF NOT EXISTS `shop`.`orders` (Id INT PRIMARY KEY, C INT, KEY `C` (`C`), CONSTRAINT `orders_ibfk_1` FOREIGN KEY (C) REFERENCES `shop`.`clients` (Id))` done [] structures []
+            applier 0 idle low_watermark 0 at 4, 0 definitions
+            applier 0 ddl 1.0 `CREATE DATABASE IF NOT EXISTS `shop`` done [1] definitions []
+            applier 0 ddl 2.0 `CREATE TABLE IF NOT EXISTS `shop`.`orders` (Id INT PRIMARY KEY, C INT, KEY `C` (`C`), CONSTRAINT `orders_ibfk_1` FOREIGN KEY (C) REFERENCES `shop`.`clients` (Id))` done [] definitions []
             applier 0 skip ddl 2
-            applier 0 ddl 3.0 `CREATE TABLE IF NOT EXISTS `shop`.`copy` LIKE `shop`.`orders`` done [3] structures [`shop`.`copy`]
-            applier 0 ddl 4.0 `RENAME TABLE `shop`.`copy` TO `old`.`copy`, `shop`.`orders` TO `shop`.`orders2`` done [4] structures [`old`.`copy` `shop`.`copy` `shop`.`orders` `shop`.`orders2`]
+            applier 0 ddl 3.0 `CREATE TABLE IF NOT EXISTS `shop`.`copy` LIKE `shop`.`orders`` done [3] definitions [`shop`.`copy`]
+            applier 0 ddl 4.0 `RENAME TABLE `shop`.`copy` TO `old`.`copy`, `shop`.`orders` TO `shop`.`orders2`` done [4] definitions [`old`.`copy` `shop`.`copy` `shop`.`orders` `shop`.`orders2`]
             read source `shop`.`orders3`
-            applier 0 ddl 5.0 `ALTER TABLE `shop`.`orders2` ADD Note TEXT, RENAME TO `shop`.`orders3`, COMMENT 'A'` done [5] structures [`shop`.`orders2` `shop`.`orders3`]
-            applier 0 ddl 6.0 `DROP DATABASE IF EXISTS `shop`` done [6] structures [`shop`.`orders3`]
-            applier 0 idle low_watermark 6 at 724, 0 structures
+            applier 0 ddl 5.0 `ALTER TABLE `shop`.`orders2` ADD Note TEXT, RENAME TO `shop`.`orders3`, COMMENT 'A'` done [5] definitions [`shop`.`orders2` `shop`.`orders3`]
+            applier 0 ddl 6.0 `DROP DATABASE IF EXISTS `shop`` done [6] definitions [`shop`.`orders3`]
+            applier 0 idle low_watermark 6 at 724, 0 definitions
             report 6
             drained
         "#]],
@@ -454,14 +454,14 @@ fn an_alter_in_phases_runs_once_where_it_is_done() {
         expect![[r#"
             open applier 0
             report 0
-            applier 0 idle low_watermark 0 at 4, 0 structures
-            applier 0 ddl 1.0 `CREATE TABLE IF NOT EXISTS `s`.`t` (id INT NOT NULL, PRIMARY KEY (id))` done [1] structures [`s`.`t`]
+            applier 0 idle low_watermark 0 at 4, 0 definitions
+            applier 0 ddl 1.0 `CREATE TABLE IF NOT EXISTS `s`.`t` (id INT NOT NULL, PRIMARY KEY (id))` done [1] definitions [`s`.`t`]
             read target `s`.`t`
             applier 0 run transactions 3 above 2 at 231: +["1"]
-            applier 0 ddl 5.0 `ALTER TABLE `s`.`t` ADD COLUMN v INT` done [5] structures [`s`.`t`]
+            applier 0 ddl 5.0 `ALTER TABLE `s`.`t` ADD COLUMN v INT` done [5] definitions [`s`.`t`]
             read target `s`.`t`
             applier 0 run transactions 6 above 5 at 581: +["2", "2"]
-            applier 0 idle low_watermark 7 at 831, 0 structures
+            applier 0 idle low_watermark 7 at 831, 0 definitions
             report 7
             drained
         "#]],
@@ -489,18 +489,18 @@ fn only_rows_of_a_table_with_a_running_ddl_wait_for_it() {
     script.held = Some(Vec::new());
     script.run(&binlog).unwrap();
     script.log.push_str("the ALTER is through\n");
-    script.structure = Some(structure("CREATE TABLE t (id INT NOT NULL, v INT, w INT, PRIMARY KEY (id))"));
+    script.table_def = Some(table_def("CREATE TABLE t (id INT NOT NULL, v INT, w INT, PRIMARY KEY (id))"));
     for answer in script.held.take().unwrap_or_default() {
         script.input(answer).unwrap();
     }
     expect![[r#"
         open applier 0
         report 0
-        applier 0 idle low_watermark 0 at 4, 0 structures
+        applier 0 idle low_watermark 0 at 4, 0 definitions
         read target `s`.`t`
         read source `s`.`t`
         applier 0 run transactions 1 above 0 at 4: +["1", "NULL"]
-        applier 0 ddl 2.0 `ALTER TABLE `s`.`t` ADD COLUMN w INT` done [2] structures [`s`.`t`]
+        applier 0 ddl 2.0 `ALTER TABLE `s`.`t` ADD COLUMN w INT` done [2] definitions [`s`.`t`]
         read target `s`.`u`
         read source `s`.`u`
         open applier 1
@@ -508,7 +508,7 @@ fn only_rows_of_a_table_with_a_running_ddl_wait_for_it() {
         the ALTER is through
         read target `s`.`t`
         applier 0 run transactions 3 5 above 2 at 245: +["2", "NULL", "7"], +["4", "NULL"], ["2"]>["2", "NULL", "8"]
-        applier 0 idle low_watermark 5 at 756, 0 structures
+        applier 0 idle low_watermark 5 at 756, 0 definitions
         report 5
         drained
     "#]]

@@ -30,28 +30,28 @@ fn reads_of_alter() -> Vec<Read> {
     loop {
         while reader.read_event().unwrap() == Turn::Read {}
         match reader.poll() {
-            Some(Command::ReadTarget { table }) => reader.target_table(table, Some(structure(CREATE))),
-            Some(Command::ReadSource { table, .. }) => reader.source_table(table, Some(structure(CREATE)), Vec::new()),
+            Some(Command::ReadTarget { table }) => reader.target_table(table, Some(table_def(CREATE))),
+            Some(Command::ReadSource { table, .. }) => reader.source_table(table, Some(table_def(CREATE)), Vec::new()),
             _ => return reader.take_reads().into(),
         }
     }
 }
 
 #[test]
-fn the_reader_stores_the_structures_before_and_after_an_alter_under_different_numbers() {
+fn the_reader_stores_the_definitions_before_and_after_an_alter_under_different_numbers() {
     let stored = reads_of_alter().into_iter().flat_map(|read| match read {
-        Read::Learned(structures) => structures,
-        Read::Transaction(Numbered { work: Work::Ddl { ddl, .. }, .. }) => ddl.structures,
+        Read::Learned(table_defs) => table_defs,
+        Read::Transaction(Numbered { work: Work::Ddl { ddl, .. }, .. }) => ddl.table_defs,
         _ => Vec::new(),
     });
     let mut n_columns: Vec<_> =
-        stored.map(|it| (it.from_sequence_number.0, it.structure.unwrap().columns.len())).collect();
+        stored.map(|it| (it.from_sequence_number.0, it.table_def.unwrap().columns.len())).collect();
     n_columns.sort_unstable();
     assert_eq!(n_columns, [(1, 2), (2, 4)]);
 }
 
 #[test]
-fn the_committer_begins_the_steps_of_a_ddl_only_when_their_structure_is_stored() {
+fn the_committer_begins_the_steps_of_a_ddl_only_when_their_definition_is_stored() {
     let mut committer =
         Committer::new(into_tidb().into(), &start(Shape::MariaDb, &into_tidb()), SchemaVersions::default());
     reads_of_alter().into_iter().for_each(|read| committer.accept(read));
@@ -63,8 +63,8 @@ fn the_committer_begins_the_steps_of_a_ddl_only_when_their_structure_is_stored()
             other => return other,
         }
     };
-    let Some(Command::IdleProgress { applier, batch, structures, .. }) = next_work(&mut committer) else { panic!() };
-    assert_eq!(structures.len(), 1);
+    let Some(Command::IdleProgress { applier, batch, table_defs, .. }) = next_work(&mut committer) else { panic!() };
+    assert_eq!(table_defs.len(), 1);
     assert!(next_work(&mut committer).is_none());
     committer.acknowledged(applier, batch);
     assert!(matches!(next_work(&mut committer), Some(Command::Ddl(ddl)) if ddl.n_pieces == 3));

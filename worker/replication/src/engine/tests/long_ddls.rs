@@ -2,7 +2,7 @@
 
 use dm_fence::SequenceNumber;
 use dm_row::literal::Dialect;
-use dm_schema::StoredStructure;
+use dm_schema::StoredTableDef;
 
 use super::*;
 
@@ -17,7 +17,7 @@ fn of(dialect: Dialect) -> Config {
 }
 
 /// The first DDL does not end. A step is a DDL, or a transaction with a row for each of its tables, such as `+t+u`.
-/// The structures of `t`, `u`, `w`, `parent` and `child` are known. All rows have the same key.
+/// The definitions of `t`, `u`, `w`, `parent` and `child` are known. All rows have the same key.
 fn run(config: Config, steps: &[&str]) -> Script {
     let mut binlog = Binlog::new(SHAPE);
     for step in steps {
@@ -34,15 +34,15 @@ fn run(config: Config, steps: &[&str]) -> Script {
         binlog.commit();
     }
     let stored = |(table, more): (&str, &str)| {
-        StoredStructure::new(
+        StoredTableDef::new(
             TableName::new("s", table),
             SequenceNumber(0),
-            Some(structure(&format!("CREATE TABLE t (id INT PRIMARY KEY, v INT{more})")).into()),
+            Some(table_def(&format!("CREATE TABLE t (id INT PRIMARY KEY, v INT{more})")).into()),
         )
     };
     let key = ", CONSTRAINT f FOREIGN KEY (v) REFERENCES parent (id)";
-    let structures = [("t", ""), ("u", ""), ("w", ""), ("parent", ""), ("child", key)].map(stored).into();
-    let mut script = Script::new(config.clone(), Start { structures, ..start(SHAPE, &config) }, CREATE);
+    let table_defs = [("t", ""), ("u", ""), ("w", ""), ("parent", ""), ("child", key)].map(stored).into();
+    let mut script = Script::new(config.clone(), Start { table_defs, ..start(SHAPE, &config) }, CREATE);
     script.held = Some(Vec::new());
     let location = script.engine.stream_location().clone();
     let events = binlog.stream(&location.position);
@@ -182,8 +182,8 @@ fn an_index_on_tidb_leaves_when_rows_wait_behind_the_next_ddl_of_its_table() {
 }
 
 #[test]
-fn a_slow_ddl_does_not_keep_the_structure_that_was_looked_up_for_it() {
+fn a_slow_ddl_does_not_keep_the_definition_that_was_looked_up_for_it() {
     let script = run(of(Dialect::MariaDb), &["ALTER TABLE unknown ADD UNIQUE (v)"]);
-    let stores = |line: &&str| line.contains("idle") && line.ends_with("1 structures");
+    let stores = |line: &&str| line.contains("idle") && line.ends_with("1 definitions");
     assert_eq!(script.log.lines().filter(stores).count(), 1, "{}", script.log);
 }

@@ -3,7 +3,7 @@
 use dm_fence::{Existence, SequenceNumber, TableProgress};
 use dm_model::SourceId;
 use dm_rules::{CaseSensitivity, OtherSources, block_allow, route};
-use dm_schema::StoredStructure;
+use dm_schema::StoredTableDef;
 
 use super::*;
 use crate::{
@@ -126,15 +126,15 @@ fn a_table_that_is_gone_shares_nothing() {
     assert!(script.log.contains("`TRUNCATE TABLE `s`.`orders``"), "{}", script.log);
 }
 
-/// A run that has just begun. It knows `stored` from their structures, and `unseen` from the source's list.
+/// A run that has just begun. It knows `stored` from their definitions, and `unseen` from the source's list.
 fn restarted(routes: &[route::Rule], stored: &[&str], unseen: &[&str]) -> (Config, Start) {
     let name = |text: &&str| text.split_once('.').map(|(schema, table)| TableName::new(schema, table)).unwrap();
     let mut config = config(Shape::MariaDb);
     config.router = route::Router::compile(routes, CaseSensitivity::Sensitive).unwrap();
     config.merges.unseen = unseen.iter().map(name).collect();
     let mut start = start(Shape::MariaDb, &config);
-    start.structures.extend(
-        stored.iter().map(|text| StoredStructure::new(name(text), SequenceNumber(0), Some(structure(CREATE).into()))),
+    start.table_defs.extend(
+        stored.iter().map(|text| StoredTableDef::new(name(text), SequenceNumber(0), Some(table_def(CREATE).into()))),
     );
     (config, start)
 }
@@ -176,7 +176,7 @@ fn a_dropped_schema_takes_its_own_tables_and_no_others() {
 }
 
 #[test]
-fn a_table_that_is_away_is_dropped_only_after_its_last_changes() {
+fn a_table_that_is_detached_is_dropped_only_after_its_last_changes() {
     let (config, mut start) = restarted(&[route("s", "t", ("o", "t"))], &[], &[]);
     start.role.tables =
         vec![TableStream::new(t(), TableProgress::of_stream(&start.resume), TableState::Ready, UnixMillis(0))];
@@ -184,7 +184,7 @@ fn a_table_that_is_away_is_dropped_only_after_its_last_changes() {
     let script = read((config, start), &statements);
     assert_eq!(script.engine.status().blocked_on, None);
     assert_eq!(executed(&script), ["DROP DATABASE IF EXISTS d"]);
-    assert_eq!(Vec::from_iter(script.engine.reader.away.tables().map(|it| it.table.as_str())), ["", "n", "t"]);
+    assert_eq!(Vec::from_iter(script.engine.reader.detached.tables().map(|it| it.table.as_str())), ["", "n", "t"]);
 }
 
 #[test]
@@ -201,9 +201,9 @@ fn listed(tables: &[(&str, Existence)]) -> (Config, Start) {
     let (mut config, mut start) = restarted(&[route("s", "*", ("o", "t"))], &[], &["s.later"]);
     config.merges.is_listed = true;
     let row = |(table, existence): &(&str, Existence)| {
-        StoredStructure::without_structure(TableName::new("s", *table), SequenceNumber(0), *existence)
+        StoredTableDef::without_table_def(TableName::new("s", *table), SequenceNumber(0), *existence)
     };
-    start.structures.extend(tables.iter().map(row));
+    start.table_defs.extend(tables.iter().map(row));
     (config, start)
 }
 
@@ -245,7 +245,7 @@ fn a_schema_stays_if_a_table_that_may_exist_goes_there() {
     let (mut config, mut start) = restarted(&[route("a", "t", ("s", "t"))], &["s.u"], &["a.t"]);
     config.merges.is_listed = true;
     let table = TableName::new("a", "t");
-    start.structures.push(StoredStructure::without_structure(table, SequenceNumber(0), Existence::MayExist));
+    start.table_defs.push(StoredTableDef::without_table_def(table, SequenceNumber(0), Existence::MayExist));
     assert_eq!(executed(&read((config, start), &["DROP DATABASE s"])), ["DROP TABLE IF EXISTS s.u"]);
 }
 
@@ -258,8 +258,8 @@ fn a_shard_that_is_behind_keeps_its_target_after_its_schema_is_dropped() {
     assert_eq!(executed(&script), ["DROP DATABASE IF EXISTS s"]);
 }
 
-/// `two` is away since transaction `since`, in this state.
-fn with_two_away(tables: &[(&str, Existence)], since: u64, state: TableState) -> (Config, Start) {
+/// `two` is detached since transaction `since`, in this state.
+fn with_two_detached(tables: &[(&str, Existence)], since: u64, state: TableState) -> (Config, Start) {
     let (config, mut start) = listed(tables);
     let progress = TableProgress { since: SequenceNumber(since), ..TableProgress::of_stream(&start.resume) };
     start.role.tables = vec![TableStream::new(TableName::new("s", "two"), progress, state, UnixMillis(0))];
@@ -271,24 +271,24 @@ fn a_ddl_waits_only_if_all_other_tables_of_its_target_are_behind() {
     let [one, two, three] = ["one", "two", "three"].map(|table| (table, Existence::Exists));
     for sql in ["TRUNCATE one", "CREATE TABLE new LIKE one"] {
         let waits = |tables: &[_], state| {
-            let mut script = read(with_two_away(tables, 1, state), &[sql]);
+            let mut script = read(with_two_detached(tables, 1, state), &[sql]);
             assert!(executed(&script).is_empty(), "{}", script.log);
             !script.engine.take_committed().suspended.is_empty()
         };
         assert!(waits(&[one, two], TableState::Ready), "{sql}");
         assert!(waits(&[one, ("two", Existence::Gone)], TableState::Ready), "{sql}: it may have been created again");
         assert!(!waits(&[one, two, three], TableState::Ready), "{sql}");
-        assert!(!waits(&[one, two], TableState::SetAside(String::new())), "{sql}: it would wait for ever");
+        assert!(!waits(&[one, two], TableState::NeedsCopy(String::new())), "{sql}: it would wait for ever");
     }
 }
 
 #[test]
 fn rows_that_a_later_copy_has_brought_are_not_removed() {
-    let first = || with_two_away(&[("one", Existence::Exists)], 6, TableState::Ready);
+    let first = || with_two_detached(&[("one", Existence::Exists)], 6, TableState::Ready);
     assert_eq!(executed(&read(first(), &["TRUNCATE one"])), ["TRUNCATE TABLE o.t"]);
     let (config, mut start) = first();
     let two = TableName::new("s", "two");
-    start.structures.push(StoredStructure::new(two, SequenceNumber(5), Some(structure(CREATE).into())));
+    start.table_defs.push(StoredTableDef::new(two, SequenceNumber(5), Some(table_def(CREATE).into())));
     assert!(executed(&read((config, start), &["TRUNCATE one"])).is_empty());
 }
 

@@ -96,7 +96,7 @@ fn a_swap_that_may_leave_other_rows_in_the_target_stops() {
 }
 
 #[test]
-fn without_the_statements_the_ddl_comes_from_the_structures() {
+fn without_the_statements_the_ddl_comes_from_the_definitions() {
     let derived = |statements: &str, columns| replicated(config(Shape::MariaDb), statements, columns);
     for swap in [SWAP, "rows _t_new; DROP TABLE t; RENAME TABLE _t_new TO t"] {
         assert_eq!(derived(swap, "w INT, v INT"), "ALTER TABLE t ADD COLUMN w int NULL AFTER id");

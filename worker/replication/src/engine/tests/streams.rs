@@ -1,7 +1,7 @@
 //! Single rules by which a table leaves its stream: what is committed before that, and what has to wait for it.
 
 use dm_fence::{SequenceNumber, TableProgress};
-use dm_schema::StoredStructure;
+use dm_schema::StoredTableDef;
 
 use super::*;
 use crate::{
@@ -53,7 +53,7 @@ fn a_transaction_that_lacks_rows_of_a_shard_waits_for_its_suspension() {
 }
 
 #[test]
-fn a_table_leaves_at_a_joint_ddl_only_after_the_ddls_of_its_schema() {
+fn a_table_leaves_at_a_multi_table_ddl_only_after_the_ddls_of_its_schema() {
     let mut binlog = Binlog::new(SHAPE);
     for sql in ["DROP DATABASE d", "CREATE DATABASE d", "RENAME TABLE t TO d.t"] {
         binlog.statement("s", sql);
@@ -112,18 +112,18 @@ fn a_new_foreign_key_keeps_its_place_among_the_ddls_of_its_parent() {
     let mut binlog = Binlog::new(SHAPE);
     binlog.statement("s", "CREATE TABLE child (id INT, FOREIGN KEY (id) REFERENCES t (id))");
     let child = TableName::new("s", "child");
-    let with_away = |table: &TableName, since| {
+    let with_detached = |table: &TableName, since| {
         let mut start = start(SHAPE, &config(SHAPE));
         let progress = TableProgress { since: SequenceNumber(since), ..TableProgress::of_stream(&start.resume) };
         start.role.tables = vec![TableStream::new(table.clone(), progress, TableState::Ready, UnixMillis(0))];
         let mut script = read(config(SHAPE), start, &binlog);
         (suspended(&mut script), script.log.contains("CREATE"))
     };
-    assert_eq!(with_away(&t(), 1), (vec![(child.clone(), 1)], false));
-    assert_eq!(with_away(&child, 1), (vec![(t(), 1)], false));
+    assert_eq!(with_detached(&t(), 1), (vec![(child.clone(), 1)], false));
+    assert_eq!(with_detached(&child, 1), (vec![(t(), 1)], false));
     // One of them was copied after the DDL.
-    assert_eq!(with_away(&t(), 5), (vec![], true));
-    assert_eq!(with_away(&child, 5), (vec![], false));
+    assert_eq!(with_detached(&t(), 5), (vec![], true));
+    assert_eq!(with_detached(&child, 5), (vec![], false));
 }
 
 #[test]
@@ -160,10 +160,10 @@ fn committed_ddls_that_change_places_in_a_replica_stop_the_run() {
         for (table, number) in [("t", 2), ("u", 3)] {
             start.resume.committed_above.insert(SequenceNumber(number));
             for (from, create) in [(0, CREATE), (number, "CREATE TABLE t (v INT, id INT PRIMARY KEY)")] {
-                start.structures.push(StoredStructure::new(
+                start.table_defs.push(StoredTableDef::new(
                     TableName::new("s", table),
                     SequenceNumber(from),
-                    Some(structure(create).into()),
+                    Some(table_def(create).into()),
                 ));
             }
         }
@@ -178,7 +178,7 @@ fn committed_ddls_that_change_places_in_a_replica_stop_the_run() {
 }
 
 #[test]
-fn a_joint_ddl_that_a_replica_has_logged_earlier_is_not_taken_for_one_before_a_copy() {
+fn a_multi_table_ddl_that_a_replica_has_logged_earlier_is_not_taken_for_one_before_a_copy() {
     let mut binlog = Binlog::new(SHAPE);
     one_insert(&mut binlog, &TableName::new("s", "other"), 1);
     let before = binlog.end;
@@ -195,7 +195,7 @@ fn a_joint_ddl_that_a_replica_has_logged_earlier_is_not_taken_for_one_before_a_c
     }
 }
 
-/// The tables that leave at the last DDL, each with the table that it waits for. `behind` is away since the start.
+/// The tables that leave at the last DDL, each with the table that it waits for. `behind` is detached since the start.
 fn waiting_in_sharded_task(behind: &str, ddls: &[&str]) -> Vec<String> {
     let mut binlog = Binlog::new(SHAPE);
     for sql in ddls {

@@ -28,11 +28,11 @@ fn rows_of_one_phase_take_effect_at_once() {
         expect![[r#"
         open applier 0
         report 0
-        applier 0 idle low_watermark 0 at 4, 0 structures
+        applier 0 idle low_watermark 0 at 4, 0 definitions
         read target `s`.`t`
         read source `s`.`t`
         applier 0 run transactions 1 above 0 at 4: +["1", "NULL"]
-        applier 0 idle low_watermark 1 at 261, 0 structures
+        applier 0 idle low_watermark 1 at 261, 0 definitions
         report 1
         drained
     "#]],
@@ -56,7 +56,7 @@ fn prepared_rows_take_effect_with_the_decision() {
         expect![[r#"
         open applier 0
         report 0
-        applier 0 idle low_watermark 0 at 4, 0 structures
+        applier 0 idle low_watermark 0 at 4, 0 definitions
         applier 0 run transactions 1 above 0 at 4: store X'61',X'',1
         applier 0 run transactions 2 above 1 at 261: store X'62',X'',1
         read target `s`.`t`
@@ -66,7 +66,7 @@ fn prepared_rows_take_effect_with_the_decision() {
         applier 0 run transactions 5 above 4 at 802: delete X'62',X'',1, +["2", "NULL"]
         applier 0 run transactions 6 above 5 at 901: store X'61',X'',1
         applier 0 run transactions 7 above 6 at 1158: delete X'61',X'',1, +["4", "NULL"]
-        applier 0 idle low_watermark 7 at 1257, 0 structures
+        applier 0 idle low_watermark 7 at 1257, 0 definitions
         report 7
         drained
     "#]],
@@ -106,11 +106,11 @@ fn a_later_run_commits_what_an_earlier_one_stored() {
     expect![[r#"
         open applier 0
         report 0
-        applier 0 idle low_watermark 0 at 4, 0 structures
+        applier 0 idle low_watermark 0 at 4, 0 definitions
         read target `s`.`t`
         read source `s`.`t`
         applier 0 run transactions 1 above 0 at 4: delete X'61',X'',1, +["1", "NULL"]
-        applier 0 idle low_watermark 1 at 103, 0 structures
+        applier 0 idle low_watermark 1 at 103, 0 definitions
         report 1
         drained
     "#]]
@@ -127,9 +127,9 @@ fn a_transaction_that_nobody_saw_prepared_stops_the_run_unless_the_copy_has_it()
         expect![[r#"
         open applier 0
         report 0
-        applier 0 idle low_watermark 0 at 4, 0 structures
+        applier 0 idle low_watermark 0 at 4, 0 definitions
         find the PREPARE of X'61',X'',1
-        stop [code=60025:class=sync-unit:scope=upstream:level=high], Message: startLocation: [position: (mysql-bin.000001, 48), gtid-set: ], endLocation: [position: (mysql-bin.000001, 103), gtid-set: 11111111-1111-1111-1111-111111111111:1], origin SQL: [XA COMMIT X'61',X'',1]: the XA transaction X'61',X'',1 is committed here; it was prepared before this task began to replicate its tables, and the source no longer has that binlog, Workaround: copy the tables that it changed again (`start-task --remove-meta`); if none of them is replicated, go on after it with `binlog skip`
+        stop [code=60025:class=sync-unit:scope=upstream:level=high], Message: startLocation: [position: (mysql-bin.000001, 48), gtid-set: ], endLocation: [position: (mysql-bin.000001, 103), gtid-set: 11111111-1111-1111-1111-111111111111:1], origin SQL: [XA COMMIT X'61',X'',1]: the XA transaction X'61',X'',1 is committed here; it was prepared before this task began to replicate its tables, and the source no longer has that binlog, Workaround: copy the tables that it changed again (`start-task --remove-meta`); if none of them is replicated, continue after it with `binlog skip`
     "#]],
     );
     let config = config(SHAPE);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use dm_fence::{Existence, SequenceNumber};
 use dm_model::TableName;
-use dm_schema::StoredStructure;
+use dm_schema::StoredTableDef;
 
 /// See the module.
 #[derive(Debug, Clone, Default)]
@@ -18,7 +18,7 @@ pub struct History {
 }
 
 impl History {
-    pub(crate) fn of(stored: &[StoredStructure]) -> Self {
+    pub(crate) fn of(stored: &[StoredTableDef]) -> Self {
         let mut history = Self::default();
         stored.iter().for_each(|it| history.note(it.table.clone(), it.from_sequence_number, it.existence));
         history

@@ -136,16 +136,16 @@ fn a_table_that_may_exist_counts_only_if_its_target_does() {
 
 #[test]
 fn what_is_stored_is_not_listed() {
-    let structures = [StoredStructure::new(name("a"), SequenceNumber(7), None)];
-    let stored = Stored { structures: &structures, ..Stored::default() };
+    let table_defs = [StoredTableDef::new(name("a"), SequenceNumber(7), None)];
+    let stored = Stored { table_defs: &table_defs, ..Stored::default() };
     let found = FirstEvents::default().into_list(&config(Shape::MariaDb), &NAMES.map(name), stored, &[]);
-    assert_eq!(found, [StoredStructure::without_structure(name("b"), SequenceNumber(0), Existence::Exists)]);
+    assert_eq!(found, [StoredTableDef::without_table_def(name("b"), SequenceNumber(0), Existence::Exists)]);
 }
 
 #[test]
 fn a_copy_is_the_list_only_if_it_knows_every_table() {
-    let structures = [StoredStructure::new(name("a"), SequenceNumber(0), None)];
-    let (stored, copied) = (Stored { structures: &structures, ..Stored::default() }, copied("one", &[4], Vec::new()));
+    let table_defs = [StoredTableDef::new(name("a"), SequenceNumber(0), None)];
+    let (stored, copied) = (Stored { table_defs: &table_defs, ..Stored::default() }, copied("one", &[4], Vec::new()));
     let is_listed = |copy, now| stored.is_listed_by(copy, Spelling::with_case(false), &[name(now)]);
     let copy = FullCopy { copied: &copied, has_same_rules: true };
     assert!(is_listed(copy, "b"));

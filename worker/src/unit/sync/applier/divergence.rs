@@ -1,6 +1,6 @@
 //! Rows that were not in the target as the source's changes expected them, because someone else has written there. They
-//! are always counted. Now and then they are logged, with their place in the source's binlog and never with values.
-//! Replication goes on.
+//! are always counted. Now and then they are logged, with their position in the source's binlog and never with values.
+//! Replication continues.
 
 use std::time::{Duration, Instant};
 
@@ -29,8 +29,8 @@ pub(super) fn n_rows(expected: &[Affected], found: &[u64]) -> u64 {
 /// Limits how much is logged.
 #[derive(Debug, Default)]
 pub(crate) struct DivergenceLog {
-    told_at: Option<Instant>,
-    n_untold: u64,
+    notified_at: Option<Instant>,
+    n_unreported: u64,
 }
 
 impl DivergenceLog {
@@ -43,12 +43,12 @@ impl DivergenceLog {
 
     /// How many rows to log now, including those that were not logged before.
     fn due(&mut self, n_rows: u64, now: Instant) -> Option<u64> {
-        self.n_untold += n_rows;
-        if self.told_at.is_some_and(|at| now.duration_since(at) < PERIOD) {
+        self.n_unreported += n_rows;
+        if self.notified_at.is_some_and(|at| now.duration_since(at) < PERIOD) {
             return None;
         }
-        self.told_at = Some(now);
-        Some(std::mem::take(&mut self.n_untold))
+        self.notified_at = Some(now);
+        Some(std::mem::take(&mut self.n_unreported))
     }
 }
 

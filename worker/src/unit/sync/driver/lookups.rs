@@ -25,7 +25,7 @@ use crate::unit::{
     sync::{
         look_ahead::LogAhead,
         sharing,
-        structures::{self, StructureReader},
+        table_defs::{self, TableDefReader},
     },
 };
 
@@ -130,8 +130,8 @@ async fn until_closed(answers: mpsc::Sender<Answer>, work: impl Future<Output = 
 /// The task of one lane. Each connection is opened on first use.
 struct Resolver {
     context: Context,
-    source: StructureReader,
-    target: StructureReader,
+    source: TableDefReader,
+    target: TableDefReader,
     log: LogAhead,
     archive: Option<Conn>,
 }
@@ -139,8 +139,8 @@ struct Resolver {
 impl Resolver {
     fn new(context: Context) -> Self {
         Self {
-            source: StructureReader::new(context.ownership.source.connector.clone()),
-            target: StructureReader::new(Connector::new(&context.ownership.config.target, Purpose::Check)),
+            source: TableDefReader::new(context.ownership.source.connector.clone()),
+            target: TableDefReader::new(Connector::new(&context.ownership.config.target, Purpose::Check)),
             log: LogAhead::new(context.source.clone(), Arc::clone(&context.config)),
             archive: None,
             context,
@@ -162,13 +162,13 @@ impl Resolver {
             let answer = if lookup.reads_schema() { Answer::Schema } else { Answer::Other };
             let input = match lookup {
                 Lookup::SourceTable { table, from, server_uuid } => {
-                    let found = structures::with_later_statements(source, log, &table, (&from, &server_uuid)).await;
-                    found.map(|(structure, later)| Input::SourceTable { table, structure, later })
+                    let found = table_defs::with_later_statements(source, log, &table, (&from, &server_uuid)).await;
+                    found.map(|(table_def, later)| Input::SourceTable { table, table_def, later })
                 }
                 Lookup::Consequences { effect, from, server_uuid } => {
-                    structures::consequences_of(source, log, effect, (&from, &server_uuid)).await
+                    table_defs::consequences_of(source, log, effect, (&from, &server_uuid)).await
                 }
-                Lookup::TargetTable { table } => structures::of_target(target, table).await,
+                Lookup::TargetTable { table } => table_defs::of_target(target, table).await,
                 Lookup::Archived { number, xid } => xa_archive::read(&context.ownership.target, archive, number, &xid)
                     .await
                     .map(|events| Input::Archived { number, events })

@@ -28,7 +28,7 @@ pub(super) struct Meter {
     jobs: HashMap<u16, Given>,
     idle_since: Instant,
     committed_at: Option<Instant>,
-    /// When the questions about structures that have no answer yet were asked. They are answered in order.
+    /// When the questions about table definitions that have no answer yet were asked. They are answered in order.
     asked: VecDeque<Instant>,
     /// Of all transactions of this target ownership.
     busy_secs: f64,
@@ -140,13 +140,13 @@ impl Meter {
         self.idle_since = now;
     }
 
-    /// A question about a structure is asked.
+    /// A question about a table definition is asked.
     pub(super) fn asked(&mut self) {
         self.asked.push_back(Instant::now());
     }
 
     /// The oldest question is answered.
-    pub(super) fn told(&mut self) {
+    pub(super) fn mark_notified(&mut self) {
         if let Some(since) = self.asked.pop_front() {
             self.metrics.observe("syncer_query_duration_time", &[], since.elapsed().as_secs_f64());
         }

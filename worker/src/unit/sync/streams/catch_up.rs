@@ -1,7 +1,7 @@
 //! Starts catch-up streams, leads them up to the main stream, and gives their tables back.
 //!
 //! A catch-up stream works in rounds: each goes as far as the main stream had read when the round began. After a short
-//! round the main stream stops reading, and the catch-up stream goes to the same place.
+//! round the main stream stops reading, and the catch-up stream goes to the same position.
 
 use std::time::Duration;
 
@@ -112,19 +112,20 @@ impl Streams {
         if let Some(rows) = self.core.returned(stream, &main, &catch_up) {
             let n_tables = rows.len();
             self.commit(rows, Vec::new()).await?;
-            self.running.feed_main(Input::Returned(catch_up.structures));
+            self.running.feed_main(Input::Returned(catch_up.table_defs));
             info!(%stream, n_tables, location = %main.point.location, "tables are back in the main stream");
         }
         Ok(())
     }
 
-    /// Removes what only returned tables needed, and sets aside those that can never go on.
+    /// Removes what only returned tables needed, and marks as `NeedsCopy` those that can never go on.
     pub(super) async fn clean_up(&mut self) -> Result<(), EarlyEnd> {
         let Some(main) = self.running.main() else { return Ok(()) };
         let (watermark, target) = (main.status.reached.low_watermark, &self.ownership.target);
         let mut statements = Vec::new();
         if self.core.forget_returned(watermark) {
-            let oldest = self.running.oldest_away(&self.core).map_or(watermark, |(number, _)| number.min(watermark));
+            let oldest =
+                self.running.oldest_detached(&self.core).map_or(watermark, |(number, _)| number.min(watermark));
             statements.push(table_stream::remove_returned(target, watermark));
             statements.push(prepared_xa::prune_archive(target, oldest));
             statements.push(stream::remove_intents(target, SequenceNumber(1), oldest));

@@ -1,4 +1,5 @@
-//! Compares tables with their source after an ALTER has numbered their rows, one at a time. Replication goes on meanwhile.
+//! Compares tables with their source after an ALTER has numbered their rows, one at a time. Replication continues
+//! meanwhile.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use dm_validation::{Checksums, ComparisonPlan, ComparisonSide, Scan};
 use tokio::task::JoinSet;
 use tracing::{Instrument, info, warn};
 
-use super::{BUG, Streams, structures::StructureReader};
+use super::{BUG, Streams, table_defs::TableDefReader};
 use crate::unit::{end::EarlyEnd, ownership::Ownership};
 
 /// Dropping it cancels the comparison.
@@ -43,7 +44,7 @@ impl Streams {
             let end = self.source_end.borrow();
             let source = SourceAnswer { end: &end.location, at: end.answered_at };
             self.core.check_step(
-                |place| main.status.has_passed(place),
+                |position| main.status.has_passed(position),
                 source,
                 self.check.as_ref().map(|it| &it.comparison),
                 clock::wall(),
@@ -61,7 +62,7 @@ impl Streams {
             }
             Some(CheckStep::Suspend(table, state)) => {
                 let error = if let TableState::Refused(report) = &state { Some(report.to_string()) } else { None };
-                warn!(%table, repairs = error.is_none(), error, "the table may have other numbers than its source");
+                warn!(%table, repairs = error.is_none(), error, "the table may have different AUTO_INCREMENT values from its source");
                 self.begin_control().await?;
                 // A table that has reached a DDL in between keeps its reason, and is compared again later.
                 let change = |row: &mut TableStream| {
@@ -80,12 +81,12 @@ impl Streams {
         self.control.write(&[table_check::remove(&self.ownership.target, table, ddl)]).await?;
         self.core.end_check(table, ddl);
         self.check.take_if(|check| check.comparison.table == *table);
-        self.tell_checks();
+        self.send_checks();
         Ok(())
     }
 
     /// A stream has to know them when it reads a RENAME.
-    pub(super) fn tell_checks(&self) {
+    pub(super) fn send_checks(&self) {
         self.running.feed_all(&Input::ToCheck(self.core.tables_to_check()));
     }
 }
@@ -94,11 +95,11 @@ async fn compare(
     ownership: Arc<Ownership>,
     Comparison { table, target, .. }: Comparison,
 ) -> Result<CheckResult, Report> {
-    let Some(in_source) = StructureReader::new(ownership.source.connector.clone()).read(&table).await? else {
+    let Some(in_source) = TableDefReader::new(ownership.source.connector.clone()).read(&table).await? else {
         return Ok(CheckResult::NotInSource);
     };
-    let in_target = StructureReader::new(ownership.target.connector().clone()).read(&target).await?;
-    let side = |name, structure, is_tidb| ComparisonSide { name, structure, extracted: Vec::new(), is_tidb };
+    let in_target = TableDefReader::new(ownership.target.connector().clone()).read(&target).await?;
+    let side = |name, table_def, is_tidb| ComparisonSide { name, table_def, extracted: Vec::new(), is_tidb };
     let sides =
         in_target.map(|it| ([side(table, in_source, false)], side(target, it, ownership.takeover.facts.is_tidb)));
     let Some(plan) = sides.and_then(|(sources, target)| ComparisonPlan::new(&sources, &target)) else {
@@ -128,5 +129,5 @@ fn log_result(table: &TableName, result: &CheckResult) {
         CheckResult::NotInSource => ("not-in-source", None),
         CheckResult::Failed(report) => ("failed", Some(report.to_string())),
     };
-    info!(%table, result, error, "a table with new numbers was compared with its source");
+    info!(%table, result, error, "a table with a new AUTO_INCREMENT column was compared with its source");
 }

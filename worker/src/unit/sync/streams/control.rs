@@ -9,11 +9,11 @@ use dm_mysql::{
     fence::{Applier, SqlWrite, intent, outcome::OWNERSHIP_ENDED, prepared_xa, stream, table_check},
 };
 use dm_replication::{source::xa::Xid, table_check::TablesToCheck};
-use dm_schema::StoredStructure;
+use dm_schema::StoredTableDef;
 use mysql_async::Conn;
 use tokio::time::Instant;
 
-use super::structures;
+use super::table_defs;
 use crate::unit::{
     end::EarlyEnd,
     ownership::Ownership,
@@ -25,7 +25,7 @@ use crate::unit::{
 pub(super) struct StoredStream {
     pub(super) resume: Resume,
     pub(super) rows: Vec<ProgressRow>,
-    pub(super) structures: Vec<StoredStructure>,
+    pub(super) table_defs: Vec<StoredTableDef>,
     pub(super) prepared: Vec<(Xid, Vec<u8>)>,
     pub(super) intents: Vec<Intent>,
     pub(super) to_check: TablesToCheck,
@@ -67,7 +67,7 @@ impl Control {
     pub(super) async fn load(&mut self, stream: StreamId) -> Result<StoredStream, EarlyEnd> {
         let (mut conn, target) = (self.connect().await?, &self.ownership.target);
         let rows = stream::rows(&mut conn, target, stream).await?;
-        let structures = structures::load(&mut conn, target).await?;
+        let table_defs = table_defs::load(&mut conn, target).await?;
         let intents = intent::read(&mut conn, target).await?;
         let to_check = table_check::load(&mut conn, target).await?;
         let prepared = if stream == StreamId::MAIN { prepared_xa::load(&mut conn, target).await? } else { Vec::new() };
@@ -79,7 +79,7 @@ impl Control {
             resume.location.gtid = None;
         }
         let prepared = prepared.into_iter().map(|(xid, events)| (Xid::stored(xid), events)).collect();
-        Ok(StoredStream { resume, rows, structures, prepared, intents, to_check })
+        Ok(StoredStream { resume, rows, table_defs, prepared, intents, to_check })
     }
 
     pub(super) async fn keep_alive(&mut self) {

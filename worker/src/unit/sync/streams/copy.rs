@@ -1,4 +1,4 @@
-//! Starts and ends the copies of single tables, one family at a time.
+//! Starts and ends the copies of single tables, one foreign-key group at a time.
 //!
 //! However a copy ends, its progress rows are closed and its tables' rows are read again. Its errors stop no other table.
 
@@ -25,7 +25,7 @@ use tokio::{
 };
 use tracing::{Instrument, warn};
 
-use super::{BUG, Streams, structures};
+use super::{BUG, Streams, table_defs};
 use crate::{
     log_field,
     unit::{
@@ -40,7 +40,7 @@ const GRACE: Duration = Duration::from_secs(3);
 
 /// Dropping it cancels the copy.
 pub(super) struct RunningCopy {
-    family: Vec<TableName>,
+    fk_group: Vec<TableName>,
     task: JoinSet<Result<CopyEnd, EarlyEnd>>,
     writer: Arc<Mutex<Writer>>,
     progress: watch::Receiver<String>,
@@ -49,7 +49,7 @@ pub(super) struct RunningCopy {
 impl RunningCopy {
     /// A sentence for `query-status`, if the table is part of this copy.
     pub(super) fn progress_of(&self, table: &TableName) -> Option<String> {
-        self.family.contains(table).then(|| self.progress.borrow().clone())
+        self.fk_group.contains(table).then(|| self.progress.borrow().clone())
     }
 
     pub(super) async fn end(mut self) {
@@ -64,7 +64,7 @@ impl RunningCopy {
 }
 
 impl Streams {
-    /// `table copy`. The rest of its family follows when the copy is due.
+    /// `table copy`. The rest of its foreign-key group follows when the copy is due.
     pub(super) async fn copy_again(&mut self, table: TableName, done: Vec<SqlWrite>) -> Result<(), EarlyEnd> {
         let change = |row: &mut TableStream| {
             row.mark_for_copy();
@@ -77,26 +77,26 @@ impl Streams {
 
     /// Its parents leave the main stream at once, because their cascades would miss the table.
     pub(super) async fn add_table(&mut self, table: TableName, done: Vec<SqlWrite>) -> Result<(), EarlyEnd> {
-        // The copy reports why a structure cannot be read.
-        let structure = structures::StructureReader::new(self.ownership.source.connector.clone()).read(&table).await;
-        let mut family =
-            structure.ok().flatten().map(|it| self.core.copy_planner().parents_of(&table, &it)).unwrap_or_default();
-        family.push(table.clone());
+        // The copy reports why a table definition cannot be read.
+        let table_def = table_defs::TableDefReader::new(self.ownership.source.connector.clone()).read(&table).await;
+        let mut fk_group =
+            table_def.ok().flatten().map(|it| self.core.copy_planner().parents_of(&table, &it)).unwrap_or_default();
+        fk_group.push(table.clone());
         let rows = self.core.copy_planner().rows_of_added(&table);
         let change = |row: &mut TableStream| {
             if row.table == table {
                 (row.reason.state, row.reason.rows) =
                     (TableState::Copy { can_resume: false, is_added: true, is_repair: false }, rows);
-                row.reason.partners.extend(family.iter().cloned());
+                row.reason.partners.extend(fk_group.iter().cloned());
             }
         };
-        self.suspend(&family, done, change).await
+        self.suspend(&fk_group, done, change).await
     }
 
     /// `table resume`.
     pub(super) async fn resume_table(&mut self, table: &TableName, done: Vec<SqlWrite>) -> Result<(), EarlyEnd> {
         let mut rows = Vec::new();
-        if self.copy.as_ref().is_none_or(|copy| !copy.family.contains(table)) {
+        if self.copy.as_ref().is_none_or(|copy| !copy.fk_group.contains(table)) {
             rows = self
                 .core
                 .copy_planner()
@@ -113,21 +113,22 @@ impl Streams {
             let panicked = |_| Err(Report::new(BUG, Retry::Backoff, "the copy of a table ended unexpectedly").into());
             Box::pin(self.on_copy_end(ended.unwrap_or_else(panicked))).await?;
         }
-        match self.core.copy_planner().copy_step(self.copy.as_ref().map(|copy| copy.family.as_slice()), clock::wall()) {
+        match self.core.copy_planner().copy_step(self.copy.as_ref().map(|copy| copy.fk_group.as_slice()), clock::wall())
+        {
             Some(CopyStep::GiveUp(table)) => self.give_up_copy(&table).await?,
             Some(CopyStep::Mark(tables)) => self.suspend(&tables, Vec::new(), TableStream::mark_for_copy).await?,
             Some(CopyStep::Postpone(row)) => self.commit(vec![*row], Vec::new()).await?,
-            Some(CopyStep::Start(family)) => match self.core.copy_planner().copy_order(&family) {
-                Ok(order) => self.start_copy(family, order).await?,
-                Err(error) => self.core.copy_failed(&family, &error, clock::wall()),
+            Some(CopyStep::Start(fk_group)) => match self.core.copy_planner().copy_order(&fk_group) {
+                Ok(order) => self.start_copy(fk_group, order).await?,
+                Err(error) => self.core.copy_failed(&fk_group, &error, clock::wall()),
             },
             None => {}
         }
         Ok(())
     }
 
-    async fn start_copy(&mut self, family: Vec<TableName>, order: CopyOrder) -> Result<(), EarlyEnd> {
-        let targets: Vec<TableName> = family.iter().filter_map(|table| self.core.target_of(table)).collect();
+    async fn start_copy(&mut self, fk_group: Vec<TableName>, order: CopyOrder) -> Result<(), EarlyEnd> {
+        let targets: Vec<TableName> = fk_group.iter().filter_map(|table| self.core.target_of(table)).collect();
         self.long_ddls.give_up(|target| targets.contains(target)).await;
         // A DELETE goes on without its client, and must not take the copied rows.
         let revoked: Vec<_> = targets.iter().map(|it| stream::revoke_steps(&self.ownership.target, it)).collect();
@@ -161,7 +162,7 @@ impl Streams {
         };
         let mut task = JoinSet::new();
         task.spawn(Box::pin(job.run()).in_current_span());
-        self.copy = Some(RunningCopy { family, task, writer, progress });
+        self.copy = Some(RunningCopy { fk_group, task, writer, progress });
         Ok(())
     }
 
@@ -170,33 +171,33 @@ impl Streams {
             Err(EarlyEnd::End(UnitEnd::Failed(failure))) => Err(failure.report),
             ended => Ok(ended?),
         };
-        let family = self.copy.as_ref().map(|copy| copy.family.clone()).unwrap_or_default();
-        self.end_copy_of(&family).await?;
+        let fk_group = self.copy.as_ref().map(|copy| copy.fk_group.clone()).unwrap_or_default();
+        self.end_copy_of(&fk_group).await?;
         match ended {
             Ok(CopyEnd::Complete) => {
-                for (table, ddl) in self.core.tables_to_check().into_iter().filter(|(it, _)| family.contains(it)) {
+                for (table, ddl) in self.core.tables_to_check().into_iter().filter(|(it, _)| fk_group.contains(it)) {
                     self.end_check(&table, ddl).await?;
                 }
             }
-            Ok(CopyEnd::Needless) => {
+            Ok(CopyEnd::Unnecessary) => {
                 let rows =
-                    family.iter().filter_map(|table| self.core.copy_planner().without_repair(table, None)).collect();
+                    fk_group.iter().filter_map(|table| self.core.copy_planner().without_repair(table, None)).collect();
                 self.commit(rows, Vec::new()).await?;
             }
-            Ok(CopyEnd::NeedsLock(shards)) => self.core.join(&family, shards, clock::wall()),
+            Ok(CopyEnd::NeedsLock(shards)) => self.core.join(&fk_group, shards, clock::wall()),
             Ok(CopyEnd::NeedsParents(parents)) => {
                 let change = |row: &mut TableStream| {
                     if !row.is_to_copy() {
                         row.mark_for_copy();
                     }
-                    row.reason.partners.extend(family.first().cloned());
+                    row.reason.partners.extend(fk_group.first().cloned());
                 };
                 self.suspend(&parents, Vec::new(), change).await?;
             }
             Err(error) => {
-                warn!(tables = log_field::list(&family), %error, "the copy of tables has failed");
-                self.core.copy_failed(&family, &error, clock::wall());
-                let refused = family.iter().filter(|_| error.retry == Retry::Never);
+                warn!(tables = log_field::list(&fk_group), %error, "the copy of tables has failed");
+                self.core.copy_failed(&fk_group, &error, clock::wall());
+                let refused = fk_group.iter().filter(|_| error.retry == Retry::Never);
                 let rows =
                     refused.filter_map(|table| self.core.copy_planner().without_repair(table, Some(&error))).collect();
                 self.commit(rows, Vec::new()).await?;
@@ -205,30 +206,31 @@ impl Streams {
         Ok(())
     }
 
-    /// Call it before the rows of these tables or of their families are written.
+    /// Call it before the rows of these tables or of their foreign-key groups are written.
     pub(super) async fn end_copy_of(&mut self, tables: &[TableName]) -> Result<(), EarlyEnd> {
         let core = &self.core;
-        let Some(copy) = self.copy.take_if(|copy| core.family(tables).iter().any(|it| copy.family.contains(it))) else {
+        let Some(copy) = self.copy.take_if(|copy| core.fk_group(tables).iter().any(|it| copy.fk_group.contains(it)))
+        else {
             return Ok(());
         };
-        let family = copy.family.clone();
+        let fk_group = copy.fk_group.clone();
         Box::pin(copy.end()).await;
-        Box::pin(self.close_copy(&family)).await
+        Box::pin(self.close_copy(&fk_group)).await
     }
 
-    async fn close_copy(&mut self, family: &[TableName]) -> Result<(), EarlyEnd> {
+    async fn close_copy(&mut self, fk_group: &[TableName]) -> Result<(), EarlyEnd> {
         self.control.write(&[stream::close(&self.ownership.target, StreamId::TABLE_COPY)]).await?;
-        let mut suspended = structures::load_tables(&mut self.control.connect().await?, &self.ownership.target).await?;
+        let mut suspended = table_defs::load_tables(&mut self.control.connect().await?, &self.ownership.target).await?;
         let mut stored = self.control.load(StreamId::TABLE_COPY).await?;
-        suspended.retain(|row| family.contains(&row.table));
-        stored.structures.retain(|entry| family.contains(&entry.table));
+        suspended.retain(|row| fk_group.contains(&row.table));
+        stored.table_defs.retain(|entry| fk_group.contains(&entry.table));
         let mut replayed: Vec<TableStream> =
             suspended.iter().filter(|row| row.reason.rows == TargetRows::Replaying).cloned().collect();
         for row in &mut replayed {
             row.progress = row.progress.clone().union(&TableProgress::of_stream(&stored.resume));
             row.reason.rows = TargetRows::Keys;
         }
-        self.core.committed(Metadata { structures: stored.structures, suspended });
+        self.core.committed(Metadata { table_defs: stored.table_defs, suspended });
         self.commit(replayed, Vec::new()).await
     }
 

@@ -167,14 +167,14 @@ impl Streams {
         // What runs is finished first. The leader repeats what it still wants then.
         changes.merged.retain(|merged| !self.lock.executing.contains_key(&merged.target));
         self.store(changes.passed, changes.merged).await?;
-        if !changes.set_aside.is_empty() {
-            let tables: Vec<TableName> = changes.set_aside.keys().cloned().collect();
-            warn!(tables = log_field::list(&tables), "shards are set aside until they are copied again");
-            let set_aside = |row: &mut TableStream| {
-                let why = changes.set_aside.get(&row.table).cloned().unwrap_or_default();
-                give_up_binlog(row, TableState::SetAside(why));
+        if !changes.require_copy.is_empty() {
+            let tables: Vec<TableName> = changes.require_copy.keys().cloned().collect();
+            warn!(tables = log_field::list(&tables), "shards are detached until they are copied again");
+            let require_copy = |row: &mut TableStream| {
+                let why = changes.require_copy.get(&row.table).cloned().unwrap_or_default();
+                give_up_binlog(row, TableState::NeedsCopy(why));
             };
-            self.suspend(&tables, Vec::new(), set_aside).await?;
+            self.suspend(&tables, Vec::new(), require_copy).await?;
         }
         // The leader accepts an unlock only after it has heard of the refusal, and a paused subtask sends no report.
         let reported = &self.lock.report.1.merged_tables;

@@ -1,6 +1,6 @@
-//! Finds the structures of all tables at the start of a task that had no full copy.
+//! Finds the definitions of all tables at the start of a task that had no full copy.
 //!
-//! An engine looks a structure up at the table's first row. That is too late for the shard-DDL lock, which must also
+//! An engine looks a definition up at the table's first row. That is too late for the shard-DDL lock, which must also
 //! wait for shards without writes, and for finding the tables that a foreign key connects.
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -8,11 +8,11 @@ use std::{collections::BTreeSet, sync::Arc};
 use dm_fence::{Existence, Resume, SequenceNumber};
 use dm_model::TableName;
 use dm_replication::{engine::Config, name_case::Spelling, table_stream::TableStream, tables::table_list};
-use dm_schema::{StoredStructure, structures::SourceStructure};
+use dm_schema::{StoredTableDef, table_defs::SourceTableDef};
 use dm_snapshot::overlap_filter::Copied;
 use tracing::warn;
 
-use super::structures::StructureReader;
+use super::table_defs::TableDefReader;
 use crate::{
     assignment::TableAction,
     unit::{end::EarlyEnd, ownership::Ownership, sync::look_ahead::LogAhead},
@@ -22,33 +22,36 @@ use crate::{
 pub(super) struct Known<'a> {
     pub(super) resume: &'a Resume,
     pub(super) copied: &'a Copied,
-    pub(super) structures: &'a [StoredStructure],
-    pub(super) away: &'a [TableStream],
+    pub(super) table_defs: &'a [StoredTableDef],
+    pub(super) detached: &'a [TableStream],
 }
 
-/// The structures that are not stored yet, as of the main stream's watermark.
+/// The table definitions that are not stored yet, as of the main stream's watermark.
 pub(super) async fn learn(
     ownership: &Ownership,
     config: &Arc<Config>,
     begin: Known<'_>,
     replicated: &[TableName],
-) -> Result<Vec<StoredStructure>, EarlyEnd> {
+) -> Result<Vec<StoredTableDef>, EarlyEnd> {
     let (resume, server) = (begin.resume, &ownership.source.facts.server_uuid);
-    // A copy has stored all structures. Positions of another server say nothing here.
+    // A copy has stored all table definitions. Positions of another server say nothing here.
     if begin.copied.timeline.oldest().is_some() || !(resume.source_uuid.is_empty() || resume.source_uuid == *server) {
         return Ok(Vec::new());
     }
     let spelling = Spelling::new(config);
-    // A table that is added gets its structure from its copy.
+    // A table that is added gets its definition from its copy.
     let commands = ownership.context.desired.borrow().table_commands.clone();
     let added = commands.iter().filter(|it| matches!(it.action, TableAction::Add)).map(|it| &it.table);
     let known: BTreeSet<TableName> =
-        begin.away.iter().map(|row| &row.table).chain(added).map(|table| spelling.of_table(table)).collect();
-    let mut source = StructureReader::new(ownership.source.connector.clone());
+        begin.detached.iter().map(|row| &row.table).chain(added).map(|table| spelling.of_table(table)).collect();
+    let mut source = TableDefReader::new(ownership.source.connector.clone());
     let mut unknown = Vec::new();
-    let stored =
-        table_list::Stored { structures: begin.structures, away: begin.away, low_watermark: resume.low_watermark };
-    for table in table_list::without_structure(config, replicated, stored) {
+    let stored = table_list::Stored {
+        table_defs: begin.table_defs,
+        detached: begin.detached,
+        low_watermark: resume.low_watermark,
+    };
+    for table in table_list::without_table_def(config, replicated, stored) {
         if !known.contains(&table) {
             unknown.push((source.read(&table).await?, table));
         }
@@ -58,7 +61,7 @@ pub(super) async fn learn(
     }
     let later =
         LogAhead::new(ownership.source.clone(), Arc::clone(config)).statements(&resume.location, server).await?;
-    let (mut target, mut learned) = (StructureReader::new(ownership.target.connector().clone()), Vec::new());
+    let (mut target, mut learned) = (TableDefReader::new(ownership.target.connector().clone()), Vec::new());
     for (now, table) in unknown {
         let Ok(routed) = config.router.route_table(&table, config.source.as_str()) else { continue };
         let mut there = target.read(&routed.table).await?;
@@ -67,18 +70,18 @@ pub(super) async fn learn(
                 .columns
                 .retain(|column| !routed.extracted.iter().any(|(name, _)| name.eq_ignore_ascii_case(&column.name)));
         }
-        match SourceStructure::new(&table, now, &later).structure_without_rows(
+        match SourceTableDef::new(&table, now, &later).table_def_without_rows(
             &table,
             there.as_ref(),
             config.history_settings(),
         ) {
             Ok(None) => {}
-            Ok(structure) => learned.push(StoredStructure::new(table, resume.low_watermark, structure)),
+            Ok(table_def) => learned.push(StoredTableDef::new(table, resume.low_watermark, table_def)),
             Err(why) => {
                 warn!(%table, %why, "the table's definition cannot be determined yet");
                 // The lock has to know that the shard exists. Only a task with routes has listed its tables.
-                if config.merges.is_sharded && begin.structures.iter().all(|it| spelling.of_table(&it.table) != table) {
-                    learned.push(StoredStructure::without_structure(table, SequenceNumber(0), Existence::Exists));
+                if config.merges.is_sharded && begin.table_defs.iter().all(|it| spelling.of_table(&it.table) != table) {
+                    learned.push(StoredTableDef::without_table_def(table, SequenceNumber(0), Existence::Exists));
                 }
             }
         }

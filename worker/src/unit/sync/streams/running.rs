@@ -128,9 +128,9 @@ impl RunningStreams {
         self.ended.remove(&stream);
     }
 
-    /// The oldest place from which the binlog is read again for a table that is away.
-    pub(super) fn oldest_away<'a>(&'a self, core: &'a Coordinator) -> Option<(SequenceNumber, &'a Location)> {
-        core.rows().filter(|row| row.is_away()).map(|row| self.restart_point(row)).min_by_key(|(number, _)| *number)
+    /// The oldest position from which the binlog is read again for a table that is detached.
+    pub(super) fn oldest_detached<'a>(&'a self, core: &'a Coordinator) -> Option<(SequenceNumber, &'a Location)> {
+        core.rows().filter(|row| row.is_detached()).map(|row| self.restart_point(row)).min_by_key(|(number, _)| *number)
     }
 
     /// Where reading would restart for this table.

@@ -11,7 +11,7 @@ use dm_schema::is_schema;
 
 use super::{copy::RunningCopy, running::RunningStreams};
 use crate::{
-    status::{AwayState, AwayTable},
+    status::{DetachedState, DetachedTable},
     unit::{ownership::Ownership, source::log_end::SourceEnd},
 };
 
@@ -25,13 +25,13 @@ pub(super) struct SuspendedTables<'a> {
 
 impl SuspendedTables<'_> {
     /// The suspended tables, followed by those that await a comparison with their source.
-    pub(super) fn list(&self, main: &Status, source: &SourceEnd) -> Vec<AwayTable> {
+    pub(super) fn list(&self, main: &Status, source: &SourceEnd) -> Vec<DetachedTable> {
         let held = self.core.catch_up_planner().held_back(clock::wall());
-        let rows = self.core.rows().filter(|row| row.is_away());
+        let rows = self.core.rows().filter(|row| row.is_detached());
         rows.map(|row| self.describe(row, held.get(&row.table), source)).chain(self.describe_checks(main)).collect()
     }
 
-    fn describe(&self, row: &TableStream, held_by: Option<&TableName>, source: &SourceEnd) -> AwayTable {
+    fn describe(&self, row: &TableStream, held_by: Option<&TableName>, source: &SourceEnd) -> DetachedTable {
         let schema = || {
             self.core.copy_planner().schema_before_copy(std::slice::from_ref(&row.table)).filter(|it| **it != row.table)
         };
@@ -51,7 +51,7 @@ impl SuspendedTables<'_> {
             }
             Some(_) | None => {}
         }
-        AwayTable {
+        DetachedTable {
             table: row.table.clone(),
             target: self.core.target_of(&row.table).unwrap_or_else(|| row.table.clone()),
             state,
@@ -65,16 +65,16 @@ impl SuspendedTables<'_> {
     }
 
     /// Such a table is in the main stream, but not known to be equal to its source.
-    fn describe_checks(&self, main: &Status) -> impl Iterator<Item = AwayTable> {
+    fn describe_checks(&self, main: &Status) -> impl Iterator<Item = DetachedTable> {
         self.core.open_checks().map(|(table, since, error)| {
             let next = match error {
                 None => "it is compared with its source when replication has caught up".to_owned(),
                 Some(error) => format!("the comparison with its source has failed: {error}"),
             };
-            AwayTable {
+            DetachedTable {
                 table: table.clone(),
                 target: self.core.target_of(table).unwrap_or_else(|| table.clone()),
-                state: AwayState::CatchingUp,
+                state: DetachedState::CatchingUp,
                 reason: format!("the target has numbered its rows for a new AUTO_INCREMENT column; {next}"),
                 since: since.unwrap_or_else(clock::wall),
                 position: main.reached.location.position.clone(),
@@ -86,18 +86,18 @@ impl SuspendedTables<'_> {
     }
 
     /// What ends the partner's wait also ends that of the table which it holds back.
-    fn explain_partner(&self, partner: &TableName) -> (AwayState, String, String) {
+    fn explain_partner(&self, partner: &TableName) -> (DetachedState, String, String) {
         let together = format!("it goes on together with {partner}, because of a foreign key or a DDL");
-        let Some(row) = self.core.row(partner).filter(|row| row.is_away()) else {
-            return (AwayState::CatchingUp, together, String::new());
+        let Some(row) = self.core.row(partner).filter(|row| row.is_detached()) else {
+            return (DetachedState::CatchingUp, together, String::new());
         };
         let (state, reason, command) = self.explain(row);
-        let circle = if state == AwayState::WaitingForLock {
+        let circle = if state == DetachedState::WaitingForLock {
             "If the lock waits for this table, only an unlock ends the wait. "
         } else {
             ""
         };
-        (state, format!("{together}. {circle}{partner} is away: {reason}"), command)
+        (state, format!("{together}. {circle}{partner} is detached: {reason}"), command)
     }
 
     fn command(&self, verb: &str, TableName { schema, table }: &TableName) -> String {
@@ -106,59 +106,60 @@ impl SuspendedTables<'_> {
     }
 
     /// The state, the reason, and what an operator can type.
-    fn explain(&self, row: &TableStream) -> (AwayState, String, String) {
+    fn explain(&self, row: &TableStream) -> (DetachedState, String, String) {
         let (id, command) = (&self.ownership.context.id, |verb| self.command(verb, &row.table));
         match &row.reason.state {
-            TableState::SetAside(why) => (AwayState::SetAside, why.clone(), command("copy")),
+            TableState::NeedsCopy(why) => (DetachedState::NeedsCopy, why.clone(), command("copy")),
             _ if row.reason.is_paused => {
-                (AwayState::Suspended, "an operator has suspended it".to_owned(), command("resume"))
+                (DetachedState::Suspended, "an operator has suspended it".to_owned(), command("resume"))
             }
             TableState::Applied(stream) => {
-                (AwayState::CatchingUp, format!("stream {stream} applies its changes"), String::new())
+                (DetachedState::CatchingUp, format!("stream {stream} applies its changes"), String::new())
             }
-            TableState::Ready | TableState::AtJointDdl => match self.core.awaited_ddl(&row.table) {
+            TableState::Ready | TableState::AtMultiTableDdl => match self.core.awaited_ddl(&row.table) {
                 Some(statement) => {
-                    let reason = format!("it waits for a DDL in the target ({statement}), and then goes on by itself");
-                    (AwayState::WaitingForDdl, reason, String::new())
+                    let reason =
+                        format!("it waits for a DDL in the target ({statement}), and then continues automatically");
+                    (DetachedState::WaitingForDdl, reason, String::new())
                 }
-                None => (AwayState::CatchingUp, "it waits for a catch-up stream".to_owned(), String::new()),
+                None => (DetachedState::CatchingUp, "it waits for a catch-up stream".to_owned(), String::new()),
             },
             TableState::AtShardDdl(_) => {
                 let refusal = self.core.target_of(&row.table).and_then(|target| self.core.refusal_of(&target));
                 if let Some(error) = refusal.filter(|it| it.tables.contains(&row.table)) {
-                    return (AwayState::Suspended, error.to_string(), command("resume"));
+                    return (DetachedState::Suspended, error.to_string(), command("resume"));
                 }
                 let reason = self.core.waits_for(&row.table).unwrap_or("it waits for the answer of the shard-DDL lock");
-                (AwayState::WaitingForLock, reason.to_owned(), format!("dmctl shard-ddl-lock {}", id.task))
+                (DetachedState::WaitingForLock, reason.to_owned(), format!("dmctl shard-ddl-lock {}", id.task))
             }
             TableState::DuplicateKey(report) => {
-                let reason = format!("another shard has one of its keys; it is tried again by itself: {report}");
-                (AwayState::Suspended, reason, command("resume"))
+                let reason = format!("another shard has one of its keys; it is retried automatically: {report}");
+                (DetachedState::Suspended, reason, command("resume"))
             }
-            TableState::Refused(report) => (AwayState::Suspended, report.to_string(), command("resume")),
+            TableState::Refused(report) => (DetachedState::Suspended, report.to_string(), command("resume")),
             TableState::Copy { .. } => self.explain_copy(&row.table, command("copy")),
         }
     }
 
     /// The state, the reason, and what an operator can type. `again` is the command that copies the table.
-    fn explain_copy(&self, table: &TableName, again: String) -> (AwayState, String, String) {
+    fn explain_copy(&self, table: &TableName, again: String) -> (DetachedState, String, String) {
         let progress = self.copy.and_then(|copy| copy.progress_of(table));
         match (progress.filter(|text| !text.is_empty()), self.core.copy_planner().copy_wait(table)) {
-            (Some(progress), _) => (AwayState::Copying, progress, String::new()),
-            (None, None) => (AwayState::Copying, "it waits for its copy".to_owned(), String::new()),
+            (Some(progress), _) => (DetachedState::Copying, progress, String::new()),
+            (None, None) => (DetachedState::Copying, "it waits for its copy".to_owned(), String::new()),
             (None, Some(CopyWait::Failed(error))) if error.retry == Retry::Never => {
-                (AwayState::SetAside, format!("its copy has failed: {error}"), again)
+                (DetachedState::NeedsCopy, format!("its copy has failed: {error}"), again)
             }
             (None, Some(CopyWait::Failed(error))) => {
-                (AwayState::Copying, format!("its copy is tried again: {error}"), String::new())
+                (DetachedState::Copying, format!("its copy is tried again: {error}"), String::new())
             }
             (None, Some(CopyWait::Lock(reason))) => (
-                AwayState::WaitingForLock,
+                DetachedState::WaitingForLock,
                 reason.to_owned(),
                 format!("dmctl shard-ddl-lock {}", self.ownership.context.id.task),
             ),
-            (None, Some(CopyWait::Structure(reason))) => {
-                (AwayState::SetAside, format!("{reason} It is copied when its structure fits."), again)
+            (None, Some(CopyWait::TableDef(reason))) => {
+                (DetachedState::NeedsCopy, format!("{reason} It is copied when its definition fits."), again)
             }
         }
     }

@@ -21,7 +21,7 @@ use dm_replication::{
 use dm_runtime::clock;
 use tracing::{info, warn};
 
-use super::{StreamEnd, Streams, structures};
+use super::{StreamEnd, Streams, table_defs};
 use crate::{
     assignment::{TableAction, TableCommand},
     log_field,
@@ -82,7 +82,8 @@ impl Streams {
         Ok(())
     }
 
-    /// Takes tables and their families out of their streams. `change` is called with the row of each of `tables`.
+    /// Takes tables and their foreign-key groups out of their streams. `change` is called with the row of each of
+    /// `tables`.
     pub(super) async fn suspend(
         &mut self,
         tables: &[TableName],
@@ -93,7 +94,7 @@ impl Streams {
         loop {
             // A stream that ends may tell of another foreign key.
             let streams: BTreeSet<StreamId> =
-                self.core.family(tables).iter().filter_map(|it| self.core.stream_of(it)).collect();
+                self.core.fk_group(tables).iter().filter_map(|it| self.core.stream_of(it)).collect();
             let Some(stream) = streams.into_iter().find(|stream| !closed.contains_key(stream)) else { break };
             let resume = self.close_stream(stream).await?;
             statements.push(stream::detach_intents(&self.ownership.target, stream, resume.low_watermark));
@@ -112,12 +113,12 @@ impl Streams {
         self.control.write(&[stream::close(&self.ownership.target, stream)]).await?;
         // Its last commits may not have been told. Other streams tell theirs themselves, in order.
         let mut conn = self.control.connect().await?;
-        let mut suspended = structures::load_tables(&mut conn, &self.ownership.target).await?;
+        let mut suspended = table_defs::load_tables(&mut conn, &self.ownership.target).await?;
         let _closed = conn.disconnect().await;
         let mut stored = self.control.load(stream).await?;
-        suspended.retain(|row| row.is_away() && self.core.stream_of(&row.table) == Some(stream));
-        stored.structures.retain(|entry| self.core.stream_of(&entry.table) == Some(stream));
-        self.core.committed(Metadata { structures: stored.structures, suspended });
+        suspended.retain(|row| row.is_detached() && self.core.stream_of(&row.table) == Some(stream));
+        stored.table_defs.retain(|entry| self.core.stream_of(&entry.table) == Some(stream));
+        self.core.committed(Metadata { table_defs: stored.table_defs, suspended });
         self.core.add_checks(stored.to_check);
         Ok(stored.resume)
     }

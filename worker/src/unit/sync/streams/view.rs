@@ -41,10 +41,10 @@ impl Streams {
             running: &self.running,
             copy: self.copy.as_ref(),
         };
-        let away = tables.list(&main.status, &source);
+        let detached = tables.list(&main.status, &source);
         let mut status = main.status.clone();
         if let Some((number, location)) =
-            self.running.oldest_away(&self.core).filter(|(number, _)| *number <= status.reached.low_watermark)
+            self.running.oldest_detached(&self.core).filter(|(number, _)| *number <= status.reached.low_watermark)
         {
             (status.reached.low_watermark, status.reached.location) = (number, location.clone());
         }
@@ -54,17 +54,17 @@ impl Streams {
         let mut running_ddls = self.lock.texts();
         running_ddls.extend(self.running.handles().flat_map(|handle| handle.waits.running_ddls.clone()));
         self.long_ddls.show(&mut running_ddls);
-        let awaited_ddl = explain_standstill(&main.waits);
+        let awaited_ddl = explain_stall(&main.waits);
         let (cell, totals) = (&self.ownership.context.cell, &mut self.totals);
         cell.update(|view| {
             status::show(view, &status, &source, clock::wall(), clock::monotonic_ms(), totals, cell.metrics());
             if let UnitView::Sync(sync) = &mut view.unit_view {
-                if !away.is_empty() {
+                if !detached.is_empty() {
                     (sync.is_synced, sync.synced) = (false, status.reached.location.clone());
                     (sync.remaining_bytes, sync.remaining_seconds) = (None, None);
                 }
                 sync.blocked_on = awaited_ddl.or(sync.blocked_on.take());
-                (sync.running_ddls, sync.away) = (running_ddls, away);
+                (sync.running_ddls, sync.detached) = (running_ddls, detached);
             }
             view.consumed_operators = used;
         });
@@ -78,14 +78,14 @@ pub(super) async fn show_until(closed: impl Future<Output = ()>, report: &Report
     if timeout(SOON, &mut closed).await.is_ok() {
         return;
     }
-    warn!(error = %report, "replication failed and ends when the statements in flight are through");
+    warn!(error = %report, "replication failed and ends when the statements in flight have finished");
     let resumes_at = (report.retry == Retry::Backoff).then(clock::wall);
     cell.announce(|view| view.pause = Some(Pause::Error { report: report.clone(), resumes_at }));
     closed.await;
 }
 
 /// The long DDL for which the main stream waits.
-fn explain_standstill(waits: &TargetWaits) -> Option<String> {
+fn explain_stall(waits: &TargetWaits) -> Option<String> {
     let ddl = waits.long_ddls.iter().find(|ddl| ddl.stops_reading)?;
     let next = match ddl.tables.first() {
         Some(table) => format!("the other tables go on without {table} in a moment"),

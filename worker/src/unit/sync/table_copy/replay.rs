@@ -1,6 +1,6 @@
 //! Reads the binlog up to exactly the snapshot, which gives the snapshot a sequence number.
 //!
-//! The stream only counts, unless a shard needs the keys that it has gained and lost while it was away.
+//! The stream only counts, unless a shard needs the keys that it has gained and lost while it was detached.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use dm_snapshot::timeline::SnapshotPosition;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::{CopyJob, TableCopyPlan, WRITER, failed, not_now, structures};
+use super::{CopyJob, TableCopyPlan, WRITER, failed, not_now, table_defs};
 use crate::unit::{
     end::{EarlyEnd, Stop, UnitEnd},
     sync::driver::{Driver, Setup, StreamEnd, StreamEvent},
@@ -29,7 +29,7 @@ impl CopyJob {
         let (mut conn, target) = (self.connect().await?, &self.ownership.target);
         let rows = stream::rows(&mut conn, target, StreamId::MAIN).await?;
         // The main stream may just have left a DROP DATABASE to another stream.
-        for schema in structures::load_tables(&mut conn, target).await?.iter().filter(|row| row.is_schema_away()) {
+        for schema in table_defs::load_tables(&mut conn, target).await?.iter().filter(|row| row.is_schema_detached()) {
             let schema = &schema.table.schema;
             if self.order.tables.iter().any(|it| is_reached_by_schema(&self.config, schema, &it.row.table)) {
                 return Err(not_now(format!("a DDL of the schema `{schema}` has to run first")));
@@ -67,10 +67,10 @@ impl CopyJob {
         self.write(&statements).await?;
 
         let setup = self.setup(tables, limit.clone()).await?;
-        let (told, mut events) = mpsc::unbounded_channel();
+        let (event_sender, mut events) = mpsc::unbounded_channel();
         // It ends with its handle.
         let stop = Stop { drain: CancellationToken::new(), kill: CancellationToken::new() };
-        let mut handle = Driver::spawn(Arc::clone(&self.ownership), setup, &stop, told);
+        let mut handle = Driver::spawn(Arc::clone(&self.ownership), setup, &stop, event_sender);
         let mut held = handle.read_until(SequenceNumber(u64::MAX));
         let reached = loop {
             // A stream tells its end before it drops `held`.
@@ -80,7 +80,7 @@ impl CopyJob {
                     StreamEvent::Committed(_) => {}
                     StreamEvent::Status { status, .. } => {
                         let (read, end) = (&status.read.position, &limit.snapshot.location.position);
-                        self.tell(format!("it reads the binlog up to its snapshot at {end}, and is at {read}"));
+                        self.notify(format!("it reads the binlog up to its snapshot at {end}, and is at {read}"));
                     }
                     StreamEvent::Ended(end) => break Err(error_of(*end, plans)),
                 },
@@ -102,7 +102,7 @@ impl CopyJob {
         let (mut conn, target) = (self.connect().await?, &self.ownership.target);
         let mut rows = stream::rows(&mut conn, target, StreamId::TABLE_COPY).await?;
         rows.retain(|row| row.applier < WRITER);
-        let structures = structures::load(&mut conn, target).await?;
+        let table_defs = table_defs::load(&mut conn, target).await?;
         let _closed = conn.disconnect().await;
         // The rows are ours only if nobody has taken them over before they were read.
         self.write(&[]).await?;
@@ -112,7 +112,7 @@ impl CopyJob {
         let start = Start {
             resume: self.resume(&rows, StreamId::TABLE_COPY)?,
             rows,
-            structures,
+            table_defs,
             copied: self.copied.clone(),
             children: Vec::new(),
             prepared: Vec::new(),

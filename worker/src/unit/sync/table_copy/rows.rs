@@ -42,7 +42,7 @@ impl CopyJob {
     ) -> Result<u64, EarlyEnd> {
         let (table, target) = (&plan.due.row.table, &plan.due.target);
         info!(%table, target = %target.table, method = plan.method.as_str(), "copying a table");
-        self.tell(format!("it removes old rows of {table} from the target"));
+        self.notify(format!("it removes old rows of {table} from the target"));
         self.remove_batches(plan, plan.void_batch).await?;
         let mut row = plan.due.row.clone();
         row.progress = TableProgress::at(point.clone());
@@ -55,7 +55,7 @@ impl CopyJob {
                 return Ok(0);
             }
         };
-        let Some(now) = plan.structure() else {
+        let Some(now) = plan.table_def() else {
             self.write(&[self.put(&row)]).await?;
             if plan.kind == TargetKind::Own {
                 self.drop_target(plan).await?;
@@ -75,8 +75,8 @@ impl CopyJob {
             Box::pin(self.fit(plan, &now, &there)).await?;
             there = snapshot.ensure_target(table, target).await?;
         }
-        // The next try changes the target from this structure on.
-        self.write(&self.put_structure(plan, point)).await?;
+        // The next try changes the target from this table definition on.
+        self.write(&self.put_table_def(plan, point)).await?;
         let (batches, received) = mpsc::channel(1);
         let copy = self.compile(plan, &now, &there)?;
         let request = RowRequest {
@@ -102,7 +102,7 @@ impl CopyJob {
         let (table, n_expected) = (&plan.due.row.table, plan.source.as_ref().map_or(0, |(entry, _)| entry.rows));
         let mut n_copied = 0;
         loop {
-            self.tell(format!("{n_copied} of about {} rows of {table} are copied", n_expected.max(n_copied)));
+            self.notify(format!("{n_copied} of about {} rows of {table} are copied", n_expected.max(n_copied)));
             let Some(RowBatch { inserts, conditions, n_rows }) = batches.recv().await else { return Ok(n_copied) };
             let first = self.writer.lock().await.row().row_version << INSERT_BITS;
             let mut statements = Vec::new();
@@ -168,7 +168,7 @@ impl CopyJob {
                 }
                 Err(WriteRefusal::Data { number, message }) => {
                     let (table, why) = (plan.due.row.table.clone(), format!("error {number}{message}"));
-                    return Err(failed(Error::Structure { table, target: target.clone(), why }));
+                    return Err(failed(Error::TableDef { table, target: target.clone(), why }));
                 }
             }
         }
@@ -190,7 +190,7 @@ fn delete(target: &TableName, condition: &[u8]) -> SqlWrite {
     SqlWrite::new([format!("DELETE FROM {target} WHERE ").as_bytes(), condition].concat())
 }
 
-/// In a merged table a row may be on its way between shards, or the lock may have changed the structure.
+/// In a merged table a row may be on its way between shards, or the lock may have changed the definition.
 fn of_rows(plan: &TableCopyPlan, refusal: WriteRefusal) -> EarlyEnd {
     match refusal {
         WriteRefusal::EarlyEnd(early_end) => early_end,

@@ -18,7 +18,7 @@ use dm_replication::{
 };
 use mysql_async::{Conn, prelude::Queryable};
 
-use super::{CopyJob, TableCopyPlan, failed, not_now, structures::StructureReader};
+use super::{CopyJob, TableCopyPlan, failed, not_now, table_defs::TableDefReader};
 use crate::unit::{end::EarlyEnd, sync::sharing, target::triggers};
 
 impl CopyJob {
@@ -31,16 +31,16 @@ impl CopyJob {
         if let Some(found) = triggers::find(&mut conn, &targets, &self.ownership.takeover.facts).await? {
             return Err(Report::of(&found, Retry::Never).into());
         }
-        let away = table_stream::load_of_task(&mut conn, fence).await?;
-        let away: Vec<_> = away
+        let detached = table_stream::load_of_task(&mut conn, fence).await?;
+        let detached: Vec<_> = detached
             .into_iter()
             .map(|(source, table, progress, reason)| (source, TableStream { table, progress, reason }))
             .collect();
         let last_batches = table_copy::last_batches(&mut conn, fence).await?;
-        let if_empty = EmptyTarget::new(&away, last_batches);
+        let if_empty = EmptyTarget::new(&detached, last_batches);
         let (mut from, mut to) = (
-            StructureReader::new(self.ownership.source.connector.clone()),
-            StructureReader::new(fence.connector().clone()),
+            TableDefReader::new(self.ownership.source.connector.clone()),
+            TableDefReader::new(fence.connector().clone()),
         );
         let others = sharing::other_targets(&mut conn, fence, &config.merges.others).await?;
         let mut plans = Vec::new();
@@ -48,9 +48,10 @@ impl CopyJob {
             let target = due.target.table.clone();
             let (now, there) = (from.read(&due.row.table).await?, to.read(&target).await?);
             let source = entries.remove(&due.row.table).zip(now);
-            let is_away_elsewhere =
-                away.iter().any(|(source, row)| source != config.source.as_str() && row.table == target);
-            let others_have = is_away_elsewhere || others.share(&TargetObject::Table(target.clone())).unwrap_or(true);
+            let is_detached_elsewhere =
+                detached.iter().any(|(source, row)| source != config.source.as_str() && row.table == target);
+            let others_have =
+                is_detached_elsewhere || others.share(&TargetObject::Table(target.clone())).unwrap_or(true);
             let kind = due.target_kind(config, &known, others_have);
             let is_target_empty = there.is_none() || is_empty(&mut conn, &target).await?;
             let void_batch = match kind {
@@ -64,7 +65,7 @@ impl CopyJob {
                 source: source.as_ref().map(|(_, now)| now),
                 target: there.as_ref(),
                 is_target_empty,
-                has_family: self.order.tables.len() > 1,
+                has_fk_group: self.order.tables.len() > 1,
             };
             let method = due.method(config, found).map_err(failed)?;
             // With REPLACE another shard can take a key that this one still has.
@@ -84,7 +85,8 @@ impl CopyJob {
         Ok(named.filter(|(name, _)| is_replicated(&self.config, name)).collect())
     }
 
-    /// Finds out whether a merged table was emptied while the shard was away. Returns [`TableCopyPlan::void_batch`].
+    /// Finds out whether a merged table was emptied while the shard was detached. Returns
+    /// [`TableCopyPlan::void_batch`].
     async fn note_emptiness(
         &self,
         conn: &mut Conn,

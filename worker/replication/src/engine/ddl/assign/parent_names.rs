@@ -19,19 +19,19 @@ impl DdlAssigner<'_> {
         let can_be_renamed = |parent: &&TableName| {
             let is_merged =
                 |target| self.config.merges.targets.contains(&target) || self.schemas.catalog.is_merged(&target);
-            !self.away.has_table(parent) && !self.schemas.target_name(parent).is_some_and(is_merged)
+            !self.detached.has_table(parent) && !self.schemas.target_name(parent).is_some_and(is_merged)
         };
         let parents: Vec<&TableName> = named.loose_parents.iter().filter(can_be_renamed).collect();
         if !self.config.merges.is_sharded || (parents.is_empty() && !named.is_rename) {
             return Ok(None);
         }
         // Then the main stream has no earlier DDL left, and has told which tables are behind.
-        if self.away.stream() != StreamId::MAIN && !self.away.has_main_passed_ddl(self.cursor) {
+        if self.detached.stream() != StreamId::MAIN && !self.detached.has_main_passed_ddl(self.cursor) {
             return Err(Blocked::SchemaDdl(own.clone()));
         }
         // This stream does not know the DDLs that other tables have still to execute.
-        let may_add_key = named.is_rename && self.away.has_foreign_keys();
-        let mut behind = self.away.behind(self.cursor.number()).filter(|table| !self.away.has_table(table));
+        let may_add_key = named.is_rename && self.detached.has_foreign_keys();
+        let mut behind = self.detached.behind(self.cursor.number()).filter(|table| !self.detached.has_table(table));
         Ok(behind.find(|table| may_add_key || parents.contains(table)).cloned())
     }
 }

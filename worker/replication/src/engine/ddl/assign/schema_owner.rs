@@ -36,17 +36,17 @@ impl DdlAssigner<'_> {
         src_ts: Option<UnixMillis>,
     ) -> Result<Assignment, Interrupt> {
         let number = self.cursor.number();
-        let is_open = self.away.is_in_use() && !self.cursor.numbering.was_committed(number);
+        let is_open = self.detached.is_in_use() && !self.cursor.numbering.was_committed(number);
         let Some((kind, schema)) = named.schema.as_ref().filter(|_| is_open) else { return Ok(Assignment::ThisStream) };
         let (name, is_drop) = (schema_name(schema), *kind == StatementKind::DropDatabase);
         let mut own = self.known_in(schema);
-        self.away.check_table_order(self.cursor, &name)?;
-        own.iter().filter(|_| is_drop).try_for_each(|table| self.away.check_table_order(self.cursor, table))?;
-        own.retain(|table| self.away.applies(table, number));
-        let has_schema = self.away.applies(&name, number);
-        if self.away.stream() != StreamId::MAIN
+        self.detached.check_table_order(self.cursor, &name)?;
+        own.iter().filter(|_| is_drop).try_for_each(|table| self.detached.check_table_order(self.cursor, table))?;
+        own.retain(|table| self.detached.applies(table, number));
+        let has_schema = self.detached.applies(&name, number);
+        if self.detached.stream() != StreamId::MAIN
             && (has_schema || !own.is_empty())
-            && !self.away.has_main_passed_ddl(self.cursor)
+            && !self.detached.has_main_passed_ddl(self.cursor)
         {
             return Err(Blocked::SchemaDdl(name).into());
         }
@@ -61,14 +61,14 @@ impl DdlAssigner<'_> {
             plan.parts.clear();
             plan.left_out.clear();
             partners.extend(
-                Some(name.clone()).filter(|name| self.away.is_behind_ddl(self.cursor, name) && !own.is_empty()),
+                Some(name.clone()).filter(|name| self.detached.is_behind_ddl(self.cursor, name) && !own.is_empty()),
             );
         } else if !plan.parts.is_empty() || !awaited.is_empty() {
             partners = self.schemas_behind(std::slice::from_ref(&name));
             let behind = self
-                .away
+                .detached
                 .tables()
-                .filter(|it| is_drop && it.schema == *schema && self.away.is_behind_ddl(self.cursor, it));
+                .filter(|it| is_drop && it.schema == *schema && self.detached.is_behind_ddl(self.cursor, it));
             partners.extend(behind.filter(|it| self.schemas.is_dropped(it, &plan.parts)).cloned());
             partners.extend(awaited);
             partners.sort();
@@ -76,22 +76,22 @@ impl DdlAssigner<'_> {
             // The coordinator knows whether one of them has a DDL running, and gives the schema a stream afterwards.
             may_meet_ddl = *kind == StatementKind::AlterDatabase
                 && self.config.dialect.alters_schema_under_lock()
-                && self.away.stream() == StreamId::MAIN
-                && self.away.catching_up().any(|it| {
-                    self.away.is_behind_ddl(self.cursor, it) && is_reached_by_schema(self.config, schema, it)
+                && self.detached.stream() == StreamId::MAIN
+                && self.detached.catching_up().any(|it| {
+                    self.detached.is_behind_ddl(self.cursor, it) && is_reached_by_schema(self.config, schema, it)
                 });
         }
         if partners.is_empty() && !may_meet_ddl {
             return Ok(Assignment::ThisStream);
         }
-        let mut leaving = self.foreign_key_resolver().family(&Vec::from_iter(own))?;
+        let mut leaving = self.foreign_key_resolver().fk_group(&Vec::from_iter(own))?;
         leaving.extend(has_schema.then(|| name.clone()));
-        leaving.retain(|table| self.away.has_table(table));
+        leaving.retain(|table| self.detached.has_table(table));
         // Foreign keys may connect any of them, so each names the one before it.
         let (mut suspended, mut previous) = (Vec::new(), None);
         for table in leaving {
             let mut row =
-                self.away.suspend(self.cursor, self.schemas, table.clone(), number, TableState::Ready, src_ts);
+                self.detached.suspend(self.cursor, self.schemas, table.clone(), number, TableState::Ready, src_ts);
             row.reason.partners = match is_schema(&table) {
                 true => std::mem::take(&mut partners),
                 false => previous.replace(table).into_iter().chain([name.clone()]).collect(),
@@ -106,8 +106,8 @@ impl DdlAssigner<'_> {
     fn known_in(&self, schema: &str) -> BTreeSet<TableName> {
         let routed = self.schemas.catalog.tables_of(schema).map(|routed| &routed.source);
         let stored =
-            self.schemas.structures.tables().map(|(name, _)| name).chain(self.schemas.structures.tool_tables().keys());
-        let all = routed.chain(stored).chain(self.away.tables());
+            self.schemas.table_defs.tables().map(|(name, _)| name).chain(self.schemas.table_defs.tool_tables().keys());
+        let all = routed.chain(stored).chain(self.detached.tables());
         all.filter(|it| it.schema == schema && !is_schema(it) && is_followed(self.config, it)).cloned().collect()
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dm_ddl::Piece;
 use dm_fence::Existence;
 use dm_model::TableName;
-use dm_schema::StoredStructure;
+use dm_schema::StoredTableDef;
 use dm_translate::NewNumbers;
 
 use super::DdlExecutor;
@@ -15,17 +15,17 @@ use crate::{
 };
 
 impl DdlExecutor<'_> {
-    /// Call it before the structures follow the DDL.
+    /// Call it before the table definitions follow the DDL.
     pub(super) fn tables_to_check(&mut self, plan: &DdlPlan, event: &DdlEvent<'_>) -> BTreeSet<TableName> {
-        let (ddl, config, structures) = (self.cursor.number(), self.config, &self.schemas.structures);
-        if structures.is_stored(ddl) || self.cursor.numbering.was_committed(ddl) {
+        let (ddl, config, table_defs) = (self.cursor.number(), self.config, &self.schemas.table_defs);
+        if table_defs.is_stored(ddl) || self.cursor.numbering.was_committed(ddl) {
             return BTreeSet::new();
         }
         // An operator who replaces the statement decides about the rows.
         let is_executed = event.instead.is_none() && !plan.parts.is_empty();
         let renumbers = |piece: &Piece| {
             let Some(table) = piece.target().filter(|_| is_executed) else { return false };
-            config.translator.new_numbers(piece, structures.table(&table)).is_some_and(|numbers| {
+            config.translator.new_numbers(piece, table_defs.table(&table)).is_some_and(|numbers| {
                 let may_have_other_rows = config.filters_rows_of(&table) || !config.event_filter.is_empty();
                 // An online schema change tool numbers the rows while it copies them.
                 numbers == NewNumbers::MayDiffer || event.rewritten.is_some() || may_have_other_rows
@@ -34,13 +34,13 @@ impl DdlExecutor<'_> {
         self.schemas.unchecked.follow(&plan.followed, ddl, renumbers)
     }
 
-    pub(super) fn add_checks(&self, tables: BTreeSet<TableName>, stored: &mut Vec<StoredStructure>) {
+    pub(super) fn add_checks(&self, tables: BTreeSet<TableName>, stored: &mut Vec<StoredTableDef>) {
         for table in tables.into_iter().filter(|table| is_replicated(self.config, table)) {
             match stored.iter_mut().find(|entry| entry.table == table) {
                 Some(entry) => entry.needs_check = true,
                 None => {
-                    let entry = self.schemas.structures.entry(&table, self.cursor.number());
-                    stored.push(StoredStructure { existence: Existence::Exists, needs_check: true, ..entry });
+                    let entry = self.schemas.table_defs.entry(&table, self.cursor.number());
+                    stored.push(StoredTableDef { existence: Existence::Exists, needs_check: true, ..entry });
                 }
             }
         }

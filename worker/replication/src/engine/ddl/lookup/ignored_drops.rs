@@ -1,7 +1,7 @@
 //! Finds out whether MariaDB has ignored the DROP CONSTRAINT of a foreign key ([`Piece::foreign_keys_in_doubt`]). If it has,
 //! the task goes on applying the key's cascades, and the target keeps the key.
 //!
-//! The source's table of today tells, or else the statements that an operator has given instead of the ALTER.
+//! The source's current table tells, or else the statements that an operator has given instead of the ALTER.
 
 use dm_ddl::{Piece, table::ForeignKey};
 use dm_model::TableName;
@@ -17,7 +17,7 @@ impl DdlLookup<'_> {
         piece: &Piece,
         event: &DdlEvent<'_>,
     ) -> Result<(), Blocked> {
-        let before = self.schemas.structures.table(table);
+        let before = self.schemas.table_defs.table(table);
         let keys: Vec<ForeignKey> = before.iter().flat_map(|it| piece.foreign_keys_in_doubt(it)).cloned().collect();
         for key in keys {
             let lineage =
@@ -30,12 +30,12 @@ impl DdlLookup<'_> {
             // Only a setting of the session can make this clause alone copy the table.
             let matters = self.config.cascades && key.changes_rows() && piece.alter_changes().count() > 1;
             match lineage.outlives_first_piece(&key).or(said) {
-                Some(true) => self.schemas.structures.found.ignored_drops.push(name.to_owned()),
+                Some(true) => self.schemas.table_defs.found.ignored_drops.push(name.to_owned()),
                 // Also if the table is dropped later: its cascades go on to its own children.
                 None if matters => {
                     let why = "the source has ignored its DROP CONSTRAINT if it has copied the table, and later statements hide \
                                that. If the foreign key is gone, `binlog replace` the ALTER with itself. If not, leave out that clause";
-                    self.schemas.structures.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
+                    self.schemas.table_defs.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
                 }
                 Some(false) | None => {}
             }

@@ -1,7 +1,7 @@
 //! Finds out whether an ALTER with RENAME TO has cost the source foreign keys ([`Piece::may_lose_foreign_keys`]). If it
 //! has, the task must not apply their cascades any more.
 //!
-//! The source's tables of today tell, unless later statements have removed the traces. Then the run stops.
+//! The source's current tables tell, unless later statements have removed the traces. Then the run stops.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ impl DdlLookup<'_> {
         let Some(new_name) = piece.renamed_to().filter(|_| piece.may_lose_foreign_keys()) else { return Ok(()) };
         let at_risk = self.tables_at_risk(table, &new_name);
         let is_unknown = |child: &&TableName| {
-            self.config.cascades && *child != table && self.schemas.structures.table(child).is_none()
+            self.config.cascades && *child != table && self.schemas.table_defs.table(child).is_none()
         };
         let unknown: Vec<TableName> = self.foreign_keys.children().filter(is_unknown).cloned().collect();
         if at_risk.is_empty() && unknown.is_empty() {
@@ -47,18 +47,18 @@ impl DdlLookup<'_> {
         if is_open && self.config.cascades {
             let why = "the source has lost the foreign keys from and to this table if it has copied it, and later statements hide \
                        that. If it has kept them, `binlog replace` the ALTER with itself. If not, remove them with `binlog-schema update`";
-            self.schemas.structures.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
+            self.schemas.table_defs.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
         }
-        self.schemas.structures.found.foreign_keys_after = found;
+        self.schemas.table_defs.found.foreign_keys_after = found;
         at_risk
             .keys()
             .chain(&unknown)
             .chain([&new_name])
-            .for_each(|asked| self.schemas.structures.forget_answer(asked));
+            .for_each(|asked| self.schemas.table_defs.forget_answer(asked));
         Ok(())
     }
 
-    /// For a table whose structure is not known. `parent`: the names before and after the ALTER.
+    /// For a table whose definition is not known. `parent`: the names before and after the ALTER.
     fn may_have_cascade(&mut self, child: &TableName, parent: [&TableName; 2]) -> Result<bool, Blocked> {
         let target_of = |table| self.schemas.target_name(table);
         let (Some(target), in_target) = (target_of(child), target_of(parent[0])) else { return Ok(false) };
@@ -68,15 +68,15 @@ impl DdlLookup<'_> {
             return Ok(keys.iter().any(|key| key.changes_rows() && parent.contains(&&key.parent(child))));
         }
         let refers = |key: &ForeignKey| key.changes_rows() && Some(key.parent(&target)) == in_target;
-        Ok(self.schemas.target_structure(&target)?.is_some_and(|it| it.foreign_keys.iter().any(refers)))
+        Ok(self.schemas.target_table_def(&target)?.is_some_and(|it| it.foreign_keys.iter().any(refers)))
     }
 
     /// The names after the ALTER of the tables that may lose keys, each with whether one of these changes rows.
     fn tables_at_risk(&self, table: &TableName, new_name: &TableName) -> BTreeMap<TableName, bool> {
         let (spelling, mut at_risk) = (Spelling::new(self.config), BTreeMap::new());
-        for (name, structure) in self.schemas.structures.tables() {
+        for (name, table_def) in self.schemas.table_defs.tables() {
             let may_go = |key: &&ForeignKey| name == table || spelling.of_table(&key.parent(name)) == *table;
-            let has_cascades = structure.foreign_keys.iter().filter(may_go).map(ForeignKey::changes_rows).max();
+            let has_cascades = table_def.foreign_keys.iter().filter(may_go).map(ForeignKey::changes_rows).max();
             at_risk.extend(has_cascades.map(|it| (if name == table { new_name } else { name }.clone(), it)));
         }
         at_risk

@@ -19,7 +19,7 @@ impl DdlLookup<'_> {
         let pieces = event.ddl_pieces();
         for schema in pieces.iter().filter(|it| it.kind() == StatementKind::DropDatabase).filter_map(Piece::database) {
             // If these exist, they go with their schema.
-            for (table, _) in self.schemas.structures.without_structure().filter(|(table, _)| table.schema == schema) {
+            for (table, _) in self.schemas.table_defs.without_table_def().filter(|(table, _)| table.schema == schema) {
                 let _route = self.schemas.catalog.route(self.config, table);
             }
         }
@@ -54,7 +54,7 @@ impl DdlLookup<'_> {
         }
         let created = event.ddl_pieces().iter().find(|piece| piece.kind() == StatementKind::CreateTable)?.target()?;
         let target = self.schemas.target_of(&created).ok()??;
-        self.schemas.target_structure(&target).err()
+        self.schemas.target_table_def(&target).err()
     }
 }
 

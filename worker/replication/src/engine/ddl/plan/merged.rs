@@ -145,26 +145,26 @@ impl DdlPlanner<'_> {
 
     fn for_lock(&self, piece: &Piece, table: TableName, plan: &mut DdlPlan) -> Result<(), Error> {
         let refusal = |why| Error::ShardDdl { table: table.clone(), why };
-        if self.structures.is_followed() {
+        if self.table_defs.is_followed() {
             return Ok(());
         }
         if changed_tables(piece).len() > 1 {
             return Err(refusal("it moves rows or names between tables"));
         }
-        let (is_new, before) = (piece.kind() == StatementKind::CreateTable, self.structures.table(&table));
+        let (is_new, before) = (piece.kind() == StatementKind::CreateTable, self.table_defs.table(&table));
         if is_new {
             self.refuse_guess(&table)?;
         }
         let mut tracker = Tracker::new(true);
         for (_, name) in piece.tables() {
-            if let Some(structure) = plan.shards.get(&name).map(|it| &it.after).or_else(|| self.structures.table(&name))
+            if let Some(table_def) = plan.shards.get(&name).map(|it| &it.after).or_else(|| self.table_defs.table(&name))
             {
-                tracker.put(name, structure.clone());
+                tracker.put(name, table_def.clone());
             }
         }
         tracker.apply(piece);
         let after =
-            tracker.table(&table).ok_or_else(|| refusal("the table's structure afterwards is not known"))?.clone();
+            tracker.table(&table).ok_or_else(|| refusal("the table's definition afterwards is not known"))?.clone();
         if is_new && before == Some(&after) {
             // CREATE TABLE IF NOT EXISTS has found the table.
             return Ok(());
@@ -179,7 +179,7 @@ impl DdlPlanner<'_> {
         Ok(())
     }
 
-    /// Only extracted columns tell which rows of the target are the shard's.
+    /// Only extracted columns determine which rows of the target are the shard's.
     fn truncate_shard(&self, table: &TableName, target: TableName, plan: &mut DdlPlan) -> Vec<Part> {
         let Config { router, source, merges, .. } = self.config;
         let mark = |table: &TableName| {
@@ -188,13 +188,13 @@ impl DdlPlanner<'_> {
         };
         let mut marks = ShardMarks::default();
         let known = self.existing.of_target(&target).map(|(shard, _)| shard);
-        for (shard, mark) in self.structures.names().chain(known).chain([table]).filter_map(|it| Some((it, mark(it)?)))
+        for (shard, mark) in self.table_defs.names().chain(known).chain([table]).filter_map(|it| Some((it, mark(it)?)))
         {
             marks.add(shard, &target, &mark);
         }
         let in_other_sources =
             self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone())).then_some(&merges.others);
-        let is_own = marks.tell_apart(router, table, &target, OtherWriters { in_this_source: true, in_other_sources });
+        let is_own = marks.distinguish(router, table, &target, OtherWriters { in_this_source: true, in_other_sources });
         let Some(own) = mark(table).filter(|_| is_own) else {
             plan.warnings
                 .push(format!("TRUNCATE of {table} is left out: no extracted column marks its rows in {target}"));

@@ -21,7 +21,7 @@ impl DdlPlanner<'_> {
         Ok(if is_to_tidb && confuses_tidb(&parts) { parts } else { joined })
     }
 
-    /// What runs after the pieces of one statement that rename tables. The structures have followed them.
+    /// What runs after the pieces of one statement that rename tables. The definitions have followed them.
     pub(super) fn after_renames(&self, renames: &[Piece]) -> Result<Vec<Part>, Error> {
         let Some(first) = renames.first() else { return Ok(Vec::new()) };
         let mut old_names: BTreeMap<TableName, TableName> = BTreeMap::new();
@@ -32,8 +32,8 @@ impl DdlPlanner<'_> {
         let mut tables = Vec::new();
         for (new, old) in old_names {
             let in_target = self.target_of(&old)?.zip(self.target_of(&new)?);
-            if let (Some(structure), Some(in_target)) = (self.structures.table(&new), in_target) {
-                tables.push(RenamedTable { in_source: [old, new], in_target: in_target.into(), structure });
+            if let (Some(table_def), Some(in_target)) = (self.table_defs.table(&new), in_target) {
+                tables.push(RenamedTable { in_source: [old, new], in_target: in_target.into(), table_def });
             }
         }
         let part = |step: Step| Ok(Part { n_fallbacks: step.n_fallbacks, ..self.routed(&step.piece)? });

@@ -74,14 +74,15 @@ impl DdlPlanner<'_> {
     /// The parts of the piece that the event filter keeps.
     fn filtered(&self, piece: &Piece, sql: &str) -> Result<Option<Piece>, Error> {
         let table = piece.target();
-        let before = table.as_ref().and_then(|table| self.structures.table(table));
+        let before = table.as_ref().and_then(|table| self.table_defs.table(table));
         let (schema, name) = match &table {
             Some(table) => (table.schema.as_str(), table.table.as_str()),
             None => (piece.database().unwrap_or_default(), ""),
         };
         piece.filtered(before, |kinds| {
             let events: Vec<EventName> = kinds.iter().filter_map(|kind| kind.as_str().parse().ok()).collect();
-            is_dropped_by(self.config.event_filter.judge_together(schema, name, &events, Some(sql))).map(|drops| !drops)
+            is_dropped_by(self.config.event_filter.evaluate_together(schema, name, &events, Some(sql)))
+                .map(|drops| !drops)
         })
     }
 
@@ -90,7 +91,7 @@ impl DdlPlanner<'_> {
         else {
             return false;
         };
-        self.structures.table(&from).is_none() && self.views.has_renamed(&from, &to)
+        self.table_defs.table(&from).is_none() && self.views.has_renamed(&from, &to)
     }
 
     /// A table that gets another name, or is made like another one, where both go to the same target: nothing changes there.
@@ -125,7 +126,7 @@ impl DdlPlanner<'_> {
                 sql: piece.rename_database(&|_| target.clone()),
                 targets: Vec::new(),
                 target_schemas: vec![target],
-                effect: DdlEffect::Structure,
+                effect: DdlEffect::TableDef,
                 zone_use: piece.zone_use(),
                 ignorable: ignorable(piece),
                 if_unsupported: None,
@@ -181,7 +182,7 @@ pub(super) fn effect(piece: &Piece) -> DdlEffect {
         Some(EventKind::ExchangePartition) => DdlEffect::Identity,
         // Translations and rebuilds write only such changes of rows as may run twice.
         None if piece.kind() == StatementKind::Dml => DdlEffect::Repeatable,
-        Some(_) | None => DdlEffect::Structure,
+        Some(_) | None => DdlEffect::TableDef,
     }
 }
 
@@ -217,7 +218,7 @@ fn of_change(change: &Change) -> &'static [u16] {
         | Change::DropConstraint { .. } => &[1091],
         Change::RenameColumn { .. } => &[1054],
         // the missing column may be the one after which it is placed, or one in an expression
-        Change::ChangeColumn { old, def, place: ColumnPosition::Same | ColumnPosition::First, .. }
+        Change::ChangeColumn { old, def, position: ColumnPosition::Same | ColumnPosition::First, .. }
             if !old.eq_ignore_ascii_case(&def.column.name) && is_simple(&def.column) =>
         {
             &[1054]

@@ -13,7 +13,7 @@ const NO_CONSTRAINT: &[u16] = &[1091, 3940];
 
 impl DdlPlanner<'_> {
     pub(super) fn refuse_guess(&self, table: &TableName) -> Result<(), Error> {
-        match self.structures.found().doubts.get(table) {
+        match self.table_defs.found().doubts.get(table) {
             Some(Doubt::Translation(why)) => Err(Error::DdlUndecided { table: table.clone(), why: why.clone() }),
             Some(Doubt::Result) | None => Ok(()),
         }
@@ -25,15 +25,15 @@ impl DdlPlanner<'_> {
         table.as_ref().map_or(Ok(()), |table| self.refuse_guess(table))?;
         let target = table.as_ref().map(|table| self.target_of(table)).transpose()?.flatten();
         let subject = Subject {
-            before: table.as_ref().and_then(|table| self.structures.table(table)),
-            schema: table.as_ref().and_then(|table| self.structures.schema_defaults(&table.schema)),
+            before: table.as_ref().and_then(|table| self.table_defs.table(table)),
+            schema: table.as_ref().and_then(|table| self.table_defs.schema_defaults(&table.schema)),
             target: target.as_ref(),
         };
         if let (Some(table), Some(before)) = (&table, subject.before)
             && let Some(column) = before.columns.iter().find(|column| column.charset_guessed)
             && self.config.translator.needs_charsets(piece, before)
         {
-            let why = format!("the source does not show any more which charset column `{}` had", column.name);
+            let why = format!("the source no longer shows which charset column `{}` had", column.name);
             return Err(Error::DdlUndecided { table: table.clone(), why });
         }
         let translation = self.config.translator.translate(piece, subject)?;
@@ -59,7 +59,8 @@ impl DdlPlanner<'_> {
     }
 }
 
-/// Whether the source has said IF EXISTS in this DROP CONSTRAINT. No structure shows whether there was such a check.
+/// Whether the source has said IF EXISTS in this DROP CONSTRAINT. No table definition shows whether there was such a
+/// check.
 fn may_find_no_constraint(piece: &Piece, change: &Change) -> bool {
     matches!(change, Change::DropConstraint { .. })
         && piece.clauses().iter().any(|it| it.is_guarded() && it.change == *change)

@@ -15,7 +15,7 @@ use dm_snapshot::{overlap_filter::OverlapFilter, timeline::Rank};
 use crate::{
     engine::{
         Config, Error, RunError,
-        state::{AwayTables, Cursor, ForeignKeys, Schemas},
+        state::{Cursor, DetachedTables, ForeignKeys, Schemas},
     },
     tables::catalog::Routed,
 };
@@ -24,7 +24,7 @@ use crate::{
 pub(super) struct Parent {
     table: TableName,
     /// The event's position among the snapshot positions.
-    place: Rank,
+    position: Rank,
     referred: Vec<Referred>,
 }
 
@@ -44,7 +44,7 @@ impl Parent {
 /// Plans the cascading actions that the binlog does not contain.
 pub(super) struct CascadePlanner<'a> {
     pub(super) config: &'a Config,
-    pub(super) away: &'a AwayTables,
+    pub(super) detached: &'a DetachedTables,
     pub(super) foreign_keys: &'a ForeignKeys,
     pub(super) overlap: &'a OverlapFilter,
     pub(super) cursor: &'a mut Cursor,
@@ -53,40 +53,40 @@ pub(super) struct CascadePlanner<'a> {
 
 impl CascadePlanner<'_> {
     /// Whether a change of this table may cascade to rows that were copied before it. The cascades must be up to date.
-    pub(super) fn may_cascade(&self, routed: &Routed, place: Rank) -> bool {
+    pub(super) fn may_cascade(&self, routed: &Routed, position: Rank) -> bool {
         let cascades = self.foreign_keys.cascades();
         let may_act = |link: &Arc<Link>| {
-            let copied = |link: &Link| self.copied(link, place);
+            let copied = |link: &Link| self.copied(link, position);
             let reaches_older = |it| !cascades.reach(&link.child, &it, copied).is_ok_and(|it| it.targets.is_empty());
             copied(link) != CopyTime::After || link.possible_actions().any(reaches_older)
         };
         cascades.links(&routed.source).iter().any(may_act)
     }
 
-    /// Call it when the structure of the rows is known.
-    pub(super) fn parent(&self, routed: &Routed, place: Rank) -> Result<Parent, RunError> {
+    /// Call it when the table definition of the rows is known.
+    pub(super) fn parent(&self, routed: &Routed, position: Rank) -> Result<Parent, RunError> {
         let table = &routed.source;
-        if self.away.is_in_use() {
-            let mut family = self.foreign_keys.families().of([table]).into_iter();
-            if let Some(other) = family.find(|it| !self.away.has_table(it)) {
-                return Err(self.cursor.error(&Error::FamilySplit { table: table.clone(), other }));
+        if self.detached.is_in_use() {
+            let mut fk_group = self.foreign_keys.fk_groups().of([table]).into_iter();
+            if let Some(other) = fk_group.find(|it| !self.detached.has_table(it)) {
+                return Err(self.cursor.error(&Error::FkGroupSplit { table: table.clone(), other }));
             }
         }
         let referred = |name: &str| {
-            let found = self.schemas.structures.table(table).and_then(|it| Some((it, it.column(name)?)));
-            let Some((structure, (index, column))) = found else {
+            let found = self.schemas.table_defs.table(table).and_then(|it| Some((it, it.column(name)?)));
+            let Some((table_def, (index, column))) = found else {
                 let why = format!("a foreign key refers to `{name}`, which is none of its columns");
-                return Err(self.cursor.error(&Error::NoStructure { table: table.clone(), why }));
+                return Err(self.cursor.error(&Error::NoTableDef { table: table.clone(), why }));
             };
             Ok(Referred {
                 name: name.to_owned(),
                 index,
-                plan: LiteralPlan::new(structure, column, column, self.config.dialect),
+                plan: LiteralPlan::new(table_def, column, column, self.config.dialect),
             })
         };
         let referred =
             self.foreign_keys.cascades().referred(table).into_iter().map(referred).collect::<Result<_, _>>()?;
-        Ok(Parent { table: table.clone(), place, referred })
+        Ok(Parent { table: table.clone(), position, referred })
     }
 
     /// What a row's change does to other rows. Nobody knows their keys, so the transaction is ordered against all others
@@ -105,8 +105,8 @@ impl CascadePlanner<'_> {
             },
         };
         let cascades = Arc::clone(self.foreign_keys.cascades());
-        let reach = cascades.reach(&parent.table, &action, |link| self.copied(link, parent.place));
-        let reach = reach.map_err(|Undecidable(table)| self.cursor.error(&Error::FamilyApart { table }))?;
+        let reach = cascades.reach(&parent.table, &action, |link| self.copied(link, parent.position));
+        let reach = reach.map_err(|Undecidable(table)| self.cursor.error(&Error::FkGroupApart { table }))?;
         if reach.targets.is_empty() {
             return Ok(None);
         }
@@ -134,10 +134,10 @@ impl CascadePlanner<'_> {
         }
     }
 
-    fn copied(&self, link: &Link, place: Rank) -> CopyTime {
-        if self.overlap.holds_all(&link.child, &link.target, place) {
+    fn copied(&self, link: &Link, position: Rank) -> CopyTime {
+        if self.overlap.holds_all(&link.child, &link.target, position) {
             CopyTime::After
-        } else if self.overlap.holds_some(&link.child, place) {
+        } else if self.overlap.holds_some(&link.child, position) {
             CopyTime::Around
         } else {
             CopyTime::Before

@@ -1,10 +1,10 @@
-//! Finds the source structure and the column mapping for the rows under a table map.
+//! Finds the source table definition and the column mapping for the rows under a table map.
 
 use std::sync::Arc;
 
 use dm_row::mapping::Mapping;
 use dm_schema::{
-    structures::Knowledge,
+    table_defs::Knowledge,
     table_map_check::{fits, fits_with_row_id},
 };
 
@@ -18,31 +18,31 @@ use crate::{
 };
 
 /// How rows become changes.
-pub(super) enum Way {
+pub(super) enum RowConversion {
     Now(Arc<Mapping>),
-    /// When a DDL is finished; until then rows are kept with the source's structure.
+    /// When a DDL is finished; until then rows are kept with the source's table definition.
     Later(Arc<dm_ddl::table::Table>),
 }
 
-impl Way {
+impl RowConversion {
     /// Whether images may lack the source's column.
     pub(super) fn can_do_without(&self, column: usize) -> bool {
         match self {
             Self::Now(mapping) => mapping.can_do_without(column),
-            // the target's structure tells later
-            Self::Later(structure) => structure.columns.get(column).is_none_or(|column| column.generated.is_some()),
+            // the target's table definition tells later
+            Self::Later(table_def) => table_def.columns.get(column).is_none_or(|column| column.generated.is_some()),
         }
     }
 
     pub(super) fn n_source_columns(&self) -> usize {
         match self {
             Self::Now(mapping) => mapping.n_source_columns(),
-            Self::Later(structure) => structure.columns.len(),
+            Self::Later(table_def) => table_def.columns.len(),
         }
     }
 }
 
-/// Resolves structures and compiles mappings, which [`Schemas`] then caches.
+/// Resolves table definitions and compiles mappings, which [`Schemas`] then caches.
 pub(super) struct RowMapper<'a> {
     pub(super) config: &'a Config,
     pub(super) cursor: &'a Cursor,
@@ -53,23 +53,27 @@ pub(super) struct RowMapper<'a> {
 
 impl RowMapper<'_> {
     /// Decides whether the rows are mapped now, or after a running DDL.
-    pub(super) fn way(&mut self, table: &Arc<dm_binlog::MappedTable>, routed: &Routed) -> Result<Way, Interrupt> {
+    pub(super) fn way(
+        &mut self,
+        table: &Arc<dm_binlog::MappedTable>,
+        routed: &Routed,
+    ) -> Result<RowConversion, Interrupt> {
         if self.pending.is_postponed(self.cursor, routed) {
-            return Ok(Way::Later(self.postponed_structure(table, routed)?));
+            return Ok(RowConversion::Later(self.postponed_table_def(table, routed)?));
         }
-        self.mapping(table, routed).map(Way::Now)
+        self.mapping(table, routed).map(RowConversion::Now)
     }
 
     /// The compiled mapping for rows under this table map.
     fn mapping(&mut self, table: &Arc<dm_binlog::MappedTable>, routed: &Routed) -> Result<Arc<Mapping>, Interrupt> {
-        self.schemas.take_stored_structures(self.cursor);
+        self.schemas.take_stored_table_defs(self.cursor);
         if let Some(compiled) = self.schemas.catalog.mapping(&routed.source)
             && (Arc::ptr_eq(&compiled.map, table) || is_same_map(&compiled.map, table))
         {
             return Ok(Arc::clone(&compiled.mapping));
         }
-        let target = self.schemas.target_structure(&routed.target)?;
-        let source = self.source_structure(table, routed, target.as_deref())?;
+        let target = self.schemas.target_table_def(&routed.target)?;
+        let source = self.source_table_def(table, routed, target.as_deref())?;
         let Some(target) = target else {
             return Err(self.cursor.error(&Error::TargetMissing { table: routed.target.clone() }).into());
         };
@@ -77,95 +81,95 @@ impl RowMapper<'_> {
         mapping.map_err(|error| self.cursor.error(&error).into())
     }
 
-    /// The structure by which these rows were written: the tracked one, else what the source and the target have, as far as the
-    /// source's log shows that it was so at the rows' place; else 36027.
-    fn source_structure(
+    /// The table definition by which these rows were written: the tracked one, else what the source and the target
+    /// have, as far as the source's binlog shows that it was so at the rows' position; else 36027.
+    fn source_table_def(
         &mut self,
         map: &dm_binlog::MappedTable,
         routed: &Routed,
         target: Option<&dm_ddl::table::Table>,
     ) -> Result<Arc<dm_ddl::table::Table>, Interrupt> {
-        let answer = match self.schemas.structures.knowledge(&routed.source) {
-            Knowledge::Known(structure) if fits(&structure, map, self.config.flavor) => {
-                return Ok(structure);
+        let answer = match self.schemas.table_defs.knowledge(&routed.source) {
+            Knowledge::Known(table_def) if fits(&table_def, map, self.config.flavor) => {
+                return Ok(table_def);
             }
             Knowledge::Answered(answer) => answer,
             Knowledge::Asked | Knowledge::Unknown => {
                 return Err(self.schemas.ask_source(self.cursor, &routed.source).into());
             }
-            Knowledge::Known(structure) => {
-                if fits_with_row_id(&structure, map, self.config.flavor) {
-                    let Some(answer) = self.schemas.structures.answer_of(&routed.source) else {
+            Knowledge::Known(table_def) => {
+                if fits_with_row_id(&table_def, map, self.config.flavor) {
+                    let Some(answer) = self.schemas.table_defs.answer_of(&routed.source) else {
                         return Err(self.schemas.ask_source(self.cursor, &routed.source).into());
                     };
-                    if answer.confirms_row_id(&structure, map, self.config.history_settings()) {
-                        self.schemas.structures.forget_answer(&routed.source);
-                        return Ok(structure);
+                    if answer.confirms_row_id(&table_def, map, self.config.history_settings()) {
+                        self.schemas.table_defs.forget_answer(&routed.source);
+                        return Ok(table_def);
                     }
                 }
-                self.schemas.structures.forget(&routed.source);
+                self.schemas.table_defs.forget(&routed.source);
                 return Err(self.schemas.ask_source(self.cursor, &routed.source).into());
             }
         };
         if let Some(blocked) = self.foreign_keys.renamed_parent(self.schemas, self.pending, &routed.source) {
             return Err(blocked.into());
         }
-        let structure =
-            answer.structure(&routed.source, map, target, self.config.history_settings()).map_err(|why| {
+        let table_def =
+            answer.table_def(&routed.source, map, target, self.config.history_settings()).map_err(|why| {
                 let table = routed.source.clone();
-                // Such a table has hidden columns, so no structure fits its rows.
+                // Such a table has hidden columns, so no definition fits its rows.
                 self.cursor.error(&match answer.now.as_ref().is_some_and(dm_ddl::table::Table::is_system_versioned) {
                     true => {
                         Error::Map { table: table.clone(), source: dm_row::mapping::Error::SystemVersioned { table } }
                     }
-                    false => Error::NoStructure { table, why },
+                    false => Error::NoTableDef { table, why },
                 })
             })?;
-        let structure =
-            self.foreign_keys.with_foreign_keys(self.cursor, self.schemas, routed, &structure, &answer, target)?;
-        self.schemas.structures.learn(&routed.source, Arc::clone(&structure), self.cursor.number());
-        Ok(structure)
+        let table_def =
+            self.foreign_keys.with_foreign_keys(self.cursor, self.schemas, routed, &table_def, &answer, target)?;
+        self.schemas.table_defs.learn(&routed.source, Arc::clone(&table_def), self.cursor.number());
+        Ok(table_def)
     }
 
-    /// The source's structure for rows that are postponed. If it could only be derived from the target's structure,
-    /// reading has to wait.
-    fn postponed_structure(
+    /// The source's table definition for rows that are postponed. If it could only be derived from the target's table
+    /// definition, reading has to wait.
+    fn postponed_table_def(
         &mut self,
         map: &Arc<dm_binlog::MappedTable>,
         routed: &Routed,
     ) -> Result<Arc<dm_ddl::table::Table>, Blocked> {
-        self.schemas.take_stored_structures(self.cursor);
-        if let Some(structure) = self.schemas.catalog.structure(&routed.source, map) {
-            return Ok(Arc::clone(structure));
+        self.schemas.take_stored_table_defs(self.cursor);
+        if let Some(table_def) = self.schemas.catalog.table_def(&routed.source, map) {
+            return Ok(Arc::clone(table_def));
         }
         let wait = Err(Blocked::Ddl(routed.target.clone()));
         // A row also conflicts with its parents' rows, whose keys are not known either.
         if self.config.parent_keys {
             return wait;
         }
-        let fits = |structure: &Arc<_>| fits(structure, map, self.config.flavor);
-        let structure = match self.schemas.structures.knowledge(&routed.source) {
-            Knowledge::Known(structure) if fits(&structure) => structure,
+        let fits = |table_def: &Arc<_>| fits(table_def, map, self.config.flavor);
+        let table_def = match self.schemas.table_defs.knowledge(&routed.source) {
+            Knowledge::Known(table_def) if fits(&table_def) => table_def,
             Knowledge::Answered(answer) => {
-                let Ok(structure) = answer.structure(&routed.source, map, None, self.config.history_settings()) else {
+                let Ok(table_def) = answer.table_def(&routed.source, map, None, self.config.history_settings()) else {
                     return wait;
                 };
                 if self.config.cascades && answer.foreign_keys.needs_target() {
                     return wait;
                 }
-                let Ok(structure) =
-                    self.foreign_keys.with_foreign_keys(self.cursor, self.schemas, routed, &structure, &answer, None)
+                let Ok(table_def) =
+                    self.foreign_keys.with_foreign_keys(self.cursor, self.schemas, routed, &table_def, &answer, None)
                 else {
                     return wait;
                 };
-                self.schemas.structures.learn(&routed.source, Arc::clone(&structure), self.cursor.number());
-                structure
+                self.schemas.table_defs.learn(&routed.source, Arc::clone(&table_def), self.cursor.number());
+                table_def
             }
             Knowledge::Known(_) => return wait,
             Knowledge::Asked | Knowledge::Unknown => return Err(self.schemas.ask_source(self.cursor, &routed.source)),
         };
-        self.schemas.catalog.keep_structure(&routed.source, Arc::clone(&structure), Arc::clone(map));
-        Ok(structure)
+        self.schemas.catalog.keep_table_def(&routed.source, Arc::clone(&table_def), Arc::clone(map));
+        Ok(table_def)
     }
 }
 

@@ -6,7 +6,7 @@ use dm_ddl::table::Table;
 use dm_fence::{Progress, ProgressRow, ReadPoint, Resume, SequenceNumber, Slicing, StreamId};
 use dm_model::{ClusterId, Epoch, TableName};
 use dm_row::change::Edit;
-use dm_schema::{ObsoleteVersions, StoredStructure};
+use dm_schema::{ObsoleteVersions, StoredTableDef};
 
 use super::{
     routed::Contents,
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     apply::batch::{Batch, Metadata},
-    engine::{Command, DdlOutcome, Input, testbed::structure},
+    engine::{Command, DdlOutcome, Input, testbed::table_def},
     source::xa::{StoredEvents, Xid},
     table_stream::{TableState, TableStream},
 };
@@ -27,7 +27,7 @@ pub(super) struct Target {
     pub(super) versions: [i32; N_ROWS],
     pub(super) progress: BTreeMap<StreamId, Vec<ProgressRow>>,
     pub(super) tables: BTreeMap<TableName, TableStream>,
-    pub(super) structures: Vec<StoredStructure>,
+    pub(super) table_defs: Vec<StoredTableDef>,
     pub(super) prepared: BTreeMap<Xid, Vec<u8>>,
     pub(super) archive: BTreeMap<(SequenceNumber, Xid), Vec<u8>>,
     /// The intents of DDLs that take long: the statement and how many steps it still runs, or `None` when it is over.
@@ -44,11 +44,11 @@ pub(super) struct Target {
 
 impl Target {
     pub(super) fn new() -> Self {
-        let create = |more: &str| structure(&format!("CREATE TABLE t (id INT PRIMARY KEY, v INT{more})"));
+        let create = |more: &str| table_def(&format!("CREATE TABLE t (id INT PRIMARY KEY, v INT{more})"));
         let first = Some(Arc::new(create("")));
-        let stored = |table| StoredStructure::new(name(table), SequenceNumber(0), first.clone());
+        let stored = |table| StoredTableDef::new(name(table), SequenceNumber(0), first.clone());
         let added: String = (2..MAX_COLUMNS).map(|column| format!(", c{column} INT")).collect();
-        Self { structures: (0..LATE_TABLE).map(stored).collect(), widest: create(&added), ..Self::default() }
+        Self { table_defs: (0..LATE_TABLE).map(stored).collect(), widest: create(&added), ..Self::default() }
     }
 
     pub(super) fn reset(&mut self, stream: StreamId, start: &ReadPoint, slicing: Slicing) {
@@ -66,7 +66,7 @@ impl Target {
     }
 
     pub(super) fn metadata(&self) -> Metadata {
-        Metadata { structures: self.structures.clone(), suspended: self.tables.values().cloned().collect() }
+        Metadata { table_defs: self.table_defs.clone(), suspended: self.tables.values().cloned().collect() }
     }
 
     /// `None`: the answer is not known yet.
@@ -80,11 +80,11 @@ impl Target {
             Command::OpenApplier { applier } => Input::ApplierOpened { applier },
             Command::Run { applier, batch } => {
                 self.write(&batch, source)?;
-                self.commit((stream, applier), batch.progress, batch.structures, &[])?;
+                self.commit((stream, applier), batch.progress, batch.table_defs, &[])?;
                 Input::Ack { applier, batch: batch.id }
             }
-            Command::IdleProgress { applier, batch, progress, structures, obsolete } => {
-                self.commit((stream, applier), progress, structures, &obsolete)?;
+            Command::IdleProgress { applier, batch, progress, table_defs, obsolete } => {
+                self.commit((stream, applier), progress, table_defs, &obsolete)?;
                 Input::Ack { applier, batch }
             }
             Command::Ddl(ddl) => {
@@ -103,16 +103,16 @@ impl Target {
                     return Ok(None);
                 }
                 self.contents.iter_mut().try_for_each(|it| it.ddl(&ddl.sql, &ddl.origin_sql))?;
-                self.commit((stream, ddl.applier), ddl.done, ddl.structures, &ddl.obsolete)?;
+                self.commit((stream, ddl.applier), ddl.done, ddl.table_defs, &ddl.obsolete)?;
                 Input::DdlDone { transaction: ddl.transaction, piece: ddl.piece, outcome: DdlOutcome::Committed }
             }
             Command::SkipDdl(ddl) if self.contents.is_some() => {
-                self.commit((stream, ddl.applier), ddl.done, ddl.structures, &ddl.obsolete)?;
+                self.commit((stream, ddl.applier), ddl.done, ddl.table_defs, &ddl.obsolete)?;
                 Input::DdlDone { transaction: ddl.transaction, piece: ddl.piece, outcome: DdlOutcome::Committed }
             }
             Command::SkipDdl(ddl) => return Err(format!("{} is left out", ddl.origin_sql)),
-            Command::ReadSource { table, .. } => return Err(format!("the structure of {table} is lost")),
-            Command::ReadTarget { table } => Input::TargetTable { table, structure: Some(self.widest.clone()) },
+            Command::ReadSource { table, .. } => return Err(format!("the definition of {table} is lost")),
+            Command::ReadTarget { table } => Input::TargetTable { table, table_def: Some(self.widest.clone()) },
             Command::ReadRollbacks { start, server_uuid } => Input::Rollbacks { start, server_uuid, found: Vec::new() },
             Command::ReadConsequences { .. } => unreachable!("the source logs only rows"),
             Command::ReadSharing { object } => Input::Sharing { object, is_shared: false },
@@ -186,15 +186,15 @@ impl Target {
         &mut self,
         (stream, applier): (StreamId, u16),
         progress: Progress,
-        structures: Vec<StoredStructure>,
+        table_defs: Vec<StoredTableDef>,
         obsolete: &[ObsoleteVersions],
     ) -> Result<(), String> {
         let row = &mut self.progress.get_mut(&stream).unwrap()[usize::from(applier)];
         let update = row.advance(progress).map_err(|error| error.to_string())?;
         row.apply(&update, None);
-        self.structures.extend(structures);
+        self.table_defs.extend(table_defs);
         for ObsoleteVersions { table, before } in obsolete {
-            self.structures.retain(|it| it.table != *table || !(1..before.0).contains(&it.from_sequence_number.0));
+            self.table_defs.retain(|it| it.table != *table || !(1..before.0).contains(&it.from_sequence_number.0));
         }
         Ok(())
     }

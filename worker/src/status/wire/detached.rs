@@ -1,24 +1,24 @@
-//! The tables that are away, as a heartbeat names them. There may be thousands, with statements of any length, so lists
-//! and texts are cut.
+//! The tables that are detached, as a heartbeat names them. There may be thousands, with statements of any length, so
+//! lists and texts are cut.
 
 use dm_proto::{convert::position_text, pb};
 use jiff::Timestamp;
 
 use super::MAX_TABLES;
-use crate::status::view::{AwayState, AwayTable, StatusView};
+use crate::status::view::{DetachedState, DetachedTable, StatusView};
 
 const MAX_DDLS: usize = 5;
 const MAX_TEXT_CHARS: usize = 1_000;
 
-pub(super) fn tables(away: &[AwayTable]) -> Vec<pb::AwayTable> {
-    let mut sorted: Vec<&AwayTable> = away.iter().collect();
+pub(super) fn tables(detached: &[DetachedTable]) -> Vec<pb::DetachedTable> {
+    let mut sorted: Vec<&DetachedTable> = detached.iter().collect();
     sorted.sort_by_key(|table| (table.state, table.since.0));
     sorted.into_iter().take(MAX_TABLES).map(table).collect()
 }
 
 /// The leader adds who has come and who is missing.
 pub(super) fn groups(view: &StatusView) -> Vec<pb::ShardingGroup> {
-    let group = |tables: Vec<&AwayTable>| {
+    let group = |tables: Vec<&DetachedTable>| {
         let first = tables.into_iter().min_by(|a, b| a.position.cmp(&b.position))?;
         Some(pb::ShardingGroup {
             target: first.target.to_string(),
@@ -30,16 +30,16 @@ pub(super) fn groups(view: &StatusView) -> Vec<pb::ShardingGroup> {
     view.waiting_by_target().into_values().take(MAX_TABLES).filter_map(group).collect()
 }
 
-fn table(table: &AwayTable) -> pb::AwayTable {
+fn table(table: &DetachedTable) -> pb::DetachedTable {
     let state = match table.state {
-        AwayState::SetAside => pb::AwayState::SetAside,
-        AwayState::Suspended => pb::AwayState::Suspended,
-        AwayState::WaitingForLock => pb::AwayState::WaitingForLock,
-        AwayState::WaitingForDdl => pb::AwayState::WaitingForDdl,
-        AwayState::Copying => pb::AwayState::Copying,
-        AwayState::CatchingUp => pb::AwayState::CatchingUp,
+        DetachedState::NeedsCopy => pb::DetachedState::NeedsCopy,
+        DetachedState::Suspended => pb::DetachedState::Suspended,
+        DetachedState::WaitingForLock => pb::DetachedState::WaitingForLock,
+        DetachedState::WaitingForDdl => pb::DetachedState::WaitingForDdl,
+        DetachedState::Copying => pb::DetachedState::Copying,
+        DetachedState::CatchingUp => pb::DetachedState::CatchingUp,
     };
-    pb::AwayTable {
+    pb::DetachedTable {
         table: table.table.to_string(),
         target: table.target.to_string(),
         state: state.into(),
@@ -51,7 +51,7 @@ fn table(table: &AwayTable) -> pb::AwayTable {
     }
 }
 
-fn ddls(table: &AwayTable) -> Vec<String> {
+fn ddls(table: &DetachedTable) -> Vec<String> {
     let more = (table.ddls.len() > MAX_DDLS).then(|| "…".to_owned());
     table.ddls.iter().take(MAX_DDLS).map(|ddl| cut(ddl)).chain(more).collect()
 }

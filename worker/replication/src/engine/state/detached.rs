@@ -11,7 +11,7 @@ use std::{
 
 use dm_fence::{SequenceNumber, StreamId, TableProgress};
 use dm_model::{TableName, UnixMillis, gtid::Gtid};
-use dm_schema::StoredStructure;
+use dm_schema::StoredTableDef;
 
 use super::{cursor::Cursor, schemas::Schemas};
 use crate::{
@@ -24,12 +24,12 @@ use crate::{
 
 /// The rows of `dm_table_stream` as of the transaction that is being read.
 #[derive(Debug)]
-pub(in crate::engine) struct AwayTables {
+pub(in crate::engine) struct DetachedTables {
     stream: StreamId,
     rows: BTreeMap<TableName, TableStream>,
     /// Tables whose suspension is not committed, with the resource that it uses.
     unsaved: BTreeMap<TableName, Resource>,
-    /// The resources by which the source transaction being read keeps its place among suspensions.
+    /// The resources by which the source transaction being read keeps its position among suspensions.
     waits_for: BTreeSet<Resource>,
     /// A row's numbers were counted in the log of another server.
     has_other_order: bool,
@@ -49,7 +49,7 @@ pub(in crate::engine) struct AwayTables {
     before_copy: Option<BeforeCopy>,
 }
 
-impl AwayTables {
+impl DetachedTables {
     pub(in crate::engine) fn new(role: StreamRole, history: History, has_foreign_keys: bool) -> Self {
         let rows = role.tables.into_iter().map(|row| (row.table.clone(), row)).collect();
         Self {
@@ -121,9 +121,9 @@ impl AwayTables {
         self.rows.keys()
     }
 
-    /// The rows of the tables and schemas that are away, and not in this stream.
+    /// The rows of the tables and schemas that are detached, and not in this stream.
     pub(in crate::engine) fn elsewhere(&self) -> impl Iterator<Item = &TableStream> {
-        self.rows.values().filter(|row| row.is_away() && row.stream() != Some(self.stream))
+        self.rows.values().filter(|row| row.is_detached() && row.stream() != Some(self.stream))
     }
 
     /// The tables that a stream applies, or that only wait for one.
@@ -131,7 +131,7 @@ impl AwayTables {
         self.rows.values().filter(|row| row.is_on_its_way()).map(|row| &row.table)
     }
 
-    /// The tables that are away and may still execute a DDL before this transaction.
+    /// The tables that are detached and may still execute a DDL before this transaction.
     pub(in crate::engine) fn behind(&self, transaction: SequenceNumber) -> impl Iterator<Item = &TableName> {
         let known = self.rows.values().filter_map(|row| Some((&row.table, row.next_transaction()?)));
         let all = known.chain(self.behind.iter().map(|(table, next)| (table, *next)));
@@ -169,16 +169,16 @@ impl AwayTables {
         history: Arc<History>,
     ) {
         let is_own = |row: &TableStream| row.stream() == Some(self.stream);
-        let told: BTreeSet<&TableName> = rows.iter().map(|row| &row.table).collect();
+        let reported: BTreeSet<&TableName> = rows.iter().map(|row| &row.table).collect();
         // The others have returned.
-        self.rows.retain(|table, row| is_own(row) || told.contains(table));
+        self.rows.retain(|table, row| is_own(row) || reported.contains(table));
         rows.retain(|row| !is_own(row) && !self.rows.get(&row.table).is_some_and(is_own));
         self.rows.extend(rows.into_iter().map(|row| (row.table.clone(), row)));
         (self.main_watermark, self.history) = (Some(reached), history);
     }
 
     pub(in crate::engine) fn forget_returned(&mut self, low_watermark: SequenceNumber) {
-        self.rows.retain(|_, row| row.is_away() || row.progress.last() > low_watermark);
+        self.rows.retain(|_, row| row.is_detached() || row.progress.last() > low_watermark);
     }
 
     pub(in crate::engine) fn set_server(&mut self, uuid: &str) {
@@ -186,10 +186,10 @@ impl AwayTables {
         self.has_other_order |= own.any(|row| row.progress.may_disagree_with(uuid));
     }
 
-    /// Whether the table is away in another stream or in none, and has not committed all up to the DDL being read.
+    /// Whether the table is detached in another stream or in none, and has not committed all up to the DDL being read.
     /// The DDL's own number says nothing: a stream that has nothing to do for it commits it before earlier ones.
     pub(in crate::engine) fn is_behind_ddl(&self, cursor: &Cursor, table: &TableName) -> bool {
-        let is_elsewhere = |row: &&TableStream| row.is_away() && row.stream() != Some(self.stream);
+        let is_elsewhere = |row: &&TableStream| row.is_detached() && row.stream() != Some(self.stream);
         let row = self.rows.get(table).filter(is_elsewhere);
         row.is_some_and(|row| row.progress.since <= cursor.number() || self.check_passed(cursor, table).is_err())
     }
@@ -197,7 +197,7 @@ impl AwayTables {
     /// Whether the main stream has committed the DDL being read, or has left it to another stream.
     pub(in crate::engine) fn has_main_passed_ddl(&self, cursor: &Cursor) -> bool {
         let Some(main) = &self.main_watermark else { return false };
-        match main.location.gtid.as_ref().zip(cursor.stream.place().gtid) {
+        match main.location.gtid.as_ref().zip(cursor.stream.change_position().gtid) {
             Some((gtids, gtid)) if self.has_other_order => gtids.contains(gtid),
             Some(_) | None => main.low_watermark >= cursor.number(),
         }
@@ -214,7 +214,8 @@ impl AwayTables {
     fn fixed_orders(&self, cursor: &Cursor) -> impl Iterator<Item = &TableProgress> {
         let first = cursor.intake.transaction_first();
         let is_fixed = move |row: &&TableStream| {
-            row.stream() == Some(self.stream) && (!row.is_away() || row.progress.committed_above.last() >= Some(first))
+            row.stream() == Some(self.stream)
+                && (!row.is_detached() || row.progress.committed_above.last() >= Some(first))
         };
         self.rows.values().take_while(|_| self.has_other_order).filter(is_fixed).map(|row| &row.progress)
     }
@@ -237,7 +238,7 @@ impl AwayTables {
     pub(in crate::engine) fn check_table_order(&self, cursor: &Cursor, table: &TableName) -> Result<(), RunError> {
         let transaction = cursor.number();
         let row = self.rows.get(table).filter(|row| self.has_other_order && row.stream() == Some(self.stream));
-        match row.zip(cursor.stream.place().gtid) {
+        match row.zip(cursor.stream.change_position().gtid) {
             Some((row, gtid)) if !row.progress.agrees(transaction, gtid) => {
                 Err(cursor.error(&Error::OtherOrder { transaction }))
             }
@@ -249,7 +250,7 @@ impl AwayTables {
     pub(in crate::engine) fn check_passed(&self, cursor: &Cursor, table: &TableName) -> Result<(), RunError> {
         let transaction = cursor.number();
         let row = self.rows.get(table).filter(|row| row.progress.may_disagree_with(cursor.stream.server_uuid()));
-        match row.zip(cursor.stream.place().gtid) {
+        match row.zip(cursor.stream.change_position().gtid) {
             Some((row, gtid)) if !row.progress.agrees(transaction, gtid) => {
                 Err(cursor.error(&Error::OtherOrder { transaction }))
             }
@@ -290,21 +291,16 @@ impl AwayTables {
         self.applies(table, SequenceNumber(u64::MAX))
     }
 
-    /// The structures of the tables whose rows name this stream, as of the last transaction that was read.
-    pub(in crate::engine) fn own_structures(&self, cursor: &Cursor, schemas: &mut Schemas) -> Vec<StoredStructure> {
+    /// The definitions of the tables whose rows name this stream, as of the last transaction that was read.
+    pub(in crate::engine) fn own_table_defs(&self, cursor: &Cursor, schemas: &mut Schemas) -> Vec<StoredTableDef> {
         let number = cursor.last_read();
-        schemas.take_structures_until(number);
-        self.tables().filter(|table| self.has_table(table)).map(|it| schemas.structures.entry(it, number)).collect()
+        schemas.take_table_defs_until(number);
+        self.tables().filter(|table| self.has_table(table)).map(|it| schemas.table_defs.entry(it, number)).collect()
     }
 
     /// The tables are back. Their stream may have changed them on both sides.
-    pub(in crate::engine) fn take_back(
-        &mut self,
-        cursor: &Cursor,
-        schemas: &mut Schemas,
-        tables: Vec<StoredStructure>,
-    ) {
-        schemas.take_stored_structures(cursor);
+    pub(in crate::engine) fn take_back(&mut self, cursor: &Cursor, schemas: &mut Schemas, tables: Vec<StoredTableDef>) {
+        schemas.take_stored_table_defs(cursor);
         let mut targets = BTreeSet::new();
         for entry in tables {
             self.rows.remove(&entry.table);
@@ -313,8 +309,8 @@ impl AwayTables {
             if entry.existence.is_over() {
                 schemas.catalog.source_gone(&entry.table);
             }
-            schemas.structures.forget(&entry.table);
-            schemas.structures.set(entry);
+            schemas.table_defs.forget(&entry.table);
+            schemas.table_defs.set(entry);
         }
         schemas.route_known_tables();
         targets.iter().for_each(|target| schemas.catalog.target_changed(target));
@@ -324,7 +320,7 @@ impl AwayTables {
     /// taken for it.
     pub(in crate::engine) fn check_begun_ddls(&self, cursor: &Cursor) -> Result<(), RunError> {
         let (begun, transaction) = (&self.begun_ddls, cursor.number());
-        let Some(gtid) = cursor.stream.place().gtid.filter(|_| !begun.is_empty()).map(Gtid::to_string) else {
+        let Some(gtid) = cursor.stream.change_position().gtid.filter(|_| !begun.is_empty()).map(Gtid::to_string) else {
             return Ok(());
         };
         let known = begun.get(&transaction).and_then(Option::as_ref);

@@ -1,4 +1,4 @@
-//! Reads the structures of tables on both sides with SHOW CREATE TABLE, when the engine asks for them.
+//! Reads the definitions of tables on both sides with SHOW CREATE TABLE, when the engine asks for them.
 //!
 //! Each reader has one connection, which is opened when it is first needed and again after errors. If the
 //! text of a table cannot be read, or if a target table cannot roll back, only that question gets an error.
@@ -16,13 +16,13 @@ use dm_model::{
 };
 use dm_mysql::{
     Connector, Purpose, consequences,
-    fence::{FenceTarget, SqlWrite, structure, table_check, table_stream},
+    fence::{FenceTarget, SqlWrite, table_check, table_def, table_stream},
     schema,
 };
 use dm_replication::{engine::Input, table_stream::TableStream};
 use dm_schema::{
-    ObsoleteVersions, StoredStructure,
-    history::{LaterStatement, Whereabouts},
+    ObsoleteVersions, StoredTableDef,
+    history::{FinalName, LaterStatement},
 };
 use futures::future::BoxFuture;
 use mysql_async::Conn;
@@ -42,7 +42,7 @@ const CHANGING: Code = Code::new(
     Class::SchemaTracker,
     Scope::Upstream,
     Level::Medium,
-    "The task tries again by itself. If the DDL on this table never pauses, filter the table.",
+    "The task retries automatically. If the DDL on this table never pauses, filter the table.",
 );
 
 const UNREADABLE: Code = Code::new(
@@ -50,12 +50,12 @@ const UNREADABLE: Code = Code::new(
     Class::SchemaTracker,
     Scope::Internal,
     Level::High,
-    "The structure has a form this version does not read: filter the table, or report the statement.",
+    "The definition has a form this version does not read: filter the table, or report the statement.",
 );
 
 /// The source's current definitions behind `effect`, and the binlog's statements from `from` on.
 pub(super) async fn consequences_of(
-    reader: &mut StructureReader,
+    reader: &mut TableDefReader,
     log: &mut LogAhead,
     effect: Effect,
     from: (&Location, &str),
@@ -65,48 +65,48 @@ pub(super) async fn consequences_of(
     Ok(Input::Consequences { effect, current, later: log.statements(from.0, from.1).await? })
 }
 
-/// The structure first: what changes it afterwards is in the log then. If the log has news about the table, the structure may be
-/// older than they are, or have another name. So both are read again.
+/// The table definition first: what changes it afterwards is in the log then. If the log has news about the table, the
+/// definition may be older than they are, or have another name. So both are read again.
 pub(super) async fn with_later_statements(
-    reader: &mut StructureReader,
+    reader: &mut TableDefReader,
     log: &mut LogAhead,
     table: &TableName,
     from: (&Location, &str),
 ) -> Result<(Option<Table>, Vec<LaterStatement>), Report> {
-    let mut expected = Whereabouts::of(table, &[]);
+    let mut expected = FinalName::of(table, &[]);
     for _ in 0..READS_OF_CHANGING_TABLE {
-        let structure = reader.read(table).await?;
+        let table_def = reader.read(table).await?;
         let renamed = if expected.name == *table { None } else { reader.read(&expected.name).await? };
         let mut later = log.statements(from.0, from.1).await?;
-        let found = Whereabouts::of(table, &later);
+        let found = FinalName::of(table, &later);
         if found == expected {
             if let Some(last) = later.last_mut() {
                 last.renamed_table = renamed.map(Arc::new);
             }
-            return Ok((structure, later));
+            return Ok((table_def, later));
         }
         expected = found;
     }
-    Err(Report::new(CHANGING, Retry::Backoff, format!("the source changes {table} whenever its structure is read")))
+    Err(Report::new(CHANGING, Retry::Backoff, format!("the source changes {table} whenever its definition is read")))
 }
 
-pub(super) async fn of_target(reader: &mut StructureReader, table: TableName) -> Result<Input, Report> {
+pub(super) async fn of_target(reader: &mut TableDefReader, table: TableName) -> Result<Input, Report> {
     let with_checks = |text: String| -> Result<Table, Report> {
-        let structure = parse(&table, &text)?;
-        refuse_engine(&table, &structure).map_err(|error| Report::of(&error, Retry::Never))?;
-        Ok(Table { check_names: dm_ddl::table::check_names(&text), ..structure })
+        let table_def = parse(&table, &text)?;
+        refuse_engine(&table, &table_def).map_err(|error| Report::of(&error, Retry::Never))?;
+        Ok(Table { check_names: dm_ddl::table::check_names(&text), ..table_def })
     };
-    let structure = reader.read_text(&table).await?.map(with_checks).transpose()?;
-    Ok(Input::TargetTable { table, structure })
+    let table_def = reader.read_text(&table).await?.map(with_checks).transpose()?;
+    Ok(Input::TargetTable { table, table_def })
 }
 
 #[derive(Debug)]
-pub(super) struct StructureReader {
+pub(super) struct TableDefReader {
     connector: Connector,
     conn: Option<Conn>,
 }
 
-impl StructureReader {
+impl TableDefReader {
     pub(super) fn new(connector: Connector) -> Self {
         Self { connector: connector.for_purpose(Purpose::Check), conn: None }
     }
@@ -171,31 +171,31 @@ async fn show(conn: &mut Conn, table: &TableName) -> dm_mysql::Result<Option<Str
 fn parse(table: &TableName, text: &str) -> Result<Table, Report> {
     let parsed = match table.table.as_str() {
         "" => schema_defaults::parse(text),
-        _ => parse_create(text, SqlMode::default()).map(|(_, _, structure)| structure),
+        _ => parse_create(text, SqlMode::default()).map(|(_, _, table_def)| table_def),
     };
     parsed.map_err(|error| {
-        Report::new(UNREADABLE, Retry::Never, format!("cannot read the structure of {table}"))
+        Report::new(UNREADABLE, Retry::Never, format!("cannot read the definition of {table}"))
             .with_cause(error.to_string())
     })
 }
 
-/// The structures that earlier owners have stored.
-pub(super) async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<StoredStructure>, Failure> {
-    let rows = structure::load_with_schemas(conn, target).await?;
+/// The table definitions that earlier owners have stored.
+pub(super) async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<StoredTableDef>, Failure> {
+    let rows = table_def::load_with_schemas(conn, target).await?;
     rows.into_iter()
         .map(|row| {
-            // A table of an online schema change tool has JSON in place of a structure.
+            // A table of an online schema change tool has JSON in place of a table definition.
             let tool_table = serde_json::from_str(&row.create_sql).ok();
-            let structure = match row.create_sql.as_str() {
+            let table_def = match row.create_sql.as_str() {
                 _ if tool_table.is_some() => None,
                 "" => None,
                 text => Some(Arc::new(parse(&row.table, text).map_err(Failure::new)?)),
             };
-            Ok(StoredStructure {
+            Ok(StoredTableDef {
                 table: row.table,
                 from_sequence_number: row.from_sequence_number,
                 existence: row.existence,
-                structure,
+                table_def,
                 tool_table,
                 needs_check: false,
             })
@@ -213,35 +213,31 @@ pub(super) fn put_table(target: &FenceTarget, row: &TableStream) -> SqlWrite {
     table_stream::put(target, &row.table, row.stream(), &row.progress, &row.reason)
 }
 
-/// The statements that store some structures and delete others. They belong into the transaction that makes the change
-/// true.
-pub(super) fn put(
-    target: &FenceTarget,
-    structures: &[StoredStructure],
-    obsolete: &[ObsoleteVersions],
-) -> Vec<SqlWrite> {
-    let mut statements = Vec::with_capacity(structures.len() + obsolete.len());
-    for stored in structures {
-        let row = structure::StructureRow {
+/// The statements that store some table definitions and delete others. They belong into the transaction that makes the
+/// change true.
+pub(super) fn put(target: &FenceTarget, table_defs: &[StoredTableDef], obsolete: &[ObsoleteVersions]) -> Vec<SqlWrite> {
+    let mut statements = Vec::with_capacity(table_defs.len() + obsolete.len());
+    for stored in table_defs {
+        let row = table_def::TableDefRow {
             table: stored.table.clone(),
             from_sequence_number: stored.from_sequence_number,
             create_sql: match &stored.tool_table {
                 Some(known) => serde_json::to_string(known).expect("invariant: it has only texts and numbers"),
-                None => match &stored.structure {
+                None => match &stored.table_def {
                     Some(defaults) if stored.table.table.is_empty() => {
                         schema_defaults::to_create_sql(&stored.table.schema, defaults)
                     }
-                    Some(structure) => structure.to_create_sql(&stored.table),
+                    Some(table_def) => table_def.to_create_sql(&stored.table),
                     None => String::new(),
                 },
             },
             existence: stored.existence,
             copied: None,
         };
-        statements.push(structure::put(target, &row));
+        statements.push(table_def::put(target, &row));
         statements
             .extend(stored.needs_check.then(|| table_check::put(target, &stored.table, stored.from_sequence_number)));
     }
-    statements.extend(obsolete.iter().map(|rows| structure::prune(target, &rows.table, rows.before)));
+    statements.extend(obsolete.iter().map(|rows| table_def::prune(target, &rows.table, rows.before)));
     statements
 }

@@ -31,7 +31,7 @@ async fn write_as_dm(bench: &Bench, name: &str, more: &str) -> Result<()> {
         .await
 }
 
-/// The copy alone is enough to go on. Neither server has the structure of the next rows any more.
+/// The copy alone is enough to go on. Neither server has the table definition of the next rows any more.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_way_back_and_here_again() -> Result<()> {
     let bench = &super::start(dm_tests::ServerKind::MySql).await?;
@@ -231,7 +231,10 @@ async fn sequence_numbers_that_go_back() -> Result<()> {
     let elsewhere = ", binlog_name = 'other.000900', exit_safe_binlog_name = '', exit_safe_binlog_gtid = ''";
     write_as_dm(bench, "low", elsewhere).await?;
     says(&dmctl.json(&["start-task", &task]).await?["msg"], &["60566", "another server", "--accept-replay"])?;
-    says(&dmctl.ok(&["start-task", "--accept-replay", &task]).await?["msg"], &["sequence numbers tell the order"])?;
+    says(
+        &dmctl.ok(&["start-task", "--accept-replay", &task]).await?["msg"],
+        &["sequence numbers determine the order"],
+    )?;
     until_copied(bench, "low").await?;
     contents::same((&bench.source, "low"), (&bench.target, "low")).await?;
 
@@ -253,7 +256,7 @@ async fn sequence_numbers_that_go_back() -> Result<()> {
     progress("source_uuid = 'former', low_watermark_gtid = '0-81-1;0-80-5'").await?;
     says(&dmctl.json(&["start-task", &task]).await?["msg"], &["60565", "is before the progress"])?;
     progress("low_watermark_gtid = '0-81-1'").await?;
-    says(&dmctl.json(&["start-task", &task]).await?["msg"], &["60565", "nothing tells", "--accept-replay"])?;
+    says(&dmctl.json(&["start-task", &task]).await?["msg"], &["60565", "cannot be determined", "--accept-replay"])?;
     says(&dmctl.ok(&["start-task", "--accept-replay", &task]).await?["msg"], &["No change is repeated"])?;
     until_copied(bench, "low").await?;
     dmctl.ok(&["stop-task", "low"]).await?;

@@ -1,4 +1,4 @@
-//! The stored structures with which a subtask goes on, for `binlog-schema`.
+//! The stored table definitions with which a subtask goes on, for `binlog-schema`.
 //!
 //! An owner reads them only when it begins or resumes, so they may be changed only while the subtask is paused.
 
@@ -14,7 +14,7 @@ use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
     chunk,
-    structure::{self, StructureRow},
+    table_def::{self, TableDefRow},
 };
 use crate::{
     Error, Result,
@@ -26,11 +26,11 @@ use crate::{
     text::literal,
 };
 
-const DOING: &str = "change the stored structure";
+const DOING: &str = "change the stored definition";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
-pub enum StructureOutcome {
+pub enum TableDefOutcome {
     Replaced,
     /// The full copy, or a transaction that is committed above the low watermark, depends on what is stored.
     InUse,
@@ -41,21 +41,21 @@ pub async fn list(target: &FenceTarget) -> Result<BTreeMap<TableName, String>> {
     let mut conn = target.connector().connect().await?;
     let (resume, rows) = begin(&mut conn, target, Lock::Without).await?;
     let _closed = conn.disconnect().await;
-    Ok(structure::as_of(rows, resume.map(|resume| resume.low_watermark).unwrap_or_default()))
+    Ok(table_def::as_of(rows, resume.map(|resume| resume.low_watermark).unwrap_or_default()))
 }
 
 /// With an empty `create_sql` the table is not known any more, and replication asks the source for it.
-pub async fn replace(target: &FenceTarget, table: &TableName, create_sql: String) -> Result<StructureOutcome> {
+pub async fn replace(target: &FenceTarget, table: &TableName, create_sql: String) -> Result<TableDefOutcome> {
     let mut conn = target.connector().connect().await?;
     // The subtask's worker may be of an earlier version, whose tables lack a column.
     tables::ensure_meta_tables(&mut conn, &target.meta_schema).await?;
     let (Some(resume), rows) = begin(&mut conn, target, Lock::ForUpdate).await? else {
-        return Ok(StructureOutcome::InUse);
+        return Ok(TableDefOutcome::InUse);
     };
     let low = resume.low_watermark;
     let replaced = || rows.iter().filter(|row| row.table == *table && row.from_sequence_number >= low);
     if replaced().any(|row| resume.committed_above.contains(row.from_sequence_number)) {
-        return Ok(StructureOutcome::InUse);
+        return Ok(TableDefOutcome::InUse);
     }
     // Until the first transaction is committed, the current row is that of the full copy.
     let planned = replaced().find(|row| row.copied.is_some());
@@ -65,28 +65,28 @@ pub async fn replace(target: &FenceTarget, table: &TableName, create_sql: String
         // The bounds of the chunks then decide which changes the copy contains.
         let needs_key = positions.next().is_some_and(|first| positions.any(|other| other != first));
         if create_sql.is_empty() || (needs_key && chunk_key(&planned.create_sql) != chunk_key(&create_sql)) {
-            return Ok(StructureOutcome::InUse);
+            return Ok(TableDefOutcome::InUse);
         }
     }
     let delete_later = format!(
         "DELETE FROM {} WHERE {} AND src_schema = {} AND src_table = {} AND from_sequence_number > {low}",
-        target.table(tables::STRUCTURE),
+        target.table(tables::TABLE_DEF),
         target.condition(),
         literal(&table.schema),
         literal(&table.table)
     );
-    let row = StructureRow {
+    let row = TableDefRow {
         table: table.clone(),
         from_sequence_number: low,
         create_sql,
         existence: dm_fence::Existence::Exists,
         copied: planned.and_then(|row| row.copied.clone()),
     };
-    for sql in [delete_later.into_bytes(), structure::put(target, &row).sql, b"COMMIT".to_vec()] {
+    for sql in [delete_later.into_bytes(), table_def::put(target, &row).sql, b"COMMIT".to_vec()] {
         conn.query_drop(sql).await.map_err(Error::query(DOING))?;
     }
     let _closed = conn.disconnect().await;
-    Ok(StructureOutcome::Replaced)
+    Ok(TableDefOutcome::Replaced)
 }
 
 /// Name, type and signedness of the columns by which the full copy splits the table.
@@ -96,9 +96,9 @@ fn chunk_key(create_sql: &str) -> Option<Vec<(String, DataType, bool)>> {
     Some(columns.map(|column| (column.name.to_lowercase(), column.data_type.clone(), column.unsigned)).collect())
 }
 
-async fn begin(conn: &mut Conn, target: &FenceTarget, lock: Lock) -> Result<(Option<Resume>, Vec<StructureRow>)> {
+async fn begin(conn: &mut Conn, target: &FenceTarget, lock: Lock) -> Result<(Option<Resume>, Vec<TableDefRow>)> {
     conn.query_drop("BEGIN").await.map_err(Error::execute("BEGIN"))?;
     let progress = row::read(conn, target, Which::All, lock, RowColumns::Trusted).await?.rows;
-    let rows = structure::load(conn, target).await?;
+    let rows = table_def::load(conn, target).await?;
     Ok((dm_fence::resume(&progress, StreamId::MAIN), rows))
 }

@@ -22,12 +22,12 @@ pub enum CopyState {
 
 /// The tables of a plan with their foreign keys.
 #[derive(Debug)]
-pub struct CopyFamilies {
+pub struct CopyFkGroups {
     by_child: BTreeMap<TableName, Vec<Link>>,
     by_parent: Cascades,
 }
 
-impl CopyFamilies {
+impl CopyFkGroups {
     pub fn new<'a>(tables: impl IntoIterator<Item = (&'a TableName, &'a Table)>) -> Self {
         let by_child: BTreeMap<_, _> =
             tables.into_iter().map(|(name, table)| (name.clone(), Link::all(name, table))).collect();
@@ -66,7 +66,7 @@ impl CopyFamilies {
                 }
             }
             if progress(&table) == CopyState::Changed {
-                // Its older changes cannot be decoded with the structure that the copy stores.
+                // Its older changes cannot be decoded with the table definition that the copy stores.
                 dependent.extend(self.by_parent.links(&table).iter().map(|link| link.child.clone()));
             }
             dependent
@@ -88,13 +88,13 @@ mod tests {
     use super::{CopyState::*, *};
 
     /// `a` is a child of `b`, which is a child of `c`, whose parent is not copied.
-    fn chain(rule: &str) -> CopyFamilies {
+    fn chain(rule: &str) -> CopyFkGroups {
         let tables = [("a", "b"), ("b", "c"), ("c", "elsewhere")].map(|(name, parent)| {
             let rule = if name == "c" { "" } else { rule };
             let sql = format!("CREATE TABLE t (id INT KEY, p INT, FOREIGN KEY (p) REFERENCES {parent} (id) {rule})");
             (TableName::new("s", name), parse_create(&sql, SqlMode::default()).unwrap().2)
         });
-        CopyFamilies::new(tables.iter().map(|(name, table)| (name, table)))
+        CopyFkGroups::new(tables.iter().map(|(name, table)| (name, table)))
     }
 
     #[test]

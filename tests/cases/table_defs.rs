@@ -1,16 +1,17 @@
-//! Compares the tracker with real servers: after each DDL of some hundred random histories, the computed structure must equal
-//! the server's. Where the history is about columns, a row follows each DDL, and a task has to bring it to the target.
-//! `DM_DDL_HISTORIES` sets the number of histories, `DM_SEED` the first of them; a difference is printed with its seed.
+//! Compares the tracker with real servers: after each DDL of some hundred random histories, the computed table
+//! definition must equal the server's. Where the history is about columns, a row follows each DDL, and a task has to
+//! bring it to the target. `DM_DDL_HISTORIES` sets the number of histories, `DM_SEED` the first of them; a difference
+//! is printed with its seed.
 
-#[path = "structures/compare.rs"]
+#[path = "table_defs/compare.rs"]
 mod compare;
-#[path = "structures/history.rs"]
+#[path = "table_defs/history.rs"]
 mod history;
-#[path = "structures/random_ddl.rs"]
+#[path = "table_defs/random_ddl.rs"]
 mod random_ddl;
-#[path = "structures/random_keys.rs"]
+#[path = "table_defs/random_keys.rs"]
 mod random_keys;
-#[path = "structures/replicated_keys.rs"]
+#[path = "table_defs/replicated_keys.rs"]
 mod replicated_keys;
 
 use std::ops::Range;
@@ -35,7 +36,7 @@ fn seeds(n_by_default: u64) -> Range<u64> {
 fn judge(version: Version, histories: &[History]) -> Result<()> {
     let n_played: usize = histories.iter().map(History::n_played).sum();
     let wrong: Vec<&str> = histories.iter().filter_map(History::difference).collect();
-    ensure!(wrong.is_empty(), "{} of {n_played} structures differ on {version}\n{}", wrong.len(), wrong.join("\n"));
+    ensure!(wrong.is_empty(), "{} of {n_played} definitions differ on {version}\n{}", wrong.len(), wrong.join("\n"));
     ensure!(n_played > 2 * histories.len(), "{version} refused nearly everything: {n_played} statements");
     println!("{version}: {n_played} statements in {} histories", histories.len());
     Ok(())
@@ -85,12 +86,12 @@ async fn play_keys(version: Version) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn structures_and_rows_are_those_of_mariadb() -> Result<()> {
+async fn definitions_and_rows_are_those_of_mariadb() -> Result<()> {
     play_columns(ServerKind::MariaDb).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn structures_and_rows_are_those_of_mysql() -> Result<()> {
+async fn definitions_and_rows_are_those_of_mysql() -> Result<()> {
     play_columns(ServerKind::MySql).await
 }
 

@@ -1,8 +1,8 @@
-//! The source tables' structures as of the transaction that is being read.
+//! The source tables' definitions as of the transaction that is being read.
 //!
-//! Structures come from `dm_table_structure`, from tracked DDL, or from the source's answer. Each new one is stored in
-//! the next transaction of any applier, so that a successor can decode the same rows. Structures that are not known are
-//! requested.
+//! Definitions come from `dm_table_structure`, from tracked DDL, or from the source's answer. Each new one is stored in
+//! the next transaction of any applier, so that a successor can decode the same rows. Table definitions that are not
+//! known are requested.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,7 +18,7 @@ use dm_fence::{Existence, SequenceNumber};
 use dm_model::TableName;
 
 use crate::{
-    StoredStructure,
+    StoredTableDef,
     changed_tables::FreedNames,
     ddl_findings::DdlFindings,
     history::{
@@ -34,24 +34,24 @@ use crate::{
 
 pub const FOREIGN_KEYS_CHANGED: &str = "the source changed its foreign keys later";
 
-/// The state of a table's structure.
+/// The state of a table's definition.
 #[derive(Debug, Clone)]
 pub enum Knowledge {
     Known(Arc<Table>),
     /// The source's answer, not yet compared with a row.
-    Answered(Arc<SourceStructure>),
+    Answered(Arc<SourceTableDef>),
     /// The source was asked.
     Asked,
     Unknown,
 }
 
-/// What the source says of a table now, and what has happened to it since the place of the rows.
+/// What the source says of a table now, and what has happened to it since the position of the rows.
 #[derive(Debug)]
-pub struct SourceStructure {
+pub struct SourceTableDef {
     pub now: Option<Table>,
     pub since: Since,
     pub foreign_keys: KeysThen,
-    /// The statements since the place. Empty unless the target has to show the foreign keys.
+    /// The statements since the position. Empty unless the target has to show the foreign keys.
     pub later: Vec<LaterStatement>,
     pub lineage: Lineage,
     /// A later statement that may have changed the default charset of the table's schema.
@@ -60,8 +60,8 @@ pub struct SourceStructure {
     pub is_removed_as_view: Option<bool>,
 }
 
-impl SourceStructure {
-    /// `now`: the table in the source. `later`: the statements from the asked place to the end of the binlog.
+impl SourceTableDef {
+    /// `now`: the table in the source. `later`: the statements from the asked position to the end of the binlog.
     pub fn new(table: &TableName, now: Option<Table>, later: &[LaterStatement]) -> Self {
         let foreign_keys = KeysThen::of(table, now.as_ref(), later);
         Self {
@@ -75,22 +75,22 @@ impl SourceStructure {
         }
     }
 
-    /// The structure at the asked place when no table map is at hand; `None` when the table did not exist then. The error says why
-    /// nothing tells it.
-    pub fn structure_without_rows(
+    /// The definition at the asked position when no table map is at hand; `None` when the table did not exist then. The
+    /// error says why nothing shows it.
+    pub fn table_def_without_rows(
         &self,
         table: &TableName,
         target: Option<&Table>,
         settings: Settings<'_>,
     ) -> Result<Option<Arc<Table>>, String> {
-        let Some(mut structure) = self.columns_and_keys(table, target, settings)? else { return Ok(None) };
-        let has_none = structure.foreign_keys.is_empty();
+        let Some(mut table_def) = self.columns_and_keys(table, target, settings)? else { return Ok(None) };
+        let has_none = table_def.foreign_keys.is_empty();
         match (self.foreign_keys.known(target), &self.foreign_keys) {
-            (Some(keys), _) => structure.foreign_keys = keys.to_vec(),
+            (Some(keys), _) => table_def.foreign_keys = keys.to_vec(),
             (None, KeysThen::Hidden) if has_none => {}
             (None, _) => return Err(FOREIGN_KEYS_CHANGED.to_owned()),
         }
-        Ok(Some(Arc::new(structure)))
+        Ok(Some(Arc::new(table_def)))
     }
 
     /// The same, but its foreign keys may be those of another time or of the target.
@@ -100,11 +100,12 @@ impl SourceStructure {
         target: Option<&Table>,
         settings: Settings<'_>,
     ) -> Result<Option<Table>, String> {
-        self.since.structure_with_keys(self.facts(table, target, settings))
+        self.since.table_def_with_keys(self.facts(table, target, settings))
     }
 
-    /// The structure of the rows with this table map. `target`: what their target table has now. The error says why nothing tells it.
-    pub fn structure(
+    /// The definition of the rows with this table map. `target`: what their target table has now. The error says why
+    /// nothing shows it.
+    pub fn table_def(
         &self,
         table: &TableName,
         map: &dm_binlog::MappedTable,
@@ -116,12 +117,12 @@ impl SourceStructure {
             let found = self.columns_and_keys(table, target, settings).ok().flatten();
             found.filter(|it| self.confirms_row_id(it, map, settings)).ok_or(why)
         };
-        self.since.structure(facts).or_else(with_row_id).map(Arc::new)
+        self.since.table_def(facts).or_else(with_row_id).map(Arc::new)
     }
 
     /// Whether the rows have these columns and a hidden row id: the source's table shows that no column is missing.
-    pub fn confirms_row_id(&self, structure: &Table, map: &dm_binlog::MappedTable, settings: Settings<'_>) -> bool {
-        fits_with_row_id(structure, map, settings.flavor) && !self.lineage.contradicts(structure)
+    pub fn confirms_row_id(&self, table_def: &Table, map: &dm_binlog::MappedTable, settings: Settings<'_>) -> bool {
+        fits_with_row_id(table_def, map, settings.flavor) && !self.lineage.contradicts(table_def)
     }
 
     fn facts<'a>(&'a self, table: &'a TableName, target: Option<&'a Table>, settings: Settings<'a>) -> TableFacts<'a> {
@@ -140,24 +141,24 @@ impl SourceStructure {
 }
 
 #[derive(Debug)]
-pub struct Structures {
+pub struct TableDefs {
     tracker: Tracker,
-    /// Tables that exist or may exist, and whose structure is not known.
-    without_structure: BTreeMap<TableName, Existence>,
+    /// Tables that exist or may exist, and whose definition is not known.
+    without_table_def: BTreeMap<TableName, Existence>,
     /// Former tables whose rows have stayed in the target.
     with_rows_left: BTreeSet<TableName>,
     tool_tables: BTreeMap<TableName, ToolTable>,
-    answers: BTreeMap<TableName, Arc<SourceStructure>>,
+    answers: BTreeMap<TableName, Arc<SourceTableDef>>,
     asked: BTreeSet<TableName>,
     pub found: DdlFindings,
-    /// Stored structures that begin at a transaction that is still to be read.
-    later: BTreeMap<SequenceNumber, Vec<StoredStructure>>,
-    /// The last transaction for which stored structures were taken.
+    /// Stored table definitions that begin at a transaction that is still to be read.
+    later: BTreeMap<SequenceNumber, Vec<StoredTableDef>>,
+    /// The last transaction for which stored table definitions were taken.
     taken_for: Option<SequenceNumber>,
     /// Their tables.
     taken: Vec<TableName>,
-    unsaved: Vec<StoredStructure>,
-    /// Goes up with every change of a structure.
+    unsaved: Vec<StoredTableDef>,
+    /// Goes up with every change of a table definition.
     version: u64,
 }
 
@@ -166,41 +167,41 @@ pub struct Structures {
 pub enum Runs {
     AsInSource,
     /// What an operator said, or nothing.
-    Elsewise,
+    Overridden,
 }
 
-/// Structures that change while a DDL is decided; the original [`Structures`] stay unchanged.
+/// Table definitions that change while a DDL is decided; the original [`TableDefs`] stay unchanged.
 #[derive(Debug)]
 pub struct Trial<'a> {
-    structures: &'a Structures,
+    table_defs: &'a TableDefs,
     /// The tables that pieces have named.
     tried: Tracker,
     named: BTreeSet<TableName>,
-    /// A former owner has stored the result of the DDL: the structures already include it.
+    /// A former owner has stored the result of the DDL: the table definitions already include it.
     is_followed: bool,
 }
 
 impl Trial<'_> {
     pub fn schema_defaults(&self, schema: &str) -> Option<&SchemaDefaults> {
-        self.structures.schema_defaults(schema)
+        self.table_defs.schema_defaults(schema)
     }
 
     pub fn found(&self) -> &DdlFindings {
-        &self.structures.found
+        &self.table_defs.found
     }
 
     pub fn table(&self, table: &TableName) -> Option<&Table> {
-        if self.named.contains(table) { self.tried.table(table) } else { self.structures.table(table) }
+        if self.named.contains(table) { self.tried.table(table) } else { self.table_defs.table(table) }
     }
 
-    /// Whether the structures include the DDL already.
+    /// Whether the table definitions include the DDL already.
     pub fn is_followed(&self) -> bool {
         self.is_followed
     }
 
     /// The tables that were known before the statement.
     pub fn names(&self) -> impl Iterator<Item = &TableName> {
-        self.structures.tables().map(|(name, _)| name)
+        self.table_defs.tables().map(|(name, _)| name)
     }
 
     /// Applies a piece, for the pieces after it.
@@ -215,20 +216,20 @@ impl Trial<'_> {
     /// From now on these tables follow the pieces, also those that rename their parents.
     pub fn include(&mut self, tables: impl IntoIterator<Item = TableName>) {
         for table in tables.into_iter().filter(|_| !self.is_followed) {
-            if let (Some(structure), true) = (self.structures.table(&table), self.named.insert(table.clone())) {
-                self.tried.put(table, structure.clone());
+            if let (Some(table_def), true) = (self.table_defs.table(&table), self.named.insert(table.clone())) {
+                self.tried.put(table, table_def.clone());
             }
         }
     }
 }
 
-impl Structures {
-    /// Takes all stored structures; those of transactions after `low_watermark` are used when their transaction is
-    /// read. `case_sensitive`: whether the source distinguishes `T` and `t`.
-    pub fn new(mut stored: Vec<StoredStructure>, low_watermark: SequenceNumber, case_sensitive: bool) -> Self {
-        let mut structures = Self {
+impl TableDefs {
+    /// Takes all stored table definitions; those of transactions after `low_watermark` are used when their transaction
+    /// is read. `case_sensitive`: whether the source distinguishes `T` and `t`.
+    pub fn new(mut stored: Vec<StoredTableDef>, low_watermark: SequenceNumber, case_sensitive: bool) -> Self {
+        let mut table_defs = Self {
             tracker: Tracker::new(case_sensitive),
-            without_structure: BTreeMap::new(),
+            without_table_def: BTreeMap::new(),
             with_rows_left: BTreeSet::new(),
             tool_tables: BTreeMap::new(),
             answers: BTreeMap::new(),
@@ -243,12 +244,12 @@ impl Structures {
         stored.sort_by_key(|entry| entry.from_sequence_number);
         for entry in stored {
             if entry.from_sequence_number <= low_watermark {
-                structures.set(entry);
+                table_defs.set(entry);
             } else {
-                structures.later.entry(entry.from_sequence_number).or_default().push(entry);
+                table_defs.later.entry(entry.from_sequence_number).or_default().push(entry);
             }
         }
-        structures
+        table_defs
     }
 
     /// What the schema gives to tables that name no charset, if it is known.
@@ -256,7 +257,8 @@ impl Structures {
         self.tracker.schema_defaults(schema).filter(|defaults| **defaults != SchemaDefaults::default())
     }
 
-    /// A transaction begins: structures that were stored for it are valid from here on. Returns the tables concerned.
+    /// A transaction begins: table definitions that were stored for it are valid from here on. Returns the tables
+    /// concerned.
     pub fn begin(&mut self, transaction: SequenceNumber) -> Vec<(TableName, Existence)> {
         let mut tables = Vec::new();
         while let Some(first) = self.later.first_entry().filter(|first| *first.key() <= transaction) {
@@ -271,7 +273,7 @@ impl Structures {
     }
 
     /// Applies a DDL's piece in `transaction`, unless a former owner has stored its result. Returns the changed
-    /// structures. `seen`: other tables that are known to exist.
+    /// definitions. `seen`: other tables that are known to exist.
     pub fn follow(
         &mut self,
         piece: &Piece,
@@ -279,7 +281,7 @@ impl Structures {
         seen: &[TableName],
         transaction: SequenceNumber,
         runs: Runs,
-    ) -> Vec<StoredStructure> {
+    ) -> Vec<StoredTableDef> {
         if self.taken_for == Some(transaction) {
             return Vec::new();
         }
@@ -288,8 +290,8 @@ impl Structures {
         let old_defaults = defaults(&self.tracker);
         let mut changed = self.tracker.apply(piece);
         for (table, foreign_keys) in std::mem::take(&mut self.found.foreign_keys_after) {
-            let Some(structure) = self.tracker.table(&table).cloned() else { continue };
-            self.tracker.put(table, Table { foreign_keys, ..structure });
+            let Some(table_def) = self.tracker.table(&table).cloned() else { continue };
+            self.tracker.put(table, Table { foreign_keys, ..table_def });
         }
         for table in changed.iter().filter(|table| self.found.doubts.contains_key(table)) {
             self.tracker.remove(table);
@@ -297,20 +299,20 @@ impl Structures {
         let new_defaults = defaults(&self.tracker);
         let of_schema = piece.database().filter(|_| new_defaults != old_defaults);
         let of_schema =
-            of_schema.map(|it| StoredStructure::new(TableName::new(it, ""), transaction, new_defaults.map(Arc::new)));
-        if runs == Runs::Elsewise {
+            of_schema.map(|it| StoredTableDef::new(TableName::new(it, ""), transaction, new_defaults.map(Arc::new)));
+        if runs == Runs::Overridden {
             self.leave_out(&piece.added_columns(), &changed);
         }
-        let named = self.without_structure.keys().chain(seen).filter(|table| freed.contains(table));
+        let named = self.without_table_def.keys().chain(seen).filter(|table| freed.contains(table));
         let mut unknown: BTreeSet<TableName> = named.cloned().collect();
         // The source renames views with the same statement, so the old name has to be a table's.
         unknown.extend(piece.renamed_to().filter(|_| !unknown.is_empty()));
         changed.extend(unknown.difference(&changed.iter().cloned().collect()).cloned());
         let stored = |table: TableName| {
             self.answers.remove(&table);
-            let structure = self.tracker.table(&table).cloned().map(Arc::new);
+            let table_def = self.tracker.table(&table).cloned().map(Arc::new);
             let existence = if freed.contains(&table) { Existence::Gone } else { Existence::Exists };
-            let entry = StoredStructure { existence, ..StoredStructure::new(table, transaction, structure) };
+            let entry = StoredTableDef { existence, ..StoredTableDef::new(table, transaction, table_def) };
             self.note_existence(&entry);
             entry
         };
@@ -321,22 +323,22 @@ impl Structures {
         self.with_rows_left.iter()
     }
 
-    pub fn note_existence(&mut self, entry: &StoredStructure) {
+    pub fn note_existence(&mut self, entry: &StoredTableDef) {
         if entry.existence == Existence::RowsLeft {
             self.with_rows_left.insert(entry.table.clone());
         } else {
             self.with_rows_left.remove(&entry.table);
         }
-        if entry.structure.is_none() && entry.tool_table.is_none() && !entry.existence.is_over() {
-            self.without_structure.insert(entry.table.clone(), entry.existence);
+        if entry.table_def.is_none() && entry.tool_table.is_none() && !entry.existence.is_over() {
+            self.without_table_def.insert(entry.table.clone(), entry.existence);
         } else {
-            self.without_structure.remove(&entry.table);
+            self.without_table_def.remove(&entry.table);
         }
     }
 
-    /// The tables that exist or may exist, and whose structure is not known.
-    pub fn without_structure(&self) -> impl Iterator<Item = (&TableName, Existence)> {
-        self.without_structure.iter().map(|(table, existence)| (table, *existence))
+    /// The tables that exist or may exist, and whose definition is not known.
+    pub fn without_table_def(&self) -> impl Iterator<Item = (&TableName, Existence)> {
+        self.without_table_def.iter().map(|(table, existence)| (table, *existence))
     }
 
     /// The target may lack these columns.
@@ -354,21 +356,21 @@ impl Structures {
         self.tracker.table(table)
     }
 
-    /// All structures that are known.
+    /// All table definitions that are known.
     pub fn tables(&self) -> impl Iterator<Item = (&TableName, &Table)> {
-        self.tracker.iter().filter_map(|(table, structure)| Some((table, structure?)))
+        self.tracker.iter().filter_map(|(table, table_def)| Some((table, table_def?)))
     }
 
-    /// Another number whenever some structure is another one.
+    /// Another number whenever some table definition is another one.
     pub fn version(&self) -> u64 {
         self.version
     }
 
-    /// A copy of the structures as of `transaction`, on which the pieces of a statement are tried.
+    /// A copy of the table definitions as of `transaction`, on which the pieces of a statement are tried.
     pub fn trial(&self, transaction: SequenceNumber) -> Trial<'_> {
         // Names are spelled as in rows events.
         let tried = Tracker::new(true);
-        Trial { structures: self, tried, named: BTreeSet::new(), is_followed: self.taken_for == Some(transaction) }
+        Trial { table_defs: self, tried, named: BTreeSet::new(), is_followed: self.taken_for == Some(transaction) }
     }
 
     /// True while an answer from the source is expected.
@@ -377,8 +379,8 @@ impl Structures {
     }
 
     pub fn knowledge(&self, table: &TableName) -> Knowledge {
-        if let Some(structure) = self.tracker.table(table) {
-            Knowledge::Known(Arc::new(structure.clone()))
+        if let Some(table_def) = self.tracker.table(table) {
+            Knowledge::Known(Arc::new(table_def.clone()))
         } else if let Some(answer) = self.answers.get(table) {
             Knowledge::Answered(Arc::clone(answer))
         } else if self.asked.contains(table) {
@@ -388,7 +390,7 @@ impl Structures {
         }
     }
 
-    /// Notes that the structure is requested from the source. False when it already was.
+    /// Notes that the table definition is requested from the source. False when it already was.
     pub fn ask(&mut self, table: &TableName) -> bool {
         self.asked.insert(table.clone())
     }
@@ -396,40 +398,42 @@ impl Structures {
     /// The source's answer. Ignored when nothing was requested (late, twice).
     pub fn answer(&mut self, table: TableName, now: Option<Table>, later: &[LaterStatement]) {
         if self.asked.remove(&table) {
-            self.answers.insert(table.clone(), Arc::new(SourceStructure::new(&table, now, later)));
+            self.answers.insert(table.clone(), Arc::new(SourceTableDef::new(&table, now, later)));
         }
     }
 
-    /// The structure of the rows of `from_sequence_number` was found: it is valid from there on and has to be stored.
-    pub fn learn(&mut self, table: &TableName, structure: Arc<Table>, from_sequence_number: SequenceNumber) {
+    /// The table definition of the rows of `from_sequence_number` was found: it is valid from there on and has to be
+    /// stored.
+    pub fn learn(&mut self, table: &TableName, table_def: Arc<Table>, from_sequence_number: SequenceNumber) {
         self.version += 1;
         self.answers.remove(table);
-        self.tracker.put(table.clone(), (*structure).clone());
-        self.without_structure.remove(table);
-        self.unsaved.push(StoredStructure::new(table.clone(), from_sequence_number, Some(structure)));
+        self.tracker.put(table.clone(), (*table_def).clone());
+        self.without_table_def.remove(table);
+        self.unsaved.push(StoredTableDef::new(table.clone(), from_sequence_number, Some(table_def)));
     }
 
-    /// The structure of a table, or the defaults of a schema, before the DDL that is being read. It is stored under the number of an
-    /// earlier transaction, if one is given: under the DDL's own number it would count as the DDL's result.
-    pub fn learn_before_ddl(&mut self, table: TableName, structure: Arc<Table>, earlier: Option<SequenceNumber>) {
+    /// The definition of a table, or the defaults of a schema, before the DDL that is being read. It is stored under
+    /// the number of an earlier transaction, if one is given: under the DDL's own number it would count as the DDL's
+    /// result.
+    pub fn learn_before_ddl(&mut self, table: TableName, table_def: Arc<Table>, earlier: Option<SequenceNumber>) {
         let from_sequence_number = earlier.unwrap_or_default();
-        let entry = StoredStructure::new(table, from_sequence_number, Some(structure));
+        let entry = StoredTableDef::new(table, from_sequence_number, Some(table_def));
         self.unsaved.extend(earlier.map(|_| entry.clone()));
         self.set(entry);
     }
 
-    /// The known structure is not that of the rows: the source has to say.
+    /// The known table definition is not that of the rows: the source has to say.
     pub fn forget(&mut self, table: &TableName) {
         self.version += 1;
         if self.tracker.table(table).is_some() {
-            self.without_structure.insert(table.clone(), Existence::Exists);
+            self.without_table_def.insert(table.clone(), Existence::Exists);
         }
         self.tracker.remove(table);
         self.answers.remove(table);
     }
 
     /// What the next transaction has to store.
-    pub fn take_unsaved(&mut self) -> Vec<StoredStructure> {
+    pub fn take_unsaved(&mut self) -> Vec<StoredTableDef> {
         std::mem::take(&mut self.unsaved)
     }
 
@@ -442,8 +446,8 @@ impl Structures {
         self.taken_for == Some(transaction)
     }
 
-    /// The source's answer, also for a table whose structure is known.
-    pub fn answer_of(&self, table: &TableName) -> Option<&Arc<SourceStructure>> {
+    /// The source's answer, also for a table whose definition is known.
+    pub fn answer_of(&self, table: &TableName) -> Option<&Arc<SourceTableDef>> {
         self.answers.get(table)
     }
 
@@ -461,9 +465,9 @@ impl Structures {
         table: TableName,
         known: Option<ToolTable>,
         from: SequenceNumber,
-    ) -> StoredStructure {
+    ) -> StoredTableDef {
         let existence = if known.is_some() { Existence::Exists } else { Existence::Gone };
-        let entry = StoredStructure { tool_table: known, ..StoredStructure::without_structure(table, from, existence) };
+        let entry = StoredTableDef { tool_table: known, ..StoredTableDef::without_table_def(table, from, existence) };
         self.set(entry.clone());
         entry
     }
@@ -474,7 +478,7 @@ impl Structures {
         self.unsaved.push(entry);
     }
 
-    /// The tables whose stored structures were taken last.
+    /// The tables whose stored definitions were taken last.
     pub fn last_taken(&self) -> &[TableName] {
         &self.taken
     }
@@ -485,38 +489,34 @@ impl Structures {
     }
 
     /// What is known of a table, for the stream that applies it from `from_sequence_number` on.
-    pub fn entry(&self, table: &TableName, from_sequence_number: SequenceNumber) -> StoredStructure {
-        let structure = match is_schema(table) {
+    pub fn entry(&self, table: &TableName, from_sequence_number: SequenceNumber) -> StoredTableDef {
+        let table_def = match is_schema(table) {
             true => self.tracker.schema_defaults(&table.schema).map(SchemaDefaults::to_table),
             false => self.table(table).cloned(),
         };
-        let (structure, tool_table) = (structure.map(Arc::new), self.tool_tables.get(table).cloned());
-        let existence = match structure.is_some() || tool_table.is_some() {
+        let (table_def, tool_table) = (table_def.map(Arc::new), self.tool_tables.get(table).cloned());
+        let existence = match table_def.is_some() || tool_table.is_some() {
             true => Existence::Exists,
             false if self.with_rows_left.contains(table) => Existence::RowsLeft,
-            false => self.without_structure.get(table).copied().unwrap_or(Existence::Gone),
+            false => self.without_table_def.get(table).copied().unwrap_or(Existence::Gone),
         };
-        StoredStructure {
-            existence,
-            tool_table,
-            ..StoredStructure::new(table.clone(), from_sequence_number, structure)
-        }
+        StoredTableDef { existence, tool_table, ..StoredTableDef::new(table.clone(), from_sequence_number, table_def) }
     }
 
-    pub fn set(&mut self, entry: StoredStructure) {
+    pub fn set(&mut self, entry: StoredTableDef) {
         self.note_existence(&entry);
-        let StoredStructure { table, structure, tool_table, .. } = entry;
+        let StoredTableDef { table, table_def, tool_table, .. } = entry;
         self.version += 1;
         match tool_table {
             Some(known) => self.tool_tables.insert(table.clone(), known),
             None => self.tool_tables.remove(&table),
         };
-        match structure.as_deref() {
+        match table_def.as_deref() {
             _ if table.table.is_empty() => {
-                let Table { charset, collation, .. } = structure.as_deref().cloned().unwrap_or_default();
+                let Table { charset, collation, .. } = table_def.as_deref().cloned().unwrap_or_default();
                 self.tracker.set_schema_defaults(&table.schema, SchemaDefaults { charset, collation });
             }
-            Some(structure) => self.tracker.put(table, structure.clone()),
+            Some(table_def) => self.tracker.put(table, table_def.clone()),
             None => self.tracker.remove(&table),
         }
     }
@@ -530,46 +530,46 @@ mod tests {
         Table { comment: Some(comment.to_owned()), ..Table::default() }
     }
 
-    fn stored(from: u64, comment: &str) -> StoredStructure {
-        let structure = Some(Arc::new(table(comment)));
-        StoredStructure::new(TableName::new("s", "t"), SequenceNumber(from), structure)
+    fn stored(from: u64, comment: &str) -> StoredTableDef {
+        let table_def = Some(Arc::new(table(comment)));
+        StoredTableDef::new(TableName::new("s", "t"), SequenceNumber(from), table_def)
     }
 
-    fn comment(structures: &Structures) -> Option<String> {
-        match structures.knowledge(&TableName::new("s", "t")) {
+    fn comment(table_defs: &TableDefs) -> Option<String> {
+        match table_defs.knowledge(&TableName::new("s", "t")) {
             Knowledge::Known(table) => table.comment.clone(),
             Knowledge::Answered(_) | Knowledge::Asked | Knowledge::Unknown => None,
         }
     }
 
     #[test]
-    fn the_newest_structure_before_the_first_transaction_holds_until_a_later_one_begins() {
-        let mut structures =
-            Structures::new(vec![stored(20, "later"), stored(1, "old"), stored(9, "held")], SequenceNumber(10), true);
-        assert_eq!(comment(&structures).as_deref(), Some("held"));
-        assert!(structures.begin(SequenceNumber(19)).is_empty());
-        assert_eq!(structures.begin(SequenceNumber(20)), [(TableName::new("s", "t"), Existence::Exists)]);
-        assert_eq!(comment(&structures).as_deref(), Some("later"));
-        assert!(!structures.has_unsaved());
+    fn the_newest_definition_before_the_first_transaction_holds_until_a_later_one_begins() {
+        let mut table_defs =
+            TableDefs::new(vec![stored(20, "later"), stored(1, "old"), stored(9, "held")], SequenceNumber(10), true);
+        assert_eq!(comment(&table_defs).as_deref(), Some("held"));
+        assert!(table_defs.begin(SequenceNumber(19)).is_empty());
+        assert_eq!(table_defs.begin(SequenceNumber(20)), [(TableName::new("s", "t"), Existence::Exists)]);
+        assert_eq!(comment(&table_defs).as_deref(), Some("later"));
+        assert!(!table_defs.has_unsaved());
     }
 
     #[test]
     fn an_answer_nobody_asked_for_is_ignored() {
-        let mut structures = Structures::new(Vec::new(), SequenceNumber(1), true);
+        let mut table_defs = TableDefs::new(Vec::new(), SequenceNumber(1), true);
         let name = TableName::new("s", "t");
-        structures.answer(name.clone(), Some(table("late")), &[]);
-        assert!(matches!(structures.knowledge(&name), Knowledge::Unknown));
-        assert!(structures.ask(&name) && !structures.ask(&name));
-        structures.answer(name.clone(), None, &[]);
-        assert!(matches!(structures.knowledge(&name), Knowledge::Answered(answer) if answer.now.is_none()));
+        table_defs.answer(name.clone(), Some(table("late")), &[]);
+        assert!(matches!(table_defs.knowledge(&name), Knowledge::Unknown));
+        assert!(table_defs.ask(&name) && !table_defs.ask(&name));
+        table_defs.answer(name.clone(), None, &[]);
+        assert!(matches!(table_defs.knowledge(&name), Knowledge::Answered(answer) if answer.now.is_none()));
     }
 
     #[test]
     fn what_is_learned_is_stored_once() {
-        let mut structures = Structures::new(Vec::new(), SequenceNumber(1), true);
-        structures.learn(&TableName::new("s", "t"), Arc::new(table("new")), SequenceNumber(5));
-        assert_eq!(structures.take_unsaved().len(), 1);
-        assert!(structures.take_unsaved().is_empty());
-        assert_eq!(comment(&structures).as_deref(), Some("new"));
+        let mut table_defs = TableDefs::new(Vec::new(), SequenceNumber(1), true);
+        table_defs.learn(&TableName::new("s", "t"), Arc::new(table("new")), SequenceNumber(5));
+        assert_eq!(table_defs.take_unsaved().len(), 1);
+        assert!(table_defs.take_unsaved().is_empty());
+        assert_eq!(comment(&table_defs).as_deref(), Some("new"));
     }
 }

@@ -1,4 +1,4 @@
-//! Source structures as of a transaction (`dm_table_structure`), with which a successor decodes rows.
+//! Source definitions as of a transaction (`dm_table_structure`), with which a successor decodes rows.
 //!
 //! Statements of an applier write them, in the transaction from which on they are valid (the plan, a DDL's completion).
 
@@ -17,20 +17,20 @@ use crate::{
     text::{literal, literal_or_null},
 };
 
-/// The structure of a source table from a transaction on; `create_sql` is empty when the table does not exist from
-/// there on, or when its structure is not known. For a table of an online schema change tool it is a JSON object.
+/// The definition of a source table from a transaction on; `create_sql` is empty when the table does not exist from
+/// there on, or when its definition is not known. For a table of an online schema change tool it is a JSON object.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StructureRow {
+pub struct TableDefRow {
     pub table: TableName,
     pub from_sequence_number: SequenceNumber,
     pub create_sql: String,
     pub existence: Existence,
-    /// Set for a table that the full copy reads, and only in the structure with which the copy was planned.
+    /// Set for a table that the full copy reads, and only in the table definition with which the copy was planned.
     pub copied: Option<CopiedTable>,
 }
 
 /// Identifies the table that the full copy reads, and describes its target at that time. Neither is part of a
-/// structure.
+/// table definition.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CopiedTable {
     /// When the source created the table or last changed its definition, in the source's own format.
@@ -41,44 +41,44 @@ pub struct CopiedTable {
     pub target_was_empty: bool,
 }
 
-/// Writes a structure.
-pub fn put(target: &FenceTarget, structure: &StructureRow) -> SqlWrite {
-    let copied = structure.copied.as_ref();
+/// Writes a table definition.
+pub fn put(target: &FenceTarget, table_def: &TableDefRow) -> SqlWrite {
+    let copied = table_def.copied.as_ref();
     let table_id = copied.and_then(|copied| copied.table_id);
     SqlWrite::new(format!(
         "REPLACE INTO {} (task, source, src_schema, src_table, from_sequence_number, create_sql, existence, \
          src_created, src_table_id, target_was_empty) VALUES ({}, {}, {}, {}, {}, {}, {}, {}, {})",
-        target.table(tables::STRUCTURE),
+        target.table(tables::TABLE_DEF),
         target.key(),
-        literal(&structure.table.schema),
-        literal(&structure.table.table),
-        structure.from_sequence_number,
-        literal(&structure.create_sql),
-        literal(structure.existence.as_str()),
+        literal(&table_def.table.schema),
+        literal(&table_def.table.table),
+        table_def.from_sequence_number,
+        literal(&table_def.create_sql),
+        literal(table_def.existence.as_str()),
         literal_or_null(copied.and_then(|copied| copied.created.as_deref())),
         table_id.map_or_else(|| "NULL".to_owned(), |id| id.to_string()),
         copied.map_or_else(|| "NULL".to_owned(), |copied| copied.target_was_empty.to_string())
     ))
 }
 
-/// Removes a table's structures before a transaction, except the one of the full copy, which is stored before the first
-/// transaction.
+/// Removes a table's definitions before a transaction, except the one of the full copy, which is stored before the
+/// first transaction.
 pub fn prune(target: &FenceTarget, table: &TableName, before: SequenceNumber) -> SqlWrite {
     SqlWrite::new(format!(
         "DELETE FROM {} WHERE {} AND src_schema = {} AND src_table = {} AND from_sequence_number > 0 AND from_sequence_number < {before}",
-        target.table(tables::STRUCTURE),
+        target.table(tables::TABLE_DEF),
         target.condition(),
         literal(&table.schema),
         literal(&table.table)
     ))
 }
 
-/// Removes all structures of the subtask.
+/// Removes all table definitions of the subtask.
 pub fn clear(target: &FenceTarget) -> SqlWrite {
-    SqlWrite::new(format!("DELETE FROM {} WHERE {}", target.table(tables::STRUCTURE), target.condition()))
+    SqlWrite::new(format!("DELETE FROM {} WHERE {}", target.table(tables::TABLE_DEF), target.condition()))
 }
 
-/// The tables of one source that have stored structures.
+/// The tables of one source that have stored definitions.
 #[derive(Debug, Default)]
 pub struct StoredTables {
     pub tables: BTreeMap<TableName, Existence>,
@@ -88,7 +88,7 @@ pub struct StoredTables {
 
 /// The tables of all sources of the task. They come from the plan of a full copy, or from a table's first row or DDL.
 pub async fn tables_of_task(conn: &mut Conn, target: &FenceTarget) -> Result<BTreeMap<String, StoredTables>> {
-    const TABLE: &str = tables::STRUCTURE;
+    const TABLE: &str = tables::TABLE_DEF;
     let sql = format!(
         "SELECT source, src_schema, src_table, create_sql <> '', target_was_empty IS NOT NULL, existence FROM {} \
          WHERE task = {} AND src_table <> '' ORDER BY from_sequence_number",
@@ -108,12 +108,12 @@ pub async fn tables_of_task(conn: &mut Conn, target: &FenceTarget) -> Result<BTr
 }
 
 /// The CREATE TABLE of each table that is known after a transaction. `rows` are in the order of [`load`].
-pub fn as_of(rows: Vec<StructureRow>, transaction: SequenceNumber) -> BTreeMap<TableName, String> {
+pub fn as_of(rows: Vec<TableDefRow>, transaction: SequenceNumber) -> BTreeMap<TableName, String> {
     only_tables(newest(rows, transaction))
 }
 
 /// As [`as_of`], with the texts of tables that are gone or belong to a tool.
-pub fn newest(rows: Vec<StructureRow>, transaction: SequenceNumber) -> BTreeMap<TableName, String> {
+pub fn newest(rows: Vec<TableDefRow>, transaction: SequenceNumber) -> BTreeMap<TableName, String> {
     let passed = rows.into_iter().filter(|row| row.from_sequence_number <= transaction);
     let mut newest = BTreeMap::new();
     newest.extend(passed.map(|row| (row.table, row.create_sql)));
@@ -125,26 +125,26 @@ pub(crate) fn only_tables(mut texts: BTreeMap<TableName, String>) -> BTreeMap<Ta
     texts
 }
 
-/// All structures of the subtask, by table and transaction.
-pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<StructureRow>> {
+/// All definitions of the subtask, by table and transaction.
+pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<TableDefRow>> {
     let mut rows = load_with_schemas(conn, target).await?;
     rows.retain(|row| !row.table.table.is_empty());
     Ok(rows)
 }
 
 /// As [`load`], with the defaults of schemas. These have an empty table name.
-pub async fn load_with_schemas(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<StructureRow>> {
-    const TABLE: &str = tables::STRUCTURE;
+pub async fn load_with_schemas(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<TableDefRow>> {
+    const TABLE: &str = tables::TABLE_DEF;
     // Meta tables of earlier versions lack a column until the next takeover.
     let sql = format!(
         "SELECT * FROM {} WHERE {} ORDER BY src_schema, src_table, from_sequence_number",
         target.table(TABLE),
         target.condition()
     );
-    let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the stored structures"))?;
+    let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the stored definitions"))?;
     let read = |row: &Row| {
         let create_sql = named::<Option<String>>(row, "create_sql")?.unwrap_or_default();
-        Ok(StructureRow {
+        Ok(TableDefRow {
             table: TableName::new(named::<String>(row, "src_schema")?, named::<String>(row, "src_table")?),
             from_sequence_number: SequenceNumber(named(row, "from_sequence_number")?),
             existence: existence(row, !create_sql.is_empty())?,
@@ -168,7 +168,7 @@ fn existence(row: &Row, has_text: bool) -> Result<Existence> {
     let text: Option<String> = if position(row, COLUMN).is_some() { named(row, COLUMN)? } else { None };
     match text {
         Some(text) => {
-            Existence::parse(&text).ok_or(Error::CorruptMeta { table: tables::STRUCTURE, column: COLUMN, text })
+            Existence::parse(&text).ok_or(Error::CorruptMeta { table: tables::TABLE_DEF, column: COLUMN, text })
         }
         None if has_text => Ok(Existence::Exists),
         None => Ok(Existence::RowsLeft),
@@ -176,7 +176,7 @@ fn existence(row: &Row, has_text: bool) -> Result<Existence> {
 }
 
 fn named<T: FromValue>(row: &Row, name: &'static str) -> Result<T> {
-    column(row, tables::STRUCTURE, position(row, name).unwrap_or(usize::MAX), name)
+    column(row, tables::TABLE_DEF, position(row, name).unwrap_or(usize::MAX), name)
 }
 
 fn position(row: &Row, name: &str) -> Option<usize> {

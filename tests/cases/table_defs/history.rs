@@ -1,4 +1,4 @@
-//! One table on a server, the random DDL that it gets, and its structure according to our tracker.
+//! One table on a server, the random DDL that it gets, and its definition according to our tracker.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -93,7 +93,7 @@ impl History {
         self.played.len()
     }
 
-    /// The statements up to the first structure that differs from the server's, and the difference.
+    /// The statements up to the first table definition that differs from the server's, and the difference.
     pub(crate) fn difference(&self) -> Option<&str> {
         self.difference.as_deref()
     }

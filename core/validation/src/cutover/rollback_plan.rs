@@ -6,7 +6,7 @@ use dm_model::{Location, TableName};
 use serde_json::{Value, json};
 
 #[derive(Debug)]
-pub struct WayBack<'a> {
+pub struct RollbackPlan<'a> {
     pub task: &'a str,
     /// The former source.
     pub host: &'a str,
@@ -19,7 +19,7 @@ pub struct WayBack<'a> {
     pub foreign_tables: &'a [TableName],
 }
 
-impl WayBack<'_> {
+impl RollbackPlan<'_> {
     /// Values are written as JSON, which is YAML, too.
     pub fn task_file(&self) -> String {
         let Self { task, start, .. } = self;

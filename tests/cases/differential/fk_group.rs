@@ -22,7 +22,7 @@ const KEY_TYPES: &[(&str, [&str; 2])] = &[
 
 /// Each table has the keys `(id)` and `(part, id)`. Its columns `(a)` and `(b_part, b)` refer to them.
 #[derive(Debug)]
-pub(crate) struct Family {
+pub(crate) struct FkGroup {
     pub(super) key_type: (&'static str, [&'static str; 2]),
     /// The present names of each table and of its `id`.
     pub(super) names: Vec<(String, String)>,
@@ -34,21 +34,21 @@ pub(crate) struct Family {
     n_names: u32,
 }
 
-impl Family {
-    /// The family, and the statements that create and fill it.
+impl FkGroup {
+    /// The foreign-key group, and the statements that create and fill it.
     pub(crate) fn new(dice: &mut StdRng, schemas: &'static [&'static str]) -> (Self, Vec<String>) {
         let key_type = pick(dice, KEY_TYPES);
         let labels = std::array::from_fn(|table| table.to_string());
-        let mut family = Self { key_type, labels, names: Vec::new(), schemas, table_names: Vec::new(), n_names: 0 };
+        let mut fk_group = Self { key_type, labels, names: Vec::new(), schemas, table_names: Vec::new(), n_names: 0 };
         let mut statements: Vec<String> = schemas.iter().map(|schema| format!("CREATE DATABASE {schema}")).collect();
         statements.push(format!("USE {}", schemas[0]));
         for table in 0..N_TABLES {
-            let name = family.table_name(dice, &format!("f{table}"));
-            family.names.push((name.clone(), "id".to_owned()));
-            statements.push(format!("CREATE TABLE {name} {}", family.definition(dice, table)));
-            statements.extend((0..3).map(|_| family.insert(dice, table)));
+            let name = fk_group.table_name(dice, &format!("f{table}"));
+            fk_group.names.push((name.clone(), "id".to_owned()));
+            statements.push(format!("CREATE TABLE {name} {}", fk_group.definition(dice, table)));
+            statements.extend((0..3).map(|_| fk_group.insert(dice, table)));
         }
-        (family, statements)
+        (fk_group, statements)
     }
 
     /// One or more statements that change rows.

@@ -9,9 +9,9 @@ use crate::{config::Config, name_case::Spelling, tables::catalog::is_replicated}
 
 /// Connections between tables. They have no direction.
 #[derive(Debug, Default)]
-pub(crate) struct Families(BTreeMap<TableName, Vec<TableName>>);
+pub(crate) struct FkGroups(BTreeMap<TableName, Vec<TableName>>);
 
-impl Families {
+impl FkGroups {
     pub(crate) fn new(pairs: impl IntoIterator<Item = (TableName, TableName)>) -> Self {
         let mut neighbours: BTreeMap<TableName, Vec<TableName>> = BTreeMap::new();
         for (one, other) in pairs {
@@ -35,8 +35,8 @@ impl Families {
         tables: impl Iterator<Item = (&'a TableName, &'a Table)>,
         counts: impl Fn(&ForeignKey) -> bool,
     ) -> Self {
-        let pairs = tables.flat_map(|(child, structure)| {
-            let keys = structure.foreign_keys.iter().filter(|key| counts(key));
+        let pairs = tables.flat_map(|(child, table_def)| {
+            let keys = table_def.foreign_keys.iter().filter(|key| counts(key));
             keys.map(move |key| (child.clone(), Spelling::new(config).of_table(&key.parent(child))))
         });
         Self::new(pairs.filter(|(child, parent)| is_replicated(config, child) && is_replicated(config, parent)))
@@ -53,13 +53,13 @@ impl Families {
 
     /// These tables and all that are connected with them, directly or through others.
     pub(crate) fn of<'a>(&'a self, tables: impl IntoIterator<Item = &'a TableName>) -> BTreeSet<TableName> {
-        let (mut family, mut left) = (BTreeSet::new(), Vec::from_iter(tables));
+        let (mut fk_group, mut left) = (BTreeSet::new(), Vec::from_iter(tables));
         while let Some(table) = left.pop() {
-            if family.insert(table.clone()) {
+            if fk_group.insert(table.clone()) {
                 left.extend(self.neighbours(table));
             }
         }
-        family
+        fk_group
     }
 }
 
