@@ -38,7 +38,7 @@ async fn the_precheck_finds_shards_that_do_not_fit() -> Result<()> {
 async fn a_lock_is_explained_and_survives_its_leader() -> Result<()> {
     let merge = &mut Box::pin(Merge::start(3)).await?;
     merge.rename("s1", "listed").await?;
-    let lock = merge.lock("listed", "s2").await?;
+    let lock = merge.lock_without_s2("listed").await?;
     ensure!(lock["synced"] == json!(["s1"]) && lock["unsynced"] == json!(["s2"]) && lock["kind"] == "switch", "{lock}");
     says(&lock["missing"], &["`s2`.`listed`", "Running in unit Sync", "bin.0"])?;
     let status = merge.detached("s1", "listed", "WaitingForLock").await?;
@@ -58,7 +58,7 @@ async fn a_lock_is_explained_and_survives_its_leader() -> Result<()> {
     let leader = merge.0.cluster.wait_leader(SOON).await?;
     wait_gauge(&merge.0, &leader, r#"dm_master_ddl_state_number{task="merge",type="Un-synced"}"#, "1").await?;
     merge.0.cluster.process(&leader)?.kill()?;
-    let again = merge.lock("listed", "s2").await?;
+    let again = merge.lock_without_s2("listed").await?;
     ensure!(["since", "waitsFor", "arrived"].iter().all(|key| again[key] == lock[key]), "{again}");
     merge.0.cluster.start_master(&leader)?;
     merge.rename("s2", "listed").await?;
@@ -70,7 +70,7 @@ async fn unlock_sets_the_missing_shard_aside() -> Result<()> {
     let merge = &Box::pin(Merge::start(1)).await?;
     for (table, flags) in [("executed", "-o s1"), ("lost", "--gone -s s2 -d s2 -t lost")] {
         merge.rename("s1", table).await?;
-        merge.lock(table, "s2").await?;
+        merge.lock_without_s2(table).await?;
         merge.ok(&format!("unlock-ddl-lock merge-`m`.`{table}` {flags}")).await?;
         merge.detached("s2", table, "NeedsCopy").await?;
         merge.target_has(&format!("SELECT COUNT(w) FROM m.{table}"), &["3".to_owned()]).await?;
@@ -87,7 +87,7 @@ async fn unlock_after_a_change_by_hand() -> Result<()> {
     for (table, flags) in [("skipped", "-a skip"), ("forced", "-f")] {
         let alter = |schema| format!("ALTER TABLE {schema}.{table} ADD c INT");
         merge.0.at_source(&[&alter("s1"), &format!("UPDATE s1.{table} SET c = 7")]).await?;
-        merge.lock(table, "s2").await?;
+        merge.lock_without_s2(table).await?;
         merge.0.at_target(&[&alter("m")]).await?;
         merge.ok(&format!("shard-ddl-lock unlock merge-`m`.`{table}` {flags}")).await?;
         merge.target_has(&format!("SELECT MAX(c) FROM m.{table}"), &["7".to_owned()]).await?;
@@ -222,7 +222,7 @@ async fn an_update_adds_tables() -> Result<()> {
 async fn restored_masters_learn_the_lock_again() -> Result<()> {
     let merge = &mut Box::pin(Merge::start(3)).await?;
     merge.rename("s1", "restored").await?;
-    merge.lock("restored", "s2").await?;
+    merge.lock_without_s2("restored").await?;
     let file = merge.0.folder().join("merge.dmb").display().to_string();
     merge.0.dmctl().ok(&["backup", "--output", &file]).await?;
     merge.rename("s2", "restored").await?;
@@ -258,7 +258,7 @@ async fn a_source_is_declared_gone() -> Result<()> {
     merge.ok("table copy merge s2.later").await?;
     merge.target_has("SELECT v FROM m.later", &["2".to_owned()]).await?;
     merge.rename("s1", "single").await?;
-    merge.lock("single", "s2").await?;
+    merge.lock_without_s2("single").await?;
     merge.ok("stop-task merge").await?;
     says(&merge.ok("shard-ddl-lock").await?, &["no DDL lock exists"])
 }
@@ -321,6 +321,11 @@ impl Merge {
         let table = format!("{source}.{table}");
         let insert = format!("INSERT INTO {table} SELECT id + 10, w FROM {table}");
         self.0.at_source(&[&format!("ALTER TABLE {table} CHANGE v w INT"), &insert]).await
+    }
+
+    /// Waits until the lock knows the shard of `s2`, which a subtask reports only some time after its start.
+    async fn lock_without_s2(&self, table: &str) -> Result<Value> {
+        self.lock(table, &format!("`s2`.`{table}`")).await
     }
 
     /// Waits until the table has a lock that says this.
