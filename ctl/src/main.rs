@@ -1,7 +1,7 @@
 //! dmctl: the operator's commands. One command per call, or commands on standard input.
 //!
-//! It has no state: it reads files, asks a master and prints the answer. The exit code is 1 when the command could not
-//! be executed. An answer with `"result": false` gives 0, unless `--strict-exit` is given or `offline-member` or
+//! dmctl has no state: it reads files, asks a master and prints the answer. The exit code is 1 when the command could
+//! not be executed. An answer with `"result": false` gives 0, unless `--strict-exit` is given or `offline-member` or
 //! `cutover` was refused.
 
 mod app;

@@ -1,7 +1,7 @@
 //! Commands on standard input: with a prompt and history on a terminal, line by line from a pipe.
 //!
-//! A failing command prints its error and the next one is read; `exit`, ^C, ^D or the end of the input leaves. From a pipe the
-//! exit code tells whether every command could be carried out.
+//! A failing command prints its error and the next one is read; `exit`, ^C, ^D or the end of the input leaves. From a
+//! pipe the exit code shows whether every command could be carried out.
 
 use std::{io::IsTerminal, process::ExitCode};
 

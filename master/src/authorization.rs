@@ -26,7 +26,7 @@ pub struct Rpc {
     pub role: Role,
 }
 
-/// Who asks, as far as the connection tells.
+/// The client's identity, as far as the connection reveals it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Caller {
     pub addr: Option<SocketAddr>,

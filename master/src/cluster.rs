@@ -1,6 +1,6 @@
 //! The only place where this process uses Raft: it reads the state, proposes commands, and knows who leads.
 //!
-//! It decides nothing. A refused command is an error here, so callers only see replies of successful commands.
+//! This module decides nothing. A refused command is an error here, so callers only see replies of successful commands.
 
 pub mod cluster_version;
 
@@ -22,8 +22,8 @@ pub struct AppliedCommand {
     pub reply: Reply,
 }
 
-/// The address of a member for clients: the registered one, or the one that the member has told this node. Empty when
-/// neither is known.
+/// The address of a member for clients: the registered one, or the one that the member has reported to this node. Empty
+/// when neither is known.
 pub fn client_address(state: &State, member: &RaftMember) -> String {
     let known = MasterName::parse(member.master.name.clone()).ok();
     let known = known.and_then(|name| state.master(&name).map(|master| master.addresses.client.clone()));

@@ -1,8 +1,8 @@
 //! `dmctl cutover`: proves that the target can take over from the sources, and prepares it.
 //!
-//! It runs on the master that was asked and stores nothing, so it can be interrupted and repeated at any time. It changes
-//! something only after all checks have passed: it raises counters in the target and pauses the task. `dm-validation`
-//! has the rules; docs/operations/cutover.md explains the steps.
+//! A cutover runs on the master that was asked and stores nothing, so it can be interrupted and repeated at any time.
+//! It changes something only after all checks have passed: it raises counters in the target and pauses the task.
+//! `dm-validation` has the rules; docs/operations/cutover.md explains the steps.
 
 mod advice;
 mod comparison;

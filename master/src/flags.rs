@@ -173,7 +173,7 @@ pub struct Recover {
 pub struct RunCommand {
     pub config_file: Option<String>,
     flags: Config,
-    /// It does not run, so it does not listen.
+    /// A repair command does not run the master, so it needs no listen address.
     is_repair: bool,
 }
 
@@ -181,7 +181,7 @@ pub struct RunCommand {
 const NO_ADDRESS: &str = "127.0.0.1:8261";
 
 impl RunCommand {
-    /// The options together with the file, checked. The default name is made from the hostname.
+    /// The options together with the file, checked. The default name is derived from the hostname.
     pub fn resolve(self, file: Option<&str>, hostname: &str) -> Result<(ResolvedMaster, Vec<Warning>), Error> {
         let (mut config, mut warnings) = match file {
             Some(text) => Config::from_toml(text)?,

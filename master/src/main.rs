@@ -64,7 +64,7 @@ fn configure(command: RunCommand) -> Result<ResolvedMaster, Error> {
         }
         None => None,
     };
-    // if the machine does not tell its name, the default name is made without it
+    // if the hostname cannot be read, the default name omits it
     let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let (config, warnings) = command.resolve(file.as_deref(), hostname.trim())?;
     telemetry::start(&log_options(&config.log)).map_err(|error| Error::Fatal { reason: error.to_string() })?;

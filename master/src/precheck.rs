@@ -1,8 +1,8 @@
 //! The precheck of a task: what source and target must be able to do, checked before the task starts.
 //!
 //! First [`gather`] asks the servers, all sources at the same time, and [`dry_run`] tries the new tables in a scratch
-//! schema. Then the checks judge the answers; they are pure functions. If a server could not be asked, the task fails
-//! the precheck.
+//! schema. Then the checks evaluate the answers; they are pure functions. If a server could not be asked, the task
+//! fails the precheck.
 
 mod cascades;
 mod collisions;
@@ -37,7 +37,7 @@ const LIMIT: Duration = Duration::from_secs(30 * 60);
 /// Checks a task on all its sources.
 ///
 /// # Errors
-/// A database cannot be reached: then there is nothing to judge.
+/// A database cannot be reached: then there is nothing to check.
 pub async fn run(
     task: &TaskConfig,
     subtasks: &[SubtaskConfig],

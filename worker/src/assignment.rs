@@ -123,7 +123,7 @@ pub enum TableAction {
     Resume,
     /// Copy it again.
     Copy,
-    /// It is new in the task: copy it, then replicate it.
+    /// The table is new in the task: copy it, then replicate it.
     Add,
 }
 

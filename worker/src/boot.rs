@@ -1,4 +1,4 @@
-//! What a worker process is made of, from configuration to the last task's end.
+//! Starts the components of a worker process from its configuration, and waits until the last task has exited.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ use crate::{
     supervisor,
 };
 
-/// Runs a worker until it is told to end.
+/// Runs a worker until shutdown is requested.
 ///
 /// # Errors
 /// The configuration is wrong, the port is taken, another worker has the name, or this worker was taken offline.

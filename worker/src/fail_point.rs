@@ -18,7 +18,7 @@ pub const POINTS: [&str; 16] = [
     // the copy is complete, but its position is not yet in the progress rows; then replication begins
     "copy-complete",
     "unit-change",
-    // replication: its start location is stored, the source has answered, the engine is told of a commit
+    // replication: its start location is stored, the source has answered, the engine is notified of a commit
     "begin",
     "stream",
     "ack",

@@ -1,7 +1,7 @@
 //! How a unit asks the shard-DDL lock: it sends its report, and gets the leader's answer or none.
 //!
-//! A call to the leader goes on when the unit stops waiting, so a large report arrives in the end. Each subtask has at
-//! most one call at a time. The report itself is sent only if the leader does not have it.
+//! A call to the leader continues when the unit stops waiting, so a large report arrives in the end. Each subtask has
+//! at most one call at a time. The report itself is sent only if the leader does not have it.
 
 mod calls;
 
@@ -16,7 +16,7 @@ use tokio::{
 
 pub use self::calls::{LockQuestion, ask_leader, serve};
 
-/// How long a unit waits. Tables that do not need the lock go on meanwhile.
+/// How long a unit waits. Tables that do not need the lock continue meanwhile.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 /// Requests are taken at once, so the queue only has to hold a burst.
 const QUEUE: usize = 64;

@@ -1,7 +1,7 @@
 //! The stream to the leader: heartbeats and reports go up, desired states come down.
 //!
 //! Owns the session id. When the stream is lost, all known masters are tried until a leader answers. Meanwhile all
-//! subtasks go on: the fence in the target keeps two workers apart, not this stream. When the leader says that the
+//! subtasks continue: the fence in the target keeps two workers apart, not this stream. When the leader says that the
 //! session has expired, all its subtasks end. The service ends with an error only when a person must act: the name is
 //! taken, or the worker was taken offline. Masters of another cluster are ignored, because an address of ours may
 //! belong to them by now.

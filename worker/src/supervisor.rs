@@ -1,7 +1,7 @@
 //! Starts and stops subtasks until they are as the leader wants them. Each subtask is one task of the runtime.
 //!
-//! Owns the set of running subtasks. [`plan`] decides what to do, [`subtask`] does it. Ends when it was told to drain
-//! and all subtasks have ended.
+//! Owns the set of running subtasks. [`plan`] decides what to do, [`subtask`] does it. The supervisor exits when a
+//! drain was requested and all subtasks have ended.
 
 pub mod applied_revision;
 pub mod backoff;

@@ -1,7 +1,7 @@
 //! What a start leaves for the subtask's worker to do in DM's tables.
 //!
-//! A start writes only our own meta tables, so DM can go on wherever the start ends. The worker does the rest before its first
-//! row, and only if DM has not gone on since.
+//! Starting a task writes only our own meta tables, so DM can resume wherever the start is interrupted. The worker does
+//! the rest before its first row, and only if DM has not advanced since.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::stored::{GlobalPoint, LastWriter};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Handover {
-    /// Our progress was made from this checkpoint. It becomes our trailing copy.
+    /// Our progress was imported from this checkpoint, which becomes our trailing copy.
     Checkpoint { position: BinlogPosition, exit: Option<BinlogPosition> },
     /// These target tables are emptied, and DM's record of its load is deleted.
     Load { emptied: BTreeSet<TableName> },

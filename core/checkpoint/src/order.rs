@@ -1,8 +1,8 @@
 //! The order of the locations in DM's checkpoint.
 //!
-//! MariaDB's sequence numbers go back when somebody writes to a replica. So file and offset decide wherever they belong to one
-//! binlog. DM does not store its server, and after a failover its rows have positions of several. The GTIDs that the source has
-//! at such a position tell whether it is one of its own.
+//! MariaDB's sequence numbers go back when somebody writes to a replica. So file and offset decide wherever they belong
+//! to one binlog. DM does not store its server, and after a failover its rows have positions of several. The GTIDs that
+//! the source has at such a position show whether it is one of its own.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ pub enum Binlog {
 pub struct GtidsBefore(pub BTreeMap<BinlogPosition, GtidSet>);
 
 impl GtidsBefore {
-    /// Whether the position is one of the source's binlog. That is assumed where no MariaDB GTIDs could tell.
+    /// Whether the position is one of the source's binlog. That is assumed where no MariaDB GTIDs can determine it.
     pub fn binlog_of(&self, location: &Location) -> Binlog {
         let Some(set) = location.mariadb_gtids() else { return Binlog::Same };
         match self.0.get(&location.position) {
@@ -60,7 +60,8 @@ pub fn has_reached(location: &Location, other: &Location, binlog: Binlog) -> boo
     }
 }
 
-/// As [`has_reached`] for two binlogs, but a guess where MariaDB's GTIDs do not tell. Only `--accept-replay` allows it.
+/// As [`has_reached`] for two binlogs, but a guess where MariaDB's GTIDs are inconclusive. Only `--accept-replay`
+/// allows it.
 pub fn seems_reached(location: &Location, other: &Location) -> bool {
     match location.mariadb_gtids().zip(other.mariadb_gtids()) {
         Some((set, theirs)) => theirs.iter().all(|gtid| seems_contained(set, gtid)),
@@ -73,7 +74,8 @@ pub fn seems_contained(set: &mariadb::Set, gtid: &mariadb::Gtid) -> bool {
     set.has(gtid).unwrap_or_else(|| set.last_in(gtid.domain).is_some_and(|last| last.sequence >= gtid.sequence))
 }
 
-/// Whether DM's position has reached ours, where the two belong to different binlogs. `None` if their GTIDs do not tell.
+/// Whether DM's position has reached ours, where the two belong to different binlogs. `None` if their GTIDs are
+/// inconclusive.
 pub fn has_reached_own(dm: &mariadb::Set, own: &mariadb::Set) -> Option<bool> {
     let of_domain = |ours: &mariadb::Gtid| match dm.last_in(ours.domain) {
         Some(last) => dm.has(ours).or_else(|| own.has(last).map(|is_read| !is_read)),
@@ -83,8 +85,8 @@ pub fn has_reached_own(dm: &mariadb::Set, own: &mariadb::Set) -> Option<bool> {
     if answers.contains(&Some(false)) { Some(false) } else { answers.iter().all(Option::is_some).then_some(true) }
 }
 
-/// Whether only the source can tell if a greater position is later, or is left from a former server. For that it reads a binlog
-/// file, so it is not asked where the same servers have gone on counting.
+/// Whether the source must be queried to determine if a greater position is later, or belongs to a former server. The
+/// query reads a binlog file, so it is avoided if the same servers have only increased their sequence numbers.
 pub fn must_ask(point: &Location, global: &Location) -> bool {
     let Some((later, earlier)) = point.mariadb_gtids().zip(global.mariadb_gtids()) else { return false };
     let goes_on = |(a, b): (&mariadb::Gtid, &mariadb::Gtid)| {

@@ -208,7 +208,7 @@ pub fn is_needed(stored: &StoredCheckpoint, situation: &Situation) -> bool {
     is_of_dm || situation.has_handover || (situation.accepts_replay && situation.replay.is_some())
 }
 
-/// Whether only the source's binlog can tell if DM has come as far as this task. For that a binlog file is read.
+/// Whether a binlog file of the source must be read to determine if DM has reached this task's position.
 pub fn needs_earlier_gtids(dm: &Location, situation: &Situation) -> bool {
     let gtids = dm.mariadb_gtids().zip(situation.own.as_ref().and_then(Location::mariadb_gtids));
     situation.own_server != situation.server
@@ -379,7 +379,8 @@ fn table_def(table_info: &str, now: Option<&Table>) -> Option<Table> {
     if is_assumed || differ(table.default_charset(), now.default_charset()) {
         return None;
     }
-    // DM follows neither engines nor all changes of foreign keys. Only the binlog tells since when a key changes rows.
+    // DM tracks neither storage engines nor all changes of foreign keys. Only the binlog shows since when a key changes
+    // rows.
     if now.foreign_keys.iter().any(ForeignKey::changes_rows) {
         return None;
     }

@@ -31,8 +31,8 @@ pub enum Written {
 }
 
 impl Replay {
-    /// The same, for judging the events of one server. `None` if only MariaDB's sequence numbers could tell the order there, and
-    /// the user has not accepted that.
+    /// Adapts the replay to classify the events of one server. `None` if only MariaDB's sequence numbers could
+    /// determine the order there, and the user has not accepted that.
     pub fn on(mut self, server: &str) -> Option<Self> {
         if self.until.mariadb_gtids().is_none() {
             return Some(self);
@@ -47,7 +47,7 @@ impl Replay {
         }
     }
 
-    /// Whether the result of [`on`](Self::on) can judge the events of this server, too.
+    /// Whether the result of [`on`](Self::on) can classify the events of this server, too.
     pub fn fits(&self, server: &str) -> bool {
         self.until.gtid.is_some() || self.binlog_of(server) == Binlog::Same
     }

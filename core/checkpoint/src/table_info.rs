@@ -12,7 +12,7 @@ use dm_ddl::{
 use dm_model::TableName;
 use serde_json::{Value, json};
 
-/// A key that we add and DM ignores. It tells whether a stored table definition is still the current one.
+/// A key that we add and DM ignores. It shows whether a stored table definition is still the current one.
 pub const DIGEST: &str = "trailing_copy_digest";
 
 /// The `state` of a column or an index that is in use.

@@ -76,7 +76,7 @@ pub struct Meta {
 }
 
 impl Meta {
-    /// It says nothing.
+    /// Whether neither a binlog file nor a GTID set is given.
     pub fn is_empty(&self) -> bool {
         self.binlog_name.is_empty() && self.binlog_gtid.is_empty()
     }

@@ -1,4 +1,4 @@
-//! Strict YAML: unknown and repeated keys are errors that name the key and its place. Errors never contain the
+//! Strict YAML: unknown and repeated keys are errors that name the key and its position. Errors never contain the
 //! surrounding text, because it may contain passwords.
 
 use serde::de::DeserializeOwned;

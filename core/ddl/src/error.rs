@@ -1,4 +1,5 @@
-//! Why a DDL text cannot be used. Every error names a byte position in the text that was given.
+//! Errors from parsing and splitting DDL. An error refers either to a byte offset in the SQL text or to the whole
+//! statement.
 
 use dm_model::error::{Class, Code, Coded, Level, Scope};
 

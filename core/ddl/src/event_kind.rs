@@ -1,6 +1,7 @@
-//! Which kind of event a DDL is for the binlog event filter. Rules match by this name alone, so the names are those
-//! that DM gives, even where another one would be more precise: a new column is `alter table`. The kind of a changed
-//! column depends on its definition before the change.
+//! Classifies DDL for the binlog event filter: `ALTER TABLE t DROP c` has the event kind `drop column`.
+//!
+//! Filter rules match by this name alone, so the names are those of the original DM, even where they are imprecise: ADD
+//! COLUMN is just `alter table`. The kind of a column change depends on the column's previous definition.
 
 use crate::syntax::alter::{AlterClause, Change, PartitionChange};
 use crate::syntax::create_table::TableOption;
@@ -165,7 +166,7 @@ fn of_change(change: &Change, before: Option<&Table>) -> EventKind {
     }
 }
 
-/// `None` for an option that has no name of its own: the next one of the same clause may have.
+/// `None` if the option has no event kind of its own. The caller then tries the next option of the clause.
 fn of_option(option: &TableOption) -> Option<EventKind> {
     match option {
         TableOption::Charset(_) => Some(EventKind::ModifyCharset),

@@ -1,31 +1,32 @@
-//! Converts texts to bytes such that texts which are equal in a collation become equal bytes.
+//! Folds strings: converts them to bytes such that strings which are equal in a collation, like `'a'` and `'A '` in
+//! `utf8mb4_general_ci`, yield the same bytes.
 //!
-//! The classes of equal characters are those of the servers ([`classes`]). Texts that differ in accents, case or
-//! trailing spaces may become the same bytes even if the collation distinguishes them. For a collation without classes
-//! the result is [`Fold::Uncertain`].
+//! The equivalence classes of characters were read from real servers ([`classes`]). Strings that differ in accents,
+//! case or trailing spaces may fold to the same bytes even if the collation distinguishes them. A collation whose
+//! classes are unknown is [`Fold::Uncertain`].
 
 mod classes;
 
 use dm_model::Flavor;
 
-/// How texts are made comparable.
+/// How the strings of one collation are folded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fold {
-    /// Equal bytes only.
+    /// Strings are compared byte by byte.
     Bytes,
-    /// Equal characters after trailing spaces are cut; `narrow` as below.
+    /// Strings are compared by code point, ignoring trailing spaces. `narrow` is as in `Classes`.
     Bin { narrow: bool },
     Classes {
         id: classes::Id,
-        /// The charset has no characters beyond U+FFFF: a lenient server stores `?` for them.
+        /// The charset has no characters beyond U+FFFF: a server in non-strict mode stores `?` for them.
         narrow: bool,
     },
-    /// It is not known which texts are equal.
+    /// It is not known which strings are equal.
     Uncertain,
 }
 
 impl Fold {
-    /// The fold of a collation by its name. MariaDB's newer ones do not name their charset, which is given beside them.
+    /// The fold for the named collation. `charset` is needed for MariaDB's `uca1400` collations, whose names omit it.
     pub fn of_collation(collation: &str, charset: Option<&str>, flavor: Flavor) -> Self {
         let lower = collation.to_ascii_lowercase();
         if lower == "binary" {
@@ -57,7 +58,7 @@ impl Fold {
         }
     }
 
-    /// Appends the same bytes for all texts that are equal to `text`.
+    /// Appends the same bytes for all strings that are equal to `text`.
     pub fn push(self, text: &str, out: &mut Vec<u8>) {
         match self {
             Self::Bytes => out.extend_from_slice(text.as_bytes()),
@@ -77,8 +78,8 @@ impl Fold {
     }
 }
 
-/// A collation with classes that considers equal everything that this one does: for the same language if it has special
-/// rules.
+/// A collation that equates at least the strings that `collation` equates: usually its accent- and case-insensitive PAD
+/// SPACE variant for the same language.
 fn coarser(collation: &str) -> String {
     let padded = collation.replace("nopad_", "");
     match padded.as_str() {

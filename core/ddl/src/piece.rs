@@ -1,5 +1,6 @@
-//! One change to one table or database. This is the unit that is filtered, routed, tracked and executed. All names in
-//! it are qualified, so it means the same in every session. Created by [`split`](crate::piece::split::split).
+//! A piece is a statement that changes one table or database: `DROP TABLE a, b` has two pieces. It is the unit that is
+//! filtered, routed, tracked and executed. All names in it are qualified, so it means the same in every session.
+//! Created by [`split`](crate::piece::split::split).
 
 pub(crate) mod editor;
 pub(crate) mod engine_option;
@@ -57,7 +58,8 @@ impl Piece {
         self.statement.sequences.iter().map(move |sequence| sequence.qualified(&schema))
     }
 
-    /// The table the piece is about: what filters and routes look at. For a rename, the old name. `None` for databases.
+    /// The table that the piece changes, which filters and routes match. The old name for a rename; `None` for database
+    /// DDL.
     pub fn target(&self) -> Option<TableName> {
         self.tables().find(|(role, _)| matches!(role, TableRole::Target | TableRole::RenameFrom)).map(|(_, name)| name)
     }
@@ -77,7 +79,7 @@ impl Piece {
         self.statement.not_modelled.is_empty()
     }
 
-    /// Whether it gives a table the system versioning of MariaDB.
+    /// Whether the statement enables MariaDB's system versioning for a table.
     pub fn adds_system_versioning(&self) -> bool {
         matches!(self.statement.body, Body::CreateTable(_) | Body::AlterTable(_))
             && crate::table::says_system_versioning(self.text(), self.statement.source.context.sql_mode)
@@ -120,7 +122,7 @@ impl Piece {
         columns
     }
 
-    /// Whether texts in the table's rows may be in another charset after it.
+    /// Whether the statement may change the charset of stored strings.
     pub fn may_change_charsets(&self) -> bool {
         let Body::AlterTable(alter) = &self.statement.body else { return !self.keeps_columns() };
         alter.clauses.iter().any(|clause| match &clause.change {
@@ -197,17 +199,17 @@ impl Piece {
         self.clauses().iter().map(|clause| &clause.change)
     }
 
-    /// Those of an ALTER; none for other statements.
+    /// The clauses of an ALTER TABLE; empty for other statements.
     pub fn clauses(&self) -> &[AlterClause] {
         if let Body::AlterTable(alter) = &self.statement.body { &alter.clauses } else { &[] }
     }
 
-    /// Whether it is an ALTER IGNORE TABLE.
+    /// Whether the statement is an ALTER IGNORE TABLE.
     pub fn is_alter_ignore(&self) -> bool {
         matches!(&self.statement.body, Body::AlterTable(alter) if alter.ignore)
     }
 
-    /// Whether it adds a foreign key.
+    /// Whether the statement adds a foreign key.
     pub fn adds_foreign_key(&self) -> bool {
         self.statement.tables.iter().any(|t| t.role == TableRole::ForeignKeyParent)
     }
@@ -288,7 +290,8 @@ impl Piece {
         gone.into_iter().filter_map(|at| Some((source.lexed.tokens.get(at)?.span, String::new()))).collect()
     }
 
-    /// MariaDB's ALTER TABLE IF EXISTS and RENAME TABLE IF EXISTS, which it also logs if there is no such table.
+    /// Whether this is MariaDB's ALTER TABLE IF EXISTS or RENAME TABLE IF EXISTS, which is logged even if the table
+    /// does not exist.
     pub fn may_find_no_table(&self) -> bool {
         match &self.statement.body {
             Body::AlterTable(alter) => alter.if_exists,
@@ -296,7 +299,7 @@ impl Piece {
         }
     }
 
-    /// Its kinds for event filter rules, one for each clause that cannot be separated from the others, see
+    /// The piece's kinds for event filter rules, one for each clause that cannot be separated from the others, see
     /// [`EventKind`]. `before` is the table definition of [`target`](Self::target) before the piece; without it, kinds
     /// that depend on it become less precise. Empty for statements that filters have no name for.
     pub fn event_kinds(&self, before: Option<&Table>) -> Vec<EventKind> {

@@ -44,8 +44,8 @@ pub struct Table {
     pub comment: Option<String>,
     /// The text after the column list that is not modelled (partitions, row format, …), byte-exact.
     pub tail: String,
-    /// It is stored with the text of the table definition, and in the masters' state. A table without checks has no
-    /// bytes for it.
+    /// Which kinds of CHECK constraints the table may have. Stored with the table definition and in the masters' state;
+    /// omitted there if the table has none.
     #[serde(default, skip_serializing_if = "Checks::is_none")]
     pub checks: Checks,
     /// The names of its checks, only for a table that was read from the target ([`check_names`]).
@@ -73,8 +73,8 @@ pub struct Column {
     /// left out.
     #[serde(default)]
     pub left_out: bool,
-    /// The table definition is from a past place of the binlog, and nothing has shown which charset the column had
-    /// there. No row is decoded with such a table definition. Only stored definitions keep the mark.
+    /// The definition is for a historical binlog position, and the column's charset at that position could not be
+    /// determined. No row is decoded with such a definition. Only stored definitions keep this flag.
     #[serde(skip)]
     pub charset_guessed: bool,
 }
@@ -93,7 +93,7 @@ pub enum DataType {
     MediumInt,
     Int,
     BigInt,
-    /// `BOOL` is `TinyInt`; `SERIAL` is `BigInt` unsigned with its index.
+    /// Single precision. `FLOAT(p)` with `p` above 24 is `Double`.
     Float,
     Double,
     Decimal {
@@ -173,7 +173,7 @@ pub struct Index {
     pub kind: IndexKind,
     pub parts: Vec<IndexPart>,
     pub invisible: bool,
-    /// The server is known to have added it for a foreign key. Only stored table definitions keep the mark.
+    /// The server is known to have created this index for a foreign key. Only stored table definitions keep the flag.
     #[serde(skip)]
     pub implicit: bool,
 }
@@ -196,10 +196,11 @@ pub enum IndexOn {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForeignKey {
     pub name: Option<String>,
-    /// The name behind `FOREIGN KEY` in a statement, for the implicit key. A table's foreign keys have none.
+    /// The index name after `FOREIGN KEY`, used for the implicit index. Set only in statements, not in table
+    /// definitions.
     #[serde(skip)]
     pub index_name: Option<String>,
-    /// Only in a statement.
+    /// MariaDB's IF NOT EXISTS. Set only in statements, not in table definitions.
     #[serde(skip)]
     pub if_not_exists: bool,
     pub columns: Vec<String>,
@@ -211,7 +212,7 @@ pub struct ForeignKey {
     pub on_update: ReferentialAction,
 }
 
-/// What a foreign key does to the child's rows when their parent goes or gets another key.
+/// What happens to child rows when their parent row is deleted or its key is updated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum ReferentialAction {
     /// The parent's change is refused: RESTRICT, NO ACTION, or nothing written.
@@ -234,7 +235,7 @@ impl ForeignKey {
         self.parent_table.clone_from(&parent.table);
     }
 
-    /// A name that the server has made from that of the table follows it to its new name.
+    /// Updates a generated name (`<table>_ibfk_<n>`) when the table is renamed, as the server does.
     pub fn follow_table(&mut self, from: &str, to: &str) {
         if let Some(suffix) = self.name_suffix(from) {
             self.name = Some(Self::generated_name(to, suffix));
@@ -250,7 +251,7 @@ impl ForeignKey {
         self.name.as_deref()?.strip_prefix(table)?.strip_prefix("_ibfk_")
     }
 
-    /// Whether the key begins with its columns.
+    /// Whether the index `key` begins with the columns of this foreign key.
     pub fn is_served_by(&self, key: &Index) -> bool {
         key.begins_with(&Index::on_columns(IndexKind::Key, &self.columns))
     }
@@ -261,7 +262,7 @@ impl ForeignKey {
     }
 }
 
-/// Whether a definition has `WITH SYSTEM VERSIONING` or `ADD SYSTEM VERSIONING`, outside of its quoted texts.
+/// Whether a definition has `WITH SYSTEM VERSIONING` or `ADD SYSTEM VERSIONING`, outside of string literals.
 pub(crate) fn says_system_versioning(text: &str, sql_mode: crate::SqlMode) -> bool {
     let is_it =
         |words: &[String]| ["with", "add"].contains(&words[0].as_str()) && words[1..] == ["system", "versioning"];
@@ -279,7 +280,7 @@ impl Table {
         self.columns.iter().enumerate().find(|(_, c)| c.name.eq_ignore_ascii_case(name))
     }
 
-    /// Whether foreign keys change its rows. Other engines than InnoDB accept foreign keys and ignore them.
+    /// Whether cascades can change the table's rows. Engines other than InnoDB accept foreign keys but ignore them.
     pub fn has_cascades(&self) -> bool {
         self.foreign_keys.iter().any(ForeignKey::changes_rows)
             && self.engine.as_deref().is_none_or(|engine| engine.eq_ignore_ascii_case("InnoDB"))
@@ -294,18 +295,19 @@ impl Table {
         self.primary_key().into_iter().chain(self.indexes.iter().filter(|i| i.kind == IndexKind::Unique))
     }
 
-    /// The key that DROP CONSTRAINT removes. Only a unique key is a constraint, and a foreign key of that name goes first.
+    /// The key that DROP CONSTRAINT removes. Only a unique key is a constraint, and a foreign key of that name takes
+    /// precedence.
     pub fn key_of_constraint(&self, name: &str) -> Option<&Index> {
         let is_named = |key: &&Index| key.name.eq_ignore_ascii_case(name);
         self.unique_keys().find(is_named).filter(|_| self.foreign_key(name).is_none())
     }
 
-    /// Leaves what SHOW CREATE TABLE tells of its keys.
+    /// Clears the `implicit` flag of all indexes, which SHOW CREATE TABLE does not report.
     pub fn forget_implicit_keys(&mut self) {
         self.indexes.iter_mut().for_each(|key| key.implicit = false);
     }
 
-    /// The index of that name, in any case.
+    /// The index of that name, ignoring case.
     pub fn index(&self, name: &str) -> Option<&Index> {
         self.indexes.iter().find(|i| i.name.eq_ignore_ascii_case(name))
     }

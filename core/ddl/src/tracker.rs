@@ -1,7 +1,7 @@
-//! The definitions of the source's tables, updated by each piece of DDL. If the effect of a change is not certain, the
-//! table becomes stale and has to be read from the source again; table definitions are never guessed. Names keep their
-//! spelling, lookups follow the server's `lower_case_table_names`. After a restart the tracker is filled from stored
-//! table definitions with [`Tracker::put`].
+//! Tracks the definitions of the source's tables by applying each piece (a DDL statement for one table or database). If
+//! the effect of a change is not certain, the table becomes stale and has to be read from the source again; table
+//! definitions are never guessed. Names keep their spelling, lookups follow the server's `lower_case_table_names`.
+//! After a restart the tracker is filled from stored table definitions with [`Tracker::put`].
 
 use std::collections::BTreeMap;
 
@@ -118,7 +118,7 @@ impl Tracker {
         changed
     }
 
-    /// Foreign keys follow their parent when it or its columns are renamed.
+    /// Updates the foreign keys of child tables when the parent table or its columns are renamed.
     fn apply_to_children(&mut self, piece: &Piece) -> Vec<TableName> {
         let new_name = piece.renamed_to();
         let renames = new_name.is_some() || piece.renamed_columns().next().is_some();
@@ -211,7 +211,7 @@ impl Tracker {
         modelled: bool,
     ) -> Vec<TableName> {
         let key = self.key(name);
-        // Every CREATE says IF NOT EXISTS here, so it may have had no effect on a table that existed.
+        // Splitting adds IF NOT EXISTS to every CREATE, so an existing table keeps its definition.
         if self.tables.contains_key(&key) {
             return Vec::new();
         }
@@ -250,7 +250,7 @@ impl Tracker {
             Some(mut entry) => {
                 if let Some(table) = &mut entry.table {
                     table.foreign_keys.iter_mut().for_each(|key| key.follow_table(&from.table, &to.table));
-                    // Its parents stay in their schemas.
+                    // Parent tables stay in their databases when the child moves to another one.
                     table.foreign_keys.iter_mut().for_each(|key| key.set_parent(to, &key.parent(from)));
                 }
                 self.tables.insert(self.key(to), TrackedTable { name: to.clone(), table: entry.table });

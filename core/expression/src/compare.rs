@@ -8,7 +8,7 @@ use crate::{
     term::{Getter, SqlValue, Term, Type},
 };
 
-/// `holds` tells for which orders the result is true.
+/// `holds` selects the orderings for which the result is true.
 pub(crate) fn compare(a: &Term, b: &Term, holds: fn(Ordering) -> bool) -> Checked<Getter<bool>> {
     let has = |of_type| a.of_type == of_type || b.of_type == of_type;
     if has(Type::Null) {

@@ -20,7 +20,7 @@ impl Error {
     }
 }
 
-/// The result of compiling one operator or function. The caller adds the place to the reason.
+/// The result of compiling one operator or function. The caller adds the position in the expression to the reason.
 pub(crate) type Checked<T> = Result<T, &'static str>;
 
 pub(crate) const ARGUMENTS: &str = "wrong number of arguments";

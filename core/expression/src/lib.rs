@@ -1,7 +1,7 @@
 //! SQL conditions on one row, with MySQL's meaning (expression-filter.md).
 //!
 //! An [`Expression`] is parsed once, and compiled into a [`Predicate`] for each definition of its table. Whatever could
-//! not be evaluated as a server does it is refused in one of these two steps, with its place in the text. Evaluating
+//! not be evaluated as a server does it is refused in one of these two steps, with its position in the text. Evaluating
 //! never fails.
 
 mod collation;

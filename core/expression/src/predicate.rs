@@ -23,7 +23,7 @@ pub struct Expression {
 #[derive(Debug, Clone)]
 pub struct Predicate {
     term: Term,
-    /// The columns whose values it reads, by their place in the table.
+    /// The columns that the predicate reads, by their position in the table.
     pub columns: Vec<usize>,
     /// One of them has a collation that ignores case.
     pub ignores_case: bool,

@@ -57,7 +57,7 @@ pub(crate) enum SyntaxKind {
     Call(String, Vec<SyntaxNode>),
 }
 
-/// `is_function` tells which names may be called.
+/// `is_function` determines which names may be called.
 pub(crate) fn parse(text: &str, is_function: fn(&str) -> bool) -> Result<SyntaxNode, Error> {
     let lexed = lex(text, &ParseContext::default());
     let tokens = lexed.map_err(|error| Error::at(text, error.position(), "a quote or a comment is not closed"))?.tokens;

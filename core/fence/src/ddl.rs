@@ -9,7 +9,7 @@
 //! functions as production. Once the statement has run, a completion that fails is repeated as often as necessary, but
 //! the statement is not. However, a target that restarts may have kept the commit of the fence and lost that of the
 //! statement, which no progress row shows. So only the connection that saw the effect may complete the piece; on
-//! another connection, [`DdlRun::connected`] makes sure that the table is looked at first. A value lives as long as its
+//! another connection, [`DdlRun::connected`] makes sure that the table is inspected first. A value lives as long as its
 //! owner works on the piece; a new owner begins with the intent that it found. An answer that does not match the step
 //! leaves the piece undecided: an operator has to decide, and nothing is repeated on a guess.
 
@@ -23,8 +23,9 @@ pub enum DdlStep<'a> {
     /// Take the user lock of the intent's uuid, then send the packet on the same registered connection.
     /// → `Executed`, `NotExecuted`, `Unanswered`.
     Execute { announced: &'a Intent },
-    /// Ask whether a connection holds the intent's user lock, and only once none does, look at the table. → `Running`, `Over`;
-    /// nothing where that fails. On TiDB, a job with the intent's uuid decides first. → `Running`, `Executed`, `NotExecuted`.
+    /// Ask whether a connection holds the intent's user lock, and only once none does, inspect the table. → `Running`,
+    /// `Over`; nothing where that fails. On TiDB, a job with the intent's uuid decides first. → `Running`, `Executed`,
+    /// `NotExecuted`.
     Look { sent: &'a Intent },
     /// One transaction: the intent is done, the new table definition, the transaction's number. No answer changes this
     /// step: the piece is over when the transaction is committed, and until then it is repeated.
@@ -44,9 +45,9 @@ pub enum DdlAnswer {
     NotExecuted,
     /// The packet's fence is committed, so the statement began, but its answer is lost.
     Unanswered,
-    /// It runs, or waits for a lock. Asked again after a while.
+    /// The statement is running or waiting for a lock. It is polled again later.
     Running,
-    /// It is over, either completely or without any effect, and the table looks like this.
+    /// The statement has finished, completely or without any effect. This is the table's state afterwards.
     Over(Observed),
 }
 
@@ -117,7 +118,7 @@ impl DdlRun {
             (DdlPhase::Executing(intent) | DdlPhase::Looking(intent), DdlAnswer::Executed) => {
                 DdlPhase::Completing { seen: Some(Intent { state: IntentState::Sent, ..intent }) }
             }
-            // The table may have changed by the next try, so it is looked at and announced again.
+            // The table may have changed by the next attempt, so it is inspected and announced again.
             (DdlPhase::Executing(_) | DdlPhase::Looking(_), DdlAnswer::NotExecuted) => DdlPhase::Announcing,
             (DdlPhase::Executing(intent), DdlAnswer::Unanswered) => {
                 DdlPhase::Looking(Intent { state: IntentState::Sent, ..intent })

@@ -22,9 +22,9 @@ pub struct Fallback {
 pub enum Resumption<'a> {
     /// Execute it, continuing this intent if there is one.
     Execute(Option<&'a Intent>),
-    /// It was executed, so its steps are skipped.
+    /// The whole statement was executed, so its fallback steps are skipped.
     Done,
-    /// It was refused: continue with its steps.
+    /// The whole statement was refused: continue with its fallback steps.
     FallBack,
 }
 

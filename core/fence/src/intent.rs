@@ -1,7 +1,7 @@
 //! DDL intents: what an owner writes before it executes a statement that commits implicitly, and how the target's state
 //! is interpreted afterwards.
 //!
-//! The intent's state says whether the statement ever began. If it did and its answer is lost, the table is looked at,
+//! The intent's state says whether the statement ever began. If it did and its answer is lost, the table is inspected,
 //! once no connection holds the intent's user lock. If neither the definition nor the table ids give an answer, the
 //! subtask stops: repeating a swap of tables, or omitting one, would lose data.
 
@@ -13,12 +13,12 @@ use crate::{committed_above::SequenceNumber, stream::StreamId};
 /// The visible effect of executing the statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum DdlEffect {
-    /// It changes the definition of its table (or creates or removes it), or has no effect.
+    /// The DDL changes the definition of its table (or creates or removes it), or has no effect.
     TableDef,
-    /// It keeps the table definition and may run twice: there can be no later row yet, since all of them wait for it
-    /// (TRUNCATE).
+    /// The DDL keeps the table definition and may run twice: there can be no later row yet, since all of them wait for
+    /// it (TRUNCATE).
     Repeatable,
-    /// It keeps the table definition, and a second run would undo the first; but the name refers to another table
+    /// The DDL keeps the table definition, and a second run would undo the first; but the name refers to another table
     /// afterwards (EXCHANGE PARTITION, a swap by RENAME).
     Identity,
 }
@@ -95,8 +95,8 @@ pub struct Intent {
 }
 
 impl Intent {
-    /// Whether a new owner goes on with it, if the main stream has this watermark. That watermark says nothing about
-    /// the DDL of other streams. Statements of a copy have number 0, and nobody goes on with them.
+    /// Whether a new owner resumes this intent, if the main stream has this watermark. That watermark says nothing
+    /// about the DDL of other streams. Statements of a copy have number 0, and nobody resumes them.
     pub fn is_continued(&self, low_watermark: SequenceNumber) -> bool {
         self.transaction > if self.stream == StreamId::MAIN { low_watermark } else { SequenceNumber(0) }
     }
@@ -110,7 +110,7 @@ impl Intent {
 /// What a piece does with the intent that a former owner has left under its number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Continuation<'a> {
-    /// The intent to go on with. `binlog replace` numbers its statements from 0 again, so a finished intent with another
+    /// The intent to resume. `binlog replace` numbers its statements from 0 again, so a finished intent with another
     /// statement does not count.
     pub intent: Option<&'a Intent>,
     /// Later pieces that were sent may belong to a former form of the DDL, and must be ended.
@@ -149,18 +149,18 @@ pub fn as_row_step(statement: &str) -> Option<&str> {
 pub struct Observed {
     /// Hash of the table definition; `None` when the object does not exist.
     pub hash: Option<String>,
-    /// The storage engine's ids of the table and its partitions; `None` where the target does not tell them.
+    /// The storage engine's ids of the table and its partitions; `None` where the target does not report them.
     pub table_ids: Option<String>,
 }
 
 /// What a table says about a statement that began and is over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum TableEvidence {
-    /// It took effect: only the done transaction is missing.
+    /// The DDL took effect: only the done transaction is missing.
     Done,
-    /// It had no effect, or may run twice: execute it again.
+    /// The DDL had no effect, or may run twice: execute it again.
     Again,
-    /// It cannot be determined: an operator has to look.
+    /// The outcome cannot be determined: an operator has to inspect the table.
     Unclear,
 }
 

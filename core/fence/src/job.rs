@@ -1,8 +1,8 @@
 //! DDL jobs of TiDB, and what they say about a statement that was sent.
 //!
 //! TiDB turns a DDL into a job that outlives its connection and its server. The answer to the statement proves nothing:
-//! a killed statement gets an error while its job goes on. The job keeps the statement's text, so the comment with the
-//! intent's uuid finds it.
+//! a killed statement gets an error while its job continues. The job keeps the statement's text, so the comment with
+//! the intent's uuid finds it.
 
 /// The state of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -11,9 +11,9 @@ pub enum JobState {
     Running,
     Paused,
     RollingBack,
-    /// It took effect, and every server knows the new table definition.
+    /// The job took effect, and every server knows the new table definition.
     Synced,
-    /// It ended, and nothing is left of it.
+    /// The job was rolled back completely.
     RolledBack,
 }
 
@@ -52,9 +52,10 @@ pub enum JobVerdict {
     /// Wait for this job.
     Active(DdlJob),
     Done,
-    /// It had no effect, and neither the data nor a user stopped it: execute it again.
+    /// The job had no effect, and neither the data nor a user stopped it: execute it again.
     Again,
-    /// It had no effect. Report the error: another try would fail too, or would act against the user who cancelled it.
+    /// The job had no effect. Report the error: another try would fail too, or would act against the user who cancelled
+    /// it.
     Failed {
         number: u16,
         message: String,

@@ -72,7 +72,7 @@ pub struct ProgressRow {
     pub row_version: u64,
     /// Every transaction up to this one is committed, by whichever applier.
     pub low_watermark: SequenceNumber,
-    /// Where the stream goes on after `low_watermark`; empty until a subtask knows its start.
+    /// Where the stream resumes after `low_watermark`; empty until a subtask knows its start.
     pub low_watermark_location: Location,
     /// Transactions above `low_watermark` that are committed: those of this applier, and those of which it was known that others
     /// had committed them.
@@ -85,7 +85,7 @@ pub struct ProgressRow {
     pub src_ts: Option<UnixMillis>,
     pub slicing: Slicing,
     /// Checksum of the last transaction's statements; `None` after a takeover and after a probe that found a lost
-    /// COMMIT not committed. What tells a batch from a probe in [`crate::classify_unknown_commit`].
+    /// COMMIT not committed. It distinguishes a batch from a probe in [`crate::classify_unknown_commit`].
     pub batch_crc: Option<u32>,
 }
 
@@ -245,7 +245,8 @@ impl ProgressRow {
     }
 }
 
-/// Where a new owner goes on: read the stream after `location`, number its transactions from `low_watermark + 1`, skip those in `committed_above`.
+/// Where a new owner resumes: read the stream after `location`, number its transactions from `low_watermark + 1`, skip
+/// those in `committed_above`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Resume {
     pub low_watermark: SequenceNumber,

@@ -52,14 +52,14 @@ impl RegisteredSession {
 pub enum KillMethod {
     /// KILL it and wait until the processlist no longer has it.
     Kill,
-    /// It died with an earlier run of this server.
+    /// The session died with an earlier run of this server.
     DeadAlready,
-    /// It is on a server we are not connected to: wait until its own session timeouts have ended it.
+    /// The session is on a server we are not connected to: wait until its own session timeouts have ended it.
     WaitOut,
 }
 
-/// Sessions without those that execute a DDL, which nobody ends. A DDL that began has passed the fence, and a KILL may
-/// come too late to stop it; the next owner waits for it and looks at its effect. `executors` hold a DDL's user lock.
+/// Sessions without those that execute a DDL, which are never killed. A DDL that began has passed the fence, and a KILL
+/// may come too late to stop it; the next owner waits for it and checks its effect. `executors` hold a DDL's user lock.
 pub fn without_ddls(mut sessions: Vec<RegisteredSession>, me: &ServerRun, executors: &[u64]) -> Vec<RegisteredSession> {
     sessions.retain(|session| !(session.server.is_same_run(me) && executors.contains(&session.connection)));
     sessions

@@ -37,7 +37,7 @@ pub enum TakeoverStep {
     Claim { n_rows: usize, insert: Vec<u16> },
     /// ROLLBACK. → `RolledBack`.
     RollBack,
-    /// Make sure that the session is gone, as told. → `Gone`, `StillThere`.
+    /// Make sure that the session is gone, using the given method. → `Gone`, `StillThere`.
     End(RegisteredSession, KillMethod),
     /// Delete the registration of a session that is gone. → `Deleted`.
     Forget(RegisteredSession),

@@ -24,7 +24,7 @@ pub struct Attempt {
 /// What an UPDATE's affected count, and the row read again when it was not 1, mean.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum FenceVerdict {
-    /// Exactly one row: go on, COMMIT may be sent.
+    /// Exactly one row: continue, COMMIT may be sent.
     Held,
     /// A later owner has the row: stop, for good.
     Fenced { owner: Epoch },
@@ -57,9 +57,10 @@ pub enum Breach {
 /// What became of a transaction whose COMMIT was not answered.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum CommitVerdict {
-    /// It is in the target; the row carries this row_version now.
+    /// The transaction is in the target; the row carries this row_version now.
     Committed { row_version: u64 },
-    /// It is not, and cannot come later once the probe is acknowledged; the row carries this row_version now.
+    /// The transaction is not committed, and cannot commit once the probe is acknowledged; the row carries this
+    /// row_version now.
     NotCommitted { row_version: u64 },
     /// A later owner has the row. Nothing is known about the transaction; the new owner reads it from the rows.
     Fenced { owner: Epoch },
@@ -104,10 +105,10 @@ pub fn classify_update(attempt: &Attempt, affected: u64, row: Option<&ProgressRo
 
 /// Judges a lost COMMIT by the row, read FOR UPDATE on a new connection to the same target (rule 3).
 ///
-/// The verdict holds only after a **probe** in the same transaction was acknowledged: `row_version = row_version + 1` guarded by epoch
-/// and the row_version just read, with `batch_crc = NULL` iff the verdict is `NotCommitted`. The probe makes a fence still
-/// under way fail. The answer to a probe can be lost too: then read and judge again with `lost_probes` one higher. The
-/// checksum tells which of the two moved `row_version`.
+/// The verdict holds only after a **probe** in the same transaction was acknowledged: `row_version = row_version + 1`
+/// guarded by epoch and the row_version just read, with `batch_crc = NULL` iff the verdict is `NotCommitted`. The probe
+/// makes a fence still under way fail. The answer to a probe can be lost too: then read and classify again with
+/// `lost_probes` one higher. The checksum shows which of the two moved `row_version`.
 pub fn classify_unknown_commit(attempt: &Attempt, lost_probes: u64, row: Option<&ProgressRow>) -> CommitVerdict {
     let Some(row) = row else {
         return CommitVerdict::Broken(Breach::RowMissing);

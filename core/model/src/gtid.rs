@@ -70,7 +70,8 @@ impl GtidSet {
         }
     }
 
-    /// The same without MariaDB's earlier transactions. A server or a reader may be past this place and not know them.
+    /// This set without MariaDB's earlier transactions. A server or a reader may be past this position and not know
+    /// them.
     pub fn to_position(&self) -> Self {
         match self {
             Self::MySql(_) => self.clone(),

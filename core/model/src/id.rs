@@ -38,8 +38,9 @@ number!(
 
 /// The epoch of a subtask's assignment: `incarnation << 48 | raft index of the assignment`.
 ///
-/// It is unique and only increases during the life of a cluster, also after a restore from a backup, because a restore
-/// increases the incarnation. Whoever acts for a subtask sends its epoch, and a request with an older epoch is refused.
+/// An epoch is unique and only increases during the life of a cluster, also after a restore from a backup, because a
+/// restore increases the incarnation. Whoever acts for a subtask sends its epoch, and a request with an older epoch is
+/// refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Epoch(pub u64);

@@ -1,4 +1,4 @@
-//! A place in a source's change stream: file and offset, and the GTID set executed up to there.
+//! A location in a source's change stream: file and offset, and the GTID set executed up to there.
 
 use std::fmt;
 

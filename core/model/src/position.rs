@@ -1,4 +1,4 @@
-//! A place in a server's binlog files.
+//! A binlog position: a file name and an offset.
 
 use std::{cmp::Ordering, fmt};
 

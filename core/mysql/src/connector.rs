@@ -24,7 +24,7 @@ use crate::{
     wire::{self, handshake},
 };
 
-/// Makes connections to one database.
+/// Opens connections to one database.
 #[derive(Debug, Clone)]
 pub struct Connector {
     inner: Arc<Inner>,

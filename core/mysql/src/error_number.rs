@@ -80,7 +80,7 @@ pub fn retry(error: &mysql_async::Error) -> Retry {
     }
 }
 
-/// True when a lock was not granted in time; only its statement is undone, the transaction goes on.
+/// True when a lock was not granted in time; only its statement is undone, the transaction continues.
 pub fn is_lock_timeout(number: u16) -> bool {
     matches!(number, 1205)
 }

@@ -72,7 +72,7 @@ impl ServerFacts {
     }
 
     /// The run that a connection belongs to. A TiDB cluster counts as one run that never ends: its data is replicated,
-    /// and KILL reaches all its servers. Its connections are told apart by [`dm_fence::RegisteredSession::alias`].
+    /// and KILL reaches all its servers. Its connections are distinguished by [`dm_fence::RegisteredSession::alias`].
     pub fn run(&self) -> ServerRun {
         if self.is_tidb {
             return ServerRun { uuid: "tidb".to_owned(), start: 0 };

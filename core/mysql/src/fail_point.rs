@@ -1,4 +1,4 @@
-//! Named fail points: places between two effects at which a test ends or freezes the process.
+//! Named fail points: points between two effects at which a test kills or freezes the process.
 //!
 //! This module has the names of this crate's points and the configured actions.
 //! Without the cargo feature `fail-points`, every call is empty and compiled away. With it, nothing happens

@@ -31,7 +31,7 @@ pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<SourcePos
     }
 }
 
-/// Where the main stream goes on. `None` until it has a location.
+/// Where the main stream resumes. `None` until it has a location.
 pub async fn resume(conn: &mut Conn, target: &FenceTarget) -> Result<Option<Resume>> {
     if !has_meta_tables(conn, target).await? {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! The rules of a task's other sources: whether something of theirs can come to the same place in the target.
+//! The rules of a task's other sources: whether they can route anything to the same target table or database.
 //!
 //! Says what rules allow, not what a source has: that is somebody else's question.
 

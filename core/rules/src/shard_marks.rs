@@ -1,4 +1,4 @@
-//! Whether the rows of a source table can be told from all others in its target table.
+//! Whether the rows of a source table can be distinguished from all others in its target table.
 //!
 //! A cascade finds children by the value of their foreign key, and in a merged table that value may refer to another shard's
 //! parent. Only extracted columns show whose rows they are. The precheck and replication both ask here.

@@ -119,7 +119,7 @@ impl CpuUsage {
     }
 }
 
-/// CPU time of this process, user and system; zero where the kernel does not tell.
+/// CPU time of this process, user and system; zero where the kernel does not report it.
 pub fn cpu_time() -> Duration {
     let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
     // the second field, the program's name, may hold anything

@@ -1,4 +1,6 @@
-//! Writes the ALTER TABLE that leads from one definition to another, and finds out where statements lead.
+//! Generates the ALTER TABLE that turns one definition of a merged table into another, and computes the definition that
+//! given statements produce. The lock needs this when no shard's own DDL fits the target: of `ADD a INT, DROP b`, only
+//! the ADD may run while other shards still write `b`.
 
 use dm_ddl::table::{IndexKind, Table, print};
 use dm_ddl::tracker::Tracker;
@@ -19,7 +21,8 @@ pub(crate) struct Alter<'a> {
 }
 
 impl Alter<'_> {
-    /// No statement or one, and its `sql_mode`. Definitions are in the words of the shards' DDLs where these fit.
+    /// Returns at most one statement, and its `sql_mode`. Column and index definitions reuse the SQL text of the
+    /// shards' DDLs if that produces the wanted table.
     pub(crate) fn statements(&self, history: &History, sql_mode: u64) -> (Vec<String>, u64) {
         let written = self.print(history);
         if written.is_empty() || follow(self.target, self.from, &written, sql_mode).is_some_and(|it| self.ends_at(&it))
@@ -29,7 +32,8 @@ impl Alter<'_> {
         (self.print(&History::default()), sql_mode & !SqlMode::NO_BACKSLASH_ESCAPES.0)
     }
 
-    /// The order of columns is not compared, and a new column may get the target's collation.
+    /// Whether `reached` equals the wanted definition. Column order is ignored, and a new column may get the target's
+    /// collation.
     pub(crate) fn ends_at(&self, reached: &Table) -> bool {
         ElementKey::all(self.to, reached).iter().all(|element| {
             let (wanted, got) = (element.of(self.to), element.of(reached));
@@ -59,7 +63,7 @@ impl Alter<'_> {
                 (Definition::Column(_), None) => format!("MODIFY COLUMN {text}"),
             });
         }
-        // Indexes and generated columns go before the columns that they use.
+        // Indexes and generated columns are dropped before the columns that they use.
         let all: Vec<String> = dropped.into_iter().rev().chain(clauses).chain(self.options()).collect();
         if all.is_empty() { all } else { vec![format!("ALTER TABLE {} {}", self.target, all.join(", "))] }
     }
@@ -99,7 +103,7 @@ pub(crate) fn follow(target: &TableName, from: &Table, statements: &[String], sq
         }
     }
     let mut reached = tracker.table(target).cloned()?;
-    // The marks would not reach the worker that executes the next statements.
+    // The flags that mark implicit indexes would not reach the worker that executes the next statements.
     reached.forget_implicit_keys();
     Some(reached)
 }

@@ -1,6 +1,7 @@
-//! Sorts the waiting shards into cohorts: those that make the same change, and so get the same verdict.
+//! Groups the shards that wait for the shard-DDL lock into cohorts. A cohort is a set of shards whose DDLs have the
+//! same effect, such as `ADD c INT` and `ADD COLUMN c INTEGER`, so one decision covers them all.
 //!
-//! Each distinct text and each distinct pair of definitions is read once, however many shards have it.
+//! Each distinct SQL text and each distinct pair of table definitions is analyzed once, however many shards have it.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use crate::ddl::{AnalyzedDdl, ElementChange, Text};
 use crate::history::Ticket;
 use crate::operator::{Shard, shortened};
 
-/// What a shard has announced. Definitions come with their hashes.
+/// A waiting shard and the DDL that it has announced. Each table definition is paired with its hash.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Waiter<'a> {
     pub(crate) ticket: &'a Ticket,
@@ -22,7 +23,7 @@ pub(crate) struct Waiter<'a> {
     /// `None` for a shard that joins the group.
     pub(crate) before: Option<(&'a str, &'a Table)>,
     pub(crate) after: (&'a str, &'a Table),
-    /// The target may have rows of it.
+    /// Whether the target may contain rows of this shard.
     pub(crate) has_written: bool,
 }
 
@@ -40,7 +41,8 @@ pub(crate) struct Cohort<'a> {
 }
 
 impl<'a> Cohort<'a> {
-    /// New shards first, so that a switch waits for them. Then the oldest first.
+    /// Returns the cohorts, oldest first. Joining shards precede all others, so that a DDL that needs every shard (a
+    /// switch) waits for them too.
     pub(crate) fn all(target: &TableName, merged: &Table, mut waiters: Vec<Waiter<'a>>) -> Vec<Self> {
         waiters.sort_by_key(|it| (it.before.is_some(), it.since));
         let mut texts = BTreeMap::new();
@@ -80,7 +82,7 @@ impl<'a> Cohort<'a> {
         self.first().statements.iter().map(|sql| shortened(sql)).collect()
     }
 
-    /// The same for every spelling of the change.
+    /// A description of the change that does not depend on how the DDL is spelled.
     pub(crate) fn summary(&self) -> String {
         let describe = |it: &ElementChange| {
             let type_name = it.after.as_column().map(column::type_name).unwrap_or_default();
@@ -113,7 +115,7 @@ impl ShardClass<'_> {
     }
 }
 
-/// In the order of the first item of each group.
+/// Groups items by key. The groups are ordered by their first item.
 fn grouped<T, K: Ord>(items: impl IntoIterator<Item = T>, key: impl Fn(&T) -> K) -> Vec<Vec<T>> {
     let (mut positions, mut groups) = (BTreeMap::new(), Vec::<Vec<T>>::new());
     for item in items {

@@ -1,4 +1,6 @@
-//! Compares and joins two definitions of a column. Their charsets and collations are written out.
+//! Compares two definitions of a column and computes their join: a definition that accepts the values of both. The join
+//! of `INT NULL` and `BIGINT NOT NULL` is `BIGINT NULL`. Charsets and collations must be explicit, not inherited from
+//! the table.
 //!
 //! A type is wider than another one only if it returns each of the other's values unchanged.
 
@@ -11,14 +13,14 @@ pub(crate) fn is_same(one: &Column, other: &Column) -> bool {
     one == other || (covers(one, other) && covers(other, one) && has_same_attributes(one, other))
 }
 
-/// What does not limit the values.
+/// Compares the attributes that do not restrict values: comment, visibility, ON UPDATE and default.
 pub(crate) fn has_same_attributes(one: &Column, other: &Column) -> bool {
     (&one.comment, one.invisible, one.on_update.is_some())
         == (&other.comment, other.invisible, other.on_update.is_some())
         && (one.default == other.default || one.default_value() == other.default_value())
 }
 
-/// Whether `wide` takes all values of `narrow`.
+/// Whether `wide` accepts all values of `narrow`.
 pub(crate) fn covers(wide: &Column, narrow: &Column) -> bool {
     is_same_kind(wide, narrow)
         && (wide.nullable || !narrow.nullable)
@@ -26,7 +28,7 @@ pub(crate) fn covers(wide: &Column, narrow: &Column) -> bool {
         && covers_charset(wide, narrow)
 }
 
-/// The column that takes the values of both, with the default and the comment of the first.
+/// The column that accepts the values of both, with the default and the comment of the first.
 pub(crate) fn join(one: &Column, other: &Column) -> Option<Column> {
     let wider = |covers: fn(&Column, &Column) -> bool| {
         covers(one, other).then_some(one).or_else(|| covers(other, one).then_some(other))
@@ -71,7 +73,7 @@ pub(crate) fn has_hidden_details(column: &Column) -> bool {
     column.zerofill || matches!(column.data_type, DataType::Float | DataType::Double | DataType::Geometry { .. })
 }
 
-/// The name of the collation without its charset.
+/// The name of the collation without its charset prefix, such as `general_ci`.
 pub(crate) fn order(column: &Column) -> &str {
     match (column.collation.as_deref(), column.charset.as_deref()) {
         _ if is_json(column) => "bin",
@@ -85,14 +87,14 @@ pub(crate) fn order(column: &Column) -> &str {
     }
 }
 
-/// The type, in the same words for all shards.
+/// The data type with its signedness and charset, in a canonical spelling.
 pub(crate) fn type_name(column: &Column) -> String {
     let sign = if column.unsigned { " unsigned" } else { "" };
     let charset = column.charset.as_deref().map(|name| format!(" in {}", standard_name(name))).unwrap_or_default();
     format!("{}{sign}{charset}", print::data_type(&column.data_type))
 }
 
-/// MariaDB shows a JSON column as such a text column.
+/// Also true for `LONGTEXT COLLATE utf8mb4_bin`, which is how MariaDB shows a JSON column.
 pub(crate) fn is_json(column: &Column) -> bool {
     column.data_type == DataType::Json
         || (column.data_type == DataType::LongText && column.collation.as_deref() == Some("utf8mb4_bin"))
@@ -121,14 +123,14 @@ fn covers_type(wide: &Column, narrow: &Column) -> bool {
     }
     match (&wide.data_type, &narrow.data_type) {
         (one, other) if one == other || (is_json(wide) && is_json(narrow)) => true,
-        // Another scale, like another precision of a time, rounds values or adds digits to them.
+        // A different scale, like a different fractional seconds precision, rounds values or adds digits to them.
         (Decimal { precision, scale }, Decimal { precision: less, scale: same }) => {
             precision > less && scale == same && !wide.zerofill
         }
         (Bit { n_bits }, Bit { n_bits: less }) => n_bits > less,
         (Char { n_chars }, Char { n_chars: less }) | (VarChar { n_chars }, VarChar { n_chars: less }) => n_chars > less,
         (VarBinary { n_bytes }, VarBinary { n_bytes: less }) => n_bytes > less,
-        // The binlog has the numbers of the members.
+        // The binlog stores members by index, so existing members must keep their positions.
         (Enum { members }, Enum { members: less }) | (Set { members }, Set { members: less }) => {
             members.starts_with(less)
         }

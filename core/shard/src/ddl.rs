@@ -1,4 +1,6 @@
-//! What the DDL of a shard changes, and whether all shards have to make that change at the same moment.
+//! Analyzes which columns and indexes (elements) the DDL of a shard changes, and classifies the DDL. An expansion
+//! (`ADD COLUMN`) can run for the first shard, and a contraction (`DROP COLUMN`) only for the last. A switch
+//! (`RENAME COLUMN`) has to run while all shards wait at it.
 
 mod text;
 
@@ -19,17 +21,18 @@ pub(crate) const STRICT: u64 = 0b11 << 21;
 pub(crate) struct AnalyzedDdl {
     pub(crate) changes: Vec<ElementChange>,
     pub(crate) renames: Vec<(String, String)>,
-    /// What makes it a switch, in the same words for all shards.
+    /// The changes because of which the DDL is a switch, in a canonical spelling. Empty if it is not one.
     pub(crate) switch: BTreeSet<String>,
-    /// Only the statements themselves can make the change.
+    /// The change cannot be generated from the table definitions, so the original statements have to run.
     pub(crate) is_opaque: bool,
-    /// It moves a column without changing it. Rows are written by column name, so no shard waits for that.
+    /// The DDL moves a column without changing it. Rows are written by column name, so no shard waits for that.
     pub(crate) reorders: bool,
-    /// Columns whose values the source may have cut. The target has to do so before the shard goes on.
+    /// Columns whose values the source may have truncated or replaced. The target has to do the same before the shard
+    /// continues.
     pub(crate) cut: BTreeSet<ElementKey>,
     /// Why an operator has to decide.
     pub(crate) danger: Option<String>,
-    /// In the target it may remove rows of other shards.
+    /// In the target, the DDL may remove rows of other shards.
     pub(crate) removes_rows: bool,
 }
 
@@ -43,7 +46,7 @@ pub(crate) struct ElementChange {
 }
 
 impl AnalyzedDdl {
-    /// What an operator has already done to the `merged` table is no switch any more.
+    /// Analyzes a DDL. A change that an operator has already applied to the `merged` table does not count as a switch.
     pub(crate) fn new(text: &Text, sql_mode: u64, before: &Table, after: &Table, merged: &Table) -> Self {
         let has = |table: &Table, name: &str| table.column(name).is_some();
         let renames = text.renames.iter().filter(|(old, new)| has(before, old) && has(after, new)).cloned();
@@ -65,7 +68,8 @@ impl AnalyzedDdl {
                 Definition::Index(new) => text.indexes.iter().find(|(it, _)| is_same_key(it, new)).map(|(_, sql)| sql),
                 Definition::Column(_) | Definition::Absent => text.columns.get(&element),
             };
-            // A new foreign key brings its key along. That has the name of the constraint, which differs between shards.
+            // A new foreign key implicitly creates an index. The index is named after the constraint, whose name
+            // differs between shards.
             let is_implicit = |key: &Index| {
                 after.foreign_keys.iter().any(|it| !before.foreign_keys.contains(it) && it.is_served_by(key))
             };
@@ -187,7 +191,7 @@ impl AnalyzedDdl {
 }
 
 impl ElementChange {
-    /// Whether some of it can only be done when no shard has the old definition.
+    /// Whether part of the change has to wait until no shard has the old definition.
     pub(crate) fn contracts(&self) -> bool {
         self.element.join(&self.before, &self.after).is_none_or(|joined| !joined.is_same(&self.after))
             || self.before.differs_in_collation(&self.after)

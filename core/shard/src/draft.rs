@@ -1,6 +1,8 @@
-//! The next execution on a merged table, while it is being decided.
+//! A working copy of the lock's state, on which the next change of a merged table (an execution) is planned.
 //!
-//! A cohort either passes, which gives a new draft, or meets an [`CohortObstacle`], which changes nothing.
+//! A cohort (the shards that wait at the same change) either passes, which returns a new draft, or meets a
+//! [`CohortObstacle`], which changes nothing. An element is a column or an index, and a rollout tracks an element in
+//! which the shards differ. A switch is a DDL, such as `RENAME COLUMN`, at which all shards must wait.
 
 mod joining;
 mod pass;
@@ -41,17 +43,17 @@ pub(crate) struct TargetStatements<'a> {
     pub(crate) sql_mode: u64,
 }
 
-/// Who answers for a DDL.
+/// On whose authority a DDL passes. Later variants override more of the lock's checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DdlAuthority {
     Lock,
     /// The table has no other shard, so the DDL can harm none.
     OnlyShard,
-    /// An operator wants it to run. Only shards whose rows would not fit stop it.
+    /// An operator has ordered the DDL to run. Only shards whose rows would not fit can block it.
     Operator,
     /// As `Operator`, and a column that another shard has added with a different default keeps its values.
     OwnersDefault,
-    /// An operator has changed the target. Nothing stops it.
+    /// An operator has altered the target manually. Nothing blocks the DDL.
     ByHand,
 }
 
@@ -64,9 +66,9 @@ pub(crate) struct CohortObstacle {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum WaitCause {
-    /// All other shards have to come to the same switch.
+    /// All other shards have to reach the same switch.
     Switch,
-    /// Pessimistic mode: other shards have to come to any DDL.
+    /// Pessimistic mode: other shards have to reach some DDL.
     Turn,
     /// These shards have to change first.
     Shards(Vec<Shard>),
@@ -82,8 +84,8 @@ impl<'a> Draft<'a> {
         Self { target, writers, undefined: Vec::new(), record, run: None }
     }
 
-    /// Takes from the target what no shard needs any more. For the elements in `forced`, only what the shards have
-    /// counts, whatever they have announced.
+    /// Drops or narrows in the target what no shard needs any more. For the elements in `forced`, only the shards'
+    /// actual definitions count, whatever they have announced.
     pub(crate) fn contract(&mut self, forced: &BTreeSet<ElementKey>) {
         if !self.undefined.is_empty() {
             return;
@@ -127,7 +129,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Ends the rollouts that all shards and the target have completed.
+    /// Removes the rollouts that all shards and the target have completed.
     pub(crate) fn settle(&mut self) {
         let Record { table_def, history, .. } = &mut self.record;
         history.rollouts.retain(|rollout| {
@@ -178,7 +180,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// For a change that is no shard's DDL.
+    /// Generates the ALTER TABLE from `from` to the drafted definition, for a change that no shard's DDL expresses.
     fn generate(&mut self, from: Table, kind: DdlKind, owner: Option<&'a Shard>) {
         let Record { table_def, history, .. } = &self.record;
         if from != *table_def {

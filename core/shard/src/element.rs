@@ -1,4 +1,5 @@
-//! A table as a set of columns and indexes. The lock decides about each of them separately.
+//! Treats a table as a set of elements: its columns and indexes. The shard-DDL lock decides about each element
+//! separately, so the two clauses of `ADD a INT, DROP b` can reach the target at different times.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -51,7 +52,7 @@ impl ElementKey {
         found.unwrap_or(Definition::Absent)
     }
 
-    /// A new column gets the place that it has in `model`.
+    /// Adds, replaces or removes the element. A new column gets the position that it has in `model`.
     pub(crate) fn set(&self, table: &mut Table, definition: Definition, model: &Table) {
         match (self, definition) {
             (Self::Column(name), Definition::Column(column)) => match table.column(name) {
@@ -72,7 +73,8 @@ impl ElementKey {
         }
     }
 
-    /// What takes the rows of both: a column that one has, an index that both have. `None` if nothing does.
+    /// The definition that accepts the rows of both: a column is kept if either has it, an index only if both do.
+    /// `None` if they conflict.
     pub(crate) fn join(&self, one: &Definition, other: &Definition) -> Option<Definition> {
         match (one, other) {
             (Definition::Column(one), Definition::Column(other)) => {
@@ -146,7 +148,8 @@ pub(crate) fn is_same_key(one: &Index, other: &Index) -> bool {
         && (one.parts == other.parts || one.parts.iter().map(plain).eq(other.parts.iter().map(plain)))
 }
 
-/// Whether the table lacks a key for one of these foreign keys, and the definition is one. Servers refuse to drop such a key.
+/// Whether `definition` is an index that one of the foreign keys needs, because no index of `table` serves it. Servers
+/// refuse to drop such an index.
 pub(crate) fn is_missed(definition: &Definition, table: &Table, foreign_keys: &[ForeignKey]) -> bool {
     let Some(index) = definition.as_plain_index() else { return false };
     foreign_keys.iter().any(|key| key.is_served_by(index) && !table.indexes.iter().any(|it| key.is_served_by(it)))

@@ -1,8 +1,9 @@
-//! The lock of one merged table: what its sources have reported, and what was decided.
+//! The lock of one merged table and its shards (a group): what the sources have reported, and what was decided.
 //!
-//! At most one execution exists at a time, and it is only taken back after the target has refused it.
-//! A shard passes a DDL only by a record that a worker
-//! has stored in the target, so a leader that has lost everything goes on from the reports.
+//! An execution is a set of statements that one worker runs on the merged table, together with the record (the lock's
+//! persistent state) that it stores afterwards. At most one execution exists at a time, and it is withdrawn only if the
+//! target has refused it. A shard passes a DDL only once the record is stored in the target, so a leader that has lost
+//! its state recovers it from the workers' reports.
 
 mod decide;
 mod forecast;
@@ -41,7 +42,7 @@ pub(crate) struct TaskSettings {
 pub(crate) struct Group {
     target: TableName,
     members: BTreeMap<SourceId, Members>,
-    /// Version 0 is stored nowhere else.
+    /// The newest record. Version 0 is only assumed by the lock, and is not stored in the target.
     record: Option<Record>,
     running: Option<RunningExecution>,
     orders: Orders,
@@ -62,7 +63,7 @@ struct RunningExecution {
 struct Orders {
     require_copy: BTreeSet<Shard>,
     execute: BTreeSet<Ticket>,
-    /// Runs when all of `require_copy` have stopped.
+    /// The elements to drop or narrow once all shards in `require_copy` have stopped.
     contract: BTreeSet<ElementKey>,
 }
 
@@ -72,7 +73,7 @@ impl Group {
         Self { target, members, record: None, running: None, orders, verdicts, view: None }
     }
 
-    /// Takes in a source's part of a report. Returns whether anything is new.
+    /// Applies this group's part of a source's report. Returns whether anything is new.
     pub(crate) fn on_report(&mut self, source: &SourceId, mut members: Members, stored: Option<MergedTable>) -> bool {
         let old = self.members.remove(source).unwrap_or_default();
         members.remember(&old);
@@ -151,7 +152,7 @@ impl Group {
         self.record.as_ref().map_or(0, |it| it.version)
     }
 
-    /// A silent source may have a newer record.
+    /// False while any source has not reported, because that source may have a newer record.
     fn has_passed(&self, task: &TaskSettings, ticket: &Ticket) -> bool {
         task.silent.is_empty() && self.record.as_ref().is_some_and(|it| it.history.passed.contains(ticket))
     }

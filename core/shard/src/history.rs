@@ -1,6 +1,7 @@
-//! What the lock has to remember about a merged table beside its definition.
+//! What the lock has to remember about a merged table besides its definition.
 //!
-//! It is stored in the target with every decision, and before any shard hears of that decision.
+//! The history is stored in the target with every decision, before any shard is notified, so it survives the loss of
+//! the leader's state.
 
 use std::collections::BTreeSet;
 
@@ -19,13 +20,13 @@ pub struct History {
     pub(crate) rollouts: Vec<Rollout>,
     /// Pessimistic mode: changes that need not wait again, with the shards that have made them.
     pub(crate) released: Vec<(String, BTreeSet<Shard>)>,
-    /// What switches have replaced. A new shard that has one of these is too old.
+    /// Definitions that were replaced in all shards at once (by a switch). A joining shard that has one is too old.
     pub(crate) retired: Vec<(ElementKey, Definition)>,
     /// Sources that were declared gone when something was decided.
     pub(crate) left_behind: BTreeSet<SourceId>,
-    /// Of the last DDL, for statements that run without one.
+    /// The `sql_mode` of the last DDL, used for generated statements that belong to no DDL.
     pub(crate) sql_mode: Option<u64>,
-    /// Of the statements that have led to this record.
+    /// The kind of the statements that have led to this record.
     pub(crate) kind: Option<DdlKind>,
 }
 

@@ -1,10 +1,11 @@
-//! The join of definitions: a table that takes the rows of all of them, and returns them unchanged.
+//! Computes the join of table definitions: a table that accepts the rows of all of them and returns them unchanged. The
+//! join of `(id INT, a INT)` and `(id BIGINT, b INT)` has `id BIGINT` and both other columns.
 
 use dm_ddl::table::{IndexOn, Table};
 
 use crate::element::{Definition, ElementKey, is_same_key};
 
-/// No table takes the rows of two definitions.
+/// Two definitions whose rows no single table can store.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{difference}")]
 pub struct Conflict {
@@ -13,11 +14,11 @@ pub struct Conflict {
     pub difference: String,
 }
 
-/// It has every column in its widest form, and the indexes that all have. Defaults, comments, options and foreign keys
-/// are those of the first table that has the column, or of the first table.
+/// Returns the join, which has every column in its widest form, and the indexes that all have. Defaults, comments,
+/// options and foreign keys are those of the first table that has the column, or of the first table.
 ///
 /// # Errors
-/// The types of a column, the primary keys, or the collations in a unique key do not go together.
+/// The types of a column, the primary keys, or the collations in a unique key are incompatible.
 pub fn join(tables: &[&Table]) -> Result<Table, Conflict> {
     let Some(&first) = tables.first() else { return Ok(Table::default()) };
     let mut joined = first.clone();
@@ -36,11 +37,12 @@ pub fn join(tables: &[&Table]) -> Result<Table, Conflict> {
     Ok(joined)
 }
 
-/// The attributes are those of the first definition. The error has the positions of two that do not go together.
+/// Joins the definitions of one column or index. The attributes are those of the first definition. The error has the
+/// positions of two that conflict.
 pub(crate) fn join_definitions(element: &ElementKey, all: &[&Definition]) -> Result<Definition, (usize, usize)> {
     let mut joined = all.first().map_or(Definition::Absent, |first| (*first).clone());
     let mut rest: Vec<usize> = (1..all.len()).collect();
-    // INT and INT UNSIGNED go together once a BIGINT has been seen.
+    // Two passes, because INT and INT UNSIGNED are compatible only once a BIGINT has been seen.
     for _ in 0..2 {
         rest.retain(|&at| *all[at] != joined && element.join(&joined, all[at]).map(|wider| joined = wider).is_none());
     }

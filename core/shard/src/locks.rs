@@ -1,6 +1,8 @@
 //! The locks of one task, as a part of the masters' replicated state.
 //!
-//! Everything is decided in the calls that change it, and only for the groups that have changed.
+//! There is one lock for each group: a merged table and its shards. All decisions are taken in the mutating calls, and
+//! only for the groups that have changed. A source is silent until it has reported its shards, and gone once an
+//! operator has declared it so or it has left the task.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -139,7 +141,7 @@ impl Locks {
         self.clone().unlock(target, unlock)
     }
 
-    /// Returns sentences that say what follows.
+    /// Applies an operator's decision, and returns sentences that describe its consequences.
     ///
     /// # Errors
     /// The lock, source or shard does not exist; or a source is silent or executes, and is not declared gone; or the

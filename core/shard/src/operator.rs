@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 /// How long a DDL waits for the other shards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mode {
-    /// Until each other shard stands at a DDL, or has this one behind it.
+    /// Until every other shard waits at some DDL, or has already applied this one.
     Pessimistic,
-    /// Only if no table takes the rows from before and after it.
+    /// Only if no table definition accepts the rows from both before and after the DDL.
     Optimistic,
     /// As `Optimistic`, but a [`DdlKind::Switch`] also waits for an operator.
     StrictOptimistic,
@@ -19,13 +19,13 @@ pub enum Mode {
 /// What a DDL means for the merged table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DdlKind {
-    /// The table takes more rows afterwards. It runs for the first shard.
+    /// The table accepts more afterwards, as with `ADD COLUMN`. The DDL runs when the first shard reaches it.
     Expand,
     /// The table stays as it is.
     None,
-    /// The table takes fewer rows afterwards. It runs for the last shard.
+    /// The table accepts less afterwards, as with `DROP COLUMN`. The DDL runs when the last shard reaches it.
     Contract,
-    /// It runs while all shards wait.
+    /// All shards must change together, as with `RENAME COLUMN`. The DDL runs while they all wait at it.
     Switch,
 }
 
@@ -41,7 +41,7 @@ pub struct Shard {
 pub struct LockView {
     pub target: TableName,
     pub kind: DdlKind,
-    /// Long statements are cut.
+    /// Long statements are truncated.
     pub statements: Vec<String>,
     /// The source that executes, or else the one that has waited longest.
     pub owner: Option<SourceId>,
@@ -53,7 +53,7 @@ pub struct LockView {
     pub since: Option<UnixMillis>,
     /// One sentence that says what the lock waits for.
     pub reason: String,
-    /// What ends the wait, if the shards do not.
+    /// The unlock to suggest in case the wait does not resolve by itself.
     pub workaround: Unlock,
 }
 
@@ -63,7 +63,8 @@ pub enum Unlock {
     /// Changes the target now. Shards whose rows would not fit are marked `NeedsCopy` first. A refused execution is
     /// tried again. `member` chooses among different DDLs that wait; without it, the oldest one runs.
     Execute { member: Option<Shard> },
-    /// Lets the member, or all that wait, go on and runs nothing: the operator has changed the target by hand.
+    /// Lets the member, or all waiting members, continue without running anything: the operator has altered the target
+    /// manually.
     Skip { member: Option<Shard> },
     /// Marks the table `NeedsCopy`, so that nobody waits for it.
     TableGone(Shard),
@@ -72,7 +73,7 @@ pub enum Unlock {
     SourceGone(SourceId),
     /// As `Skip` for all, and the lock is no longer listed even if the shards still differ.
     ForceRemove,
-    /// The same decision, and the target may drop columns or rows because of it (`--drop-data`).
+    /// The wrapped decision, with permission to drop columns or rows in the target (`--drop-data`).
     DroppingData(Box<Unlock>),
 }
 
@@ -83,7 +84,7 @@ pub(crate) enum DataLoss {
     Accepted,
 }
 
-/// Statements can have megabytes, and a reason is repeated for every shard.
+/// Truncates text for display: a statement can be megabytes long, and a reason is repeated for every shard.
 pub(crate) fn shortened(text: &str) -> String {
     const MAX_CHARS: usize = 500;
     text.char_indices().nth(MAX_CHARS).map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))

@@ -1,7 +1,7 @@
-//! What a worker and the leader tell each other about merged tables.
+//! The messages about merged tables: a worker's report, and the leader's answer.
 //!
 //! Both messages are states, not events, so each may be lost, repeated or late. A worker reports only what is committed
-//! in the target. It commits everything that an answer demands before it makes its next report.
+//! in the target. It commits everything that an answer demands before it builds its next report.
 
 use std::collections::BTreeMap;
 
@@ -39,11 +39,11 @@ pub struct Member {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberState {
-    /// It writes rows, or will do so again with the same table definition.
+    /// The table writes rows, or will do so again with the same table definition.
     Active,
     /// All its changes before this DDL are committed, and none after it.
     Waiting(Announcement),
-    /// It writes no row until it is copied again. Nobody waits for it.
+    /// The table writes no row until it is copied again. Nobody waits for it.
     NeedsCopy,
 }
 
@@ -68,7 +68,7 @@ pub struct Announcement {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MergedTable {
     pub target: TableName,
-    /// Of the last execution that this subtask has completed.
+    /// The record of the last execution that this subtask has completed.
     pub record: Option<Record>,
     /// Stored before its first statement is sent, and replaced by its record after the last one.
     pub executing: Option<Execution>,
@@ -79,7 +79,7 @@ pub struct MergedTable {
 /// The lock's memory of a merged table. Workers store and report it, so a leader that has lost its state learns it again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// Counts the executions on the table. The record with the largest one is valid.
+    /// Counts the executions on the table. The record with the highest version is valid.
     pub version: u64,
     /// The definition that the target has for its shards, in the sources' terms.
     pub table_def: Table,
@@ -92,7 +92,7 @@ pub struct Record {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Execution {
     pub target: TableName,
-    /// The waiting member of this subtask whose source session the statements get.
+    /// The waiting member of this subtask whose source session settings the statements run with.
     pub member: Option<TableName>,
     /// Grows when an operator wants a refused execution to be tried again.
     pub attempt: u32,
@@ -101,16 +101,16 @@ pub struct Execution {
     /// In the sources' dialect, with the name of the target table. The worker translates them. There may be none.
     pub statements: Vec<String>,
     pub sql_mode: u64,
-    /// What is true afterwards.
+    /// The record to store once the statements have run.
     pub record: Record,
 }
 
 /// What the leader says about one member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {
-    /// The target takes the rows that follow the DDL with this number. The table goes on.
+    /// The target accepts the rows that follow the DDL with this sequence number, so the table continues.
     Skip { number: u64 },
-    /// The table waits. The sentence says for what.
+    /// The table keeps waiting; `reason` says for what.
     Suspend { reason: String },
     /// Its rows will not fit the target. The worker stops the table until it is copied again.
     NeedsCopy { reason: String },

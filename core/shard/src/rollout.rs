@@ -1,7 +1,8 @@
-//! A column or an index in which the shards differ, and what the target needs for it.
+//! A rollout tracks one column or index (an element) in which the shards differ, for example while only some have run
+//! `DROP COLUMN c`, and computes the definition that the target needs meanwhile.
 //!
-//! A shard counts with the definition that it has announced, and also with the one that it has. So a change that an event
-//! filter has hidden never takes anything from the target.
+//! The target must fit both the definition that a shard has announced through its DDL and the one that it actually has.
+//! So a DDL that an event filter has hidden never drops or narrows anything in the target.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,7 @@ use crate::element::{Definition, ElementKey};
 use crate::join::join_definitions;
 use crate::operator::Shard;
 
-/// The shards whose rows the target has to take, each with the hash of its definition and that definition.
+/// The shards whose rows the target has to accept, each with the hash of its definition and that definition.
 pub(crate) type Writers<'a> = BTreeMap<&'a Shard, (&'a str, &'a Table)>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +43,7 @@ struct Variant {
 pub(crate) struct Party<'a> {
     pub(crate) announced: Definition,
     pub(crate) actual: Definition,
-    /// They lack the column, and their rows have its default. They may add it later.
+    /// These shards lack the column, and their rows have its default. They may add it later.
     pub(crate) is_filled: bool,
     pub(crate) shards: Vec<&'a Shard>,
 }
@@ -68,7 +69,7 @@ impl Rollout {
         }
     }
 
-    /// Lets a shard that has written rows count with what it has now.
+    /// Treats the actual definition of a shard that has written rows as its announced one.
     pub(crate) fn announce_actual(&mut self, shard: &Shard, table: &Table) {
         if !self.is_filled(shard) {
             self.stale.insert(shard.clone());
@@ -105,7 +106,7 @@ impl Rollout {
                 let actual = self.element.of(table);
                 let announced = match variant {
                     Some(at) => &self.variants[at].definition,
-                    // New shards do not announce these, because they limit no rows.
+                    // Joining shards do not announce non-unique indexes, because those do not restrict rows.
                     None if actual.is_plain_index() => &actual,
                     None => &self.base,
                 };
@@ -116,7 +117,7 @@ impl Rollout {
         parties.into_values().collect()
     }
 
-    /// What the target needs instead of `current`. `None` if nothing takes the rows of all.
+    /// The definition that the target needs instead of `current`. `None` if none accepts the rows of all shards.
     pub(crate) fn needed(&self, current: &Definition, parties: &[Party<'_>]) -> Option<Definition> {
         let mut all: Vec<&Definition> = parties.iter().flat_map(|it| [&it.announced, &it.actual]).collect();
         all.dedup();

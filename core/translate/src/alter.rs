@@ -1,5 +1,8 @@
-//! Plans the statements that the target executes for an ALTER TABLE. The clauses stay one statement, with others before
-//! and after it where necessary; TiDB also gets single steps as a fallback.
+//! Plans the statements that the target executes for an ALTER TABLE. The clauses stay in one statement, with helper
+//! statements before and after it where necessary. TiDB may also get a fallback: statements of one change each, which
+//! run only if it rejects the combined ALTER.
+//!
+//! A doubt is a query that stops the ALTER if the target could end up with different rows than the source.
 
 pub(crate) mod added_columns;
 pub(crate) mod correction;
@@ -72,7 +75,7 @@ impl<'a> AlterPlanner<'a> {
             let sets =
                 |it: &Change| matches!(it, Change::SetDefault { column, .. } if column.eq_ignore_ascii_case(old_name));
             let is_changed = old_name != column.name || self.ddl.piece.alter_changes().any(sets);
-            // TiDB adds no key on a column that the same statement changes.
+            // TiDB cannot index a column that the same statement changes.
             let has_key = self.ddl.before.iter().flat_map(|it| &it.indexes).any(|key| has(key, old_name));
             let clauses = match (is_changed, self.ddl.servers.is_to_tidb() && !has_key) {
                 (true, _) => &mut later,
@@ -106,8 +109,9 @@ impl<'a> AlterPlanner<'a> {
         Ok(statements)
     }
 
-    /// For MySQL and MariaDB: the clauses with what the source has done by itself, if they need that. The clauses as they
-    /// are remain the fallback: a table that the user has created may lack a key, or another table may have the name.
+    /// For MySQL and MariaDB: the clauses plus the source's implicit index changes and foreign key names; `None` if
+    /// there are none. The original clauses remain the fallback, because a user-created table may lack an index, or
+    /// another table may already use the foreign key name.
     fn with_implicit_effects(
         &mut self,
         head: &str,
@@ -126,7 +130,7 @@ impl<'a> AlterPlanner<'a> {
         Ok((!is_same).then(|| joined(&all)))
     }
 
-    /// The clause that takes AUTO_INCREMENT from a column before a generated column begins to use it.
+    /// The clause that removes AUTO_INCREMENT from a column before a generated column begins to use it.
     fn remove_auto_increment(&mut self) -> Result<Option<String>, Refusal> {
         let loses = |it: &&Column| {
             self.ddl.mapping.loses_auto_increment(self.ddl.after, it)

@@ -1,4 +1,5 @@
-//! What a server has, as far as DDL needs it. dm-mysql asks the server and fills it in.
+//! The features, charsets and collations that a server supports, as far as they matter for DDL translation. `dm-mysql`
+//! probes the server for them; this crate does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -28,18 +29,18 @@ pub enum Feature {
     /// MariaDB's word for an invisible key.
     IgnoredKey,
     ExpressionKey,
-    /// Any expression may be a default. TiDB has only a few.
+    /// Any expression may be a default. TiDB supports only a few.
     ExpressionDefault,
     RenameColumn,
-    /// The server stores CHECK constraints. The others accept and forget them.
+    /// The server stores CHECK constraints. Other servers parse and ignore them.
     Check,
     /// A TIMESTAMP may be after January 2038: MariaDB from 11.5 on, on 64-bit machines.
     LateTimestamp,
-    /// TiDB drops a foreign key, or the key of an AUTO_INCREMENT column, in an ALTER with other clauses.
+    /// TiDB can drop a foreign key, or the key of an AUTO_INCREMENT column, in an ALTER with other clauses.
     DropWithOtherClauses,
 }
 
-/// The answers of one server. Charsets and collations have their [standard names](dm_ddl::table::standard_name).
+/// What one server supports. Charsets and collations have their [standard names](dm_ddl::table::standard_name).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Capabilities {
     pub product: Product,
@@ -49,7 +50,7 @@ pub struct Capabilities {
     pub collations: BTreeSet<String>,
 }
 
-/// Both ends of a subtask.
+/// The source and the target of a subtask.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Servers {
     pub source: Capabilities,
@@ -76,7 +77,7 @@ impl Feature {
 }
 
 impl Capabilities {
-    /// A server of which nothing was asked yet.
+    /// Empty capabilities, for a server that has not been probed yet.
     pub fn new(product: Product) -> Self {
         Self { product, features: BTreeSet::new(), charsets: BTreeMap::new(), collations: BTreeSet::new() }
     }

@@ -1,9 +1,9 @@
 //! Chooses the substitute for a collation that the target lacks.
 //!
-//! Texts that differ in the source must differ in the target, or two rows would have one key. So a substitute has the
-//! same rules or is binary. Outside keys it may also have the same rules for another version of Unicode.
-//! `latin1_swedish_ci` does not become
-//! `utf8mb4_general_ci`, which takes `a` and `ä` for equal. `tests/cases/servers/substitutes.rs` checks the choices.
+//! Strings that differ in the source must differ in the target, or two rows would collide in a unique key. So a
+//! substitute has the same rules or is binary. Outside keys it may also have the same rules for another version of
+//! Unicode. `latin1_swedish_ci` does not become `utf8mb4_general_ci`, which treats `a` and `ä` as equal.
+//! `tests/cases/servers/substitutes.rs` checks the choices.
 
 use std::collections::BTreeSet;
 
@@ -18,12 +18,12 @@ use crate::capabilities::{Capabilities, Product, Servers};
 pub enum CollationPolicy {
     /// A collation that the target lacks gets a substitute.
     Loose,
-    /// It is refused.
+    /// A collation that the target lacks is an error.
     Strict,
 }
 
 /// Languages with the same rules in MySQL's `0900` and MariaDB's `uca1400` collations, as each of them names them.
-/// Swedish, Turkish and the others take different letters for equal in the two.
+/// Swedish, Turkish and the others equate different letters in the two.
 const LANGUAGES: [(&str, &str); 10] = [
     ("", ""),
     ("cs_", "czech_"),
@@ -78,7 +78,7 @@ impl Capabilities {
         let (own, rules) = collation.split_once('_')?;
         let mut candidates = if UNICODE.contains(&own) { similar(rules) } else { Vec::new() };
         candidates.extend(["bin", "nopad_bin", "0900_bin"].map(str::to_owned));
-        // One that ignores trailing spaces is the last choice for one that does not. MySQL 5.7 has no others.
+        // A PAD SPACE collation is the last choice for a NO PAD one, but MySQL 5.7 has only PAD SPACE collations.
         candidates.sort_by_key(|candidate| is_no_pad(rules) && !is_no_pad(candidate));
         let mut names = candidates.iter().flat_map(|rules| [format!("{charset}_{rules}"), format!("utf8mb4_{rules}")]);
         names.find(|name| self.collations.contains(name))
@@ -144,7 +144,7 @@ pub(crate) fn charset_clause(collation: &str) -> String {
     format!("CHARACTER SET {} COLLATE {collation}", charset_of(collation)).replace("utf8mb3", "utf8")
 }
 
-/// Whether TiDB would refuse the members in this collation.
+/// Whether ENUM or SET members are duplicates in this collation, which TiDB rejects.
 pub(crate) fn has_equal_members(members: &[String], collation: &str) -> bool {
     let fold = fold_of(collation, Flavor::MySql);
     let keys: BTreeSet<Vec<u8>> = members.iter().map(|text| folded(fold, text)).collect();
@@ -155,7 +155,7 @@ pub(crate) fn fold_of(collation: &str, flavor: Flavor) -> Fold {
     Fold::of_collation(collation, Some(charset_of(collation)), flavor)
 }
 
-/// Servers cut the trailing spaces of members.
+/// The comparison key of an ENUM or SET member. Servers strip its trailing spaces.
 pub(crate) fn folded(fold: Fold, text: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
     fold.push(text.trim_end_matches(' '), &mut bytes);

@@ -1,4 +1,5 @@
-//! Finds the columns and functions that an expression uses.
+//! Finds the columns and functions that an expression uses. Expressions are kept as text, so this scans their tokens,
+//! for example to recognise `DEFAULT (UUID())` as nondeterministic.
 
 use dm_ddl::ParseContext;
 use dm_ddl::lexer::{TokenKind, lex, unquote_name};
@@ -32,7 +33,8 @@ pub(crate) fn is_volatile(expression: &str) -> bool {
     functions(expression).iter().any(|name| VOLATILE.contains(&name.as_str()))
 }
 
-/// Whether its value depends on `default_week_format` or `block_encryption_mode`, which the binlog does not have.
+/// Whether the expression depends on `default_week_format` or `block_encryption_mode`, which the binlog does not
+/// record.
 pub(crate) fn needs_unlogged_setting(expression: &str) -> bool {
     let tokens = tokens(expression);
     // For each open parenthesis: whether it belongs to a WEEK() that has no second argument so far.
@@ -67,7 +69,7 @@ pub(crate) fn text_before<'a>(text: &'a str, keyword: &str) -> &'a str {
     found.and_then(|it| text.get(..it.span.start)).unwrap_or(text)
 }
 
-/// In lower case.
+/// The tokens of `text`, in lower case.
 fn tokens(text: &str) -> Vec<(TokenKind, String)> {
     let tokens = lex(text, &ParseContext::default()).unwrap_or_default().tokens;
     tokens.iter().map(|it| (it.kind, text.get(it.span.start..it.span.end).unwrap_or_default().to_lowercase())).collect()

@@ -1,7 +1,8 @@
-//! Does in the target what the source did to its implicit keys (ADR 31).
+//! Reproduces the source's changes to implicit indexes in the target (ADR 31). The source creates such an index for a
+//! foreign key that has none, and drops it when another index replaces it.
 //!
-//! TiDB names an implicit key after its foreign key, and never drops it. MySQL and MariaDB drop only the keys that they
-//! have added themselves, and after a full copy all keys are explicit.
+//! TiDB names an implicit index after its foreign key and never drops it. MySQL and MariaDB drop only indexes that they
+//! created themselves, and after a full copy all indexes are explicit.
 
 mod foreign_keys;
 
@@ -21,8 +22,8 @@ impl ImplicitKeys {
         Self { replaced, added }
     }
 
-    /// For TiDB: gives a spare name to each replaced key whose name the ALTER needs. Returns the clauses that do so.
-    /// Afterwards `before` is the table that the ALTER finds.
+    /// For TiDB: gives a temporary name to each replaced key whose name the ALTER needs. Returns the clauses that do
+    /// so. Afterwards `before` is the table that the ALTER finds.
     pub(crate) fn require_copy(&mut self, before: &mut Table, after: &Table) -> Vec<String> {
         let mut clauses = Vec::new();
         for at in 0..self.replaced.len() {
@@ -46,7 +47,7 @@ impl ImplicitKeys {
         all.filter(|(_, new)| !self.replaced.iter().any(|old| old.has_parts_of(new)))
     }
 
-    /// The new implicit key with the same columns. TiDB keeps the old one in its place.
+    /// The new implicit key with the same columns. TiDB keeps the old one instead.
     fn successor(&self, replaced: &Index) -> Option<&Index> {
         self.added.iter().filter_map(|added| added.implicit_key.as_ref()).find(|new| replaced.has_parts_of(new))
     }
@@ -56,8 +57,8 @@ impl ImplicitKeys {
         self.replaced.iter().map(|key| format!("DROP INDEX {}", quote_identifier(&key.name))).collect()
     }
 
-    /// For TiDB: the clauses of the statements after the ALTER. A RENAME that finds no key is no error: the steps of the
-    /// fallback add each key under its right name.
+    /// For TiDB: the clauses of the statements after the ALTER. A RENAME that finds no key is not an error: the steps
+    /// of the fallback add each key under its right name.
     pub(crate) fn corrections(&self, after: Option<&Table>) -> Vec<String> {
         let (mut drops, mut renames) = (Vec::new(), Vec::new());
         for key in &self.replaced {

@@ -4,7 +4,7 @@ use dm_ddl::table::{Column, Index, IndexOn, IndexPart, Table};
 
 use crate::expression::mentions;
 
-/// In lower case. An expression has no name.
+/// The column name of each key part, in lower case; empty for a functional key part.
 pub(crate) fn columns(key: &Index) -> Vec<String> {
     let name = |on: &IndexOn| if let IndexOn::Column(name) = on { name.to_lowercase() } else { String::new() };
     key.parts.iter().map(|part| name(&part.on)).collect()
@@ -34,7 +34,8 @@ pub(crate) fn uses(key: &Index, column: &str) -> bool {
     })
 }
 
-/// A name that depends on the key's definition. So a key that a skipped ALTER has left is not taken for another one.
+/// A temporary index name. It is a hash of the definition, so an index left by a skipped ALTER is not mistaken for
+/// another.
 pub(crate) fn spare_name(definition: &str) -> String {
     let hash =
         definition.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));

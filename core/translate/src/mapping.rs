@@ -1,4 +1,6 @@
-//! Maps the source's collations, column types and indexes to those that the target gets. It edits no statement.
+//! Maps the source's collations, column types and indexes to those that the target gets. What the target lacks is
+//! replaced by a substitute that holds the same values, such as `CHAR(36)` for MariaDB's `UUID`. This module only
+//! chooses substitutes; `rewrite` edits the statement.
 
 mod index_limits;
 mod key_collation;
@@ -12,7 +14,7 @@ use crate::expression::mentions;
 /// The longest VARCHAR in utf8mb4.
 const MAX_VARCHAR_CHARS: u32 = 16_383;
 
-/// Of MySQL's `VECTOR` without a length.
+/// The dimensions of MySQL's `VECTOR` without a length.
 const DEFAULT_DIMENSIONS: u32 = 2048;
 
 /// The target's substitutes for the collations, types and indexes of one table.
@@ -37,7 +39,7 @@ impl<'a> Mapping<'a> {
     pub(crate) fn resolve(&self, charset: Option<&str>, collation: Option<&str>) -> Option<String> {
         match collation.filter(|name| *name != "default") {
             Some(name) if of_collation(name).is_some() => Some(standard_name(name)),
-            // MariaDB's `uca1400_ai_ci` belongs to the charset around it.
+            // MariaDB's `uca1400_ai_ci` takes its charset from the column or table.
             Some(name) => {
                 let charset = charset.or(self.default_charset).unwrap_or("utf8mb4");
                 Some(standard_name(&format!("{charset}_{name}")))
@@ -56,7 +58,8 @@ impl<'a> Mapping<'a> {
         own.or_else(|| self.table_collation(table?)).filter(|_| column.data_type.has_charset())
     }
 
-    /// What the target gets for a collation. `old`: the source's collation of the same column or table until now.
+    /// The target's collation for a source collation. `old`: the source's collation of the same column or table before
+    /// the statement.
     pub(crate) fn in_target(&self, collation: &str, old: Option<&str>) -> String {
         let target = &self.servers.target;
         let changes_charset = old.is_some_and(|old| charset_of(old) != charset_of(collation));
@@ -81,7 +84,8 @@ impl<'a> Mapping<'a> {
             DataType::Vector { dimensions: None } if self.servers.is_to_mariadb() => {
                 DataType::VarBinary { n_bytes: DEFAULT_DIMENSIONS * 4 }
             }
-            // MariaDB's JSON is a text, and SHOW CREATE TABLE says so. The JSON type of others would rewrite it.
+            // MariaDB's JSON is an alias for LONGTEXT. The native JSON type of other servers would normalise the
+            // values.
             DataType::Json if self.servers.leaves_mariadb() => DataType::LongText,
             own => {
                 let Some(collation) = self.column_collation(table, column) else { return own.clone() };
@@ -102,14 +106,14 @@ impl<'a> Mapping<'a> {
         }
     }
 
-    /// The bytes that one character of the column counts in a key of the target.
+    /// The bytes per character that count towards the target's index length limit.
     fn char_bytes_in_target(&self, table: &Table, column: &Column) -> u32 {
         let collation = self.column_collation(Some(table), column).map(|name| self.in_target(&name, None));
         let known = collation.and_then(|name| max_bytes_per_char(charset_of(&name)));
         known.map_or(if self.type_in_target(Some(table), column).has_charset() { 4 } else { 1 }, u32::from)
     }
 
-    /// Only MariaDB computes columns from an AUTO_INCREMENT column.
+    /// Whether the target must omit AUTO_INCREMENT: only MariaDB lets a generated column refer to such a column.
     pub(crate) fn loses_auto_increment(&self, table: Option<&Table>, column: &Column) -> bool {
         let mut generated = table.iter().flat_map(|table| &table.columns).filter_map(|it| it.generated.as_ref());
         self.servers.leaves_mariadb()

@@ -1,4 +1,5 @@
-//! Why a statement has no translation, and what an operator can do then.
+//! Errors for DDL that cannot be translated or that the target cannot execute. Each gives the reason and a workaround,
+//! such as a `dmctl table copy` or `dmctl binlog replace` command.
 
 use dm_ddl::Piece;
 use dm_ddl::alter::Change;
@@ -10,7 +11,7 @@ use crate::capabilities::Product;
 const TIDB_MANUAL: &str = "https://docs.pingcap.com/tidb/stable";
 pub(crate) const DEFAULT_VALUES: &str = "data-type-default-values/#specify-expressions-as-default-values";
 
-/// The error with which the check before an ALTER says that it has found a value: "Subquery returns more than 1 row".
+/// The error with which the check before an ALTER reports an affected row: "Subquery returns more than 1 row".
 pub const VALUE_FOUND: u16 = 1242;
 
 const COLLATION: Code = Code::new(
@@ -34,10 +35,10 @@ const UNREADABLE: Code = Code::new(
     Level::High,
     "Create or change the table in the target yourself, and report the statement",
 );
-/// The errors with which the target says that it cannot make a change that the source has made.
+/// The error numbers with which the target rejects a change as unsupported.
 const NOT_SUPPORTED: [u16; 14] =
     [VALUE_FOUND, 1071, 1090, 1170, 1235, 1553, 1674, 3106, 3108, 3770, 3780, 3837, 3855, 8200];
-/// Those with which it refuses a row that ALTER IGNORE deletes: a duplicate, and one that fits no partition.
+/// The error numbers for rows that ALTER IGNORE deletes: duplicate entry, and no partition for the value.
 pub(crate) const ROW_REFUSED: [u16; 2] = [1062, 1526];
 
 #[derive(Debug, thiserror::Error)]
@@ -53,7 +54,7 @@ pub enum Refusal {
 /// A change that the target cannot make to an existing table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unsupported {
-    /// "TiDB cannot …", with the place in its manual.
+    /// "TiDB cannot …", with a link to its manual.
     pub message: String,
     /// What the operator can do.
     pub advice: String,
@@ -72,7 +73,7 @@ impl Coded for Refusal {
 }
 
 impl Unsupported {
-    /// Whether this is what an error of the target means.
+    /// Whether the target's error number means that this change is unsupported.
     pub fn explains(&self, error_number: u16) -> bool {
         NOT_SUPPORTED.contains(&error_number) || self.own_errors.contains(&error_number)
     }
@@ -81,12 +82,12 @@ impl Unsupported {
         Report { workaround: self.advice.clone(), ..Report::new(UNSUPPORTED, Retry::Never, self.message.clone()) }
     }
 
-    /// Without advice so far. `page` is a place in TiDB's manual.
+    /// A "TiDB cannot …" message, still without advice. `page` is a path in TiDB's manual.
     fn tidb_cannot(what: &str, page: &str) -> Self {
         Self { message: format!("TiDB cannot {what} ({TIDB_MANUAL}/{page})"), advice: String::new(), own_errors: &[] }
     }
 
-    /// The same for any target.
+    /// A "… cannot …" message for any target. Only TiDB's has a link to the manual.
     pub(crate) fn cannot(target: Product, what: &str, tidb_page: &str) -> Self {
         match target {
             Product::TiDb => Self::tidb_cannot(what, tidb_page),
@@ -96,7 +97,7 @@ impl Unsupported {
         }
     }
 
-    /// What it means if TiDB does not support a step.
+    /// The most likely reason why TiDB would reject `step` as unsupported.
     pub(crate) fn in_tidb(step: &Piece, before: Option<&Table>) -> Self {
         let had_counter = before.is_some_and(|table| table.columns.iter().any(|column| column.auto_increment));
         // Of the clauses that share a step, TiDB most likely refuses the first in this order.

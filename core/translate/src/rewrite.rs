@@ -1,4 +1,5 @@
-//! Edits the text of a statement so that the target accepts its column, index and table definitions.
+//! Edits the text of a statement so that the target accepts its column, index and table definitions. Unsupported syntax
+//! is replaced or removed, with a warning if the table changes as a result. A `run` is a range of token indexes.
 
 pub(crate) mod clauses;
 mod column;
@@ -22,7 +23,7 @@ pub(crate) struct Rewrite<'a> {
     ddl: SourceDdl<'a>,
     editor: Editor<'a>,
     warnings: &'a mut BTreeSet<String>,
-    /// Names that were written into definitions of keys without one.
+    /// The names already assigned to unnamed indexes.
     given_names: BTreeSet<&'a str>,
 }
 

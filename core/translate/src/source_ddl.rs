@@ -1,5 +1,7 @@
-//! The read-only input of a translation: a statement, and its table before and after it. Answers the questions about
-//! the statement's effect that more than one stage asks.
+//! The read-only input of a translation: a statement and the source's table definition before and after it. Its methods
+//! derive facts that several stages need, such as which columns change their collation.
+//!
+//! A substitute is the type, charset or collation that the target uses instead of one that it lacks.
 
 use dm_ddl::alter::Change;
 use dm_ddl::table::{Column, DataType, Index, IndexKind, IndexOn, SchemaDefaults, Table};
@@ -31,7 +33,7 @@ pub(crate) struct SourceDdl<'a> {
     pub(crate) piece: &'a Piece,
     /// The source's table definition before the statement, if it is known.
     pub(crate) before: Option<&'a Table>,
-    /// The same after the statement.
+    /// The source's table definition after the statement, if it is known.
     pub(crate) after: Option<&'a Table>,
 }
 
@@ -99,7 +101,7 @@ impl<'a> SourceDdl<'a> {
             || (is_address(self.after, new) && old.data_type != new.data_type)
     }
 
-    /// Whether not even ASCII gives the source's result.
+    /// Whether the target would convert even pure ASCII values differently from the source.
     pub(crate) fn cannot_convert_any(&self, old: &Column, new: &Column) -> bool {
         let collation = self.collation_before(old).or_else(|| self.collation_after(new));
         let has_ascii =
@@ -127,7 +129,7 @@ impl<'a> SourceDdl<'a> {
             && !collations.iter().flatten().any(|name| name.starts_with("gb"))
     }
 
-    /// In the target.
+    /// Whether the column's collation changes in the target.
     pub(crate) fn gets_other_collation(&self, old: &Column, new: &Column) -> bool {
         let is_converted = self.piece.alter_changes().any(|it| matches!(it, Change::ConvertCharset { .. }));
         let of_new_key =
@@ -155,14 +157,14 @@ impl<'a> SourceDdl<'a> {
         })
     }
 
-    /// Whether TiDB refuses a change of the key's columns while the key is there.
+    /// Whether TiDB refuses a change of the key's columns while the key exists.
     pub(crate) fn is_in_the_way(&self, key: &Index, before: &Table, after: &Table) -> bool {
         let mut renamed = key.clone();
         let mut is_affected = false;
         for part in &mut renamed.parts {
             let IndexOn::Column(name) = &mut part.on else { continue };
             let Some((old, new)) = self.kept_columns().find(|(old, _)| old.name.eq_ignore_ascii_case(name)) else {
-                // A secondary key goes with its only column.
+                // A secondary index is dropped together with its only column.
                 return key.parts.len() > 1 || key.kind == IndexKind::Primary;
             };
             let is_rebuilt = key.kind != IndexKind::Primary
@@ -175,7 +177,7 @@ impl<'a> SourceDdl<'a> {
             || (self.mapping.shortened(after, &renamed).is_some() && self.mapping.shortened(before, key).is_none())
     }
 
-    /// Also those whose columns change.
+    /// The primary and unique keys that the statement adds, or whose columns it changes.
     pub(crate) fn new_unique_keys(&self) -> Vec<&'a Index> {
         let (Some(before), Some(after)) = (self.before, self.after) else { return Vec::new() };
         let collations = |table, key| {
@@ -189,12 +191,13 @@ impl<'a> SourceDdl<'a> {
         after.unique_keys().filter(|key| !is_old(key)).collect()
     }
 
-    /// The binary collation of some column of the table after the statement.
+    /// The binary collation that a key column needs in the target after the statement, if any column needs one.
     pub(crate) fn any_key_collation(&self) -> Option<String> {
         self.after?.columns.iter().find_map(|column| self.mapping.key_collation(self.after, column))
     }
 
-    /// The columns that an ALTER puts into a key without defining them again, with their names before it.
+    /// The columns that need a binary collation because the ALTER adds them to a key, but that it does not redefine.
+    /// Each comes with its old name.
     pub(crate) fn columns_that_join_keys(&self) -> Vec<(&'a str, &'a Column)> {
         let (Some(before), Some(after)) = (self.before, self.after) else { return Vec::new() };
         let is_defined = |name: &str| {

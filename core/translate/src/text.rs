@@ -13,8 +13,8 @@ pub(crate) fn table_of(piece: &Piece) -> TableName {
     piece.target().unwrap_or_else(|| TableName::new("", ""))
 }
 
-/// The statement as the source has read it. The target would execute other version comments than the source did. Comments
-/// for TiDB are opened for TiDB, and removed for others.
+/// The statement as the source has read it. The target would execute other version comments than the source did.
+/// Comments for TiDB are unwrapped for TiDB, and removed for others.
 pub(crate) fn without_version_comments(piece: &Piece, target: Product) -> Result<Piece, Error> {
     let mut editor = Editor::new(piece);
     if target != Product::TiDb {
@@ -23,13 +23,13 @@ pub(crate) fn without_version_comments(piece: &Piece, target: Product) -> Result
     piece.sibling(&editor.text(editor.all()))
 }
 
-/// All of an ALTER behind the name of its table.
+/// The text of an ALTER after the table name.
 pub(crate) fn text_of_clauses(piece: &Piece) -> String {
     let ([first, .., last] | [first @ last]) = piece.clauses() else { return String::new() };
     Editor::new(piece).text(first.run.start..last.run.end)
 }
 
-/// Replaces all that the definition says of its charset. `data_type`: its type in the target.
+/// Replaces the column's charset and collation attributes. `data_type`: its type in the target.
 pub(crate) fn write_collation(editor: &mut Editor<'_>, def: &ColumnDef, data_type: &DataType, collation: &str) {
     for run in &def.attribute_runs {
         if editor.is(run.start, &["CHARACTER", "CHAR", "CHARSET", "COLLATE", "BINARY", "ASCII", "UNICODE"]) {
@@ -43,7 +43,7 @@ pub(crate) fn write_collation(editor: &mut Editor<'_>, def: &ColumnDef, data_typ
     editor.append(def.type_run.end - 1, &charset_clause(collation));
 }
 
-/// Partitioning follows the other clauses without a comma.
+/// Joins clauses with commas, except before a partitioning clause, which takes none.
 pub(crate) fn joined(clauses: &[String]) -> String {
     let mut text = String::new();
     for clause in clauses.iter().filter(|clause| !clause.is_empty()) {

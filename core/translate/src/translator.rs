@@ -1,4 +1,8 @@
-//! The entry points of the crate. Runs the stages of a translation in order, and turns their results into steps.
+//! The entry points of the crate. Translates a piece (a DDL statement for one table or database) into steps, the
+//! statements that the target executes.
+//!
+//! The steps of an ALTER begin with doubts: queries that fail if the target could compute different rows than the
+//! source. A step may be followed by fallbacks, which run only if the target rejects it.
 
 pub(crate) mod check_names;
 pub(crate) mod renamed_tables;
@@ -42,9 +46,10 @@ const MAX_CLAUSES: usize = 4096;
 /// What the target executes for one piece of DDL.
 #[derive(Debug, Clone, Default)]
 pub struct Translation {
-    /// In order. Empty if the piece means nothing in the target.
+    /// In execution order. Empty if the piece has no effect in the target.
     pub steps: Vec<Step>,
-    /// How the target's table differs from the source's. They name no table, so that a report can group tables by them.
+    /// How the target's table differs from the source's. Warnings name no table, so that a report can group tables by
+    /// them.
     pub warnings: BTreeSet<String>,
 }
 
@@ -52,9 +57,9 @@ pub struct Translation {
 #[derive(Debug, Clone)]
 pub struct Step {
     pub piece: Piece,
-    /// What to tell the operator if the target answers that it does not support the statement.
+    /// The error to report if the target rejects the statement as unsupported.
     pub if_unsupported: Option<Unsupported>,
-    /// So many of the next steps do the same as this one. They run only if the target refuses this one.
+    /// The number of following steps that form this step's fallback. They run only if the target rejects this step.
     pub n_fallbacks: u32,
 }
 
@@ -86,7 +91,7 @@ impl Translator {
         }
     }
 
-    /// Translates what SHOW CREATE says in the source about an object of `schema`. Returns the statement and its warnings.
+    /// Translates the source's SHOW CREATE output for an object of `schema`. Returns the statement and its warnings.
     ///
     /// # Errors
     /// As [`translate`](Self::translate).
@@ -103,8 +108,8 @@ impl Translator {
         parse_create(piece.text(), SqlMode::default()).ok().map(|(_, _, table)| table)
     }
 
-    /// Whether an ALTER could give other rows or keys than in the source if it were translated without the source's
-    /// definition. `target`: the table that it changes there.
+    /// Whether an ALTER could produce different rows or keys than in the source if it were translated without the
+    /// source's definition. `target`: the table's definition in the target.
     pub fn needs_table_def(&self, piece: &Piece, target: &Table) -> bool {
         let has_unnamed = piece.added_foreign_keys().iter().any(|key| key.name.is_none());
         (self.servers.is_to_tidb() && (has_unnamed || needs_keys_added_again(piece, target)))
@@ -127,7 +132,7 @@ impl Translator {
             || self.depends_on_source(piece, target, |old, new| !values.doubtful_conversions(old, new).is_empty())
     }
 
-    /// Whether an ALTER could give other rows than in the source if `table` has wrong charsets.
+    /// Whether an ALTER could produce different rows than in the source if `table` has wrong charsets.
     pub fn needs_charsets(&self, piece: &Piece, table: &Table) -> bool {
         self.depends_on_source(piece, table, |_, _| false)
     }
@@ -145,7 +150,7 @@ impl Translator {
         let needs = |change: &Change| match change {
             Change::ModifyColumn { def, .. } => converts(&def.column.name, &def.column),
             Change::ChangeColumn { old, def, .. } => converts(old, &def.column),
-            // It may be JSON in the source.
+            // A LONGTEXT column of a MariaDB target may be JSON in the source.
             Change::ConvertCharset { .. } => {
                 self.servers.is_to_mariadb() && target.columns.iter().any(|it| it.data_type == DataType::LongText)
             }
@@ -157,7 +162,7 @@ impl Translator {
             && (piece.is_alter_ignore() || piece.alter_changes().any(needs))
     }
 
-    /// Whether the column of `target` may tell texts apart that are equal for the same column of `source`.
+    /// Whether the column of `target` may distinguish strings that are equal for the same column of `source`.
     pub fn compares_stricter(&self, source: &Table, target: &Table, column: &str) -> bool {
         let Servers { source: from, target: to } = &self.servers;
         let both = from.collation_of(source, column).zip(to.collation_of(target, column));
@@ -172,8 +177,8 @@ impl Translator {
             .filter(|nearest| target.nearest_collation_for_keys(&own).as_ref() != Some(nearest))
     }
 
-    /// `None` if the piece numbers no rows, or if its translation checks that. Without the table definition `before`
-    /// it, only a new column counts.
+    /// Whether existing rows get the same AUTO_INCREMENT values as in the source. `None` if the piece assigns none, or
+    /// if its translation includes a check for them. Without `before`, only added columns are considered.
     pub fn new_numbers(&self, piece: &Piece, before: Option<&Table>) -> Option<NewNumbers> {
         let after = before.and_then(|_| piece.table_def_after(before, None));
         Numbering::new(self.source_ddl(piece, before, after.as_ref().map(|(table, _)| table))).new_numbers()
@@ -188,7 +193,7 @@ impl Translator {
         SourceDdl::new(&self.servers, self.policy, piece, before, after)
     }
 
-    /// `target`: the name of a new table there, if it has another one.
+    /// Translates CREATE TABLE or database DDL. `target` is the new table's name in the target, if it differs.
     fn definition(&self, piece: &Piece, target: Option<&TableName>) -> Result<Translation, Refusal> {
         let piece = without_version_comments(piece, self.servers.target.product)?;
         let (after, keys) = piece.table_def_after(None, None).unzip();

@@ -1,8 +1,8 @@
 //! Checksums of a set of rows: their number, and the sum of their 128-bit hashes.
 //!
 //! A sum does not depend on the order of rows, so servers may sort differently, and shards can be added up. Unlike an
-//! XOR it counts equal rows. If the rows have an integer key, each range of keys has its own checksum, which tells where
-//! a difference is. The ranges get wider when there are too many, so memory is bounded.
+//! XOR it counts equal rows. If the rows have an integer key, each range of keys has its own checksum, which shows
+//! where a difference is. The ranges get wider when there are too many, so memory is bounded.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -5,7 +5,7 @@ pub enum Equality {
     Equal,
     /// The text says where.
     Different(String),
-    /// It is not known whether the table is right. The text says why.
+    /// Whether the table matches its source is unknown. The string gives the reason.
     NotCompared(String),
 }
 

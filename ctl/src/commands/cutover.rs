@@ -1,5 +1,5 @@
 //! `cutover`: progress goes to standard error and the report to standard output. The exit code is 0 only if the
-//! application can move, so a script can go on with `&&`.
+//! application can move, so a script can continue with `&&`.
 
 use std::time::Duration;
 

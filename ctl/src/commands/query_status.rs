@@ -19,7 +19,8 @@ pub(super) async fn run(globals: &Globals, args: QueryStatus) -> Result<CommandO
     if !args.watch {
         return once(globals, &args, &name).await;
     }
-    // It ends with Ctrl-C, or when nobody reads. After an error it goes on: another master may answer the next time.
+    // The loop runs until Ctrl-C, or until the output is closed. It continues after an error, because another master
+    // may answer next time.
     loop {
         let answer = once(globals, &args, &name).await;
         if Term::stdout().is_term() {

@@ -59,7 +59,7 @@ pub(crate) struct BackupContents {
     pub(crate) sha256: String,
 }
 
-/// Why a backup cannot be used, or a store not be made from one.
+/// Why a backup cannot be used, or a store cannot be restored from one.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     #[error("this is not a backup of dm-master")]

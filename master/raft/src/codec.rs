@@ -2,8 +2,8 @@
 //! fields and kinds.
 //!
 //! Nothing is skipped. If this program does not know a command, a field or a value, it gets an error
-//! ([`Corrupt::UnknownCommand`], [`Corrupt::Unknown`]) and the master stops: if it went on, its state would differ from
-//! that of the others for ever. The caller has verified the checksum of these bytes.
+//! ([`Corrupt::UnknownCommand`], [`Corrupt::Unknown`]) and the master stops: if it continued, its state would differ
+//! from that of the others for ever. The caller has verified the checksum of these bytes.
 //!
 //! So a field or kind of `dm-state` must keep its name once a release has written it. A new field needs
 //! `#[serde(default)]`, and may be written only when every master knows it.

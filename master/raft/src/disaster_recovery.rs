@@ -70,7 +70,7 @@ pub struct Recovered {
     pub n_paused: usize,
 }
 
-/// Makes the store of `name` in an empty data directory, from the bytes of a backup file. Either all `founders` are
+/// Creates the store of `name` in an empty data directory, from the bytes of a backup file. Either all `founders` are
 /// restored from the same file with the same options, or only one, and the others join it.
 ///
 /// Refuses a file that is not a whole backup, and a directory that has a store.

@@ -50,7 +50,7 @@ pub(crate) const CACHE_BYTES: usize = 64 * 1024 * 1024;
 /// Bytes of entries in one answer to a follower. At least one entry is always sent.
 const READ_BYTES: usize = 4 * 1024 * 1024;
 
-/// The identity of a store. It is made once, and verified at every start and in every message between masters.
+/// The identity of a store. It is created once, and verified at every start and in every message between masters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreIdentity {
     pub cluster_id: String,

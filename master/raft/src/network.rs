@@ -95,7 +95,7 @@ impl Peers {
         &self.log
     }
 
-    /// What a peer has last told about itself.
+    /// What a peer has last reported about itself.
     pub(crate) fn known(&self, node: u64) -> Option<MasterNode> {
         self.directory.lock().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
     }

@@ -2,7 +2,7 @@
 //!
 //! Owns the store, Raft, the service for peers, and the tasks beside them. Cheap to clone; all clones are the same
 //! node. It proposes nothing by itself except the registration of masters: its own, and that of a master that asks to
-//! join. [`ProposeError`] tells why a command has failed; [`Node::fatal`] returns when the node cannot continue.
+//! join. [`ProposeError`] says why a command has failed; [`Node::fatal`] returns when the node cannot continue.
 
 mod backup;
 mod health;
@@ -115,8 +115,8 @@ impl Node {
         self.shared.applied.revision()
     }
 
-    /// What each applied entry has changed, from now on. A receiver that is more than 4096 changes behind is told so.
-    /// Then, and after [`StateChange::Replaced`], it has to read the whole state again.
+    /// What each applied entry has changed, from now on. A receiver that is more than 4096 changes behind is notified
+    /// of that. Then, and after [`StateChange::Replaced`], it has to read the whole state again.
     pub fn changes(&self) -> broadcast::Receiver<StateChange> {
         self.shared.applied.changes()
     }
@@ -142,7 +142,7 @@ impl Node {
                 changed = metrics.changed() => if changed.is_err() {
                     return Arc::new(Error::Fatal("raft is gone".to_owned()));
                 },
-                // the watchers end with the node, and then the metrics tell why
+                // the watchers end with the node, and then the metrics show why
                 Ok(()) = removed.changed() => {}
                 Ok(()) = broken.changed() => {}
             }

@@ -279,7 +279,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 }
 
-/// Makes a snapshot of the state as it was at the start, while the state machine goes on.
+/// Builds a snapshot of the state as it was at the start, while the state machine keeps applying entries.
 pub(crate) struct Builder {
     applied: Arc<AppliedState>,
     snapshots: Arc<SnapshotStore>,

@@ -111,7 +111,7 @@ async fn find(
     Ok(names.pop_first().map(|name| NamedTable { name, is_gone }))
 }
 
-/// Refuses what would have no effect, as far as the newest heartbeat tells.
+/// Refuses what would have no effect, as far as the newest heartbeat shows.
 fn check(leading: &LeaderState, id: &SubtaskId, command: &TableCommand) -> Result<(), Error> {
     check_unit(leading, id)?;
     let shown = leading.statuses.latest(id).and_then(|latest| latest.report.shown?.into_message().status);

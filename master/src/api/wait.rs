@@ -22,7 +22,7 @@ pub(super) const LIMIT: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Goal {
     Running,
-    /// It runs, and has found its `--start-time` in the binlog.
+    /// The subtask runs, and has found its `--start-time` in the binlog.
     StartTimeFound,
     Paused,
     /// Nobody writes for it any more: its owner has released it.
@@ -33,7 +33,7 @@ pub(super) enum Goal {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum WaitOutcome {
     Reached,
-    /// It is paused by an error.
+    /// The subtask is paused by an error.
     Failed(String),
     /// Something may still be written for it: by an owner that was replaced without an answer, or because the target
     /// has not answered its last transaction. Only a fence prevents that.

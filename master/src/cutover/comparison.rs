@@ -1,6 +1,6 @@
 //! Reads the tables of both sides and compares their checksums, several tables at a time.
 //!
-//! A table that cannot be read completely is reported as not compared, and the others go on.
+//! A table that cannot be read completely is reported as not compared, and the others are still compared.
 
 use std::sync::{
     Arc,

@@ -1,6 +1,6 @@
 //! Tells from a task's status what the target still lacks of a source.
 //!
-//! It compares locations. The flag `synced` is not enough, because it may be about an earlier end of the binlog.
+//! The check compares locations. The flag `synced` is not enough, because it may be about an earlier end of the binlog.
 
 use dm_model::{BinlogPosition, GtidSet, Location};
 use dm_proto::pb::{self, sub_task_status::Status};

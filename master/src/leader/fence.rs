@@ -82,8 +82,8 @@ pub async fn remove_meta(leading: &LeaderState, subtasks: &[SubtaskConfig], fore
     together(removals.collect()).await.into_iter().collect()
 }
 
-/// Prepares the target so that a subtask which does not exist yet goes on from DM's work. It may be repeated.
-/// Only our own meta tables are written, so DM can still go on.
+/// Prepares the target so that a subtask which does not exist yet resumes from DM's work. It may be repeated. Only our
+/// own meta tables are written, so DM can still resume.
 pub async fn go_on_from_dm(
     leading: &LeaderState,
     subtask: &SubtaskConfig,
@@ -127,7 +127,7 @@ pub async fn store_start(
 
 async fn write_plan(target: &FenceTarget, plan: &ImportPlan, options: TakeoverOptions) -> Result<(), Error> {
     take_over(target, options).await?;
-    // A former owner may have gone on from this checkpoint since the plan was made. Its progress must stay.
+    // A former owner may have resumed from this checkpoint since the plan was made. Its progress must stay.
     if let ImportPlan::Import(progress) = plan
         && !import::is_unchanged(target, progress).await?
     {

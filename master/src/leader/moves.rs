@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_model::SourceId;
 use dm_state::{State, scheduler::Millis};
 
-/// How long an owner may take to drain before the move goes on without it.
+/// How long an owner may take to drain before the move continues without it.
 const LIMIT: Millis = Millis(10_000);
 
 /// Since when each source is being moved, as one leadership has seen it.

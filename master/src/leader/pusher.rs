@@ -33,7 +33,8 @@ pub(super) async fn run(leading: Arc<LeaderState>) {
     }
 }
 
-/// The sessions whose workers may have to do something else now. One that has ended is among them: its worker is told so.
+/// The sessions whose workers may have to do something else now. One that has ended is among them: its worker is
+/// notified.
 pub fn concerned(state: &State, touched: &Touched) -> BTreeSet<SessionId> {
     let of_workers = touched.workers.iter().filter_map(|worker| Some(state.session_of(worker)?.id));
     of_workers.chain(touched.sessions.iter().copied()).collect()

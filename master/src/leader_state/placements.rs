@@ -107,7 +107,7 @@ pub fn unsettled(state: &State, statuses: &Statuses) -> BTreeSet<SourceId> {
         .collect()
 }
 
-/// It replicates or was paused by an operator, as DM demands it for `transfer-source`, and has no error.
+/// The subtask replicates or was paused by an operator, as DM demands it for `transfer-source`, and has no error.
 fn is_settled(report: &ObservedSubtask) -> bool {
     let rests = match report.stage {
         Some(Stage::Running) => report.unit == Some(UnitKind::Sync),

@@ -50,9 +50,9 @@ struct Live {
     stream: u64,
     heard: Heard,
     silence: Silence,
-    /// It drains its subtasks and is about to end.
+    /// The worker is draining its subtasks and is about to exit.
     leaving: bool,
-    /// It cannot decrypt the passwords that the masters can.
+    /// The worker cannot decrypt the passwords that the masters can.
     lacks_key: bool,
     wake: Arc<Notify>,
 }
@@ -69,7 +69,7 @@ pub struct LostSession {
 /// Whether the process of a session is alive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Liveness {
-    /// It has a stream, and was heard a moment ago.
+    /// The session has a stream, and was heard a moment ago.
     Alive,
     Dead,
     /// This leader is too new to know: a living worker may still be looking for it.

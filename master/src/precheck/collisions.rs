@@ -1,7 +1,7 @@
 //! Looks for AUTO_INCREMENT keys that two shards of one target table have in common.
 //!
-//! It reads only the lowest keys of each shard. That finds shards which all count from 1, and proves nothing about the
-//! other rows. The keys themselves are never shown.
+//! The check reads only the lowest keys of each shard. That finds shards which all count from 1, and proves nothing
+//! about the other rows. The keys themselves are never shown.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
 //! Translates the schemas and tables that the full copy would create, and tries each table in a scratch schema of the
-//! target. Tables with the same definition are tried once. It judges nothing.
+//! target. Tables with the same definition are tried once. The checks evaluate the results.
 
 use std::collections::{BTreeMap, BTreeSet};
 

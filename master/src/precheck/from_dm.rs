@@ -1,4 +1,5 @@
-//! Looks for what DM has left of a task in the target, and plans how each subtask goes on from it. Nothing is written here.
+//! Looks for what DM has left of a task in the target, and plans how each subtask resumes from it. Nothing is written
+//! here.
 //!
 //! `ignore-checking-items` does not switch this off: without it, a task of DM would be copied again over its own rows.
 
@@ -32,7 +33,7 @@ pub struct StartFlags {
     pub has_start_time: bool,
 }
 
-/// A subtask that goes on from DM's work.
+/// A subtask that resumes from DM's work.
 #[derive(Debug)]
 pub struct Planned {
     pub subtask: SubtaskConfig,

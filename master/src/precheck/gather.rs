@@ -1,4 +1,5 @@
-//! Reads everything that the precheck needs from a source and its target: facts, privileges, tables. It judges nothing.
+//! Reads everything that the precheck needs from a source and its target: facts, privileges, tables. The checks
+//! evaluate the results.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -58,7 +59,7 @@ pub struct GatheredSource {
     pub binlogs: Vec<String>,
     pub schemas: Vec<SourceSchema>,
     pub capabilities: Capabilities,
-    /// The XA transactions that are prepared. `None`: the source uses XA, and does not tell them.
+    /// The XA transactions that are prepared. `None`: the source uses XA, and does not list them.
     pub prepared: Option<Vec<String>>,
 }
 
@@ -102,7 +103,8 @@ pub async fn look(subtask: &SubtaskConfig, steps: &Steps) -> Both {
     Both { source, target }
 }
 
-/// The subtask's rows in the meta tables, for somebody who does not own them. The source's flavor tells how to read their GTIDs.
+/// The subtask's rows in the meta tables, for somebody who does not own them. The source's flavor determines how to
+/// read their GTIDs.
 pub async fn meta_tables(subtask: &SubtaskConfig) -> Result<FenceTarget, Error> {
     let flavor = match subtask.flavor {
         Some(flavor) => flavor,

@@ -1,7 +1,7 @@
 //! Warns if shards of one target table have overlapping ranges in an integer column that is a unique key there.
 //!
-//! It reads only the two ends of an index. An overlap is no proof of a collision: shards may use interleaved values.
-//! The values are never shown.
+//! The check reads only the two ends of an index. An overlap is no proof of a collision: shards may use interleaved
+//! values. The values are never shown.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -107,8 +107,8 @@ fn extracted_columns(routed: &RoutedTableDef<'_>) -> Vec<Finding> {
     routed.table.extracted.iter().filter_map(finding).collect()
 }
 
-/// Fails only if the full copy of a task with `shard-mode` would make the target from one of them. An existing target
-/// may fit all of them, or the task may go on in the middle of a DDL.
+/// Fails only if the full copy of a task with `shard-mode` would create the target from one of them. An existing target
+/// may fit all of them, or the task may resume in the middle of a DDL.
 fn differences(task: &TaskConfig, at: &TableName, shards: &[RoutedTableDef<'_>]) -> Option<Finding> {
     let shape = |table: &Table| {
         let columns = table.columns.iter().map(|it| (it.name.to_lowercase(), it.data_type.clone(), it.unsigned));

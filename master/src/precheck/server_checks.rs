@@ -147,7 +147,7 @@ fn prepared_xa(names: Option<&[String]>) -> Option<Finding> {
     }))
 }
 
-/// There is one target for the whole task, so it is judged once.
+/// There is one target for the whole task, so it is checked once.
 pub fn of_target(subtasks: &[SubtaskConfig], seen: &[Both], is_ignored: &dyn Fn(&str) -> bool) -> Vec<Check> {
     let (Some(subtask), Some(seen)) = (subtasks.first(), seen.first()) else { return Vec::new() };
     let extra = address(&subtask.target);

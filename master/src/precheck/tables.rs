@@ -1,4 +1,4 @@
-//! Checks of tables: can rows be told apart, can the target roll back, does every route lead to one table.
+//! Checks of tables: can rows be identified uniquely, can the target roll back, does every route lead to one table.
 
 use std::collections::BTreeMap;
 
@@ -216,7 +216,7 @@ fn against_target(problems: &mut Problems, table: &Table, at: &TableName, existi
     }
 }
 
-/// Each table goes to one place, and only shards go to the same one.
+/// Each table is routed to one target table, and only shards share one.
 fn routes(task: &TaskConfig, subtasks: &[SubtaskConfig], seen: &[Both]) -> Check {
     let mut places: BTreeMap<TableName, Vec<String>> = BTreeMap::new();
     let mut findings = Vec::new();

@@ -175,7 +175,7 @@ impl PrecheckResult {
         if self.is_skipped { String::new() } else { "pre-check is passed. ".to_owned() }
     }
 
-    /// Only failures and warnings; ids are the places in the order of the checks.
+    /// Only failures and warnings; ids are the positions in the order of the checks.
     pub fn json(&self) -> String {
         let (mut errors_left, mut warnings_left) = (self.limits.errors, self.limits.warnings);
         let mut results = Vec::new();

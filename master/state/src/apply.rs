@@ -22,8 +22,8 @@ use dm_model::{Epoch, Revision};
 
 use crate::{Applied, EntryMetadata, Rejection, Reply, State, Touched};
 
-/// Makes a change as the entry at `metadata.index`. A client's request that was carried out before gets the same answer
-/// and changes nothing.
+/// Applies a change as the entry at `metadata.index`. A client's request that was carried out before gets the same
+/// answer and changes nothing.
 pub(crate) fn apply(
     state: &mut State,
     metadata: EntryMetadata,

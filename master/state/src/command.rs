@@ -65,9 +65,9 @@ impl fmt::Display for Entry {
 /// Whether a command is accepted when the disk of the masters is nearly full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NearlyFull {
-    /// It keeps tasks running, or makes room.
+    /// The command keeps tasks running, or makes room.
     Accept,
-    /// It adds to the state.
+    /// The command adds to the state.
     Refuse,
 }
 

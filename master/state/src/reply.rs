@@ -11,7 +11,7 @@ use crate::{Rejection, record::OperatorId};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// It was carried out, or nothing had to change.
+    /// The command was carried out, or nothing had to change.
     Done,
     MasterRegistered(NodeId),
     SessionOpened {

@@ -80,7 +80,7 @@ impl State {
         }
     }
 
-    /// Makes a state from its plain form. Fails with the first broken invariant: a snapshot that is not a valid state
+    /// Creates a state from its plain form. Fails with the first broken invariant: a snapshot that is not a valid state
     /// must not be installed.
     pub fn from_parts(parts: Parts) -> Result<Self, Broken> {
         let lengths = parts.lengths();

@@ -108,7 +108,7 @@ impl<'a> Cursor<'a> {
         self.take(len, what)
     }
 
-    /// An unsigned integer of MySQL's serialization library: the count of trailing one bits of the first byte tells how
+    /// An unsigned integer of MySQL's serialization library: the count of trailing one bits of the first byte gives how
     /// many bytes follow.
     pub(crate) fn varlen(&mut self, what: &'static str) -> Result<u64, Error> {
         let first = *self.rest.first().ok_or(Error::Truncated { what })?;

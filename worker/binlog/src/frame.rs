@@ -140,7 +140,7 @@ impl Header {
     /// MariaDB: the event must not be replicated further.
     pub const FLAG_SKIP_REPLICATION: u16 = 0x8000;
 
-    /// Reads the header at the front of `raw`; what follows is not looked at.
+    /// Reads the header at the front of `raw`; what follows is ignored.
     pub fn read(raw: &[u8]) -> Result<Self, Error> {
         let what = "the event header";
         let mut cursor = Cursor::new(raw);

@@ -1,4 +1,8 @@
-//! The configuration of an engine. Everything is compiled and checked before.
+//! What an engine is created from: the subtask's rules, already compiled and validated (`Config`), and the state that
+//! the worker read from the target when it took the subtask over (`Start`).
+//!
+//! One engine serves one stream, that is, one reader of the binlog: the main stream, or a catch-up stream for tables
+//! that are behind (`StreamRole`).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -50,12 +54,13 @@ pub struct Config {
     pub translator: Arc<Translator>,
     /// The target checks foreign keys.
     pub parent_keys: bool,
-    /// Neither does the source log what foreign keys change, nor does the target do it.
+    /// DM replays foreign-key cascades itself, because the source does not log them and the target does not execute
+    /// them.
     pub cascades: bool,
     /// How rows are written outside safe mode.
     pub mode: WriteMode,
     pub safe_mode: Vec<SafeModeReason>,
-    /// Changes that DM may have written before the task came here.
+    /// Changes that the original DM may have written before the task was moved to this cluster.
     pub replay: Option<Replay>,
     /// Must equal the value in the progress rows (`Resume::slicing`); otherwise the driver changes them first.
     pub slicing: Slicing,
@@ -93,18 +98,18 @@ impl Config {
     }
 }
 
-/// What the source takes for granted where a statement names no charset or no collation.
+/// The source's defaults for statements that specify no character set or collation.
 #[derive(Debug, Clone, Default)]
 pub struct SourceCharsets {
-    /// Names of collations by the numbers that events have.
+    /// Collation names by the IDs that binlog events use.
     pub collations: BTreeMap<u16, String>,
-    /// What `CHARACTER SET utf8mb4` means; an event may say otherwise.
+    /// The default collation of `CHARACTER SET utf8mb4`; an event may override it.
     pub utf8mb4: Option<String>,
-    /// What schemas give to tables that name no charset, when the run began. The binlog may be older or newer.
+    /// Each database's defaults at the start of the run. They may differ from those at the binlog position being read.
     pub schemas: Vec<(String, SchemaDefaults)>,
 }
 
-/// Sizes and times.
+/// Limits on batch size, memory and concurrency, and the intervals of progress updates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// `batch`: about this many rows share a target transaction.
@@ -150,8 +155,8 @@ impl Default for Limits {
 /// one shard needs the shard-DDL lock.
 #[derive(Debug, Clone, Default)]
 pub struct Merges {
-    /// Targets of several tables of this source, when the subtask started. With a list and without a lock, no DDL
-    /// depends on it.
+    /// Target tables fed by several tables of this source when the subtask started. DDL handling does not depend on
+    /// this set if `is_listed` is true and the task has no shard-DDL lock.
     pub targets: BTreeSet<TableName>,
     /// Replicated tables that the source had when the subtask started, and that had no stored table definition. Spelled
     /// as in the binlog.
@@ -159,7 +164,7 @@ pub struct Merges {
     /// The stored definitions name every replicated table ([`table_list`](crate::tables::table_list)). So one of
     /// `unseen` that they do not name is created later.
     pub is_listed: bool,
-    /// Where tables of the task's other sources can go.
+    /// The target tables that the task's other sources can be routed to.
     pub others: OtherSources,
     /// The task has a `shard-mode`. Without one, a DDL on a shard stops the run.
     pub is_sharded: bool,
@@ -209,7 +214,7 @@ pub struct StreamRole {
     pub to_check: crate::table_check::TablesToCheck,
 }
 
-/// A stream that reads up to the snapshot of a table's copy. It executes no DDL, and of its tables only the keys count.
+/// The bounds of a stream that replays key changes up to the snapshot of a table's copy. It executes no DDL.
 #[derive(Debug, Clone)]
 pub struct BeforeCopy {
     pub snapshot: SnapshotPosition,
@@ -225,7 +230,7 @@ impl BeforeCopy {
             || (read.gtid.as_ref().is_some_and(|set| !set.is_empty()) && read.gtid == location.gtid)
     }
 
-    /// Whether it has read at least these.
+    /// Whether a stream that has read up to `read` has read at least the snapshot's transactions.
     pub(crate) fn is_reached(&self, server: &str, read: &Location) -> bool {
         let SnapshotPosition { server: own, location } = &self.snapshot;
         let has_all = || {

@@ -1,8 +1,12 @@
 //! Decides which stream of a subtask applies which table (internals/shard-merge.md, "Streams").
 //!
-//! It knows what is committed in the target's meta tables. Its methods return the rows that have to be written; the
-//! shell writes them in one fenced transaction and passes them to [`Coordinator::committed`]. Only a suspended table's
-//! row may be written here while streams run: the row of any other table belongs to its stream.
+//! A stream is one reader of the binlog. A table that must wait is suspended: it leaves the main stream, and later
+//! returns through a catch-up stream. Until then it is *detached*. A *row* here is a table's entry in
+//! `dm_table_stream`.
+//!
+//! The coordinator mirrors the target's meta tables and does no I/O. Its methods return rows, which the caller writes
+//! in one fenced transaction and passes to [`Coordinator::committed`]. While streams run, only a suspended table's row
+//! may be written here: any other row belongs to the table's stream.
 
 mod catch_up;
 mod check;
@@ -43,28 +47,28 @@ use crate::{
     tables::{catalog::target_of, fk_group::FkGroups, table_list::History},
 };
 
-/// See the module.
+/// The committed assignment of tables to streams, and the in-memory state of their waits and retries.
 #[derive(Debug)]
 pub struct Coordinator {
     config: Arc<Config>,
     rows: BTreeMap<TableName, TableStream>,
     /// The newest stored row of each table.
     table_defs: BTreeMap<TableName, StoredTableDef>,
-    /// Which of them existed when. Catch-up streams get it.
+    /// Which tables existed at which sequence number. Shared with catch-up streams.
     history: Arc<History>,
     merged: BTreeMap<TableName, MergedTable>,
     /// The targets that have refused their execution in this run. A refusal of an earlier run is tried again.
     refused_targets: BTreeSet<TableName>,
-    /// Of merged targets, as the leader has last told them.
+    /// The version of each merged table, as last reported by the leader.
     versions: BTreeMap<TableName, u64>,
-    /// What the lock says that tables wait for.
+    /// Why each table waits, according to the shard-DDL lock.
     waits: BTreeMap<TableName, String>,
     /// Running DDLs, each with its statement and the tables that wait for its end.
     ddl_waits: BTreeMap<SequenceNumber, (String, BTreeSet<TableName>)>,
     retries: BTreeMap<TableName, Retries>,
     copies: BTreeMap<TableName, Attempts>,
     checks: BTreeMap<TableName, Check>,
-    /// Counts the commits that it was told.
+    /// Counts commits and changes to the state of table copies.
     revision: u64,
 }
 
@@ -89,7 +93,7 @@ impl Coordinator {
         coordinator
     }
 
-    /// Takes what was committed. Rows must come in the order of their commits; table definitions may come in any.
+    /// Records committed metadata. Rows must arrive in commit order; table definitions may arrive in any order.
     pub fn committed(&mut self, metadata: Metadata) {
         self.revision += 1;
         for entry in metadata.table_defs.into_iter().filter(|entry| !entry.table.table.is_empty()) {
@@ -115,7 +119,7 @@ impl Coordinator {
         }
     }
 
-    /// Another number after every commit.
+    /// A counter that increases with every commit.
     pub fn revision(&self) -> u64 {
         self.revision
     }
@@ -138,7 +142,8 @@ impl Coordinator {
         self.rows().filter(move |row| row.stream() == Some(stream))
     }
 
-    /// For a catch-up stream that waits for the main stream. All commits up to `reached` must have been told here.
+    /// The input for a catch-up stream that waits for the main stream. All commits up to `reached` must already have
+    /// been passed to `committed`.
     pub fn main_watermark(&self, reached: Reached) -> Input {
         Input::MainWatermark { reached, tables: self.rows().cloned().collect(), history: Arc::clone(&self.history) }
     }
@@ -173,8 +178,8 @@ impl Coordinator {
         FkGroups::by_foreign_keys(config, self.existing().filter(is_connected))
     }
 
-    /// The rows that take these tables and their foreign-key groups out of their streams, ready to go on. Tables that
-    /// are suspended keep their rows. `closed` has what each of these streams has committed; none may commit any more.
+    /// The rows that suspend these tables and their foreign-key groups in the state `Ready`. Tables that are already
+    /// suspended keep their rows. `closed` holds the final progress of their streams, which must not commit any more.
     pub fn suspended(
         &self,
         tables: &[TableName],

@@ -49,7 +49,7 @@ pub use crate::{
     stop::{Error, EventSpan, RunError},
 };
 
-/// See the module.
+/// The replication state machine of one stream: binlog events in, commands for the driver out.
 #[derive(Debug)]
 pub struct Engine {
     reader: Reader,

@@ -1,9 +1,8 @@
-//! One spelling for every table name of a source that ignores case.
+//! Normalizes table names for a case-insensitive source (`lower_case_table_names` 1 or 2).
 //!
-//! Such a server logs rows with names in lower case, whether it stores tables so or as they were created
-//! (`lower_case_table_names` 1 and 2). But statements are logged as they were typed, and lists show the names as they
-//! are stored. Rows, statements and copies must use the same name, or a TRUNCATE would not wait for the rows before it.
-//! So all of them use the name in rows events.
+//! Such a server logs row events with lower-case names, logs statements as they were typed, and lists tables as they
+//! are stored. `TRUNCATE Orders` would then not wait for earlier rows of `orders`. So statements and copies are
+//! converted to the spelling of row events.
 
 use dm_ddl::{Statement, statement::Body};
 use dm_model::TableName;

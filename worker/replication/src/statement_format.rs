@@ -123,7 +123,7 @@ impl Tracer {
         self.known.insert(effect, found);
     }
 
-    /// Forgets what a statement of the binlog may have outdated. `None`: it cannot be parsed. A repetition does no harm.
+    /// Invalidates what a binlog statement may have changed. `None` stands for an unparsable statement. Idempotent.
     pub(crate) fn follow(&mut self, statement: Option<&Statement>, schema: &str, config: &Config) {
         use StatementKind::{AlterView, CreateTable, CreateView, DropView, Function, Procedure, Trigger};
         let adds_foreign_key = |it: &Statement| it.tables.iter().any(|table| table.role == TableRole::ForeignKeyParent);
@@ -176,7 +176,8 @@ fn replicated_table(effects: &BTreeSet<Effect>, config: &Config) -> Option<Table
     })
 }
 
-/// Whether the source may no longer show what the effect led to. DROP TRIGGER does not name its table.
+/// Whether removing this object may have hidden the consequences of `effect`. DROP TRIGGER does not name its table, so
+/// it affects the whole database.
 fn hides(removed: &Removed, effect: &Effect) -> bool {
     let fold = Spelling::with_case(false);
     let object = fold.of_table(effect.object());

@@ -24,7 +24,7 @@ pub struct RunError {
     pub end: Option<Location>,
     /// The DDL's text in the source. Present when `binlog skip` and `binlog replace` can resolve the error.
     pub ddl: Option<String>,
-    /// The source tables whose row or DDL is refused. All others could go on without them.
+    /// The source tables whose row or DDL was refused. All other tables could continue without them.
     pub tables: Vec<TableName>,
 }
 

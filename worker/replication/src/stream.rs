@@ -1,4 +1,4 @@
-//! The state of the source's stream: positions, the GTID of the transaction that is being read, and how far it is.
+//! Tracks the reader's binlog position, and the GTID and phase of the transaction being read.
 //!
 //! There are three positions: the start and the end of the current event, and the end of the last complete transaction,
 //! which is the only one to resume from. A GTID is added to the set when its transaction ends. Artificial events do not
@@ -26,9 +26,9 @@ pub(crate) struct OpenTransaction {
     /// Start of its first event.
     pub start: BinlogPosition,
     pub gtid: Option<Gtid>,
-    /// An XA transaction: its rows take effect with the decision, here or in another transaction.
+    /// An XA transaction, whose rows take effect only at its XA COMMIT.
     pub xa: bool,
-    /// The decision of an XA transaction, with its rows: they are not cut into slices.
+    /// An XA COMMIT with its replayed rows, which are never cut into slices.
     pub whole: bool,
     /// Its statement has no effect yet: it is logged again when it takes effect, if it does.
     pub deferred: bool,
@@ -142,7 +142,7 @@ impl Stream {
         };
     }
 
-    /// The rows of an XA transaction follow, for it is committed here.
+    /// Opens the transaction in which an XA COMMIT replays its rows.
     pub(crate) fn decide_xa(&mut self) {
         self.open();
         if let TransactionPhase::Open(transaction) = &mut self.phase {
@@ -158,7 +158,8 @@ impl Stream {
         }
     }
 
-    /// The announced statement only begins here, or was given up.
+    /// Marks the statement as the start or rollback of a two-phase ALTER (`binlog_alter_two_phase`), which has no
+    /// effect.
     pub(crate) fn mark_deferred(&mut self) {
         if let TransactionPhase::Announced(transaction) = &mut self.phase {
             transaction.deferred = true;

@@ -1,4 +1,7 @@
-//! Which tables have to be compared with their source, as a stream knows it (internals/table-copy.md, "New numbers").
+//! Tracks which tables must be compared with their source (internals/table-copy.md, "New numbers").
+//!
+//! After `ALTER TABLE t ADD id INT AUTO_INCREMENT UNIQUE`, the target may have numbered the existing rows differently.
+//! The pending check follows these rows through RENAME TABLE and EXCHANGE PARTITION.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +15,7 @@ pub type TablesToCheck = BTreeMap<TableName, SequenceNumber>;
 #[derive(Debug, Default)]
 pub(crate) struct Unchecked {
     committed: TablesToCheck,
-    /// Of DDLs that this stream has read, until the coordinator tells them.
+    /// Checks caused by DDLs that this stream has read, until the coordinator reports them as committed.
     own: TablesToCheck,
 }
 
@@ -26,7 +29,8 @@ impl Unchecked {
         self.committed = committed;
     }
 
-    /// The names under which a DDL leaves rows with doubtful numbers. `renumbers`: whether a piece gives new ones.
+    /// Returns the tables in which this DDL leaves unverified AUTO_INCREMENT values. `renumbers`: whether a piece
+    /// generates new values.
     pub(crate) fn follow(
         &mut self,
         pieces: &[Piece],

@@ -1,6 +1,8 @@
-//! Decides how one table is copied while its task runs (internals/table-copy.md).
+//! Chooses the method by which one table is copied while its task runs (internals/table-copy.md).
 //!
-//! No method may change a row of another shard. Where that cannot be promised, the copy is refused.
+//! A copy into a merged table must never change another shard's rows; if that cannot be guaranteed, it is refused. A
+//! shard is *marked* if extracted columns, which a route fills with its source, schema or table name, identify its
+//! rows. A *repair* is a copy that DM starts itself after a check found differing AUTO_INCREMENT values.
 
 mod empty;
 mod error;
@@ -60,7 +62,7 @@ pub struct DueTable {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TargetKind {
     Own,
-    /// It is merged, and extracted columns tell the shard's rows.
+    /// A merged table in which extracted columns identify the shard's rows.
     Marked,
     Unmarked,
 }
@@ -71,13 +73,13 @@ pub enum Method {
     Refill,
     /// Only inserts, and stores the keys. The next try deletes these rows first.
     Insert,
-    /// The binlog brings the keys, and the snapshot the values.
+    /// Replays key changes from the binlog up to the snapshot, then overwrites the rows with the snapshot's values.
     Overwrite,
     /// The shard is gone from the source. Its rows stay, as after any DROP TABLE of a shard.
     Leave,
     /// As `Overwrite`, for a table with a target of its own. A row also replaces those that have one of its other unique keys.
     Repair,
-    /// The source has dropped or renamed a table that was to be repaired. It goes on without a copy.
+    /// The source has dropped or renamed a table that was to be repaired. The table resumes without a copy.
     Resume,
 }
 
@@ -166,7 +168,8 @@ impl DueTable {
         }
     }
 
-    /// Nobody has allowed it to delete other rows, or values that only the target has.
+    /// Chooses the method of a repair. No operator requested it, so it must not delete other tables' rows or values
+    /// that only the target has.
     fn method_of_repair(&self, config: &Config, found: TableSurvey<'_>) -> Result<Method, Error> {
         let Some(now) = found.source else {
             let can_resume = self.row.reason.rows == TargetRows::Replicated;
@@ -199,7 +202,7 @@ impl DueTable {
         obstacle.map_or(Ok(Method::Repair), |why| Err(self.refusal(why)))
     }
 
-    /// Why the binlog would not lead to exactly the snapshot's keys.
+    /// Why replaying the binlog would not produce exactly the snapshot's keys; `None` if it would.
     fn obstacle(&self, config: &Config, now: &Table, found: TableSurvey<'_>) -> Option<&'static str> {
         let has_cascades = now.has_cascades() || self.stored.as_deref().is_some_and(Table::has_cascades);
         if found.target.is_none_or(|there| Mapping::of_keys(&self.spec(config, now, there)).is_err()) {
@@ -273,7 +276,7 @@ pub fn parents(config: &Config, child: &TableName, table_def: &Table, kind: Targ
     keys.map(|key| Spelling::new(config).of_table(&key.parent(child))).filter(|it| is_replicated(config, it)).collect()
 }
 
-/// The state of a table that may have wrong numbers, until an operator decides.
+/// The state of a table whose AUTO_INCREMENT values may be wrong, until an operator decides.
 pub fn unrepaired(table: &TableName, why: impl Into<String>) -> TableState {
     TableState::Refused(Box::new(Error::NoRepair { table: table.clone(), why: why.into() }.into()))
 }

@@ -1,4 +1,6 @@
-//! A table that is detached from the main stream: one row of `dm_table_stream` (internals/shard-merge.md, "Streams").
+//! The persistent state of a *detached* table: one row of `dm_table_stream` (internals/shard-merge.md, "Streams"). A
+//! table is detached while the main stream (binlog reader) does not apply it, because it is suspended, being copied, or
+//! applied by a catch-up stream.
 //!
 //! A schema can be detached, too. Its row has an empty table name, and says which stream executes its DDLs.
 
@@ -32,21 +34,21 @@ pub struct DetachReason {
     pub rows: TargetRows,
 }
 
-/// What the target has of a table.
+/// Which of a source table's rows the target holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TargetRows {
-    /// The rows that its progress says.
+    /// Exactly the rows as of the table's progress.
     Replicated,
-    /// The keys that its progress says. Other columns may have any value.
+    /// The keys as of the table's progress. Other columns may have any value.
     Keys,
     /// As `Keys`, and the progress rows of the copy's stream count, too.
     Replaying,
     None,
-    /// Those that the batches in `dm_table_copy` name.
+    /// The rows listed by the batches in `dm_table_copy`.
     Inserted,
     /// A copy has begun to replace them.
     Partial,
-    /// Its progress does not tell: some of its changes were never applied.
+    /// Cannot be determined from the progress, because some changes were never applied.
     Unknown,
 }
 
@@ -54,26 +56,27 @@ pub enum TargetRows {
 pub enum TableState {
     /// This stream applies it. With the main stream, the table has returned and its row is removed soon.
     Applied(StreamId),
-    /// It gets a catch-up stream when its partners are ready, too.
+    /// The table gets a catch-up stream once its partners are ready too.
     Ready,
     /// As `Ready`. Its next DDL also names its partners, which were in other streams.
     AtMultiTableDdl,
-    /// It waits for the verdict of the shard-DDL lock.
+    /// The table waits for the verdict of the shard-DDL lock.
     AtShardDdl(Arc<ShardDdl>),
-    /// Another shard has a key that it inserts. The row may have moved between the shards, so it is tried again.
+    /// The table inserts a key that another shard holds. The row may have moved between the shards, so the insert is
+    /// retried.
     DuplicateKey(Box<Report>),
-    /// It waits for an operator.
+    /// The table waits for an operator to resolve this error.
     Refused(Box<Report>),
-    /// It cannot continue from where it is. Only a new copy brings it back.
+    /// The table cannot resume from its position, for the given reason, and needs a new copy.
     NeedsCopy(String),
-    /// It has to be copied.
+    /// A copy of the table is scheduled or running.
     Copy {
-        /// The copy has not begun, and the table could also go on without it.
+        /// The copy has not begun, and the table could still resume without it.
         can_resume: bool,
-        /// Nobody has asked to delete rows that its target table may have.
+        /// The table is new to the task, so no operator has agreed to delete existing rows of its target table.
         is_added: bool,
-        /// Nobody has asked for the copy: the table's [check](crate::table_check) has found a difference. Rows may only
-        /// be replaced by key.
+        /// DM started the copy itself, because the table's [check](crate::table_check) found a difference. Rows may
+        /// only be replaced by key.
         #[serde(default)]
         is_repair: bool,
     },
@@ -83,7 +86,7 @@ pub enum TableState {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardDdl {
     pub number: SequenceNumber,
-    /// With the name of the target table. Empty for a new shard.
+    /// The statements, routed to the target table. Empty for a new shard.
     pub statements: Vec<String>,
     pub session: DdlSession,
     /// `None` for a new shard.
@@ -135,13 +138,12 @@ impl TableStream {
         is_schema(&self.table) && self.is_detached()
     }
 
-    /// A stream applies it, or it only waits for one.
+    /// Whether a stream applies the table, or the table only waits to be given one.
     pub(crate) fn is_on_its_way(&self) -> bool {
         matches!(self.reason.state, TableState::Applied(_) | TableState::Ready | TableState::AtMultiTableDdl)
     }
 
-    /// Where a table that is detached goes on, at the earliest. `None` for one that only a copy brings back, and for a
-    /// schema.
+    /// The earliest transaction at which a detached table resumes. `None` for a schema, or a table that needs a copy.
     pub(crate) fn next_transaction(&self) -> Option<SequenceNumber> {
         let goes_on = !matches!(self.reason.state, TableState::NeedsCopy(_) | TableState::Copy { .. });
         (self.is_detached() && goes_on && !is_schema(&self.table)).then_some(self.progress.since)
@@ -176,7 +178,8 @@ impl TableStream {
 }
 
 impl Owner {
-    /// The one rule of streams. `row` is the table's row, if it has one.
+    /// Decides who applies a table's changes in `transaction`. `row` is the table's `dm_table_stream` row, if it has
+    /// one.
     pub fn of(row: Option<&TableStream>, stream: StreamId, transaction: SequenceNumber) -> Self {
         if row.is_some_and(|row| row.progress.contains(transaction)) {
             Self::Nobody

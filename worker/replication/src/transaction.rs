@@ -1,4 +1,4 @@
-//! Numbered transactions: what is applied as a whole, and how they are made from source transactions.
+//! Collects row changes into numbered transactions, the units that are applied atomically in the target.
 //!
 //! Every source transaction and DDL is counted before any filter. A source transaction with more than `slice_rows`
 //! rows, or more than `slice_bytes` of row images, becomes several slices with numbers of their own. They are cut at
@@ -32,10 +32,10 @@ pub(crate) struct Transaction {
     pub end: BinlogPosition,
     pub gtid: Option<Gtid>,
     pub src_ts: Option<UnixMillis>,
-    /// It is the PREPARE of an XA transaction, or its decision.
+    /// Set for XA PREPARE, XA COMMIT and XA ROLLBACK.
     pub xa: Option<StoredEvents>,
     pub archived: Option<Box<ArchivedEvents>>,
-    /// It is a DDL for which the target executes nothing here.
+    /// Set for a DDL that only writes to the meta tables.
     pub metadata: Option<Box<Metadata>>,
 }
 
@@ -237,7 +237,7 @@ impl Intake {
         self.uses.extend(uses.map(|resource| (resource, Access::Shared)));
     }
 
-    /// The transaction changes rows of this table that nobody has named: all others on the table come before it or behind it.
+    /// Takes exclusive access to a table in which the transaction changes rows with unknown keys, as a cascade does.
     pub(crate) fn use_whole(&mut self, [schema, table]: [Resource; 2]) {
         self.uses.extend([(schema, Access::Shared), (table, Access::Exclusive)]);
     }

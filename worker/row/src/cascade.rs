@@ -1,10 +1,9 @@
-//! What the source's foreign keys do to child rows when a parent row is deleted or gets another key: `CASCADE` and
-//! `SET NULL`.
+//! Replays the referential actions `CASCADE` and `SET NULL` when a parent row is deleted or its key is updated.
 //!
-//! Most sources do not write these changes into their binlog, and the target does not make them while it checks no
-//! foreign keys. So the worker makes them, right after the parent's change. This module finds the tables that a change
-//! can reach; a [`Walk`] finds and changes their rows. Statements are made from the source's foreign keys and name the
-//! target's tables, so the target does not need the keys. exactly-once.md has the rules.
+//! Most sources do not log the resulting child changes, and a target with `foreign_key_checks=0` does not perform them.
+//! So the worker executes them right after the parent's change, as in `DELETE FROM child WHERE parent_id IN (1)`. This
+//! module finds the tables that a change can reach; a [`Walk`] finds and changes their rows. The statements are built
+//! from the source's foreign keys, so the target does not need to have them. exactly-once.md has the rules.
 
 mod link;
 mod sql;
@@ -44,18 +43,18 @@ pub enum CopyTime {
 pub struct Reach {
     /// Target tables whose rows may change.
     pub targets: BTreeSet<TableName>,
-    /// Source tables that were copied after the change. They are left alone.
+    /// Source tables that were copied after the change. The cascade skips them, because they already show its effect.
     pub copied_after: BTreeSet<TableName>,
 }
 
-/// The rows of this table have to change, but the copy has not left what is needed to find exactly the right ones.
+/// A cascade must change this table, but the affected rows cannot be determined because of when the copy read them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Undecidable(pub TableName);
 
 impl Cascades {
     pub fn new(links: impl IntoIterator<Item = Link>) -> Self {
         let mut links: Vec<Link> = links.into_iter().collect();
-        // InnoDB's order. It matters where two keys of one child share a column.
+        // Sort as InnoDB does. The order matters if two foreign keys of one child share a column.
         links.sort_by(|a, b| (&a.child.schema, &a.key.name).cmp(&(&b.child.schema, &b.key.name)));
         let mut by_parent: BTreeMap<TableName, Vec<Arc<Link>>> = BTreeMap::new();
         for link in links {
@@ -64,17 +63,17 @@ impl Cascades {
         Self(by_parent)
     }
 
-    /// The keys that refer to a table.
+    /// The cascading foreign keys that reference `parent`.
     pub fn links(&self, parent: &TableName) -> &[Arc<Link>] {
         self.0.get(parent).map_or(&[], Vec::as_slice)
     }
 
-    /// The columns of a table that keys refer to.
+    /// The columns of `parent` that cascading foreign keys reference.
     pub fn referred(&self, parent: &TableName) -> BTreeSet<&str> {
         self.links(parent).iter().flat_map(|link| &link.key.parent_columns).map(String::as_str).collect()
     }
 
-    /// The keys that act when this happens to rows of `parent`, each with what it does to its child.
+    /// The foreign keys that `action` on rows of `parent` triggers, each with the resulting action on its child table.
     pub fn followers<'a>(
         &'a self,
         parent: &TableName,
@@ -94,7 +93,7 @@ impl Cascades {
         copied: impl Fn(&Link) -> CopyTime,
     ) -> Result<Reach, Undecidable> {
         let (mut reach, mut seen) = (Reach::default(), BTreeSet::new());
-        // The parent's own key is in the binlog, whenever its table was copied.
+        // The parent's key comes from the row event, so it does not matter when the parent table was copied.
         let mut next = vec![(parent.clone(), action.clone(), CopyTime::Before)];
         while let Some((parent, action, parent_copied)) = next.pop() {
             for (link, action) in self.followers(&parent, &action) {

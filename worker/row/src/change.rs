@@ -1,4 +1,5 @@
-//! A row change as it will be written: rows as SQL literals, and the hashes that say what it conflicts with.
+//! A row change that is ready for the target: its row images as SQL literals, and its *conflict keys*. These are hashes
+//! of its unique key values; changes that share one must be applied in binlog order.
 
 use std::sync::Arc;
 
@@ -27,7 +28,7 @@ pub struct RowChange {
     pub(crate) children: Option<Box<Children>>,
 }
 
-/// What a parent's change does to other rows by foreign keys.
+/// The foreign key cascade that a parent row's change triggers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Children {
     /// Runs right after the parent's change.
@@ -50,7 +51,7 @@ impl Mapping {
 }
 
 impl RowChange {
-    /// The same change, and what it does to other rows.
+    /// Attaches the foreign key cascade that this change triggers.
     pub fn with_children(self, children: Option<Box<Children>>) -> Self {
         Self { children, ..self }
     }

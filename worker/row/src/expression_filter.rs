@@ -1,7 +1,7 @@
-//! Leaves out row changes because of their values (expression-filter.md).
+//! Drops row changes whose values match a SQL expression of the task, such as `c % 2 = 0` (expression-filter.md).
 //!
-//! Expressions are compiled again when a definition changes. While a table lacks a column that a filter names, this
-//! filter leaves out nothing, as in DM.
+//! Expressions are recompiled when a table definition changes. As in DM, a filter drops nothing while the table lacks a
+//! column that it names.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -33,7 +33,7 @@ pub enum Error {
 #[derive(Debug, Clone, Default)]
 pub struct ExpressionFilters {
     pub filters: Vec<Filter>,
-    /// In which TIMESTAMP columns are read.
+    /// The time zone in which TIMESTAMP columns are evaluated.
     pub zone: Option<TimeZone>,
 }
 
@@ -41,7 +41,7 @@ pub struct ExpressionFilters {
 #[derive(Debug)]
 pub struct RowFilter {
     table_def: Table,
-    /// With the predicates for the old and the new row.
+    /// Each filter's kind of change, with its predicates for the before and the after image.
     filters: Vec<(FilteredChange, [Option<Predicate>; 2])>,
     folds: [Fold; FOLDED_COLLATIONS.len()],
 }
@@ -74,7 +74,7 @@ impl RowFilter {
         self.of(kind).flatten().flatten().any(|predicate| predicate.columns.contains(&column))
     }
 
-    /// `images`: the old and the new row.
+    /// Whether a filter drops the change. `images`: the before and the after image.
     pub fn drops(&self, kind: RowsKind, images: [&[dm_binlog::Value<'_>]; 2]) -> Result<bool, Error> {
         for [old, new] in self.of(kind) {
             if self.holds(old.as_ref(), images[0])? && self.holds(new.as_ref(), images[1])? {
@@ -161,7 +161,7 @@ fn string(table: &Table, column: &Column, bytes: &[u8]) -> Option<Vec<u8>> {
         return Some(charset.decode(bytes)?.into_owned().into_bytes());
     }
     let mut bytes = bytes.to_vec();
-    // The binlog leaves out the zeros at the end.
+    // The binlog omits the trailing zero bytes of a BINARY value.
     if let DataType::Binary { n_bytes } = column.data_type {
         bytes.resize(bytes.len().max(n_bytes as usize), 0);
     }

@@ -1,15 +1,12 @@
-//! What a row conflicts with: 64-bit hashes of its values in every unique key of the target, as the target compares
-//! them.
+//! Computes a row's *conflict keys*: a 64-bit hash for each unique key of the target. Changes that share a hash must be
+//! applied in order. Hashes depend only on names and values, so they are the same in every process.
 //!
-//! If the target could consider two rows equal in a unique key, they have a common hash. The reverse is not necessary:
-//! an unnecessary common hash only reduces parallelism. If it is not certain how the target compares a part of a key,
-//! the part is omitted, so that all rows with the same other parts (or all rows of the table) have the same hash. NULL
-//! never conflicts. Rows without a usable key have the hash of their table. Values that do not fit their column are an
-//! error.
+//! Values that the target may consider equal, such as `'a'` and `'A'`, must hash alike; a needless match only reduces
+//! parallelism. So a key part is omitted if it is uncertain how the target compares it. NULL never conflicts. Rows
+//! without a usable key share the hash of their table. A value that does not fit its column is an error.
 //!
-//! Hashes only depend on names and values, so they are the same in every process. Known limitation: if a key column has
-//! different types in two shards of one target within one source (for example INT, and DECIMAL with a smaller scale),
-//! equal values of the two types get different hashes.
+//! Known limitation: if a key column has different types in two shards of one target within one source (for example
+//! INT, and DECIMAL with a smaller scale), equal values of the two types get different hashes.
 
 pub mod collation;
 mod hash;
@@ -70,8 +67,7 @@ impl RowKeys {
         let mut keys = Vec::new();
         for index in spec.target_table_def.unique_keys() {
             let Some(columns) = index_columns(index) else {
-                // An expression: its value is not known here. Plain columns of the key may still be NULL, which is not
-                // used.
+                // A functional key part cannot be evaluated here, so all rows share one hash, even those with a NULL.
                 keys.push(Key { seed: seed(spec.target, &[&index.name]), parts: Vec::new() });
                 continue;
             };
@@ -90,7 +86,7 @@ impl RowKeys {
         Self { keys, table: seed(spec.target, &[]).finish() }
     }
 
-    /// Adds the hashes of one row. The error comes with the source column it is about.
+    /// Appends the hashes of one row to `keys`. An error includes the index of the offending source column.
     pub(crate) fn hash(
         &self,
         row: &[Value<'_>],
@@ -190,7 +186,7 @@ fn trim_fraction(literal: &mut Vec<u8>) {
     }
 }
 
-/// A key that stands for the DDLs of a table, and that none of its rows has.
+/// The conflict key of a table's DDL statements, distinct from those of its rows.
 pub fn ddl_key(table: &TableName) -> u64 {
     seed(table, &["\0ddl"]).finish()
 }
@@ -229,7 +225,7 @@ fn part(spec: &Spec<'_>, name: &str, prefix: Option<usize>) -> Option<KeyCompone
         return Some(KeyComponent { from: KeyOrigin::Constant(text.clone()), normal, prefix });
     }
     let (column, source) = spec.source_table_def.column(name)?;
-    // Some images lack the value: rows that agree in the other parts of the key count as equal.
+    // Some row images omit generated columns, so only the other key parts are hashed.
     if source.generated.is_some() && !spec.logs_generated {
         return None;
     }

@@ -1,11 +1,10 @@
-//! A column's value as a SQL literal, exact for every type: after writing it, the target has the same value as the
-//! source.
+//! Renders a binlog value as a SQL literal that stores exactly the source's value in the target.
 //!
-//! Handles signs, fractions, charsets, members and padding. A value that does not fit the column's type is an error: it
-//! means that the table definition is not the row's.
+//! This covers signedness, fractional seconds, charsets, ENUM and SET members, and padding. A value that does not fit
+//! the column's type is an error: the row was logged with a different table definition.
 //!
-//! The same literal is used in VALUES and WHERE. FLOAT is written as a double, because only this finds the row again,
-//! and both store the same value. Only JSON needs a cast in WHERE, which the statement adds.
+//! The same literal is used in VALUES and WHERE. FLOAT is written with double precision, because `WHERE f = 0.1` would
+//! not match the stored value. Only JSON needs a cast in WHERE, which the statement generator adds.
 
 pub mod charset;
 pub mod plain;
@@ -23,7 +22,7 @@ use self::{
     timestamp_range::TimestampRange,
 };
 
-/// The SQL that the target speaks.
+/// The target's SQL dialect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Dialect {
     MySql,
@@ -32,14 +31,14 @@ pub enum Dialect {
 }
 
 impl Dialect {
-    /// An ALTER DATABASE waits for the running DDLs of its schema, and all rows and queries there wait behind it. So it
-    /// is not sent while such a DDL runs.
+    /// Whether ALTER DATABASE waits for running DDL in its database, and meanwhile blocks all queries there. If so, DM
+    /// does not send it while such a DDL runs.
     pub fn alters_schema_under_lock(self) -> bool {
         self == Self::MySql
     }
 }
 
-/// Why a value has no literal.
+/// Why a value cannot be rendered as a literal.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("a {found} value does not fit the type {data_type}")]
@@ -152,7 +151,7 @@ impl LiteralPlan {
         Self { kind }
     }
 
-    /// For a target whose TIMESTAMP ends in January 2038. The dialect does not tell that of a MariaDB.
+    /// Limits TIMESTAMP values to January 2038. For MariaDB this depends on the version, which the dialect lacks.
     pub(crate) fn ending_in_2038(mut self) -> Self {
         if let LiteralKind::Timestamp { range: range @ TimestampRange::MariaDb } = &mut self.kind {
             *range = TimestampRange::MariaDbToYear2038;
@@ -160,7 +159,7 @@ impl LiteralPlan {
         self
     }
 
-    /// Literals of a table's own values, for the server that has them.
+    /// A plan for literals that are sent back to the source, such as chunk bounds.
     pub fn of_source(table: &Table, column: &Column) -> Self {
         let plan = Self::new(table, column, column, Dialect::MySql);
         match plan.kind {
@@ -258,7 +257,7 @@ impl LiteralPlan {
         Ok(())
     }
 
-    /// Whether the target's column can hold a date or time that a source in UTC has written as text.
+    /// Fails if a TIMESTAMP, given as a string in UTC, is out of range for the target's column.
     pub fn check_text(&self, text: &str) -> Result<(), Error> {
         match &self.kind {
             LiteralKind::Timestamp { range } => range.check_text(text),
@@ -342,7 +341,8 @@ fn value_name(value: &Value<'_>) -> &'static str {
     }
 }
 
-/// Whether the target shows these members of a DDL. A server stores `?` for a character that the column's charset lacks.
+/// Whether the ENUM or SET members `written` in a DDL match those `shown` by the target. A server stores `?` for a
+/// character that the column's charset lacks.
 pub(crate) fn same_members(written: &[String], shown: &[String]) -> bool {
     let is_shown_as = |(written, shown): (&String, &String)| {
         written.chars().count() == shown.chars().count()

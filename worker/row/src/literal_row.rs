@@ -1,6 +1,6 @@
-//! Rows as SQL literals in one buffer, and what happens to a row.
+//! Data types for a row as SQL literals in one buffer, and for an INSERT, UPDATE or DELETE of such a row.
 //!
-//! Owns the shape only: rendering is `literal`'s, statements are `sqlgen`'s.
+//! The `literal` module renders the values, and `sqlgen` builds the statements.
 
 use std::fmt;
 
@@ -28,7 +28,7 @@ impl LiteralRow {
         Ok(())
     }
 
-    /// Adds a literal that is already text.
+    /// Adds a literal that is already rendered.
     pub fn push_literal(&mut self, literal: &[u8]) {
         self.text.extend_from_slice(literal);
         self.ends.push(u32::try_from(self.text.len()).unwrap_or(u32::MAX));
@@ -42,7 +42,7 @@ impl LiteralRow {
         }
     }
 
-    /// How many literals.
+    /// The number of literals.
     pub fn len(&self) -> usize {
         self.ends.len()
     }
@@ -65,7 +65,7 @@ impl LiteralRow {
         (0..self.len()).map(|column| self.get(column))
     }
 
-    /// Memory held.
+    /// Allocated memory in bytes.
     pub(crate) fn n_bytes_held(&self) -> usize {
         self.text.capacity() + self.ends.capacity() * 4
     }
@@ -87,11 +87,11 @@ impl fmt::Debug for LiteralRow {
 pub enum Identity {
     /// The columns of a unique key, none of which is NULL in this row: an index into [`Mapping::unique_keys`](crate::mapping::Mapping::unique_keys).
     Key(u16),
-    /// No such key: all columns, NULL-safe, `LIMIT 1`.
+    /// No usable unique key: the statement compares all columns, NULL-safe, with `LIMIT 1`.
     AllColumns,
 }
 
-/// The old row, as far as it is needed to find it: the literals of the identifying columns, in their order.
+/// The part of the before image that the WHERE clause needs: the literals of the identifying columns, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RowKey {
     pub identity: Identity,

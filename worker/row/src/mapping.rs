@@ -1,8 +1,8 @@
-//! How a source table's rows are written to the target: which columns are written, how each is rendered, how a row is
-//! found again, and what it conflicts with. It is compiled once per pair of table definitions and used for every row.
+//! A *mapping* describes how a source table's rows are written to its target table: which columns are written, how each
+//! value is rendered, which key identifies a row in WHERE, and which changes conflict. It is compiled once per pair of
+//! table definitions and used for every row.
 //!
-//! It is an error if the table definitions do not match each other, or if a row does not match its definition;
-//! operators see both as 36027.
+//! Operators see error 36027 if the two definitions are incompatible, or if a row does not match its definition.
 
 mod error;
 mod non_strict;
@@ -44,7 +44,7 @@ pub struct MappedColumn {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum ColumnComparison {
     Plain,
-    /// Text that the target does not compare by its bytes. These are compared in the given charset.
+    /// A string whose collation may treat different bytes as equal. Its bytes are compared too, in the given charset.
     Collated(CharsetName),
     /// The literal needs a cast.
     Json,
@@ -79,18 +79,18 @@ pub enum ValueOrigin {
 pub struct UniqueKey {
     /// Indexes into the written columns, in the key's order.
     pub columns: Vec<usize>,
-    /// No column of it can be NULL.
+    /// All columns of the key are NOT NULL.
     pub not_null: bool,
 }
 
-/// See the module.
+/// The compiled rules for writing one source table's rows to its target table.
 #[derive(Debug)]
 pub struct Mapping {
     source: TableName,
     target: TableName,
     dialect: Dialect,
     source_columns: Vec<String>,
-    /// Source columns whose values are not used: the source computes them, and so does the target, or has none.
+    /// For each source column, whether row images may omit it: it is generated, and the target generates or lacks it.
     spare: Vec<bool>,
     columns: Vec<MappedColumn>,
     unique_keys: Vec<UniqueKey>,
@@ -100,7 +100,7 @@ pub struct Mapping {
     upsertable: bool,
     replaceable: bool,
     strictness: Strictness,
-    /// The last so many columns are only written because the target needs a value.
+    /// The number of trailing `columns` that the shard lacks, written only because the target requires a value.
     n_filled: usize,
     /// Other source tables may write to the same target.
     is_shard: bool,
@@ -194,15 +194,15 @@ impl Mapping {
         self.strictness.verb(verb)
     }
 
-    /// Makes a statement strict again if the target might cut this literal of the written column `at`. `sql` begins
-    /// with [`verb`](Self::verb); the literal is a part of it.
+    /// Restores strict mode for the statement if the target might truncate this literal of the written column `at`.
+    /// `sql` begins with [`verb`](Self::verb); `literal` is a byte range in it.
     pub fn guard_literal(&self, sql: &mut [u8], at: usize, literal: Range<usize>) {
         if !self.strictness.allows(at, &sql[literal]) {
             self.strictness.make_strict(sql);
         }
     }
 
-    /// The same for all literals of a row.
+    /// Restores strict mode for the statement if the target might truncate any literal of the row.
     pub(crate) fn guard_row(&self, sql: &mut [u8], row: &LiteralRow) {
         if self.strictness != Strictness::Strict
             && !row.iter().enumerate().all(|(at, literal)| self.strictness.allows(at, literal))
@@ -216,7 +216,8 @@ impl Mapping {
         self.source_columns.len()
     }
 
-    /// Whether an image may lack this column of the source. Behind the known ones stand MariaDB's hashes of long keys.
+    /// Whether a row image may omit this source column. Columns beyond the definition, such as MariaDB's hidden hashes
+    /// of long unique keys, are never needed.
     pub fn can_do_without(&self, column: usize) -> bool {
         self.spare.get(column).copied().unwrap_or(true)
     }
@@ -230,7 +231,7 @@ impl Mapping {
         self.columns.get(index)
     }
 
-    /// Unique keys that can name a row: those without NULL first, the primary key before all.
+    /// Unique keys that can identify a row: the primary key, then other NOT NULL keys, then nullable ones.
     pub fn unique_keys(&self) -> &[UniqueKey] {
         &self.unique_keys
     }
@@ -259,7 +260,7 @@ impl Mapping {
         self.unique_keys.first().is_some_and(|key| key.not_null)
     }
 
-    /// What happens to the row, and the hashes of everything that conflicts on, sorted, without doubles.
+    /// Renders a change from its row images. Also returns its conflict hashes, sorted and without duplicates.
     pub fn edit(&self, before: Option<&[Value<'_>]>, after: Option<&[Value<'_>]>) -> Result<(Edit, Vec<u64>), Error> {
         let mut keys = Vec::with_capacity(4);
         let mut scratch = Vec::new();

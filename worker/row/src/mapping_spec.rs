@@ -1,4 +1,5 @@
-//! What a mapping and its keys are built from: a source table, and the target table that its rows go to.
+//! The input for compiling a *mapping*, the rules for writing a source table's rows to its target table: both table
+//! definitions, and the relevant properties of both servers.
 
 use dm_ddl::table::{Index, IndexOn, Table};
 use dm_model::TableName;
@@ -9,18 +10,19 @@ use crate::literal::Dialect;
 #[derive(Debug, Clone, Copy)]
 pub struct Spec<'a> {
     pub source: &'a TableName,
-    /// The table definition by which the rows were written.
+    /// The source table's definition at the time when the rows were logged or read.
     pub source_table_def: &'a Table,
     pub target: &'a TableName,
     pub target_table_def: &'a Table,
-    /// Columns the route adds (`extract-table` and its like) with their text values, in order.
+    /// The names and values of the columns that the route adds (`extract-table` and similar options), in order.
     pub extracted: &'a [(String, String)],
     pub dialect: Dialect,
     /// The target checks foreign keys: a row also conflicts with its parents' rows.
     pub parent_keys: bool,
     /// All row images of the source have the values of generated columns. MariaDB 11 omits them from updates and deletes.
     pub logs_generated: bool,
-    /// The source may show the JSON number `1.0` as `1`, as MySQL 5.7 does. Then copied texts differ from those of the binlog.
+    /// The source may print the JSON number `1.0` as `1`, as MySQL 5.7 does. JSON from the full copy then differs
+    /// textually from JSON in the binlog.
     pub rewrites_json_doubles: bool,
     /// The target's TIMESTAMP ends in January 2038.
     pub ends_in_2038: bool,

@@ -1,7 +1,8 @@
-//! The statements of a batch: fewer and larger ones, with the same effect as one statement per change in order.
+//! Generates the DML for a batch of row changes: few, large statements such as `INSERT … VALUES (1),(2)`, with the same
+//! effect as one statement per change in binlog order.
 //!
-//! Groups and combines changes and writes INSERT, UPDATE, DELETE and REPLACE. Values are already rendered; the fence,
-//! BEGIN and COMMIT are added elsewhere.
+//! Values are already rendered as literals. The caller adds BEGIN, COMMIT and the *fence*, the UPDATE that verifies
+//! that this worker still owns the subtask.
 
 mod children;
 mod compact;
@@ -32,9 +33,9 @@ impl WriteMode {
     pub const SINGLE: Self = Self { safe: false, compact: false, multi_row: false };
 }
 
-/// A statement with at most this many rows …
+/// The maximum number of rows in one statement.
 pub const MAX_ROWS: usize = 1000;
-/// … and, unless a single row is larger, this many bytes of text.
+/// The maximum size of one statement's values in bytes, unless a single row is larger.
 pub const MAX_BYTES: usize = 1 << 20;
 
 /// The number of affected rows if the target equals the source; it is the same with and without `CLIENT_FOUND_ROWS`.
@@ -48,7 +49,7 @@ pub struct Affected {
 impl Affected {
     pub const ANY: Self = Self { min: 0, max: u64::MAX };
 
-    /// The difference to a reported number; 0 when the target is as expected.
+    /// How far the reported affected-row count is outside the expected range; 0 if it is inside.
     pub fn divergence(self, affected: u64) -> u64 {
         if affected < self.min { self.min - affected } else { affected.saturating_sub(self.max) }
     }
@@ -61,7 +62,7 @@ pub struct Dml {
     /// The number of row changes in it, including those that were combined.
     pub n_rows: usize,
     pub affected: Affected,
-    /// Statements that depend on what is read run in its place. Then `sql` only stands for them in messages.
+    /// A foreign key cascade that has to read rows first. If set, it runs instead of `sql`, which is only for messages.
     pub walk: Option<Box<Walk>>,
 }
 

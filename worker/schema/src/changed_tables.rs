@@ -1,9 +1,10 @@
-//! The tables whose definition a DDL changes, and the names that it frees.
+//! Finds the tables that a DDL changes, and the names that it frees. It works on pieces, the single operations that a
+//! statement is split into: `DROP TABLE a, b` has two pieces, and each frees one name.
 
 use dm_ddl::{Piece, StatementKind, statement::TableRole};
 use dm_model::TableName;
 
-/// Without those that it only names.
+/// The tables that the piece changes. A table that it only refers to, with LIKE or REFERENCES, is not included.
 pub fn changed_tables(piece: &Piece) -> Vec<TableName> {
     let is_changed = |role: TableRole| match role {
         TableRole::Target | TableRole::RenameFrom | TableRole::RenameTo | TableRole::ExchangePartner => true,

@@ -1,4 +1,5 @@
-//! What the reader has looked up for the DDL that it is reading, because the statement does not say it.
+//! Facts that are needed to replicate a DDL but are missing from its text, so that the binlog reader has to look them
+//! up. For example, `DROP TABLE IF EXISTS a, b` does not say which of the two tables existed.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ use dm_model::TableName;
 
 #[derive(Debug, Default)]
 pub struct DdlFindings {
-    /// Set to the DDL's number when nothing has to be looked up any more.
+    /// Set to the DDL's sequence number once all lookups are complete.
     pub complete_for: Option<SequenceNumber>,
     pub doubts: BTreeMap<TableName, Doubt>,
     pub unnamed_engine: Option<UnnamedEngine>,
@@ -16,18 +17,18 @@ pub struct DdlFindings {
     pub foreign_keys_after: BTreeMap<TableName, Vec<ForeignKey>>,
     /// The foreign keys that the source has kept, although the DDL drops them.
     pub ignored_drops: Vec<String>,
-    /// The tables that its IF EXISTS has not found.
+    /// The tables that the DDL names with IF EXISTS and that did not exist.
     pub missing_tables: Vec<TableName>,
-    /// It is a CREATE TABLE IF NOT EXISTS that has found a view, and has done nothing.
+    /// The DDL is a CREATE TABLE IF NOT EXISTS that had no effect, because a view has that name.
     pub has_found_view: bool,
 }
 
 /// What is not known about the table of the DDL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Doubt {
-    /// The DDL can be executed, but does not show the table's definition.
+    /// The DDL can be executed, but the resulting table definition is unknown.
     Result,
-    /// Its translation would be a guess, for this reason.
+    /// The DDL cannot be translated reliably for the target; holds the reason.
     Translation(String),
 }
 
@@ -35,6 +36,6 @@ pub enum Doubt {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UnnamedEngine {
     pub keys: ForeignKeyFate,
-    /// The table lives on, but only the source's default engine tells.
+    /// The table still exists, but `keys` was inferred only from the source's default storage engine.
     pub is_guess: bool,
 }

@@ -1,10 +1,13 @@
-//! Which table definition the rows of a position in the source's binlog have, when only the newest one can be read.
+//! Derives the definition that a table had at an earlier binlog position; the source shows only the current one.
 //!
-//! The newest table definition counts for older rows if no DDL in between changed their columns. Otherwise the target's
-//! may be the older one: it is, if the DDL in between leads from it to what the source has now. Some DDL can also be
-//! undone. A candidate that may be the result of a DDL tells nothing of what that DDL has replaced (`MODIFY a INT AFTER
-//! b`, when `a` is there already); only the table map of the rows can. Where nothing decides, the run stops: values in
-//! wrong columns would be worse.
+//! The inputs are the *later statements* (the DDL logged after that position, split into single operations called
+//! *pieces*) and the *table map* (the binlog event with the column types of the rows). The current definition applies
+//! if no later statement changed the columns. Otherwise the target's definition applies if replaying the later
+//! statements on it yields the current one. Some DDL can also be undone.
+//!
+//! A candidate that may already include a DDL is no evidence of what that DDL replaced (`MODIFY a INT AFTER b`, when
+//! `a` already follows `b`). If the table map cannot decide either, replication stops rather than risk writing values
+//! to the wrong columns.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -55,17 +58,17 @@ pub struct Settings<'a> {
 /// A statement in the source's binlog that may have changed tables. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct LaterStatement {
-    /// Where it ends.
+    /// The binlog position at which the statement ends.
     pub end: BinlogPosition,
     pub sql: Arc<str>,
-    /// `None`: it cannot be read.
+    /// The single operations of the statement; `None` if it cannot be parsed.
     pub pieces: Option<Arc<[Piece]>>,
     /// See [`Statement::is_guarded`](dm_ddl::Statement::is_guarded). The pieces of a CREATE do not show it.
     pub is_guarded: bool,
-    /// The definitions that it removes. A statement about a view or a stored program has no pieces.
+    /// The objects that the statement removes. Needed because DDL on a view or a stored program has no pieces.
     pub removed: Arc<[Removed]>,
-    /// Set in the last statement of an answer about a table that has another name by then: its definition under that
-    /// name.
+    /// If the table that was looked up has been renamed: its current definition under the new name. Set only in the
+    /// last statement of the lookup's result.
     pub renamed_table: Option<Arc<Table>>,
 }
 
@@ -83,17 +86,18 @@ impl LaterStatement {
         }
     }
 
-    /// A statement of a session in the schema `d`.
+    /// Parses a statement with `d` as the default database.
     #[cfg(test)]
     pub(crate) fn of_sql(sql: &str) -> Self {
         Self::parse(sql, "d")
     }
 }
 
-/// Where later statements take a table. While it stays the same, the table has not changed.
+/// A table's name after the later statements, and the number of changes to it. If two scans of the binlog yield equal
+/// values, the table did not change between them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FinalName {
-    /// Its name after all of them.
+    /// The table's name after all later statements.
     pub name: TableName,
     n_changes: usize,
 }
@@ -110,28 +114,28 @@ impl FinalName {
 /// What happened to a table since some position in the binlog.
 #[derive(Debug)]
 pub enum Since {
-    /// Its rows have the same columns.
+    /// No later statement changed the table's columns.
     Unchanged,
-    /// These pieces may have changed its columns, or made it again; the text of the first one.
+    /// The pieces that may have changed the columns or re-created the table, and the SQL of the first such statement.
     Changed(Vec<Piece>, String),
-    /// A statement that cannot be read names it.
+    /// The SQL of a statement that mentions the table's name but cannot be parsed.
     Unclear(String),
 }
 
-/// A table, and what is known of it.
+/// The evidence from which a table's historical definition is derived.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TableFacts<'a> {
     pub(crate) table: &'a TableName,
-    /// The table map of the rows, and the kind of server that wrote it. `None` at a DDL.
+    /// The table map of the rows, and the flavor of the server that logged it. `None` when deriving for a DDL.
     pub(crate) rows: Option<(&'a dm_binlog::MappedTable, Flavor)>,
     pub(crate) lineage: &'a Lineage,
-    /// What the source has now.
+    /// The table's current definition in the source.
     pub(crate) now: Option<&'a Table>,
     pub(crate) target: Option<&'a Table>,
     pub(crate) servers: &'a Servers,
-    /// The source's collations by their numbers.
+    /// The source's collations by ID.
     pub(crate) collations: &'a BTreeMap<u16, String>,
-    /// The task may leave out a DROP of the table or of a column, so that the target keeps the values.
+    /// The task may filter out a DROP of the table or of a column, so that the target keeps the values.
     pub(crate) may_keep_dropped: bool,
 }
 
@@ -144,17 +148,18 @@ impl<'a> TableFacts<'a> {
         self.map().map_or(&[], |map| &map.columns[..])
     }
 
-    /// Without rows nothing is ruled out.
+    /// Whether the definition matches the table map. Always true if there is no table map.
     fn fits(&self, table_def: &Table) -> bool {
         self.rows.is_none_or(|(map, flavor)| fits(table_def, map, flavor))
     }
 
-    /// Whether the rows go with their table later, whatever they are read as.
+    /// Whether the table is later dropped in the target too, so that wrongly decoded rows do no lasting harm.
     fn drops_rows(&self) -> bool {
         self.lineage.is_dropped && !self.may_keep_dropped
     }
 
-    /// The target's table with the source's types and charsets.
+    /// The target's definition with the source's types and charsets. `None` if the target has no such table, or if the
+    /// result contradicts the table map or the later statements.
     fn target_in_source_terms(&self) -> Result<Option<Table>, String> {
         let Some(target) = self.target.map(|it| self.lineage.without_extra_columns(it)) else { return Ok(None) };
         let mut table = self.lineage.in_source_terms(&target, self.servers, self.drops_rows())?;
@@ -171,7 +176,7 @@ impl<'a> TableFacts<'a> {
         Ok(Some(table).filter(|table| self.fits(table) && !self.lineage.leads_elsewhere(table)))
     }
 
-    /// The current table definition has another default charset than later columns have got.
+    /// Whether a later statement defines a column that inherits a default charset that the source no longer shows.
     fn needs_older_default(&self) -> bool {
         self.lineage.with_same_default().is_none() && self.lineage.uses_default()
     }
@@ -183,23 +188,23 @@ type ColumnLayout<'a> = (String, Option<&'a [String]>, Option<String>);
 /// Name, type, UNSIGNED, NULL, charset and default of a column.
 type ColumnTraits = (String, DataType, bool, bool, Option<String>, Option<String>);
 
-/// What the changes say about a table definition that may be the one before them.
+/// The outcome of replaying the later statements on a candidate definition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Evidence {
-    /// None of them changed anything.
+    /// The statements leave the candidate's columns unchanged, and these match the current definition.
     Same,
-    /// They change it, and lead to what the source has now.
+    /// The statements turn the candidate into the current definition, so it predates them.
     Older,
-    /// Another table has taken its name since. That one tells nothing of it.
+    /// Another table has taken the name since, so the current definition is no evidence about the candidate.
     Replaced,
-    /// The table was dropped with all its rows. Whatever they are read as goes with them.
+    /// The table is dropped before any statement changes the candidate's columns.
     Dropped,
     Unsure,
 }
 
 impl Since {
     pub fn of(table: &TableName, later: &[LaterStatement]) -> Self {
-        // Tools that change a table by a copy alter the copy and rename it.
+        // Online schema change tools alter a copy and rename it, so DDL on such related tables counts too.
         let mut related = BTreeSet::from([table.clone()]);
         let mut changes = Vec::new();
         let mut first = None;
@@ -229,36 +234,37 @@ impl Since {
         }
     }
 
-    /// The table definition that the rows had. The error says why nothing shows it.
+    /// The table definition at the position. The error says why it cannot be determined.
     pub(crate) fn table_def(&self, known: TableFacts<'_>) -> Result<Table, String> {
         let table = self.with_redefined_columns(self.columns(known)?, known)?;
         let indexes = known.lineage.keys(&table, known.target);
         Ok(Table { checks: table.checks.max(known.lineage.checks()), indexes, check_names: Vec::new(), ..table })
     }
 
-    /// The columns in their order. Their signs and charsets may still be those of today or of the target.
+    /// Determines the columns and their order. Signedness and charsets may still be the current ones or the target's.
     fn columns(&self, known: TableFacts<'_>) -> Result<Table, String> {
         if let Some(same) = known.lineage.with_same_columns().filter(|it| known.fits(it)) {
             return Ok(same.clone());
         }
         let now = known.now.filter(|it| known.fits(it));
-        // The column names in the binlog tell everything but charsets.
+        // Column names in the table map confirm a candidate, except for its charsets.
         let is_named = known.map().is_some_and(|map| map.metadata.names.is_some()) && self.keeps_charsets();
         let pieces = self.before_drop(known);
         let is_notified = |now: &&Table| known.check_columns(now, pieces).is_ok();
         let of_now = now.filter(is_notified).map_or(Evidence::Unsure, |now| self.judge(now, known));
-        // Without rows, only the target can show what a column was before it got a new definition.
+        // Without a table map, only the target can show what a column was before MODIFY or CHANGE.
         let is_same = of_now == Evidence::Same && known.rows.is_some() && !known.needs_older_default();
-        // It also shows the default charset before a conversion.
+        // The target also shows the default charset before a CONVERT TO CHARACTER SET.
         let is_converted = pieces.iter().any(converts);
-        // And the name that a column had, where the current table passes a guard that the older one has not passed.
+        // The target also shows a column's former name: replayed on the current definition, a rename with IF EXISTS
+        // does nothing, although it took effect in the source.
         let may_rename = pieces.iter().any(|it| it.is_guarded() && it.renamed_columns().next().is_some());
         if let Some(now) = now.filter(|_| !known.needs_older_default())
             && (is_named || matches!(self, Self::Unchanged) || (is_same && !is_converted && !may_rename))
         {
             return Ok(now.clone());
         }
-        // A merged target may have a column before this table has it.
+        // Undoing is tried first: a merged target table may have received a column from another shard already.
         if let Some(undone) = self.undone(known).filter(|_| known.rows.is_none()) {
             return Ok(undone);
         }
@@ -277,7 +283,8 @@ impl Since {
         self.undone(known).ok_or_else(|| target.err().unwrap_or_else(|| self.why(known)))
     }
 
-    /// The target's table, if the later statements lead from it to today's. The error says that it may be newer all the same.
+    /// Returns `target` if the later statements are consistent with it. Fails if it may already include one of them, so
+    /// that the earlier columns cannot be confirmed.
     fn if_older(&self, target: Table, known: TableFacts<'_>) -> Result<Option<Table>, String> {
         if self.judge(&target, known) == Evidence::Unsure {
             return Ok(None);
@@ -336,7 +343,7 @@ impl Since {
             }
         }
         let leads_to_now = match (tracker.table(known.table), known.now) {
-            // It was renamed, and is still there under its old name: it is older.
+            // The source no longer has a table of this name, but the candidate still has the name: it is older.
             (None, None) => return Evidence::Older,
             (_, Some(_)) if !is_kept(pieces, known.table, then) => return Evidence::Replaced,
             (Some(after), Some(now)) => self.layout(after) == self.layout(now),
@@ -349,7 +356,7 @@ impl Since {
         }
     }
 
-    /// What the table map does not tell of columns.
+    /// The column properties that the types in a table map do not reveal: names, ENUM and SET members, charsets.
     fn layout<'a>(&self, table: &'a Table) -> Vec<ColumnLayout<'a>> {
         let has_same_charsets = self.keeps_charsets();
         let column = |(idx, column): (usize, &'a Column)| {
@@ -366,7 +373,8 @@ impl Since {
     }
 }
 
-/// Whether the table that has the name after the pieces comes from the one that had it before: a column more would still be there.
+/// Whether the table called `name` after the pieces descends from `then`. The test adds a marker column, replays the
+/// pieces, and checks that the marker survives.
 fn is_kept(pieces: &[Piece], name: &TableName, then: &Table) -> bool {
     const MARK: &str = "dm's mark";
     let mut marked = then.clone();
@@ -394,12 +402,12 @@ fn concerns(piece: &Piece, tables: &BTreeSet<TableName>) -> bool {
     }
 }
 
-/// EXCHANGE PARTITION works with tables of the same columns only.
+/// EXCHANGE PARTITION does not count, because it requires both tables to have the same columns.
 fn changes_columns(piece: &Piece) -> bool {
     !piece.keeps_columns() && !exchanges(piece)
 }
 
-/// That clause stands alone in its statement.
+/// Whether the piece is an EXCHANGE PARTITION, which cannot be combined with other clauses.
 fn exchanges(piece: &Piece) -> bool {
     piece.alter_changes().any(|change| matches!(change, Change::Partition(PartitionChange::Exchange { .. })))
 }
@@ -408,7 +416,8 @@ fn drops(piece: &Piece) -> bool {
     matches!(piece.kind(), StatementKind::DropTable | StatementKind::DropDatabase)
 }
 
-/// What an ALTER shows to have changed. Defaults are written in many ways.
+/// The column attributes that are compared to detect whether an ALTER had an effect. Defaults are normalized, because
+/// one value has many spellings.
 fn traits(table: &Table) -> Vec<ColumnTraits> {
     let column = |(idx, column): (usize, &Column)| {
         let default = column.default.as_deref().map(|text| text.trim_matches(['\'', '(', ')']).to_lowercase());
@@ -432,7 +441,7 @@ fn has_members(column: &Column) -> bool {
     matches!(column.data_type, DataType::Enum { .. } | DataType::Set { .. })
 }
 
-/// CONVERT TO damages other members in some servers.
+/// Whether all ENUM and SET members are ASCII. On some servers, CONVERT TO CHARACTER SET corrupts other members.
 fn has_plain_members(table: &Table) -> bool {
     table.columns.iter().all(|column| match &column.data_type {
         DataType::Enum { members } | DataType::Set { members } => members.iter().all(|member| member.is_ascii()),
@@ -440,7 +449,7 @@ fn has_plain_members(table: &Table) -> bool {
     })
 }
 
-/// Enough to find the statement by.
+/// Truncates a statement for an error message, keeping enough to identify it.
 fn shorten(sql: &str) -> String {
     const N_CHARS: usize = 200;
     let mut text: String = sql.chars().take(N_CHARS).collect();

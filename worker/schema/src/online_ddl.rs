@@ -1,10 +1,11 @@
 //! Turns the statements of gh-ost, pt-online-schema-change and similar tools into ordinary DDL on the real table.
 //!
-//! A tool creates a ghost table, alters it, copies the rows into it, and swaps it with the real table. Rows of its tables
-//! are never replicated. The DDL on the ghost is saved, and at the swap it is applied to the real table. The swap may take
-//! two statements, so a real table that is renamed or dropped for it stays in the target until its fate is known.
+//! A tool creates a *ghost* table, alters it, copies the rows into it, and *swaps* it with the *real* table:
+//! `RENAME TABLE t TO _t_del, _t_gho TO t`. Rows of *tool tables* (here `_t_gho` and `_t_del`) are never replicated.
+//! The DDL on the ghost is saved, and applied to the real table at the swap. The swap may take two statements, so the
+//! target keeps a renamed or dropped real table until it is clear whether a ghost replaces it.
 //!
-//! A [`Rewriter`] handles one statement and changes nothing itself. docs/operations/online-ddl.md lists the cases.
+//! A [`Rewriter`] handles one statement and has no side effects. docs/operations/online-ddl.md lists the cases.
 
 mod derived;
 mod equivalence;
@@ -28,8 +29,8 @@ use crate::{
     tool_table::{Ghost, GhostDdl, ToolTable},
 };
 
-/// A swap that can be undone without losing a value, because nothing was written since. It is not stored: a new owner
-/// has not seen all writes.
+/// A swap that can be reverted without data loss, because no rows were written since. It is kept only in memory: the
+/// subtask's next owner would not have seen all writes.
 #[derive(Debug, Clone)]
 pub struct Undo {
     pub real: TableName,
@@ -37,19 +38,19 @@ pub struct Undo {
     table_def: Table,
 }
 
-/// What a statement means.
+/// The result of rewriting one statement.
 #[derive(Debug, Default)]
 pub struct Rewritten {
-    /// The DDL that takes its place.
+    /// The DDL that replaces the statement.
     pub pieces: Vec<Piece>,
-    /// The tool tables that it changes. `None`: the table is gone.
+    /// The new state of each tool table that the statement changes. `None`: the table no longer exists.
     pub tool_tables: BTreeMap<TableName, Option<ToolTable>>,
     pub undos: Vec<Undo>,
-    /// An operator has to say what the target executes. The pieces are then only good for following table definitions.
+    /// Set if an operator must decide what the target executes. `pieces` then serve only to track table definitions.
     pub problem: Option<(TableName, Problem)>,
-    /// The real tables that the pieces drop only to make their definitions unknown.
+    /// Real tables that still exist: `pieces` drop them only to invalidate their tracked definitions.
     pub living_on: Vec<TableName>,
-    /// The result is not valid: the statement must be rewritten again with the definitions of this table.
+    /// If set, the result is invalid: the caller must look up this table's definitions and rewrite the statement again.
     pub needs: Option<TableName>,
 }
 
@@ -149,7 +150,7 @@ impl Rewriter<'_> {
         Ok(())
     }
 
-    /// A tool's table gets the name of a replicated table.
+    /// Handles the swap: the tool table `from` is renamed to the replicated table `real`.
     fn swap(&mut self, from: &TableName, real: &TableName, known: Option<ToolTable>) -> Result<(), dm_ddl::Error> {
         let original = self.release(real);
         let is_in_target = original.is_some() || known.as_ref().and_then(ToolTable::keeps) == Some(real);
@@ -177,7 +178,7 @@ impl Rewriter<'_> {
                 problem
             }
             Err(problem) => {
-                // This is never executed. It makes the table definition unknown, so that the source is asked for it.
+                // This DROP is never executed. It invalidates the definition, which is then read from the source again.
                 self.emit(&format!("DROP TABLE {real}"))?;
                 self.result.living_on.push(real.clone());
                 Some(problem)
@@ -201,12 +202,12 @@ impl Rewriter<'_> {
         derived::alter(real, &now.clauses_to(&undo.table_def)?, &self.context)
     }
 
-    /// An ordinary table takes the name, so the table that the target has kept is really gone.
+    /// Emits the deferred DROP of a table that the target kept for a swap, once an ordinary table takes its name.
     fn drop_if_kept(&mut self, real: &TableName) -> Result<(), dm_ddl::Error> {
         self.release(real).map_or(Ok(()), |_| self.emit(&format!("DROP TABLE {real}")))
     }
 
-    /// Ends the wait for the fate of a real table. Returns the tool table because of which the target has kept it.
+    /// Stops keeping `real` for a pending swap. Returns the tool table for which the target kept it.
     fn release(&mut self, real: &TableName) -> Option<TableName> {
         let (name, known) = self.all().into_iter().find(|(_, known)| known.keeps() == Some(real))?;
         let released = match known {
@@ -217,7 +218,7 @@ impl Rewriter<'_> {
         Some(name)
     }
 
-    /// The real table changes, so the saved statements no longer lead from it to its ghosts.
+    /// Discards the saved DDL of a changed table's ghosts, because it no longer describes how they differ from it.
     fn outdate_ghosts_of(&mut self, real: &TableName) {
         for (name, ghost) in self.ghosts_of(real).into_iter().filter(|(_, ghost)| !ghost.statements.is_empty()) {
             self.put(&name, ToolTable::Ghost(Ghost { statements: Vec::new(), ..ghost }));

@@ -1,10 +1,11 @@
-//! Which rows `dm_table_structure` contains, and which of them no successor needs.
+//! Tracks the table definitions stored in the target's `dm_table_structure`, and finds those that can be deleted.
 //!
-//! A successor continues after the largest watermark of all appliers. For each table it needs the newest definition at
-//! or below it, and all above. It needs none for a table that does not exist any more by then. So a transaction that
-//! writes a watermark may delete the others. The table definitions of the full copy, which are stored before the first
-//! transaction, are kept: as long as a successor is not past the copy, it needs them to find out which changes the copy
-//! contains. A new run begins with the rows in the target.
+//! The subtask's next owner resumes after the highest *low watermark* of all appliers: the sequence number up to which
+//! every transaction is committed. For each table it needs the newest definition at or below that number, unless the
+//! table was dropped by then, and all definitions above. A transaction that writes a watermark may delete the others.
+//!
+//! The definitions of the full copy (sequence number 0) are always kept: until replication has passed the copy, they
+//! are needed to determine which changes the copy contains. After a restart, the state is rebuilt from the stored rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,30 +14,31 @@ use dm_model::TableName;
 
 use crate::{ObsoleteVersions, StoredTableDef};
 
-/// The meaning of a row for its table, from its transaction on.
+/// Whether a stored row records that its table exists or that it was dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Presence {
     Exists,
     Dropped,
 }
 
-/// See the module.
+/// An in-memory index of the rows of `dm_table_structure`.
 #[derive(Debug, Default)]
 pub struct SchemaVersions {
-    /// Without the copy's.
+    /// The stored versions of each table, except those of the full copy.
     rows: BTreeMap<TableName, BTreeMap<SequenceNumber, Presence>>,
     /// Tables with rows that are not needed, or will not be when the watermark has passed them.
     outdated: BTreeSet<TableName>,
-    /// Tables that would seem to exist without the row of their drop: those of the copy, or of a list. In lower case: a
-    /// source that ignores case may spell names differently in its log and in its catalogue.
+    /// Tables of the full copy or of a table list. The row that records their DROP must stay, or they would seem to
+    /// exist. In lower case: a case-insensitive source may spell a name differently in its binlog and its data
+    /// dictionary.
     listed: BTreeSet<TableName>,
     /// Table definitions that appliers are storing and have not committed yet.
     sent: BTreeMap<u16, Vec<StoredTableDef>>,
 }
 
 impl SchemaVersions {
-    /// The maximum of tables whose rows one transaction deletes: there may be thousands after an update from a version
-    /// that deleted none, or after one DROP DATABASE.
+    /// The maximum number of tables whose rows one transaction deletes. Thousands may be due after one DROP DATABASE,
+    /// or after an upgrade from a release that deleted none.
     const AT_ONCE: usize = 100;
 
     pub fn new(rows: &[StoredTableDef]) -> Self {
@@ -48,7 +50,7 @@ impl SchemaVersions {
         stored
     }
 
-    /// Other sources of the task have a list with these tables.
+    /// Keeps the rows that record a DROP of these tables, because other sources of the task have them in a table list.
     #[must_use]
     pub fn keeping_drops_of(mut self, tables: &[TableName]) -> Self {
         self.listed.extend(tables.iter().map(lower));
@@ -56,7 +58,7 @@ impl SchemaVersions {
         self
     }
 
-    /// An applier's next transaction stores these table definitions.
+    /// Records that the applier's next transaction stores these table definitions.
     pub fn send(&mut self, applier: u16, table_defs: &[StoredTableDef]) {
         self.sent.insert(applier, table_defs.to_vec());
     }
@@ -66,17 +68,17 @@ impl SchemaVersions {
         self.sent.iter().flat_map(|(applier, rows)| rows.iter().map(|row| (*applier, row)))
     }
 
-    /// The applier's transaction is committed. Returns what it has stored, but only once.
+    /// Records that the applier's transaction committed. Returns the definitions that it stored, only once.
     pub fn committed(&mut self, applier: u16) -> Vec<StoredTableDef> {
         let rows = self.sent.remove(&applier).unwrap_or_default();
         rows.iter().for_each(|row| self.add(row));
         rows
     }
 
-    /// What the next transaction may delete if it writes this watermark. It is returned only once, because a
-    /// transaction that fails permanently ends the run.
+    /// The versions that the next transaction may delete if it writes this watermark. They are returned only once,
+    /// because a transaction that fails permanently stops replication.
     pub fn take_obsolete(&mut self, low_watermark: SequenceNumber) -> Vec<ObsoleteVersions> {
-        // An older table definition that is still being written would be taken for the newest one.
+        // Skip tables with an uncommitted definition: committed after the DELETE, it could be mistaken for the newest.
         let is_sent = |table: &TableName| self.sent.values().flatten().any(|row| row.table == *table);
         let found = self.outdated.iter().filter(|table| !is_sent(table));
         let found = found.filter_map(|table| {
@@ -109,7 +111,7 @@ impl SchemaVersions {
         }
     }
 
-    /// The first transaction whose row is needed at this watermark; `None` when there is none before it.
+    /// The sequence number below which the table's rows are obsolete at this watermark; `None` if no row is.
     fn before(&self, table: &TableName, low_watermark: SequenceNumber) -> Option<SequenceNumber> {
         let rows = self.rows.get(table)?;
         let (newest, presence) = rows.range(..=low_watermark).next_back()?;
@@ -121,7 +123,7 @@ impl SchemaVersions {
     }
 }
 
-/// Each letter is converted separately, as servers do.
+/// Converts a name to lower case one character at a time, as the servers do.
 fn lower(table: &TableName) -> TableName {
     let lower = |name: &str| name.chars().filter_map(|letter| letter.to_lowercase().next()).collect::<String>();
     TableName::new(lower(&table.schema), lower(&table.table))

@@ -1,4 +1,5 @@
-//! Rows of `dm_table_structure`: the versions of source definitions that are stored in the target.
+//! Rows of `dm_table_structure`, the table in the target that holds the versions of each source table's definition.
+//! With them, a restarted subtask can decode row events even if the source has altered the table since.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ pub struct StoredTableDef {
     /// The first transaction whose rows have this table definition.
     pub from_sequence_number: SequenceNumber,
     pub existence: Existence,
-    /// `None`: it is not known, or the table does not exist.
+    /// `None` if the definition is unknown or the table does not exist.
     pub table_def: Option<Arc<Table>>,
     /// Set instead of the definition for a table of an online schema change tool.
     pub tool_table: Option<crate::tool_table::ToolTable>,
@@ -24,7 +25,7 @@ pub struct StoredTableDef {
 }
 
 impl StoredTableDef {
-    /// Without a definition, the table is gone.
+    /// A `table_def` of `None` records that the table no longer exists.
     pub fn new(table: TableName, from_sequence_number: SequenceNumber, table_def: Option<Arc<Table>>) -> Self {
         let existence = if table_def.is_some() { Existence::Exists } else { Existence::Gone };
         Self { table, from_sequence_number, existence, table_def, tool_table: None, needs_check: false }
@@ -34,14 +35,14 @@ impl StoredTableDef {
         Self { table, from_sequence_number, existence, table_def: None, tool_table: None, needs_check: false }
     }
 
-    /// It comes from the initial table list, and does not show that anything of the table was replicated.
+    /// Whether the row only comes from the initial table list, and so is no evidence that the table was replicated.
     pub fn is_only_listed(&self) -> bool {
         self.from_sequence_number == SequenceNumber(0) && self.table_def.is_none()
     }
 }
 
-/// Stored definitions of a table that no successor needs: those of transactions before `before`. What the full copy
-/// stored is not among them.
+/// A table's stored definitions with sequence numbers below `before`, which no future owner of the subtask needs. The
+/// definition that the full copy stored is excluded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObsoleteVersions {
     pub table: TableName,

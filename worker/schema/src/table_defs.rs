@@ -1,8 +1,9 @@
-//! The source tables' definitions as of the transaction that is being read.
+//! The schema tracker: holds the source tables' definitions as of the transaction that is being read.
 //!
-//! Definitions come from `dm_table_structure`, from tracked DDL, or from the source's answer. Each new one is stored in
-//! the next transaction of any applier, so that a successor can decode the same rows. Table definitions that are not
-//! known are requested.
+//! A definition is loaded from `dm_table_structure`, or results from applying DDL, one *piece* (single operation) at a
+//! time. An unknown definition is requested from the source and derived from its *answer*: the current definition and
+//! the DDL logged since the position being read. Each new definition is stored with the next transaction of any
+//! applier, so that the subtask's next *owner* (the worker that runs it) can decode the same rows.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,20 +39,20 @@ pub const FOREIGN_KEYS_CHANGED: &str = "the source changed its foreign keys late
 #[derive(Debug, Clone)]
 pub enum Knowledge {
     Known(Arc<Table>),
-    /// The source's answer, not yet compared with a row.
+    /// The source has answered, but the answer has not been checked against a table map yet.
     Answered(Arc<SourceTableDef>),
-    /// The source was asked.
+    /// The definition was requested from the source, and the answer is pending.
     Asked,
     Unknown,
 }
 
-/// What the source says of a table now, and what has happened to it since the position of the rows.
+/// A table's current definition in the source, and its history since the requested binlog position.
 #[derive(Debug)]
 pub struct SourceTableDef {
     pub now: Option<Table>,
     pub since: Since,
     pub foreign_keys: KeysThen,
-    /// The statements since the position. Empty unless the target has to show the foreign keys.
+    /// The statements since the position. Empty unless the target is needed to determine the foreign keys.
     pub later: Vec<LaterStatement>,
     pub lineage: Lineage,
     /// A later statement that may have changed the default charset of the table's schema.
@@ -75,8 +76,8 @@ impl SourceTableDef {
         }
     }
 
-    /// The definition at the asked position when no table map is at hand; `None` when the table did not exist then. The
-    /// error says why nothing shows it.
+    /// The definition at the requested position, derived without a table map; `None` if the table did not exist there.
+    /// The error says why the definition cannot be determined.
     pub fn table_def_without_rows(
         &self,
         table: &TableName,
@@ -93,7 +94,7 @@ impl SourceTableDef {
         Ok(Some(Arc::new(table_def)))
     }
 
-    /// The same, but its foreign keys may be those of another time or of the target.
+    /// Like `table_def_without_rows`, but does not derive the foreign keys: they may be newer, or the target's.
     pub fn columns_and_keys(
         &self,
         table: &TableName,
@@ -103,8 +104,8 @@ impl SourceTableDef {
         self.since.table_def_with_keys(self.facts(table, target, settings))
     }
 
-    /// The definition of the rows with this table map. `target`: what their target table has now. The error says why
-    /// nothing shows it.
+    /// The definition for decoding rows with this table map. `target`: the current definition of their target table.
+    /// The error says why the definition cannot be determined.
     pub fn table_def(
         &self,
         table: &TableName,
@@ -120,7 +121,8 @@ impl SourceTableDef {
         self.since.table_def(facts).or_else(with_row_id).map(Arc::new)
     }
 
-    /// Whether the rows have these columns and a hidden row id: the source's table shows that no column is missing.
+    /// Whether the table map's extra column is the hidden row id of Alibaba Cloud RDS, and not one that `table_def`
+    /// lacks according to the source's current definition.
     pub fn confirms_row_id(&self, table_def: &Table, map: &dm_binlog::MappedTable, settings: Settings<'_>) -> bool {
         fits_with_row_id(table_def, map, settings.flavor) && !self.lineage.contradicts(table_def)
     }
@@ -145,7 +147,7 @@ pub struct TableDefs {
     tracker: Tracker,
     /// Tables that exist or may exist, and whose definition is not known.
     without_table_def: BTreeMap<TableName, Existence>,
-    /// Former tables whose rows have stayed in the target.
+    /// Tables that no longer exist in the source, but whose rows remain in the target.
     with_rows_left: BTreeSet<TableName>,
     tool_tables: BTreeMap<TableName, ToolTable>,
     answers: BTreeMap<TableName, Arc<SourceTableDef>>,
@@ -153,12 +155,12 @@ pub struct TableDefs {
     pub found: DdlFindings,
     /// Stored table definitions that begin at a transaction that is still to be read.
     later: BTreeMap<SequenceNumber, Vec<StoredTableDef>>,
-    /// The last transaction for which stored table definitions were taken.
+    /// The last transaction whose stored definitions `begin` has activated.
     taken_for: Option<SequenceNumber>,
-    /// Their tables.
+    /// The tables whose definitions were activated for `taken_for`.
     taken: Vec<TableName>,
     unsaved: Vec<StoredTableDef>,
-    /// Goes up with every change of a table definition.
+    /// Incremented whenever a table definition changes.
     version: u64,
 }
 
@@ -166,15 +168,15 @@ pub struct TableDefs {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Runs {
     AsInSource,
-    /// What an operator said, or nothing.
+    /// An operator's replacement statements, or nothing if the DDL is skipped.
     Overridden,
 }
 
-/// Table definitions that change while a DDL is decided; the original [`TableDefs`] stay unchanged.
+/// A scratch view to which a DDL's pieces are applied during planning; the original [`TableDefs`] stay unchanged.
 #[derive(Debug)]
 pub struct Trial<'a> {
     table_defs: &'a TableDefs,
-    /// The tables that pieces have named.
+    /// Working copies of the definitions of the tables in `named`.
     tried: Tracker,
     named: BTreeSet<TableName>,
     /// A former owner has stored the result of the DDL: the table definitions already include it.
@@ -204,7 +206,7 @@ impl Trial<'_> {
         self.table_defs.tables().map(|(name, _)| name)
     }
 
-    /// Applies a piece, for the pieces after it.
+    /// Applies a piece, so that the statement's following pieces see its result.
     pub fn follow(&mut self, piece: &Piece) {
         if self.is_followed {
             return;
@@ -213,7 +215,7 @@ impl Trial<'_> {
         self.tried.apply(piece);
     }
 
-    /// From now on these tables follow the pieces, also those that rename their parents.
+    /// Adds working copies of these tables, so that later pieces update them, even by renaming a foreign key's parent.
     pub fn include(&mut self, tables: impl IntoIterator<Item = TableName>) {
         for table in tables.into_iter().filter(|_| !self.is_followed) {
             if let (Some(table_def), true) = (self.table_defs.table(&table), self.named.insert(table.clone())) {
@@ -252,13 +254,12 @@ impl TableDefs {
         table_defs
     }
 
-    /// What the schema gives to tables that name no charset, if it is known.
+    /// The database's default charset and collation, if known.
     pub fn schema_defaults(&self, schema: &str) -> Option<&SchemaDefaults> {
         self.tracker.schema_defaults(schema).filter(|defaults| **defaults != SchemaDefaults::default())
     }
 
-    /// A transaction begins: table definitions that were stored for it are valid from here on. Returns the tables
-    /// concerned.
+    /// Activates the stored definitions that are valid from `transaction` or earlier. Returns the affected tables.
     pub fn begin(&mut self, transaction: SequenceNumber) -> Vec<(TableName, Existence)> {
         let mut tables = Vec::new();
         while let Some(first) = self.later.first_entry().filter(|first| *first.key() <= transaction) {
@@ -305,7 +306,7 @@ impl TableDefs {
         }
         let named = self.without_table_def.keys().chain(seen).filter(|table| freed.contains(table));
         let mut unknown: BTreeSet<TableName> = named.cloned().collect();
-        // The source renames views with the same statement, so the old name has to be a table's.
+        // RENAME TABLE also renames views, so record the new name only if the old one is known to be a table.
         unknown.extend(piece.renamed_to().filter(|_| !unknown.is_empty()));
         changed.extend(unknown.difference(&changed.iter().cloned().collect()).cloned());
         let stored = |table: TableName| {
@@ -341,7 +342,7 @@ impl TableDefs {
         self.without_table_def.iter().map(|(table, existence)| (table, *existence))
     }
 
-    /// The target may lack these columns.
+    /// Marks columns that the target may lack, because the DDL that adds them was skipped or replaced.
     fn leave_out(&mut self, columns: &[&str], changed: &[TableName]) {
         for table in changed.iter().filter(|_| !columns.is_empty()) {
             let Some(mut after) = self.tracker.table(table).cloned() else { continue };
@@ -361,7 +362,7 @@ impl TableDefs {
         self.tracker.iter().filter_map(|(table, table_def)| Some((table, table_def?)))
     }
 
-    /// Another number whenever some table definition is another one.
+    /// A counter that increases whenever any table definition changes.
     pub fn version(&self) -> u64 {
         self.version
     }
@@ -390,20 +391,19 @@ impl TableDefs {
         }
     }
 
-    /// Notes that the table definition is requested from the source. False when it already was.
+    /// Records that the definition is being requested from the source. Returns false if a request is already pending.
     pub fn ask(&mut self, table: &TableName) -> bool {
         self.asked.insert(table.clone())
     }
 
-    /// The source's answer. Ignored when nothing was requested (late, twice).
+    /// Records the source's answer. A late or duplicate answer, for which no request is pending, is ignored.
     pub fn answer(&mut self, table: TableName, now: Option<Table>, later: &[LaterStatement]) {
         if self.asked.remove(&table) {
             self.answers.insert(table.clone(), Arc::new(SourceTableDef::new(&table, now, later)));
         }
     }
 
-    /// The table definition of the rows of `from_sequence_number` was found: it is valid from there on and has to be
-    /// stored.
+    /// Records a derived definition that is valid from `from_sequence_number` on, and queues it for storing.
     pub fn learn(&mut self, table: &TableName, table_def: Arc<Table>, from_sequence_number: SequenceNumber) {
         self.version += 1;
         self.answers.remove(table);
@@ -412,9 +412,8 @@ impl TableDefs {
         self.unsaved.push(StoredTableDef::new(table.clone(), from_sequence_number, Some(table_def)));
     }
 
-    /// The definition of a table, or the defaults of a schema, before the DDL that is being read. It is stored under
-    /// the number of an earlier transaction, if one is given: under the DDL's own number it would count as the DDL's
-    /// result.
+    /// Records a table's definition, or a database's defaults, from before the DDL that is being read. It is stored
+    /// under `earlier`, if given: under the DDL's own sequence number it would count as the DDL's result.
     pub fn learn_before_ddl(&mut self, table: TableName, table_def: Arc<Table>, earlier: Option<SequenceNumber>) {
         let from_sequence_number = earlier.unwrap_or_default();
         let entry = StoredTableDef::new(table, from_sequence_number, Some(table_def));
@@ -422,7 +421,7 @@ impl TableDefs {
         self.set(entry);
     }
 
-    /// The known table definition is not that of the rows: the source has to say.
+    /// Discards a definition that does not match the row events, so that it is requested from the source again.
     pub fn forget(&mut self, table: &TableName) {
         self.version += 1;
         if self.tracker.table(table).is_some() {
@@ -432,7 +431,7 @@ impl TableDefs {
         self.answers.remove(table);
     }
 
-    /// What the next transaction has to store.
+    /// Takes the definitions that the next transaction has to store.
     pub fn take_unsaved(&mut self) -> Vec<StoredTableDef> {
         std::mem::take(&mut self.unsaved)
     }
@@ -478,12 +477,13 @@ impl TableDefs {
         self.unsaved.push(entry);
     }
 
-    /// The tables whose stored definitions were taken last.
+    /// The tables whose stored definitions `begin` activated most recently.
     pub fn last_taken(&self) -> &[TableName] {
         &self.taken
     }
 
-    /// What was stored under the number of this transaction is not its result: it belongs to another table.
+    /// Lets `follow` apply the current DDL although definitions are stored under its sequence number: they belong to
+    /// another table and are not its result.
     pub fn expect_result(&mut self) {
         self.taken_for = None;
     }

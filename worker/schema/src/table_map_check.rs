@@ -1,20 +1,18 @@
-//! Whether a definition matches a table map.
+//! Checks a table definition against a table map, the binlog event that describes the columns of row events.
 //!
-//! A row event contains types, and sometimes names, but no table definition. If rows were decoded with a wrong
-//! definition, values would end up in wrong columns. So every definition is compared with the table map before it is
-//! used. A match is necessary but not sufficient: if names are not logged, columns of the same type that changed places
-//! cannot be detected.
+//! A table map has column types, and sometimes names, but no full definition. Decoding with a wrong definition would
+//! put values in the wrong columns, so every definition is checked before use. A match is necessary but not sufficient:
+//! unless names are logged, two swapped columns of the same type cannot be detected.
 //!
-//! MariaDB has hidden columns: a unique key that is too long for an index (a whole TEXT, or `USING HASH`) is an index
-//! on a hash of its columns, and these hashes follow the other values in rows. Alibaba Cloud RDS appends a hidden row id
-//! to tables without a key.
+//! Rows may end with hidden columns. MariaDB appends a hash for each unique key that is too long for an index (a whole
+//! TEXT, or `USING HASH`). Alibaba Cloud RDS appends a row id in tables without a key.
 
 use dm_binlog::table_map::{ColumnType, OptionalMetadata};
 use dm_ddl::table::{Column, DataType, IndexKind, Table};
 use dm_model::Flavor;
 
-/// True when number, types, signs and names of columns agree, as far as the map contains them. Rows may have more
-/// values than the table definition has columns; these are ignored.
+/// Whether the column count, types, signedness and names agree, as far as the table map contains them. Hidden columns
+/// at the end of the row are ignored.
 pub fn fits(table_def: &Table, map: &dm_binlog::MappedTable, flavor: Flavor) -> bool {
     mismatch(table_def, map, flavor).is_none()
 }
@@ -91,7 +89,7 @@ fn column_fits(idx: usize, column: &Column, logged: ColumnType, metadata: &Optio
         })
 }
 
-/// Members are logged in the column's charset: only plain ones can be compared.
+/// Compares ENUM or SET members. They are logged in the column's charset, so only ASCII members can be compared.
 fn are_members(members: &[String], logged: &[Vec<u8>]) -> bool {
     let is_same =
         |(own, logged): (&String, &Vec<u8>)| own.as_bytes() == logged || !own.is_ascii() || !logged.is_ascii();

@@ -1,6 +1,7 @@
-//! What is known about a table of an online schema change tool. The target never has such a table.
+//! The state of a table that an online schema change tool creates, such as gh-ost's `_t_gho` and `_t_del` for the real
+//! table `t`. The target never has such a table.
 //!
-//! It is stored as JSON in `dm_table_structure`, in place of a definition. So names of fields must not change.
+//! The state is stored as JSON in `dm_table_structure`, instead of a definition, so field names must not change.
 
 use dm_model::TableName;
 use serde::{Deserialize, Serialize};
@@ -10,21 +11,21 @@ use serde::{Deserialize, Serialize};
 pub enum ToolTable {
     /// The copy that the tool alters and fills.
     Ghost(Ghost),
-    /// A replicated table that was renamed out of the way. The target still has it under the name `of`.
+    /// A replicated table that was renamed to free its name for the ghost. The target still has it under the name `of`.
     Original {
         of: TableName,
-        /// It was changed under its new name, and the target's table was not.
+        /// DDL changed the table under its new name, and was not applied to the target.
         is_changed: bool,
     },
-    /// An original whose place another table has taken.
+    /// An original table whose former name now belongs to another table.
     Replaced,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ghost {
-    /// Its CREATE TABLE and all later DDL. Empty if they do not show how it differs from the real table.
+    /// The ghost's CREATE TABLE and all later DDL. Empty if they do not describe how it differs from the real table.
     pub statements: Vec<GhostDdl>,
-    /// The real table, if the source has dropped it to make room. The target still has it.
+    /// The real table, if the source has dropped it to free its name. The target still has it.
     pub dropped: Option<TableName>,
 }
 
@@ -41,7 +42,7 @@ impl ToolTable {
         matches!(serde_json::from_str(text), Ok(Self::Ghost(_)))
     }
 
-    /// The table that is gone in the source and is kept in the target because of this one.
+    /// The real table that the source has renamed or dropped, and that the target keeps until the swap is resolved.
     pub fn keeps(&self) -> Option<&TableName> {
         match self {
             Self::Ghost(ghost) => ghost.dropped.as_ref(),

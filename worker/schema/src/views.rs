@@ -1,4 +1,5 @@
-//! Views of the source. They are not replicated, but RENAME TABLE takes them like tables, and its text does not tell.
+//! Tracks which names in the source are views. Views are not replicated, but `RENAME TABLE a TO b` also renames a view,
+//! and the statement does not say whether `a` is one.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +8,7 @@ use dm_model::TableName;
 
 use crate::history::LaterStatement;
 
-/// What the source had at the start of the run, and what its binlog has told since.
+/// The source's views and tables when replication started, plus the views created in the binlog since.
 #[derive(Debug, Clone, Default)]
 pub struct Views {
     views: BTreeSet<TableName>,
@@ -15,7 +16,7 @@ pub struct Views {
 }
 
 impl Views {
-    /// `true`: it is a view.
+    /// `objects`: each name in the source, with `true` for a view.
     pub fn new(objects: impl Iterator<Item = (TableName, bool)>) -> Self {
         let mut all = Self::default();
         for (name, is_view) in objects {
@@ -42,8 +43,8 @@ impl Views {
         self.views.insert(view);
     }
 
-    /// Whether a rename is about a view. The start of the run may be later than the rename: then the view is there under its new name, and
-    /// a view under the old one was made afterwards, in place of a table that got the new name.
+    /// Whether a RENAME TABLE renamed a view. The initial list may be newer than the statement: a renamed view is then
+    /// listed as `to`. If `to` is listed as a table, a view named `from` was created after the rename.
     pub fn has_renamed(&self, from: &TableName, to: &TableName) -> bool {
         self.views.contains(to) || (self.views.contains(from) && !self.others.contains(to))
     }

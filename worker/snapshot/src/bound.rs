@@ -1,6 +1,7 @@
-//! The bound of a chunk: a key as SQL literals of its columns, as it is stored in the chunk table and compared here.
+//! A bound is the key value at which a chunk (a key range of the full copy) begins or ends: the 100 in `id <= 100`. It
+//! holds one SQL literal per key column and is stored in `dm_snapshot_chunk`.
 //!
-//! Only keys whose order the client knows are compared. Corrupt bytes are an error.
+//! DM compares bounds itself only for types whose sort order it knows: integers, dates and binary strings.
 
 use std::cmp::Ordering;
 
@@ -8,7 +9,7 @@ use dm_row::{change::LiteralRow, literal::write_to};
 
 use super::Error;
 
-/// The literals of a key's columns, valid on the source and in its time zone `+00:00`.
+/// The literals of a key's columns, valid in a source session with `time_zone = '+00:00'`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bound {
     pub literals: LiteralRow,
@@ -49,7 +50,7 @@ impl Bound {
         for (ours, theirs) in self.literals.iter().zip(other.iter()) {
             let order = match (integer(ours), integer(theirs)) {
                 (Some(ours), Some(theirs)) => ours.cmp(&theirs),
-                // Dates have one width, hexadecimal digits the order of their bytes.
+                // Byte order is correct here: dates have a fixed width, and hex digits sort like the bytes they encode.
                 _ => content(ours).cmp(content(theirs)),
             };
             if order != Ordering::Equal {

@@ -1,7 +1,8 @@
-//! Copies a chunk: which columns are selected, and how a row of the text protocol becomes a row of literals.
+//! Builds the SQL that copies a chunk (a key range of a table): the SELECT for the source, and the INSERT or REPLACE
+//! that writes its result to the target.
 //!
-//! The session that reads has `SET NAMES utf8mb4` and `time_zone = '+00:00'`: texts arrive in UTF-8, bytes unchanged,
-//! numbers as digits. A text that is not valid for its column is an error.
+//! The reading session has `SET NAMES utf8mb4` and `time_zone = '+00:00'`: character strings arrive in UTF-8, binary
+//! strings unchanged, and numbers as digits. A value that is invalid for its column is an error.
 
 use std::sync::Arc;
 
@@ -30,14 +31,14 @@ pub struct Copy {
     n_selected: usize,
 }
 
-/// What happens to rows that already exist.
+/// The statement that writes the rows, which determines what happens on a duplicate key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verb {
-    /// They are an error.
+    /// A duplicate key is an error.
     Insert,
-    /// They are kept.
+    /// The existing row is kept.
     InsertIgnore,
-    /// They are replaced.
+    /// The existing row is replaced.
     Replace,
 }
 
@@ -85,8 +86,7 @@ impl Copy {
         self.key.as_ref()
     }
 
-    /// The SELECT that reads a chunk through the text protocol. `ordered` when the position within the chunk will be
-    /// stored.
+    /// The SELECT that reads a chunk. `ordered` sorts by key, which is required to checkpoint within the chunk.
     pub fn select(&self, chunk: &Chunk, filter: Option<&str>, ordered: bool) -> Vec<u8> {
         let name = self.mapping.source();
         select::chunk(name, &self.table_def, self.key.as_ref(), &self.select_list, filter, chunk, ordered)
@@ -128,14 +128,14 @@ impl Copy {
         Ok(())
     }
 
-    /// Extends a condition, which is empty at first, so that it also finds this row in the target. It stays empty if the
-    /// target has no unique key without NULL.
+    /// Extends the WHERE condition in `sql`, initially empty, so that it also matches this row in the target. Does
+    /// nothing if the target has no NOT NULL unique key.
     pub fn add_to_condition(&self, values: &[Option<&[u8]>], sql: &mut Vec<u8>) -> Result<(), Error> {
         let Some(key) = self.mapping.unique_keys().first().filter(|key| key.not_null) else { return Ok(()) };
         let is_first = sql.pop().is_none();
         for (nth, at) in key.columns.iter().enumerate() {
             let name = self.mapping.columns().nth(*at).unwrap_or_default();
-            // All servers use the index for OR; for rows in IN, MariaDB does not.
+            // All servers use the index for OR, but MariaDB does not for `(a,b) IN (…)`.
             match (key.columns.len(), nth, is_first) {
                 (1, _, true) => write_to(sql, format_args!("{name} IN (")),
                 (1, _, false) => sql.push(b','),
@@ -150,8 +150,8 @@ impl Copy {
         Ok(())
     }
 
-    /// The key of a row of the result: the position within the chunk after the row was written. `None` for a table
-    /// without a key.
+    /// The key of a result row, which is the chunk's checkpoint once the row is written. `None` if the table has no
+    /// key.
     pub fn key_of(&self, values: &[Option<&[u8]>]) -> Result<Option<Bound>, Error> {
         if self.key_columns.is_empty() {
             return Ok(None);

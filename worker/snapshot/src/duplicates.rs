@@ -1,7 +1,8 @@
-//! Decides what a duplicate key in the full copy means (ADR 35).
+//! Decides how the full copy handles a duplicate key error (ADR 35).
 //!
-//! The row in the target is either outdated (it is from before the task, or its key has moved since an earlier snapshot
-//! position), or it is another row that the task has copied. The latter is a collision: replacing it would lose a row.
+//! The existing row may be *outdated*: it predates the task, or it was copied from an earlier snapshot and its key
+//! value has since moved to another row. Otherwise it is a *collision* with a different row that the task has copied,
+//! as when two shards both have `id = 1`. An outdated row may be replaced; replacing in a collision would lose data.
 
 use dm_ddl::table::{Index, Table};
 use dm_model::{TableName, name::quote_identifier};
@@ -20,12 +21,12 @@ pub enum DuplicateAction {
 /// Where the rows in a target table may come from.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RowOrigins {
-    /// Rows were there when the table was planned, and the task may replace them.
+    /// The target table already had rows when the copy was planned, and the task may replace them.
     pub has_older_rows: bool,
     /// See [`must_replace`](super::snapshot_positions::must_replace).
     pub has_earlier_snapshot: bool,
-    /// Copied rows can collide in a way that this source cannot show: with another source, or in a key that only the
-    /// target has.
+    /// Querying this source cannot detect every collision: rows may collide with those of another source, or in a
+    /// unique key that only the target has.
     pub hides_collisions: bool,
     /// The copy into this table has stopped at a collision before.
     pub has_collided: bool,
@@ -62,8 +63,8 @@ pub struct CopiedShard {
 }
 
 impl CopiedShard {
-    /// SQL conditions for the rows of this shard that collide with a row of `other`: one for each unique key of `target`
-    /// that the source can look up by an index, with the key's columns first. `filter` is the task's `where`.
+    /// For each unique key of `target` that the source can look up by index: its column list, and a WHERE condition for
+    /// the rows of this shard that collide with a row of `other`. `filter` is the task's `where`.
     pub fn shared_keys(&self, other: &Self, target: &Table, filter: Option<&str>) -> Vec<(String, String)> {
         let filter = filter.unwrap_or("TRUE");
         let condition = |key: &Index| {

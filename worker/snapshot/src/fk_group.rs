@@ -1,8 +1,9 @@
-//! How the copy treats tables that foreign keys with `CASCADE` or `SET NULL` connect.
+//! Orders the copy of tables that are connected by foreign keys with `CASCADE` or `SET NULL`.
 //!
-//! Replication finds grandchildren through the children's rows in the target. So a table must not have an older
-//! snapshot position than the table through which its rows are found. The copy reads parents first; after an
-//! interruption, the few tables that would break the rule begin again.
+//! When replication replays a cascade, it finds grandchildren through the child rows in the target. So a table's
+//! *snapshot position* (the binlog position as of which it was read) must not be older than that of the table through
+//! which its rows are found. The copy reads parents first; after an interruption, tables that would violate this rule
+//! are copied again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,13 +11,13 @@ use dm_ddl::table::Table;
 use dm_model::TableName;
 use dm_row::cascade::{Cascades, Link};
 
-/// How far the copy of a table came before it was interrupted.
+/// The progress of a table's copy when it was interrupted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CopyState {
     NotCopied,
     Partial,
     Done,
-    /// The table has changed in the source and begins again.
+    /// The table has changed in the source and is copied again.
     Changed,
 }
 
@@ -34,7 +35,7 @@ impl CopyFkGroups {
         Self { by_parent: Cascades::new(by_child.values().flatten().cloned()), by_child }
     }
 
-    /// All tables by name, but each one after its parents, as far as circles allow.
+    /// All tables in name order, except that parents precede their children as far as cycles allow.
     pub fn parents_first(&self) -> Vec<&TableName> {
         let (mut ordered, mut seen) = (Vec::new(), BTreeSet::new());
         for table in self.by_child.keys() {
@@ -50,7 +51,7 @@ impl CopyFkGroups {
         ordered
     }
 
-    /// The tables that have to begin again when the rest is read at a later snapshot position.
+    /// The tables that must be copied again if the unfinished ones are read at a later snapshot position.
     pub fn to_begin_again(&self, progress: impl Fn(&TableName) -> CopyState) -> BTreeSet<TableName> {
         let mut again = BTreeSet::new();
         let mut read_later: Vec<TableName> =
@@ -66,7 +67,7 @@ impl CopyFkGroups {
                 }
             }
             if progress(&table) == CopyState::Changed {
-                // Its older changes cannot be decoded with the table definition that the copy stores.
+                // The parent's older row events cannot be decoded with its new definition, so their cascades are lost.
                 dependent.extend(self.by_parent.links(&table).iter().map(|link| link.child.clone()));
             }
             dependent

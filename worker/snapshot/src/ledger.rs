@@ -1,8 +1,9 @@
-//! Which part of the plan is in the target: the rows of `dm_snapshot_chunk`, by table.
+//! The progress of the full copy: an in-memory image of the target's `dm_snapshot_chunk`, which the caller reads and
+//! writes.
 //!
-//! It computes what is left to copy, splits partially copied chunks, and knows where each chunk was read. The rows are
-//! read from the target and written there by others; this is a copy in memory. Rows that are no valid plan are an
-//! error.
+//! Each row describes a *chunk*, a key range of a table; a table's chunks form its *plan*. The ledger computes what is
+//! left to copy, splits partially copied chunks, and records each chunk's *snapshot position*: the binlog position as
+//! of which it was read.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use super::{
     timeline::{Rank, SnapshotPosition, Timeline, Unordered},
 };
 
-/// The chunks of a table are no valid plan: there is a gap, or a bound cannot be read.
+/// The stored chunks of a table do not form a valid plan: there is a gap, or a bound cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("dm_snapshot_chunk holds a plan of {table} that has no order")]
 pub struct CorruptPlan {
@@ -38,7 +39,7 @@ pub struct ChunkJob {
     pub split_from: Option<ChunkRow>,
 }
 
-/// Numbers for the status.
+/// Progress counters for the subtask's status.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Counts {
     pub n_rows: u64,
@@ -47,7 +48,7 @@ pub struct Counts {
     pub n_tables_done: u64,
     pub n_chunks: u64,
     pub n_chunks_done: u64,
-    /// By name.
+    /// Sorted by table name.
     pub tables: Vec<TableCounts>,
 }
 
@@ -70,7 +71,7 @@ impl Ledger {
         ledger
     }
 
-    /// The row in the target has this content now.
+    /// Records a chunk row as it is now stored in the target.
     pub fn put(&mut self, row: ChunkRow) {
         self.tables.entry(row.table.clone()).or_default().insert(row.chunk, row);
     }
@@ -95,7 +96,7 @@ impl Ledger {
         self.tables.keys().all(|table| self.is_done(table))
     }
 
-    /// The target may contain rows of the table.
+    /// Whether the target may contain copied rows of the table.
     pub fn is_partially_copied(&self, table: &TableName) -> bool {
         self.chunks(table).any(|row| row.state != ChunkState::Planned)
     }
@@ -104,7 +105,7 @@ impl Ledger {
         self.tables.keys().any(|table| self.is_partially_copied(table))
     }
 
-    /// True for a partially copied chunk when it is not known what is left of it.
+    /// Whether the table must be copied again, because a partially copied chunk has no last key to resume from.
     pub fn must_begin_again(&self, table: &TableName) -> bool {
         self.chunks(table).any(|row| row.state == ChunkState::Copying && row.last_key.is_none())
     }
@@ -131,7 +132,7 @@ impl Ledger {
         ChunkRow::duplicates(self.tables.values().flat_map(BTreeMap::values))
     }
 
-    /// What is left of a table, by number.
+    /// The chunks of a table that are left to copy. A partially copied chunk is split after its last written key.
     pub fn jobs(&self, table: &TableName) -> Result<Vec<ChunkJob>, CorruptPlan> {
         let mut next = self.chunks(table).map(|row| row.chunk + 1).max().unwrap_or(0);
         let mut jobs = Vec::new();
@@ -180,12 +181,12 @@ impl Ledger {
         Timeline::new(snapshot_positions.into_iter().map(|(server, location)| snapshot_position(server, location)))
     }
 
-    /// The chunks of a table that are all done, ascending, each with its upper bound and the number of the snapshot
-    /// position at which it was read.
+    /// The chunks of a completely copied table in key order, each with its upper bound and the rank of its snapshot
+    /// position in `timeline`.
     pub fn copied(&self, table: &TableName, timeline: &Timeline) -> Result<Vec<(Option<Bound>, Rank)>, CorruptPlan> {
         let corrupt = || CorruptPlan { table: table.clone() };
-        // If the owner died between the last rows of a chunk and its completion, an empty part was left. It begins
-        // where the next chunk does.
+        // Skip empty ranges, which share their lower bound with the next chunk. One is left if a worker crashed after
+        // writing a chunk's last row but before marking the chunk as done.
         let with_keys = || self.chunks(table).filter(|row| row.lower_key.is_none() || row.lower_key != row.upper_key);
         let by_lower: BTreeMap<Option<&[u8]>, &ChunkRow> =
             with_keys().map(|row| (row.lower_key.as_deref(), row)).collect();
@@ -193,7 +194,7 @@ impl Ledger {
         let mut lower: Option<&[u8]> = None;
         loop {
             if chunks.len() >= by_lower.len() {
-                // no chunks, or a plan whose last chunk is closed
+                // The table has no chunks, or its last chunk has an upper bound.
                 break;
             }
             let row = by_lower.get(&lower).ok_or_else(corrupt)?;
@@ -253,7 +254,7 @@ fn snapshot_position(server: &str, location: &Location) -> SnapshotPosition {
     SnapshotPosition { server: server.to_owned(), location: location.clone() }
 }
 
-/// Rows of a table's plan.
+/// The initial `dm_snapshot_chunk` rows for a table's chunks.
 pub fn planned(table: &TableName, chunks: &[Chunk]) -> Vec<ChunkRow> {
     let rows = chunks.iter().zip(0..).map(|(chunk, number)| ChunkRow {
         table: table.clone(),

@@ -1,9 +1,8 @@
-//! The snapshot: how a table is split into chunks, how a chunk is read and written, and which later changes still have
-//! to be applied.
+//! The logic of the full copy: splits each table into *chunks* (key ranges), builds the SQL that copies them, and
+//! determines which binlog changes the copied rows already contain.
 //!
-//! This crate computes the plan, the bounds, the SELECT statements, the rendering of rows, and the overlap filter. It
-//! executes nothing: it returns statements and takes their results. A plan depends only on the table definition and the
-//! answers, so it can be computed again until it is stored. Answers that do not match the table are errors.
+//! The crate does no I/O: it returns statements and takes their results. A table's *plan*, its list of chunks, depends
+//! only on its definition and these results, so it can be recomputed until it is stored.
 //!
 //! Chunks are `(lower, upper]`. The first has no lower bound, the last no upper one, so every possible key is in
 //! exactly one chunk. The last one only contains rows that were added after planning.
@@ -86,18 +85,18 @@ pub enum Error {
     Mapping(#[from] mapping::Error),
 }
 
-/// Whether the client can compare keys as the server does.
+/// Whether DM can sort key values in the same order as the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
     /// One integer column: chunks can be computed from the server's estimates of ranges.
     Integer,
-    /// Integers, dates and bytes: the client knows the chunk of a key.
+    /// Integers, dates and binary strings: DM can determine which chunk contains a key.
     Known,
-    /// Only the server knows the order (collations and others): all chunks must be read at one position.
+    /// Only the server knows the order, for example of a collation: DM cannot determine which chunk contains a key.
     Server,
 }
 
-/// The key a table is split by: the primary key, else the first unique key without NULL.
+/// The key by which a table is split into chunks: the primary key, or else the first NOT NULL unique key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChunkKey {
     /// Indexes into the table definition's columns, in the key's order.
@@ -108,7 +107,7 @@ pub struct ChunkKey {
 }
 
 impl ChunkKey {
-    /// `None`: no such key, the table is one chunk.
+    /// `None` if the table has no suitable key; it is then copied as one chunk.
     pub fn of(table: &Table) -> Option<Self> {
         table.unique_keys().find_map(|index| {
             let whole = index.parts.iter().all(|part| part.prefix.is_none());
@@ -126,8 +125,8 @@ impl ChunkKey {
     }
 }
 
-/// True when a unique key of the source or the target connects rows that may be in different chunks: its values can
-/// move from row to row. A key that contains all columns of the chunks' key cannot.
+/// Whether a value of a unique key, in the source or the target, can move between rows of different chunks. This is
+/// impossible for a key that includes all columns of the chunk key.
 pub fn is_coupled(source: &Table, target: &Table) -> bool {
     let Some(key) = ChunkKey::of(source) else { return false };
     let own: BTreeSet<String> =
@@ -169,27 +168,27 @@ pub struct Estimate {
     pub n_bytes: u64,
 }
 
-/// Bytes of a chunk unless the task says otherwise (`chunk-filesize`).
+/// The default chunk size in bytes (`chunk-filesize`).
 pub const CHUNK_BYTES: u64 = 64 << 20;
 /// A table gets at most this many chunks; they become larger instead.
 pub const MAX_CHUNKS: u64 = 10_000;
 
-/// Bytes of a row if the server has no estimate.
+/// The assumed row size in bytes if the server has no estimate.
 const ROW_BYTES: u64 = 100;
 
 impl Estimate {
-    /// Rows of a chunk of about `chunk_bytes`, at least 1.
+    /// The number of rows in a chunk of about `chunk_bytes`, at least 1.
     pub fn chunk_rows(self, chunk_bytes: u64) -> u64 {
         (chunk_bytes / self.row_bytes()).max(self.n_rows.div_ceil(MAX_CHUNKS)).max(1)
     }
 
-    /// Bytes of a row, at least 1.
+    /// The average row size in bytes, at least 1.
     pub fn row_bytes(self) -> u64 {
         self.n_bytes.checked_div(self.n_rows).map_or(ROW_BYTES, |bytes| bytes.max(1))
     }
 }
 
-/// The chunks between ascending bounds, with the open one at the end.
+/// The chunks between ascending bounds, plus a last one without an upper bound.
 pub fn from_bounds(bounds: Vec<Bound>) -> Vec<Chunk> {
     let mut chunks = Vec::with_capacity(bounds.len() + 1);
     let mut lower = None;

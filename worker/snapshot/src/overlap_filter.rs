@@ -1,10 +1,11 @@
-//! The overlap filter: which changes are already in the snapshot.
+//! The overlap filter skips binlog changes that the full copy already contains.
 //!
-//! Changes up to the snapshot position of their chunk are in the target; later ones are applied. If a table that was
-//! not copied has the same target as copied ones, it had no rows when the others were read, and its changes are treated
-//! like theirs. All filters are dropped once the stream is past the newest snapshot position. [`Timeline`] compares
-//! changes with snapshot positions, whatever server the stream comes from. Changes for which no rule exists are an
-//! error.
+//! Each *chunk* (key range) was read as of a binlog position, its *snapshot position*. Changes up to that position are
+//! in the target; later ones are applied. [`Timeline`] gives each change a *rank*, the number of snapshot positions
+//! before it, even if the binlog comes from another server. After the newest position, all filters are dropped.
+//!
+//! An uncopied table that shares a target with copied ones had no rows when those were read, so its changes are
+//! filtered like theirs. If it cannot be determined whether the copy contains a change, the result is an error.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +35,7 @@ pub enum Error {
 #[derive(Debug, Clone, Default)]
 pub struct Copied {
     pub timeline: Timeline,
-    /// The filters by source table. Empty when there was no copy or all of it is passed.
+    /// The filters by source table. Empty if there was no copy, or replication has passed all its snapshot positions.
     pub filters: Vec<(TableName, TableFilter<Rank>)>,
 }
 
@@ -52,11 +53,12 @@ pub struct OverlapFilter {
 /// How changes of a table that was not copied are treated, depending on the copied tables with the same target.
 #[derive(Debug)]
 enum UncopiedTable {
-    /// Like theirs.
+    /// The filter of the copied tables applies.
     Filtered(TableFilter<Rank>),
-    /// Rows cannot be identified, so they belong to each table alone: all changes are applied.
+    /// The target has no key that identifies rows, so the tables are independent: all changes are applied.
     Own,
-    /// The chunk would have to be found by another table's key.
+    /// The copied table is filtered by chunk, and its key ranges do not apply here: a change between `oldest` and
+    /// `newest` is an error.
     ByChunk { oldest: Rank, newest: Rank },
 }
 
@@ -108,8 +110,7 @@ impl OverlapFilter {
         self.merged.iter()
     }
 
-    /// Sets the position of the next change and returns its rank. Drops the filters when they skip nothing from here
-    /// on.
+    /// Advances to the next change and returns its rank. Drops the filters once all snapshot positions are passed.
     pub fn enter(&mut self, change: &ChangePosition<'_>) -> Result<Rank, Unordered> {
         if !self.is_empty() && self.timeline.is_passed(change) {
             self.filters.clear();
@@ -156,7 +157,7 @@ impl OverlapFilter {
         }
     }
 
-    /// The parts of a change that are applied; `None`: all of it, as for any other table.
+    /// The parts of a change that are applied. `None` if the table has no filter, so that the whole change is applied.
     pub fn applies(
         &self,
         table: &TableName,

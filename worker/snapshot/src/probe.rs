@@ -1,6 +1,7 @@
-//! Splits a table by asking the server for every n-th key.
+//! Splits a table into chunks (key ranges) by querying every n-th key value, as in
+//! `SELECT k FROM t WHERE k > 5 ORDER BY k LIMIT 1 OFFSET 999`.
 //!
-//! It returns one query at a time; the answer determines the next one. Answers that are no valid keys are an error.
+//! The caller executes one query at a time, because each result determines the next query.
 
 use dm_ddl::table::Table;
 use dm_model::TableName;
@@ -69,7 +70,7 @@ impl<'a> Probes<'a> {
         Ok(())
     }
 
-    /// The chunks, when there is no question left. Before that, the result is fewer and larger chunks.
+    /// The chunks. If called before all queries have run, it returns fewer and larger chunks.
     pub fn finish(self) -> Vec<Chunk> {
         from_bounds(self.bounds)
     }

@@ -1,10 +1,9 @@
-//! Splits a table with an integer key by the server's estimates of ranges.
+//! Splits a table with an integer key into chunks of similar size, using the row estimates of EXPLAIN.
 //!
-//! Equal ranges do not give equal chunks, because keys have gaps, and most rows may be in a small range. So the key's
-//! range is divided into cells until each is expected to contain at most half a chunk, and cells are joined to chunks.
-//! To exclude gaps, it asks for the smallest and largest key of a range. The number of queries grows with the number of
-//! chunks, not of rows. There are no errors: a missing estimate is replaced by the range's share of the range around
-//! it.
+//! Key ranges of equal width would give unequal chunks, because keys have gaps. So the key range is subdivided into
+//! *cells* of at most half a chunk's rows, and adjacent cells are joined into chunks. `SELECT MIN(id), MAX(id)` trims
+//! the gaps at the ends of a range. The number of queries grows with the number of chunks, not of rows. A missing
+//! estimate is replaced by a proportional share of the enclosing range's estimate.
 
 use dm_ddl::table::Table;
 use dm_model::TableName;
@@ -19,7 +18,7 @@ pub struct Ranges<'a> {
     table: &'a Table,
     key: &'a ChunkKey,
     estimate: Estimate,
-    /// Rows of a chunk.
+    /// The desired number of rows per chunk.
     wanted: u64,
     /// Ranges that still have to be examined, the lowest keys on top.
     open: Vec<OpenQuestion>,
@@ -29,7 +28,7 @@ pub struct Ranges<'a> {
     n_questions: u64,
 }
 
-/// Keys from `low` to `high`, both included.
+/// An inclusive range of key values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Range {
     low_watermark: i128,
@@ -38,9 +37,9 @@ struct Range {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum OpenQuestion {
-    /// How many rows are there? `guess`: the estimate by the width of the range.
+    /// Estimate the rows in the range. `guess` is the fallback, proportional to the range's width.
     Count { range: Range, guess: u64 },
-    /// Too many rows for a cell: what are the smallest and the largest key?
+    /// The range has too many rows for a cell: query its smallest and largest key, then split it.
     Tighten { range: Range, n_rows: u64 },
 }
 
@@ -50,12 +49,12 @@ struct EstimatedRange {
     n_rows: u64,
 }
 
-/// What a question asks for.
+/// A query for the caller to execute in the source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RangeQuestion {
-    /// The row's two numbers, or NULLs.
+    /// `SELECT MIN(…), MAX(…)`: the answer is the two integers, or NULLs.
     MinMax(Vec<u8>),
-    /// The number in the row's column `rows`, or NULL.
+    /// An EXPLAIN: the answer is the value of its `rows` column, or NULL.
     Rows(Vec<u8>),
 }
 
@@ -93,8 +92,8 @@ impl<'a> Ranges<'a> {
         })
     }
 
-    /// The numbers of the answer: two for [`RangeQuestion::MinMax`], one for [`RangeQuestion::Rows`]; `None` for what
-    /// is no number.
+    /// Takes the query's result: two values for [`RangeQuestion::MinMax`], one for [`RangeQuestion::Rows`]. `None`
+    /// stands for a value that is not an integer.
     pub fn answer(&mut self, numbers: &[Option<i128>]) {
         let pair = || match numbers {
             [Some(low_watermark), Some(high)] if low_watermark <= high => {
@@ -145,7 +144,7 @@ impl<'a> Ranges<'a> {
         let n_parts = n_rows.div_ceil(self.cell_rows()).clamp(2, Self::MAX_PARTS).min(range.width());
         let guess = n_rows / n_parts.max(1);
         let (n, width) = (i128::from(n_parts), range.high.saturating_sub(range.low_watermark).saturating_add(1));
-        // The k-th bound lies at low + width·k/n, so what does not divide is spread.
+        // The k-th bound lies at low + width·k/n, which spreads the remainder evenly.
         let high_of = |k: i128| range.low_watermark - 1 + (width / n) * k + (width % n) * k / n;
         for k in (1..=n).rev() {
             let part = Range { low_watermark: high_of(k - 1) + 1, high: high_of(k) };
@@ -153,7 +152,7 @@ impl<'a> Ranges<'a> {
         }
     }
 
-    /// The maximum of rows in a cell. It is small enough for balanced chunks.
+    /// The maximum number of rows in a cell: half a chunk, so that chunks can be balanced.
     fn cell_rows(&self) -> u64 {
         (self.wanted / 2).max(1)
     }
@@ -164,7 +163,7 @@ impl<'a> Ranges<'a> {
         self.n_questions > 1_000 + 16 * n_chunks
     }
 
-    /// The chunks, when there is no question left. No rows: one open chunk.
+    /// The chunks, once all queries have run. An empty table gets one unbounded chunk.
     pub fn finish(self) -> Vec<Chunk> {
         let n_rows: u64 = self.cells.iter().map(|cell| cell.n_rows).fold(0, u64::saturating_add);
         // Servers overestimate wide ranges by up to a factor of two, and the table's own estimate may be outdated.
@@ -185,7 +184,7 @@ impl<'a> Ranges<'a> {
             });
         }
         if let Some(rest) = held {
-            // A rest that is too small for a chunk joins the one before it.
+            // A remainder that is too small for a chunk is merged into the previous one.
             if rest.n_rows < wanted / 3 {
                 bounds.pop();
             }

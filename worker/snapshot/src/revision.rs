@@ -1,8 +1,8 @@
-//! What happens to a stored plan when the copy continues at a later snapshot position: which tables continue, which
-//! start again, and how their target tables are prepared.
+//! Revises the *plan* (the stored list of tables and their key ranges) when an interrupted full copy resumes.
 //!
-//! All decisions about an interrupted copy are made here, from values that the worker has read. Rows that may belong to
-//! somebody else are never deleted: then the result is [`CopyDecision::Refused`].
+//! The remaining rows are read at a later *snapshot position*, that is, as of a later binlog position. This module
+//! decides which tables resume, which are copied again, and how their target tables are prepared. Rows that this copy
+//! may not have written are never deleted: the result is then [`CopyDecision::Refused`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ use super::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SameTable {
     Certain,
-    /// The source does not provide all the information that would show it.
+    /// Nothing indicates a different table, but the source does not provide enough metadata to be certain.
     Likely,
     No,
 }
@@ -56,15 +56,15 @@ pub struct Unfinished<'a> {
 pub enum CopyDecision {
     /// The rest is read at the new snapshot position.
     GoesOn,
-    /// Its rows are deleted from the target, and it is planned again.
+    /// The table's rows are deleted from the target, and its copy is planned again.
     BeginsAgain,
-    /// It would have to start again, but its target table may contain rows of others.
+    /// The table cannot resume, and cannot be copied again because its target may contain rows of another origin.
     Refused,
-    /// Count the target's rows, then ask again.
+    /// The caller must count the target's rows and repeat the call.
     Count,
 }
 
-/// Decides about one unfinished table.
+/// Decides whether an unfinished table resumes or is copied again.
 pub fn judge(table: &Unfinished<'_>) -> CopyDecision {
     let is_like_then = table.then.is_some_and(|then| same_rows(then, table.now));
     if !is_like_then || table.same_table == SameTable::No || table.is_invalidated {
@@ -105,9 +105,9 @@ fn is_read_by_old_changes(table: &Unfinished<'_>, is_like_then: bool) -> bool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Clearing {
     Nothing,
-    /// It was created from a table definition that the source does not have any more: it is dropped and created again.
+    /// Drop and re-create the table, because it was created from a source definition that has changed since.
     Drop,
-    /// Its rows are deleted and will be read again.
+    /// Delete the table's rows, which will be copied again.
     Delete,
 }
 
@@ -168,7 +168,7 @@ pub fn same_rows(a: &Table, b: &Table) -> bool {
     a.columns == b.columns && a.indexes == b.indexes && a.foreign_keys == b.foreign_keys && a.charset == b.charset
 }
 
-/// True when both have the same columns and keys, by name and in order, whatever types each server uses for them.
+/// Whether both tables have the same columns (name, type, nullability) and indexes (kind, parts), in the same order.
 pub fn same_layout(a: &Table, b: &Table) -> bool {
     let keys =
         |table: &Table| -> Vec<_> { table.indexes.iter().map(|index| (index.kind, index.parts.clone())).collect() };

@@ -1,6 +1,7 @@
-//! The SELECT statements of a snapshot, with their conditions on key ranges.
+//! Builds the source queries of the full copy: those that split a table into chunks (key ranges), and those that read a
+//! chunk, such as `SELECT … FROM t WHERE id>100 AND id<=200`.
 //!
-//! The task's `where` is put in parentheses and used as it is.
+//! `filter` is the task's `where` option. It is added verbatim, in parentheses.
 
 use dm_ddl::table::Table;
 use dm_model::{TableName, name::quote_identifier};
@@ -32,9 +33,8 @@ pub(crate) fn min_max_in(name: &TableName, table: &Table, key: &ChunkKey, low_wa
     sql
 }
 
-/// The query for the number of rows that the server expects from `low` to `high`. It only needs two index lookups,
-/// whatever the range contains (MySQL omits them if an index is forced). The column is called `rows` and is NULL when
-/// there are none.
+/// An EXPLAIN whose `rows` column estimates the rows in the inclusive key range, or is NULL if there are none. It costs
+/// two index dives regardless of the range's size. FORCE INDEX would make MySQL skip these dives.
 pub(crate) fn expected_rows(
     name: &TableName,
     table: &Table,
@@ -56,7 +56,7 @@ pub(crate) fn expected_rows(
     sql
 }
 
-/// The key `n_rows` rows after `after`; no row when there are fewer.
+/// The query for the key `n_rows` rows after `after`. Its result is empty if fewer rows remain.
 pub(crate) fn probe(
     name: &TableName,
     table: &Table,
@@ -73,7 +73,7 @@ pub(crate) fn probe(
     sql
 }
 
-/// The largest key, as the probes' last question.
+/// The query for the largest key, which becomes the last chunk bound.
 pub(crate) fn last_key(name: &TableName, table: &Table, key: &ChunkKey, filter: Option<&str>) -> Vec<u8> {
     let columns = key_columns(table, key);
     let mut sql = Vec::new();
@@ -83,7 +83,7 @@ pub(crate) fn last_key(name: &TableName, table: &Table, key: &ChunkKey, filter: 
     sql
 }
 
-/// Reads a chunk. `ordered`: by key, which is necessary if the position within the chunk will be stored.
+/// The query that reads a chunk. `ordered` sorts by key, which is required to checkpoint within the chunk.
 pub(super) fn chunk(
     name: &TableName,
     table: &Table,

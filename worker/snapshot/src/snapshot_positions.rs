@@ -1,11 +1,11 @@
-//! How rows of one target table are written if they were read at several snapshot positions, and which changes are
-//! skipped during replication.
+//! Keeps a target table consistent when its rows were read at several *snapshot positions* (as of different binlog
+//! positions), for example after an interrupted copy. This is exactly-once.md rule 11.
 //!
-//! This is exactly-once.md rule 11. Between two snapshot positions, the value of a unique key may have moved between
-//! chunks or between shards, so it may have been read twice or not at all. Then rows that are read later are written
-//! with REPLACE, and all changes between the snapshot positions are replayed in safe mode. Both need a key that
-//! identifies every row in the target. Without one, rows are only inserted, and each table's own snapshot position
-//! determines which changes are skipped. If neither is possible, the copy is refused.
+//! Between two positions, a unique key value may have moved between chunks (key ranges) or shards, and so have been
+//! read twice or not at all. Rows that are read later are therefore written with REPLACE, and all changes between the
+//! positions are replayed in safe mode. Both need a key that identifies every row in the target. Without a unique key,
+//! rows are only inserted, and each table's own position determines which changes are skipped. If neither method is
+//! possible, the copy is refused.
 
 use dm_ddl::table::{Column, Table};
 use dm_row::mapping::index_columns;
@@ -37,9 +37,9 @@ pub struct NoKey;
 /// Whether a target table can identify the rows of a source table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RowIdentity {
-    /// By a key that every row has.
+    /// By a NOT NULL unique key.
     All,
-    /// By a key that may be NULL in some rows: those exist as often as they were written.
+    /// Only by a nullable unique key: a row with NULL in it is duplicated if it is written twice.
     Some,
     None,
 }
@@ -64,10 +64,9 @@ fn row_identity_of_all<P>(tables: &[CopiedChunks<'_, P>], target: &Table) -> Row
     }
 }
 
-/// The target without keys that have a new value for each row that is written: they would accept the same row twice.
-/// Those are keys with a column that the source does not write and whose default is a counter or computed, and keys of
-/// which the source writes nothing at all (AUTO_RANDOM of TiDB). Keys with generated columns stay, because these follow
-/// from what is written, and so do keys with constants.
+/// The target's definition without the keys that cannot detect a row written twice. These are keys with a target-only
+/// column that has AUTO_INCREMENT or an expression default, and keys with no column from the source (TiDB's
+/// AUTO_RANDOM). Generated columns count as coming from the source; a column with a constant default is harmless.
 fn with_keys_of_rows(source: &Table, target: &Table) -> Table {
     let is_of_row = |column: &Column| source.column(&column.name).is_some() || column.generated.is_some();
     let is_other_each_time = |column: &Column| {
@@ -90,19 +89,19 @@ fn is_literal(default: &str) -> bool {
     default.ends_with('\'') || default.starts_with(|first: char| first.is_ascii_digit() || "+-.".contains(first))
 }
 
-/// True when a value of a key of the target may move between chunks of the table, or when the client cannot determine
-/// its chunk.
+/// Whether the table's changes cannot be filtered chunk by chunk: a unique key value may move between chunks, DM cannot
+/// determine a key's chunk, or foreign keys tie the rows to a parent table.
 fn is_tied(source: &Table, target: &Table, checks_parents: bool) -> bool {
     let has_parents = || [source, target].iter().any(|table| !table.foreign_keys.is_empty());
     let is_unordered = ChunkKey::of(source).is_some_and(|key| key.order == Order::Server);
-    // A cascade hits rows of all chunks.
+    // A cascade can change rows in any chunk.
     let follows_parents = source.has_cascades() || (checks_parents && has_parents());
     is_coupled(source, &with_keys_of_rows(source, target)) || is_unordered || follows_parents
 }
 
 /// True when rows that are read now have to be written with REPLACE.
 pub fn must_replace(source: &Table, target: &Table, copied: PartiallyCopied) -> bool {
-    // Whether foreign keys are checked may change until a successor reads the rows.
+    // Assume that foreign keys are checked, because the setting may change before the subtask's next owner takes over.
     copied.of_shards || copied.own && is_tied(source, target, true)
 }
 

@@ -1,9 +1,9 @@
-//! The overlap filter of one table: which parts of a change are already in the snapshot.
+//! The overlap filter of one table: determines which parts of a row change the full copy already contains.
 //!
-//! A change is applied to a key if and only if it is later than the position at which the key's chunk was read. The
-//! caller defines "later" (by position or GTID set). If only the server knows the order of keys, or a value may have
-//! moved between chunks because of another unique key, the chunk cannot be determined. Then changes between the
-//! positions are applied in safe mode. Invalid values are an error.
+//! A row image is applied only if the change is later than the position at which its chunk (key range) was read. So of
+//! `UPDATE t SET id = 900 WHERE id = 1`, only the delete or only the insert may remain. The caller defines "later", by
+//! binlog position or GTID set. If only the server knows the key order, or a value of another unique key may have moved
+//! between chunks, all changes between the oldest and the newest position are applied in safe mode instead.
 
 use std::cmp::Ordering;
 
@@ -23,7 +23,7 @@ pub struct Applies {
     pub old: bool,
     /// The new row is written.
     pub new: bool,
-    /// Write it in safe mode.
+    /// The change must be applied in safe mode.
     pub safe: bool,
 }
 
@@ -34,7 +34,7 @@ pub enum TableFilter<P> {
     Single(P),
     /// Chunks ascending by their upper bound; the last has none.
     ByChunk { plans: Vec<(usize, LiteralPlan)>, chunks: Vec<(Option<Bound>, P)> },
-    /// Positions for which the chunk of a key cannot be determined.
+    /// Filtering by chunk is impossible, so changes between these positions are applied in safe mode.
     Safe { oldest: P, newest: P },
 }
 
@@ -93,8 +93,7 @@ impl<P: Clone + Ord> TableFilter<P> {
                         upper.as_ref().is_some_and(|upper| upper.compare(&key) == Ordering::Less)
                     };
                     let at = chunks.partition_point(|(upper, _)| below(upper));
-                    // After the last bound: the stored plan always ends with an open chunk; otherwise the last one is
-                    // used.
+                    // A stored plan always ends with an unbounded chunk; `last()` is only a fallback.
                     let position = chunks.get(at).or(chunks.last()).map(|(_, position)| position);
                     Ok(position.is_none_or(&is_later))
                 };

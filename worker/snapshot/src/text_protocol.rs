@@ -1,7 +1,8 @@
-//! Columns of an answer of the text protocol: what is selected, and how a text becomes a literal again.
+//! Reads values without loss through MySQL's text protocol: chooses each column's select expression, such as `c+0` for
+//! an ENUM, and converts the returned value to a SQL literal.
 //!
-//! The reading session has `SET NAMES utf8mb4` and `time_zone = '+00:00'`: texts arrive in UTF-8, bytes raw, numbers as digits.
-//! Fails on a text that its column cannot have.
+//! The reading session has `SET NAMES utf8mb4` and `time_zone = '+00:00'`: character strings arrive in UTF-8, binary
+//! strings unchanged, and numbers as digits. A value that is invalid for its column is an error.
 
 use dm_binlog::Value;
 use dm_ddl::table::{Column, DataType, Table};
@@ -17,10 +18,10 @@ use dm_row::{
 
 use super::{ChunkKey, Error, bound::Bound};
 
-/// No text in UTF-8 begins with this byte.
+/// Prefix of a string that is returned unconverted, in its column's charset. Valid UTF-8 never contains this byte.
 const RAW_MARK: u8 = 0xFF;
 
-/// A column of an answer.
+/// A column of a result set, or a constant that is written with each row.
 #[derive(Debug, Clone)]
 pub(super) enum TextColumn {
     Selected { kind: TextKind, plan: LiteralPlan },
@@ -123,7 +124,7 @@ impl TextKind {
     }
 }
 
-/// What to select so that the answer has the whole value.
+/// The select expression that returns the column's exact value.
 pub(super) fn selected(column: &Column, kind: TextKind) -> String {
     let quoted = quote_identifier(&column.name);
     match kind {
@@ -140,8 +141,9 @@ pub(super) fn selected(column: &Column, kind: TextKind) -> String {
     }
 }
 
-/// As [`selected`], for a value that goes to the target. The source would send `?` for bytes that are no character of
-/// their charset, and one character for several codes. Such a text comes as its bytes, behind [`RAW_MARK`].
+/// Like [`selected`], for a value that is written to the target. Conversion to utf8mb4 turns unmapped bytes into `?`
+/// and may map several codes to one character. A string that would not survive the round trip is therefore returned as
+/// raw bytes, prefixed with [`RAW_MARK`].
 pub(super) fn selected_value(table: &Table, column: &Column, kind: TextKind) -> String {
     let name = selected(column, kind);
     let may_lose_bytes = |charset: &&str| {
@@ -156,7 +158,7 @@ pub(super) fn selected_value(table: &Table, column: &Column, kind: TextKind) -> 
     )
 }
 
-/// Writes a value of an answer as a literal.
+/// Appends a result set value as a SQL literal.
 pub(super) fn write_text(
     kind: TextKind,
     plan: &LiteralPlan,
@@ -175,7 +177,7 @@ pub(super) fn write_text(
             }
             // Year 0000 and zero-filled numbers have leading zeros, which change nothing.
             out.extend_from_slice(bytes);
-            // As an integer, which it would be, it has no sign.
+            // `-0` would be parsed as the integer 0; `-0e0` keeps the sign.
             if bytes == b"-0" {
                 out.extend_from_slice(b"e0");
             }

@@ -1,8 +1,9 @@
-//! The snapshot positions at which a copy was read, in order, and which changes of a stream came before each.
+//! Orders the *snapshot positions* of a full copy (the binlog positions as of which its parts were read), and
+//! determines which of them precede a given binlog change.
 //!
-//! Positions are only comparable within the log of one server. For other servers GTIDs are used; without them, no
-//! comparison is possible. MariaDB's sequence numbers can go back, so a stream has reached such a GTID when its own
-//! GTIDs show that it has read that very transaction.
+//! File positions are comparable only within one server's binlog; across servers, GTIDs are required. The sequence
+//! numbers of MariaDB GTIDs can decrease, so such a GTID counts as reached only when the reader's GTID set shows that
+//! this exact transaction was read.
 
 use std::cmp::Ordering;
 
@@ -16,7 +17,7 @@ use dm_model::{
 #[error("positions of different servers have no order, and their GTIDs do not determine one")]
 pub struct Unordered;
 
-/// Everything that a snapshot of a source contains.
+/// The binlog location up to which a consistent snapshot contains the source's transactions.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SnapshotPosition {
     /// Identity of the server that the position belongs to; empty when unknown.
@@ -24,8 +25,8 @@ pub struct SnapshotPosition {
     pub location: Location,
 }
 
-/// The number of a snapshot position, where the oldest is 0; or, for a change, how many of the snapshot positions it is
-/// later than. So a change is later than a snapshot position if and only if its rank is greater.
+/// For a snapshot position, its index in the timeline (the oldest is 0); for a change, the number of snapshot positions
+/// before it. So a change is later than a snapshot position if and only if its rank is greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Rank(pub usize);
 
@@ -34,7 +35,7 @@ pub struct Rank(pub usize);
 pub struct ChangePosition<'a> {
     /// Identity of the server that sends the stream.
     pub server: &'a str,
-    /// Everything that was read before the change's transaction.
+    /// The reader's location before the change's transaction.
     pub read: &'a Location,
     /// The end of the event.
     pub end: &'a BinlogPosition,
@@ -65,8 +66,9 @@ impl SnapshotPosition {
         }
     }
 
-    /// Whether a copy that has come to `earlier` may go on with this snapshot. If so, the GTIDs keep that order.
-    /// `server_with_earlier` had the GTIDs of `earlier` before this snapshot was taken.
+    /// Whether a copy that was read at `earlier` may resume with this snapshot. Also records that order in this
+    /// snapshot's GTIDs. `server_with_earlier`: a server that had the GTIDs of `earlier` before this snapshot was
+    /// taken.
     #[must_use]
     pub fn go_on_from(&mut self, earlier: &Self, server_with_earlier: Option<&str>) -> bool {
         if is_same(&self.server, &earlier.server) || server_with_earlier == Some(&self.server) {
@@ -118,7 +120,7 @@ impl Timeline {
         self.snapshot_positions.last()
     }
 
-    /// The number of one of the snapshot positions.
+    /// The rank of a snapshot position; `None` if it is not in the timeline.
     pub fn rank_of(&self, snapshot_position: &SnapshotPosition) -> Option<Rank> {
         self.snapshot_positions
             .iter()
@@ -136,8 +138,8 @@ impl Timeline {
         Ok(Rank(self.snapshot_positions.len()))
     }
 
-    /// True when this change and all that follow in its stream are later than the copy. Another server may have
-    /// independent transactions in another order, so there a single one is not sufficient.
+    /// Whether this change and all following ones are later than the whole copy. Another server may log independent
+    /// transactions in a different order, so there all GTIDs of the newest snapshot must have been read.
     pub fn is_passed(&self, change: &ChangePosition<'_>) -> bool {
         self.newest().is_none_or(|newest| {
             if is_same(&newest.server, change.server) {
@@ -153,8 +155,9 @@ impl Timeline {
         })
     }
 
-    /// Replication begins at `start`: the oldest snapshot position, or a location that knows all transactions before it.
-    /// Its GTIDs note which snapshot positions are still ahead, so that every later run knows it.
+    /// Records in the MariaDB GTIDs of `start` which snapshot positions are still ahead, so that this survives a
+    /// restart. `start` is where replication begins: the oldest snapshot position, or a location that includes all
+    /// transactions before it.
     pub fn prepare_start(&self, start: &mut Location) {
         if let Some(GtidSet::MariaDb(set)) = &mut start.gtid {
             let sets = self.snapshot_positions.iter().filter_map(|it| it.location.mariadb_gtids());
@@ -178,8 +181,8 @@ impl Timeline {
         }
     }
 
-    /// `read` may not know the server id if an older version has stored it. Then only this is certain: replication began
-    /// at the oldest snapshot position.
+    /// Whether the transaction `gtid` was read. A location stored by an older release may lack its server ID; then it
+    /// is only certain that replication began at the oldest snapshot position.
     fn has_read(&self, gtid: &mariadb::Gtid, read: &Location) -> Result<bool, Unordered> {
         let read = read.mariadb_gtids().ok_or(Unordered)?;
         let oldest = self.oldest().and_then(|oldest| oldest.location.mariadb_gtids());

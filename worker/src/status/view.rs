@@ -99,16 +99,16 @@ pub struct DetachedTable {
     pub ddls: Vec<String>,
     /// What an operator can type.
     pub command: String,
-    /// It only waits for another table. State and command are those of that table.
+    /// The table only waits for another table. State and command are those of that table.
     pub is_held_back: bool,
 }
 
 /// In the order in which they are shown: the first two do not end without an operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DetachedState {
-    /// It waits for `table copy`.
+    /// The table waits for `table copy`.
     NeedsCopy,
-    /// It waits for `table resume` or `table copy`.
+    /// The table waits for `table resume` or `table copy`.
     Suspended,
     WaitingForLock,
     /// The target executes a long DDL.

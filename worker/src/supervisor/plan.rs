@@ -11,11 +11,11 @@ use dm_model::{Epoch, SubtaskId};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Have {
     pub epoch: Epoch,
-    /// The revision of the desired state that it was told last.
+    /// The revision of the last desired state sent to the subtask.
     pub revision: u64,
-    /// The ids of the binlog operators it was told last.
+    /// The ids of the binlog operators last sent to the subtask.
     pub operators: Vec<u64>,
-    /// It was told to end, and will end by itself.
+    /// The subtask was asked to stop, and will exit by itself.
     pub ending: bool,
 }
 
@@ -29,12 +29,12 @@ pub struct Want {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SupervisorStep {
-    /// It must run and does not.
+    /// The subtask should be running, but is not.
     Start(SubtaskId),
-    /// It runs under the right epoch, but it was told an older desired state or other operators.
+    /// The subtask runs under the right epoch, but has an outdated desired state or different operators.
     Notify(SubtaskId),
-    /// It belongs to this worker no longer: it finishes its transactions in flight and ends. If it is wanted under a
-    /// new epoch, a later plan has `Start` once it has ended.
+    /// The subtask belongs to this worker no longer: it finishes its transactions in flight and ends. If it is wanted
+    /// under a new epoch, a later plan has `Start` once it has ended.
     End(SubtaskId),
 }
 
@@ -54,7 +54,7 @@ pub fn plan(have: &BTreeMap<SubtaskId, Have>, want: &BTreeMap<SubtaskId, Want>) 
             Some(have) if !have.ending && have.epoch == want.epoch && is_news(have, want) => {
                 rest.push(SupervisorStep::Notify(id.clone()));
             }
-            // it is ending already, or the instruction is old, or it was told before
+            // the subtask is already stopping, or the instruction is outdated or was sent before
             Some(_) => {}
         }
     }

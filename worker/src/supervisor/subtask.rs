@@ -113,7 +113,7 @@ impl SubtaskRunner {
         (life, mailbox)
     }
 
-    /// Runs until it is told to end, or until a newer epoch is found in the target.
+    /// Runs until a stop is requested, or until a newer epoch is found in the target.
     pub async fn run(mut self) {
         let epoch = self.desired.borrow().epoch;
         let span = error_span!("subtask", task = %self.id.task, source = %self.id.source, %epoch);
@@ -232,7 +232,7 @@ impl SubtaskRunner {
                     view.fenced = true;
                     view.stage = Stage::Stopped;
                 });
-                // wait until the leader tells it to end, so that the leader gets the report
+                // wait until the leader stops the subtask, so that the leader gets the report
                 NextState::Rest(None)
             }
             UnitEnd::Failed(Failure { report, ddl_at }) => {
@@ -272,7 +272,7 @@ impl SubtaskRunner {
         }
         let series = match view.unit {
             Some(UnitKind::Sync | UnitKind::Relay) => "syncer_exit_with_error_count",
-            // dump and load are one unit here: which side failed tells which of DM's two counters it belongs to
+            // dump and load are one unit here: which side failed determines which of DM's two counters it belongs to
             _ if report.scope == Scope::Upstream || report.class == Class::DumpUnit => "dumpling_exit_with_error_count",
             Some(UnitKind::Check | UnitKind::Dump | UnitKind::Load) | None => "loader_exit_with_error_count",
         };

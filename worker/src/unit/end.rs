@@ -1,4 +1,4 @@
-//! How a unit is told to end, and how it ends.
+//! How a unit is asked to stop, and the outcomes with which it can exit.
 
 use dm_model::{BinlogPosition, error::Report};
 use tokio_util::sync::CancellationToken;
@@ -29,7 +29,7 @@ impl Stop {
 pub enum UnitEnd {
     /// The task has nothing left to do (mode `full`).
     Finished,
-    /// As it was told: everything that was sent is committed or rolled back, and acknowledged.
+    /// Stopped on request: everything that was sent is committed or rolled back, and acknowledged.
     Drained,
     /// Another owner with a higher epoch has the target.
     Fenced,

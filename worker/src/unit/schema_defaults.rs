@@ -1,6 +1,6 @@
 //! Stores the default charsets of the source's schemas beside the definitions of its tables, under an empty table name.
 //!
-//! A CREATE TABLE in the binlog may name no charset. The source only tells the current default, which a later ALTER
+//! A CREATE TABLE in the binlog may name no charset. The source only reports the current default, which a later ALTER
 //! DATABASE may have changed; rows would then be decoded with the wrong charset.
 
 use std::collections::BTreeMap;

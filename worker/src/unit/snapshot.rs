@@ -96,7 +96,7 @@ struct SnapshotRun<'a> {
     n_shrinks: u32,
     rows: Vec<ProgressRow>,
     is_doubtful: bool,
-    /// Replication was started at another position since. So the copy does not tell which changes from there on are in
+    /// Replication was started at another position since. So the copy does not show which changes from there on are in
     /// it.
     is_left: bool,
     /// Some tables are behind the main stream, perhaps before the snapshot positions.

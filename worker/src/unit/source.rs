@@ -101,7 +101,8 @@ impl Source {
         log::BinlogRequest { location, by_gtid: self.by_gtid, above, ..self.request() }
     }
 
-    /// The request to read what comes after `location` while the replicated stream goes on. It asks by GTID where that is possible.
+    /// The request to read what comes after `location` while the replicated stream continues. It asks by GTID where
+    /// that is possible.
     pub fn look_ahead_from(&self, location: Location) -> log::BinlogRequest {
         log::BinlogRequest {
             by_gtid: self.by_gtid,
@@ -118,7 +119,8 @@ impl Source {
         log::BinlogRequest { location, ..self.request() }
     }
 
-    /// The same while the replicated stream goes on. The reader waits for it, so it does not look ahead meanwhile.
+    /// As `read_file`, but on the look-ahead connection, beside the replicated stream. The reader waits for it, so it
+    /// does not look ahead meanwhile.
     pub fn search_file(&self, file: &str) -> log::BinlogRequest {
         self.look_ahead_from(self.read_file(file).location)
     }

@@ -1,9 +1,9 @@
 //! Replication: from the source's binlog to the appliers of the target.
 //!
-//! This is the shell around `dm_replication::engine::Engine`. [`start`] finds the start location, [`applier`] executes
-//! transactions, [`table_defs`] reads the definitions of tables, and [`driver`] is the event loop of one stream.
-//! [`streams`] runs the main stream and those of tables that are behind. No rule about
-//! rows, tables, DDL or positions is decided here.
+//! This is the I/O layer around `dm_replication::engine::Engine`. [`start`] finds the start location, [`applier`]
+//! executes transactions, [`table_defs`] reads the definitions of tables, and [`driver`] is the event loop of one
+//! stream. [`streams`] runs the main stream and those of tables that are behind. No rule about rows, tables, DDL or
+//! positions is decided here.
 
 mod applier;
 mod config;
@@ -30,7 +30,7 @@ use super::{
     table_snapshot::Snapshots,
 };
 
-/// Replicates until it is told to end, or until a person or a takeover is needed.
+/// Replicates until a stop is requested, or until an error needs an operator or a new takeover.
 pub async fn run(
     mut ownership: Ownership,
     snapshots: &'static dyn Snapshots,

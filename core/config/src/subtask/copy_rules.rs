@@ -43,8 +43,8 @@ impl CopyRules {
         }
     }
 
-    /// Why a copy that was planned with these rules cannot go on as `new` says. Tables may leave it. `tables`: those of the source
-    /// and those of the plan.
+    /// Why a copy that was planned with these rules cannot continue as `new` says. Tables may leave it. `tables`: those
+    /// of the source and those of the plan.
     pub fn conflict(self, new: &SubtaskConfig, tables: BTreeSet<TableName>) -> Result<Option<CopyConflict>, Error> {
         let Self { case, block_allow_list, online_ddl, routes, row_condition } = self;
         if row_condition != new.dump.row_condition() {

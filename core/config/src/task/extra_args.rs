@@ -3,7 +3,8 @@
 /// How the full copy finds its snapshot position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum SnapshotConsistency {
-    /// Without a lock where the server tells the position of a view; else `Flush`, else `Lock`, else `None`.
+    /// Without a lock where the server reports the binlog position of a read view; else `Flush`, else `Lock`, else
+    /// `None`.
     #[default]
     Auto,
     /// `FLUSH TABLES WITH READ LOCK` for the snapshot position.

@@ -12,10 +12,10 @@ use crate::table::{Column, DataType, Index, IndexKind, IndexOn, Table, of_collat
 /// `name` is the column's name before the change.
 pub(super) fn kind(name: &str, def: &ColumnDef, position: &ColumnPosition, before: Option<&Table>) -> EventKind {
     use EventKind as E;
-    // It cannot be shown to be harmless, so it counts as harmful.
+    // Without the old definition, the change cannot be shown to be harmless.
     let Some(table) = before else { return E::ModifyColumn };
     let Some((_, old)) = table.column(name) else { return E::AlterTable };
-    // TiDB has no such MODIFY, and DM does not look further.
+    // TiDB does not support key attributes in MODIFY, so DM does not classify such a clause further.
     if def.primary || def.unique || def.references.is_some() {
         return E::AlterTable;
     }
@@ -40,7 +40,7 @@ pub(super) fn kind(name: &str, def: &ColumnDef, position: &ColumnPosition, befor
     by_gravity.into_iter().find_map(|(is_so, kind)| is_so.then_some(kind)).unwrap_or(E::AlterTable)
 }
 
-/// The default without what servers and people spell differently.
+/// The column's default in a canonical spelling, so that `NOW()` equals `CURRENT_TIMESTAMP` and `'1'` equals `TRUE`.
 fn default_value(column: &Column) -> Option<Cow<'_, str>> {
     let text = column.default.as_deref()?;
     let quoted = ['\'', '"'].iter().find_map(|quote| text.strip_prefix(*quote)?.strip_suffix(*quote));

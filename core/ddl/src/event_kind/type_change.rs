@@ -4,7 +4,7 @@
 use super::EventKind;
 use crate::table::{Column, DataType};
 
-/// How text and bytes are stored.
+/// The storage class of a string type: CHAR or BINARY, VARCHAR or VARBINARY, TEXT or BLOB.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Store {
     Padded,
@@ -12,7 +12,7 @@ enum Store {
     Long,
 }
 
-/// `None` when nothing about the type has a name.
+/// `None` if the type is unchanged, or if its change has no event kind of its own.
 pub(super) fn kind(old: &Column, new: &Column) -> Option<EventKind> {
     use EventKind as E;
     let changes_sign = old.unsigned != new.unsigned;
@@ -23,7 +23,7 @@ pub(super) fn kind(old: &Column, new: &Column) -> Option<EventKind> {
     }
     if let (Some((from, a)), Some((to, b))) = (string(old), string(new)) {
         return match (from, to) {
-            // Bytes are padded to the length, so each value changes with it.
+            // BINARY values are padded to the column length, so a new length changes every value.
             (Store::Padded, Store::Padded) => {
                 (a != b && matches!(old, DataType::Binary { .. })).then_some(E::PrecisionDecrease)
             }
@@ -63,7 +63,8 @@ fn integer_bytes(data_type: &DataType) -> Option<u8> {
     }
 }
 
-/// With the maximum length, in characters for types that count characters. DM compares these numbers as they are.
+/// The storage class and maximum length of a string type: characters for CHAR and VARCHAR, otherwise bytes. DM compares
+/// the lengths without converting units.
 fn string(data_type: &DataType) -> Option<(Store, u32)> {
     match data_type {
         DataType::Char { n_chars: n } | DataType::Binary { n_bytes: n } => Some((Store::Padded, *n)),

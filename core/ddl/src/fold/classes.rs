@@ -1,11 +1,12 @@
-//! Which characters servers consider equal, for every collation that does not compare bytes.
+//! Equivalence classes: the characters that servers consider equal, for every collation that does not compare bytes.
 //!
 //! The data in `classes.bin` was read from MySQL and MariaDB themselves (by `tests/examples/collations`;
 //! `tests/cases/servers/collations.rs` checks it). A character becomes a list of tokens: the smallest character of its
 //! class; several for one that expands (`ß` is `ss`); none if the servers ignore it, or if a contraction (`ch` in
-//! Czech) makes its class depend on its neighbours. So equal texts have equal tokens, whatever surrounds them.
+//! Czech) makes its class depend on its neighbours. So equal strings have equal tokens, whatever surrounds them.
 //!
-//! A table is unpacked when it is first used and kept afterwards. The result for an unknown collation is `None`.
+//! A collation's lookup table is unpacked when it is first used and kept afterwards. The result for an unknown
+//! collation is `None`.
 
 use std::sync::OnceLock;
 
@@ -20,13 +21,13 @@ const N_PAGES: usize = 0x11_0000 / PAGE;
 /// Marks an entry that is not a token but a position in `lists`: offset in the middle bits, length in the lowest five.
 const LIST: u32 = 1 << 31;
 
-/// One table of the data.
+/// Identifies a lookup table in `classes.bin`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Id(u8);
 
 #[derive(Debug, Clone)]
 struct Classes {
-    /// By the character's number divided by 256. `None`: each character is its own class, or `outside`.
+    /// Indexed by code point divided by 256. `None`: each character is its own class, or `outside`.
     pages: Vec<Option<Box<[u32; PAGE]>>>,
     lists: Vec<u32>,
     /// The class of characters that the charset does not have: the server writes `?`.
@@ -130,7 +131,8 @@ impl Classes {
         Some(classes)
     }
 
-    /// A run is: how many characters after the last one it begins, how many it has and of which kind, and what they become.
+    /// Decodes a run of consecutive code points and returns its end. A run is stored as its distance from the previous
+    /// run, its length and kind, and its mapping to tokens.
     fn unpack_run(&mut self, at: u32, bytes: &mut ClassFileReader<'_>) -> Option<u32> {
         let first = at + bytes.number()?;
         let head = bytes.number()?;
@@ -156,7 +158,7 @@ impl Classes {
     }
 }
 
-/// The letters of a Hangul syllable, which the servers call equal to it.
+/// Decomposes a Hangul syllable into its letters (jamo). Servers compare both forms as equal.
 fn jamo(syllable: u32) -> Vec<u32> {
     let index = syllable.wrapping_sub(0xAC00);
     let (lead, vowel, tail) = (0x1100 + index / 588, 0x1161 + index % 588 / 28, 0x11A7 + index % 28);
@@ -181,7 +183,7 @@ impl<'a> ClassFileReader<'a> {
         Some(taken)
     }
 
-    /// Seven bits a byte, the lowest first.
+    /// Reads an unsigned LEB128 integer: seven bits per byte, least significant first.
     fn number(&mut self) -> Option<u32> {
         let mut number = 0;
         for shift in (0..32).step_by(7) {

@@ -1,5 +1,5 @@
-//! Writes out the charsets that a statement leaves to its session, schema or server. Servers differ in these defaults,
-//! so the same text would create a different table elsewhere.
+//! Adds the charsets and collations that a statement inherits from its session, database or server. These defaults
+//! differ between servers, so `CREATE TABLE t (c TEXT)` could otherwise create a different table in the target.
 
 use dm_model::Flavor;
 
@@ -16,7 +16,7 @@ use crate::table::{SchemaDefaults, of_collation};
 /// are used.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CharsetDefaults {
-    /// `collation_server`: what a schema without a charset gets.
+    /// `collation_server`: inherited by a database that is created without a charset.
     pub server: Option<String>,
     /// What `CHARACTER SET utf8mb4` means without a collation. The defaults of the other charsets are the same everywhere.
     pub utf8mb4: Option<String>,
@@ -30,7 +30,7 @@ enum KeptCollation<'a> {
 }
 
 impl Piece {
-    /// The statement with its charsets and collations written out. `schema`: the defaults of the table's schema.
+    /// The statement with its charsets and collations made explicit. `schema`: the defaults of the table's database.
     ///
     /// # Errors
     /// As [`parse`]; it does not fail for a statement that was parsed before.
@@ -57,7 +57,7 @@ impl Piece {
         Ok(Self { statement: parse(&self.edited(&edits), &source.context)? })
     }
 
-    /// Whether it says `CHARACTER SET DEFAULT` of a table, which means the charset of the table's schema.
+    /// Whether the statement has `CHARACTER SET DEFAULT` for a table, which means the charset of the table's database.
     pub fn names_schema_charset(&self) -> bool {
         CharsetClauses::of(self).default_words().next().is_some()
     }
@@ -94,7 +94,8 @@ impl<'a> CharsetClauses<'a> {
         names.map(|at| &tokens[at]).collect()
     }
 
-    /// MySQL 5.7 keeps none, and MariaDB only that of an option.
+    /// The collation that survives a CHARSET option in the same statement. MySQL 5.7 keeps none, and MariaDB only that
+    /// of a COLLATE option.
     fn kept_collation(&self) -> Option<KeptCollation<'_>> {
         let context = &self.source.context;
         let is_mysql = context.flavor != Flavor::MariaDb;
@@ -118,7 +119,7 @@ impl<'a> CharsetClauses<'a> {
         conversions.next_back().flatten().filter(|_| is_mysql).map(KeptCollation::OfConversion)
     }
 
-    /// The places of this `DEFAULT` among the tokens.
+    /// The token positions of `DEFAULT` in each `CHARACTER SET DEFAULT`.
     fn default_words(&self) -> impl Iterator<Item = usize> {
         let source = self.source;
         let is_of_table = matches!(self.body, Body::AlterTable(_) | Body::CreateTable(_));
@@ -129,7 +130,7 @@ impl<'a> CharsetClauses<'a> {
             let has_equals = source.raw(&tokens[at.saturating_sub(1)]) == "=";
             match before.iter().map(String::as_str).collect::<Vec<_>>()[..] {
                 ["SET", "CHARACTER" | "CHAR", ..] | ["CHARSET", "TO" | "DEFAULT", ..] => true,
-                // Otherwise it may be a name.
+                // Without `=`, `charset` may be an identifier.
                 ["CHARSET", ..] => has_equals,
                 _ => false,
             }
@@ -137,7 +138,8 @@ impl<'a> CharsetClauses<'a> {
         (0..tokens.len()).filter(move |at| source.raw(&tokens[*at]).eq_ignore_ascii_case("DEFAULT")).filter(is_it)
     }
 
-    /// The target's schema may have another charset by the time the statement runs there.
+    /// Edits that replace `CHARACTER SET DEFAULT` with the source database's charset. The target database may have a
+    /// different charset when the statement runs there.
     fn named_default(&self, schema: &SchemaDefaults) -> Vec<(Span, String)> {
         let (source, collation) = (self.source, schema.collation.as_deref());
         let Some(charset) = schema.charset.as_deref().or(collation.and_then(of_collation)) else { return Vec::new() };
@@ -157,7 +159,7 @@ impl<'a> CharsetClauses<'a> {
         self.default_words().map(edit).collect()
     }
 
-    /// The charset of a new schema or table that names none.
+    /// The edit that adds the inherited default to a CREATE DATABASE or CREATE TABLE without charset and collation.
     fn missing_default(&self, defaults: &CharsetDefaults, schema: Option<&SchemaDefaults>) -> Option<(Span, String)> {
         let source = self.source;
         match self.body {
@@ -192,7 +194,7 @@ fn added(source: &TokenizedText, token: &Token, text: &str) -> (Span, String) {
     (token.span, format!("{}{text}", source.raw(token)))
 }
 
-/// The parenthesis behind a table's columns.
+/// The parenthesis that closes the column list.
 fn end_of_list(source: &TokenizedText) -> Option<&Token> {
     let mut depth = 0usize;
     source.lexed.tokens.iter().find(|token| {
@@ -208,14 +210,14 @@ fn end_of_list(source: &TokenizedText) -> Option<&Token> {
     })
 }
 
-/// Whether the token is the name behind `CHARACTER SET` or `CHARSET`.
+/// Whether the token is the name after `CHARACTER SET` or `CHARSET`.
 fn follows_charset(source: &TokenizedText, at: usize) -> bool {
     let tokens = &source.lexed.tokens;
     let is_word = |token: &Token| ["SET", "CHARSET"].iter().any(|word| source.raw(token).eq_ignore_ascii_case(word));
     source.raw(&tokens[at]) != "=" && tokens[..at].iter().rev().find(|it| source.raw(it) != "=").is_some_and(is_word)
 }
 
-/// Each `utf8mb4` behind `CHARACTER SET` or `CHARSET` of a definition or an option that names no collation.
+/// Each `utf8mb4` after `CHARACTER SET` or `CHARSET` of a definition or an option that names no collation.
 fn bare_utf8mb4(source: &TokenizedText) -> impl Iterator<Item = &Token> {
     let tokens = &source.lexed.tokens;
     let is = |token: &Token, word: &str| token.kind == TokenKind::Word && source.raw(token).eq_ignore_ascii_case(word);

@@ -1,4 +1,5 @@
-//! Rewrites CREATE INDEX as ALTER TABLE, so that later stages handle only one form.
+//! Rewrites CREATE INDEX as ALTER TABLE, so that later stages handle only one form. `CREATE INDEX i ON t (c)` becomes
+//! `ALTER TABLE t ADD INDEX i (c)`.
 
 use dm_model::{TableName, name::quote_identifier};
 
@@ -13,7 +14,8 @@ impl Piece {
     }
 }
 
-/// The ALTER TABLE that means the same as a CREATE INDEX, and whether all servers know the words that it leaves out.
+/// The ALTER TABLE equivalent of a CREATE INDEX, and whether the original is portable: without OR REPLACE, ALGORITHM,
+/// LOCK, WAIT and NOWAIT.
 pub fn alter_for_index(piece: &Piece) -> (String, bool) {
     let mut editor = Editor::new(piece);
     let all = editor.all();

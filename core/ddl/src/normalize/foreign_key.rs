@@ -1,8 +1,9 @@
-//! Leaves out what the source has ignored in the definition of a foreign key, and the target would not ignore.
+//! Removes the parts of foreign key definitions that the source ignored but the target would honour.
 //!
-//! Engines other than InnoDB accept a foreign key and make only an index for it. The target's table is InnoDB, and the
-//! source's may become InnoDB later: neither may have the key then. And in `CONSTRAINT a FOREIGN KEY b` the name `b`
-//! means nothing, but MariaDB gives it to the key if an ALTER checks no rows, as in the target.
+//! Engines other than InnoDB accept a foreign key but only create an index for it. The target table is InnoDB, and the
+//! source table may be converted to InnoDB later; neither must end up with the foreign key. Also, `b` is normally
+//! ignored in `CONSTRAINT a FOREIGN KEY b`, but MariaDB names the key `b` if the ALTER checks no rows, as in the
+//! target.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -30,21 +31,22 @@ impl ForeignKeyFate {
     }
 }
 
-/// What a CREATE or an ALTER says of foreign keys, by its tokens.
+/// The foreign key definitions of a CREATE TABLE or ALTER TABLE, with their token ranges.
 #[derive(Default)]
 struct Definitions<'a> {
     engine: Option<&'a str>,
     /// The first columns of each index that the table has afterwards.
     indexed: Vec<Vec<&'a str>>,
-    /// Each with whether it can be left out of its list.
+    /// Each foreign key, its token range, and whether it can be removed from its list.
     keys: Vec<(&'a ForeignKey, Range<usize>, bool)>,
     /// The attributes of columns that have REFERENCES.
     attributes: Vec<Range<usize>>,
 }
 
 impl Piece {
-    /// MariaDB and MySQL 5.7 drop the foreign keys of a table if one ALTER copies and renames it. And the foreign keys of
-    /// other tables keep its old name. The binlog does not say whether the table was copied.
+    /// Whether the source may have lost foreign keys. MariaDB and MySQL 5.7 drop a table's foreign keys if one ALTER
+    /// both copies and renames it, and child tables keep referencing the old name. The binlog does not record whether
+    /// the table was copied.
     pub fn may_lose_foreign_keys(&self) -> bool {
         let context = &self.statement.source.context;
         let has_fault = context.flavor == Flavor::MariaDb || context.version.is_some_and(|version| version < 80_000);
@@ -77,8 +79,8 @@ impl Piece {
         Ok(pieces(&self.edited(&edits), &self.statement.source.context, "")?.pop())
     }
 
-    /// The text of an ALTER of `own` for a table that has the same foreign keys under other names. `None` if it drops none
-    /// of these.
+    /// Rewrites an ALTER of `own` for `other`, which has the same foreign keys under different names. `None` if the
+    /// ALTER drops no foreign key whose name differs.
     pub fn with_foreign_keys_of(&self, own: &Table, other: &Table) -> Option<String> {
         let edit = |clause: &AlterClause| {
             let (Change::DropForeignKey { name } | Change::DropConstraint { name }) = &clause.change else {
@@ -87,7 +89,7 @@ impl Piece {
             let dropped = own.foreign_key(name)?;
             let columns = dropped.columns.join(",");
             let is_alike = |key: &&ForeignKey| key.columns.join(",").eq_ignore_ascii_case(&columns);
-            // Of several keys on the same columns, the first stands for the first.
+            // Several foreign keys on the same columns are matched in order.
             let number = own.foreign_keys.iter().filter(is_alike).position(|key| key == dropped)?;
             let namesake = other.foreign_key(name).filter(is_alike);
             let there = other.foreign_keys.iter().filter(is_alike).nth(number).filter(|_| namesake.is_none())?;
@@ -98,16 +100,18 @@ impl Piece {
         (!edits.is_empty()).then(|| self.edited(&edits))
     }
 
-    /// How many foreign keys it defines for a table whose engine neither it nor `before` shows.
+    /// The number of foreign keys that the statement defines; 0 if the statement or `before` reveals the storage
+    /// engine.
     pub fn n_keys_without_engine(&self, before: Option<&Table>) -> usize {
         let found = Definitions::of(&self.statement.body, before);
         let is_shown = found.engine.is_some() || before.is_some_and(|table| !table.foreign_keys.is_empty());
-        // A column's REFERENCES is no key in every server.
+        // An inline REFERENCES creates a foreign key only on some servers.
         if is_shown { 0 } else { found.keys.len().max(self.adds_foreign_key().into()) }
     }
 
-    /// `before`: the definition of an altered table, if it is known. `unnamed`: applies if neither names the engine.
-    /// `None`: nothing is left of an ALTER.
+    /// The statement without the foreign keys and names that the source ignored; `None` if no clause of an ALTER
+    /// remains. `before` is the definition of the altered table, if known. `unnamed` applies if neither the statement
+    /// nor `before` names the engine.
     ///
     /// # Errors
     /// As [`pieces`]; it does not fail for a statement that was parsed before.

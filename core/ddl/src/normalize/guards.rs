@@ -1,4 +1,6 @@
-//! MariaDB's `IF EXISTS` and `IF NOT EXISTS` in the clauses of an ALTER, evaluated against the table before it.
+//! Evaluates guards: MariaDB's `IF EXISTS` and `IF NOT EXISTS` in ALTER TABLE clauses, as in `DROP COLUMN IF EXISTS c`.
+//! MariaDB logs such a clause even if it had no effect, and MySQL rejects the syntax, so each guard is evaluated
+//! against the table definition before the statement.
 
 use crate::error::Error;
 use crate::piece::Piece;
@@ -10,20 +12,21 @@ use crate::syntax::statement::{Body, parse};
 use crate::table::{ForeignKey, Table};
 
 impl Piece {
-    /// Whether the piece, or a clause of it, may have done nothing. A CREATE or DROP does not tell: its piece always has a guard.
+    /// Whether a guard may have turned the statement or one of its clauses into a no-op. False for CREATE and DROP of a
+    /// table or database, because splitting always adds a guard to those.
     pub fn is_guarded(&self) -> bool {
         self.may_find_no_table()
             || self.clauses().iter().any(AlterClause::is_guarded)
             || matches!(&self.statement.body, Body::CreateIndex { def, .. } if def.if_not_exists)
     }
 
-    /// What the clauses of an ALTER change in this table: without those whose guard has found nothing to do.
+    /// The changes that an ALTER applies to `before`, except for clauses that their guard turns into no-ops.
     pub fn changes_of<'a>(&'a self, before: &Table) -> Vec<&'a Change> {
         let is_idle = |clause: &AlterClause| match &clause.change {
             _ if !clause.is_guarded() => false,
-            // A foreign key that the source has named may be known under the target's name.
+            // If the source generated the foreign key's name, `before` may have the name that the target generated.
             Change::DropForeignKey { .. } if before.foreign_keys.iter().any(ForeignKey::may_have_other_name) => false,
-            // MariaDB adds some keys of a column that it has found.
+            // MariaDB adds some inline indexes even if the column already exists.
             Change::AddColumn { .. } | Change::AddList { .. } => false,
             change => !takes_effect(change, before),
         };
@@ -46,7 +49,7 @@ impl Piece {
         let kept: Vec<&AlterClause> = alter.clauses.iter().filter(did_something).collect();
         let Some(rest) = self.with_clauses(&kept)? else { return Ok(None) };
         let Body::AlterTable(alter) = &rest.statement.body else { return Ok(Some(rest)) };
-        // The names of checks are not known, so only the target can find that there is none.
+        // The names of CHECK constraints are not tracked, so only the target can evaluate this guard.
         let may_drop_check = |clause: &&AlterClause| {
             matches!(&clause.change, Change::DropConstraint { name }
                 if before.is_none_or(|it| it.foreign_key(name).is_none() && it.key_of_constraint(name).is_none()))

@@ -1,6 +1,7 @@
-//! Writes out what a TIMESTAMP column means when its definition does not say it. This differs between servers, and
-//! depends on a setting; written out, the column is the same everywhere. It concerns only MySQL's three old rules: NULL
-//! or NOT NULL, and the two defaults.
+//! Makes the implicit attributes of TIMESTAMP columns explicit, so that the target creates the same column.
+//!
+//! With `explicit_defaults_for_timestamp=OFF`, `c TIMESTAMP` is NOT NULL. The first such column of a table gets
+//! `DEFAULT CURRENT_TIMESTAMP ON UPDATE CURRENT_TIMESTAMP`, and the others default to zero. With ON, it is nullable.
 
 use crate::error::Error;
 use crate::piece::Piece;
@@ -17,7 +18,7 @@ pub enum Timestamps {
     /// ON: a TIMESTAMP has no special rules.
     #[default]
     Plain,
-    /// OFF: it is NOT NULL; the first one of a table is updated automatically, the others have the default zero.
+    /// OFF: a TIMESTAMP is NOT NULL; the first one of a table is updated automatically, the others default to zero.
     Automatic,
 }
 
@@ -76,7 +77,7 @@ impl Piece {
 fn attributes(def: &ColumnDef, rule: Timestamps, after: Option<&Table>) -> Option<String> {
     let column = &def.column;
     let DataType::Timestamp { fsp } = column.data_type else { return None };
-    // Servers accept no NULL before an expression.
+    // Servers reject NULL before a generation expression.
     if column.generated.is_some() || def.explicit_null {
         return None;
     }
@@ -85,7 +86,7 @@ fn attributes(def: &ColumnDef, rule: Timestamps, after: Option<&Table>) -> Optio
         Timestamps::Plain => {
             (column.nullable && !after.is_some_and(|table| is_in_primary_key(table, def))).then(|| " NULL".to_owned())
         }
-        // Only MariaDB accepted it, and used another default.
+        // Only MariaDB accepts DEFAULT NULL in this mode, and substitutes another default.
         Timestamps::Automatic if def.default_null => Some(" NULL".to_owned()),
         Timestamps::Automatic => {
             let mut more = if column.nullable { " NOT NULL".to_owned() } else { String::new() };

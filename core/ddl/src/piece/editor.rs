@@ -1,4 +1,5 @@
-//! Edits a statement token by token. Text that is not edited keeps its bytes.
+//! Edits a statement token by token. Unedited tokens keep their original text, so syntax that the parser does not model
+//! survives a rewrite. A `run` is a range of token indexes.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -8,7 +9,7 @@ use crate::syntax::lexer::{Span, TokenKind, unquote_name};
 use crate::syntax::parser::{Parser, TokenizedText};
 use crate::{Error, Piece};
 
-/// A statement and its edits. Positions are numbers of tokens; questions are about the text before the edits.
+/// A statement and its pending edits. Positions are token indexes, and lookups see the unedited tokens.
 pub struct Editor<'a> {
     source: &'a TokenizedText,
     replaced: BTreeMap<usize, String>,
@@ -35,7 +36,7 @@ impl<'a> Editor<'a> {
         self.source.lexed.tokens.get(at).map_or("", |token| self.source.raw(token))
     }
 
-    /// The token in capitals and without quotes.
+    /// The token in upper case and without quotes.
     pub fn word(&self, at: usize) -> String {
         unquote_name(self.raw(at)).trim_matches('\'').to_ascii_uppercase()
     }
@@ -50,7 +51,7 @@ impl<'a> Editor<'a> {
         run.find(|at| self.is(*at, words))
     }
 
-    /// The position behind the parenthesis that closes the one at `open`.
+    /// The position after the parenthesis that closes the one at `open`.
     pub fn group_end(&self, open: usize) -> usize {
         let mut depth = 0;
         let close = (open..self.all().end).find(|at| {
@@ -60,7 +61,7 @@ impl<'a> Editor<'a> {
         close.map_or(self.all().end, |at| at + 1)
     }
 
-    /// The position behind `[=] value`, which begins at `at`.
+    /// The position after `[=] value`, which begins at `at`.
     pub fn value_end(&self, at: usize) -> usize {
         at + 1 + usize::from(self.is(at, &["="]))
     }
@@ -83,13 +84,13 @@ impl<'a> Editor<'a> {
         self.replaced.remove(&at);
     }
 
-    /// Puts words behind a token, or behind what has replaced it.
+    /// Appends `words` to a token, or to its replacement.
     pub fn append(&mut self, at: usize, words: &str) {
         let text = format!("{} {words}", self.text(at..at + 1));
         self.replaced.insert(at, text.trim_start().to_owned());
     }
 
-    /// The edited text of some tokens, without the marks of version comments.
+    /// The edited text of some tokens, without the delimiters of version comments.
     pub fn text(&self, run: Range<usize>) -> String {
         let mut out = String::new();
         let mut last = None;

@@ -16,7 +16,7 @@ const REPLACED: [&str; 6] = ["MYISAM", "ARIA", "MEMORY", "HEAP", "CSV", "ARCHIVE
 /// An option that is accepted everywhere, any number of times, and has no effect.
 const NOTHING: &str = "ROW_FORMAT=DEFAULT";
 
-/// What to change in the text so that the table can roll back; in text order, empty for most statements.
+/// The edits that make the table transactional, in text order; empty for most statements.
 pub(crate) fn edits(statement: &Statement) -> Vec<(Span, String)> {
     if !matches!(statement.kind, StatementKind::CreateTable | StatementKind::AlterTable) {
         return Vec::new();
@@ -32,7 +32,7 @@ pub(crate) fn edits(statement: &Statement) -> Vec<(Span, String)> {
             _ => {}
         }
         is_partitioned |= depth == 0 && is_word(source, token, "PARTITION");
-        // In parentheses it is a column's name, or the engine of a partition.
+        // Inside parentheses, `ENGINE` is a column name unless it is in a partition definition.
         if depth > 0 && !is_partitioned {
             continue;
         }
@@ -59,7 +59,8 @@ pub(crate) fn edits(statement: &Statement) -> Vec<(Span, String)> {
     edits
 }
 
-/// MyISAM counts in the second column of a key; InnoDB wants a key that begins with the AUTO_INCREMENT column.
+/// The edit that adds an index on the AUTO_INCREMENT column. InnoDB requires an index that begins with this column,
+/// whereas MyISAM also accepts it as a later key part.
 fn key_of_automatic_column(source: &TokenizedText) -> Option<(Span, String)> {
     let (_, _, table) = parse_create(&source.text, source.context.sql_mode).ok()?;
     let column = table.columns.iter().find(|column| column.auto_increment)?;
@@ -74,7 +75,7 @@ fn key_of_automatic_column(source: &TokenizedText) -> Option<(Span, String)> {
     Some((Span { start: end, end }, format!(", KEY ({})", quote_identifier(&column.name))))
 }
 
-/// Where the parenthesis around the columns closes.
+/// The byte offset of the parenthesis that closes the column list.
 fn end_of_definitions(source: &TokenizedText) -> Option<usize> {
     let mut depth = 0_u32;
     for token in &source.lexed.tokens {
@@ -92,13 +93,13 @@ fn is_word(source: &TokenizedText, token: &Token, keyword: &str) -> bool {
     token.kind == TokenKind::Word && word(source, token) == keyword
 }
 
-/// A token's text in capitals, without quotes.
+/// A token's text in upper case, without quotes.
 fn word(source: &TokenizedText, token: &Token) -> String {
     let text = source.text.get(token.span.start..token.span.end).unwrap_or_default();
     text.trim_matches(['`', '\'', '"']).to_ascii_uppercase()
 }
 
-/// The value of `name [=] value` whose name stands at `at`.
+/// The value of `name [=] value` whose name is at `at`.
 fn option_value(tokens: &[Token], at: usize) -> Option<&Token> {
     let is_name = tokens.get(at)?.kind == TokenKind::Word;
     let next = tokens.get(at + 1).filter(|_| is_name)?;

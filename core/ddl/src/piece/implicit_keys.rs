@@ -1,7 +1,8 @@
-//! Which keys may be implicit: a server has added such a key for a foreign key, and drops it when another key can do its work.
+//! Determines which indexes may be implicit. The server creates an implicit index for a foreign key that has no usable
+//! index, and silently drops it when another index can enforce the foreign key.
 //!
-//! SHOW CREATE TABLE does not tell, and a key stays implicit after its foreign key is gone. So a table that was read from a
-//! server has variants, among which the caller has to choose.
+//! SHOW CREATE TABLE does not mark such an index, and it stays implicit after its foreign key is dropped. A definition
+//! read from a server therefore has variants, which differ in the indexes marked implicit. The caller chooses one.
 
 use crate::piece::Piece;
 use crate::table::{Index, IndexKind, KeyChanges, Setting, Table};
@@ -10,8 +11,8 @@ use crate::table::{Index, IndexKind, KeyChanges, Setting, Table};
 const MAX_DOUBTFUL_KEYS: usize = 6;
 
 impl Table {
-    /// The table once for each choice among the keys that the piece drops if they are implicit. The most likely variant
-    /// is the first: there a key is implicit if it has exactly the columns of a foreign key.
+    /// One variant for each combination of the indexes that `piece` would drop if they were implicit. The most likely
+    /// variant comes first: in it, an index is implicit if it has exactly the columns of a foreign key.
     pub fn variants_before(&self, piece: &Piece) -> Vec<Self> {
         let mut variants = vec![self.clone()];
         let is_in_doubt = |at: &usize| {
@@ -29,14 +30,14 @@ impl Table {
         variants
     }
 
-    /// Whether the piece names a new key in another way if some of the table's keys are implicit.
+    /// Whether the generated name of a new index depends on which existing indexes are implicit.
     pub fn leaves_key_names_open(&self, piece: &Piece) -> bool {
         let Some((known, _)) = piece.effect_on(self) else { return false };
         let variants = self.variants_before(piece);
         variants.iter().filter_map(|table| piece.effect_on(table)).any(|(other, _)| has_other_names(&other, &known))
     }
 
-    /// A server would have dropped an implicit key that another one serves.
+    /// An index that is a leftmost prefix of another cannot be implicit: the server would have dropped it.
     fn may_be_implicit(&self, key: &Index) -> bool {
         (key.kind, key.implicit) == (IndexKind::Key, false)
             && key.parts.iter().all(|part| !part.descending && part.prefix.is_none())
@@ -55,7 +56,7 @@ impl Table {
 }
 
 impl Piece {
-    /// `None` unless it is an ALTER or a CREATE INDEX with a known effect.
+    /// `None` unless the piece is an ALTER or a CREATE INDEX with a known effect.
     fn effect_on(&self, before: &Table) -> Option<(Table, KeyChanges)> {
         let of_index = self.index_as_alter();
         let changes = of_index.as_ref().unwrap_or(self).changes_of(before);
@@ -64,7 +65,7 @@ impl Piece {
     }
 }
 
-/// Whether a key of the first table is not in the second one under its name.
+/// Whether an index of `fewer` is missing from `more`, or has another name there.
 fn has_other_names(fewer: &Table, more: &Table) -> bool {
     fewer
         .indexes

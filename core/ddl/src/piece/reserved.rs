@@ -1,8 +1,9 @@
-//! Names that are free in the source and reserved words in the target.
+//! Quotes identifiers that are legal in the source but may be reserved words in the target. For example, MySQL 5.7
+//! accepts `ADD rank INT`, whereas 8.0 requires quotes.
 //!
-//! `rank`, `groups` and `window` name columns in MySQL 5.7 without quotes; 8.0 takes them in quotes only. The words are those that some
-//! server from MySQL 5.7 and MariaDB 10.11 on, or TiDB, takes as a bare name and another does not, found by asking them
-//! (`tests/cases/servers/reserved.rs` asks again). Some of them are also words of the grammar: these are told by their neighbours.
+//! The list has the words that some servers (MySQL 5.7 and later, MariaDB 10.11 and later, TiDB) accept unquoted and
+//! others reject; `tests/cases/servers/reserved.rs` checks it against real servers. Some are also DDL keywords, which
+//! are recognised by the adjacent tokens.
 
 use crate::piece::Piece;
 use crate::syntax::lexer::{Span, Token, TokenKind};
@@ -80,7 +81,8 @@ const WORDS: [&str; 67] = [
 ];
 
 impl Piece {
-    /// Bare names that some server reserves, each in backquotes; in text order. Names of tables get theirs with their schema.
+    /// Edits that put backticks around identifiers that some server reserves, in text order. Table names are skipped,
+    /// because they are quoted when they are qualified.
     pub(crate) fn reserved_name_edits(&self) -> Vec<(Span, String)> {
         let statement = self.statement();
         if matches!(statement.body, Body::Database(_) | Body::Head) {
@@ -111,7 +113,7 @@ impl TokenizedText {
         !self.is_of_grammar(&word, before, after)
     }
 
-    /// Whether the word says something there, as `STORED` behind a generated column's expression.
+    /// Whether the word is a keyword in this context, like `STORED` after a generated column's expression.
     fn is_of_grammar(&self, word: &str, before: Option<&Token>, after: Option<&Token>) -> bool {
         let is = |token: Option<&Token>, words: &[&str]| {
             token.is_some_and(|token| words.iter().any(|word| self.raw(token).eq_ignore_ascii_case(word)))

@@ -1,8 +1,8 @@
-//! One statement per table: for every table of a DROP or TRUNCATE and for every pair of a RENAME. An ALTER stays whole,
-//! because its clauses may depend on each other; `dm-translate` splits it for TiDB. Only
-//! MariaDB's own clauses about partitions become several statements. Where the
-//! grammar allows it, `IF EXISTS` or `IF NOT EXISTS` is added, and every name gets its schema. A statement that is no
-//! DDL stays one piece with its own text.
+//! Splits DDL into pieces, statements that can be filtered and routed separately: one for every table of a DROP or
+//! TRUNCATE and for every pair of a RENAME. An ALTER stays whole, because its clauses may depend on each other;
+//! `dm-translate` splits it for TiDB. Only MariaDB's own clauses about partitions become several statements. Where the
+//! grammar allows it, `IF EXISTS` or `IF NOT EXISTS` is added, and every name is qualified with its database. A
+//! statement that is not DDL stays one piece with its own text.
 
 use std::ops::Range;
 
@@ -24,7 +24,7 @@ mod partitions;
 #[cfg(test)]
 mod tests;
 
-/// Parses a text and splits it, as all users of a query event need it.
+/// Parses a statement and splits it into pieces.
 ///
 /// # Errors
 /// As [`parse`] and [`split`].
@@ -61,7 +61,7 @@ pub fn split(statement: &Statement, default_schema: &str) -> Result<Vec<Piece>, 
     texts.iter().map(|text| Ok(Piece { statement: parse(text, &statement.source.context)? })).collect()
 }
 
-/// A statement that an operator gave. It stays as it is, except that names get their schema.
+/// Converts an operator's statement to a piece. Names are qualified, but the statement is not split.
 ///
 /// # Errors
 /// As [`split`].
@@ -72,7 +72,7 @@ pub fn as_given(statement: &Statement, default_schema: &str) -> Result<Piece, Er
     Ok(Piece { statement: parse(&text, &statement.source.context)? })
 }
 
-/// Statements that [`split`] made of one RENAME TABLE, routed or not, as one again. `None` for others.
+/// Rejoins the statements, routed or not, that [`split`] produced from one RENAME TABLE. `None` for other statements.
 pub fn renames_together(texts: &[&str]) -> Option<String> {
     const RENAME: &str = "RENAME TABLE ";
     let (first, others) = texts.split_first()?;
@@ -86,7 +86,7 @@ pub fn renames_together(texts: &[&str]) -> Option<String> {
     Some(all)
 }
 
-/// MariaDB's `IF EXISTS` where TiDB and MySQL do not have one: a comment for them.
+/// `IF EXISTS` in a comment that only MariaDB executes, for statements in which TiDB and MySQL reject it.
 fn guard(if_exists: bool) -> &'static str {
     if if_exists { "/*M! IF EXISTS */ " } else { "" }
 }
@@ -109,7 +109,7 @@ fn qualify(statement: &Statement, default_schema: &str) -> Result<Vec<TableName>
         .collect()
 }
 
-/// The clauses that say what to change. A statement that changes nothing has only clauses that say how.
+/// The clauses other than hints such as ALGORITHM and LOCK; the hints if the statement has nothing else.
 fn what(alter: &AlterTable) -> Vec<&AlterClause> {
     let only_hints = alter.clauses.iter().all(|c| c.change == Change::Hint);
     alter.clauses.iter().filter(|c| only_hints || c.change != Change::Hint).collect()
@@ -122,8 +122,8 @@ fn head(alter: &AlterTable, subject: &TableName) -> String {
 }
 
 impl Piece {
-    /// What a filter leaves of the piece. The filter is asked once for each run of clauses that cannot be separated;
-    /// the clauses that it keeps stay one statement. `None`: nothing is left.
+    /// Applies an event filter. `keeps` is called once for each group of inseparable clauses, and the accepted clauses
+    /// stay in one statement. `None` if everything is filtered out.
     ///
     /// # Errors
     /// Those of the filter, and as [`parse`].
@@ -172,7 +172,7 @@ impl Split<'_> {
     fn edits(&self, more: &[(Span, String)]) -> Vec<(Span, String)> {
         let mut edits: Vec<(Span, String)> = more.to_vec();
         edits.extend(oracle_types::edits(self.statement));
-        // A text that was printed from a table definition has no session.
+        // SQL printed from a table definition has no default database, so the table's database is used.
         let own_schema = self.names.first().filter(|_| self.default_schema.is_empty());
         let schema = own_schema.map_or(self.default_schema, |table| &table.schema);
         edits.extend(self.statement.sequences.iter().map(|it| (it.span, it.qualified(schema).to_string())));
@@ -286,7 +286,7 @@ impl Split<'_> {
         Some(text)
     }
 
-    /// Partitioning stands behind the other clauses without a comma.
+    /// A partitioning clause follows the other clauses without a comma.
     fn separator(&self, clause: &AlterClause) -> &'static str {
         let source = &self.statement.source;
         let before = clause.run.start.checked_sub(1).and_then(|at| source.lexed.tokens.get(at));

@@ -1,5 +1,7 @@
-//! Whether the result of a DDL depends on the session's time zone. Servers log the zone whenever they have looked at
-//! it, which says little: MySQL does so for every change of a table that has a DATETIME with a default.
+//! Determines whether the result of a DDL depends on the session's time zone, as with `ADD c DATETIME DEFAULT NOW()`.
+//!
+//! A time zone in the query event does not prove this, because servers log it whenever they have accessed it. MySQL
+//! does so for every change of a table that has a DATETIME with a default.
 
 use crate::piece::Piece;
 use crate::syntax::alter::{Change, PartitionChange};
@@ -9,14 +11,14 @@ use crate::syntax::index::Constraint;
 use crate::syntax::statement::Body;
 use crate::table::{DataType, Index, IndexOn};
 
-/// Which times are converted from one zone to the other.
+/// Which values a statement may convert between the session's time zone and UTC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ZoneUse {
     /// None: the zone does not matter.
     Nothing,
-    /// The time of the statement: new columns are filled with it. A fixed offset is as good as a zone.
+    /// Only the statement's timestamp, which may fill new columns. A fixed UTC offset can replace the named zone.
     Now,
-    /// Times in rows or in the text.
+    /// Arbitrary timestamps, in existing rows or in the statement's literals.
     AnyTimestamp,
 }
 
@@ -26,7 +28,7 @@ impl Piece {
             Body::AlterTable(alter) => {
                 alter.clauses.iter().map(|clause| of_change(&clause.change)).max().unwrap_or(ZoneUse::Nothing)
             }
-            // The bounds of the partitions are times.
+            // Partition bounds may be timestamps.
             Body::CreateTable(create) if !create.tail.is_empty() => ZoneUse::AnyTimestamp,
             Body::CreateTable(create) => {
                 let has_timestamp_value = create.elements.iter().any(|element| match element {
@@ -90,13 +92,13 @@ fn of_change(change: &Change) -> ZoneUse {
     }
 }
 
-/// An expression is computed for every row.
+/// A functional key part is evaluated for every row.
 fn of_index(index: &Index) -> ZoneUse {
     let is_plain = index.parts.iter().all(|part| matches!(part.on, IndexOn::Column(_)));
     if is_plain { ZoneUse::Nothing } else { ZoneUse::AnyTimestamp }
 }
 
-/// Existing rows get its default.
+/// Existing rows are filled with the new column's default.
 fn of_new_column(def: &ColumnDef) -> ZoneUse {
     const CLOCKS: [&str; 4] = ["CURRENT_TIMESTAMP", "NOW", "LOCALTIME", "LOCALTIMESTAMP"];
     let default = def.column.default.as_deref().unwrap_or("NULL");

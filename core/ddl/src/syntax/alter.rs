@@ -1,4 +1,5 @@
-//! ALTER TABLE: its clauses in text order, each with the tokens it was read from.
+//! Parses ALTER TABLE into clauses, in text order. Each clause keeps its `run`, the range of its tokens, so that it can
+//! be rewritten or removed on its own.
 
 use std::ops::Range;
 
@@ -27,7 +28,7 @@ pub struct AlterClause {
 }
 
 impl AlterClause {
-    /// Whether it says IF EXISTS or IF NOT EXISTS. MariaDB also logs such a clause if it has done nothing.
+    /// Whether the clause has IF EXISTS or IF NOT EXISTS. MariaDB also logs such a clause if it had no effect.
     pub fn is_guarded(&self) -> bool {
         self.guard.is_some()
     }
@@ -36,7 +37,7 @@ impl AlterClause {
 /// Where an added or changed column goes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ColumnPosition {
-    /// At the end when added, where it was when changed.
+    /// Neither FIRST nor AFTER: an added column comes last, and a changed column keeps its position.
     Same,
     First,
     After(String),
@@ -102,7 +103,7 @@ pub enum Change {
     DropConstraint {
         name: String,
     },
-    /// ADD, DROP and ALTER of checks that need no name looked up.
+    /// DROP CHECK, ALTER CHECK or ALTER CONSTRAINT.
     Check,
     RenameIndex {
         from: String,
@@ -126,7 +127,7 @@ pub enum Change {
     Ttl {
         remove: bool,
     },
-    /// ALGORITHM, LOCK, WITH VALIDATION: how to do it, not what.
+    /// ALGORITHM, LOCK, WITH VALIDATION: these only control how the ALTER is executed.
     Hint,
     /// Without effect on the table definition: FORCE, ENABLE KEYS, ORDER BY, tablespaces, TiDB's replicas and
     /// attributes.
@@ -161,7 +162,7 @@ pub enum PartitionChange {
 }
 
 impl Parser<'_> {
-    /// From `[IGNORE] TABLE` on.
+    /// Parses the rest of the statement, starting at `[IGNORE] TABLE`.
     pub(crate) fn alter_table(&mut self) -> Result<AlterTable, Error> {
         let mut ignore = false;
         while self.is_any(0, &["ONLINE", "OFFLINE", "IGNORE"]) {
@@ -308,7 +309,7 @@ impl Parser<'_> {
             self.skip_item()?;
             return Ok(Change::NotModelled);
         }
-        // In MySQL this word of TiDB can be the name of a column.
+        // In MySQL this TiDB keyword can be the name of a column.
         if self.is_word(0, "STATS_EXTENDED")
             && (self.is_word(1, "IF") || self.is_any(2, &["CARDINALITY", "DEPENDENCY", "CORRELATION"]))
         {

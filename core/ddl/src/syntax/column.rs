@@ -1,5 +1,5 @@
-//! Column types and column definitions. Attributes that say nothing about a column's table definition are read and
-//! dropped; what is not known at all is noted as not modelled.
+//! Parses column definitions, such as `c INT NOT NULL DEFAULT 0`. Attributes that the table definition does not keep
+//! are skipped. Unknown attributes are recorded as not modelled: accepted, but with an unknown effect.
 
 use std::ops::Range;
 
@@ -14,7 +14,7 @@ use crate::table::{Checks, Column, DataType, ForeignKey, Generated};
 
 mod data_type;
 
-/// A column definition with what it says about things outside the column.
+/// A column definition as written, including its inline indexes and constraints.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ColumnDef {
     pub column: Column,
@@ -25,9 +25,9 @@ pub struct ColumnDef {
     pub text_length: Option<u32>,
     /// `BINARY` on a character column: the collation is the `_bin` one of its charset.
     pub binary_collation: bool,
-    /// Whether the definition says `NULL` itself.
+    /// Whether the definition has an explicit `NULL` attribute.
     pub explicit_null: bool,
-    /// Whether it says `DEFAULT NULL`, which [`Column::default`] does not tell from no default.
+    /// Whether the definition has `DEFAULT NULL`, which [`Column::default`] does not distinguish from no default.
     pub default_null: bool,
     pub(crate) checks: Checks,
     /// The last token of its type.
@@ -40,7 +40,7 @@ pub struct ColumnDef {
 
 /// Our own keyword in stored table definitions, see [`Column::left_out`].
 pub(crate) const LEFT_OUT: &str = "DM_LEFT_OUT";
-/// The same for [`Column::charset_guessed`].
+/// Our own keyword in stored table definitions for [`Column::charset_guessed`].
 pub(crate) const CHARSET_GUESSED: &str = "DM_CHARSET_GUESSED";
 
 /// Words that end a DEFAULT or ON UPDATE value that is not in parentheses.
@@ -133,10 +133,10 @@ impl Parser<'_> {
             def.column.zerofill = false;
         }
         if def.primary && self.source.context.flavor == Flavor::MariaDb {
-            // MySQL makes two keys of `UNIQUE PRIMARY KEY`.
+            // MariaDB creates one index for `UNIQUE PRIMARY KEY`; MySQL creates two.
             def.unique = false;
         }
-        // These exclude NULL, wherever it stands.
+        // AUTO_INCREMENT and PRIMARY KEY imply NOT NULL, whatever the order of the attributes.
         def.column.nullable &= !def.column.auto_increment && !def.primary;
         if def.column.nullable && def.column.default.as_deref().is_some_and(|d| d.eq_ignore_ascii_case("NULL")) {
             def.column.default = None;

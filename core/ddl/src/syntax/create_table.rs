@@ -1,4 +1,5 @@
-//! CREATE TABLE: the element list, the table options, and the [`Table`] they describe.
+//! Parses CREATE TABLE into elements (the columns, indexes and constraints in parentheses) and table options, from
+//! which a [`Table`] is built.
 
 use std::ops::Range;
 
@@ -22,7 +23,7 @@ pub struct CreateTable {
     pub like: Option<usize>,
     /// Whether a query fills the table, so that its columns are not all in the text.
     pub select: bool,
-    /// `START TRANSACTION`, as MySQL writes CREATE TABLE … SELECT into its binlog: tokens.
+    /// The tokens of `START TRANSACTION`, which MySQL appends when it logs CREATE TABLE … SELECT.
     pub(crate) start_transaction: Option<Range<usize>>,
     /// Text of the options that are not modelled, and of the partitioning.
     pub tail: String,
@@ -47,7 +48,7 @@ pub enum TableOption {
 }
 
 impl Parser<'_> {
-    /// From behind `CREATE [OR REPLACE] [TEMPORARY] TABLE`.
+    /// Parses what follows `CREATE [OR REPLACE] [TEMPORARY] TABLE`.
     pub(crate) fn create_table(&mut self, or_replace: bool, temporary: bool) -> Result<CreateTable, Error> {
         let mut create =
             CreateTable { or_replace, temporary, if_not_exists: self.if_not_exists(), ..CreateTable::default() };
@@ -80,7 +81,7 @@ impl Parser<'_> {
         Ok(create)
     }
 
-    /// TiDB allows a few options behind LIKE.
+    /// TiDB allows a few options after LIKE.
     fn like_options(&mut self, create: &mut CreateTable) -> Result<(), Error> {
         let start = self.at;
         while !self.ended() && !self.is_symbol(0, ';') {
@@ -142,7 +143,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// `PARTITION BY …` up to its definitions; a query or the end stops it.
+    /// Skips a `PARTITION BY …` clause, including its partition definitions.
     pub(crate) fn partition_by(&mut self) -> Result<(), Error> {
         while !self.ended() && !self.is_symbol(0, ';') && !self.is_symbol(0, ',') {
             if self.is_any(0, &["IGNORE", "REPLACE", "AS"])
@@ -207,7 +208,7 @@ impl Parser<'_> {
         if self.take_symbol('-') || self.take_symbol('+') || self.take_symbol('@') {
             return self.skip_one();
         }
-        // TTL = `col` + INTERVAL 1 DAY and the like: an option's value runs over operators.
+        // TTL = `col` + INTERVAL 1 DAY and the like: an option's value may contain operators.
         self.skip_one()?;
         while self.is_symbol(0, '+') {
             self.at += 1;

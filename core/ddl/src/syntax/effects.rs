@@ -1,4 +1,4 @@
-//! The tables that DML or a stored program writes, and the stored routines that it calls.
+//! Finds the effects of DML or a stored program: the tables that it writes, and the stored routines that it calls.
 //!
 //! This is a scan of tokens, not a grammar. It may report an effect that the text does not have, but must not miss one.
 
@@ -49,16 +49,16 @@ pub enum Operation {
 /// A step by which a statement can change rows.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Effect {
-    /// It writes to this table or view.
+    /// The statement writes to this table or view.
     Write(TableName, Operation),
-    /// It calls the stored function or procedure of this name, if there is one.
+    /// The statement calls the stored function or procedure of this name, if there is one.
     Call(TableName),
 }
 
 /// What a server's triggers, views, routines and foreign keys add to one [`Effect`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Consequences {
-    /// The effects that it causes directly.
+    /// The effects that follow directly.
     Known(BTreeSet<Effect>),
     /// The user cannot see the definitions without this grant, such as ``TRIGGER ON `ops`.*``.
     Hidden { grant: String },
@@ -108,7 +108,7 @@ impl Statement {
     pub fn effects(&self, schema: &str) -> Option<BTreeSet<Effect>> {
         let mut parser = Parser::new(&self.source);
         if !self.fills_by_query() {
-            // The server has logged it, so it has changed something.
+            // A logged statement has changed something, so an empty result means that the scan missed it.
             return parser.effects(schema).filter(|effects| !effects.is_empty());
         }
         while !parser.ended() && !parser.is_any(0, &["SELECT", "VALUES"]) {

@@ -1,4 +1,5 @@
-//! Index, foreign key and constraint definitions as they stand in CREATE TABLE and after ADD.
+//! Parses index, foreign key and constraint definitions, such as `UNIQUE KEY k (a, b(10))`, in CREATE TABLE and in
+//! ALTER TABLE … ADD.
 
 use dm_model::Flavor;
 
@@ -27,7 +28,7 @@ impl IndexDef {
     }
 }
 
-/// What may stand in a table's list beside columns.
+/// An element of a table definition other than a column.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Constraint {
     Index(IndexDef),
@@ -101,7 +102,7 @@ impl Parser<'_> {
                 let period = self.is_word(0, "PERIOD");
                 self.skip_item()?;
                 if period {
-                    // It changes the columns it names.
+                    // PERIOD FOR changes the columns that it names.
                     self.not_modelled.push(start..self.at);
                 }
                 return Ok(Constraint::Other);

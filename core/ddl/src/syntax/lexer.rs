@@ -13,15 +13,15 @@ mod tests;
 /// Like every other control character, it turns a preceding `--` into a comment.
 const DEL: u8 = 0x7f;
 
-/// How a text is to be read.
+/// The server and session settings that affect parsing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ParseContext {
     pub sql_mode: SqlMode,
     pub flavor: Flavor,
-    /// The server's version as in version comments, `80023` or `101118`. `None` opens all of them, which is right for
-    /// what a server itself prints.
+    /// The server's version as in version comments, `80023` or `101118`. `None` executes all of them, which is right
+    /// for what a server itself prints.
     pub version: Option<u32>,
-    /// Whether `/*T! … */` and `/*T![feature] … */` are opened. Such comments stay in the text either way.
+    /// Whether `/*T! … */` and `/*T![feature] … */` are executed. Such comments stay in the text either way.
     /// [`parse_from_source`](crate::parse_from_source) removes a source's own first.
     pub tidb_comments: bool,
 }
@@ -72,11 +72,11 @@ pub struct Span {
 pub struct Token {
     pub kind: TokenKind,
     pub span: Span,
-    /// The executable comment the token stands in: an index into [`Lexed::comments`].
+    /// The executable comment that contains the token: an index into [`Lexed::comments`].
     pub comment: Option<u32>,
 }
 
-/// An opened executable comment: where its marks are, and which tokens it holds.
+/// An executable comment whose contents were tokenized: its delimiters and its token range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Comment {
     pub open: Span,
@@ -98,7 +98,8 @@ pub fn lex(sql: &str, context: &ParseContext) -> Result<Lexed, Error> {
     Ok(lexer.out)
 }
 
-/// The tokens that a MySQL or MariaDB source has executed, without comments and without the marks of executable comments.
+/// The tokens that a MySQL or MariaDB source has executed, without comments and without the delimiters of executable
+/// comments.
 ///
 /// Servers disagree on what a comment is and on which comments they execute. They agree on the result, whatever their
 /// product and version, given the same `sql_mode`.
@@ -331,7 +332,7 @@ impl Lexer<'_> {
         let (mark, active) = self.executable_mark();
         if active {
             self.at += mark;
-            // Servers do not count executable comments: the first `*/` closes all of them.
+            // Executable comments do not nest: the first `*/` closes all of them.
             if self.open.is_some() {
                 return Ok(());
             }
@@ -362,7 +363,8 @@ impl Lexer<'_> {
         Ok(())
     }
 
-    /// Length of the opening mark of an executable comment (0 for a plain one), and whether this server opens it.
+    /// Length of the opening delimiter of an executable comment (0 for a plain one), and whether this server executes
+    /// it.
     fn executable_mark(&self) -> (usize, bool) {
         let rest = self.rest();
         let mariadb = self.context.flavor == Flavor::MariaDb;
@@ -387,7 +389,7 @@ impl Lexer<'_> {
         let number = rest[mark..mark + digits].iter().fold(0u32, |n, b| n * 10 + u32::from(b - b'0'));
         let active = match self.context.version {
             None => true,
-            // MariaDB leaves the numbers of MySQL 5.7 to 9 alone: its own versions begin at 10.
+            // MariaDB skips comments with the version numbers of MySQL 5.7 to 9; its own versions continue at 10.
             Some(_) if mariadb && mark == 3 && (50_700..=99_999).contains(&number) => false,
             Some(version) => number <= version,
         };
@@ -413,7 +415,7 @@ fn is_exponent_form(word: &[u8]) -> bool {
         && word[digits + 1..].iter().all(u8::is_ascii_digit)
 }
 
-/// What `sql[span]` names: quotes taken off, doubled quotes made single.
+/// The identifier without its enclosing quotes, and with doubled quotes unescaped.
 pub fn unquote_name(raw: &str) -> String {
     let quote = match raw.chars().next() {
         Some(q @ ('`' | '"')) if raw.len() >= 2 => q,

@@ -137,7 +137,7 @@ impl<'a> Parser<'a> {
         words.iter().enumerate().all(|(i, w)| self.is_word(i, w))
     }
 
-    /// Takes the words if all of them come next.
+    /// Consumes the words if all of them come next.
     pub(crate) fn take(&mut self, words: &[&str]) -> bool {
         let there = self.are_words(words);
         if there {
@@ -146,7 +146,7 @@ impl<'a> Parser<'a> {
         there
     }
 
-    /// Takes one of the words.
+    /// Consumes the next token if it is one of the words.
     pub(crate) fn take_any(&mut self, words: &[&str]) -> bool {
         let there = self.is_any(0, words);
         self.at += usize::from(there);
@@ -214,7 +214,7 @@ impl<'a> Parser<'a> {
         self.token(ahead).is_some_and(|t| t.kind == TokenKind::Text)
     }
 
-    /// A string; strings that follow one another are one.
+    /// Parses a string literal. Adjacent literals are concatenated.
     pub(crate) fn text(&mut self) -> Result<String, Error> {
         if self.is_word(0, "_utf8mb4") || (self.raw(0).starts_with('_') && self.is_text(1)) {
             self.at += 1;
@@ -278,7 +278,7 @@ impl<'a> Parser<'a> {
         Ok(Some(n))
     }
 
-    /// Takes one token, or a whole group in parentheses.
+    /// Consumes one token, or a whole group in parentheses.
     pub(crate) fn skip_one(&mut self) -> Result<(), Error> {
         if self.is_symbol(0, '(') {
             return self.skip_group().map(|_| ());
@@ -290,7 +290,7 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// Takes `( … )` with everything in it; returns the tokens between the outer parentheses.
+    /// Consumes `( … )` with everything in it; returns the tokens between the outer parentheses.
     pub(crate) fn skip_group(&mut self) -> Result<Range<usize>, Error> {
         let open = self.position();
         self.need_symbol('(', "`(`")?;
@@ -310,7 +310,7 @@ impl<'a> Parser<'a> {
         Err(Error::Unterminated { what: "a parenthesis", at: open })
     }
 
-    /// Takes everything up to a comma, a closing parenthesis of an outer group, or the end.
+    /// Consumes everything up to a comma, a closing parenthesis of an outer group, or the end.
     pub(crate) fn skip_item(&mut self) -> Result<Range<usize>, Error> {
         let start = self.at;
         while !self.at_item_end() {
@@ -369,7 +369,7 @@ impl<'a> Parser<'a> {
         is_there
     }
 
-    /// The statement must end here; one semicolon is allowed.
+    /// The statement must end here; trailing semicolons are allowed.
     pub(crate) fn finish(&mut self) -> Result<(), Error> {
         while self.take_symbol(';') {}
         if self.ended() {

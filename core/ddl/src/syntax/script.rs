@@ -1,6 +1,7 @@
-//! Several statements in one text.
+//! Splits a script such as `DROP TABLE a; DROP TABLE b` into statements. Quotes are recognised; comments and compound
+//! statements are not.
 
-/// The statements between semicolons that stand outside of quotes, trimmed; empty ones are left out.
+/// The statements between semicolons outside quotes, trimmed; empty ones are left out.
 pub fn statements(text: &str) -> Vec<&str> {
     let (mut parts, mut begin) = (Vec::new(), 0);
     let mut quote = None;

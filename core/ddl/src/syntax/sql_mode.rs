@@ -1,5 +1,5 @@
-//! The session's `sql_mode` as the query event contains it. Only the bits that affect how DDL text is parsed have names
-//! here; the others are kept so that the value can be passed on.
+//! The session's `sql_mode` as the query event contains it. Only the bits that affect how DDL text is parsed or
+//! executed have names here; the others are kept so that the value can be passed on.
 
 use serde::{Deserialize, Serialize};
 

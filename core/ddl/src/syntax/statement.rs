@@ -1,4 +1,5 @@
-//! A statement: what it is, which tables it names, and its definition where that is read.
+//! The parser's entry points and their result: a statement's kind, the tables that it names and, for table and database
+//! DDL, its syntax tree. The kind decides how replication treats the statement.
 
 use crate::error::Error;
 use crate::syntax::alter::AlterTable;
@@ -156,7 +157,7 @@ impl StatementKind {
     }
 }
 
-/// CREATE, ALTER or DROP DATABASE. The name's place is kept so that it can be replaced.
+/// CREATE, ALTER or DROP DATABASE. The name's byte range is kept so that it can be replaced.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Database {
     /// `None`: ALTER DATABASE of the session's database.
@@ -166,11 +167,11 @@ pub struct Database {
     pub guarded: bool,
     pub charset: Option<String>,
     pub collation: Option<String>,
-    /// The name, or the place where it would stand.
+    /// The byte range of the name; an empty range at its position if the name is omitted.
     pub name_span: Span,
 }
 
-/// The table definition of a statement that has one.
+/// The syntax tree of a statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Body {
     Database(Database),
@@ -215,7 +216,7 @@ impl Statement {
         &self.source.text
     }
 
-    /// The session settings under which it was parsed.
+    /// The session settings under which the statement was parsed.
     pub fn context(&self) -> &ParseContext {
         &self.source.context
     }
@@ -232,7 +233,7 @@ impl Statement {
         self.kind.treatment()
     }
 
-    /// Whether it may have done nothing, because its table was there already or was missing.
+    /// Whether the statement has IF EXISTS or IF NOT EXISTS for its table or database, and so may have had no effect.
     pub fn is_guarded(&self) -> bool {
         match &self.body {
             Body::Database(database) => database.guarded,
@@ -253,7 +254,7 @@ impl Statement {
         }
     }
 
-    /// The first table that a SELECT reads, if its schema is written, too.
+    /// The first table that a SELECT reads, if its name is qualified.
     pub fn queried_table(&self) -> Option<dm_model::TableName> {
         let mut parser = Parser::new(&self.source);
         if !parser.take(&["SELECT"]) {
@@ -267,7 +268,7 @@ impl Statement {
         })
     }
 
-    /// The table behind `INSERT INTO` or `DELETE FROM`, if its schema is written, too.
+    /// The table after `INSERT INTO` or `DELETE FROM`, if its name is qualified.
     pub fn written_table(&self) -> Option<dm_model::TableName> {
         let mut parser = Parser::new(&self.source);
         if !parser.take(&["INSERT", "INTO"]) && !parser.take(&["DELETE", "FROM"]) {
@@ -278,7 +279,7 @@ impl Statement {
         Some(dm_model::TableName::new(name.schema?, name.table))
     }
 
-    /// A CREATE TABLE whose rows come from a query in the text. Only sessions that log statements write it.
+    /// Whether this is CREATE TABLE … SELECT, which only statement-based logging writes to the binlog.
     pub fn fills_by_query(&self) -> bool {
         matches!(&self.body, Body::CreateTable(create) if create.select)
     }
@@ -293,8 +294,8 @@ pub fn parse_from_source(sql: &str, context: &ParseContext) -> Result<Statement,
     parse(&without_comments(sql, context)?, context)
 }
 
-/// Reads one statement. MariaDB's `SET STATEMENT … FOR` before it is cut off: the settings are the source's, positions
-/// and [`Statement::text`] then begin behind it. A text that starts like no known statement, and one that stops making sense, are errors.
+/// Parses one statement. MariaDB's `SET STATEMENT … FOR` prefix is removed, because its settings only concern the
+/// source; positions and [`Statement::text`] begin after it. Unknown statements and invalid syntax are errors.
 ///
 /// # Errors
 /// [`Error`] with the byte position where the reading stopped.

@@ -39,7 +39,7 @@ impl Table {
         self.altered_with_keys(changes, setting).map(|(table, _)| table)
     }
 
-    /// The same, and what the server has done to the keys by itself.
+    /// The altered table, and the index and foreign key changes that the server makes implicitly.
     pub(crate) fn altered_with_keys(
         &self,
         changes: &[&Change],

@@ -1,4 +1,5 @@
-//! From the parts of a definition to a [`Table`]: its options, and types that depend on the charset.
+//! Builds a [`Table`] from a parsed CREATE TABLE. This applies the table options and resolves types that depend on the
+//! charset: `TEXT(100)` is TINYTEXT in latin1, but TEXT in utf8mb4.
 
 use crate::syntax::column::ColumnDef;
 use crate::syntax::create_table::{CreateTable, Element, TableOption};
@@ -10,13 +11,13 @@ use crate::table::new_keys::NewKeys;
 use crate::table::{Checks, Column, DataType, IndexOn, IndexPart, KeyChanges, Table, Unknown};
 
 impl Table {
-    /// The table that a CREATE TABLE without LIKE or query describes. [`Unknown`] where a type depends on a charset that the text
-    /// does not tell.
+    /// The table that a CREATE TABLE without LIKE or query describes. [`Unknown`] where a type depends on a charset
+    /// that the statement does not specify.
     pub(crate) fn of_create(create: &CreateTable, name: &TableName) -> Result<Self, Unknown> {
         Self::of_create_with_keys(create, name).map(|(table, _)| table)
     }
 
-    /// The same, and what the server has chosen for its foreign keys.
+    /// The created table, and the names and indexes that the server generates for its foreign keys.
     pub(crate) fn of_create_with_keys(create: &CreateTable, name: &TableName) -> Result<(Self, KeyChanges), Unknown> {
         let mut table = Self::without_keys(create)?;
         let changes = table.new_keys(create, name).finish()?;
@@ -24,7 +25,8 @@ impl Table {
         Ok((table, changes))
     }
 
-    /// The table of SHOW CREATE TABLE. It has the keys of the text and no others, even if a foreign key has lost its key.
+    /// Builds a table from SHOW CREATE TABLE output. No implicit index is added, even for a foreign key without an
+    /// index.
     pub(super) fn as_shown(create: &CreateTable, name: &TableName) -> Result<Self, Unknown> {
         let mut table = Self::without_keys(create)?;
         table.new_keys(create, name).finish_as_shown();

@@ -1,9 +1,10 @@
-//! What can be derived from the names of charsets and collations.
+//! Derives properties from charset and collation names without querying a server: `utf8mb4_0900_ai_ci` belongs to
+//! utf8mb4 and is NO PAD. Also resolves the charset and collation that a column inherits from its table.
 
 use crate::table::{DataType, Table};
 
 /// The charset a collation belongs to, from its name. `None` for MariaDB's collations that serve several charsets
-/// (`uca1400_…`) and for names that say nothing.
+/// (`uca1400_…`) and for `default`.
 pub fn of_collation(collation: &str) -> Option<&str> {
     let prefix = collation.split('_').next().unwrap_or(collation);
     match prefix {
@@ -13,7 +14,7 @@ pub fn of_collation(collation: &str) -> Option<&str> {
     }
 }
 
-/// Whether a collation takes `'a'` and `'a '` as different.
+/// Whether the collation is NO PAD, so that `'a'` and `'a '` differ.
 pub fn is_no_pad(collation: &str) -> bool {
     collation.contains("nopad") || collation.contains("0900")
 }
@@ -73,7 +74,7 @@ impl DataType {
         }
     }
 
-    /// What a value of a TEXT type may take; `None` for other types.
+    /// The capacity of a TEXT type in bytes; `None` for other types.
     pub fn max_text_bytes(&self) -> Option<u64> {
         match self {
             Self::TinyText => Some(0xff),
@@ -88,7 +89,7 @@ impl DataType {
         matches!(self, Self::TinyBlob | Self::Blob | Self::MediumBlob | Self::LongBlob)
     }
 
-    /// Whether an index may hold only the beginning of a value.
+    /// Whether the type allows an index prefix, as in `KEY (c(10))`.
     pub fn takes_prefix(&self) -> bool {
         matches!(
             self,
@@ -110,7 +111,7 @@ impl DataType {
         )
     }
 
-    /// The length in the type's parentheses, of types whose whole values an index can hold.
+    /// The declared length of CHAR, VARCHAR, BINARY or VARBINARY; `None` for other types.
     pub fn declared_length(&self) -> Option<u32> {
         match self {
             Self::Char { n_chars } | Self::VarChar { n_chars } => Some(*n_chars),
@@ -119,7 +120,7 @@ impl DataType {
         }
     }
 
-    /// The smallest TEXT type that holds so many bytes.
+    /// The smallest TEXT type that holds `n_bytes`.
     pub fn text_for(n_bytes: u64) -> Self {
         match n_bytes {
             0 | 256..=0xffff => Self::Text,
@@ -150,8 +151,7 @@ impl Table {
     }
 
     /// The charset of a character column: its own, its collation's, or the table's. `None` for a column that has none,
-    /// or when the text the table definition came from does not tell (a CREATE TABLE that relies on the schema's
-    /// default).
+    /// or when the definition does not specify it (a CREATE TABLE that relies on the database's default).
     pub fn column_charset(&self, idx: usize) -> Option<&str> {
         let column = self.columns.get(idx).filter(|c| c.data_type.has_charset())?;
         column
@@ -167,13 +167,13 @@ impl Table {
         let column = self.columns.get(idx).filter(|c| c.data_type.has_charset())?;
         match (&column.collation, &column.charset) {
             (Some(collation), _) => Some(collation),
-            // Also where it is the table's charset: its default need not be the table's collation.
+            // An explicit charset implies its default collation, even if the table has the same charset.
             (None, Some(_)) => None,
             (None, None) => self.collation.as_deref(),
         }
     }
 
-    /// Whether the charset of every character column can be told.
+    /// Whether the charset of every character column is known.
     pub fn charsets_resolved(&self) -> bool {
         (0..self.columns.len()).all(|i| !self.columns[i].data_type.has_charset() || self.column_charset(i).is_some())
     }

@@ -1,6 +1,7 @@
-//! Whether a table may have CHECK constraints. ALTER IGNORE deletes the rows that they refuse, and does not log that.
+//! Tracks whether a table may have CHECK constraints, because ALTER IGNORE deletes the rows that violate them without
+//! logging the deletes.
 //!
-//! Their names and conditions are not followed. So a check that was dropped still counts.
+//! Constraint names and conditions are not tracked, so a dropped constraint still counts.
 
 use super::{DataType, Table};
 use crate::syntax::alter::Change;
@@ -9,7 +10,7 @@ use crate::syntax::index::Constraint;
 use crate::syntax::lexer::ParseContext;
 use crate::syntax::statement::{Body, parse};
 
-/// See the module. Each value includes those before it.
+/// The kinds of CHECK constraints that a table may have. Each value includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, serde::Serialize, serde::Deserialize)]
 pub enum Checks {
     #[default]
@@ -40,7 +41,7 @@ impl Checks {
         }
     }
 
-    /// Those that the clause adds.
+    /// The kinds of CHECK constraints that the clause adds.
     pub(crate) fn of_change(change: &Change) -> Self {
         match change {
             Change::AddColumn { def, .. } | Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. } => {
@@ -60,7 +61,7 @@ impl Checks {
 }
 
 impl Table {
-    /// The text behind a column from which [`Table::checks`] is read again. Servers pass over it.
+    /// The version comment after a column that preserves [`Table::checks`] in a printed definition. Servers skip it.
     pub(super) fn mark_of_checks(&self, column_idx: usize) -> &'static str {
         match self.checks {
             Checks::Any if column_idx == 0 => " /*!99999 CHECK (TRUE) */",

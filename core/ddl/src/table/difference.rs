@@ -1,8 +1,8 @@
-//! The clauses of an ALTER TABLE that lead from one definition to another.
+//! Computes the ALTER TABLE clauses that turn one table definition into another.
 //!
-//! It covers columns, indexes, foreign keys, the default charset and the comment. Two spellings of the same definition
-//! are no difference. Two table definitions cannot show that a column was renamed: where it looks so, there is no
-//! result.
+//! Columns, indexes, foreign keys, the default charset and the comment are compared, ignoring differences in spelling.
+//! Two definitions cannot show whether a column was renamed, so the comparison fails if columns were both dropped and
+//! added, or reordered.
 
 use dm_model::name::quote_identifier;
 
@@ -14,7 +14,8 @@ use crate::table::{Column, DataType, ForeignKey, Index, IndexKind, IndexOn, Tabl
 pub struct AmbiguousColumns;
 
 impl Table {
-    /// The clauses also work one after the other. They are empty if the table definitions are the same.
+    /// The clauses that turn this definition into `after`; empty if both are equal. They can also be executed one by
+    /// one.
     pub fn clauses_to(&self, after: &Self) -> Result<Vec<String>, AmbiguousColumns> {
         let mut clauses = Vec::new();
         let old_keys = self.foreign_keys_not_in(after).filter_map(|key| key.name.as_deref());
@@ -124,7 +125,7 @@ fn default(column: &Column) -> Option<String> {
     Some(if has_fraction { value.trim_end_matches('0').trim_end_matches('.').to_owned() } else { value })
 }
 
-/// Without what servers add when they print an expression.
+/// Lower-cases an expression and strips the backticks, parentheses, spaces and utf8mb4 introducers that servers add.
 fn expression(text: &str) -> String {
     text.to_lowercase().replace(['`', '(', ')', ' '], "").replace("_utf8mb4'", "'")
 }

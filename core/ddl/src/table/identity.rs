@@ -1,11 +1,13 @@
-//! What identifies a row, and the digest of a table definition.
+//! Chooses the columns that identify a row (the primary key, or else a unique key on NOT NULL columns), and hashes
+//! table definitions so that changes can be detected.
 
 use sha2::{Digest, Sha256};
 
 use crate::table::{Column, ForeignKey, Index, IndexOn, Table};
 
 impl Column {
-    /// Whether it is what MySQL adds under `sql_generate_invisible_primary_key`. A dump may omit this column.
+    /// Whether this is the column that MySQL adds under `sql_generate_invisible_primary_key`. A dump may omit this
+    /// column.
     pub fn is_generated_invisible_key(&self) -> bool {
         self.name == "my_row_id" && self.invisible && self.auto_increment
     }
@@ -48,8 +50,8 @@ impl Table {
         self.foreign_keys.iter().find(|k| k.name.as_deref().is_some_and(|n| n.eq_ignore_ascii_case(name)))
     }
 
-    /// 64 hexadecimal digits that are equal for equal definitions. Stable over versions of this program as long as the
-    /// first line of what is digested stays; the tail counts, so a change of partitions changes it.
+    /// The SHA-256 of the definition, in hexadecimal. It is stable across DM versions as long as the format line hashed
+    /// first is unchanged. `tail` is included, so a new PARTITION BY clause changes the hash.
     pub fn hash(&self) -> String {
         let mut digest = Sha256::new();
         digest.update(b"dm-ddl structure 1\n");

@@ -1,4 +1,5 @@
-//! Compares keys by their parts, as a server does when it looks for the key of a foreign key.
+//! Compares indexes by their key parts, as a server does when it chooses the index for a foreign key: `KEY (a, b)` can
+//! enforce `FOREIGN KEY (a)`.
 
 use crate::table::{Index, IndexKind, IndexOn, IndexPart};
 
@@ -9,7 +10,7 @@ impl Index {
         Self { name: String::new(), kind, parts: columns.iter().map(part).collect(), invisible: false, implicit: false }
     }
 
-    /// Whether its first parts are the parts of the other key, in any direction.
+    /// Whether the key parts of `other` are a leftmost prefix of this index, ignoring ASC and DESC.
     pub fn begins_with(&self, other: &Self) -> bool {
         let is_same = |(own, other): (&IndexPart, &IndexPart)| match (&own.on, &other.on) {
             (IndexOn::Column(one), IndexOn::Column(two)) => one.eq_ignore_ascii_case(two) && own.prefix == other.prefix,
@@ -18,7 +19,7 @@ impl Index {
         self.parts.len() >= other.parts.len() && self.parts.iter().zip(&other.parts).all(is_same)
     }
 
-    /// Whether both indexes have the same key parts, in any direction.
+    /// Whether both indexes have the same key parts, ignoring ASC and DESC.
     pub fn has_parts_of(&self, other: &Self) -> bool {
         self.begins_with(other) && other.begins_with(self)
     }

@@ -1,17 +1,18 @@
-//! The keys and foreign keys that one statement adds, with the names and the implicit keys that a server gives them.
+//! Reproduces how a server names the indexes and foreign keys that a statement adds, since later DDL uses these names.
 //!
-//! A server adds an implicit key for each new foreign key. Then it drops each implicit key, old or new, for which another
-//! key begins with the same columns. Only then does it name the new keys, in the order of the text.
+//! The server first creates an implicit index for each new foreign key: `FOREIGN KEY (a)` implies `KEY (a)`. It then
+//! drops each implicit index, old or new, that is a leftmost prefix of another index. Only then does it name the new
+//! indexes, in text order.
 
 use dm_model::TableName;
 
 use crate::syntax::column::ColumnDef;
 use crate::table::{ForeignKey, Index, IndexKind, IndexOn, Table, Unknown};
 
-/// What a server does to the keys of a table although the statement does not say it.
+/// The index and foreign key changes that a server makes without a clause for them.
 #[derive(Debug, Clone, Default)]
 pub struct KeyChanges {
-    /// The old implicit keys that it drops.
+    /// The existing implicit indexes that the server drops.
     pub replaced: Vec<Index>,
     /// The new foreign keys, in the order of the text.
     pub added: Vec<AddedForeignKey>,
@@ -22,7 +23,7 @@ pub struct KeyChanges {
 pub struct AddedForeignKey {
     pub name: String,
     pub columns: Vec<String>,
-    /// `None` if another key serves it.
+    /// `None` if another index can enforce the foreign key.
     pub implicit_key: Option<Index>,
 }
 
@@ -31,21 +32,21 @@ pub(super) struct NewKeys<'a> {
     pub(super) table: &'a mut Table,
     table_name: &'a TableName,
     n_old: usize,
-    /// Of the last foreign key that the server has named.
+    /// The highest `n` so far in generated names of the form `<table>_ibfk_<n>`.
     last_number: u32,
     /// Each new foreign key, and the position of its implicit key.
     foreign_keys: Vec<(AddedForeignKey, usize)>,
 }
 
 impl<'a> NewKeys<'a> {
-    /// `before`: the foreign keys before the statement. Their numbers are not used again, also if it drops them.
+    /// `before`: the foreign keys before the statement. Their numbers are not reused, even if the statement drops them.
     pub(super) fn new(table: &'a mut Table, table_name: &'a TableName, before: &[ForeignKey]) -> Self {
         let number = |key: &ForeignKey| key.name_suffix(&table_name.table)?.parse::<u32>().ok();
         let last_number = before.iter().filter_map(number).max().unwrap_or(0);
         Self { n_old: table.indexes.len(), table, table_name, last_number, foreign_keys: Vec::new() }
     }
 
-    /// The keys that stand in a column's definition.
+    /// Adds a column's inline PRIMARY KEY, UNIQUE and REFERENCES.
     pub(super) fn add_of_column(&mut self, def: &ColumnDef) {
         def.keys().for_each(|key| self.add_index(key));
         if let Some(key) = &def.references {
@@ -55,7 +56,7 @@ impl<'a> NewKeys<'a> {
 
     pub(super) fn add_index(&mut self, mut index: Index) {
         for part in &mut index.parts {
-            // A prefix as long as the column is the whole column; a number has none.
+            // A prefix as long as the column is the whole column; numeric types have no prefixes.
             if let IndexOn::Column(name) = &part.on
                 && let Some((_, column)) = self.table.column(name)
             {
@@ -98,7 +99,7 @@ impl<'a> NewKeys<'a> {
         }
     }
 
-    /// [`Unknown`] if two keys have one name.
+    /// Drops redundant implicit indexes and names the new indexes. [`Unknown`] if two indexes have the same name.
     pub(super) fn finish(mut self) -> Result<KeyChanges, Unknown> {
         let all = std::mem::take(&mut self.table.indexes);
         let mut replaced = Vec::new();
@@ -122,7 +123,7 @@ impl<'a> NewKeys<'a> {
 }
 
 impl ColumnDef {
-    /// The primary and the unique key that stand in the definition.
+    /// The column's inline PRIMARY KEY and UNIQUE indexes.
     pub fn keys(&self) -> impl Iterator<Item = Index> {
         let key = |kind| Index::on_columns(kind, std::slice::from_ref(&self.column.name));
         let primary = self.primary.then(|| Index { name: "PRIMARY".to_owned(), ..key(IndexKind::Primary) });
@@ -130,7 +131,7 @@ impl ColumnDef {
     }
 }
 
-/// Whether the server drops one of all keys by itself. The first `n_old` keys are older than the statement.
+/// Whether the server implicitly drops `all[at]`. The first `n_old` indexes existed before the statement.
 fn is_dropped(all: &[Index], at: usize, n_old: usize) -> bool {
     let key = &all[at];
     // Of two equal implicit keys the later one stays.

@@ -1,6 +1,7 @@
-//! One spelling for what users and servers write in many ways: expressions and defaults.
+//! Normalises expressions and defaults for comparison, because servers do not print them as users wrote them:
+//! `DEFAULT 1.5` may be shown as `DEFAULT '1.50'`.
 //!
-//! Equal results mean the same. Different results may still mean the same, because servers also rewrite functions.
+//! Equal results imply equivalent inputs. The converse does not hold, because servers also rewrite functions.
 
 use crate::syntax::lexer::{ParseContext, TokenKind, lex, unquote_name, unquote_text};
 use crate::syntax::sql_mode::SqlMode;
@@ -98,7 +99,8 @@ fn without_trailing_zeros(text: &str) -> &str {
     if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text }
 }
 
-/// MySQL prints every operation in parentheses. A pair goes if all operators in it bind more tightly than its neighbours.
+/// MySQL prints every operation in parentheses. A pair is removed if all operators in it bind more tightly than its
+/// neighbours.
 fn without_parentheses(words: Vec<String>) -> Vec<String> {
     let outside = |word: Option<&String>| match word.map(String::as_str) {
         None | Some("(" | ")" | "," | "when" | "then" | "else" | "end") => 0,

@@ -1,4 +1,5 @@
-//! Reads what SHOW CREATE TABLE prints. Every executable comment is opened: the server wrote them for itself.
+//! Parses SHOW CREATE TABLE output into a table definition. All executable comments are parsed, whatever their version
+//! number, because the server generated them itself.
 
 use dm_model::{Flavor, TableName};
 

@@ -1,5 +1,5 @@
-//! The PARTITION BY clause of a table. It is kept as text, in [`Table::tail`], and does not follow the partitions that are
-//! added or dropped later.
+//! The PARTITION BY clause of a table. It is kept as text, in [`Table::tail`], and is not updated for partitions that
+//! are added or dropped later.
 
 use super::Table;
 use crate::syntax::lexer::ParseContext;
@@ -15,7 +15,7 @@ impl Table {
         self.tail = format!("{} {clause}", self.split_tail().0).trim().to_owned();
     }
 
-    /// The options, and the partitioning behind them.
+    /// Splits `tail` into the table options and the PARTITION BY clause.
     fn split_tail(&self) -> (String, String) {
         let Ok(tail) = TokenizedText::new(&self.tail, &ParseContext::default()) else {
             return (self.tail.clone(), String::new());

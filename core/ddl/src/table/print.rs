@@ -1,6 +1,6 @@
-//! A [`Table`] as CREATE TABLE, in the grammar both MySQL and MariaDB take. What the table definition does not keep
-//! (display widths, the conditions of checks, index comments) is not there. Reading the text again gives the same table
-//! definition.
+//! Prints a [`Table`] as a CREATE TABLE that both MySQL and MariaDB accept. Display widths, CHECK conditions and index
+//! comments are missing, because the definition does not keep them. Parsing the output yields the same definition; DM's
+//! own flags are preserved in `/*!99999 … */` comments.
 
 use std::fmt::Write as _;
 
@@ -17,7 +17,7 @@ impl Table {
         format!("CREATE TABLE {name} {}", self.definition())
     }
 
-    /// Everything behind the name.
+    /// The part of CREATE TABLE after the table name.
     pub(crate) fn definition(&self) -> String {
         let mut lines: Vec<String> =
             self.columns.iter().enumerate().map(|(idx, it)| column(it) + self.mark_of_checks(idx)).collect();

@@ -1,4 +1,4 @@
-//! The charset and the collation that a schema gives to its new tables.
+//! The default charset and collation of a database. A new table inherits them unless it specifies its own.
 
 use super::Table;
 

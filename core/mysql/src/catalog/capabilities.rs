@@ -26,7 +26,8 @@ pub fn translator(source: Capabilities, target: Capabilities, collation: Collati
     Translator { servers: Servers { source, target }, policy }
 }
 
-/// The kind of a source, its charsets and its collations. These tell what a substitute in the target may stand for.
+/// The kind of a source, its charsets and its collations. These determine what a substitute in the target may stand
+/// for.
 pub async fn of_source(conn: &mut Conn, facts: &ServerFacts) -> Result<Capabilities> {
     Ok(Capabilities {
         charsets: collations(conn, CHARSETS).await?.into_iter().collect(),
@@ -58,7 +59,7 @@ pub async fn of_target(conn: &mut Conn, facts: &ServerFacts) -> Result<Capabilit
     Ok(found)
 }
 
-/// Release 9 or later, or a build from the source. No question tells which clauses TiDB takes together.
+/// Release 9 or later, or a build from the source. No query reveals which clauses TiDB accepts together.
 fn is_recent_tidb(version: &str) -> bool {
     let major = version.split_once("-TiDB-v").and_then(|(_, release)| release.split('.').next()?.parse::<u16>().ok());
     major.is_some_and(|major| major >= 9) || version.ends_with("this-is-a-placeholder")

@@ -1,6 +1,6 @@
 //! Reads the DDL jobs of TiDB. [`dm_fence::job`] says what they mean.
 //!
-//! It reads the tables in the schema `mysql`, which fail when the user lacks the privilege. It never reads
+//! This module reads the tables in the schema `mysql`, which fail when the user lacks the privilege. It never reads
 //! `information_schema.ddl_jobs`, which is empty then.
 
 use dm_fence::{DdlJob, JobState};

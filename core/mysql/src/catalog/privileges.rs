@@ -35,7 +35,8 @@ pub enum PrivilegeNeed {
     References,
     /// Checking whether tables of the target have triggers.
     Triggers,
-    /// Seeing whether EXCHANGE PARTITION or a swap of names took effect in the target when its answer was lost: InnoDB's ids of tables tell.
+    /// Determining whether EXCHANGE PARTITION or a swap of names took effect in the target when its answer was lost:
+    /// InnoDB's table ids show that.
     TableIds,
 }
 

@@ -32,7 +32,7 @@ pub async fn connections(conn: &mut Conn) -> Result<(u64, u64)> {
 pub async fn is_event_start(conn: &mut Conn, file: &str, offset: u64) -> Result<bool> {
     // The error comes after the header of the result, so the rows must be read.
     match conn.query::<Row, _>(format!("SHOW BINLOG EVENTS IN {} FROM {offset} LIMIT 1", literal(file))).await {
-        // MySQL goes on to the next event.
+        // MySQL skips to the next event.
         Ok(rows) => Ok(rows.first().and_then(|row| row.get_opt("Pos")?.ok()) == Some(offset)),
         Err(error) if error_number::number(&error) == Some(WRONG_OFFSET) => Ok(false),
         Err(source) => Err(Error::Query { doing: "read the binlog", source }),
@@ -68,8 +68,8 @@ pub async fn may_start_statement(conn: &mut Conn, at: &BinlogPosition) -> Result
     Ok(true)
 }
 
-/// GTIDs that a complete set for this position must have. MariaDB tells all of them. Of MySQL these are the ones before the file,
-/// and the first one in it. Empty if the server has no such position.
+/// GTIDs that a complete set for this position must have. MariaDB reports all of them. For MySQL these are the ones
+/// before the file, and the first one in it. Empty if the server has no such position.
 pub async fn gtids_before(conn: &mut Conn, flavor: Flavor, position: &BinlogPosition) -> Result<GtidSet> {
     const DOING: &str = "read the GTIDs before a position";
     let (file, offset) = (literal(&position.file), position.offset);
@@ -117,7 +117,7 @@ pub async fn earlier_gtids(conn: &mut Conn, position: &BinlogPosition) -> Result
     }
 }
 
-/// What a row of `SHOW BINLOG EVENTS` tells of the GTIDs before an offset.
+/// What a row of `SHOW BINLOG EVENTS` shows about the GTIDs before an offset.
 fn gtids_of(event: &Row, offset: u64) -> Option<String> {
     let text = |column| event.get_opt::<String, _>(column)?.ok();
     match text("Event_type")?.as_str() {

@@ -251,7 +251,7 @@ pub async fn has_executed(conn: &mut Conn, set: &GtidSet) -> Result<bool> {
     Ok(wanted.iter().all(|gtid| state.iter().any(|last| last.contains(gtid))))
 }
 
-/// GTIDs whose binlogs are gone. MariaDB does not tell: empty there; its dump request fails instead.
+/// GTIDs whose binlogs are gone. Empty on MariaDB, which does not report them; its dump request fails instead.
 pub async fn gtid_purged(conn: &mut Conn, flavor: Flavor) -> Result<GtidSet> {
     match flavor {
         Flavor::MySql => gtid_variable(conn, flavor, "gtid_purged").await,

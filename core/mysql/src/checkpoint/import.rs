@@ -1,5 +1,5 @@
-//! Makes a subtask's progress from DM's checkpoint or a start position, before the subtask has an owner.
-//! DM's tables are only read.
+//! Creates a subtask's progress from DM's checkpoint or a start position, before the subtask has an owner. DM's tables
+//! are only read.
 
 use dm_checkpoint::{
     handover::Handover,

@@ -121,7 +121,7 @@ pub(super) async fn table_points(conn: &mut Conn, target: &FenceTarget, table_in
     select(conn, sql).await?.iter().map(point).collect()
 }
 
-/// Deletes the subtask's rows, so that neither DM nor a later start goes on from them. It may be repeated.
+/// Deletes the subtask's rows, so that neither DM nor a later start resumes from them. It may be repeated.
 pub async fn remove(target: &FenceTarget) -> Result<()> {
     let mut conn = target.connector().connect().await?;
     execute(&mut conn, "BEGIN").await?;

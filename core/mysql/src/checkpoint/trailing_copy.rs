@@ -1,4 +1,4 @@
-//! Writes the subtask's progress into DM's checkpoint table, so that DM can go on from it.
+//! Writes the subtask's progress into DM's checkpoint table, so that DM can resume from it.
 //!
 //! Location and definitions are read from our meta tables in the same transaction, so they match and are never ahead of
 //! the rows. No progress row is locked. The epoch in the global row keeps former owners out.
@@ -50,14 +50,14 @@ pub enum ApplierActivity {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TrailingCopyOutcome {
     Written,
-    /// There is a later owner, or nothing from which DM could go on.
+    /// There is a later owner, or nothing from which DM could resume.
     Skipped,
     /// DM has changed the checkpoint since we have imported or written it. It is left alone.
     DmRuns,
 }
 
-/// `is_past_copy` tells whether the full copy holds no change after a location. Before that, DM would repeat such changes.
-/// `is_ghost` tells whether a stored definition is that of a ghost table.
+/// `is_past_copy` returns whether the full copy holds no change after a location. Before that, DM would repeat such
+/// changes. `is_ghost` returns whether a stored definition is that of a ghost table.
 pub async fn write(
     target: &FenceTarget,
     appliers: ApplierActivity,
@@ -109,7 +109,7 @@ async fn write_rows(
     }
     let has_passed_copy = is_past_copy(&resume);
     let mut is_ready = has_passed_copy && u32::try_from(resume.location.position.offset).is_ok();
-    // DM would go on after the changes that a suspended table still lacks.
+    // DM would resume after the changes that a suspended table still lacks.
     let has_all_tables = crate::fence::records::table_stream::is_empty(conn, target).await?;
     is_ready &= has_all_tables;
     // On another server, later transactions of MariaDB may have lower numbers than the copy, and would seem to be in it.

@@ -22,8 +22,8 @@ pub const APPLIER_IDLE_TRANSACTION_TIMEOUT: u32 = 5;
 /// `NO_BACKSLASH_ESCAPES`, …).
 pub(crate) const WRITING_SQL_MODE: &str = "NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES,STRICT_TRANS_TABLES";
 
-/// The same for sessions that make the target's schemas and tables: what the source has is not judged again, as an ENUM
-/// with two members that its collation calls equal.
+/// The `sql_mode` of sessions that create the target's databases and tables. It is not strict, so that definitions that
+/// exist in the source are accepted, such as an ENUM with two members that are equal in its collation.
 const MAKING_SQL_MODE: &str = "NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES";
 
 /// What a connection is for. It determines the session settings.

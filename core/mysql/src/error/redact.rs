@@ -57,7 +57,7 @@ pub fn server_error(error: Error, sent: Sent) -> Error {
     match error {
         Error::Server(error) => {
             let message = message_without_values(error.code, &error.message, sent);
-            // The text that tells the number is gone afterwards.
+            // Extract the real error number now: redaction removes the text that contains it.
             Error::Server(ServerError { code: crate::error_number::real_number(&error), message, state: error.state })
         }
         // These errors are about connections and packets; they do not print the bytes that they contain.

@@ -65,7 +65,7 @@ pub struct DdlSettings {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunningDdl {
     pub statement: String,
-    /// The connection that executes it; `None` where the target does not tell.
+    /// The connection that executes the statement; `None` where the target does not report it.
     pub connection: Option<u64>,
     /// How long ago it was announced.
     pub age: Duration,
@@ -77,11 +77,11 @@ pub struct RunningDdl {
 /// How executing ended.
 enum Executed {
     Yes,
-    /// It has no effect and never will. The caller gets the outcome.
+    /// The statement has no effect and never will. The caller gets the outcome.
     No(ApplierOutcome),
     /// The packet never arrived, and cannot any more.
     Never,
-    /// It began, and its answer is lost.
+    /// The statement began, and its answer is lost.
     Unanswered,
     /// The outcome is unknown until the next takeover.
     Open(ApplierOutcome),
@@ -183,7 +183,8 @@ impl Applier {
         self.execute(finish, &statements).await
     }
 
-    /// Ends a statement that nobody wants any more, and removes its intent. `finish` is the owner's next update of the row.
+    /// Cancels a statement that nobody wants any more, and removes its intent. `finish` is the owner's next update of
+    /// the row.
     ///
     /// # Errors
     /// The statement still runs, or the intent is not removed. The call may be repeated.
@@ -427,7 +428,7 @@ impl Applier {
 /// The error that an applier has got after it was left behind.
 fn failed_statement(piece: &DdlPiece, number: u16, message: String) -> Result<DdlAnswer, ApplierOutcome> {
     match number {
-        // It is not repeated automatically, or nobody could end it.
+        // An interrupted statement is not retried automatically; otherwise nobody could cancel it.
         INTERRUPTED => Err(refusal(piece, number, message)),
         _ => failed_job(piece, number, message),
     }

@@ -11,18 +11,19 @@ use crate::{Error, error};
 /// Every variant says whether the transaction is in the target and what the caller may do.
 #[derive(Debug)]
 pub enum ApplierOutcome {
-    /// It is in the target, acknowledged or resolved. `affected` counts rows per statement, without the fence; empty
-    /// when the answer was lost and resolved.
+    /// The transaction is in the target, acknowledged or resolved. `affected` counts rows per statement, without the
+    /// fence; empty when the answer was lost and resolved.
     Committed { affected: Vec<u64>, batch_crc: u32, resolved: bool },
-    /// It is not, and will not be. The same transaction may be executed again, with the same update.
+    /// The transaction is not committed, and never will be. The same transaction may be executed again, with the same
+    /// update.
     NotCommitted { error: Error },
-    /// It is not: the server refused a statement because of its contents. The index starts at 0, without the fence.
+    /// Not committed: the server refused a statement because of its contents. The index starts at 0, without the fence.
     Data { number: u16, statement: usize, error: Error },
-    /// It is not: a later owner has the subtask. Stop for good.
+    /// Not committed: a later owner has the subtask. Stop for good.
     Fenced { owner: Epoch },
-    /// It is not: the row has our epoch, but not the expected version. Give up the target and take it over again.
+    /// Not committed: the row has our epoch, but not the expected version. Give up the target and take it over again.
     RowVersionMismatch { expected: u64, found: u64 },
-    /// It is not: the row is gone. Give up the target and take it over again.
+    /// Not committed: the row is gone. Give up the target and take it over again.
     RowMissing,
     /// The address leads to another server than at takeover; `before` and `now` are their identities. Give up the
     /// target and take it over again.
@@ -34,7 +35,7 @@ pub enum ApplierOutcome {
     /// COMMIT was sent and its outcome could not be determined in time. Give up the target; the next takeover reads the
     /// outcome.
     Unresolved { error: Error },
-    /// It cannot be determined whether a DDL was executed. An operator has to look at the table.
+    /// It cannot be determined whether a DDL was executed. An operator has to inspect the table.
     Undecided { statement: String },
 }
 

@@ -1,8 +1,8 @@
 //! A piece of a DDL that copies or deletes rows (exactly-once.md, "A step that writes rows").
 //!
-//! It may take hours, so it must not keep a progress row locked. It begins behind the fence like a DDL, and then runs in
-//! a transaction of its own. That commits only if it can change its intent from `sent` to `done`. So the intent says
-//! whether the step has run, and whoever changes or removes the intent stops the step from committing.
+//! Such a step may take hours, so it must not keep a progress row locked. It begins behind the fence like a DDL, and
+//! then runs in a transaction of its own. That commits only if it can change its intent from `sent` to `done`. So the
+//! intent says whether the step has run, and whoever changes or removes the intent stops the step from committing.
 
 use dm_fence::Intent;
 use mysql_async::{Conn, prelude::Queryable};
@@ -23,7 +23,7 @@ pub(super) fn done_sql(target: &FenceTarget, step: &Intent) -> String {
 
 /// Makes sure that the step does not commit later, and returns whether it has committed.
 ///
-/// The user lock does not prove its end: a tidb-server that freezes loses the lock, and goes on when it wakes up.
+/// The user lock does not prove its end: a tidb-server that freezes loses the lock, and continues when it wakes up.
 pub(super) async fn settle(conn: &mut Conn, target: &FenceTarget, step: &Intent) -> Result<bool> {
     let (table, row) = (target.table(tables::INTENT), row(target, step));
     let sql = format!("UPDATE {table} SET state = 'open' WHERE {row} AND state = 'sent'");
@@ -35,7 +35,7 @@ pub(super) async fn settle(conn: &mut Conn, target: &FenceTarget, step: &Intent)
     Ok(conn.query_first::<u8, _>(sql).await.map_err(Error::query("read a DDL intent"))?.is_some())
 }
 
-/// TiDB: the connection that executes the step with this user lock. `None` also if the target does not tell.
+/// TiDB: the connection that executes the step with this user lock. `None` also if the target does not report it.
 pub(super) async fn connection_on_tidb(conn: &mut Conn, lock_name: &str) -> Option<u64> {
     let prefix = cluster_prefix(conn).await;
     // With CONCAT, the query does not find its own text.

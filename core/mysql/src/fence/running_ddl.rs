@@ -33,9 +33,9 @@ const GONE_WAIT: Duration = Duration::from_secs(3);
 /// Whether a statement is running.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum StatementState {
-    /// It runs or waits for a lock.
+    /// The statement runs or waits for a lock.
     Runs { connection: Option<u64> },
-    /// It is over. Only the table can tell whether it took effect.
+    /// The statement has finished. Only the table shows whether it took effect.
     Over,
     /// TiDB has no job for it, but one may still appear.
     Unsubmitted(Sender),
@@ -81,7 +81,7 @@ pub(super) async fn life(
     Ok(StatementState::Runs { connection: Some(connection) })
 }
 
-/// Ends a statement that nobody will continue. Returns false when it still runs.
+/// Cancels a statement that nobody will continue. Returns false when it still runs.
 pub(super) async fn end(conn: &mut Conn, target: &FenceTarget, facts: &ServerFacts, intent: &Intent) -> Result<bool> {
     let deadline = tokio::time::Instant::now() + GONE_WAIT;
     let mut cancelled = None;
@@ -150,7 +150,7 @@ async fn life_on_tidb(conn: &mut Conn, target: &FenceTarget, intent: &Intent) ->
     let sql = format!("DO RELEASE_LOCK({name})");
     conn.query_drop(&sql).await.map_err(Error::execute(&sql))?;
     if is_step {
-        // If its server goes on later, the intent stops it.
+        // If its server continues later, the intent stops it.
         return Ok(StatementState::Over);
     }
     if let Some(sender) = tidb_server::pending(conn, target, intent).await? {

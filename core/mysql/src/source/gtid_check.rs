@@ -82,9 +82,9 @@ pub async fn stream_refusal(source: &Connector, position: &mariadb::Set) -> crat
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum GtidComparison {
     Has,
-    /// It may still receive them.
+    /// The source lacks the transactions, but may still receive them.
     Behind(String),
-    /// It has other transactions in their place.
+    /// The source has different transactions instead.
     Other(String),
 }
 
@@ -100,7 +100,7 @@ fn check_mysql_gtids(known: &mysql::Set, executed: &mysql::Set, server_uuid: &st
 }
 
 /// The position, and the last transaction of each server id after it: the highest number does not stand for the others.
-/// Older server ids are left out, because a server that was made from a backup does not know them.
+/// Older server ids are left out, because a server that was restored from a backup does not know them.
 fn wanted_of_mariadb(known: &[GtidSet]) -> BTreeSet<mariadb::Gtid> {
     let mut sets = known.iter().filter_map(|set| if let GtidSet::MariaDb(set) = set { Some(set) } else { None });
     let Some(position) = sets.next() else { return BTreeSet::new() };
@@ -116,7 +116,7 @@ fn check_mariadb_gtids<'a>(known: impl Iterator<Item = &'a mariadb::Gtid>, has: 
         if in_domain().any(|gtid| gtid.server == wanted.server && gtid.sequence >= wanted.sequence) {
             continue;
         }
-        // The domain has a later transaction of another server and lacks ours: it went on without ours.
+        // The domain has a later transaction of another server and lacks ours: it continued without ours.
         let went_on = in_domain().any(|gtid| gtid.sequence >= wanted.sequence);
         if went_on { other.push(*wanted) } else { behind.push(*wanted) }
     }

@@ -4,8 +4,8 @@ use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{Error, Result};
 
-/// The transactions that are prepared, with names as `XA COMMIT` takes them. One that is being committed is among them until its
-/// rows are visible. `None`: the server does not tell; MySQL 8 wants `XA_RECOVER_ADMIN` for it.
+/// The transactions that are prepared, with names as `XA COMMIT` takes them. One that is being committed is among them
+/// until its rows are visible. `None`: the server does not list them; MySQL 8 requires `XA_RECOVER_ADMIN` for it.
 pub async fn prepared(conn: &mut Conn) -> Result<Option<Vec<String>>> {
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let name = |(format_id, gtrid_bytes, _, data): (i64, usize, usize, Vec<u8>)| {

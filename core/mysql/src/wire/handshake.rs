@@ -166,7 +166,7 @@ async fn log_in(
                         is_key_asked_for = true;
                         packets.write(ASK_FOR_KEY_SHA256).await?;
                     }
-                    // It sends its salt first.
+                    // The server sends its salt first.
                     AuthPlugin::MariadbParsec { .. } => packets.write(&[]).await?,
                     _ => packets.write(plugin.gen_data(Some(password), &nonce).as_deref().unwrap_or_default()).await?,
                 }

@@ -91,7 +91,7 @@ impl Inner {
 }
 
 impl ConnectionSlot {
-    /// It sent a request, so it is not silent any more.
+    /// The client sent a request, so it is not silent any more.
     pub(super) fn speaks(&self) {
         if let Some(client) = self.connections.lock().present.get_mut(&self.number) {
             client.has_spoken = true;

@@ -1,5 +1,6 @@
-//! What only the text of a DDL tells: the table definitions before and after it do not show renames, checks or
-//! partitions.
+//! Extracts from the SQL text of a DDL what the table definitions before and after it do not show: renames, CHECK
+//! constraints and partition operations. For example, `RENAME COLUMN a TO b` and `DROP a, ADD b INT` can produce the
+//! same definition, but only the first keeps the values.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +20,7 @@ use crate::element::ElementKey;
 #[derive(Debug, Default)]
 pub(crate) struct Text {
     sql_mode: SqlMode,
-    /// The columns that it names, each with the last statement that does.
+    /// The columns that the DDL names, each with the index of the last statement that names it.
     pub(super) named: BTreeMap<ElementKey, usize>,
     pub(super) added: BTreeSet<ElementKey>,
     pub(super) dropped: BTreeSet<ElementKey>,
@@ -29,10 +30,10 @@ pub(crate) struct Text {
     pub(super) columns: BTreeMap<ElementKey, String>,
     pub(super) indexes: Vec<(Index, String)>,
     pub(super) dropped_constraints: Vec<String>,
-    /// Clauses whose effect no table definition shows, in one spelling.
+    /// Clauses whose effect no table definition shows, in a canonical spelling.
     pub(super) opaque: BTreeSet<String>,
     pub(super) empties_partitions: bool,
-    /// Why it is wrong for a merged table even if all shards run it.
+    /// Why the DDL is wrong for a merged table even if all shards run it.
     pub(super) danger: Option<&'static str>,
     statement_idx: usize,
     /// Several statements change one column, and the steps between them may change values.
@@ -57,12 +58,12 @@ impl Text {
         text
     }
 
-    /// Whether it drops a column, or may delete rows.
+    /// Whether the DDL drops a column, or may delete rows.
     pub(crate) fn drops_data(&self) -> bool {
         !self.dropped.is_empty() || self.empties_partitions || self.danger.is_some()
     }
 
-    /// Without the names of new constraints, which have to differ between the shards of one schema.
+    /// Normalizes a clause. Omits the names of new constraints, which have to differ between the shards of one schema.
     pub(super) fn plain(&self, sql: &str) -> String {
         let mut words = plain_words(sql, self.sql_mode);
         if matches!(&words[..], [_, word, _, kind, ..] if word == "constraint" && (kind == "check" || kind == "foreign"))

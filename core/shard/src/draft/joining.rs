@@ -1,7 +1,7 @@
-//! Shards that come with a definition and without a DDL: at the start, when they are created, and when they are copied
-//! again.
+//! Admits shards that join a merged table with a table definition instead of a DDL: at the start of the task, after
+//! `CREATE TABLE`, and when they are copied again.
 //!
-//! They can only expand the target.
+//! A joining shard can only expand the target, for example by adding a column or widening its type.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,8 @@ use crate::protocol::Record;
 use crate::rollout::Writers;
 
 impl<'a> Draft<'a> {
-    /// What the lock assumes before its first execution: the target is the join of its shards, or else like the first one.
+    /// The record that the lock assumes before its first execution: the target has the join of the shards' definitions,
+    /// or the first shard's definition if they conflict.
     pub(crate) fn first_record(target: &'a TableName, shards: &Writers<'a>) -> Record {
         let (mut tables, mut positions) = (Vec::new(), BTreeMap::new());
         for &(id, table) in shards.values() {
@@ -50,7 +51,8 @@ impl<'a> Draft<'a> {
     pub(super) fn join(&self, cohort: &Cohort<'a>, authority: DdlAuthority) -> Result<Self, CohortObstacle> {
         let (_, table) = cohort.first().after;
         let mut differences = self.differences(table);
-        // The other shards have got such a column without the lock. It is as an operator has left it.
+        // If other shards have a column that the record lacks, it was added without the lock. The target stays as the
+        // operator left it.
         differences.retain(|(element, definition)| {
             definition.as_column().is_none()
                 || !self.current(element).is_absent()

@@ -1,4 +1,7 @@
-//! Decides whether the DDL of a cohort may pass, and which table definition the target needs for it.
+//! Decides whether the DDL of a cohort (the shards that wait at the same change) may pass, and which table definition
+//! the target needs for it. The target must still accept the rows of every shard, and existing rows must get the same
+//! values as in their source. A column's filler is its value in the rows of shards that lack it: after one shard's
+//! `ADD c INT DEFAULT 1`, another shard's `ADD c INT DEFAULT 2` cannot pass.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,7 +41,7 @@ impl<'a> Draft<'a> {
             next.check_filler(&change.element, &needed, authority)?;
             change.element.set(&mut next.record.table_def, needed, after);
         }
-        // The key that replaces that of a foreign key comes only with the last shard.
+        // Keep an index that a foreign key needs: its replacement is only added with the last shard.
         for &(ElementChange { element, .. }, after) in &changed {
             let (old, merged) = (element.of(&from), &mut next.record.table_def);
             if element.of(merged).is_absent() && is_missed(&old, merged, &after.foreign_keys) {
@@ -71,7 +74,8 @@ impl<'a> Draft<'a> {
         differing.map(|(_, change)| change.element.clone()).collect()
     }
 
-    /// The rows of shards that lack a column all have the same value in it, until these shards have added it.
+    /// Blocks a change of a column's default while some shards lack the column. All their rows must have the same value
+    /// in it until they add it.
     pub(super) fn check_filler(
         &mut self,
         element: &ElementKey,
@@ -114,8 +118,8 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// The shards may have got an element without the lock, and the target from an operator. If that is wrong, the
-    /// target refuses the statement. Returns whether the change concerns the target.
+    /// Adds to the record an element that the shards got without the lock, assuming that an operator has added it to
+    /// the target. If not, the target refuses the statement. Returns whether the change concerns the target.
     fn adopt(&mut self, class: &ShardClass<'_>, change: &ElementChange) -> bool {
         let ElementChange { element, before, after, .. } = change;
         let current = self.current(element);
@@ -191,7 +195,8 @@ impl<'a> Draft<'a> {
         Ok(after.clone())
     }
 
-    /// ADD COLUMN gives the shard's rows a value, and the binlog does not have it. They need the same one in the target.
+    /// ADD COLUMN fills the shard's existing rows without logging row events. Checks that these rows have the same
+    /// value in the target.
     fn check_added(
         &self,
         next: &Self,
@@ -228,11 +233,12 @@ impl<'a> Draft<'a> {
                 "The DDL waits because {shard} fills {element} with {own}, and {them} has filled it with {filler}."
             ),
         };
-        // An operator who runs a default that is no constant has accepted other values.
+        // An operator who forces a non-constant default has accepted that the values differ.
         stop(authority, if stale.is_none() && class.ddl.danger.is_some() { Vec::new() } else { holders }, reason)
     }
 
-    /// The comment and the default charset limit no rows. The target takes them from every DDL that changes them.
+    /// The comment and the default charset do not restrict rows. The target takes them from every DDL that changes
+    /// them.
     fn follow_options(&mut self, cohort: &Cohort<'_>) {
         let (Some((_, before)), (_, after)) = (cohort.first().before, cohort.first().after) else { return };
         let merged: &mut Table = &mut self.record.table_def;

@@ -1,5 +1,6 @@
-//! The additional rule of the pessimistic mode: a DDL waits until each other shard stands at a DDL, or has this one behind
-//! it. Waiting for the same DDL would never end where two shards have two DDLs in different order.
+//! The additional rule of the pessimistic mode: a DDL waits until every other shard either waits at some DDL or has
+//! already applied this one. Requiring the same DDL would deadlock if one shard runs `ADD a INT` and then `ADD b INT`,
+//! and another runs them in the opposite order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +20,8 @@ impl<'a> Draft<'a> {
         Err(CohortObstacle { reason, cause: WaitCause::Turn })
     }
 
-    /// The table definitions do not show for ever who has a DDL behind it: a later DDL may undo it.
+    /// Records that the cohort's shards have passed this change. Their table definitions are not enough to show that,
+    /// because a later DDL may undo it.
     pub(crate) fn release(&mut self, cohort: &Cohort<'_>) {
         if cohort.ddl().is_switch() || cohort.ddl().changes.is_empty() {
             return;

@@ -1,6 +1,7 @@
 //! Chooses the statements that give the target its new definition.
 //!
-//! A shard's own statements come first, because they have what table definitions do not keep.
+//! A shard's original statements are preferred to a generated ALTER TABLE, because they contain details that table
+//! definitions do not keep, such as the digits of `FLOAT(7,2)`.
 
 use std::collections::BTreeSet;
 
@@ -49,7 +50,7 @@ impl<'a> Draft<'a> {
         } else if authority > DdlAuthority::Lock
             || (follow(first.statements, first.sql_mode).is_none() && takes_rows(first.after.1, to, changed))
         {
-            // The effect cannot be computed, but the source has shown it.
+            // The effect on the target cannot be computed, but the shard's new definition shows it.
             (first, own(first), None)
         } else {
             return Err(CohortObstacle::for_operator(
@@ -67,7 +68,7 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// The shard's statements. Each shard has its own names for its foreign keys.
+    /// The shard's statements, with its foreign-key names replaced by those of the merged table.
     fn in_merged_names(&self, waiter: &Waiter<'_>, merged: &Table) -> Vec<String> {
         let renamed = |sql: &String| {
             let [piece] = &parse(self.target, sql, waiter.sql_mode)?[..] else { return None };
@@ -82,7 +83,8 @@ fn has_order_of(merged: &Table, shard: &Table) -> bool {
     shard.columns.iter().filter_map(|it| merged.column(&it.name)).map(|(at, _)| at).is_sorted()
 }
 
-/// Columns may be wider than needed, and a switch may also change what only the target has.
+/// Whether `reached` has the `changed` elements as needed. Columns may be wider than needed, and a switch may also
+/// change what only the target has.
 fn takes_rows(reached: &Table, needed: &Table, changed: &BTreeSet<&ElementKey>) -> bool {
     let is_right = |element: &ElementKey| match (element.of(reached), element.of(needed)) {
         (got, wanted @ Definition::Column(_)) => element.covers(&got, &wanted),

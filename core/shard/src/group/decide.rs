@@ -1,4 +1,6 @@
-//! Decides what happens next in a group: an execution, or a reason to wait for each cohort.
+//! Decides the next step for a merged table: an execution (statements and a new lock record for one worker to apply),
+//! or a reason to wait for each cohort (the shards that wait at the same change). A contraction drops or narrows what
+//! no shard needs any more.
 
 use std::collections::BTreeSet;
 
@@ -53,7 +55,8 @@ impl Group {
         Some(draft)
     }
 
-    /// Makes the execution. `preferred` stores it unless the statements are those of a certain shard.
+    /// Builds the execution for a draft. It is assigned to the source of the shard whose statements run, otherwise to
+    /// that of `preferred`, otherwise to any source.
     pub(super) fn start(
         &self,
         task: &TaskSettings,
@@ -80,14 +83,14 @@ impl Group {
         Some(RunningExecution { source, execution, refusal: None })
     }
 
-    /// The running execution once more; for another source if its own is gone.
+    /// A retry of the running execution, assigned to another source if its own was declared gone.
     pub(super) fn next_attempt(&self, task: &TaskSettings) -> Option<RunningExecution> {
         let RunningExecution { mut source, mut execution, .. } = self.running.clone()?;
         execution.attempt = execution.attempt.saturating_add(1);
         if task.gone.contains(&source) {
             source = self.any_source(task)?.clone();
             execution.member = None;
-            // The source that is gone may have stored the old number.
+            // The source that is gone may have stored the old version.
             execution.record.version += 1;
             execution.record.history.left_behind.extend(task.gone.iter().cloned());
         }
@@ -135,7 +138,7 @@ impl Group {
         let waiting: BTreeSet<&Shard> = cohorts.iter().flat_map(Cohort::waiters).map(|it| &it.ticket.shard).collect();
         let forced = if self.are_orders_due(task) { self.orders.contract.clone() } else { BTreeSet::new() };
         let (mut passed, mut blocked) = (Vec::new(), Vec::new());
-        // A pending contract runs by itself and before the next DDL, which may add the same column again.
+        // A pending contraction runs by itself and before the next DDL, which may add the same column again.
         let mut is_contract_due = true;
         if !forced.is_empty() {
             draft.contract(&forced);

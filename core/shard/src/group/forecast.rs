@@ -1,6 +1,7 @@
-//! Plays a copy of a lock forward, to find the statements that would destroy data in the target.
+//! Simulates the next decisions on a copy of a lock, to find the statements that would destroy data in the target.
 //!
-//! It uses the lock's own decisions, so it covers every kind of unlock. DDL that no shard has reached is not foreseen.
+//! The simulation uses the lock's own decisions, so it covers every kind of unlock. DDL that no shard has reached is
+//! not foreseen.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ use crate::ddl::Text;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct DataDrop {
     pub(crate) statement: String,
-    /// It only runs before the next DDL of a shard.
+    /// The statement only runs before the next DDL of a shard.
     is_deferred: bool,
 }
 
@@ -31,7 +32,7 @@ impl Group {
                 }
             }
         };
-        // Each execution lets a member pass, or is the contract that precedes one.
+        // Each execution lets a member pass, or is the contraction that precedes one.
         for _ in 0..2 * (self.n_members() + 1) {
             group.decide(task);
             let Some(execution) = group.running.take().map(|it| it.execution) else { break };

@@ -1,4 +1,5 @@
-//! The members of a group as their sources have reported them: who writes, and who waits.
+//! The shards (members) of a merged table, as their sources have reported them. Writers are the members whose rows the
+//! target has to accept; waiters are those that need a decision about a DDL or about joining.
 
 use std::collections::BTreeMap;
 
@@ -83,7 +84,8 @@ impl Members {
         self.entries.iter().filter(|it| it.is_undefined()).count()
     }
 
-    /// A report does not tell a new table from one that is copied again.
+    /// Carries `has_written` over from the previous report, because a report does not distinguish a new table from one
+    /// that is copied again.
     pub(super) fn remember(&mut self, old: &Self) {
         for entry in self.entries.iter_mut().filter(|it| !it.has_written) {
             entry.has_written = old.get(&entry.shard).is_some_and(|it| it.has_written);
@@ -92,7 +94,7 @@ impl Members {
 }
 
 impl MemberEntry {
-    /// It is a shard, but its worker does not know its definition yet.
+    /// Whether the shard is active, but its worker does not know its table definition yet.
     pub(super) fn is_undefined(&self) -> bool {
         self.table_def.is_none() && self.state == MemberActivity::Active
     }

@@ -1,4 +1,5 @@
-//! An execution that the target has refused: which `binlog` commands reach it, and when nobody needs it any more.
+//! Handles an execution (the DDL on a merged table) that the target has refused: which `binlog skip|replace|inject`
+//! commands apply to it, and when it is abandoned.
 
 use dm_model::{BinlogPosition, SourceId};
 
@@ -21,8 +22,8 @@ impl Group {
         }
     }
 
-    /// Whether the target has refused it and its shard has left the lock. It is then left out of the answers, and ends
-    /// when its worker reports that it has withdrawn it.
+    /// Whether the target has refused the execution and its shard has left the lock. It is then left out of the
+    /// answers, and removed when its worker reports that it has withdrawn it.
     pub(super) fn is_abandoned(&self, running: &RunningExecution) -> bool {
         let has_left =
             |shard: Shard| self.entry(&shard).is_none_or(|it| it.ticket().is_none() || self.dismissal(it).is_some());

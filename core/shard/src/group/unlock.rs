@@ -1,4 +1,6 @@
-//! An operator's workarounds of a lock. Each returns sentences that say what follows, and changes nothing if it fails.
+//! Implements `shard-ddl-lock unlock`. Each action returns sentences that describe its consequences to the operator,
+//! and changes nothing if it fails. A cohort is the set of shards that wait at the same change; a contraction, such as
+//! `DROP COLUMN`, normally waits for the last shard.
 
 use std::collections::BTreeSet;
 
@@ -117,8 +119,8 @@ impl Group {
         }
     }
 
-    /// Lets a cohort go on with the columns that another shard has added with different defaults, as DM does. `None` if
-    /// it waits for something else.
+    /// Lets a cohort continue with the columns that another shard has added with different defaults, as DM does. `None`
+    /// if it waits for something else.
     fn follow_owner<'a>(
         &self,
         task: &TaskSettings,
@@ -177,7 +179,7 @@ impl Group {
     }
 }
 
-/// Runs a pending contract. Without one, it marks as `NeedsCopy` the shards that a contract waits for.
+/// Orders a pending contraction to run. If there is none, marks as `NeedsCopy` the shards that a contraction waits for.
 fn plan_contract(draft: &Draft<'_>, orders: &mut Orders) -> Vec<String> {
     let (pending, sentences) = after_orders(draft, orders);
     for rollout in draft.record.history.rollouts.iter().filter(|it| it.may_contract) {
@@ -198,7 +200,7 @@ fn plan_contract(draft: &Draft<'_>, orders: &mut Orders) -> Vec<String> {
     after_orders(draft, orders).1
 }
 
-/// The group when the shards have stopped and the contract has run.
+/// Predicts the draft after the marked shards have stopped and the contraction has run.
 fn after_orders<'a>(draft: &Draft<'a>, orders: &Orders) -> (Draft<'a>, Vec<String>) {
     let mut draft = draft.clone();
     draft.writers.retain(|shard, _| !orders.require_copy.contains(shard));

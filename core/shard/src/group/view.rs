@@ -1,4 +1,4 @@
-//! Describes a lock to an operator: who waits for what, and which unlock ends it.
+//! Describes a lock for `dmctl shard-ddl-lock`: which shards wait, for what, and which unlock resolves the wait.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::rollout::{Rollout, shards_of};
 const EXECUTE: Unlock = Unlock::Execute { member: None };
 
 impl Group {
-    /// While nothing can be decided: a source is silent, or an execution runs.
+    /// The view while nothing can be decided, because a source has not reported or an execution is running.
     pub(super) fn view_of_delay(&self, task: &TaskSettings) -> Option<LockView> {
         let waiters = self.waiters(task);
         let oldest = waiters.iter().min_by_key(|it| it.since).copied();
@@ -52,7 +52,7 @@ impl Group {
         Some(view)
     }
 
-    /// When no cohort can pass.
+    /// The view when none of the waiting shards can pass.
     pub(super) fn view_of_wait(
         &self,
         task: &TaskSettings,

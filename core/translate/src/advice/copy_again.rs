@@ -1,7 +1,8 @@
-//! The advice for an ALTER after which only the source knows the rows.
+//! Advises `dmctl table copy` for an ALTER whose resulting rows the target cannot compute.
 //!
-//! No `binlog replace` is offered that leaves a table with other rows until its copy begins: replication would go on
-//! meanwhile, and a cascade, a RENAME or an EXCHANGE PARTITION could carry them to tables that nobody copies.
+//! The advice never pairs the copy with a `binlog replace` that leaves wrong rows in the table until the copy begins:
+//! replication would continue meanwhile, and a cascade, RENAME or EXCHANGE PARTITION could spread them to tables that
+//! are not copied.
 
 use dm_ddl::Piece;
 use dm_ddl::alter::{Change, PartitionChange};
@@ -41,7 +42,7 @@ pub(crate) fn advice(alter: &Piece) -> String {
     )
 }
 
-/// Also offers the target's own results. `steps`: what it would execute.
+/// Advises a new copy or, alternatively, executing `steps` and accepting the values that the target computes.
 pub(crate) fn advice_or_accept<'a>(alter: &Piece, steps: impl Iterator<Item = &'a Piece>) -> String {
     let alters = steps.filter(|step| step.statement().written_table().is_none());
     let texts: Vec<String> = alters.map(|step| step.text().to_owned()).collect();

@@ -1,7 +1,8 @@
-//! The `binlog replace` for an ALTER that the target cannot execute: create a table with the new definition, copy the
-//! rows into it, and give it the name of the old one.
+//! Generates a rebuild, the `binlog replace` command for an ALTER that the target cannot execute: create a table with
+//! the new definition, copy the rows into it, and give it the name of the old one.
 //!
-//! It is offered and never run unasked, because it copies the table in one transaction and drops the old one.
+//! A rebuild is only suggested, never run automatically, because it copies the table in one transaction and drops the
+//! old one.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,8 @@ use crate::text::table_of;
 const PREFIX: &str = "_dm_rebuild_";
 const MAX_NAME_CHARS: usize = 64;
 
-/// By the new name of each column that the target would convert differently: the expression over the old table, if there is one.
+/// Maps the new name of each column that the target would convert differently to an expression over the old table that
+/// yields the source's result, if one exists.
 pub(crate) type Conversions = BTreeMap<String, Option<String>>;
 
 /// Whether the table is the new table of a rebuild. It exists only in the target, so no rule filters or routes it.
@@ -29,22 +31,22 @@ pub fn is_rebuild_table(table: &TableName) -> bool {
     table.table.starts_with(PREFIX)
 }
 
-/// Whether the statement writes to the new table of a rebuild: the only one beside DDL that `binlog replace` takes.
+/// Whether the statement writes to the new table of a rebuild. This is the only DML that `binlog replace` accepts.
 pub fn fills_rebuild_table(statement: &Statement) -> bool {
     statement.written_table().is_some_and(|table| is_rebuild_table(&table))
 }
 
-/// Follows the steps of an ALTER, so that its offer fits the table as the earlier steps have left it.
+/// Tracks the steps of an ALTER, so that the suggested rebuild matches the table after the steps executed so far.
 pub(crate) struct Rebuild {
     /// `None`: the table definition is not known, or the target cannot compute the rows after the statement.
     plan: Option<RebuildPlan>,
-    /// The advice without a plan.
+    /// The advice to give if `plan` is `None`.
     copy_again: String,
 }
 
 struct RebuildPlan {
     create: String,
-    /// The statements that put the new table in the place of the old one.
+    /// The statements that replace the old table with the new one.
     swap: String,
     /// The names in the target.
     old: TableName,
@@ -78,7 +80,7 @@ impl Rebuild {
         }
     }
 
-    /// The target has executed a step.
+    /// Applies the column renames of `step` to the plan.
     pub(crate) fn follow(&mut self, step: &Piece) {
         for (_, value) in self.plan.iter_mut().flat_map(|plan| &mut plan.values) {
             if let ColumnOrigin::Column(name) = value {
@@ -146,7 +148,7 @@ impl RebuildPlan {
             ColumnOrigin::Expression(text) => text.clone(),
         };
         let (columns, values) = (columns.join(", "), values.iter().map(select).collect::<Vec<_>>().join(", "));
-        // With the condition, a worker that has lost the answer may repeat the statement.
+        // NOT EXISTS makes the INSERT idempotent, so a worker can retry it after a lost response.
         let copy =
             format!("INSERT INTO {new} ({columns}) SELECT {values} FROM {old} WHERE NOT EXISTS (SELECT 1 FROM {new})");
         let loss = match left_out.join("`, `") {

@@ -1,5 +1,5 @@
-//! MariaDB lets an ALTER change a column that it also adds. Existing rows then get the last default, so other targets
-//! get one ADD with the final definition.
+//! MariaDB lets an ALTER change a column that it also adds, as in `ADD c INT, ALTER c SET DEFAULT 1`. Existing rows
+//! then get the last default, so other targets get one ADD with the final definition.
 
 use dm_ddl::alter::{AlterClause, Change};
 use dm_ddl::column::ColumnDef;

@@ -1,8 +1,11 @@
-//! Gives a whole ALTER the source's meaning in TiDB (ADR 17).
+//! Corrects a multi-clause ALTER so that it has the same effect in TiDB as in the source (ADR 17).
 //!
-//! TiDB reads each clause against the table as it was before. So it may choose other collations, other names for keys, and
-//! more keys than the source. What the statement itself cannot say, a small statement before or after it does. Those
-//! after it are right both for the whole and for its steps, so nobody has to remember which of them TiDB has taken.
+//! TiDB evaluates each clause against the original table, so it may choose different collations and index names, and
+//! create extra indexes. What the ALTER itself cannot express is done by helper statements before or after it, often
+//! using a spare (temporary) index name.
+//!
+//! If TiDB rejects the whole ALTER, it runs in steps of one change each. The statements after it are valid in both
+//! cases, so DM need not record which one ran.
 
 use std::collections::BTreeSet;
 
@@ -23,14 +26,15 @@ use crate::rewrite::clauses::extra_clause;
 use crate::source_ddl::SourceDdl;
 use crate::text::write_collation;
 
-/// An ALTER in the words that TiDB gets, and the clauses of the statements around it.
+/// The ALTER as it is sent to TiDB, and the clauses of the helper statements around it.
 pub(super) struct Corrected {
     pub(super) whole: Piece,
-    /// Each is a statement before the whole.
+    /// Clauses that each run as a statement before the ALTER.
     pub(super) earlier: Vec<String>,
-    /// They undo the earlier ones, if TiDB refuses the whole.
+    /// Clauses that undo `earlier` if TiDB rejects the whole ALTER.
     pub(super) undoing: Vec<String>,
-    /// Each is a statement after the whole or its steps, with its [`n_fallbacks`](crate::Step::n_fallbacks).
+    /// Clauses that each run as a statement after the ALTER or its steps, with their
+    /// [`n_fallbacks`](crate::Step::n_fallbacks).
     pub(super) later: Vec<(String, u32)>,
 }
 
@@ -59,8 +63,9 @@ impl<'a> Corrector<'a> {
         Ok(Corrected { whole: self.translated.sibling(&self.editor.text(self.editor.all()))?, ..self.out })
     }
 
-    /// TiDB adds a key for a foreign key unless the old table has one, also if another clause adds one. So the old table
-    /// gets a spare key. To drop TiDB's key by its name would need a sure knowledge of all keys.
+    /// TiDB creates an index for a foreign key unless the original table has one, even if another clause adds one. A
+    /// temporary index, added beforehand, prevents this. Dropping TiDB's index afterwards would require reliable
+    /// knowledge of all index names.
     fn cover_foreign_keys(&mut self) {
         let keys = self.translated.added_foreign_keys();
         for (at, key) in keys.iter().enumerate() {
@@ -84,8 +89,8 @@ impl<'a> Corrector<'a> {
         }
     }
 
-    /// In the source, a key without a name may get a name that the same ALTER frees. TiDB would choose another one, and
-    /// refuses this one. So the key has a spare name at first.
+    /// In the source, an unnamed index may get a name that the same ALTER frees. TiDB would generate a different name
+    /// and rejects the freed one, so the index is created under a temporary name and then renamed.
     fn name_keys(&mut self) {
         for (at, (clause, key)) in new_keys(self.translated).enumerate().filter(|(_, (_, key))| key.name.is_empty()) {
             let Some(open) = self.editor.find(clause.run.clone(), &["("]) else { continue };
@@ -119,18 +124,19 @@ impl<'a> Corrector<'a> {
         for def in definitions(self.translated).filter(|def| def.column.data_type.has_charset()) {
             let Column { charset, collation, data_type, .. } = &def.column;
             let inherits = charset.is_none() && collation.is_none();
-            // CONVERT TO also overrules what a definition says, except for the word BINARY.
+            // CONVERT TO also overrides a column's explicit charset, but not its BINARY attribute.
             if !inherits && (converted.is_none() || charset.as_deref() == Some("binary")) {
                 continue;
             }
             let own = if def.binary_collation { format!("{}_bin", charset_of(new)) } else { new.to_owned() };
             write_collation(&mut self.editor, def, data_type, &own);
-            // In TiDB it overrules that, too.
+            // In TiDB, CONVERT TO overrides BINARY too, so the collation is restored afterwards.
             if converted.is_some_and(|it| it != own) {
                 self.out.later.push((modification(&self.editor, def), 0));
             }
         }
-        // Of two defaults MySQL takes the last one, and MariaDB that of the option. TiDB overlooks one that the table had.
+        // Given both CONVERT TO and a table option, MySQL uses the later one and MariaDB the option. TiDB ignores one
+        // that equals the table's old default.
         if let Some((converted, default)) = converted.zip(default).filter(|(one, other)| one != other) {
             let mut last =
                 self.translated.alter_changes().skip_while(|it| !matches!(it, Change::ConvertCharset { .. }));
@@ -140,8 +146,9 @@ impl<'a> Corrector<'a> {
         }
     }
 
-    /// TiDB refuses another collation for a column in a key. If only the table's new default asks for it, TiDB takes the
-    /// source's statement. So the column keeps its collation there, and changes afterwards without its keys.
+    /// Defers the collation change of an indexed column that inherits a new table default. TiDB accepts the source's
+    /// statement, but rejects an explicit collation change of an indexed column. So the column keeps its collation in
+    /// the ALTER; afterwards its indexes are dropped, it is modified, and they are recreated.
     fn put_off_collations(&mut self) -> Result<(), Refusal> {
         let (Some(before), Some(after)) = (self.ddl.before, self.ddl.after) else { return Ok(()) };
         let (Some(default), None) = (default_collation(self.translated), converted_collation(self.translated)) else {
@@ -196,7 +203,7 @@ impl<'a> Corrector<'a> {
     }
 }
 
-/// Whether TiDB gets the source's table only if it adds a key again that the statement does not name.
+/// Whether TiDB must recreate an index that the statement does not mention in order to match the source's table.
 pub(crate) fn needs_keys_added_again(piece: &Piece, target: &Table) -> bool {
     let is_dropped = |key: &Index| {
         piece
@@ -220,8 +227,8 @@ pub(crate) fn needs_keys_added_again(piece: &Piece, target: &Table) -> bool {
     piece.added_columns().into_iter().any(is_replaced) || target.columns.iter().enumerate().any(gets_default)
 }
 
-/// Whether the source needs no key of its own for one of the new foreign keys: it takes a new key, or the key of
-/// a longer foreign key, or that of a later equal one.
+/// Whether the source needs no implicit index for the new foreign key, because it can use a new explicit index, the
+/// index of a longer foreign key, or that of a later one on the same columns.
 pub(super) fn has_other_key_for(piece: &Piece, key: &ForeignKey) -> bool {
     let keys = piece.added_foreign_keys();
     let mut later = keys.iter().skip_while(|it| !std::ptr::eq(**it, key)).skip(1);
@@ -237,14 +244,14 @@ fn new_keys(piece: &Piece) -> impl Iterator<Item = (&AlterClause, &Index)> {
     })
 }
 
-/// Whether a clause gives a column this name or a definition under it.
+/// Whether a clause adds or redefines this column, or renames a column to this name.
 fn defines(piece: &Piece, column: &str) -> bool {
     let mut names =
         definitions(piece).map(|def| def.column.name.as_str()).chain(piece.renamed_columns().map(|(_, new)| new));
     names.any(|name| name.eq_ignore_ascii_case(column))
 }
 
-/// Whether a key may lose a name that begins like this one. A key goes with its last column.
+/// Whether the ALTER may free an index name that begins with `start`. Dropping an index's last column drops the index.
 fn may_free_name(piece: &Piece, start: &str) -> bool {
     piece.alter_changes().any(|change| match change {
         Change::DropIndex { name, .. } | Change::RenameIndex { from: name, .. } => {
@@ -295,7 +302,7 @@ fn covers(index: &Index, key: &ForeignKey) -> bool {
     index.begins_with(&Index::on_columns(IndexKind::Key, &key.columns))
 }
 
-/// Whether a key for the first foreign key is one for the second, too.
+/// Whether an index for `first` can also enforce `second`.
 fn serves(first: &ForeignKey, second: &ForeignKey) -> bool {
     covers(&Index::on_columns(IndexKind::Key, &first.columns), second)
 }

@@ -1,8 +1,8 @@
-//! Decides whether a whole ALTER needs steps as its fallback in TiDB. If no clause is in the way of another one, steps cannot
-//! help. Then an ALTER that fails leaves the table as it was.
+//! Decides whether a multi-clause ALTER needs a fallback in TiDB: steps of one change each, which run if TiDB rejects
+//! the whole statement. Without conflicting clauses, steps cannot help, and omitting them keeps a failing ALTER atomic.
 //!
-//! TiDB checks each clause against the table as it was before, and refuses a statement that names a column or a key twice.
-//! A needless fallback does no harm: it runs only if TiDB refuses the whole.
+//! TiDB validates each clause against the original table, and rejects a statement that names a column or index twice,
+//! such as `DROP INDEX i, ADD INDEX i (b)`. An unnecessary fallback does not run as long as TiDB accepts the statement.
 //! `tests/cases/servers/translation/together.rs` compares these rules with a real TiDB.
 
 use std::collections::BTreeSet;
@@ -20,24 +20,24 @@ use crate::index::{begins_with, columns, has};
 use crate::source_ddl::SourceDdl;
 use crate::text::table_of;
 
-/// The clauses so far. Names are in lower case.
+/// The columns and indexes that the clauses examined so far refer to, in lower case.
 struct Whole<'a> {
     ddl: SourceDdl<'a>,
     implicit_keys: &'a ImplicitKeys,
     translated: &'a Piece,
     before: &'a Table,
     after: &'a Table,
-    /// Added, dropped, or the old or new name of a renamed one.
+    /// Added and dropped columns, and both names of renamed columns.
     named_columns: BTreeSet<String>,
     modified_columns: BTreeSet<String>,
-    /// By a key or an expression.
+    /// Columns used by a new index, foreign key or expression.
     used_columns: BTreeSet<String>,
-    /// By AFTER.
+    /// Columns named in AFTER.
     neighbours: BTreeSet<String>,
     keys: BTreeSet<String>,
 }
 
-/// Whether TiDB may refuse the statement and take its steps. `translated`: the whole ALTER, as TiDB gets it.
+/// Whether TiDB may refuse the statement but accept its steps. `translated`: the whole ALTER, as TiDB gets it.
 pub(super) fn needs_fallback(ddl: SourceDdl<'_>, implicit_keys: &ImplicitKeys, translated: &Piece) -> bool {
     let (Some(before), Some(after)) = (ddl.before, ddl.after) else { return true };
     let [named_columns, modified_columns, used_columns, neighbours, keys] = Default::default();
@@ -65,7 +65,7 @@ pub(super) fn needs_fallback(ddl: SourceDdl<'_>, implicit_keys: &ImplicitKeys, t
     !is_taken
 }
 
-/// Whether TiDB takes this kind of clause together with others.
+/// Whether TiDB accepts this kind of clause together with others.
 fn may_have_company(change: &Change) -> bool {
     match change {
         Change::AddColumn { .. }
@@ -147,7 +147,7 @@ impl<'a> Whole<'a> {
         let column =
             |table: &'a Table, name| table.column(name).map(|(_, it)| (&it.data_type, it.unsigned, it.nullable));
         let Some(was) = column(self.before, old) else { return false };
-        // A constraint forbids a new type also if the statement drops it.
+        // A constraint prevents a type change even if the same statement drops the constraint.
         let is_in_dropped_primary_key =
             self.before.primary_key().is_some_and(|key| self.ddl.is_dropped(key) && has(key, old));
         let is_held =
@@ -192,7 +192,7 @@ impl<'a> Whole<'a> {
         let parent_columns = if is_own { key.parent_columns.as_slice() } else { &[] };
         self.used_columns.extend(key.columns.iter().chain(parent_columns).map(|name| name.to_lowercase()));
         let name = key.name.as_deref().unwrap_or_default();
-        // Without a key for it in the old table, TiDB adds one, also where another clause does.
+        // If the original table has no index for the foreign key, TiDB adds one, even if another clause does too.
         let n_alike = self.after.foreign_keys.iter().filter(|it| it.columns.first() == key.columns.first()).count();
         let gets_own_key = n_alike == 1
             && self.before.index(name).is_none()
@@ -227,7 +227,7 @@ impl<'a> Whole<'a> {
         self.used_columns.extend(all.filter(|it| mentions(expression, &it.name)).map(|it| it.name.to_lowercase()));
     }
 
-    /// Whether a key that begins with these columns is there before and after the statement.
+    /// Whether a key that begins with these columns exists both before and after the statement.
     fn keeps_key_for(&self, columns: &[String]) -> bool {
         self.before.indexes.iter().any(|key| begins_with(key, columns) && !self.ddl.is_dropped(key))
     }

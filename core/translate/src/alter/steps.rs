@@ -1,7 +1,8 @@
-//! Splits an ALTER TABLE into steps of one change each, for the case that TiDB refuses the whole.
+//! Splits an ALTER TABLE into steps of one change each, in case TiDB rejects the combined statement.
 //!
 //! In MySQL the clauses of one statement work together, in any order. TiDB checks each of them against the table as it
-//! was before. So the steps are sorted: what frees a name comes before what takes it, and a column comes before its keys.
+//! was before. So the steps are sorted: `DROP INDEX i` frees its name before `ADD INDEX i (b)` reuses it, and a column
+//! comes before its keys.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +25,7 @@ use crate::text::text_of_clauses;
 /// The order of the steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
-    /// TiDB often refuses it. Then the table is still unchanged.
+    /// First, because TiDB often rejects it, and the table is then still unchanged.
     DropPrimaryKey,
     DropConstraint,
     DropKey,
@@ -40,10 +41,10 @@ enum Phase {
     /// A generated column that uses the column of a later clause.
     AddComputed,
     AddKey,
-    /// A key stays until the one that replaces it is there: queries and foreign keys need it.
+    /// An index is kept until its replacement exists, because queries and foreign keys need it.
     DropReplacedKey,
     Other,
-    /// It finds the key that another clause has added.
+    /// A foreign key that uses an index added by another clause.
     AddCoveredForeignKey,
     RenameTable,
 }
@@ -64,7 +65,7 @@ impl<'a> StepPlan<'a> {
         Self { ddl, keys, warnings, steps: Vec::new(), column_renames: Vec::new(), key_renames: Vec::new() }
     }
 
-    /// The clauses of the whole and of its fallback, each with its [`n_fallbacks`](crate::Step::n_fallbacks).
+    /// The clauses of the whole ALTER and of its fallback, each with its [`n_fallbacks`](crate::Step::n_fallbacks).
     pub(super) fn whole_or_steps(self, corrected: &Corrected) -> Result<Vec<(String, u32)>, Refusal> {
         let whole = text_of_clauses(&corrected.whole);
         if whole.is_empty() {
@@ -150,7 +151,7 @@ impl<'a> StepPlan<'a> {
         }
     }
 
-    /// The column before an added one, if that is computed from an added column behind it.
+    /// The column that precedes an added generated column, if its expression uses a later column that is also added.
     fn position_of_computed(&self, column: &Column) -> Option<&'a str> {
         let (after, generated) = (self.ddl.after?, column.generated.as_ref()?);
         let (earlier, later) = after.columns.split_at(after.column(&column.name)?.0);
@@ -190,7 +191,8 @@ impl<'a> StepPlan<'a> {
         }
     }
 
-    /// TiDB neither drops a column out of a key nor changes its collation there. Such keys are dropped and added again.
+    /// TiDB can neither drop a column from a composite index nor change an indexed column's collation, so such indexes
+    /// are dropped and recreated.
     fn recreate_keys(&mut self, before: &Table, after: &Table) -> Result<(), Refusal> {
         for key in &before.indexes {
             let rename = self.key_renames.iter().position(|(from, _)| from.eq_ignore_ascii_case(&key.name));
@@ -233,8 +235,8 @@ fn renames(kind: &str, pending: Vec<(String, String)>) -> Vec<String> {
         .collect()
 }
 
-/// Orders renames, each with its old and its new name, so that each new name is free. Names that go round in a circle
-/// need a spare one.
+/// Orders renames, each with its old and its new name, so that each new name is free. A cycle is broken with a
+/// temporary name.
 pub(crate) fn one_by_one<T: Copy>(mut pending: Vec<(T, String, String)>) -> Vec<(T, String, String)> {
     pending.retain(|(_, from, to)| from != to);
     let mut ordered = Vec::new();

@@ -1,5 +1,6 @@
-//! Columns whose values the target would convert in another way than the source, because it holds them in a substitute
-//! type or charset. For some of them, an expression gives the source's result, and ASCII needs none.
+//! Finds columns that the target would convert differently because it stores them in a substitute, a type or charset
+//! that replaces one it lacks. For example, `MODIFY c BLOB` on a latin1 column yields UTF-8 bytes if the target uses
+//! utf8mb4. For some columns an expression reproduces the source's result; ASCII values need none.
 
 use dm_ddl::table::{Column, DataType};
 use dm_model::name::quote_identifier;
@@ -9,7 +10,7 @@ use crate::advice::rebuild::Conversions;
 use crate::mapping::is_bytes;
 use crate::source_ddl::SourceDdl;
 
-/// The characters of MySQL's latin1 from 0x80 to 0x9F. All others have their number in Unicode.
+/// The characters of MySQL's latin1 from 0x80 to 0x9F. Every other byte equals its Unicode code point.
 pub(super) const LATIN1_FROM_0X80: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
 
 /// The columns that the target would convert differently, each before and after the ALTER.
@@ -43,7 +44,7 @@ impl<'a> ConvertedColumns<'a> {
             (from, DataType::Uuid) if is_uuid_bytes(from) => Some(uuid_text(&format!("HEX({name})"))),
             (DataType::Char { .. } | DataType::VarChar { .. }, DataType::Uuid) if collation != "binary" => {
                 let uuid = uuid_text(&format!("REPLACE({name}, '-', '')"));
-                // Without strict mode, the source turns other texts into NULL.
+                // Without strict mode, the source turns invalid UUID strings into NULL.
                 Some(format!("IF({name} REGEXP '^[0-9a-fA-F](-*[0-9a-fA-F]){{31}}$', {uuid}, NULL)"))
             }
             _ if collation.starts_with("latin1_") && is_bytes(new) => Some(latin1_bytes(&name)),
@@ -66,12 +67,13 @@ fn latin1_bytes(column: &str) -> String {
         format!("REPLACE({text},x'{}',x'{byte:02X}')", hex(&character.to_string()))
     };
     let special = (0x80..).zip(LATIN1_FROM_0X80.chars()).filter(|(_, character)| !character.is_control());
-    // TiDB's CAST to BINARY would cut a VARCHAR(n) to n bytes here.
+    // TiDB's CAST to BINARY would truncate a VARCHAR(n) to n bytes here.
     let text = special.fold(format!("REPLACE(UNHEX(HEX({column})),x'C2','')"), replace);
     (0xC4..=0xFF).chain(0xC0..=0xC3).map(|byte: u8| (byte, char::from(byte))).fold(text, replace)
 }
 
-/// The other way round, for TiDB. Each byte is written as `_E4` first, so that no result is replaced again.
+/// The expression that decodes latin1 bytes to utf8mb4 in TiDB. Each byte is written as `_E4` first, so that no result
+/// is replaced again.
 fn latin1_text(column: &str) -> String {
     let marked = format!("REGEXP_REPLACE(HEX({column}),'(..)',CONVERT(x'{}' USING utf8mb4))", hex(r"_\1"));
     let characters =

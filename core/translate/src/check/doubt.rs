@@ -1,4 +1,5 @@
-//! A query that runs before an ALTER, and fails if the table has rows for which the target may not do what the source did.
+//! A doubt is a reason why an ALTER may produce different rows in the target than in the source. It is checked by a
+//! query that runs before the ALTER and fails with "Subquery returns more than 1 row" if the table is affected.
 
 use dm_model::TableName;
 
@@ -13,7 +14,7 @@ pub(crate) struct Doubt {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum StopsIf {
-    /// Later rows would differ, too.
+    /// Even if the table is empty, because future rows would differ too.
     Always,
     HasRows,
     /// A condition over the columns before the ALTER.
@@ -29,7 +30,8 @@ impl StopsIf {
         }
     }
 
-    /// It fails with [`VALUE_FOUND`](crate::VALUE_FOUND). `target`: the table's name there.
+    /// The check query, which signals a match by failing with [`VALUE_FOUND`](crate::VALUE_FOUND). `target`: the
+    /// table's name in the target.
     pub(crate) fn query(&self, target: &TableName) -> String {
         let (selected, condition) = match self {
             // COUNT gives a row without reading any.
@@ -42,7 +44,7 @@ impl StopsIf {
     }
 }
 
-/// The UTF-8 of a text, in hexadecimal. Comparing it needs no collation, and no backslashes.
+/// SQL for the column's value as hexadecimal UTF-8, which can be compared without collations or backslash escapes.
 pub(crate) fn utf8_hex(column: &str) -> String {
     format!("HEX(CONVERT({column} USING utf8mb4))")
 }
@@ -51,7 +53,7 @@ pub(crate) fn hex(text: &str) -> String {
     text.bytes().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>().concat()
 }
 
-/// For text in a charset that includes ASCII, and for bytes.
+/// A condition that matches non-ASCII values of a binary column, or of a column in an ASCII-compatible charset.
 pub(crate) fn is_beyond_ascii(column: &str) -> String {
     format!("HEX({column}) REGEXP '^(..)*[89A-F]'")
 }

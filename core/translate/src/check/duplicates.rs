@@ -1,4 +1,4 @@
-//! MariaDB's ALTER IGNORE TABLE for other targets.
+//! Emulates MariaDB's `ALTER IGNORE TABLE t ADD UNIQUE (c)` on other targets.
 //!
 //! With a new unique key, the source keeps the first row of each value and deletes the others. Its binlog does not have
 //! these deletes. InnoDB reads the rows in the order of the primary key, so the target can delete the same ones.
@@ -15,7 +15,8 @@ use crate::index::column_definitions;
 use crate::refusal::{ROW_REFUSED, Unsupported};
 use crate::source_ddl::SourceDdl;
 
-/// They compare the printable characters of ASCII as `utf8mb4_general_ci` does: only case and trailing spaces do not count.
+/// Collations that compare the printable characters of ASCII as `utf8mb4_general_ci` does: only case and trailing
+/// spaces do not count.
 const PLAIN_FOR_ASCII: [&str; 8] = [
     "cp1251_general_ci",
     "latin1_general_ci",
@@ -38,8 +39,9 @@ impl<'a> Duplicates<'a> {
         Self { ddl, new_keys: ddl.new_unique_keys() }
     }
 
-    /// The DELETE that comes before the ALTER. Without one, the target refuses the new key if there are duplicates. Where
-    /// it would not notice them, because its key compares differently, there is a doubt.
+    /// The DELETE that removes duplicates before the ALTER, if one can be built. Without it, the target rejects the new
+    /// key if there are duplicates. If the target's key compares differently and could miss them, a check is added to
+    /// `doubts`.
     pub(crate) fn delete_duplicates(&self, target: &TableName, doubts: &mut Vec<Doubt>) -> Option<String> {
         let after = self.ddl.after?;
         let delete = self.delete(target);
@@ -63,7 +65,8 @@ impl<'a> Duplicates<'a> {
         delete
     }
 
-    /// What it means if the target refuses a step of an ALTER IGNORE whose rows it has not deleted.
+    /// The error to report if the target rejects a step of an ALTER IGNORE because it still has rows that the source
+    /// deleted.
     pub(crate) fn refused_by_ignore(&self) -> Option<Unsupported> {
         let may_delete =
             !self.new_keys.is_empty() || self.ddl.piece.alter_changes().any(|it| matches!(it, Change::Partition(_)));
@@ -77,7 +80,7 @@ impl<'a> Duplicates<'a> {
     }
 
     fn lacking_collation(&self, column: &Column) -> Option<String> {
-        // The keys of these types are numbers.
+        // ENUM and SET are indexed by their numeric value, so the collation does not matter.
         let has_members = matches!(column.data_type, DataType::Enum { .. } | DataType::Set { .. });
         self.ddl
             .collation_after(column)

@@ -1,6 +1,7 @@
-//! A server gives the numbers of a new AUTO_INCREMENT column to the rows in the order in which it stores them, and the binlog
-//! has none of these numbers. InnoDB stores rows by their key. Without a key it stores them in the order of their INSERTs,
-//! which is not the order of their commits.
+//! Determines whether `ADD id INT AUTO_INCREMENT UNIQUE` numbers existing rows in the target as it did in the source.
+//!
+//! A server assigns the values in storage order and does not log them. InnoDB stores rows in clustered index order.
+//! Without a suitable key it stores them in insertion order, which may differ from the commit order in the binlog.
 
 use dm_ddl::SqlMode;
 use dm_ddl::table::{Column, IndexKind};
@@ -10,7 +11,7 @@ use super::doubt::StopsIf;
 use super::type_class::TypeClass;
 use crate::source_ddl::SourceDdl;
 
-/// The numbers that an ALTER gives to the rows of the target, if it has the same rows as the source.
+/// Whether an ALTER assigns the same AUTO_INCREMENT values in the target as in the source, given the same rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NewNumbers {
     AsInSource,
@@ -49,7 +50,9 @@ impl<'a> Numbering<'a> {
         self.ddl.before.is_some_and(|it| matches!(it.identity().as_deref(), Some([at]) if it.columns[*at] == *column))
     }
 
-    /// A unique key may be a hash, some servers ignore DESC, and the binlog does not have the default engine of a session.
+    /// Whether both servers store the rows in the same order. This requires an ascending primary key and an engine
+    /// known to be InnoDB: a unique key may be a hash index, some servers ignore DESC, and the session's default engine
+    /// is not logged.
     fn keeps_order(&self) -> bool {
         let Some(before) = self.ddl.before else { return false };
         let sorts_alike = |column: &Column| match self.ddl.collation_before(column) {

@@ -1,5 +1,6 @@
-//! Decides whether the target will execute an ALTER whose check has found a value. Only then does the error offer to
-//! accept the target's own results. The offer is left out in every doubt, because copying the table always works.
+//! Predicts whether the target can execute an ALTER after a check has found values that it may convert differently.
+//! Only then does the error offer to accept the target's own results. When in doubt, the offer is omitted, because
+//! copying the table always works.
 //!
 //! `tests/cases/servers/conversions.rs` and `translation/offers.rs` execute the offers on real servers.
 
@@ -52,7 +53,7 @@ impl<'a> OwnResults<'a> {
 
     fn takes_clause(&self, change: &Change) -> bool {
         match change {
-            // The source has checked its own values, and put them into partitions.
+            // The source validated and partitioned its own values; the target's values may not fit.
             Change::Partition(_) => false,
             Change::AddConstraint(Constraint::Check { .. }) => self.ddl.keeps_ignore(),
             Change::DropPrimaryKey => !self.ddl.servers.is_to_tidb(),
@@ -60,7 +61,8 @@ impl<'a> OwnResults<'a> {
         }
     }
 
-    /// Other values may be equal in a key, or fail a check. A strict session refuses what it cannot convert, but rounds times.
+    /// Whether the target accepts differently converted values. They may collide in a unique key or violate a CHECK.
+    /// Strict mode rejects values that it cannot convert, but rounds fractional seconds.
     fn takes_other_values(&self, after: &Table, old: &Column, new: &Column) -> bool {
         use TypeClass::{Date, DateTime, Time};
         let rounds =

@@ -1,9 +1,9 @@
 //! Stops an ALTER that may give the target other values than it gave the source.
 //!
 //! The binlog does not show what an ALTER did to the rows, and servers convert some values differently: MySQL rounds
-//! `04:05:06.7` to whole seconds, and MariaDB cuts it. So a query runs before the ALTER, and fails if the table has such a
-//! value. A conversion counts as equal only if it is listed here. `tests/cases/servers/conversions.rs` tries the list on
-//! real servers, without strict mode and without the types of class `Other`.
+//! `04:05:06.7` to whole seconds, and MariaDB truncates it. So a query runs before the ALTER, and fails if the table
+//! has such a value. A conversion counts as equal only if it is listed here. `tests/cases/servers/conversions.rs` tries
+//! the list on real servers, without strict mode and without the types of class `Other`.
 
 mod ignored_checks;
 mod members;
@@ -72,11 +72,11 @@ impl<'a> ValueCheck<'a> {
         added.filter(is_doubtful).map(|column| (quote_identifier(&column.name), StopsIf::HasRows))
     }
 
-    /// Existing columns, each with what finds its doubtful values.
+    /// The quoted names of existing columns that may be converted differently, each with its stop condition.
     pub(super) fn doubtful_columns(&self) -> Option<Vec<(String, StopsIf)>> {
         let (may_copy, mut columns) = (self.may_copy_rows(self.ddl.before?, self.ddl.after?), Vec::new());
         for (old, new) in self.ddl.kept_columns().filter(|(_, new)| new.generated.is_none()) {
-            // These have their own check.
+            // Conversions from or to a substitute type or charset are checked by `ConvertedColumns`.
             let mut conditions =
                 if self.ddl.converts_otherwise(old, new) { Vec::new() } else { self.doubtful_conversions(old, new) };
             conditions.extend(self.padded_in_source(old, new));
@@ -95,7 +95,7 @@ impl<'a> ValueCheck<'a> {
         Some(columns)
     }
 
-    /// Conditions that find the values which the new definition may change in another way than in the source.
+    /// Conditions that find the values which the new definition may change differently from the source.
     pub(crate) fn doubtful_conversions(&self, old: &Column, new: &Column) -> Vec<String> {
         if self.ddl.servers.source.product == self.ddl.servers.target.product && self.rounds_as_source() {
             return Vec::new();
@@ -118,7 +118,7 @@ impl<'a> ValueCheck<'a> {
         let text = |test: &str| EqualValues::Where(format!("CONVERT({name} USING utf8mb4) {test}"));
         let has_digits = |fsp: u8| text(&format!("NOT REGEXP '[.]{}0*[1-9]'", ".".repeat(fsp.into())));
         match (TypeClass::of(old), TypeClass::of(new)) {
-            // TiDB leaves the zeros out.
+            // TiDB omits the ZEROFILL padding.
             (Integer | Decimal | Float, Text | Bytes) if old.zerofill && self.ddl.servers.is_to_tidb() => {
                 EqualValues::None
             }
@@ -139,7 +139,7 @@ impl<'a> ValueCheck<'a> {
             (DateTime(_), DateTime(_)) if self.rounds_as_source() => EqualValues::All,
             (DateTime(_), DateTime(to)) | (Time(_), Time(to)) => has_digits(to),
             (DateTime(_), Date) => text("NOT LIKE '% 23:59:59.%'"),
-            // MySQL rewrites the text, and MariaDB keeps it.
+            // MySQL normalises JSON text, whereas MariaDB stores it verbatim.
             (Text, Json)
                 if self.ddl.servers.source.product == Product::MariaDb || !self.ddl.servers.is_to_mariadb() =>
             {
@@ -155,7 +155,7 @@ impl<'a> ValueCheck<'a> {
                 text("REGEXP '^[0-9]{4}(-(0[1-9]|[1-3][0-9])){2}( [0-9]{2}(:[0-9]{2}){2})?$'")
             }
             (Set, Set) if keeps_members(old, new) => EqualValues::All,
-            // A number that is no member is read as a bit mask.
+            // A number that is not a member is read as a bit mask.
             (Text | Enum | Set, Set) => text("NOT REGEXP '^[ 0-9+-]+$'"),
             (Bytes, Text) if self.ddl.is_strict() => EqualValues::All,
             (Bytes, Text) => self.ddl.collation_after(new).map_or(EqualValues::None, |collation| {
@@ -166,7 +166,8 @@ impl<'a> ValueCheck<'a> {
         }
     }
 
-    /// With this mode the spaces that fill a CHAR become a part of the value. The target's session never has it.
+    /// A condition that matches CHAR values whose padding became part of the value under PAD_CHAR_TO_FULL_LENGTH. The
+    /// target's session never has this mode.
     pub(crate) fn padded_in_source(&self, old: &Column, new: &Column) -> Option<String> {
         let DataType::Char { n_chars } = old.data_type else { return None };
         let keeps_spaces = matches!(TypeClass::of(new), TypeClass::Text | TypeClass::Bytes | TypeClass::Json)
@@ -175,23 +176,24 @@ impl<'a> ValueCheck<'a> {
             .then(|| format!("CHAR_LENGTH({}) < {n_chars}", quote_identifier(&old.name)))
     }
 
-    /// Here even the versions of MySQL disagree.
+    /// Checks for conversions whose results differ even between MySQL versions.
     fn doubtful_between_versions(&self, old: &Column, new: &Column) -> Option<StopsIf> {
         let text = as_text(old);
         match &old.data_type {
-            // Rounding computes with the date.
+            // Rounding fractional seconds uses date arithmetic, which varies for zero and invalid dates.
             DataType::DateTime { fsp: 1.. } if old.data_type != new.data_type => {
                 let is_odd = format!("{text} LIKE '%-00%' OR {}", is_invalid_date(&text));
                 Some(StopsIf::RowMatches(format!("({text} REGEXP '[.]0*[1-9]' AND ({is_odd}))")))
             }
-            // If the bytes stay as many, MySQL 8 keeps the spaces that fill a CHAR. The others fill with zeros.
+            // If the byte length is unchanged, MySQL 8 keeps the space padding of a CHAR. Other servers pad with zero
+            // bytes.
             DataType::Char { n_chars } => {
                 let width = max_bytes_per_char(charset_of(&self.ddl.collation_before(old)?))?;
                 let n_bytes = n_chars * u32::from(width);
                 let is_short = format!("CHAR_LENGTH({}) < {n_bytes}", quote_identifier(&old.name));
                 (new.data_type == DataType::Binary { n_bytes }).then_some(StopsIf::RowMatches(is_short))
             }
-            // CONVERT TO keeps the bytes of the members, which damages those that need other bytes.
+            // CONVERT TO keeps the bytes of the members, which corrupts those that the new charset encodes differently.
             DataType::Enum { members } | DataType::Set { members }
                 if self.ddl.piece.alter_changes().any(|it| matches!(it, Change::ConvertCharset { .. })) =>
             {
@@ -282,7 +284,7 @@ impl<'a> ValueCheck<'a> {
             && old.generated == new.generated
     }
 
-    /// Whether both servers round the digits of a second that a column cannot hold, or both cut them.
+    /// Whether both servers round excess fractional seconds, or both truncate them.
     fn rounds_as_source(&self) -> bool {
         let Servers { source, target } = self.ddl.servers;
         let source_rounds = match source.product {
@@ -297,7 +299,7 @@ fn as_text(column: &Column) -> String {
     format!("CAST({} AS CHAR)", quote_identifier(&column.name))
 }
 
-/// The month has no such day.
+/// A condition that matches dates past the end of their month, such as February 30.
 fn is_invalid_date(text: &str) -> String {
     format!("SUBSTRING({text}, 9, 2) > DAY(LAST_DAY(CONCAT(LEFT({text}, 8), '01')))")
 }

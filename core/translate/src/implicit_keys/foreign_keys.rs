@@ -1,7 +1,8 @@
-//! Writes out what the source has chosen for a new foreign key: its name and its implicit key (ADR 31).
+//! Makes explicit what the source has chosen for a new foreign key: its name and its implicit key (ADR 31).
 //!
 //! Later statements use these names. A target would choose others if it is another product, if the table has another
-//! name there, or if it alters the table in another way. And only some servers understand REFERENCES in the definition of a column.
+//! name there, or if it alters the table in another way. And only some servers understand REFERENCES in the definition
+//! of a column.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -57,7 +58,7 @@ impl ImplicitKeys {
             match definition {
                 Definition::Constraint(key) => {
                     let Some(added) = take(key).filter(|_| !(is_alike && is_create)) else { continue };
-                    // TiDB would add a key for each foreign key, also if that of a later one can serve it.
+                    // TiDB would add an index for each foreign key, even if the index of a later one can enforce it.
                     let needs_key = is_create && ddl.servers.is_to_tidb() && added.implicit_key.is_some();
                     let is_said = key.name.is_some() && key.index_name.is_none() && !needs_key;
                     if let Some(open) = editor.find(run.clone(), &["("]).filter(|_| !is_said) {
@@ -69,7 +70,7 @@ impl ImplicitKeys {
                     let Some(references) = references.cloned() else { continue };
                     let text = editor.text(references.clone());
                     let Some(key) = &def.references else {
-                        // The source has ignored it.
+                        // The source ignored this inline REFERENCES.
                         editor.remove(references);
                         continue;
                     };
@@ -86,7 +87,7 @@ impl ImplicitKeys {
     }
 }
 
-/// Each with the tokens of its clause, or of its element in a list.
+/// The column and foreign key definitions of the statement, each with the token range of its clause or list element.
 fn definitions(piece: &Piece) -> Vec<(Definition<'_>, Range<usize>)> {
     fn of_element<'a>(element: &'a Element, run: &Range<usize>) -> Option<(Definition<'a>, Range<usize>)> {
         match element {
@@ -116,8 +117,9 @@ fn definitions(piece: &Piece) -> Vec<(Definition<'_>, Range<usize>)> {
     found
 }
 
-/// The words before the columns. A name for the foreign key would also name its implicit key, so that comes first.
-/// In an ALTER, TiDB would then add two keys; there its own key is renamed afterwards.
+/// The SQL that precedes the foreign key's column list. A constraint name would also name the implicit index, so the
+/// index is defined explicitly first. In an ALTER, TiDB would then create two indexes; its own is renamed afterwards
+/// instead.
 fn head_of(servers: &Servers, added: &AddedForeignKey, add: &str, translated: &Piece) -> String {
     let is_renamed = servers.is_to_tidb() && matches!(translated.statement().body, Body::AlterTable(_));
     let key = added.implicit_key.as_ref().filter(|_| !is_renamed);

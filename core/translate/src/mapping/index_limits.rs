@@ -1,4 +1,5 @@
-//! Finds the indexes that the target does not support, or only with shorter prefixes.
+//! Finds the indexes that the target does not support, or only with shorter prefixes. For example, an index on a latin1
+//! `VARCHAR(1000)` exceeds the limit of 3072 bytes once the column is utf8mb4.
 
 use dm_ddl::table::{Index, IndexKind, IndexOn, IndexPart, Table};
 
@@ -9,7 +10,7 @@ use crate::expression::{functions, mentions};
 /// The longest key of InnoDB, and of TiDB by default.
 const MAX_KEY_BYTES: u32 = 3072;
 
-/// No number or time takes more in a key.
+/// An upper bound for the size of a numeric or temporal key part.
 const MAX_SCALAR_BYTES: u32 = 32;
 
 /// Beside most JSON functions, TiDB allows only these in keys.
@@ -40,7 +41,7 @@ impl Mapping<'_> {
         if !may_be_long || !matches!(index.kind, IndexKind::Key | IndexKind::Unique) {
             return None;
         }
-        // Characters, and bytes of each; `None` for a part that is no string.
+        // The length in characters and the bytes per character; `None` for a non-string key part.
         let size = |part: &IndexPart| {
             let IndexOn::Column(name) = &part.on else { return None };
             let (_, column) = table.column(name)?;
@@ -64,7 +65,7 @@ impl Mapping<'_> {
     }
 }
 
-/// Whether TiDB takes the expression in a key.
+/// Whether TiDB accepts the expression as a functional key part.
 fn tidb_indexes(expression: &str) -> bool {
     let is_allowed = |name: &String| {
         TIDB_KEY_FUNCTIONS.contains(&name.as_str())

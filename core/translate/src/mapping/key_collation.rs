@@ -1,7 +1,8 @@
-//! Gives the columns of keys a binary collation where the nearest substitute could make two keys equal.
+//! Gives the columns of unique and foreign keys a binary collation where the nearest substitute (the target's closest
+//! match for a collation that it lacks) could make distinct values equal.
 //!
-//! Versions of Unicode disagree about some letters and sequences (`ა` and `Ა`, the two spellings of Tamil `ொ`). That does
-//! no harm in other columns, which keep the nearest substitute.
+//! Versions of Unicode disagree about some letters and sequences (`ა` and `Ა`, the two spellings of Tamil `ொ`). That
+//! does no harm in other columns, which keep the nearest substitute.
 
 use dm_ddl::table::{Column, DataType, IndexKind, Table};
 
@@ -14,7 +15,7 @@ impl Mapping<'_> {
     pub(crate) fn key_collation(&self, table: Option<&Table>, column: &Column) -> Option<String> {
         let (own, target) = (self.column_collation(table, column)?, &self.servers.target);
         let for_keys = target.nearest_collation_for_keys(&own);
-        // The keys of these types are numbers. But TiDB takes no members that are equal.
+        // ENUM and SET are indexed by numeric value, but TiDB rejects members that compare as equal.
         if let DataType::Enum { members } | DataType::Set { members } = &column.data_type {
             let nearest = target.nearest_collation(&own).filter(|_| self.servers.is_to_tidb())?;
             return has_equal_members(members, &nearest).then(|| format!("{}_bin", charset_of(&nearest)));
@@ -32,7 +33,7 @@ impl Mapping<'_> {
     }
 }
 
-/// Servers demand one collation on both sides of a foreign key, and for all columns of a FULLTEXT key.
+/// Servers require the same collation on both sides of a foreign key, and for all columns of a FULLTEXT key.
 fn is_in_key(table: &Table, column: &str) -> bool {
     let identifies = |name: &str| {
         table.unique_keys().any(|key| uses(key, name))

@@ -1,4 +1,7 @@
-//! Translates the clauses of an ALTER TABLE one by one, and collects the additional clauses that they need.
+//! Translates the clauses of an ALTER TABLE one by one, and collects the additional clauses that they need. For
+//! example, TiDB gets `ADD c INT UNIQUE` as `ADD c INT` and `ADD UNIQUE (c)`.
+//!
+//! A doubt is a query that stops the ALTER if the target could end up with different rows than the source.
 
 mod partition;
 
@@ -24,13 +27,13 @@ use crate::text::{joined, table_of};
 /// Translated clauses.
 #[derive(Debug, Default)]
 pub(crate) struct Clauses {
-    /// Each is a statement of its own before the source's.
+    /// Clauses that each run as a separate statement before the main ALTER.
     pub(crate) earlier: Vec<String>,
-    /// They replace the source's statement. A clause that is left out is empty.
+    /// The clauses of the main ALTER. An omitted clause is an empty string.
     pub(crate) main: Vec<String>,
-    /// Each is a statement of its own after that.
+    /// Clauses that each run as a separate statement after the main ALTER.
     pub(crate) later: Vec<String>,
-    /// A new name for the table that it gets after all these, and not from the source's statement.
+    /// A RENAME TO that was moved out of the main ALTER and runs last.
     pub(crate) last: Vec<String>,
 }
 
@@ -43,7 +46,7 @@ pub(crate) fn translate_clauses(
     ClauseRewrite { ddl, rewrite: Rewrite::new(ddl, warnings), doubts }.clauses()
 }
 
-/// Translates a clause that is written in the source's SQL, but is not in its statement.
+/// Translates an additional clause that DM has generated in the source's dialect.
 pub(crate) fn extra_clause(
     ddl: SourceDdl<'_>,
     warnings: &mut BTreeSet<String>,
@@ -171,21 +174,21 @@ impl ClauseRewrite<'_> {
                     self.rewrite.editor.replace(run, text.unwrap_or_default());
                 }
             }
-            // A statement of its own that finds nothing to drop is no error.
+            // Each DROP runs as a separate statement, whose error is ignored if the object does not exist.
             Change::DropConstraint { name } if clause.is_guarded() && !servers.is_to_mariadb() => {
                 self.rewrite.editor.remove(run);
                 let kinds =
                     [("FOREIGN KEY", self.ddl.before.is_none()), ("CONSTRAINT", !servers.target_lacks(Feature::Check))];
                 let possible = kinds.into_iter().filter(|(_, is_possible)| *is_possible);
                 out.earlier.extend(possible.map(|(kind, _)| format!("DROP {kind} {}", quote_identifier(name))));
-                // There DROP CONSTRAINT does not find a unique key.
+                // In TiDB and MySQL 5.7, DROP CONSTRAINT cannot drop a unique key.
                 let needs_index =
                     self.ddl.before.is_none() && (servers.is_to_tidb() || servers.target_lacks(Feature::Check));
                 out.earlier.extend(needs_index.then(|| format!("DROP INDEX {}", quote_identifier(name))));
             }
             Change::DropConstraint { name } => self.drop_constraint(name, run, out),
             Change::Check => self.change_check(run),
-            // MySQL takes the last conversion. TiDB overlooks one to the collation that the table had.
+            // MySQL applies the last CONVERT TO. TiDB ignores a conversion to the table's old collation.
             Change::ConvertCharset { .. } if servers.is_to_tidb() && self.has_conversion_behind(clause) => {
                 self.rewrite.editor.remove(run);
             }
@@ -271,7 +274,7 @@ impl ClauseRewrite<'_> {
         Ok(())
     }
 
-    /// TiDB takes no key or check inside the definition of an added or changed column.
+    /// Moves the inline keys and checks of an added or changed column into separate clauses, as TiDB requires.
     fn separate_constraints(&mut self, def: &ColumnDef, out: &mut Clauses) {
         let name = quote_identifier(&def.column.name);
         for run in def.attribute_runs.iter().filter(|_| self.ddl.servers.is_to_tidb()) {
@@ -302,7 +305,7 @@ impl ClauseRewrite<'_> {
         let column = self.ddl.column_after(name);
         let data_type = column.map(|column| self.ddl.mapping.type_in_target(self.ddl.after, column));
         match (self.rewrite.default_in_target(name, set + 2..run.end, data_type.as_ref()), column) {
-            // Only MariaDB takes it in this clause.
+            // Only MariaDB accepts CURRENT_TIMESTAMP in SET DEFAULT.
             (Some(value), Some(column))
                 if value.starts_with("CURRENT_TIMESTAMP") && !self.ddl.servers.is_to_mariadb() =>
             {
@@ -316,7 +319,8 @@ impl ClauseRewrite<'_> {
         Ok(())
     }
 
-    /// In TiDB, DROP CONSTRAINT means only checks. MySQL 5.7 does not know it.
+    /// Rewrites DROP CONSTRAINT for the specific kind of constraint. TiDB applies it only to checks, and MySQL 5.7
+    /// lacks it.
     fn drop_constraint(&mut self, name: &str, run: Range<usize>, out: &mut Clauses) {
         // MariaDB ignores this clause for a foreign key if it copies the table. MySQL refuses a name that a unique key has, too.
         let is_foreign_key = self.ddl.before.is_some_and(|table| table.foreign_key(name).is_some());
@@ -329,7 +333,7 @@ impl ClauseRewrite<'_> {
             _ if is_foreign_key => self.rewrite.editor.replace(run, foreign_key),
             Some(table) if table.key_of_constraint(name).is_some() => self.rewrite.editor.replace(run, index),
             Some(_) => self.change_check(run),
-            // It may be any of them. A statement that finds nothing to drop is no error.
+            // The kind of constraint is unknown, so each is tried. Errors about a missing object are ignored.
             None if self.ddl.piece.clauses().len() == 1 => {
                 out.later.extend([foreign_key, index]);
                 self.change_check(run);
@@ -365,7 +369,7 @@ impl ClauseRewrite<'_> {
         }
         let old = self.ddl.before.and_then(|table| self.ddl.mapping.table_collation(table));
         if let Some(collation) = self.rewrite.collation_to_write(said, old.as_deref())? {
-            // A conversion spares no column, so all become binary if a key needs that.
+            // CONVERT TO affects every column, so all get a binary collation if one key column needs it.
             let of_keys = self.ddl.any_key_collation();
             self.rewrite
                 .editor
@@ -384,7 +388,7 @@ impl ClauseRewrite<'_> {
             out.earlier.extend(self.retype_json(self.ddl.before, &DataType::LongBlob)?);
             out.later.extend(self.retype_json(self.ddl.after, &DataType::Json)?);
         }
-        // The source makes a TEXT larger when its characters grow. TiDB does not.
+        // The source promotes a TEXT type when the new charset has wider characters. TiDB does not.
         let Some(after) = self.ddl.after.filter(|_| self.ddl.servers.is_to_tidb()) else { return Ok(()) };
         for column in &after.columns {
             let size = |table, column| self.ddl.mapping.type_in_target(table, column).max_text_bytes();
@@ -415,7 +419,7 @@ impl ClauseRewrite<'_> {
         Ok(joined(&clauses))
     }
 
-    /// The clauses that give all JSON columns of the table a type.
+    /// The clauses that change all JSON columns of the table to the type `to`.
     fn retype_json(&mut self, table: Option<&Table>, to: &DataType) -> Result<Option<String>, Refusal> {
         let mut clauses = Vec::new();
         for column in table.iter().flat_map(|table| &table.columns).filter(|it| it.data_type == DataType::Json) {

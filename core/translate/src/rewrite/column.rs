@@ -1,4 +1,5 @@
-//! Translates the definition of a column: its type, its charset, and its attributes except the default.
+//! Translates the definition of a column: its type, its charset, and its attributes except the default. For example,
+//! MariaDB's `c INET6` becomes `c VARCHAR(39)` in a target without that type.
 
 use std::ops::Range;
 
@@ -38,7 +39,7 @@ impl Rewrite<'_> {
                 self.write_collation(def, &collation);
             }
         } else if data_type.has_charset() {
-            // Queries find a UUID or an address in upper and lower case, as in the source.
+            // UUIDs and IP addresses must compare case-insensitively, as in the source.
             self.write_collation(
                 def,
                 if data_type == DataType::LongText { "utf8mb4_bin" } else { "utf8mb4_general_ci" },
@@ -119,7 +120,7 @@ impl Rewrite<'_> {
         def.attribute_runs.iter().rfind(|run| self.editor.is(run.start, words)).cloned()
     }
 
-    /// The edited definition from its type on.
+    /// The edited column definition without the column name.
     pub(super) fn column_text(&self, def: &ColumnDef) -> String {
         self.editor.text(def.type_run.start..def.attribute_runs.last().unwrap_or(&def.type_run).end)
     }

@@ -1,4 +1,5 @@
-//! Translates CREATE TABLE, and CREATE and ALTER DATABASE.
+//! Translates CREATE TABLE, and CREATE and ALTER DATABASE. Each column, constraint and option is translated in place,
+//! and elements that the target cannot have are removed with their comma.
 
 use dm_ddl::StatementKind;
 use dm_ddl::create_table::{CreateTable, Element};
@@ -35,7 +36,7 @@ impl Rewrite<'_> {
         Ok(self.editor.text(self.editor.all()))
     }
 
-    /// `None`: an ALTER of which nothing is left.
+    /// The translated CREATE or ALTER DATABASE; `None` if no option of an ALTER remains.
     pub(crate) fn database(&mut self, database: &Database) -> Result<Option<String>, Refusal> {
         let first = self.editor.position_after(database.name_span);
         let collation = self.collation_to_write((database.charset.as_deref(), database.collation.as_deref()), None)?;

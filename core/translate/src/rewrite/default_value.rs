@@ -1,6 +1,6 @@
 //! Translates the default of a column.
 //!
-//! Replicated rows bring all their values, so a default that the target lacks can be left out. ADD COLUMN is the
+//! Replicated rows contain all their values, so a default that the target lacks can be left out. ADD COLUMN is the
 //! exception: there the default is also the value of the existing rows.
 
 use std::ops::Range;
@@ -19,12 +19,12 @@ use crate::refusal::{DEFAULT_VALUES, Refusal, Unsupported};
 const NOW: [&str; 4] = ["CURRENT_TIMESTAMP", "NOW", "LOCALTIME", "LOCALTIMESTAMP"];
 const ONLY_IN_MYSQL: [&str; 2] = ["uuid_to_bin", "bin_to_uuid"];
 const ONLY_IN_MARIADB: [&str; 5] = ["nextval", "next", "sys_guid", "uuid_v4", "uuid_v7"];
-/// The expressions that TiDB has as defaults in all its current releases.
+/// The expressions that TiDB accepts as defaults in all its current releases.
 const IN_TIDB: [&str; 4] = ["uuid()", "rand()", "uuid_to_bin(uuid())", "uuid_to_bin(uuid(),1)"];
 const TODAY: [&str; 3] = ["curdate()", "current_date", "current_date()"];
 
 impl Rewrite<'_> {
-    /// Returns the tokens of the default's value if it is left out.
+    /// Translates DEFAULT and ON UPDATE. If the default is omitted, returns the token range of its value.
     pub(super) fn column_default(&mut self, def: &ColumnDef) -> Option<Range<usize>> {
         let data_type = self.ddl.mapping.type_in_target(self.ddl.after, &def.column);
         if let Some(run) = self.find_attribute(def, &["ON"]).filter(|_| self.ddl.servers.leaves_mariadb())
@@ -81,7 +81,8 @@ impl Rewrite<'_> {
         Ok(Some(then))
     }
 
-    /// Existing rows get the zero of the source's type, which is not the empty text of its substitute.
+    /// Existing rows must get the implicit default of the source's type, such as `'0.0.0.0'` for INET4, rather than the
+    /// empty string of the substitute type.
     fn write_implicit_default(&mut self, def: &ColumnDef, data_type: &DataType) {
         let column = &def.column;
         let is_needed = column.default.is_none() && column.generated.is_none() && !column.nullable;
@@ -92,7 +93,7 @@ impl Rewrite<'_> {
         }
     }
 
-    /// The value as the target takes it for a column of this type. `None`, with a warning, if it does not.
+    /// The default in a form that the target accepts for this type. `None`, with a warning, if there is none.
     pub(super) fn default_in_target(
         &mut self,
         column: &str,
@@ -127,7 +128,8 @@ impl Rewrite<'_> {
         text
     }
 
-    /// CURRENT_TIMESTAMP with the precision of the column, if the value means that. MySQL and TiDB want it written.
+    /// CURRENT_TIMESTAMP with the precision of the column, if the value means that. MySQL and TiDB require the explicit
+    /// precision.
     fn current_timestamp(&self, value: Range<usize>, data_type: Option<&DataType>) -> Option<String> {
         let (DataType::DateTime { fsp } | DataType::Timestamp { fsp }) = data_type? else { return None };
         let precision = self.compact(value.start + 1..value.end);
@@ -162,7 +164,7 @@ impl Rewrite<'_> {
         })
     }
 
-    /// In lower case and without spaces.
+    /// The text of the tokens, in lower case and without spaces between them.
     fn compact(&self, run: Range<usize>) -> String {
         run.map(|at| self.editor.raw(at).to_ascii_lowercase()).collect()
     }

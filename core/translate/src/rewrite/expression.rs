@@ -1,4 +1,5 @@
-//! Translates the charsets, collations and operators in an expression.
+//! Translates the charsets, collations and operators in an expression. For example, MariaDB gets `c->'$.a'` as
+//! `JSON_EXTRACT(c, '$.a')`.
 
 use std::ops::Range;
 
@@ -20,7 +21,8 @@ impl Rewrite<'_> {
             } else if self.editor.is(at, &["CHARSET", "SET", "USING"]) && self.lacks_charset(&next) {
                 self.editor.replace(at + 1..at + 2, "utf8mb4");
             } else if let (Some(charset), Some(TokenKind::Text)) = (introducer, self.editor.kind(at + 1)) {
-                // MySQL prints the charset of the client that has created the table before every string.
+                // MySQL prints each string literal with an introducer for the charset of the client that created the
+                // table.
                 if self.lacks_charset(&charset) || (self.ddl.servers.is_to_tidb() && charset.starts_with("gb")) {
                     self.editor.remove(at..at + 1);
                 }

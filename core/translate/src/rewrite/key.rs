@@ -1,4 +1,5 @@
-//! Translates keys, foreign keys and checks. One that the target cannot have is left out: the source has enforced it.
+//! Translates indexes and constraints. Those that the target does not support, such as FULLTEXT indexes in TiDB, are
+//! omitted with a warning. This is safe for replicated rows, which the source has already validated.
 
 use std::ops::Range;
 
@@ -12,7 +13,7 @@ use super::Rewrite;
 use crate::capabilities::Feature;
 use crate::refusal::Refusal;
 
-/// Older ones take a CHECK and forget it, so their rows need not pass it.
+/// Older versions parse and ignore CHECK constraints, so their rows may violate them.
 const FIRST_MYSQL_WITH_CHECKS: u32 = 80_016;
 
 impl<'a> Rewrite<'a> {
@@ -123,7 +124,7 @@ impl<'a> Rewrite<'a> {
         };
         let same: Vec<&str> =
             self.ddl.after?.indexes.iter().filter(is_same).map(|it| it.name.as_str()).filter(is_new).collect();
-        // Of two equal keys, the other one may have its name in the text.
+        // If two indexes have the same key parts, the name is ambiguous: one of them may be named explicitly.
         let ([name], true) = (same.as_slice(), index.name.is_empty()) else { return None };
         self.given_names.insert(name);
         Some(name)

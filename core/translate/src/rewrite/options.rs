@@ -1,4 +1,5 @@
-//! Translates the options of tables and partitions.
+//! Translates the options of tables and partitions. Charsets and collations are mapped to the target's, and options
+//! that depend on the source's host or storage engine, such as `DATA DIRECTORY`, are removed.
 
 use std::ops::Range;
 
@@ -9,7 +10,8 @@ use super::Rewrite;
 use crate::collation::charset_clause;
 use crate::refusal::Refusal;
 
-/// They need files, keys or plugins of the source's machine. The target decides itself how it stores a table.
+/// Options that need files, encryption keys or plugins of the source's machine. The target decides itself how it stores
+/// a table.
 const STORAGE: [&str; 14] = [
     "AUTOEXTEND_SIZE",
     "COMPRESSION",
@@ -27,7 +29,7 @@ const STORAGE: [&str; 14] = [
     "TABLESPACE",
 ];
 const OF_MARIADB: [&str; 3] = ["IETF_QUOTES", "PAGE_CHECKSUM", "TRANSACTIONAL"];
-/// They tune MySQL's storage engines. TiDB ignores them in a CREATE and refuses most of them in an ALTER.
+/// Options that tune MySQL's storage engines. TiDB ignores them in a CREATE and refuses most of them in an ALTER.
 const TUNING: [&str; 12] = [
     "AVG_ROW_LENGTH",
     "CHECKSUM",
@@ -44,14 +46,15 @@ const TUNING: [&str; 12] = [
 ];
 
 impl Rewrite<'_> {
-    /// All options of a statement at once, because its charset and its collation may be in different clauses.
+    /// Translates all options of a statement at once, because its charset and its collation may be in different
+    /// clauses.
     pub(super) fn table_options(&mut self, lists: impl Iterator<Item = Range<usize>>) -> Result<(), Refusal> {
         let (mut charset, mut collation, mut runs) = (None, None, Vec::new());
         for list in lists {
             let mut at = list.start;
             while at < list.end {
                 let start = at;
-                // The commas are optional, and one may be left without an option behind it.
+                // Commas are optional, and removing an option could leave one dangling.
                 if self.editor.is(at, &[","]) {
                     at += 1;
                     self.editor.remove(start..at);
@@ -73,8 +76,8 @@ impl Rewrite<'_> {
         }
         let old = self.ddl.before.and_then(|table| self.ddl.mapping.table_collation(table));
         let written = self.collation_to_write((charset.as_deref(), collation.as_deref()), old.as_deref())?;
-        // `CHARSET utf8mb4, COLLATE x` has got a second COLLATE when the source's defaults were written out.
-        // In an ALTER, TiDB reads each option for itself.
+        // `CHARSET utf8mb4, COLLATE x` received a second COLLATE when the source's defaults were made explicit. In an
+        // ALTER, TiDB evaluates each option separately.
         let is_tidb_alter = self.ddl.servers.is_to_tidb() && self.ddl.piece.kind() == StatementKind::AlterTable;
         let n_allowed = if is_tidb_alter { 1 } else { 2 };
         let single =
@@ -100,7 +103,7 @@ impl Rewrite<'_> {
         }
     }
 
-    /// Removes the places on disk from definitions of partitions.
+    /// Removes TABLESPACE, DATA DIRECTORY and INDEX DIRECTORY from partition definitions.
     pub(super) fn partition_options(&mut self, run: Range<usize>) {
         let first = self.editor.find(run.clone(), &["("]).unwrap_or(run.end);
         for at in first + 1..run.end {

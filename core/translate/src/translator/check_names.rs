@@ -1,5 +1,6 @@
-//! The name of a check belongs to its table in MariaDB, and to its schema in MySQL and TiDB. If another table has it there,
-//! the target has to choose one.
+//! Handles name collisions of CHECK constraints. Their names are unique per table in MariaDB, but per database in MySQL
+//! and TiDB. If another table already uses the name, `CONSTRAINT c CHECK (…)` is retried as `CHECK (…)`, so that the
+//! target generates one.
 
 use std::ops::Range;
 

@@ -1,8 +1,8 @@
 //! Gives the foreign keys of renamed tables their new names (ADR 31).
 //!
 //! When the source renames `t` to `u`, its foreign key `t_ibfk_1` becomes `u_ibfk_1`. TiDB does not do that. MySQL and
-//! MariaDB go by the names that the table has there. No server can rename a foreign key, so it is added and dropped. That
-//! reads no rows, unless the task's sessions have `foreign_key_checks` on.
+//! MariaDB use the table's names in the target, which routes may change. No server can rename a foreign key, so it is
+//! added and dropped. That reads no rows, unless the task's sessions have `foreign_key_checks` on.
 
 use dm_ddl::Piece;
 use dm_ddl::table::{ForeignKey, Index, IndexKind, Table, print};
@@ -20,9 +20,9 @@ const MAX_NAME_CHARS: usize = 64;
 pub struct RenamedTable<'a> {
     /// Its names in the source, before and after the statement.
     pub in_source: [TableName; 2],
-    /// The same in the target.
+    /// Its names in the target, before and after the statement.
     pub in_target: [TableName; 2],
-    /// After the statement.
+    /// Its definition after the statement.
     pub table_def: &'a Table,
 }
 
@@ -36,7 +36,7 @@ impl Translator {
         for table in tables {
             let ([old, new], [old_target, new_target]) = (&table.in_source, &table.in_target);
             for key in &table.table_def.foreign_keys {
-                // A RENAME in MariaDB makes names that no statement can give.
+                // A RENAME in MariaDB can generate names that are too long to be used in a statement.
                 let Some(wanted) = key.name.clone().filter(|it| it.chars().count() <= MAX_NAME_CHARS) else { continue };
                 let mut there = key.clone();
                 there.follow_table(&new.table, &old.table);
@@ -66,7 +66,7 @@ impl Translator {
         Ok(steps)
     }
 
-    /// The clauses of each statement.
+    /// The clauses that rename a foreign key, one string per statement.
     fn renaming_clauses(&self, table: &Table, key: &ForeignKey, from: &str, to: String) -> Vec<String> {
         let add = format!("ADD {}", print::foreign_key(&ForeignKey { name: Some(to), ..key.clone() }));
         let drop = format!("DROP FOREIGN KEY {}", quote_identifier(from));

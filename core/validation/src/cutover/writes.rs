@@ -1,7 +1,7 @@
 //! Finds writes to a task's tables among the lines of SHOW BINLOG EVENTS.
 //!
-//! Heartbeats and other applications may go on writing to other tables of the source. An event whose tables cannot be
-//! told counts as a write. Statements are never quoted, because they may contain row values.
+//! Heartbeats and other applications may keep writing to other tables of the source. An event whose tables cannot be
+//! determined counts as a write. Statements are never quoted, because they may contain row values.
 
 use dm_ddl::{ParseContext, StatementKind, Treatment};
 use dm_model::{Flavor, TableName};

@@ -39,7 +39,7 @@ const STREAM_IDLE: Duration = Duration::from_secs(2);
 /// Bytes of a snapshot in one message.
 const CHUNK_BYTES: usize = 1024 * 1024;
 
-/// Makes connections for Raft.
+/// Creates connections for Raft.
 pub(crate) struct Factory {
     pub(crate) peers: Arc<Peers>,
 }

@@ -1,4 +1,4 @@
-//! Makes a backup of everything that the cluster has agreed on.
+//! Creates a backup of everything that the cluster has agreed on.
 
 use dm_model::UnixMillis;
 

@@ -6,7 +6,7 @@
 //!
 //! Masters whose versions compute hashes in different ways are not compared, so an upgrade ends nobody.
 //!
-//! A peer that does not answer is no alarm here: Raft tells who is alive.
+//! A peer that does not answer is no alarm here: Raft determines who is alive.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,13 +36,13 @@ const LOOK: Duration = Duration::from_secs(1);
 /// Time a peer has to answer.
 const ANSWER: Duration = Duration::from_millis(500);
 
-/// What a peer has last told about itself.
+/// What a peer has last reported about itself.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct PeerHealth {
     free_disk_bytes: u64,
     disk_low: bool,
     hashes: StateHashes,
-    /// It did not answer the last question, so the rest may be old.
+    /// The peer did not answer the last request, so the other fields may be stale.
     is_silent: bool,
 }
 
@@ -228,7 +228,7 @@ fn compare(watched: &Watched) -> Result<(), Error> {
 }
 
 impl Node {
-    /// What is wrong with this master and, as far as they have told, with the others.
+    /// What is wrong with this master and, as far as they have reported, with the others.
     pub fn alarms(&self) -> Vec<Alarm> {
         let members = self.members();
         let name = |node: u64| {

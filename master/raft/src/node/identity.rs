@@ -1,13 +1,14 @@
 //! Checks that the other masters know this node id with this store.
 //!
 //! A founder that has lost its disk and is started with the old configuration has an empty store and its old id. It
-//! must not vote a second time under that id, and must not found a second cluster beside the one that goes on without
+//! must not vote a second time under that id, and must not found a second cluster beside the one that continues without
 //! it. Masters that know it with another store refuse its messages, but they may be unreachable or slow while it
-//! starts. So it asks them as long as it runs, and ends when one of them says so.
+//! starts. So it asks them as long as it runs, and exits when one of them says so.
 //!
-//! It believes members that have the store with which it knows them. A master without other members can only ask those
-//! that call it. A caller of the same cluster could also send it entries, so it gains nothing by being believed. A
-//! caller of another cluster is believed only while this master has nothing to lose, see [`check_before_founding`].
+//! A master trusts a member whose store is the one that it knows for that member. A master without other members can
+//! only ask those that call it. A caller of the same cluster could also send it entries, so it gains nothing by being
+//! believed. A caller of another cluster is believed only while this master has nothing to lose, see
+//! [`check_before_founding`].
 
 use std::time::Duration;
 
@@ -23,8 +24,8 @@ use crate::{
 
 /// Time a peer has to answer.
 const ANSWER: Duration = Duration::from_millis(500);
-/// How long a founder without other founders listens before it founds a cluster. Members that go on without it try to
-/// reach it at least every half second.
+/// How long a founder without other founders listens before it founds a cluster. Members that continue without it try
+/// to reach it at least every half second.
 const LISTEN: Duration = Duration::from_secs(1);
 
 /// Which clusters are believed.

@@ -88,7 +88,7 @@ impl Node {
         hint(&self.shared.raft, &self.shared.peers, node)
     }
 
-    /// Whether this node leads and a majority has confirmed it within the lease. Workers are told this.
+    /// Whether this node leads and a majority has confirmed it within the lease. This is reported to workers.
     pub fn has_quorum_lease(&self) -> bool {
         let metrics = self.shared.raft.metrics().borrow_watched().clone();
         metrics.state == ServerState::Leader && !lost_quorum(&metrics, self.shared.profile.election_max())

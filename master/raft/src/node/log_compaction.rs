@@ -2,7 +2,7 @@
 //! start would have to read.
 //!
 //! The limit is what the log store keeps in memory. When entries that are in no snapshot do not fit any more, a
-//! snapshot is made. Entries that are in a snapshot and no longer in memory are deleted. A follower that still needs
+//! snapshot is taken. Entries that are in a snapshot and no longer in memory are deleted. A follower that still needs
 //! them gets the snapshot.
 
 use std::{sync::Arc, time::Duration};

@@ -13,7 +13,7 @@ use crate::types::MasterNode;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftMember {
     pub node: u64,
-    /// As the membership has it. Empty fields are filled with what the master has told about itself.
+    /// As the membership has it. Empty fields are filled with what the master has reported about itself.
     pub master: MasterNode,
     pub voter: bool,
 }

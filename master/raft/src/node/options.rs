@@ -21,7 +21,8 @@ pub struct NodeOptions {
     pub data_dir: PathBuf,
     /// `host:port` under which peers reach this node.
     pub peer_addr: String,
-    /// `host:port` under which clients and workers reach this master. Others tell it to them while this one leads.
+    /// `host:port` under which clients and workers reach this master. Other masters redirect them there while this one
+    /// leads.
     pub api_addr: String,
     /// This program's version, for display.
     pub version: String,
@@ -38,7 +39,7 @@ pub struct NodeOptions {
     /// TLS between masters.
     pub tls: Option<Tls>,
     /// Bytes of entries that are kept in memory, and behind a snapshot. When there are more since the last snapshot, a
-    /// new one is made.
+    /// new one is taken.
     pub(crate) log_bytes: usize,
     /// Tests can replace what the log is written through.
     pub(crate) medium: Option<Box<dyn Medium>>,
@@ -165,7 +166,7 @@ impl Profile {
     }
 }
 
-/// When snapshots are made, and how many entries are kept behind them.
+/// When snapshots are taken, and how many entries are kept behind them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotLimits {
     /// Entries between two snapshots.

@@ -1,5 +1,5 @@
-//! Notices that this master was removed from the group: the group does not tell it any more. While it hears no leader,
-//! it asks the others. When a majority of those that it knows says that it is no member, it ends, because it could
+//! Notices that this master was removed from the group: the group no longer contacts it. While it hears no leader, it
+//! asks the others. When a majority of those that it knows says that it is not a member, it exits, because it could
 //! never lead or vote again.
 
 use std::{sync::Arc, time::Duration};

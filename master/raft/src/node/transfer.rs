@@ -92,7 +92,7 @@ impl Node {
         Err(TransferError::NobodyLeads { waited: started.elapsed() })
     }
 
-    /// Whether this node may be elected. If not, it still votes, and goes on leading if it leads.
+    /// Whether this node may be elected. If not, it still votes, and continues leading if it leads.
     pub fn may_stand(&self, may: bool) {
         self.shared.raft.runtime_config().elect(may);
     }

@@ -1,6 +1,6 @@
 //! Hashes of the state at certain indexes, to compare the masters: equal logs must give equal states.
 //!
-//! Every master computes them at the same indexes, while it goes on applying entries. At a multiple of [`OFTEN`] the
+//! Every master computes them at the same indexes, while it continues applying entries. At a multiple of [`OFTEN`] the
 //! hash is left out if another one is still being computed. At a multiple of [`ALWAYS`] it is always computed. Only the
 //! last [`KEPT`] are remembered.
 

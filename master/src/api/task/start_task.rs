@@ -188,7 +188,7 @@ pub(crate) fn progress(
     Ok(pb::CheckProgressResponse { finished_steps, known_steps })
 }
 
-/// The subtasks that go on from our own meta data, if there is any.
+/// The subtasks that resume from our own meta data, if there is any.
 fn going_on(new: &[SubtaskId], plans: &[from_dm::Planned]) -> Vec<SubtaskId> {
     new.iter().filter(|id| plans.iter().all(|planned| planned.subtask.id != **id)).cloned().collect()
 }

@@ -1,7 +1,7 @@
 //! `config task update`: changes the text of an existing task. Settings that decide which rows were copied, and to
 //! which tables, must stay.
 //!
-//! Source transactions are numbered before any filter, so a subtask continues at the right place whatever the new
+//! Source transactions are numbered before any filter, so a subtask continues at the right position whatever the new
 //! filters are.
 
 use std::{
@@ -219,8 +219,8 @@ fn refusal(old: &SubtaskConfig, new: &SubtaskConfig, phase: SubtaskPhase) -> Opt
     let mut changed = tables.into_iter().filter(|(_, differs)| *differs).map(|(key, _)| key);
     match phase {
         SubtaskPhase::Copying => changed.next().map(|key| (key, "wait until the full copy has ended")),
-        // the change would send rows to another table from some place in the binlog on, so somebody has to prepare that
-        // table
+        // the change would send rows to another table from some position in the binlog on, so somebody has to prepare
+        // that table
         SubtaskPhase::Replicating => changed.find(|key| *key == "routes").map(|key| (key, "use `pause-task` first")),
         SubtaskPhase::Paused => None,
     }

@@ -125,7 +125,7 @@ impl Transition for BeginMove {
             return Err(Rejection::WorkerUnknown { name: name.clone() });
         }
         let here = change.state.worker_of(&self.source).map(|worker| &worker.name);
-        // a move to the present place cancels another move
+        // a move to the current worker cancels another move
         let to = self.to.filter(|name| here != Some(name));
         if source.moving_to != to {
             change.touch_source(&self.source);

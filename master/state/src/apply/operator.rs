@@ -12,7 +12,7 @@ use crate::{
     state::limits::MAX_OPERATORS,
 };
 
-/// Stores an operator. A second one for the same place replaces the first.
+/// Stores an operator (`binlog skip`, `replace` or `inject`). A second one for the same position replaces the first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutOperator {
     pub subtask: SubtaskId,
@@ -29,7 +29,7 @@ pub struct RemoveOperators {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Selection {
-    /// The one for exactly this place.
+    /// The operator for exactly this position.
     At(OperatorAt),
     /// All from this position on.
     From(BinlogPosition),

@@ -26,7 +26,7 @@ pub enum Expect {
     Any,
     Absent,
     Present,
-    /// It exists, and was last changed at this revision.
+    /// The source exists, and was last changed at this revision.
     ChangedAt(Revision),
 }
 

@@ -38,7 +38,7 @@ pub struct Master {
     pub addresses: MasterAddresses,
     /// The newest cluster version that its program knows; 0 until it has registered.
     pub knows_version: u32,
-    /// It must not lead, as an operator has ordered. A new master with the same name does not inherit this.
+    /// The master must not lead, as an operator has ordered. A new master with the same name does not inherit this.
     pub evicted: bool,
 }
 

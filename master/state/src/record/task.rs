@@ -90,7 +90,7 @@ pub struct Subtask {
     /// Set when the full copy of a task in mode `full` is complete. Then nothing runs any more.
     pub finished: bool,
     pub start: Option<StartArguments>,
-    /// It takes over rows that another cluster has left in the target. Cleared when the rows are ours.
+    /// The subtask takes over rows that another cluster has left in the target. Cleared when the rows are ours.
     pub take_over: bool,
     /// Operators that were not used yet, oldest first.
     pub operators: BTreeMap<OperatorId, Operator>,
@@ -131,7 +131,7 @@ pub struct ReportedProgress {
     pub epoch: Epoch,
     pub stage: Stage,
     pub unit: UnitKind,
-    /// It never goes down within an incarnation.
+    /// The watermark never goes down within an incarnation.
     pub low_watermark: Option<WatermarkRecord>,
     pub chunks: Chunks,
     pub reported_at: UnixMillis,
@@ -166,7 +166,7 @@ pub enum TableAction {
     Resume,
     /// Copy it again.
     Copy,
-    /// It is new in the task: copy it, then replicate it.
+    /// The table is new in the task: copy it, then replicate it.
     Add,
 }
 

@@ -88,7 +88,7 @@ pub enum Expiry {
     Alive {
         look_again: Millis,
     },
-    /// It gets no new sources.
+    /// The worker gets no new sources.
     Suspect {
         expires_at: Millis,
     },
@@ -100,7 +100,7 @@ pub enum ExpiryCause {
     Silent,
     StreamBroken,
     ConnectionRefused,
-    /// It has not found the new leader.
+    /// The worker has not found the new leader.
     NotSeenByNewLeader,
 }
 

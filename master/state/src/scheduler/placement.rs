@@ -12,9 +12,9 @@ use super::view::{Health, SchedulerView, SourceView};
 pub enum Choice {
     /// An operator has ordered the move.
     Ordered,
-    /// It had the source last.
+    /// The worker had the source last.
     LastWorker,
-    /// It has the fewest sources; this many before the new one.
+    /// The worker has the fewest sources; this many before the new one.
     LeastLoaded { n_sources: usize },
 }
 
@@ -63,7 +63,7 @@ impl Loads {
     /// The worker for a source that needs a new one; never its present worker.
     pub(super) fn choose(&self, view: &SchedulerView, source: &SourceView) -> Option<(WorkerName, Choice)> {
         let is_elsewhere = |name: &&WorkerName| source.on.as_ref() != Some(*name);
-        // an ordered move has its place already, so only the worker's health counts
+        // an ordered move has its destination already, so only the worker's health counts
         let ordered = source.moving_to.as_ref().filter(|name| view.health(name) == Some(Health::Healthy));
         if let Some(name) = ordered.filter(is_elsewhere) {
             return Some((name.clone(), Choice::Ordered));

@@ -1,4 +1,4 @@
-//! Makes a plan: the next moves, each with its reason.
+//! Computes a placement plan: the next moves, each with its reason.
 //!
 //! A source is moved only if its session was lost, if its worker has to be empty, if an operator has ordered it, or to
 //! balance loads. A move that waits for the old owner is not planned again.
@@ -38,7 +38,7 @@ pub struct Move {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PlacementStep {
-    /// All sessions that have to end, and new places for their sources, in one entry.
+    /// All sessions that have to end, and new workers for their sources, in one entry.
     Expire {
         sessions: Vec<SessionId>,
         places: Vec<ChosenPlacement>,

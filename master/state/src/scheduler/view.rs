@@ -11,7 +11,8 @@ use crate::State;
 pub struct LeaderFacts {
     /// A live session that is missing here counts as healthy, without a limit.
     pub sessions: BTreeMap<SessionId, SessionFacts>,
-    /// Ordered moves whose owner has not released the source in time. They go on without it; the fence makes that safe.
+    /// Ordered moves whose owner has not released the source in time. They continue without it; the fence makes that
+    /// safe.
     pub overdue_moves: BTreeSet<SourceId>,
     /// Sources that are not moved to balance loads: they are starting, copying, or have an error.
     pub unsettled: BTreeSet<SourceId>,
@@ -30,7 +31,7 @@ pub enum Health {
     Healthy,
     /// Silent for a while: it keeps its sources and gets no new ones.
     Suspect,
-    /// It has to be empty: its sources move away one after the other, and it gets no new ones.
+    /// The worker is being drained: its sources move away one after the other, and it gets no new ones.
     Draining,
     /// Its session ends with the next plan, as `expire_decision` says.
     Lost,
@@ -51,7 +52,7 @@ pub struct SourceView {
     pub last_worker: Option<WorkerName>,
     pub moving_to: Option<WorkerName>,
     pub move_overdue: bool,
-    /// It is not moved to balance loads.
+    /// The source is not moved to balance loads.
     pub unsettled: bool,
     /// Subtasks with an owner.
     pub n_owned: usize,

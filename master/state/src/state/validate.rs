@@ -51,7 +51,7 @@ invariants! {
     UnfencedIsOlder,
     /// Progress was reported under an epoch that was given out.
     ProgressOfGrantedEpoch,
-    /// There is one operator for each place, and not too many.
+    /// There is one operator for each binlog position, and not too many.
     OperatorsBounded,
     /// Table commands have ids that were given out, and there are not too many.
     TableCommandsBounded,

@@ -34,7 +34,7 @@ impl<'r> RowReader<'r> {
     }
 
     /// Reads the next row and says whether there was one. Both vectors are cleared first; `before` stays empty for
-    /// inserts and `after` for deletes. After an error reading must not go on.
+    /// inserts and `after` for deletes. After an error reading must not continue.
     pub fn next(&mut self, before: &mut Vec<Value<'r>>, after: &mut Vec<Value<'r>>) -> Result<bool, Error> {
         before.clear();
         after.clear();

@@ -1,8 +1,8 @@
-//! The appliers: which are open, what each is doing, and what each applier's progress row will contain next.
+//! Tracks the appliers, the target connections that commit batches: which are open, and what each is doing.
 //!
-//! Whoever owns the connection holds the row itself (epoch, row_version, committed-above set); this module computes
-//! what a transaction adds to it. All writes to an applier's progress row go through that applier, one after the other.
-//! Which transactions it gets is decided elsewhere.
+//! Each applier has one progress row in the target, which only it writes. The row holds the low watermark (every
+//! transaction up to it is committed) and the set of transactions committed above it. The owner of the connection holds
+//! the row itself; this module computes what the next target transaction adds to it.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ pub enum ApplierWork {
     Ddl { transaction: SequenceNumber, piece: u32 },
 }
 
-/// A batch on its way.
+/// A batch that was sent to an applier and is not acknowledged yet.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SentBatch {
     pub batch: BatchId,
@@ -58,7 +58,8 @@ pub struct Appliers {
     appliers: Vec<ApplierState>,
     n_max: u16,
     inherited: Option<Inherited>,
-    /// Rows name this server until the watermark has reached the last number that was counted in its log.
+    /// After a source failover: the previous server's UUID, which progress rows keep until the watermark reaches the
+    /// last sequence number assigned from that server's binlog.
     former_server: Option<(String, SequenceNumber)>,
     server_uuid: String,
     /// The newest watermark of an acknowledged progress row.
@@ -139,7 +140,7 @@ impl Appliers {
         self.n_with_ddls() < usize::from(self.n_max / 2).max(1)
     }
 
-    /// This only happens where a single applier is allowed.
+    /// Whether DDLs occupy every applier, which is possible only if the limit is one applier.
     pub(crate) fn are_all_with_ddls(&self) -> bool {
         self.n_with_ddls() >= usize::from(self.n_max)
     }

@@ -1,8 +1,8 @@
-//! The work of appliers: batches of row changes, idle progress, pieces of DDL.
+//! The work that appliers (target connections) execute: batches of row changes, and pieces of DDL.
 //!
-//! These are plain values. The applier holds its progress row (epoch, row_version, committed-above set). A [`Progress`]
-//! describes what one transaction adds to it, so that a batch can be retried with the same progress and a newer
-//! row_version.
+//! A batch is a group of source transactions that share one target transaction. A piece is one of the target statements
+//! that a source DDL becomes. A [`Progress`] describes only what the work adds to the applier's progress row, so a
+//! batch can be retried with the same progress and a newer row_version.
 
 mod pick;
 
@@ -26,7 +26,7 @@ use crate::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct BatchId(pub u64);
 
-/// What transactions write to the meta tables beside their progress.
+/// What transactions write to the meta tables besides their progress.
 #[derive(Debug, Clone, Default)]
 pub struct Metadata {
     pub table_defs: Vec<StoredTableDef>,
@@ -64,7 +64,8 @@ pub struct Run {
 }
 
 impl Run {
-    /// Changes that bring others with them stay where they are; those between them are written as the mode says.
+    /// Generates the SQL. A change that cascades to child rows is never combined or reordered; the changes between two
+    /// such changes are written according to `mode`.
     fn statements(&self, mode: WriteMode) -> Vec<Dml> {
         let stand_together = |a: &RowChange, b: &RowChange| a.children().is_none() && b.children().is_none();
         let mut statements = Vec::new();
@@ -95,7 +96,7 @@ impl Batch {
             .collect()
     }
 
-    /// The source table whose change has become this one of the [single statements](Self::single_statements).
+    /// The source table whose change produced `sql`, one of the [single statements](Self::single_statements).
     pub fn source_of(&self, sql: &[u8]) -> Option<&TableName> {
         self.runs.iter().find_map(|run| {
             let mode = WriteMode { safe: run.mode.safe, ..WriteMode::SINGLE };
@@ -125,7 +126,7 @@ pub struct DdlCommand {
     pub n_pieces: u32,
     /// Routed, and rewritten so that repeating it is as harmless as the syntax allows.
     pub sql: String,
-    /// The text of the source, for messages and the intent record.
+    /// The statement as the source logged it, for messages and the intent record.
     pub origin_sql: String,
     pub session: DdlSession,
     /// Whether the session's time zone matters to this piece.
@@ -142,9 +143,9 @@ pub struct DdlCommand {
     pub if_unsupported: Option<dm_translate::Unsupported>,
     /// The next pieces do the same in steps, if the answer is [`FallBack`](crate::engine::DdlOutcome::FallBack).
     pub has_fallback: bool,
-    /// It has the clause CONVERT TO.
+    /// The statement has a CONVERT TO CHARACTER SET clause.
     pub converts_charset: bool,
-    /// Those of the DDL's translation; only its first piece has them.
+    /// Warnings from translating the DDL; only its first piece carries them.
     pub warnings: Vec<String>,
     /// The progress in the transaction that marks the piece as done. Its `transactions` is empty except for the last
     /// piece.
@@ -164,10 +165,10 @@ pub struct DdlCommand {
 pub struct SkipDdl {
     pub applier: u16,
     pub transaction: SequenceNumber,
-    /// 0, or the number behind the last piece if the remaining ones were not needed.
+    /// 0, or the index after the last piece if the remaining pieces were not needed.
     pub piece: u32,
     pub origin_sql: String,
-    /// Those of a translation that has left nothing to execute.
+    /// Warnings from a translation that left nothing to execute.
     pub warnings: Vec<String>,
     pub done: Progress,
     pub table_defs: Vec<StoredTableDef>,

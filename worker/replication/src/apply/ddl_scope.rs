@@ -1,7 +1,8 @@
-//! What a DDL has in common with other DDLs, and whether rows wait for it.
+//! Computes the scope of a DDL: the target objects on which it conflicts with other DDLs, and whether it blocks rows.
 //!
-//! A DDL may be blocked or busy for hours, so it waits only for what it depends on. The scope is read from the
-//! statements that the target gets, and from the foreign keys of their tables. In case of doubt it is wider.
+//! A DDL may run for hours, so only dependent work should wait for it. For example, `ALTER TABLE a ADD c INT` does not
+//! delay a DDL on an unrelated table `b`. The scope is derived from the target statements and the foreign keys of their
+//! tables, and is widened where these are unknown.
 
 use dm_ddl::{
     ParseContext, SqlMode, Statement, StatementKind,
@@ -15,16 +16,17 @@ use dm_row::literal::Dialect;
 
 use crate::apply::graph::Access;
 
-/// Something in the target by which DDLs depend on each other. Names are in lower case: the target may ignore case.
+/// A target object or namespace on which DDLs can conflict. Names are in lower case, because the target may ignore
+/// case.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DdlSubject {
     /// The name of a table, and its definition.
     Table(TableName),
     /// A schema with all that it holds.
     Schema(String),
-    /// That a schema exists.
+    /// The existence of a schema.
     SchemaCreation(String),
-    /// The charset that a schema gives to its tables.
+    /// The default character set and collation of a schema.
     SchemaDefaults(String),
     /// The name of a foreign key, which is unique in its schema.
     ForeignKeyName(TableName),
@@ -35,7 +37,7 @@ pub(crate) enum DdlSubject {
     Everything,
 }
 
-/// See the module.
+/// The target objects that one DDL depends on or changes.
 #[derive(Debug)]
 pub(crate) struct DdlScope {
     dialect: Dialect,
@@ -47,13 +49,13 @@ pub(crate) struct DdlScope {
 }
 
 impl DdlScope {
-    /// Of a DDL without statements.
+    /// The scope of a DDL that has no statements yet.
     pub(crate) fn new(dialect: Dialect) -> Self {
         let subjects = vec![(DdlSubject::Everything, Access::Shared), (DdlSubject::UnknownForeignKeys, Access::After)];
         Self { dialect, subjects, stops_rows: false, adds_foreign_key: false }
     }
 
-    /// A statement that changes these tables or schemas of the target.
+    /// Adds a statement that changes these target tables or schemas.
     pub(crate) fn add_statement(&mut self, sql: &str, sql_mode: SqlMode, tables: &[TableName], schemas: &[String]) {
         tables.iter().for_each(|table| self.add_table(table, Access::Exclusive));
         let statement = dm_ddl::parse(sql, &ParseContext { sql_mode, ..ParseContext::default() }).ok();
@@ -65,7 +67,7 @@ impl DdlScope {
             Some((statement, Body::Head)) if statement.kind == StatementKind::Dml && !tables.is_empty() => {
                 self.stops_rows = true;
             }
-            // Any table may use a sequence, for example.
+            // The dependencies are unknown: any table may use a sequence, for example.
             Some((_, Body::Head)) | None => {
                 self.add(DdlSubject::Everything, Access::Exclusive);
                 self.stops_rows = true;
@@ -86,7 +88,7 @@ impl DdlScope {
     pub(crate) fn add_foreign_key(&mut self, child: &TableName, name: Option<&str>, parent: &TableName) {
         self.add_table(parent, Access::Shared);
         let Some(name) = name else { return };
-        // The name that a server gives to a key of that table.
+        // `<table>_ibfk_<n>` can collide with a name that the server generates for a foreign key of that table.
         if let Some((table, _)) = name.rsplit_once("_ibfk_") {
             self.add_table(&TableName::new(child.schema.as_str(), table), Access::Shared);
         }
@@ -97,7 +99,7 @@ impl DdlScope {
         self.subjects.push((subject, access));
     }
 
-    /// Whether other DDLs wait for it, or it for them, only because too little is known.
+    /// Whether the scope was widened because the DDL's real dependencies are unknown.
     pub(crate) fn is_guessed(&self) -> bool {
         self.subjects.iter().any(|(subject, access)| {
             matches!(subject, DdlSubject::UnknownForeignKeys | DdlSubject::Everything) && *access == Access::Exclusive
@@ -109,7 +111,7 @@ impl DdlScope {
         let sets_charset = database.charset.is_some() || database.collation.is_some();
         self.add(DdlSubject::Schema(schema.clone()), Access::Shared);
         if statement.kind == StatementKind::CreateDatabase && !database.or_replace {
-            // Tables that came before it show that the schema exists, and then it changes nothing.
+            // No need to wait for earlier table DDLs: they imply that the schema exists, so this statement is a no-op.
             self.add(DdlSubject::SchemaCreation(schema), Access::Exclusive);
         } else if statement.kind == StatementKind::AlterDatabase && sets_charset && !has_word(statement, "ONLY") {
             self.add(DdlSubject::SchemaCreation(schema.clone()), Access::After);
@@ -138,7 +140,8 @@ impl DdlScope {
 
         let renames_table = statement.tables.iter().any(|named| named.role == TableRole::RenameTo);
         let renames_column = has(|it| matches!(it, Change::RenameColumn { .. } | Change::ChangeColumn { .. }));
-        // It changes the definitions of its children. A successor would take that for the effect of a child's own DDL.
+        // A rename also changes the definitions of child tables. After a takeover, the new owner would mistake that for
+        // the effect of a child's own DDL.
         if (renames_table || renames_column) && self.dialect != Dialect::TiDb {
             self.add(DdlSubject::UnknownForeignKeys, Access::Shared);
         }
@@ -160,7 +163,7 @@ impl DdlScope {
             if takes_defaults {
                 self.add(DdlSubject::SchemaDefaults(schema.clone()), Access::Shared);
             }
-            // In MariaDB such a name belongs to its table.
+            // In MariaDB, CHECK constraint names are unique per table, not per schema.
             if (takes_check_name || frees_check_name) && self.dialect != Dialect::MariaDb {
                 let access = if takes_check_name { Access::Exclusive } else { Access::Shared };
                 self.add(DdlSubject::CheckNames(schema), access);
@@ -173,12 +176,13 @@ fn lower(schema: &str, name: &str) -> TableName {
     TableName::new(schema.to_lowercase(), name.to_lowercase())
 }
 
-/// It may also be a name, or stand in a string.
+/// Whether the statement contains `word`. Also matches inside quoted identifiers and string literals.
 fn has_word(statement: &Statement, word: &str) -> bool {
     statement.text().split(|it: char| !it.is_alphanumeric() && it != '_').any(|it| it.eq_ignore_ascii_case(word))
 }
 
-/// TiDB takes rows while it builds indexes, and these refuse no row.
+/// Whether the DDL only adds non-unique indexes on plain columns. TiDB accepts writes while it builds them, and they
+/// cannot reject a row.
 fn only_adds_indexes(body: &Body) -> bool {
     let refuses_no_row = |def: &IndexDef| {
         def.index.kind == IndexKind::Key && def.index.parts.iter().all(|part| matches!(part.on, IndexOn::Column(_)))

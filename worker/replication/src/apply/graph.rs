@@ -273,7 +273,7 @@ impl Graph {
         self.n_ready_rows
     }
 
-    /// Checks the invariants: edges point forward, and who waits for nobody is ready or sent.
+    /// Checks the invariants: edges point forward, and a transaction without predecessors is ready, sent or postponed.
     pub(crate) fn validate(&self) -> Result<(), String> {
         let mut n_before: BTreeMap<SequenceNumber, usize> = BTreeMap::new();
         for (transaction, node) in &self.nodes {

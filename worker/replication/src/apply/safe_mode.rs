@@ -1,5 +1,5 @@
-//! Safe mode: while it is on, statements are written so that they can be repeated on a target that already contains
-//! their changes.
+//! Decides when safe mode is on. Safe mode makes writes idempotent: INSERT becomes REPLACE, and UPDATE becomes DELETE
+//! and REPLACE.
 //!
 //! Exactly-once replication does not need it. It is on while there is a reason: the task's setting, a target that does
 //! not support exactly-once, or a part of the stream that may already be in the target.
@@ -12,7 +12,7 @@ use dm_model::{BinlogPosition, UnixMillis};
 pub enum SafeModeReason {
     /// `safe-mode: true`, or an at-least-once target.
     Task,
-    /// Up to and with this transaction.
+    /// Up to and including this transaction.
     UntilTransaction(SequenceNumber),
     /// While transactions end at or before this position of the same server.
     UntilPosition(BinlogPosition),

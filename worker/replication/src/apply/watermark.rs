@@ -1,9 +1,9 @@
-//! The progress of a subtask: `low_watermark`, the transactions above it, and where the stream continues after
-//! `low_watermark`.
+//! Tracks the low watermark: the sequence number up to which every transaction is committed, and its binlog location.
+//! Appliers commit out of order, so some transactions above it may be committed too.
 //!
-//! The number and the location must belong together, or a restart would number the stream differently. Within a source
-//! transaction that is cut into slices there is no location to resume from, so `low_watermark` is always at the end of
-//! a source transaction. What is *reported* is not this value but the contents of an acknowledged progress row
+//! The number and the location must match, or a restart would number the stream differently. Reading cannot resume
+//! between the slices (separately committed parts) of a large source transaction, so the watermark is always at the end
+//! of a source transaction. What is *reported* is not this value but the contents of an acknowledged progress row
 //! (exactly-once.md rule 9).
 
 use std::collections::BTreeMap;
@@ -49,7 +49,7 @@ struct Pending {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct CommittedRun {
     last: SequenceNumber,
-    /// The last end of a source transaction in it; after it there are slices of one that continues.
+    /// The last source transaction boundary in the run. Any later numbers are slices of an unfinished transaction.
     end: Option<TransactionEnd>,
 }
 
@@ -97,14 +97,15 @@ pub struct Watermark {
     src_ts: Option<UnixMillis>,
     last: SequenceNumber,
     pending: BTreeMap<SequenceNumber, Pending>,
-    /// By their first number. Two runs never touch.
+    /// Keyed by first sequence number. Adjacent runs are always merged.
     committed: BTreeMap<SequenceNumber, CommittedRun>,
-    /// MariaDB's domains that began above the watermark. A successor must know that the gaps may be of these.
+    /// MariaDB GTID domains that first appeared above the watermark. The next owner must know that uncommitted
+    /// transactions may belong to them.
     new_domains: mariadb::Set,
 }
 
 impl Watermark {
-    /// Everything up to `low_watermark` is committed and the source's binlog goes on at `location`.
+    /// Everything up to `low_watermark` is committed, and reading resumes at `location`.
     pub fn new(low_watermark: SequenceNumber, location: Location, src_ts: Option<UnixMillis>) -> Self {
         let (pending, committed) = (BTreeMap::new(), BTreeMap::new());
         Self {
@@ -281,7 +282,7 @@ impl Watermark {
     }
 }
 
-/// Two runs that touch.
+/// Merges two adjacent runs.
 fn join(earlier: CommittedRun, later: CommittedRun) -> CommittedRun {
     let end = match (earlier.end, later.end) {
         (Some(before), Some(end)) => Some(end.behind(before)),

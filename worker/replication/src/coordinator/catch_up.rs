@@ -1,4 +1,7 @@
 //! Decides which suspended tables start a catch-up stream together, and which have to wait.
+//!
+//! A catch-up stream rereads the binlog for tables that are behind the main stream. A table's *partners* are the tables
+//! that it needs in the same stream, for example because of a foreign key or `RENAME TABLE a TO b, c TO a`.
 
 use std::{
     cell::LazyCell,
@@ -46,7 +49,8 @@ impl CatchUpPlanner<'_> {
         let oldest = *ready.iter().min_by_key(|row| row.progress.start.number)?;
         let start = oldest.progress.start.clone();
         let has_several_orders = ready.iter().any(|row| row.progress.may_disagree_with(&start.source_uuid));
-        // In another order, the smallest number may be after a transaction that another table still needs.
+        // After a failover the binlog order may differ, so the lowest sequence number may lie after a transaction that
+        // another table still needs.
         let is_passed = |row: &&TableStream| {
             has_several_orders && !includes(row.progress.gtids.as_ref(), start.location.gtid.as_ref())
         };
@@ -71,8 +75,8 @@ impl CatchUpPlanner<'_> {
         })
     }
 
-    /// The tables that are ready and get no stream, each with the partner that it waits for. That may be a partner of a
-    /// partner. One that does not go on by itself comes first.
+    /// Maps each ready table that cannot start yet to the direct or indirect partner that it waits for. A partner that
+    /// cannot resume automatically is preferred.
     pub fn held_back(&self, now: UnixMillis) -> BTreeMap<TableName, TableName> {
         let is_ready = |table: &TableName| self.coordinator.rows.get(table).is_some_and(|row| self.is_ready(row, now));
         let bonds = self.bonds();
@@ -118,7 +122,8 @@ impl CatchUpPlanner<'_> {
             TableState::AtMultiTableDdl => true,
             // Such a copy waits for its schema, which may wait for the other table.
             _ if !is_schema(&row.table) && (late_copies.contains(&row.table) || late_copies.contains(partner)) => false,
-            // It never comes to their DDL. They apply what comes before that, which a copy of a dropped shard cannot do.
+            // This table will never reach the shared DDL. Its partners still apply their earlier changes, which a copy
+            // could not recover for a dropped shard.
             TableState::NeedsCopy(_) if by_keys.neighbours(&row.table).is_empty() => false,
             // The lock may wait for this very table.
             TableState::Ready
@@ -126,7 +131,7 @@ impl CatchUpPlanner<'_> {
             {
                 false
             }
-            // A partner in the main stream is only missed by a DDL that names it.
+            // A partner in the main stream blocks the table only at a DDL that names that partner.
             _ => self.coordinator.stream_of(partner) != Some(StreamId::MAIN),
         };
         FkGroups::new(
@@ -134,8 +139,8 @@ impl CatchUpPlanner<'_> {
         )
     }
 
-    /// A DDL waits for a table that is behind to learn whether they share a target. If that table has come to the lock,
-    /// the target is merged for good.
+    /// A DDL may wait for a lagging partner to learn whether they share a target. That wait is over once the partner
+    /// has reached the shard-DDL lock, because the target then stays merged.
     fn is_wait_for_target_over(&self, row: &TableStream, partner: &TableName) -> bool {
         let is_at_lock =
             self.coordinator.rows.get(partner).is_some_and(|it| matches!(it.reason.state, TableState::AtShardDdl(_)));
@@ -161,8 +166,8 @@ impl CatchUpPlanner<'_> {
             }
     }
 
-    /// Tables that would wait for ever at a DDL: the main stream has passed it, and applies one of its tables. That one
-    /// was copied again in between.
+    /// Returns `NeedsCopy` rows for tables that would wait forever at a multi-table DDL: another table of that DDL was
+    /// copied again and is back in the main stream, which has passed the DDL.
     pub fn left_behind(&self, main_watermark: SequenceNumber) -> Vec<TableStream> {
         let is_passed = |row: &&TableStream| {
             row.reason.state == TableState::AtMultiTableDdl && row.progress.since <= main_watermark
@@ -177,7 +182,7 @@ impl CatchUpPlanner<'_> {
     }
 }
 
-/// True without GTIDs: such a source cannot fail over.
+/// Whether `all` contains `part`. True without GTIDs, because such a source cannot fail over.
 pub(super) fn includes(all: Option<&GtidSet>, part: Option<&GtidSet>) -> bool {
     all.zip(part).is_none_or(|(all, part)| all.contains_set(part))
 }

@@ -1,6 +1,9 @@
-//! When a table is compared with its source, and what follows from the result (internals/table-copy.md, "New numbers").
+//! Schedules the comparison of a table with its source, and acts on the result (internals/table-copy.md, "New
+//! numbers").
 //!
-//! Only the need for a check is stored. A new owner compares again.
+//! A DDL such as `ALTER TABLE t ADD id INT AUTO_INCREMENT PRIMARY KEY` may number existing rows differently in the
+//! target. A table that differs is repaired by a new copy, or suspended for an operator. Only the need for a check is
+//! persisted, so a new owner of the subtask compares again.
 
 use std::time::Duration;
 
@@ -17,11 +20,11 @@ use crate::{
     table_stream::TableState,
 };
 
-/// A change that the target does not have yet looks like a difference, too. So one difference is not enough.
+/// How many comparisons must find a difference. One is not enough, because replication lag also causes differences.
 const N_DIFFERENCES: u32 = 2;
 const PAUSES: Pauses = Pauses::new(Duration::from_secs(1), Duration::from_secs(60));
 
-/// What the shell has to do next for checks.
+/// The caller's next action for table checks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CheckStep {
     Compare(Comparison),
@@ -53,7 +56,7 @@ pub struct SourceAnswer<'a> {
     pub at: Option<UnixMillis>,
 }
 
-/// The DDL that has made the check necessary, and the table's last DDL. A result says nothing about another version.
+/// The DDL that caused the check, and the table's latest DDL. A result is valid only for the version that was compared.
 type Version = (SequenceNumber, Option<SequenceNumber>);
 
 #[derive(Debug)]
@@ -66,12 +69,13 @@ pub(super) struct Check {
     pauses: Pauses,
 }
 
-/// Before each step the main stream passes the end that the binlog had after the last one. A DDL may explain the result.
+/// What a check waits for. Before each step, the main stream must reach the binlog end as read after the previous step,
+/// because a DDL in that range may explain the result.
 #[derive(Debug)]
 enum Wait {
-    /// From when to when. A clock that was set back ends it.
+    /// Start and end of a backoff. Setting the clock back before the start ends it.
     Pause(UnixMillis, UnixMillis),
-    /// For an answer with another time.
+    /// Waits for a `SourceAnswer` with a timestamp other than this one.
     Answer(Option<UnixMillis>),
     Main(Location),
 }
@@ -97,7 +101,7 @@ impl Check {
 }
 
 impl Coordinator {
-    /// Takes rows of `dm_table_check`.
+    /// Registers rows of `dm_table_check`.
     pub fn add_checks(&mut self, tables: impl IntoIterator<Item = (TableName, SequenceNumber)>) {
         for (table, ddl) in tables {
             if self.checks.get(&table).is_none_or(|known| known.ddl != ddl) {
@@ -125,7 +129,7 @@ impl Coordinator {
         }
     }
 
-    /// `running`: the comparison that has no result yet.
+    /// The next action for pending checks. `running`: the comparison in progress, if any.
     pub fn check_step(
         &mut self,
         has_main_passed: impl Fn(&Location) -> bool,
@@ -136,7 +140,7 @@ impl Coordinator {
         for table in self.tables_to_check().into_keys() {
             let (target, version) = (self.target_of(&table), self.version_of(&table)?);
             let is_in_main = self.stream_of(&table) == Some(StreamId::MAIN);
-            // Then an operator decides, and `table resume` accepts the numbers.
+            // If the table cannot be repaired, an operator decides; `table resume` accepts the target's values.
             let state = self.rows.get(&table).map(|row| &row.reason.state);
             let is_refused = matches!(state, Some(TableState::Refused(error)) if error.code == Error::NO_REPAIR);
             let check = self.checks.get_mut(&table)?;

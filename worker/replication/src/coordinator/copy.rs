@@ -1,6 +1,8 @@
-//! Which tables are copied next, and how shards join their groups before that.
+//! Tracks attempts to copy individual tables while replication continues. Before a shard is copied, it must *join* its
+//! merged table: the shard-DDL lock has to accept its definition.
 //!
-//! Tries and memberships are not stored. A new owner reports such a table as `NeedsCopy`, and begins its copy again.
+//! Attempts and join states are not persisted. A new owner of the subtask reports such a shard as `NeedsCopy`, and
+//! restarts its copy.
 
 mod planner;
 
@@ -20,11 +22,12 @@ use crate::{
     table_stream::{TableState, TableStream, TargetRows},
 };
 
-/// After so many failures other shards no longer wait for the table. After so many refusals of rows it needs an operator.
+/// After this many failures, other shards stop waiting for the table. After this many attempts with rejected rows, the
+/// table needs an operator.
 const MAX_TRIES: u32 = 4;
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(250), Duration::from_secs(30));
 
-/// What the shell has to do next for copies.
+/// The caller's next action for table copies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CopyStep {
     /// End the table's copy if it has one, and write [`Coordinator::without_copy`].
@@ -33,7 +36,7 @@ pub enum CopyStep {
     Mark(Vec<TableName>),
     /// Copy this foreign-key group.
     Start(Vec<TableName>),
-    /// Write this row: the table goes on without its repair, and is compared again.
+    /// Write this row: the table resumes unrepaired, and is compared again later.
     Postpone(Box<TableStream>),
 }
 
@@ -41,9 +44,9 @@ pub enum CopyStep {
 #[derive(Debug, Clone, Copy)]
 pub enum CopyWait<'a> {
     Failed(&'a Report),
-    /// What the lock has said.
+    /// The reason given by the shard-DDL lock.
     Lock(&'a str),
-    /// Why the lock does not take its definition.
+    /// Why the shard-DDL lock rejects the table's definition.
     TableDef(&'a str),
 }
 
@@ -54,7 +57,7 @@ pub(super) struct Attempts {
     n_failures: u32,
     n_refusals: u32,
     pauses: Pauses,
-    /// From when to when the table waits. A clock that was set back ends the wait.
+    /// Start and end of the backoff. Setting the clock back before the start ends it.
     wait: (UnixMillis, UnixMillis),
 }
 
@@ -104,7 +107,8 @@ impl TableStream {
         give_up_binlog(self, TableState::Copy { can_resume, is_added: false, is_repair: false });
     }
 
-    /// Rows without their values must not stay in a merged table unnoticed. A table that is repaired is not merged.
+    /// Whether the copy may be abandoned. Rows with only their keys must not remain unnoticed in a merged table. A
+    /// table under repair is never merged.
     fn can_give_up_copy(&self) -> bool {
         self.is_to_repair()
             || (self.is_to_copy() && !matches!(self.reason.rows, TargetRows::Keys | TargetRows::Replaying))
@@ -112,7 +116,8 @@ impl TableStream {
 }
 
 impl Coordinator {
-    /// An operator wants a new try at once. No copy of the table may be running.
+    /// Resets the table's attempts, because an operator requested an immediate retry. No copy of the table may be
+    /// running.
     pub fn forget_attempts(&mut self, table: &TableName) {
         self.revision += u64::from(self.copies.remove(table).is_some());
     }
@@ -189,7 +194,8 @@ impl Coordinator {
         }
     }
 
-    /// False: the verdict is treated as for any table. `rows` have to be written.
+    /// Applies a verdict of the lock to a table's copy, and adds the rows to write to `rows`. Returns false if the
+    /// caller must handle the verdict as for any other table.
     pub(super) fn take_verdict_for_copy(
         &mut self,
         table: &TableName,

@@ -1,4 +1,7 @@
-//! The worker's side of the shard-DDL lock: what it reports, and what an answer changes.
+//! The worker's side of the shard-DDL lock, with which the leader decides when a shard's DDL alters the merged table.
+//!
+//! The worker reports the definition and pending DDL of each shard. The answer contains *verdicts* (a shard passes its
+//! DDL, waits, or needs a copy) and *executions* (statements that this worker must run on a merged table).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +29,7 @@ pub struct LockChanges {
     pub require_copy: BTreeMap<TableName, String>,
     /// To be stored before anything is executed.
     pub merged: Vec<MergedTable>,
-    /// They may be running already.
+    /// Executions to start, unless they are already running.
     pub to_execute: Vec<Execution>,
     /// Targets that have refused the execution which the leader still wants.
     pub refused: Vec<TableName>,
@@ -43,7 +46,7 @@ pub fn execution_number(target: &TableName) -> SequenceNumber {
 }
 
 impl Coordinator {
-    /// The caller sets the version.
+    /// Builds this source's report to the lock. The caller sets its version.
     pub fn report(&self) -> ShardReport {
         let mut report =
             ShardReport { merged_tables: self.merged.values().cloned().collect(), ..ShardReport::default() };
@@ -89,7 +92,7 @@ impl Coordinator {
         self.waits.get(table).map(String::as_str)
     }
 
-    /// An answer may come twice, or after the table has moved on. Then it changes nothing.
+    /// Processes the lock's answer. A repeated or outdated answer changes nothing.
     pub fn on_answer(&mut self, answer: LockAnswer) -> LockChanges {
         let mut changes = LockChanges::default();
         for (target, version) in answer.versions {
@@ -175,8 +178,8 @@ impl Coordinator {
         DdlSession { sql_mode: Some(execution.sql_mode), ..session }
     }
 
-    /// For a catch-up stream without a lock. Its cascades must not reach the rows of a table that the main stream has
-    /// created meanwhile.
+    /// The targets with several source tables, for a catch-up stream without a shard-DDL lock. Its cascades must not
+    /// reach the rows of a table that the main stream has created meanwhile.
     pub fn targets_of_several(&self) -> BTreeSet<TableName> {
         let mut targets = table_list::merged_targets(&self.config, self.existing().map(|(table, _)| table));
         targets.extend(self.config.merges.targets.iter().cloned());
@@ -203,7 +206,7 @@ fn identify<'a>(
     if let Some((_, id)) = recent.iter().rev().take(N_RECENT).find(|(known, _)| *known == table_def) {
         return id.clone();
     }
-    // Shards do not differ by what is known about them.
+    // Clear DM's own annotations, so that equal definitions have equal hashes.
     let mut plain = table_def.clone();
     plain.columns.iter_mut().for_each(|column| column.charset_guessed = false);
     plain.forget_implicit_keys();

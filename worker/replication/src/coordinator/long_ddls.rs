@@ -1,8 +1,8 @@
-//! Tables that wait alone for a long DDL in the target.
+//! Suspends the tables that wait for a long-running DDL in the target, so that the others keep replicating.
 //!
-//! They are suspended as `Ready`, and get no stream while this owner sees the DDL run. Nothing else is stored: a
-//! successor gives them a catch-up stream, which adopts the DDL, and then they leave that stream again. So a mistake
-//! here can delay a table, but never lets its rows pass the DDL.
+//! They are stored as `Ready`, but get no stream (binlog reader) while this worker sees the DDL running. The wait is
+//! not persisted: the next owner gives them a catch-up stream, which adopts the running DDL, and then suspends them
+//! again. A mistake here can therefore delay a table, but never lets its rows overtake the DDL.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -16,7 +16,8 @@ use crate::{
     tables::{catalog::is_reached_by_schema, fk_group::FkGroups},
 };
 
-/// A DDL that is shorter makes no table leave its stream, because transactions reach the target in two parts then.
+/// How long a DDL must run before its tables may be suspended. Suspension has a cost: a source transaction may then
+/// reach the target in two parts.
 pub const LONG_DDL: Duration = Duration::from_secs(5);
 
 /// The DDLs of merged tables that a subtask executes at one time. Each needs a connection to the target.
@@ -60,13 +61,14 @@ impl Coordinator {
         DdlWait { number, statement, tables }
     }
 
-    /// The tables get no stream before [`ddl_ended`](Self::ddl_ended). Twice: the tables of both calls wait.
+    /// Keeps the tables out of all streams until [`ddl_ended`](Self::ddl_ended). Repeated calls for one DDL add tables.
     pub fn wait_for_ddl(&mut self, wait: DdlWait) {
         let (_, tables) = self.ddl_waits.entry(wait.number).or_insert_with(|| (wait.statement, BTreeSet::new()));
         tables.extend(wait.tables);
     }
 
-    /// Too early: a catch-up stream adopts the DDL, and its tables leave again.
+    /// Releases the DDL's tables. An early call is harmless: a catch-up stream adopts the DDL, and they are suspended
+    /// again.
     pub fn ddl_ended(&mut self, number: SequenceNumber) {
         self.ddl_waits.remove(&number);
     }
@@ -92,7 +94,8 @@ impl Coordinator {
             && is_reached_by_schema(&self.config, &schema.schema, table)
     }
 
-    /// Any foreign key counts here: the target may refuse a DDL of the parent that passes one of its child.
+    /// The tables and schemas to suspend together with `tables`. Every foreign key counts, because the target may
+    /// reject a parent's DDL that overtakes a DDL of its child.
     fn tied(&self, tables: &[TableName]) -> Vec<TableName> {
         let mut tied = FkGroups::by_keys(&self.config, self.existing(), |_| true).of(tables);
         let schemas = self.rows().filter(|row| row.is_schema_detached()).map(|row| &row.table);

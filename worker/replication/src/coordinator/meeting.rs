@@ -1,4 +1,6 @@
-//! What happens when a catch-up stream has reached the main stream, and both stand still.
+//! Returns tables to the main stream once their catch-up stream, a second binlog reader, has reached it.
+//!
+//! Both streams must be paused at the same position, so that no transaction is missed or applied twice.
 
 use dm_fence::{StreamId, TableProgress};
 

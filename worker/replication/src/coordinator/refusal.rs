@@ -1,4 +1,7 @@
-//! What happens when a stream cannot apply a row or a DDL of some tables.
+//! Decides how to react when a stream (a binlog reader with its appliers) cannot apply a row or a DDL.
+//!
+//! Depending on the error, `on-refused-row` and `on-refused-ddl`, the stream restarts, the affected tables are
+//! suspended while the others continue, or the subtask fails.
 
 use std::time::Duration;
 
@@ -8,7 +11,8 @@ use dm_model::{Pauses, TableName, UnixMillis, error::Report};
 use super::Coordinator;
 use crate::{stop::RunError, table_stream::TableState};
 
-/// How often a stream begins again for one table, to read the definition of a target that others change.
+/// Maximum number of stream restarts per table. A restart rereads the merged table, which other shards may have
+/// altered.
 const MAX_RESTARTS: u32 = 3;
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(500), Duration::from_secs(60));
 
@@ -24,9 +28,9 @@ pub enum RefusalKind {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reaction {
-    /// The stream begins again from what it has committed.
+    /// The stream restarts from its committed progress.
     Restart,
-    /// These tables leave the stream, and the others go on.
+    /// These tables leave the stream, and the others continue.
     Suspend { tables: Vec<TableName>, state: TableState },
     /// These tables leave the stream, and try again when their partners have caught up or are in their stream.
     Follow { tables: Vec<TableName>, partners: Vec<TableName> },
@@ -34,7 +38,7 @@ pub enum Reaction {
     Fail,
 }
 
-/// An error that has ended a stream, and that a new try would meet again.
+/// A non-retryable error that stopped a stream.
 #[derive(Debug)]
 pub struct StreamFailure<'a> {
     pub stream: StreamId,
@@ -52,7 +56,7 @@ pub struct StreamFailure<'a> {
 pub(super) struct Retries {
     n_restarts: u32,
     pauses: Pauses,
-    /// From when to when the table waits.
+    /// Start and end of the backoff.
     wait: (UnixMillis, UnixMillis),
 }
 
@@ -64,7 +68,7 @@ impl Retries {
 }
 
 impl RunError {
-    /// The tables without which the stream could go on, and what of them was refused.
+    /// The tables that caused the error, and whether a row or a DDL was refused.
     pub fn refusal(&self) -> Option<(Vec<TableName>, RefusalKind)> {
         let kind = if self.ddl.is_some() { RefusalKind::Ddl } else { RefusalKind::Row };
         (!self.tables.is_empty()).then(|| (self.tables.clone(), kind))
@@ -79,7 +83,7 @@ impl Coordinator {
             if stream == StreamId::MAIN {
                 return Reaction::Fail;
             }
-            // For example, its binlog is purged. The main stream does not need that.
+            // For example, the catch-up stream's binlog was purged. The main stream can continue without it.
             return suspend(self.tables_of(stream).map(|row| row.table.clone()).collect());
         };
         let partners =

@@ -1,4 +1,5 @@
-//! Makes a DDL that a merged table has refused an ordinary DDL error of the subtask that executes it.
+//! Turns a failed *execution*, the statements that the shard-DDL lock ordered for a merged table, into an ordinary DDL
+//! error of the subtask that ran it.
 //!
 //! The error has the binlog position of the shard whose statements ran, and `binlog` commands for that position change
 //! what the next attempt sends.

@@ -1,5 +1,7 @@
-//! What the engine asks its driver to do. A driver executes commands in the order in which it polls them; commands of
-//! different appliers run in parallel.
+//! The I/O that the engine requests from its driver, the caller that owns all connections.
+//!
+//! The driver executes commands in the order in which it polls them, and answers with an `Input`. Commands for
+//! different appliers (target connections) run in parallel.
 
 use dm_ddl::effects::Effect;
 use dm_fence::{Progress, SequenceNumber};
@@ -30,7 +32,8 @@ pub enum Command {
         table_defs: Vec<StoredTableDef>,
         obsolete: Vec<ObsoleteVersions>,
     },
-    /// Intent, execute, done; answer `DdlDone` or `ApplierFailed`. Boxed: it is large and rare.
+    /// Write the intent, execute the DDL, and mark it done; answer `DdlDone` or `ApplierFailed`. Boxed because it is
+    /// large and rare.
     Ddl(Box<DdlCommand>),
     /// One transaction with `done` and the table definitions; answer `DdlDone` (piece 0) or `ApplierFailed`.
     SkipDdl(Box<SkipDdl>),
@@ -41,10 +44,9 @@ pub enum Command {
     ReadConsequences { effect: Effect, from: Location, server_uuid: String },
     /// Read a target table's definition; answer `TargetTable`. Asked once until answered.
     ReadTarget { table: TableName },
-    /// Look whether other sources of the task have something that goes there; answer `Sharing`. Asked once until
-    /// answered.
+    /// Check whether another source of the task feeds this target object; answer `Sharing`. Asked once until answered.
     ReadSharing { object: TargetObject },
-    /// Read the events that the main stream keeps of a committed XA transaction, once it has; answer `Archived`.
+    /// Read the events of a committed XA transaction once the main stream has archived them; answer `Archived`.
     ReadArchived { number: SequenceNumber, xid: Xid },
     /// Give the transaction that begins here in the log of this server to a [`RollbackSearch`](super::RollbackSearch); answer
     /// `Rollbacks`. Asked once until answered.

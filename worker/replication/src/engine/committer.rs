@@ -1,8 +1,8 @@
-//! The committing half of the engine: it commits numbered transactions in the target.
+//! The committing half of the engine: schedules the reader's numbered transactions for the target.
 //!
-//! It keeps the dependencies between transactions, the batches, the appliers, the watermark, and the contents of each
-//! progress row. It does not know events, rules or table definitions. A transaction is removed when an applier has
-//! acknowledged its commit.
+//! The committer orders conflicting transactions, groups them into batches for the appliers (target connections), and
+//! tracks the watermark up to which all are committed. It does not interpret events, rules or table definitions. A
+//! transaction is *in flight* until an applier acknowledges its commit.
 
 mod answers;
 mod dispatch;
@@ -34,7 +34,7 @@ use crate::{
     transaction::Transaction,
 };
 
-/// See the module.
+/// The transactions in flight, and the appliers that commit them.
 #[derive(Debug)]
 pub(super) struct Committer {
     config: Arc<Config>,
@@ -64,7 +64,7 @@ pub(super) struct Committer {
     commands: VecDeque<Command>,
 }
 
-/// When something was last done.
+/// Times of the last dispatch, progress write and report.
 #[derive(Debug, Default)]
 struct Clock {
     dispatch_at: UnixMillis,
@@ -200,7 +200,7 @@ impl Committer {
     /// The applier's transaction is committed, with all that it stores.
     fn finish(&mut self, applier: u16) {
         let stored = self.stored.committed(applier);
-        // Written once more, the copy from a slow piece could bring back a version that was removed.
+        // Drop duplicates queued for a slow DDL piece: writing them again could restore a deleted schema version.
         self.unsaved.retain(|copy| !stored.contains(copy));
         self.committed.table_defs.extend(stored);
         self.committed.suspended.extend(self.suspending.remove(&applier).unwrap_or_default());

@@ -1,4 +1,5 @@
-//! What a driver tells the engine. Each variant describes what happens when it is repeated, late or missing.
+//! What the driver, which does all I/O, passes to the engine: binlog events, answers to commands, and clock ticks. Each
+//! variant describes what happens when it is repeated, late or missing.
 
 use std::sync::Arc;
 
@@ -66,7 +67,7 @@ pub enum Input {
     /// tables as of then or later. Without it, it stops at the DDL of its tables' schemas, and of tables that may share a target.
     MainWatermark { reached: Reached, tables: Vec<TableStream>, history: Arc<History> },
     /// For a catch-up stream, before each `MainWatermark`, once the main stream knows of foreign keys: the detached
-    /// tables, and where each goes on.
+    /// tables, each with the sequence number at which it resumes.
     Behind(Vec<(TableName, SequenceNumber)>),
     /// The target table is merged, and another stream or worker may have changed it. Twice: it is read once more.
     MergedTarget(TableName),
@@ -81,8 +82,8 @@ pub enum Input {
 /// The outcome of one piece of a DDL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DdlOutcome {
-    /// The piece is completed in the target (executed now, found to be executed, or refused with an error that counts
-    /// as success, see [`DdlCommand::ignores`](crate::apply::batch::DdlCommand::ignores)).
+    /// The piece is complete in the target: executed now, found to be executed, or refused with an error that counts as
+    /// success (see `DdlCommand::ignorable`).
     Committed,
     /// The target has refused a piece that [has a fallback](crate::apply::batch::DdlCommand::has_fallback), and its intent says
     /// so to every later owner. The progress is committed as for `Committed`.

@@ -1,4 +1,5 @@
-//! What an engine tells the coordinator about a DDL that does not end.
+//! Describes a long-running DDL to the coordinator, which may suspend the DDL's tables so that the other tables keep
+//! replicating.
 
 use dm_fence::SequenceNumber;
 use dm_model::TableName;
@@ -7,12 +8,12 @@ use dm_model::TableName;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LongDdl {
     pub number: SequenceNumber,
-    /// As the source has logged it. A long one is cut.
+    /// The statement as the source logged it, truncated if long.
     pub statement: String,
-    /// Its tables or its schema, and those of later DDLs that depend on it. Without them, the stream can go on. Empty if nothing can
-    /// leave the stream now.
+    /// The tables or schema of this DDL and of later DDLs that depend on it. Suspending them unblocks the stream. Empty
+    /// if nothing can be suspended now.
     pub tables: Vec<TableName>,
-    /// No event is read before it ends.
+    /// The stream cannot read further events until the DDL finishes.
     pub stops_reading: bool,
     /// Other tables wait for it now, or would wait for a long time if its tables left later.
     pub holds_back_others: bool,

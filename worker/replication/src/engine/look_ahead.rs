@@ -1,4 +1,5 @@
-//! Collects the DDL between the rows that are read now and the end of the source's binlog, or the rollbacks of one transaction.
+//! Scans the binlog ahead of the reader, for later DDL or for the rollbacks within one transaction. SHOW CREATE TABLE
+//! returns only the current definition, so the DDL logged since is needed to decode older rows.
 //!
 //! A driver reads the binlog from the rows' position on and gives every event to a [`LookAhead`]. Only statements are
 //! decoded; of all other events the header is enough. [`as_of`](dm_schema::history) decides what the statements mean
@@ -40,7 +41,7 @@ fn later_statement(text: &Text, end: BinlogPosition, config: &Config) -> Option<
     })
 }
 
-/// A statement that cannot be read shows nothing, so its tables count as they are now.
+/// Records a DDL in `events`. An unparsable statement is ignored, so the current state of its tables applies.
 fn note_statement(events: &mut FirstEvents, text: &Text, config: &Config) {
     let statement = text.statement(config).ok().filter(|it| it.treatment() == Treatment::Ddl);
     if let Some(statement) = statement {
@@ -57,7 +58,7 @@ pub struct LookAhead {
     at: BinlogPosition,
     until: BinlogPosition,
     found: Vec<LaterStatement>,
-    /// Only if they are wanted, because table maps have to be read for them.
+    /// Collected only on request, because it requires decoding table map events.
     first_events: Option<FirstEvents>,
     /// The next statement is the beginning of an ALTER, or its failure (`binlog_alter_two_phase`).
     is_deferred: bool,
@@ -192,7 +193,7 @@ impl RollbackSearch {
         Ok(is_over.then(|| std::mem::take(&mut self.found)))
     }
 
-    /// True when it ends the transaction.
+    /// Handles a statement. Returns true if it ends the transaction.
     fn statement(&mut self, text: &Text) -> bool {
         let kind = text.statement(&self.config).ok().map(|statement| statement.kind);
         match kind {

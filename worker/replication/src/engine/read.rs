@@ -1,4 +1,5 @@
-//! What the reader passes to the committer.
+//! The messages from the engine's reader, which decodes and numbers transactions, to its committer, which schedules
+//! them for the target. A *slice* is a separately numbered part of a large source transaction.
 
 use dm_ddl::{StatementKind, ZoneUse};
 use dm_fence::{DdlEffect, SequenceNumber};
@@ -42,7 +43,7 @@ pub(super) struct Numbered {
 /// What a transaction does in the target.
 #[derive(Debug)]
 pub(super) enum Work {
-    /// It is already there, or nothing of it is replicated.
+    /// The transaction is already in the target, or nothing in it is replicated.
     Nothing,
     Rows {
         transaction: Transaction,
@@ -66,9 +67,9 @@ pub(super) struct Ddl {
     pub(super) pieces: Vec<Part>,
     /// The source tables that it names, or its schema.
     pub(super) tables: Vec<TableName>,
-    /// What the rows of these tables use.
+    /// The graph resources that row changes of these tables use.
     pub(super) table_resources: Vec<Resource>,
-    /// The source's schema, if it is a DDL of that.
+    /// For CREATE, ALTER or DROP DATABASE: the statement kind and the source database.
     pub(super) schema: Option<(StatementKind, String)>,
     pub(super) scope: DdlScope,
     /// How many bytes of events were read before it.

@@ -1,7 +1,7 @@
 //! The reading half of the engine: it turns events of the source's binlog into numbered transactions.
 //!
 //! It keeps the position in the source's binlog, the numbering, the rules and the tables' definitions. It does not know
-//! when and by which applier a transaction is committed; it is only told when a DDL has changed the target. Its results
+//! when and by which applier a transaction is committed; it only learns when a DDL has changed the target. Its results
 //! are [`Read`]s, in the order of the source's binlog. An event that has to wait is decoded again later; until then it
 //! has no effect.
 //!
@@ -62,7 +62,7 @@ pub(super) enum Turn {
     Idle,
 }
 
-/// See the module.
+/// Decodes binlog events and turns them into numbered transactions.
 #[derive(Debug)]
 pub(super) struct Reader {
     pub(super) config: Arc<Config>,
@@ -179,7 +179,7 @@ impl Reader {
         self.sequencer.take_reads()
     }
 
-    /// The next table definition that the driver has to look up.
+    /// The next command for the driver, usually a lookup.
     pub(super) fn poll(&mut self) -> Option<Command> {
         self.questions.pop_front()
     }

@@ -1,4 +1,5 @@
-//! The visible state of an engine. No decision depends on it.
+//! A read-only view of an engine for `query-status`, metrics and the coordinator: positions, counters, replication lag,
+//! and what the binlog reader is waiting for.
 
 use dm_fence::SequenceNumber;
 use dm_model::{Location, TableName, UnixMillis, error::Report};
@@ -25,7 +26,7 @@ pub struct Status {
     pub safe_mode: bool,
     /// The source had foreign keys when the stream began, or a DDL has added one since.
     pub has_foreign_keys: bool,
-    /// Names of XA transactions that are prepared and not decided, the first [`Status::MAX_PREPARED`] of them.
+    /// XIDs of the first [`Status::MAX_PREPARED`] XA transactions that are prepared, but not committed or rolled back.
     pub prepared: Vec<String>,
     /// Why no event is being read, if so.
     pub blocked_on: Option<Blocked>,
@@ -43,7 +44,7 @@ impl Status {
     }
 }
 
-/// Counts since this engine was made.
+/// Counters since this engine was created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counters {
     pub n_events: u64,

@@ -1,4 +1,7 @@
-//! What the coordinator of a subtask's streams needs to know of an engine, to move tables between engines.
+//! The part of the engine's interface with which the coordinator moves tables between streams.
+//!
+//! Each stream (binlog reader) has its own engine. A table returns from a catch-up stream to the main stream while both
+//! are paused at the same transaction boundary.
 
 use dm_fence::{CommittedAbove, ReadPoint, SequenceNumber, StreamId};
 use dm_schema::StoredTableDef;
@@ -6,7 +9,7 @@ use dm_schema::StoredTableDef;
 use super::{Blocked, Ending, Engine, LongDdl};
 use crate::apply::batch::Metadata;
 
-/// An engine that stands between two transactions and reads no further.
+/// The state of an engine that is paused between two transactions.
 #[derive(Debug, Clone)]
 pub struct ReaderPause {
     pub point: ReadPoint,
@@ -39,7 +42,7 @@ impl Engine {
         })
     }
 
-    /// What stands behind the DDLs of these appliers. The caller has seen that the target executes them for a long time.
+    /// Describes what the DDLs on these appliers block. The caller has determined that they are long-running.
     pub fn long_ddls(&self, appliers: &[u16]) -> Vec<LongDdl> {
         self.committer.long_ddls(appliers, self.blocked_on().as_ref(), self.reader.counters().n_bytes)
     }

@@ -1,7 +1,7 @@
-//! Rules of operators for single DDL events: `binlog skip`, `replace` and `inject`.
+//! Finds the `binlog skip`, `binlog replace` and `binlog inject` commands that apply to a query event.
 //!
-//! Finds the rules for an event. The leader stores them and sends them to every run. A position at which no DDL event
-//! starts matches nothing.
+//! As in DM, such a stored command is called an *operator*. The leader stores them by binlog position and sends them to
+//! every run. The position must be the start of the event or of its transaction.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The settings of the source's session that decide what a DDL means.
+//! The source's session variables that affect a DDL, as recorded in its query event. For example,
+//! `ALTER TABLE t ADD c DATETIME DEFAULT NOW()` fills existing rows according to `timestamp` and `time_zone`.
 
 use dm_ddl::Timestamps;
 use serde::{Deserialize, Serialize};

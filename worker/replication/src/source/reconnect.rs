@@ -1,7 +1,7 @@
-//! When the stream of the source's binlog is opened again after it broke, and when that is given up.
+//! Decides when to reopen a broken binlog connection, and when to give up.
 //!
-//! Then the run ends with the error, and the subtask is tried again later or waits for an operator. Events alone do not count as
-//! progress, because each new stream begins with some: the position in the log has to advance.
+//! After giving up, the run ends with the error, and the subtask is retried later or waits for an operator. Receiving
+//! events does not count as progress, because every connection starts with some: the binlog position must advance.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub enum ReconnectStep {
     GiveUp,
 }
 
-/// The streams of one run. Times are those of any clock that does not go back.
+/// The reconnect state of one run. Times are milliseconds of any monotonic clock.
 #[derive(Debug)]
 pub struct Reconnects {
     pauses: Pauses,
@@ -43,7 +43,7 @@ impl Default for Reconnects {
 impl Reconnects {
     const MAX_BROKEN: u32 = 20;
     const MAX_BROKEN_BY_CONTENTS: u32 = 4;
-    /// A stream that lived for longer was not broken by what is at its position.
+    /// A connection that lasted longer than this resets the failure count: the event at its position was not the cause.
     const STEADY_MS: u64 = 60_000;
 
     /// A stream is opened.

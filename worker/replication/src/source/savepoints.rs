@@ -1,9 +1,9 @@
-//! The savepoints of one source transaction, and which of them a rollback returns to.
+//! Tracks the savepoints of one source transaction, and which of them a `ROLLBACK TO` returns to.
 //!
-//! The reader and the look ahead both number SAVEPOINT and ROLLBACK TO statements here, from 1. The number 0 is the transaction's
-//! beginning. Positions would not do: newer MariaDB servers give events inside a transaction none.
+//! The reader and the look-ahead scan both number savepoint statements here, from 1; 0 is the start of the transaction.
+//! Binlog positions cannot be used, because newer MariaDB servers omit them inside a transaction.
 
-/// The statement with the number `at` undoes all since the one with the number `to`.
+/// Savepoint statement number `at` undoes everything since statement number `to`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rollback {
     pub(crate) to: usize,
@@ -24,7 +24,7 @@ impl<T: Copy> Savepoints<T> {
         Self { n_statements: 0, beginning, named: Vec::new() }
     }
 
-    /// Takes `SAVEPOINT`, `RELEASE SAVEPOINT` or `ROLLBACK TO SAVEPOINT`, which stands at the point `here`.
+    /// Records a `SAVEPOINT`, `RELEASE SAVEPOINT` or `ROLLBACK TO SAVEPOINT` at the point `here`.
     pub(crate) fn read(&mut self, sql: &str, here: T) -> Option<Rollback> {
         let (verb, name) = words(sql)?;
         self.n_statements += 1;
@@ -60,7 +60,8 @@ impl<T: Copy> Savepoints<T> {
         all.iter().copied().filter(|it| (it.to..it.at).contains(&self.n_statements)).min_by_key(|it| it.to)
     }
 
-    /// What a coming rollback undoes is removed already. So its savepoint and all later ones stand at `here`.
+    /// Moves the savepoint of an upcoming rollback, and all later ones, to `here`, after their rows were removed in
+    /// advance.
     pub(crate) fn move_to(&mut self, rollback: Rollback, here: T) {
         if rollback.to == 0 {
             self.beginning = here;

@@ -1,9 +1,9 @@
-//! XA transactions that are prepared, and neither committed nor rolled back yet.
+//! Holds *undecided* XA transactions: those that are prepared, but neither committed nor rolled back.
 //!
-//! PREPARE stores a transaction's events in the target, in the commit that counts it as done: the source's binlog may be purged then,
-//! and any worker can go on. COMMIT executes the events at its own position in the log and deletes them; ROLLBACK
-//! deletes them. Between PREPARE and the decision the source holds the locks of the rows and of the tables'
-//! definitions, so nothing in between depends on them.
+//! At XA PREPARE the events are stored in the target, atomically with the progress, so the binlog may be purged and any
+//! worker can resume. XA COMMIT applies the events at its own binlog position and deletes them; XA ROLLBACK only
+//! deletes them. In between, the source holds the row locks and metadata locks, so no other transaction depends on
+//! them.
 
 use std::{
     collections::BTreeMap,
@@ -25,7 +25,7 @@ impl Xid {
         Self(format!("X'{}',X'{}',{format_id}", hex(gtrid), hex(bqual)))
     }
 
-    /// As it was stored.
+    /// Restores an XID from its stored text.
     pub fn stored(text: String) -> Self {
         Self(text)
     }
@@ -45,7 +45,7 @@ impl Xid {
         &self.0
     }
 
-    /// What PREPARE and the decision have in common: the one waits for the other.
+    /// The conflict key that makes XA COMMIT or XA ROLLBACK wait for its XA PREPARE.
     pub(crate) fn key(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         self.hash(&mut hasher);
@@ -59,7 +59,7 @@ impl fmt::Display for Xid {
     }
 }
 
-/// `X'6162'`.
+/// Decodes a hexadecimal literal such as `X'6162'`.
 fn bytes(literal: &str) -> Option<Vec<u8>> {
     let digits = literal.trim().strip_prefix(['X', 'x'])?.strip_prefix('\'')?.strip_suffix('\'')?;
     if !digits.is_ascii() || !digits.len().is_multiple_of(2) {
@@ -99,7 +99,7 @@ impl StoredEvents {
 /// The events of a committed transaction, kept for tables that are detached. Their stream may begin after the PREPARE.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ArchivedEvents {
-    /// Of the COMMIT.
+    /// The sequence number of the XA COMMIT.
     pub number: dm_fence::SequenceNumber,
     pub xid: Xid,
     pub events: Arc<[u8]>,
@@ -158,7 +158,7 @@ pub struct PreparedTransactions {
 }
 
 impl PreparedTransactions {
-    /// Events of undecided transactions are held in memory as well: so many bytes at most.
+    /// The memory limit, in bytes, for the events of all undecided transactions.
     pub const MAX_BYTES: usize = 512 << 20;
 
     pub fn new(stored: Vec<(Xid, Vec<u8>)>) -> Self {

@@ -1,4 +1,7 @@
-//! What the first copy into an emptied merged table tells the copies of its other shards, which find rows there.
+//! Records that a merged table was found empty while its shards were suspended.
+//!
+//! Only the first shard's copy sees the empty table. Later copies find rows there, and use this record to determine
+//! that none of those are their own shard's old rows.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::table_stream::{TableStream, TargetRows};
 
-/// Everything in it must be read before the table is found empty.
+/// The shards' state when the target table was found empty. It must be read before the emptiness check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EmptyTarget {
     suspended: Vec<Suspension>,
@@ -16,7 +19,7 @@ pub struct EmptyTarget {
     last_batches: BTreeMap<String, u64>,
 }
 
-/// It changes when a stream commits a change of the table, and when a copy of it is complete.
+/// Identifies one suspension of a table. It changes when a stream commits a change of the table, or a copy completes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Suspension {
     source: String,
@@ -37,7 +40,7 @@ impl EmptyTarget {
         Self { suspended: suspended.collect(), last_batches }
     }
 
-    /// Whether the table was suspended then, and has not moved since.
+    /// Whether the table was suspended when the target was found empty, and has made no progress since.
     pub fn covers(&self, source: &str, row: &TableStream) -> bool {
         self.suspended.contains(&Suspension::of(source, row))
     }

@@ -1,4 +1,5 @@
-//! Why the copy of a table has ended. It concerns only that table and its foreign-key group.
+//! The errors of copying a single table while its task runs. They affect only that table and the tables connected to it
+//! by foreign keys; the others keep replicating.
 
 use dm_model::{
     TableName,

@@ -1,4 +1,5 @@
-//! Gives an emptied target table what the source has changed since the table was last replicated.
+//! Computes the ALTER TABLE that gives an emptied target table the definition changes that the source has made since
+//! the table was last replicated.
 //!
 //! Columns, indexes and types that a user has chosen stay, unless the source has changed the same ones.
 
@@ -8,7 +9,7 @@ use dm_model::TableName;
 use super::DueTable;
 use crate::{config::Config, tables::catalog::is_replicated};
 
-/// Two definitions of a source table, both in the target's terms.
+/// The stored and the current definition of a source table, both translated for the target.
 #[derive(Debug)]
 pub struct Fit {
     pub(super) before: Table,
@@ -32,7 +33,7 @@ impl Fit {
         Self { before: translate(due.stored.as_deref().unwrap_or(now)), now: translate(now) }
     }
 
-    /// The clauses of an ALTER TABLE. None are left once they have run.
+    /// The ALTER TABLE clauses for the target definition `there`. Empty once they have been applied.
     pub fn clauses(&self, there: &Table) -> Vec<String> {
         let Self { before, now } = self;
         let is_same_index = |one: &Index, other: &Table| {
@@ -81,7 +82,7 @@ impl Fit {
     /// The clause that gives the target the source's partitions. A later DROP PARTITION must remove the same rows in both.
     pub fn partition_clause(&self, there: &Table) -> Option<String> {
         let (before, now, there) = (self.before.partitioning(), self.now.partitioning(), there.partitioning());
-        // A user may have removed them.
+        // A user may have removed the target's partitioning on purpose.
         if before == now || there == now || (there.is_empty() && !before.is_empty()) {
             return None;
         }

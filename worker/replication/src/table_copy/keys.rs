@@ -1,4 +1,7 @@
-//! Whether a table has the same keys after a DDL. The binlog has no row events for what a DDL does to rows.
+//! Determines whether a DDL preserves the key values of a table's rows.
+//!
+//! A copy that overwrites rows by key relies on the binlog for all key changes. But DDL such as
+//! `ALTER TABLE t DROP PARTITION p0` removes rows or changes keys without logging row events.
 
 use dm_ddl::{
     ParseContext, Piece, SqlMode, StatementKind,
@@ -9,7 +12,7 @@ use dm_ddl::{
 
 use crate::table_stream::{TableState, TableStream, TargetRows};
 
-/// Sets a state from which only a copy brings the table back. A DDL that it waits at never runs in the target.
+/// Puts the table into a state that requires a copy. A shard DDL at which it was waiting never runs in the target.
 pub fn give_up_binlog(row: &mut TableStream, state: TableState) {
     let TableState::AtShardDdl(ddl) = std::mem::replace(&mut row.reason.state, state) else { return };
     let context =
@@ -25,7 +28,7 @@ pub fn give_up_binlog(row: &mut TableStream, state: TableState) {
     };
 }
 
-/// Without the table definition `before` the piece, every column may belong to a key.
+/// Whether the piece preserves all key values. If the definition `before` is unknown, any column may be part of a key.
 pub(crate) fn are_kept_by(piece: &Piece, before: Option<&Table>) -> bool {
     let becomes = |name: &str, new: Option<&Column>| {
         before.is_some_and(|before| {

@@ -1,8 +1,7 @@
-//! Source tables and their targets: routes, target definitions, compiled mappings, and the resources that transactions
-//! share.
+//! Caches each source table's route, target definition and compiled column mapping. Also assigns *resources*: the IDs
+//! of target tables and schemas by which the dependency graph orders transactions.
 //!
-//! Everything is computed once per table and kept until a DDL changes it. If something is missing, the caller is told
-//! and requests it.
+//! Entries are kept until a DDL invalidates them. The catalog does no I/O: the caller fetches missing definitions.
 
 #![allow(clippy::result_large_err, reason = "an error comes once in a run")]
 
@@ -163,7 +162,7 @@ impl Catalog {
     /// A DDL changed the target table: its definition has to be read again before its next row.
     pub fn target_changed(&mut self, table: &TableName) {
         self.targets.remove(table);
-        // The foreign keys of its children follow its new names.
+        // A rename of the table or its columns also changes the foreign keys of its children.
         self.targets.retain(|child, table_def| !table_def.as_ref().is_some_and(|it| refers_to(child, it, table)));
         for changed in self.asked.values_mut() {
             changed.insert(table.clone());
@@ -261,7 +260,7 @@ impl Catalog {
         self.merged.iter()
     }
 
-    /// The replicated tables that this stream has met, and has not seen go.
+    /// The replicated tables that this stream has seen and that still exist.
     pub(crate) fn replicated(&self) -> impl Iterator<Item = &Routed> {
         self.routes.values().filter_map(|route| match route {
             Route::Ignored => None,

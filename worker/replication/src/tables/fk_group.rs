@@ -1,4 +1,8 @@
-//! Tables that are connected with each other, for example by foreign keys.
+//! Computes foreign-key groups: sets of tables that are connected directly or indirectly.
+//!
+//! With `FOREIGN KEY (p) REFERENCES parent (id) ON DELETE CASCADE`, changes of both tables must reach the target in
+//! binlog order, so the tables are suspended and copied together. The same graph also groups tables that a DDL
+//! connects.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +11,7 @@ use dm_model::TableName;
 
 use crate::{config::Config, name_case::Spelling, tables::catalog::is_replicated};
 
-/// Connections between tables. They have no direction.
+/// An undirected graph of tables.
 #[derive(Debug, Default)]
 pub(crate) struct FkGroups(BTreeMap<TableName, Vec<TableName>>);
 
@@ -42,7 +46,7 @@ impl FkGroups {
         Self::new(pairs.filter(|(child, parent)| is_replicated(config, child) && is_replicated(config, parent)))
     }
 
-    /// All that have a connection.
+    /// All tables with at least one connection.
     pub(crate) fn tables(&self) -> impl Iterator<Item = &TableName> {
         self.0.keys()
     }

@@ -1,8 +1,9 @@
-//! Whether other sources of the task have tables that go to the same place in the target.
+//! Determines whether other sources of the task write to the same target table or schema. If they do, a `DROP TABLE`
+//! from this source must not drop it.
 //!
-//! Rules tell where their tables can go, but not whether there are any: the target's meta tables do. They are read for each DDL
-//! again, since other sources get and lose tables at any time. Only with `shard-mode` a route is enough, because shards
-//! may come later.
+//! Routes show only where other sources' tables could go; the target's meta tables show which exist. These are reread
+//! for each DDL, because other sources create and drop tables at any time. With `shard-mode` a matching route is
+//! enough, because shards may be created later.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +28,7 @@ pub struct Sharing {
 }
 
 impl Sharing {
-    /// Whether other sources have something that goes there. Not known yet: they may.
+    /// Whether other sources write to `object`. Assumes so if their rules allow it and no answer has arrived.
     pub(crate) fn with_others(&self, others: &OtherSources, object: &TargetObject) -> bool {
         match way(others, object) {
             Reachability::None => false,
@@ -35,8 +36,8 @@ impl Sharing {
         }
     }
 
-    /// Whether a cascade needs an answer, and none has come. As in the precheck, a route that names the table is enough
-    /// for it. One that only leads to its schema is not: the table would lose its cascades though nobody shares it.
+    /// Whether replaying a cascade still needs a lookup. As in the precheck, a route that names the table counts as
+    /// sharing without one. A schema-level route does not, or an unshared table would lose its cascades.
     pub fn is_unknown(&self, others: &OtherSources, object: &TargetObject) -> bool {
         let is_named = matches!(object, TargetObject::Table(table) if others.name_table(table));
         way(others, object) != Reachability::None && !is_named && !self.answers.contains_key(object)
@@ -52,7 +53,7 @@ impl Sharing {
         needs_answer && !self.answers.contains_key(object)
     }
 
-    /// Notes that somebody is asked. False when that was so already.
+    /// Marks the lookup as requested. Returns false if it already was.
     pub fn ask(&mut self, object: &TargetObject) -> bool {
         self.asked.insert(object.clone())
     }
@@ -61,14 +62,14 @@ impl Sharing {
         self.asked.contains(object)
     }
 
-    /// Ignored when nobody asked (late, twice).
+    /// Records the result of a lookup. Late and repeated answers are ignored.
     pub fn answer(&mut self, object: TargetObject, is_shared: bool) {
         if self.asked.remove(&object) {
             self.answers.insert(object, is_shared);
         }
     }
 
-    /// The DDL is read: for the next one it may be otherwise.
+    /// Discards the answers, which may be outdated by the next DDL.
     pub fn forget(&mut self) {
         self.answers.clear();
     }
@@ -125,10 +126,11 @@ impl<'a> OtherTargets<'a> {
         Self { used, not_started, is_copied }
     }
 
-    /// Whether another source has a table that goes there.
+    /// Whether another source has a table that is routed to `object`.
     ///
     /// # Errors
-    /// This source has to begin before anybody can tell.
+    ///
+    /// The answer cannot be determined until the returned source has started.
     pub fn share(&self, object: &TargetObject) -> Result<bool, &'a SourceId> {
         if self.used.contains(&lower(object)) {
             return Ok(true);

@@ -1,8 +1,8 @@
-//! Which tables the source had at the position where replication begins (ADR 30).
+//! Determines which tables the source had at the position where replication begins (ADR 30).
 //!
-//! A source only lists the tables that it has now. The first event about a name after the position tells whether the
-//! table was there before. A name that no event has is as it was. The result is stored once; after that each DDL keeps
-//! it true.
+//! A source lists only its current tables, so the first event for each name after that position decides:
+//! `CREATE TABLE t` shows that `t` did not exist, a row event that it did. Tables without events are unchanged. The
+//! resulting *list* is stored once, and each later DDL updates it.
 
 mod history;
 #[cfg(test)]
@@ -24,20 +24,20 @@ use crate::{
     tables::catalog::{is_replicated, target_of},
 };
 
-/// What the target has about the source's tables.
+/// What the target's meta tables record about the source's tables.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Stored<'a> {
     pub table_defs: &'a [StoredTableDef],
     pub detached: &'a [TableStream],
-    /// Of the main stream.
+    /// The low watermark of the main stream.
     pub low_watermark: SequenceNumber,
 }
 
-/// What the target has about the task's full copy.
+/// What the target's meta tables record about the task's full copy.
 #[derive(Debug, Clone, Copy)]
 pub struct FullCopy<'a> {
     pub copied: &'a Copied,
-    /// It was made with the task's present allow list and routes.
+    /// The copy used the task's current allow list and routes.
     pub has_same_rules: bool,
 }
 
@@ -75,7 +75,8 @@ impl FirstEvents {
         self.note(table, Existence::Exists);
     }
 
-    /// `pieces` are those of the statement. They all say IF EXISTS or IF NOT EXISTS, so the statement decides.
+    /// Records what a DDL shows about its tables. IF EXISTS and IF NOT EXISTS are taken from `statement`, because
+    /// splitting adds them to `pieces`.
     pub(crate) fn ddl(&mut self, statement: &Statement, pieces: &[Piece], views: &Views) {
         let is_guarded = match &statement.body {
             Body::Database(it) => it.guarded || it.or_replace,
@@ -151,7 +152,7 @@ pub fn first_position(from: &Location, counted_in: &str, server: &str, end: &Bin
     let is_here = counted_in.is_empty() || counted_in == server;
     match is_here && from.position <= *end {
         true => Some(from.position.clone()),
-        // The stream itself tells where it begins. With GTIDs, `meta` may have any server's position.
+        // The stream reports its own start position. With GTIDs, the task's `meta` may hold a position of any server.
         false => (is_here || from.gtid.is_some()).then(BinlogPosition::default),
     }
 }
@@ -163,7 +164,7 @@ pub fn newest(spelling: Spelling, stored: &[StoredTableDef]) -> BTreeMap<TableNa
     in_order.into_iter().map(|it| (spelling.of_table(&it.table), it)).collect()
 }
 
-/// The targets of several of these source tables.
+/// The target tables that more than one of these source tables is routed to.
 pub fn merged_targets<'a>(config: &Config, tables: impl IntoIterator<Item = &'a TableName>) -> BTreeSet<TableName> {
     let mut seen = BTreeSet::new();
     tables.into_iter().filter_map(|it| target_of(config, it)).filter(|target| !seen.insert(target.clone())).collect()

@@ -1,4 +1,5 @@
-//! A row whose change cannot be made yet, as the source wrote it, with all that making the change needs later.
+//! A row whose target table is being altered, so that it cannot be mapped to target columns yet. It is kept as raw row
+//! images, together with the table map and source definition needed to decode it later.
 
 use std::sync::Arc;
 
@@ -40,7 +41,7 @@ impl PostponedRow {
         Arc::ptr_eq(&self.table_def, &other.table_def) && Arc::ptr_eq(&self.routed, &other.routed)
     }
 
-    /// Makes the change.
+    /// Decodes the row and maps it to a change of the target table.
     pub(crate) fn change(&self, mapping: &Arc<Mapping>) -> Result<RowChange, Error> {
         let (mut before, mut after) = (Vec::new(), Vec::new());
         if let Some(column) = self.row.missing().into_iter().find(|column| !mapping.can_do_without(*column)) {

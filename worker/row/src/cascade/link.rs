@@ -1,4 +1,5 @@
-//! One foreign key that changes rows, and what it does to them.
+//! A *link* is a foreign key with `CASCADE` or `SET NULL`, together with the routing and event filters of its child
+//! table. It turns an action on parent rows into the action on their child rows.
 
 use std::sync::Arc;
 
@@ -8,11 +9,11 @@ use dm_model::TableName;
 /// A value as SQL text; `None` is NULL.
 pub type Literal = Option<Vec<u8>>;
 
-/// What happens to rows.
+/// A DELETE or UPDATE of rows, as the cause or the effect of a cascade.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CascadeAction {
     Delete,
-    /// These columns get these values.
+    /// An UPDATE with these assignments of column and value.
     Set(Vec<(String, Literal)>),
 }
 
@@ -28,7 +29,7 @@ pub struct Link {
     pub target: TableName,
     /// The extracted columns and values that mark the child's rows in a merged table.
     pub shard: Vec<(String, String)>,
-    /// For each column of the key: the collation to compare it with, if its own one in the target is stricter.
+    /// For each key column: the collation to use in comparisons, if the target column's collation is stricter.
     pub comparisons: Vec<Option<String>>,
     /// False when an event filter drops the child's deletes.
     pub deletes: bool,
@@ -37,7 +38,7 @@ pub struct Link {
 }
 
 impl Link {
-    /// The keys of a table that change its rows, without routes and filters.
+    /// The table's foreign keys with `CASCADE` or `SET NULL`, before routes and filters are applied.
     pub fn all(child: &TableName, table_def: &Table) -> Vec<Self> {
         if !table_def.has_cascades() {
             return Vec::new();
@@ -57,7 +58,7 @@ impl Link {
         table_def.foreign_keys.iter().filter(|key| key.changes_rows()).map(link).collect()
     }
 
-    /// What happens to the children of rows to which `of_parent` happens.
+    /// The action on child rows that `of_parent` causes; `None` if there is none, or if an event filter drops it.
     pub fn action(&self, of_parent: &CascadeAction) -> Option<CascadeAction> {
         let key = &self.key;
         let (rule, cascaded) = match of_parent {
@@ -86,7 +87,7 @@ impl Link {
         is_replicated.then_some(action)
     }
 
-    /// An example of each thing that the key can do.
+    /// Sample actions for the key's ON DELETE and ON UPDATE rules, with placeholder values.
     pub fn possible_actions(&self) -> impl Iterator<Item = CascadeAction> {
         let new_key = self.key.parent_columns.iter().map(|name| (name.clone(), Some(Vec::new()))).collect();
         [CascadeAction::Delete, CascadeAction::Set(new_key)].into_iter().filter_map(|of_parent| self.action(&of_parent))
@@ -94,8 +95,8 @@ impl Link {
 
     /// Whether the action is harmless for rows that were copied after it, when the table's changes are replayed.
     ///
-    /// A newer row that it hits by mistake was written later, and the replay writes it again. That is not so where
-    /// `ON UPDATE CASCADE` gave the row its value, or where a newer row has replaced it by a unique key.
+    /// A newer row that the action matches by mistake has a later row event, whose replay restores it. This fails if
+    /// the row got its value from `ON UPDATE CASCADE`, or if a newer row has replaced it through a unique key.
     pub fn can_replay(&self, action: &CascadeAction) -> bool {
         let is_unique = |name: &str| {
             self.table_def.unique_keys().flat_map(|index| &index.parts).any(|part| match &part.on {

@@ -1,5 +1,6 @@
-//! The statements of a [`CascadeStep`]. They compare columns with constants, so every server can use the foreign key's
-//! index.
+//! Builds the SQL of a [`CascadeStep`], which replays a foreign key action on one child table:
+//! `DELETE FROM child WHERE parent_id IN (1, 2)`. Columns are compared with constants, so that every server can use the
+//! foreign key's index.
 
 use dm_ddl::table::{DataType, of_collation};
 use dm_model::name::quote_identifier;
@@ -8,14 +9,14 @@ use super::{CascadeAction, CascadeStep};
 use crate::literal::text::push_quoted;
 
 impl CascadeStep {
-    /// The query for [`reads`](Self::reads). It locks, so it sees the same rows as the change after it.
+    /// The query for [`reads`](Self::reads). With FOR UPDATE it sees the same rows as the following DELETE or UPDATE.
     pub fn read_sql(&self) -> Option<Vec<u8>> {
         if self.reads.is_empty() {
             return None;
         }
         let selected = |name: &String| {
             let quoted = quote_identifier(name);
-            // The usual text of these types does not equal the stored value.
+            // Selected directly, a FLOAT or BIT value would not compare equal to the stored one.
             match self.link.table_def.column(name).map(|(_, column)| &column.data_type) {
                 Some(DataType::Float) => format!("{quoted} + 0e0"),
                 Some(DataType::Bit { .. }) => format!("{quoted} + 0"),
@@ -34,7 +35,7 @@ impl CascadeStep {
             return [format!("DELETE FROM {target}").into_bytes(), self.condition()].concat();
         };
         let mut set: Vec<_> = values.iter().map(|(name, new)| equal(name, new.as_deref().unwrap_or(b"NULL"))).collect();
-        // An UPDATE sets columns with ON UPDATE CURRENT_TIMESTAMP to the present time. The source's cascade did not.
+        // Assign ON UPDATE CURRENT_TIMESTAMP columns to themselves, because the source's cascade did not change them.
         for column in self.link.table_def.columns.iter().filter(|it| it.on_update.is_some() && !it.left_out) {
             if !values.iter().any(|(name, _)| name.eq_ignore_ascii_case(&column.name)) {
                 set.push(equal(&column.name, quote_identifier(&column.name).as_bytes()));

@@ -1,7 +1,8 @@
-//! Follows one change of a parent row down through its children, depth first, as InnoDB does.
+//! A *walk* propagates one change of a parent row through its cascading foreign keys, depth first, as InnoDB does.
 //!
-//! Before rows change, the values that their own children refer to are read in the same transaction. So the walk ends
-//! where no rows are found, also in trees and in circles of tables. Memory grows with the rows of one read.
+//! Before child rows change, the values that their own children reference are read in the same transaction. The walk
+//! stops where no rows are found, so it also handles self-referencing tables and cycles. Memory use is proportional to
+//! the rows of one read.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -9,7 +10,7 @@ use dm_model::TableName;
 
 use super::{CascadeAction, Cascades, Link, Literal};
 
-/// One statement names at most this many parents.
+/// The maximum number of parent keys in one statement.
 const MAX_PARENTS: usize = 500;
 /// InnoDB refuses deeper cascades. Deletes need no limit, because each one leaves fewer rows.
 const MAX_UPDATE_LEVELS: usize = 15;
@@ -18,10 +19,10 @@ const MAX_UPDATE_LEVELS: usize = 15;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CascadeStep {
     pub link: Arc<Link>,
-    /// The rows change whose foreign key has one of these values. Never empty, never NULL.
+    /// The foreign key values of the rows to change. Never empty, and no value is NULL.
     pub parents: Vec<Vec<Vec<u8>>>,
     pub action: CascadeAction,
-    /// Read these columns of the rows first, and pass them to [`Walk::found`]. Empty when nothing can follow.
+    /// Columns to read before the change and pass to [`Walk::found`]. Empty if the cascade cannot continue further.
     pub reads: Vec<String>,
     n_update_levels: usize,
 }
@@ -36,7 +37,8 @@ pub struct Walk {
 }
 
 impl Walk {
-    /// `action` happens to a row of `parent`; `row` has its old values of the columns that keys refer to.
+    /// Starts a walk for `action` on a row of `parent`. `row` has the old values of the referenced columns. Child
+    /// tables in `left_alone` are skipped.
     pub fn new(
         cascades: Arc<Cascades>,
         left_alone: BTreeSet<TableName>,
@@ -60,7 +62,7 @@ impl Walk {
         self.stack.pop()
     }
 
-    /// The rows that a step changes had these values of its [`reads`](CascadeStep::reads).
+    /// Queues the steps that follow from `step`. `rows`: the values of its [`reads`](CascadeStep::reads).
     pub fn found(&mut self, step: &CascadeStep, rows: &[Vec<Literal>]) {
         let n_update_levels = step.n_update_levels + usize::from(step.action != CascadeAction::Delete);
         if n_update_levels < MAX_UPDATE_LEVELS {
@@ -68,7 +70,7 @@ impl Walk {
         }
     }
 
-    /// About how much memory it holds.
+    /// Approximate memory use in bytes.
     pub fn n_bytes(&self) -> usize {
         let values = self.stack.iter().flat_map(|step| &step.parents).flatten();
         size_of::<Self>() + self.stack.len() * 2 * size_of::<CascadeStep>() + values.map(Vec::len).sum::<usize>()

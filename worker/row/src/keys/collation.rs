@@ -1,6 +1,7 @@
-//! Chooses the [`Fold`] of a key's column, so that texts which are equal for the target become equal bytes.
+//! Chooses the [`Fold`] of a key column: a normalization that maps strings that are equal in the target's collation,
+//! such as `'a'` and `'A'` in `utf8mb4_general_ci`, to the same bytes for conflict detection.
 //!
-//! A fold may also make texts equal that the collation distinguishes, which only reduces parallelism.
+//! A fold may also merge strings that the collation distinguishes, which only reduces parallelism.
 
 pub use dm_ddl::fold::Fold;
 use dm_ddl::table::{Column, Table};
@@ -71,7 +72,7 @@ pub fn fold_of_collation(collation: &str, charset: Option<&str>, dialect: Dialec
     Fold::of_collation(collation, charset, if dialect == Dialect::MariaDb { Flavor::MariaDb } else { Flavor::MySql })
 }
 
-/// Appends the same bytes for all texts that are equal to `text`.
+/// Appends the normalized form of `text`, which is the same for all strings that compare equal to it.
 pub fn push_folded(fold: Fold, text: &str, out: &mut Vec<u8>) {
     fold.push(text, out);
 }

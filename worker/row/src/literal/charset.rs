@@ -1,7 +1,8 @@
-//! Character data: converts it from the column's charset to a literal, or to text for comparing.
+//! Converts strings from their column's charset, in which the binlog has them, to SQL literals or to UTF-8 for
+//! comparison.
 //!
-//! Determines a column's charset and converts its bytes to UTF-8. Bytes that are invalid in their charset are written
-//! as they are, in hexadecimal with the charset's introducer. Nothing is replaced, and there are no errors.
+//! Bytes that are invalid, or that the target converts itself, are written in hexadecimal, with an introducer where
+//! needed: `_gbk x'b0a1'`. No character is ever replaced, and rendering cannot fail.
 
 mod differences;
 
@@ -20,7 +21,7 @@ use super::{
 pub enum Charset {
     /// `utf8mb4`, `utf8mb3`, `ascii`: as they are.
     Utf8,
-    /// The server's latin1 is cp1252 with its five holes filled by the same code points.
+    /// MySQL's latin1: cp1252, with its five undefined bytes mapped to the code points of the same value.
     Latin1,
     /// `ucs2`, `utf16`.
     Utf16,
@@ -28,8 +29,7 @@ pub enum Charset {
     Utf32,
     /// Not character data.
     Binary,
-    /// Any other charset. `decode`: it can be decoded here, for targets that do not know the charset, and for
-    /// comparing.
+    /// Any other charset. `decode`: its decoder, if there is one. `transcode`: DM must convert to UTF-8 for the target.
     Other {
         name: CharsetName,
         decode: Option<&'static Encoding>,
@@ -65,7 +65,7 @@ impl std::fmt::Display for CharsetName {
     }
 }
 
-/// The charset's name of a column: its own, its collation's, or the table's.
+/// The name of a column's charset: the declared one, that of its collation, or the table's default.
 pub fn name_of<'a>(table: &'a Table, column: &'a Column) -> Option<&'a str> {
     let of_collation = |collation: &'a Option<String>| {
         collation.as_deref().map(charset_of_collation).filter(|name| *name != "uca1400")
@@ -83,8 +83,8 @@ pub(crate) fn charset_of_collation(collation: &str) -> &str {
     collation.split('_').next().unwrap_or(collation)
 }
 
-/// The charset of a collation, by the number that both families of servers use. `None` for numbers that are newer than
-/// this table: they all belong to utf8mb4.
+/// The charset of a collation ID, as MySQL and MariaDB share them. `None` for IDs that are not listed here, which
+/// include all those of utf8mb4.
 pub fn of_collation_number(number: u16) -> Option<&'static str> {
     Some(match number {
         1 | 84 => "big5",
@@ -171,8 +171,8 @@ impl Charset {
         Self::Other { name: CharsetName::new(&lower), decode, transcode }
     }
 
-    /// A charset in which the target can compare the bytes of such a column. Charsets like gbk have codes without a
-    /// Unicode character: MariaDB refuses to convert them (error 1977), and MySQL makes `?` of them all.
+    /// A charset in which the target can compare the column byte by byte. Charsets like gbk have codes without a
+    /// Unicode mapping: MariaDB refuses to convert them (error 1977), and MySQL converts them all to `?`.
     pub(crate) fn for_comparison(self) -> CharsetName {
         if let Self::Other { name, transcode: false, .. } = self { name } else { CharsetName::new("utf8mb4") }
     }
@@ -212,10 +212,10 @@ impl Charset {
         }
     }
 
-    /// False for bytes without a character, if the target takes only characters.
+    /// False if the bytes must be converted to UTF-8 for the target and have no Unicode mapping.
     pub fn can_write(self, bytes: &[u8]) -> bool {
         let Self::Other { name, decode, transcode: true } = self else { return true };
-        // encoding_rs reads some of them as control characters, or as characters for private use.
+        // encoding_rs decodes some unmapped bytes as control characters or private-use characters.
         let is_made_up = |character| matches!(character, '\u{80}'..='\u{9f}' | '\u{e000}'..='\u{f8ff}');
         differences::decode(name.as_bytes(), decode, bytes).is_some_and(|text| !text.contains(is_made_up))
     }

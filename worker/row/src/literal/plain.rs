@@ -1,12 +1,12 @@
-//! Numbers, times and addresses as literals.
+//! Renders the types that need no charset as SQL literals: numbers, timestamps, vectors, UUIDs and IP addresses.
 //!
-//! Byte strings with an impossible length are an error.
+//! A binary value whose length is impossible for its type is an error.
 
 use core::net::{Ipv4Addr, Ipv6Addr};
 
 use super::{Error, write_to};
 
-/// Sign and mask: an unsigned column's value arrives sign-extended from `width` bytes.
+/// Appends an integer. The value arrives sign-extended from `width` bytes, so an UNSIGNED one is masked.
 pub(super) fn integer(value: i64, width: u8, unsigned: bool, out: &mut Vec<u8>) {
     if unsigned {
         let mask = if width >= 8 { u64::MAX } else { (1u64 << (u32::from(width) * 8)) - 1 };
@@ -56,7 +56,7 @@ pub(super) fn fraction(micros: u32, fsp: u8, out: &mut Vec<u8>) {
     }
 }
 
-/// UTC text; second 0 without a fraction is the zero timestamp, not 1970.
+/// Appends a TIMESTAMP in UTC. Second 0 without a fraction means `0000-00-00 00:00:00`, not 1970.
 pub(super) fn timestamp(seconds: u32, micros: u32, fsp: u8, out: &mut Vec<u8>) {
     if seconds == 0 && micros == 0 {
         out.extend_from_slice(b"'0000-00-00 00:00:00");
@@ -83,7 +83,7 @@ fn civil(days: u32) -> (u32, u32, u32) {
     (era * 400 + year_of_era + u32::from(month <= 2), month, day)
 }
 
-/// `[1,2.5]`.
+/// Appends a VECTOR in its string form, such as `'[1e0,2.5e0]'`.
 pub(super) fn vector(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     if !bytes.len().is_multiple_of(4) {
         return Err(Error::Vector { n_bytes: bytes.len() });
@@ -98,7 +98,7 @@ pub(super) fn vector(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     Ok(())
 }
 
-/// The server cuts trailing zero bytes.
+/// Restores the trailing zero bytes that the binlog omits.
 fn padded<const N: usize>(bytes: &[u8]) -> Result<[u8; N], Error> {
     let mut whole = [0; N];
     let Some(start) = whole.get_mut(..bytes.len()) else {
@@ -127,7 +127,7 @@ pub(super) fn inet4(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
 
 pub(super) fn inet6(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let whole: [u8; 16] = padded(bytes)?;
-    // The text is the one that MariaDB prints: in a text column, it has to find the row that the full copy has written.
+    // Format exactly as MariaDB does: in a string column, the literal must match the value that the full copy wrote.
     let groups = Ipv6Addr::from(whole).segments();
     let zeros = |start: &usize| groups.iter().skip(*start).take_while(|group| **group == 0).count();
     let start = (0..groups.len()).rev().max_by_key(zeros).unwrap_or(0);

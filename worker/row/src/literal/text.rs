@@ -1,4 +1,4 @@
-//! Quoted text and hexadecimal bytes.
+//! Writes string literals: `'abc'`, `_binary'abc'` and `x'616263'`.
 //!
 //! The literals are for a UTF-8 session without `NO_BACKSLASH_ESCAPES`.
 
@@ -43,7 +43,7 @@ pub fn push_binary(out: &mut Vec<u8>, bytes: &[u8], pad_to: usize) {
     out.push(b'\'');
 }
 
-/// `x'…'`, filled up with zero bytes to `pad_to`. No bytes are `''`: an empty `x''` is refused by some servers.
+/// Appends `x'…'`, padded with zero bytes to `pad_to`. An empty value becomes `''`, because some servers reject `x''`.
 pub fn push_hex(out: &mut Vec<u8>, bytes: &[u8], pad_to: usize) {
     if bytes.is_empty() && pad_to == 0 {
         out.extend_from_slice(b"''");

@@ -1,8 +1,8 @@
-//! Which timestamps a TIMESTAMP column of the target can hold.
+//! Checks that a timestamp is within the range of the target's TIMESTAMP column.
 //!
-//! MariaDB has the first second of 1970 and, from 11.5 on, timestamps up to 2106; MySQL and TiDB have neither. A server
-//! in strict mode refuses them. Without it, as rows are written that have ENUMs or generated columns, it would store
-//! the zero date in silence.
+//! MariaDB supports the first second of 1970 and, from 11.5 on, timestamps up to 2106; MySQL and TiDB support neither.
+//! Strict mode rejects such values, but DM disables it for tables with ENUM or generated columns. The target would then
+//! silently store the zero date.
 
 use dm_ddl::table::{Column, DataType};
 
@@ -12,9 +12,9 @@ use super::{Dialect, Error};
 pub(super) enum TimestampRange {
     /// 1970-01-01 00:00:01 to 2038-01-19 03:14:07.999999 UTC.
     ToYear2038,
-    /// The same with the first second of 1970.
+    /// Like `ToYear2038`, plus the first second of 1970.
     MariaDbToYear2038,
-    /// All that a binlog can have.
+    /// Every timestamp that a binlog can contain.
     MariaDb,
     /// The target has a wider type.
     Any,
@@ -33,7 +33,7 @@ impl TimestampRange {
         self.judge(seconds == 0 && micros > 0, seconds > i32::MAX.unsigned_abs())
     }
 
-    /// The same for `2024-05-06 07:08:09.123` in UTC.
+    /// Checks a timestamp that is given as a string in UTC, such as `2024-05-06 07:08:09.123`.
     pub(super) fn check_text(self, text: &str) -> Result<(), Error> {
         self.judge(!text.starts_with("0000-00-00") && text < "1970-01-01 00:00:01", text >= "2038-01-19 03:14:08")
     }

@@ -1,4 +1,5 @@
-//! Why a row cannot be mapped.
+//! Errors in converting a source row for its target table, such as a column that the target lacks, with the error codes
+//! and workarounds that operators see.
 
 use dm_model::{
     TableName,
@@ -7,7 +8,7 @@ use dm_model::{
 
 use crate::literal;
 
-/// Most variants mean that a table definition is not the one with which the rows were written, or not the target's.
+/// Most variants mean that the source definition does not match the logged rows or the target table.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("a row of {table} has {n_values} values, its known definition has {n_columns} columns")]
@@ -50,7 +51,7 @@ const SYSTEM_VERSIONED: Code = Code::new(
     "leave the table out with `ignore-tables` of `block-allow-list`, then resume the task",
 );
 
-/// What helps where the target's TIMESTAMP has no room for a timestamp of the source's.
+/// The workaround for a source timestamp that is out of range for the target's TIMESTAMP.
 pub const USE_DATETIME: &str =
     "give the target's column the type DATETIME, which holds it (ALTER TABLE … MODIFY …), then resume the task";
 

@@ -1,9 +1,9 @@
-//! Statements without strict mode, for values that a strict server would refuse.
+//! Decides which statements are *lenient*, that is, run without strict SQL mode.
 //!
-//! A source may contain what its own strict mode refuses: the number 0 of an ENUM, or a row from which a generated
-//! column is computed with a warning. Servers replicate such rows unchanged. Strict mode protects from one important
-//! problem: a value that is too large for the target's type would be truncated silently. So it is only switched off
-//! for statements in which the target's columns certainly store every value.
+//! A source may contain values that strict mode rejects: the ENUM error value (index 0), or a row whose generated
+//! column is computed with a warning. Native replication copies such rows unchanged. But without strict mode, a value
+//! that is too large for the target's type is silently truncated. So a statement is lenient only if the target's
+//! columns are certain to store all of its values.
 
 use std::borrow::Cow;
 
@@ -19,7 +19,7 @@ use crate::literal::{Dialect, same_members};
 /// The target's `sql_mode` for such a statement: that of its session without the strict modes.
 const SQL_MODE: &str = "NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES";
 
-/// How statements that write rows begin.
+/// Whether a table's INSERT, REPLACE and UPDATE statements run in strict mode.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Strictness {
     Strict,
@@ -85,7 +85,7 @@ impl Strictness {
     pub(crate) fn make_strict(&self, sql: &mut [u8]) {
         let Self::Lenient { dialect, .. } = self else { return };
         let option = option(*dialect);
-        // Only the verb can stand before it.
+        // Only the verb can precede the option, and REPLACE is the longest verb.
         let starts_at = |at: &usize| sql.get(*at..).is_some_and(|rest| rest.starts_with(option.as_bytes()));
         if let Some(at) = (0..="REPLACE ".len()).find(starts_at) {
             sql[at..at + option.len()].fill(b' ');
@@ -93,7 +93,7 @@ impl Strictness {
     }
 }
 
-/// A statement from its verb on: MariaDB's option stands before it.
+/// The statement without MariaDB's `SET STATEMENT … FOR` prefix.
 pub(crate) fn from_verb(sql: &[u8]) -> &[u8] {
     sql.strip_prefix(option(Dialect::MariaDb).as_bytes()).unwrap_or(sql).trim_ascii_start()
 }
@@ -115,7 +115,7 @@ fn holds_all_but_null(spec: &Spec<'_>, source: &Column, target: &Column) -> bool
         return to.0 <= from.0 && from.1 <= to.1;
     }
     let (from_charset, to_charset) = (charset(spec.source_table_def, source), charset(spec.target_table_def, target));
-    // utf8mb4 has all characters, but they may take more of a TEXT's bytes.
+    // utf8mb4 has every character, but may need more bytes for it, and the limit of a TEXT type is in bytes.
     let is_widened = to_charset == "utf8mb4"
         && (source.data_type != target.data_type
             || from_charset == "utf8mb3"

@@ -1,5 +1,5 @@
-//! Properties of a mapping that depend on the target's indexes: how rows are identified, columns whose change moves a
-//! key, and whether an upsert is safe.
+//! Analyzes the target's indexes for writing rows: which unique keys can identify a row, which source columns affect a
+//! unique key, and whether an UPDATE may be written as an *upsert* (`INSERT … ON DUPLICATE KEY UPDATE`).
 
 use dm_ddl::table::{Column as TableColumn, DataType, Table};
 use dm_model::name::quote_identifier;
@@ -59,7 +59,7 @@ pub(super) fn upsertable(
     unique_keys: &[UniqueKey],
     dialect: Dialect,
 ) -> bool {
-    // In TiDB, `VALUES(column)` reverses the bytes of a BIT value that has eight of them.
+    // In TiDB, `VALUES(column)` reverses the byte order of an eight-byte BIT value.
     let is_reversed = |column: &TableColumn| matches!(column.data_type, DataType::Bit { n_bits: 57.. });
     if dialect == Dialect::TiDb && target.columns.iter().any(is_reversed) {
         return false;
@@ -75,7 +75,7 @@ pub(super) fn upsertable(
     one_key && target.columns.iter().all(|column| given(column) || not_needed(column))
 }
 
-/// Every column of the target that can be written is written.
+/// Whether `columns` include every non-generated column of the target.
 pub(super) fn writes_all(target: &Table, columns: &[MappedColumn]) -> bool {
     target.columns.iter().filter(|column| column.generated.is_none()).all(|column| {
         let quoted = quote_identifier(&column.name);

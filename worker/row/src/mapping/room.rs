@@ -1,15 +1,17 @@
-//! Whether a column of the target certainly stores a literal as it is.
+//! Checks whether a target column is certain to store a literal unchanged, so that strict mode may be disabled. A
+//! column's *room* is the set of such values, for example -128 to 127 for `TINYINT`.
 //!
-//! "No" also means "cannot tell". The server then decides, in strict mode.
+//! The check also fails if the result cannot be determined. The statement then runs in strict mode and the server
+//! decides.
 
 use dm_ddl::table::{Column, DataType, Table};
 
 use crate::literal::charset::name_of;
 
-/// The values that a column of the target stores unchanged, beside NULL.
+/// The non-NULL values that a target column stores unchanged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Room {
-    /// All that the source's column can have.
+    /// Every value of the source's column.
     All,
     Integer {
         min: i128,
@@ -26,7 +28,7 @@ pub(super) enum Room {
         last_char: char,
     },
     Bytes(usize),
-    /// `is_numbered`: the source's column is of the same type, so numbers stand for members of the target.
+    /// `is_numbered`: the source column is an ENUM too, so an integer literal is the index of a target member.
     Enum {
         members: Vec<String>,
         is_numbered: bool,
@@ -39,7 +41,7 @@ pub(super) enum Room {
 }
 
 impl Room {
-    /// `source` is `None` for a text that a route adds.
+    /// `source` is `None` for an extracted column, which a route fills with a constant string.
     pub(super) fn of(table: &Table, target: &Column, source: Option<&DataType>) -> Self {
         if let Some((min, max)) = integer_range(target) {
             return Self::Integer { min, max };
@@ -50,7 +52,7 @@ impl Room {
         let (last_char, is_utf8) = match charset(table, target) {
             "utf8mb4" => (char::MAX, true),
             "utf8mb3" => ('\u{ffff}', true),
-            // The first lacks some of ASCII, and the second counts bytes.
+            // swe7 lacks some ASCII characters, and binary measures length in bytes.
             "swe7" | "binary" => ('\0', false),
             _ => ('\u{7f}', false),
         };
@@ -76,7 +78,7 @@ impl Room {
         }
     }
 
-    /// `literal` is not NULL.
+    /// Whether the column is certain to store `literal` unchanged. `literal` must not be NULL.
     pub(super) fn holds(&self, literal: &[u8]) -> bool {
         let text = || between(literal, b"'").and_then(|inner| String::from_utf8(unescaped(inner).collect()).ok());
         let number = || std::str::from_utf8(between(literal, b"'").unwrap_or(literal)).ok();
@@ -111,7 +113,7 @@ impl Room {
     }
 }
 
-/// What stands between the opening of a literal and its closing quote.
+/// The content of a literal between `opening` and the closing quote.
 fn between<'a>(literal: &'a [u8], opening: &[u8]) -> Option<&'a [u8]> {
     literal.strip_prefix(opening)?.strip_suffix(b"'")
 }
@@ -124,7 +126,7 @@ fn unescaped(inner: &[u8]) -> impl Iterator<Item = u8> {
     })
 }
 
-/// The name of a column's charset, in one spelling.
+/// The name of a column's charset, with `utf8` normalized to `utf8mb3`.
 pub(super) fn charset<'a>(table: &'a Table, column: &'a Column) -> &'a str {
     match name_of(table, column) {
         Some("utf8") => "utf8mb3",
@@ -150,7 +152,7 @@ pub(super) fn integer_range(column: &Column) -> Option<(i128, i128)> {
     Some((min, min + (1 << n_bits) - 1))
 }
 
-/// The bytes that a TEXT type holds.
+/// The maximum length of a TEXT type in bytes.
 pub(super) fn text_size(data_type: &DataType) -> Option<usize> {
     match data_type {
         DataType::TinyText => Some(0xff),

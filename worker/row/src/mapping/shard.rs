@@ -1,4 +1,7 @@
-//! The mapping of a shard, whose target may be ahead of it or behind it while a DDL is rolled out.
+//! Maps the rows of a *shard*, one of several source tables that are merged into one target table.
+//!
+//! While a DDL is rolled out across the shards, the target may be ahead of a shard or behind it. After another shard's
+//! `ADD c INT NOT NULL`, for example, this shard's rows are written with the implicit default 0 for `c`.
 
 use std::sync::Arc;
 
@@ -18,8 +21,8 @@ impl Mapping {
         mapping.columns.extend(filled);
         mapping.is_shard = true;
 
-        // Another stream may add the shard's unique keys to the target at any time. They order the changes, but only
-        // the target's own keys can find a row.
+        // Another stream may add the shard's unique keys to the target at any time. So they count for conflict
+        // detection, but only keys that the target already has can identify a row.
         let mut target = spec.target_table_def.clone();
         let may_come = |key: &&Index| {
             let has_columns =
@@ -37,7 +40,8 @@ impl Mapping {
         Ok(Arc::new(mapping))
     }
 
-    /// For a shard whose values a copy overwrites afterwards. Only its key has to fit: other columns that do not are left out.
+    /// A mapping for a shard whose values a later copy overwrites. Only its key must exist in the target; other columns
+    /// are omitted unless the target can store all their values.
     pub fn of_keys(spec: &Spec<'_>) -> Result<Arc<Self>, Error> {
         let mut source = spec.source_table_def.clone();
         let keys: Vec<usize> =
@@ -45,7 +49,7 @@ impl Mapping {
         for (at, column) in source.columns.iter_mut().enumerate() {
             let target = spec.target_table_def.column(&column.name);
             if !target.is_some_and(|(_, target)| keys.contains(&at) || holds_all(spec, column, target)) {
-                // No column of the target has an empty name.
+                // An empty name matches no target column, so the column is not written.
                 (column.name, column.left_out) = (String::new(), true);
             }
         }
@@ -60,13 +64,13 @@ impl Mapping {
         Ok(mapping)
     }
 
-    /// A row with one of its keys may belong to another source table.
+    /// Whether other source tables share the target, so that a row with a given key may belong to one of them.
     pub(crate) fn is_shard(&self) -> bool {
         self.is_shard
     }
 }
 
-/// How a column is written that needs a value and gets none from the shard.
+/// Maps a NOT NULL column without a DEFAULT to its implicit default, for shards that lack the column.
 fn filled(column: &table::Column) -> Option<MappedColumn> {
     if column.nullable || column.default.is_some() || column.generated.is_some() || column.auto_increment {
         return None;
@@ -75,7 +79,7 @@ fn filled(column: &table::Column) -> Option<MappedColumn> {
     Some(MappedColumn { quoted: quote_identifier(&column.name), from, equality: super::ColumnComparison::Plain })
 }
 
-/// The value that a server gives to existing rows when such a column is added.
+/// The value that existing rows get when a NOT NULL column of this type is added without a DEFAULT.
 fn implicit_default(data_type: &DataType) -> Option<&'static str> {
     use DataType as T;
     Some(match data_type {

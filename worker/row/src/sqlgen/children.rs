@@ -1,9 +1,10 @@
-//! Statements about child rows: those that change them, and those that keep the target's foreign keys from doing so.
+//! Statements for the child rows of foreign keys: those that replay the source's cascades, and the
+//! `SET SESSION foreign_key_checks = 0` that keeps safe mode from triggering unwanted cascades in the target.
 
 use super::{Affected, Dml};
 use crate::cascade::{CascadeStep, Walk};
 
-/// A walk that reads nothing becomes ordinary statements, which share a packet with the others.
+/// The statements of a cascade. If it needs no reads, they are plain DML that can share a packet with other statements.
 pub fn of_walk(walk: &Walk) -> Vec<Dml> {
     let write = |step: &CascadeStep| Dml { sql: step.write_sql(), n_rows: 0, affected: Affected::ANY, walk: None };
     match walk.steps().find(|step| !step.reads.is_empty()) {
@@ -12,11 +13,11 @@ pub fn of_walk(walk: &Walk) -> Vec<Dml> {
     }
 }
 
-/// In safe mode, a row that changes is deleted and inserted again, which would also delete its children. Such
-/// statements run without foreign key checks. `on` switches them on again, also at the beginning, because an earlier
-/// try may have left them off.
+/// Disables foreign key checks around the statements with which safe mode deletes and reinserts a row, because they
+/// would also delete its children. `on` is the value that enables the checks. It is also set first, because a failed
+/// attempt may have left them disabled.
 pub fn spare_children(statements: Vec<Dml>, on: &str) -> Vec<Dml> {
-    // a DELETE that counts no change is the first half of an update, whose REPLACE counts it
+    // A DELETE with `n_rows == 0` is the first half of an UPDATE; the following REPLACE counts the change.
     let comes_back =
         |statement: &Dml| crate::mapping::from_verb(&statement.sql).starts_with(b"REPLACE") || statement.n_rows == 0;
     if !statements.iter().any(comes_back) {

@@ -1,10 +1,10 @@
-//! Combines several changes of one row.
+//! Combines several changes of one row within a batch into one operation, a *step*.
 //!
-//! Insert then update gives an insert; update then update gives an update from the first old to the last new row;
-//! anything then delete gives a delete of the first old row. Delete then insert of the same key is a replacement if the
-//! mapping allows it, otherwise both stay. A change is only combined with an earlier one if no change in between has a
-//! common key with it, so that it could be moved there. This is only done for rows that are identified by a NOT NULL
-//! key, by the bytes of that key.
+//! INSERT then UPDATE becomes an INSERT; two UPDATEs become one; anything then DELETE becomes a DELETE of the original
+//! row. DELETE then INSERT of the same key becomes a replacement if the table's mapping allows it.
+//!
+//! Combining moves a change forward, so no change in between may share a conflict key (the hash of a unique key value)
+//! with it. Only rows with a NOT NULL unique key are combined, and that key is compared byte by byte.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub(super) struct RowOperation<'a> {
     pub(super) mapping: &'a Mapping,
     pub(super) edit: StepEdit<'a>,
     pub(super) keys: Vec<u64>,
-    /// The number of changes in it.
+    /// The number of row changes that were combined into this operation.
     pub(super) n_changes: usize,
 }
 
@@ -96,7 +96,7 @@ pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<RowOp
                 written.insert(id, at);
             }
             None if mapping.replaceable() => {
-                // the row that is deleted may have had another key before
+                // Use the step's original key: an UPDATE that was combined with this DELETE may have changed it.
                 if let Some(id) = steps.get(at).and_then(|step| before_id(mapping, step.edit)) {
                     deleted.insert(id, at);
                 }
@@ -104,7 +104,7 @@ pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<RowOp
             None => {}
         }
     }
-    // The row was never written. If the target has one with its key, that one belongs to another shard.
+    // Omit the DELETE of a shard's row that was never written: a target row with that key belongs to another shard.
     steps.retain(|step| !(step.mapping.is_shard() && matches!(step.edit, StepEdit::Delete { existed: false, .. })));
     steps
 }

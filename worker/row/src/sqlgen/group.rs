@@ -1,8 +1,8 @@
-//! Which steps share a statement.
+//! Groups *steps* (operations on single rows) into multi-row statements such as `DELETE … WHERE id IN (1,2)`.
 //!
-//! A step joins the last open group of its table and kind if no later group has a common key with it, and no step
-//! inside the group that would have to be before it. Otherwise it opens a new group. So steps with a common key keep
-//! their order.
+//! Steps conflict if they share the hash of a unique key value, and must then keep their order. So a step joins the
+//! latest group of its table and statement type only if it conflicts with neither that group nor a later one; otherwise
+//! it starts a new group. Conflicts within a plain INSERT are allowed, because its rows are inserted in order.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Writes the text of statements.
+//! Writes the INSERT, REPLACE, UPDATE or DELETE for a group of row operations. Each statement comes with its expected
+//! affected-row count, which detects a target that has diverged from the source.
 
 use super::{
     Affected, Dml, WriteMode,
@@ -61,8 +62,7 @@ fn upsert(mapping: &Mapping, steps: &[&RowOperation<'_>], n_rows: usize) -> Dml 
         let comma = if index == 0 { "" } else { "," };
         write_to(&mut statement.sql, format_args!("{comma}{column}=VALUES({column})"));
     }
-    // An existing row that changes counts 2; one that has its old values again because changes were combined counts 0
-    // or 1.
+    // An updated row counts as 2 affected rows. Combined changes may restore the old values, which counts as 0 or 1.
     let n_sure = steps.iter().filter(|step| step.n_changes == 1).count() as u64;
     statement.affected = Affected { min: 2 * n_sure, max: 2 * steps.len() as u64 };
     statement
@@ -95,7 +95,7 @@ fn delete_by_key(mapping: &Mapping, steps: &[&RowOperation<'_>], n_rows: usize, 
             sql.push(b')');
         }
         _ if steps.len() > 1 => {
-            // All servers use the index for OR; for rows in IN, MariaDB does not.
+            // All servers use the index for OR, but MariaDB does not for `(a,b) IN (…)`.
             for (index, key) in keys().enumerate() {
                 sql.extend_from_slice(if index == 0 { b"(" } else { b" OR (" });
                 push_condition(&mut sql, mapping, key);
@@ -122,7 +122,7 @@ fn single(step: &RowOperation<'_>, mode: WriteMode) -> Vec<Dml> {
     let replace = |after| insert(step.mapping, std::iter::once(after), step.n_changes, mode.safe);
     match step.edit {
         StepEdit::Insert { after } => vec![replace(after)],
-        // the row exists or not: one statement covers both
+        // An upsert works whether or not the row exists.
         StepEdit::Replace { .. } => vec![upsert(step.mapping, &[step], step.n_changes)],
         StepEdit::Delete { before, .. } => vec![delete(step, before, step.n_changes, mode)],
         StepEdit::Update { before, after, moves_key } => match (mode.safe, moves_key) {

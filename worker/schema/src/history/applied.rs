@@ -1,8 +1,9 @@
-//! Which later statements the target's table may have had already, and what it then cannot show.
+//! Determines which later statements (DDL logged after the position being read) the target table may already include.
 //!
-//! The target should be as the source was at the position. But it may be newer: after `--start-time`, or if it was made
-//! from a later dump. If it looks like the result of a statement, it says nothing of what that statement or an earlier
-//! one has replaced: the position of a column, its members, its sign, its charset.
+//! The target should match the source as of that position, but it may be newer: after `--start-time`, or if it was
+//! loaded from a later dump. If it looks like the result of a statement such as `MODIFY a INT UNSIGNED FIRST`, it is no
+//! evidence of what that statement or an earlier one replaced: a column's position, ENUM or SET members, signedness or
+//! charset.
 
 use dm_ddl::{
     Piece,
@@ -14,7 +15,7 @@ use dm_ddl::{
 use super::{Since, TableFacts, changed_tables, drops, has_members, shorten, substitutes::type_behind};
 
 impl Since {
-    /// The pieces up to the last one whose result the target's table may be.
+    /// The later pieces that the target table may already include: all up to the last one whose result it resembles.
     pub(super) fn maybe_applied(&self, known: TableFacts<'_>) -> &[Piece] {
         let Some(target) = known.target.filter(|_| !known.drops_rows()) else { return &[] };
         let (pieces, target) = (self.before_drop(known), known.lineage.without_extra_columns(target));
@@ -38,7 +39,7 @@ impl Since {
             match tracker.get(known.table) {
                 _ if !changed_tables(piece).contains(known.table) => {}
                 Tracked::Known(after) if may_be(after) => n_applied = n,
-                // It adds a column that is there already, for example.
+                // The piece cannot be replayed, for example because the column that it adds already exists.
                 Tracked::Stale if piece.target().as_ref() == Some(known.table) => {
                     n_applied = n;
                     tracker.put(known.table.clone(), start.clone());
@@ -60,7 +61,8 @@ impl Since {
 }
 
 impl TableFacts<'_> {
-    /// Fails unless the rows had the columns and members of `table`, even if that is the result of these pieces.
+    /// Fails unless the rows certainly had the column order and the ENUM and SET members of `table`, even if `table`
+    /// already includes the `applied` pieces.
     pub(super) fn check_columns(&self, table: &Table, applied: &[Piece]) -> Result<(), String> {
         let metadata = self.map().map(|map| &map.metadata);
         let (has_names, logs_members) =
@@ -69,7 +71,7 @@ impl TableFacts<'_> {
         let is_added = |name: &str| added.iter().any(|it| it.eq_ignore_ascii_case(name));
         let may_have_gained = table.columns.iter().any(|column| is_added(&column.name));
         let mut moved = None;
-        // If two columns get new positions and new types, they may have had each other's.
+        // Without logged names, only one column may move: two moved and redefined columns may have been swapped.
         let mut has_one_position =
             |idx: usize| has_names || (*moved.get_or_insert(idx) == idx && !self.fits_elsewhere(table, idx, applied));
         for piece in applied {
@@ -85,7 +87,7 @@ impl TableFacts<'_> {
                 }
                 Change::DropColumn { name, .. } => match table.column(name) {
                     Some((idx, column)) => has_one_position(idx) && (logs_members || !has_members(column)),
-                    // Only a table map tells how many columns there were.
+                    // Only a table map reveals how many columns there were.
                     None => has_names || is_added(name) || (self.rows.is_some() && !may_have_gained),
                 },
                 Change::AddColumn { .. } | Change::AddList { .. } => self.rows.is_some() || !may_have_gained,
@@ -100,7 +102,7 @@ impl TableFacts<'_> {
         Ok(())
     }
 
-    /// Whether the rows also fit with the column at another position, whatever types the redefined columns had.
+    /// Whether the table map also matches with column `idx` at another position, allowing redefined columns any type.
     fn fits_elsewhere(&self, table: &Table, idx: usize, applied: &[Piece]) -> bool {
         let signs = self.map().and_then(|map| map.metadata.unsigned.as_ref());
         (0..table.columns.len()).filter(|other| *other != idx).any(|other| {
@@ -112,7 +114,7 @@ impl TableFacts<'_> {
                     column.data_type = DataType::Other { text: String::new() };
                     (column.unsigned, column.zerofill) = (signs.and_then(|it| *it.get(at)?) == Some(true), false);
                 } else if column.data_type.has_charset() && applied.iter().any(converts) {
-                    // A conversion may have made a TEXT larger.
+                    // CONVERT TO CHARACTER SET may have widened the type, for example from TEXT to MEDIUMTEXT.
                     let logged = self.logged_columns().get(at);
                     let before = logged.and_then(|it| type_behind(&column.data_type, *it, self.servers));
                     column.data_type = before.unwrap_or_else(|| column.data_type.clone());

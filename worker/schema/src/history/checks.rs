@@ -1,12 +1,13 @@
-//! The checks that a table may have had at an earlier position. The target cannot show them, because it may lack them
-//! all.
+//! Estimates which CHECK constraints a table had at an earlier binlog position. They matter because ALTER IGNORE
+//! deletes rows that violate them. The target is no evidence, because it may have been created without them.
 
 use dm_ddl::{alter::Change, table::Checks};
 
 use super::lineage::Lineage;
 
 impl Lineage {
-    /// Today's, unless an ALTER IGNORE comes before a clause that may have taken one away.
+    /// The current CHECK constraints. Returns `Checks::Any` if those in force at a later ALTER IGNORE are unknown, for
+    /// example because a clause after it may have dropped one.
     pub(super) fn checks(&self) -> Checks {
         let may_drop_check = |change: &Change| {
             matches!(

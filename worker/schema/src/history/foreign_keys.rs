@@ -1,7 +1,9 @@
-//! Which foreign keys a table had at a position in the binlog, when only its newest table definition can be read.
+//! Derives the foreign keys that a table had at an earlier binlog position from its current definition.
 //!
-//! Later DDL is undone: added keys are removed, and tables and columns get their former names. The definition of a
-//! dropped key is not in the binlog; only the target table can still show it.
+//! Later DDL is undone one piece (single operation) at a time: added keys are removed, and tables and columns get their
+//! former names. `DROP FOREIGN KEY fk` cannot be undone, because the binlog lacks the key's definition; only the target
+//! table may still have it. A statement is *guarded* if it has IF EXISTS or IF NOT EXISTS, and so may have had no
+//! effect.
 
 use std::iter::repeat;
 
@@ -20,7 +22,7 @@ use crate::changed_tables::changed_tables;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeysThen {
     Known(Vec<ForeignKey>),
-    /// The table had a key that is gone now, and `n_kept` that are not.
+    /// At least one foreign key has been dropped since; `n_kept` others still exist.
     Dropped {
         n_kept: usize,
     },
@@ -30,17 +32,17 @@ pub enum KeysThen {
         kept: Vec<ForeignKey>,
         doubtful: Vec<ForeignKey>,
     },
-    /// The source does not show the keys any more: the table was dropped later, it may have lost them, or nothing shows
-    /// whether they have followed a later rename.
+    /// The keys cannot be determined from the source: the table was dropped later, may have lost them implicitly, or it
+    /// is unknown whether a later rename updated them.
     Hidden,
 }
 
 /// A name that a statement drops, if it may be that of a foreign key.
 struct DroppedName<'a> {
     name: &'a str,
-    /// False if it may also be a check, a unique key or nothing.
+    /// False if the name may also belong to a CHECK constraint or a unique key, or may not have existed.
     is_foreign_key: bool,
-    /// Empty if the statement does not say them.
+    /// The key's columns; empty if the statement does not list them.
     columns: &'a [String],
 }
 
@@ -56,7 +58,7 @@ impl KeysThen {
             |it: &'a LaterStatement| it.pieces.as_deref().unwrap_or_default().iter().zip(repeat(it.is_guarded));
         let all: Vec<(&Piece, bool)> = later.iter().flat_map(with_guard).collect();
         for (at, &(piece, is_guarded)) in all.iter().enumerate().rev() {
-            // A key keeps the name of a parent that is dropped. So it may not have followed this rename.
+            // A foreign key still refers to a dropped parent by name, so it may have had this name before the rename.
             let was_dropped = |parent: &TableName| all[..at].iter().any(|(earlier, _)| drops_table(earlier, parent));
             if let (Self::Known(keys), Some(to)) = (&then, piece.renamed_to().filter(|to| *to != name))
                 && keys.iter().any(|key| key.parent(&name) == to)
@@ -95,14 +97,14 @@ impl KeysThen {
         }
     }
 
-    /// The keys, unless they have to be those of the target table.
+    /// The foreign keys at the position; `None` if they have to be taken from the target table.
     pub fn known(&self, target: Option<&Table>) -> Option<&[ForeignKey]> {
         match self {
             Self::Known(keys) => Some(keys),
             Self::MayBeDropped { kept, doubtful } => {
                 let rules_out = |target: &Table, key: &ForeignKey| {
                     let has_no_key = !target.indexes.iter().any(|it| key.columns.is_empty() || key.is_served_by(it));
-                    // MariaDB gives no check the name of a foreign key, and MySQL could not drop it by that name.
+                    // MariaDB does not let a CHECK share a foreign key's name, and MySQL could not drop such a name.
                     let is_check = |name: &str| {
                         target.foreign_key(name).is_none()
                             && target.check_names.iter().any(|it| it.eq_ignore_ascii_case(name))
@@ -130,7 +132,7 @@ impl KeysThen {
         !matches!(self, Self::Known(_))
     }
 
-    /// `is_guarded`: see [`LaterStatement::is_guarded`].
+    /// Undoes one piece: returns the foreign keys before it. `is_guarded`: see [`LaterStatement::is_guarded`].
     fn before<'a>(
         self,
         table: &TableName,
@@ -156,7 +158,7 @@ impl KeysThen {
         }
     }
 
-    /// For a piece that neither makes nor removes the table.
+    /// Undoes the piece's changes to foreign keys and names. The caller handles creation and removal of the table.
     fn before_change<'a>(self, table: &TableName, piece: &'a Piece, dropped: &mut Vec<DroppedName<'a>>) -> Self {
         let (is_own, mut added) = (piece.target().as_ref() == Some(table), piece.added_foreign_keys());
         // With IF NOT EXISTS the key may have been there.
@@ -186,7 +188,7 @@ impl KeysThen {
                 let renamed = keys.clone();
                 keys.iter_mut().for_each(|key| undo_renames(table, key, piece));
                 let may_not_be_renamed = keys != renamed && piece.is_guarded();
-                // A key that is dropped later has not been lost.
+                // If a later statement drops a foreign key explicitly, this piece cannot have removed the keys.
                 let may_be_lost = keys.is_empty()
                     && dropped.iter().all(|it| !it.is_foreign_key)
                     && piece.may_lose_foreign_keys()
@@ -208,10 +210,10 @@ impl KeysThen {
 }
 
 impl Lineage {
-    /// Whether the table still has the foreign key after its first statement. `None` if nothing shows.
+    /// Whether the table still has the foreign key after the first later piece. `None` if that cannot be determined.
     pub fn outlives_first_piece(&self, key: &ForeignKey) -> Option<bool> {
         let mut key = key.clone();
-        // Later keys without a name, which may have got the free number.
+        // Unnamed keys that are added later: the server may have reused this key's `_ibfk_N` name for one of them.
         let mut rivals: Vec<&ForeignKey> = Vec::new();
         for (at, piece) in self.pieces.iter().enumerate() {
             let (name, added) = (key.name.as_deref()?, piece.added_foreign_keys());
@@ -241,7 +243,7 @@ impl Lineage {
     }
 }
 
-/// All pieces that can be read, in the order of the binlog.
+/// The pieces of all statements that could be parsed, in binlog order.
 pub fn pieces(later: &[LaterStatement]) -> impl DoubleEndedIterator<Item = &Piece> {
     later.iter().filter_map(|statement| statement.pieces.as_deref()).flatten()
 }
@@ -255,7 +257,7 @@ pub fn may_drop_key(piece: &Piece) -> bool {
 }
 
 fn dropped_names(piece: &Piece) -> impl Iterator<Item = DroppedName<'_>> {
-    // The names that MySQL and MariaDB give to a check.
+    // Recognizes the names that MySQL and MariaDB generate for CHECK constraints.
     let is_check = |name: &str| {
         let number = name.rsplit_once("_chk_").map(|it| it.1).or(name.strip_prefix("CONSTRAINT_"));
         number.is_some_and(|it| it.parse::<u32>().is_ok())
@@ -283,7 +285,7 @@ fn remove(keys: &mut Vec<ForeignKey>, added: &ForeignKey) -> bool {
         |key: &ForeignKey| key.name.as_ref().zip(added.name.as_ref()).is_some_and(|(a, b)| a.eq_ignore_ascii_case(b));
     let is_alike =
         |key: &ForeignKey| added.parent_table.eq_ignore_ascii_case(&key.parent_table) && has_same_columns(added, key);
-    // The server has given it the highest number.
+    // Among similar keys, the newest has the highest number in its generated name.
     let number = |key: &ForeignKey| number(key.name.as_ref()?);
     let alike = keys.iter().enumerate().filter(|(_, key)| is_alike(key));
     let newest = alike
@@ -296,7 +298,7 @@ fn has_same_columns(one: &ForeignKey, other: &ForeignKey) -> bool {
     one.columns.join(",").eq_ignore_ascii_case(&other.columns.join(","))
 }
 
-/// The number in a name that a server has given to a foreign key.
+/// The N of a generated foreign key name, `table_ibfk_N`.
 fn number(name: &str) -> Option<u32> {
     name.rsplit_once("_ibfk_")?.1.parse().ok()
 }

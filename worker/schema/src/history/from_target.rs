@@ -1,7 +1,8 @@
-//! Turns a target table into the source table that it was made from.
+//! Reconstructs a source table's definition at an earlier binlog position from its target table.
 //!
-//! The target shows which columns there were, and in which order. Its types, charsets and keys may be substitutes, so they
-//! are taken from the source wherever no later statement has touched them.
+//! The target shows which columns existed, and in which order. Its types, charsets and indexes may be *substitutes* for
+//! ones that it does not support, such as `CHAR(36)` for MariaDB's `UUID`. So these are taken from the source's current
+//! definition, unless DDL after the position has changed them.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,8 @@ use dm_translate::Servers;
 use super::lineage::{ColumnFate, Lineage};
 
 impl Lineage {
-    /// Columns that were redefined later keep the target's type. The error says that nothing shows the default charset.
+    /// `target` with the source's types and charsets; columns that were redefined later keep the target's type. Fails
+    /// if the table's default charset is needed and cannot be determined.
     pub(super) fn in_source_terms(&self, target: &Table, servers: &Servers, drops_rows: bool) -> Result<Table, String> {
         let with_default = self.with_default_then(target);
         let mut table = with_default.clone().unwrap_or_else(|| target.clone());
@@ -41,7 +43,7 @@ impl Lineage {
         Ok(table)
     }
 
-    /// `table` with the default charset of the position, if the source still shows it.
+    /// `table` with the default charset as of the position, if the current definition still reveals it.
     pub(super) fn with_default_then(&self, table: &Table) -> Option<Table> {
         let same = self.with_same_default().map(|last| (last.charset.clone(), last.collation.clone()));
         let (charset, collation) = same.or_else(|| self.heir_of_default().map(|it| (it.charset, it.collation)))?;
@@ -57,14 +59,14 @@ impl Lineage {
         servers: &Servers,
     ) -> BTreeSet<String> {
         let mut possible = servers.charsets_behind(charset, collation);
-        // Somebody may have converted the whole table.
+        // An operator may have converted the whole target table to utf8mb4, from any charset.
         if charset == "utf8mb4" && self.has_other_charsets(target) {
             possible.extend(servers.source.charsets.keys().filter(|name| *name != "binary").cloned());
         }
         possible
     }
 
-    /// Whether a charset that the source still shows is another one in the target.
+    /// Whether a column charset or default charset that is unchanged in the source differs in the target.
     fn has_other_charsets(&self, target: &Table) -> bool {
         let differs = |(idx, column): (usize, &Column)| {
             let own = self.kept(column).and_then(|kept| kept.charset);
@@ -88,7 +90,7 @@ impl Lineage {
             || self.with_same_default().is_some_and(|last| !is_same(last.default_charset(), then.default_charset()))
     }
 
-    /// Whether the current table does not show all columns of `then` as they were.
+    /// Whether a column of `then` is redefined or dropped later, or the current definition is unavailable.
     pub fn redefines_columns_of(&self, then: &Table) -> bool {
         self.last.is_none() || then.columns.iter().any(|column| !matches!(self.fate(column), ColumnFate::Kept(_)))
     }
@@ -103,7 +105,8 @@ impl Lineage {
         table
     }
 
-    /// The keys at the position: today's without the added ones. Only the target can show those that are gone.
+    /// Indexes as of the position: the current ones, minus those that later DDL added. Indexes that were dropped since
+    /// are taken from the target.
     pub fn keys(&self, then: &Table, target: Option<&Table>) -> Vec<Index> {
         if let Some(keys) = target.and_then(|target| self.keys_of_target(then, target)) {
             return keys;
@@ -137,7 +140,7 @@ impl Lineage {
                     *name = old.to_owned();
                 }
             }
-            // A guard may have found no key of that name, and the target may show a later one.
+            // DROP with IF EXISTS may have found no such index, and the target's index of that name may be newer.
             dropped.retain(|old| keys.iter().all(|key| !key.name.eq_ignore_ascii_case(&old.name)));
             keys.extend(dropped);
         }
@@ -146,7 +149,7 @@ impl Lineage {
             keys.retain(|other| !other.name.eq_ignore_ascii_case(&key.name));
             keys.push(key.clone());
         }
-        // A foreign key always has a key. If none is left, a later key has replaced it.
+        // A foreign key always has a supporting index. If none is left, a later index replaced the implicit one.
         for foreign_key in target.iter().flat_map(|it| &it.foreign_keys) {
             if !keys.iter().any(|key| foreign_key.is_served_by(key)) {
                 let is_free = |name: &str| keys.iter().all(|key| !key.name.eq_ignore_ascii_case(name));
@@ -159,7 +162,8 @@ impl Lineage {
         keys
     }
 
-    /// The source's definition of a column that has kept it, with its charset written out.
+    /// The column's current definition, with its former name and an explicit charset. `None` if later DDL redefined or
+    /// dropped the column.
     pub(super) fn kept(&self, column: &Column) -> Option<Column> {
         let (ColumnFate::Kept(name), Some(last)) = (self.fate(column), &self.last) else { return None };
         let (idx, current) = last.column(&name)?;
@@ -189,7 +193,8 @@ fn undo_key(keys: &mut Vec<Index>, change: &Change) {
     }
 }
 
-/// A key without a name is the last one on its columns that the server has named after the first of them.
+/// Removes the index that a statement added. For an unnamed index, this is the last one on the same columns with a
+/// generated name, which begins with the name of the first column.
 fn remove(keys: &mut Vec<Index>, added: &Index) {
     let names = |key: &Index| columns(key).map(str::to_lowercase).collect::<Vec<_>>();
     let is_it = |key: &Index| match added.kind {
@@ -214,9 +219,9 @@ pub(super) fn is_same(a: Option<&str>, b: Option<&str>) -> bool {
     a.map(standard_name) == b.map(standard_name)
 }
 
-/// The charset that decodes the texts of all of these correctly.
+/// A charset that correctly decodes strings in every one of the `possible` charsets, if there is one.
 pub(super) fn only_charset(possible: &BTreeSet<String>) -> Option<&str> {
-    // Each has the texts of the later ones, with the same bytes.
+    // Each charset is a superset of the following ones, with the same encoding.
     const NESTED: [&str; 3] = ["utf8mb4", "utf8mb3", "ascii"];
     if possible.iter().all(|charset| NESTED.contains(&charset.as_str())) {
         return NESTED.into_iter().find(|charset| possible.contains(*charset));

@@ -1,5 +1,8 @@
-//! Tests a guess about a table's keys at a position of the binlog: the later statements have to lead from it to the
-//! keys that the source has today. That tells which keys were implicit, which no server shows (ADR 31).
+//! Tests a guess about a table's indexes at a binlog position: replaying the later DDL on it must yield the source's
+//! current indexes. This determines which indexes were implicit, which no server reports (ADR 31).
+//!
+//! An *implicit* index is one that the server created for `FOREIGN KEY (a)`, and drops silently when another index can
+//! serve that key. The *variants* of a table are the guesses about which of its indexes are implicit.
 
 use std::collections::BTreeSet;
 
@@ -13,12 +16,12 @@ use dm_ddl::{
 
 use super::{from_target::columns, lineage::Lineage};
 
-/// Each key in doubt doubles the number of tables that are followed. Real histories have a few.
+/// Limits the search: each index that may be implicit doubles the number of variants. Real tables have only a few.
 const MAX_VARIANTS: usize = 256;
 
 impl Lineage {
-    /// The variant that leads nearest to the current keys. Of equally good ones it is the first. `None` if nothing
-    /// shows.
+    /// The variant whose replay comes closest to the current indexes; the first one in a tie. `None` if there is no
+    /// evidence for any variant.
     pub fn likeliest<'a>(&self, variants: &'a [Table]) -> Option<&'a Table> {
         let judged = variants.iter().filter_map(|variant| Some((self.n_wrong_keys(vec![variant.clone()])?, variant)));
         let possible: Vec<(usize, &Table)> = judged.collect();
@@ -32,7 +35,8 @@ impl Lineage {
         !self.pieces.is_empty()
     }
 
-    /// The target's keys, if they lead exactly to today's. Going back from today's does not bring back a replaced implicit key.
+    /// The target's indexes, if the table has foreign keys and replaying the later DDL yields exactly the current
+    /// indexes. Undoing that DDL instead would not restore an implicit index that was replaced.
     pub(super) fn keys_of_target(&self, then: &Table, target: &Table) -> Option<Vec<Index>> {
         let has_foreign_keys = [target, self.last.as_deref()?].iter().any(|it| !it.foreign_keys.is_empty())
             || self.pieces.iter().any(Piece::adds_foreign_key);
@@ -42,8 +46,8 @@ impl Lineage {
         (has_foreign_keys && self.n_wrong_keys(variants) == Some(0)).then_some(guess.indexes)
     }
 
-    /// The later pieces as far as they have done something, which the columns of the position and the target's keys
-    /// tell. Undoing an ADD PRIMARY KEY IF NOT EXISTS that has found one would leave the table without its key.
+    /// The later pieces without the IF EXISTS and IF NOT EXISTS clauses that had no effect, given the columns of `then`
+    /// and the target's indexes. Undoing a skipped ADD PRIMARY KEY IF NOT EXISTS would remove the existing primary key.
     pub(super) fn without_idle_clauses(&self, then: &Table, target: Option<&Table>) -> Vec<Piece> {
         let (mut table, mut pieces) =
             (Table { indexes: target.unwrap_or(then).indexes.clone(), ..then.clone() }, Vec::new());
@@ -53,15 +57,15 @@ impl Lineage {
                 let alter = piece.index_as_alter().unwrap_or_else(|| piece.clone());
                 effective = alter.without_guards(Some(&table)).unwrap_or(effective);
             }
-            // A piece that does not fit the target's keys says nothing about the other ones.
+            // If this piece cannot be replayed on the target's indexes, the remaining pieces are still evaluated.
             table = after(table.clone(), piece).unwrap_or(table);
             pieces.extend(effective);
         }
         pieces
     }
 
-    /// How many keys differ from today's after the later statements, at best. `None` if these fit none of the tables.
-    /// `variants`: those for the first statement.
+    /// The smallest number of indexes that differ from the current ones after replaying the later statements. `None` if
+    /// the replay fails for all `variants`, which are the candidates before the first statement.
     fn n_wrong_keys(&self, variants: Vec<Table>) -> Option<usize> {
         let mut tables: Vec<(usize, Table)> = variants.into_iter().map(|table| (0, table)).collect();
         for (at, piece) in self.pieces.iter().enumerate() {
@@ -90,7 +94,7 @@ pub fn lead_apart(variants: &[Table], piece: &Piece) -> bool {
 }
 
 fn after(mut table: Table, piece: &Piece) -> Option<Table> {
-    // The tracker gives up where IF EXISTS finds no foreign key, but the keys do not depend on that.
+    // Add a placeholder: the tracker gives up on a DROP of a missing foreign key, which does not affect indexes.
     for change in piece.alter_changes() {
         if let Change::DropForeignKey { name } = change {
             table.foreign_keys.push(ForeignKey { name: Some(name.clone()), ..ForeignKey::default() });

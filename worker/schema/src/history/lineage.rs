@@ -1,7 +1,8 @@
-//! Follows one table from a position in the binlog to its end, through all its names.
+//! Traces a table through all DDL and renames from a binlog position to the end of the binlog: its *lineage*.
 //!
-//! What no statement on the way has touched is in the source today as it was then: a column's type and charset, a key, the
-//! default charset. Only the rest has to come from the target, whose types and charsets may be substitutes.
+//! Whatever this DDL has not changed can be read from the source's current definition: a column's type and charset, an
+//! index, the default charset. After `ALTER TABLE t MODIFY a BIGINT, RENAME TO u`, table `u` still shows every column
+//! except `a` as it was. Only the rest has to come from the target, whose types and charsets may differ.
 
 use std::sync::Arc;
 
@@ -18,28 +19,28 @@ use dm_model::TableName;
 
 use super::{LaterStatement, changed_tables, drops, exchanges, has_word};
 
-/// See the module.
+/// The history of one table from a binlog position to the end of the binlog.
 #[derive(Debug)]
 pub struct Lineage {
     first_name: TableName,
     pub(super) last_name: TableName,
     /// The pieces that alter or rename the table, in order.
     pub(super) pieces: Vec<Piece>,
-    /// What the source has today under the last name.
+    /// The source's current definition of the table, under `last_name`.
     pub(super) last: Option<Arc<Table>>,
-    /// It is dropped under its first name. The old table of an online schema change is not, nor one that has exchanged
-    /// a partition: their rows live on.
+    /// The table is later dropped under its original name. False for the old table of an online schema change and for a
+    /// table that exchanged a partition, because their rows survive in another table.
     pub is_dropped: bool,
     /// No table had the name at the position.
     pub is_created_later: bool,
-    /// The first statement about it is a CREATE TABLE IF NOT EXISTS, or a RENAME TABLE IF EXISTS to its name.
+    /// The first statement about the table is a CREATE TABLE IF NOT EXISTS, or a RENAME TABLE IF EXISTS to its name.
     pub may_be_created_later: bool,
 }
 
-/// What happens to a column on the way.
+/// What the later statements do to a column.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ColumnFate {
-    /// It has this name today, and the same type and charset.
+    /// The column keeps its type and charset; holds its current name.
     Kept(String),
     Redefined,
     Dropped,
@@ -69,7 +70,8 @@ impl Lineage {
                     return Self { is_dropped: name == table && !has_exchanged, ..lineage };
                 }
                 has_exchanged |= exchanges(piece) && changed_tables(piece).contains(name);
-                // Each piece says IF NOT EXISTS, so the statement decides.
+                // Every CREATE piece has IF NOT EXISTS, so only the original statement shows whether the source used
+                // it.
                 let makes = if is_own {
                     piece.kind() == StatementKind::CreateTable
                 } else {
@@ -109,8 +111,8 @@ impl Lineage {
         self.last.as_deref().filter(|_| !self.changes().any(sets_default))
     }
 
-    /// What the source did with the first foreign keys of the table, if it still shows that. `n_keys`: how many were
-    /// defined just before the position.
+    /// Whether the source's storage engine kept or ignored the table's first foreign keys; `None` if that cannot be
+    /// determined. `n_keys`: how many were defined just before the position.
     pub fn foreign_keys(&self, n_keys: usize) -> Option<ForeignKeyFate> {
         let last = self.last.as_deref()?;
         let sets_engine = |change: &Change| match change {
@@ -120,11 +122,11 @@ impl Lineage {
         if !self.changes().any(sets_engine) {
             return last.engine.as_deref().map(ForeignKeyFate::in_engine);
         }
-        // A table cannot leave InnoDB while it has a key. So if some are missing, the first ones are.
+        // An InnoDB table with a foreign key cannot change its engine. So any missing keys are the earliest ones.
         let drops = |change: &Change| matches!(change, Change::DropForeignKey { .. } | Change::DropConstraint { .. });
         let may_lack =
             |piece: &Piece| piece.alter_changes().any(drops) || (piece.adds_foreign_key() && piece.is_guarded());
-        // A column's REFERENCES is no key in every server.
+        // An inline REFERENCES on a column is not counted, because some servers ignore it.
         let is_key = |it: &&Change| matches!(it, Change::AddConstraint(Constraint::ForeignKey(_)));
         let at_least = (n_keys + self.changes().filter(is_key).count()).max(1);
         let at_most = n_keys + self.pieces.iter().map(|piece| piece.added_foreign_keys().len()).sum::<usize>();
@@ -149,7 +151,8 @@ impl Lineage {
         })
     }
 
-    /// The current definition of a later column that has got the default charset of the position, and kept it.
+    /// The current definition of a column that later DDL defined without a charset, and that is unchanged since. It
+    /// reveals the table's default charset as of the position.
     pub(super) fn heir_of_default(&self) -> Option<Column> {
         let mut before = self.pieces.iter().take_while(|piece| !piece.alter_changes().any(sets_default)).zip(1..);
         before.find_map(|(piece, n)| {
@@ -185,7 +188,8 @@ impl Lineage {
             }
             name = piece.renamed_columns().find(|(old, _)| is_it(old)).map_or(name, |(_, new)| new);
         }
-        // The target may show these as text, but a conversion leaves them alone.
+        // The target may store JSON, UUID and INET columns as strings, but CONVERT TO does not affect them in the
+        // source.
         let current = self.last.as_deref().and_then(|last| last.column(name)).map(|(_, it)| &it.data_type);
         let is_text = column.data_type.has_charset()
             && !matches!(current, Some(DataType::Json | DataType::Uuid | DataType::Inet4 | DataType::Inet6));
@@ -196,7 +200,8 @@ impl Lineage {
         }
     }
 
-    /// True when the later statements would make other columns of `then` than the source has today.
+    /// Whether replaying the later statements on `then` yields column names or an order different from the current
+    /// ones.
     pub(super) fn leads_elsewhere(&self, then: &Table) -> bool {
         let mut tracker = Tracker::new(true);
         tracker.put(self.first_name.clone(), then.clone());
@@ -229,7 +234,7 @@ pub(super) fn sets_default(change: &Change) -> bool {
     }
 }
 
-/// The first later statement that may have given the schema another default charset.
+/// The first later statement that may have changed the database's default charset, truncated for a message.
 pub(crate) fn change_of_schema(schema: &str, later: &[LaterStatement]) -> Option<String> {
     let changes = |piece: &Piece| match &piece.statement().body {
         Body::Database(it) if piece.kind() == StatementKind::AlterDatabase => {

@@ -1,8 +1,9 @@
-//! Finds the sign and the charset that a column had before a later statement redefined or dropped it.
+//! Finds the signedness and charset that a column had before later DDL redefined or dropped it.
 //!
-//! The statement does not say what the column was, and the source shows only what it is today. The table map of the rows
-//! decides if it has signs and collations. Otherwise the target's column does, but only if it is older than the statement
-//! and can have come from one charset alone. A likely charset is never enough to decode rows.
+//! `MODIFY a INT UNSIGNED` does not say what `a` was, and the source shows only the current definition. The table map
+//! event of the rows decides if it includes signedness and collations (`binlog_row_metadata`). Otherwise the target's
+//! column decides, but only if it predates the DDL and only one source charset can explain it. A charset that is merely
+//! likely is not enough to decode values that stay in the target.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,15 +24,16 @@ use super::{
     substitutes::{TEXTS, address_behind, type_behind},
 };
 
-/// Why nothing shows what a column was.
+/// Why a column's former definition cannot be determined.
 struct Unknown {
     why: String,
-    /// The charsets that the target's column allows; empty if it shows nothing.
+    /// The source charsets that are consistent with the target's column; empty if that column is no evidence.
     charsets: BTreeSet<String>,
 }
 
 impl Since {
-    /// Without rows, a column whose sign or charset stays unknown is marked as a guess. With rows, it is an error.
+    /// Restores the former signedness and charset of redefined columns. If they cannot be determined, the column is
+    /// marked as a guess; when there are rows to decode, this is an error unless the values are dropped later.
     pub(super) fn with_redefined_columns(&self, mut table: Table, known: TableFacts<'_>) -> Result<Table, String> {
         let (in_copy, applied) = (self.columns_in_copy(&table, known), self.maybe_applied(known));
         for idx in 0..table.columns.len() {
@@ -45,7 +47,7 @@ impl Since {
             match known.column_then(&table, idx, applied) {
                 Ok(then) => table.columns[idx] = then,
                 Err(_) if known.rows.is_none() => table.columns[idx].charset_guessed = true,
-                // Its values go with it, so the target only has to take them. In latin1 every byte is a character.
+                // The values are dropped later, so the target only has to accept them. In latin1 every byte is valid.
                 Err(Unknown { charsets, .. }) if is_dropped || known.drops_rows() => {
                     let there = known.target.and_then(|target| target.column(&column.name));
                     let has_room = there.is_some_and(|(_, there)| there.data_type != column.data_type);
@@ -74,7 +76,7 @@ impl Since {
         target
     }
 
-    /// If a copy made with LIKE has taken the table's place: the columns that it has kept as they were, by their old names.
+    /// If a copy from CREATE TABLE … LIKE has replaced the table: the copy's unchanged columns, by their former names.
     fn columns_in_copy(&self, table: &Table, known: TableFacts<'_>) -> BTreeMap<String, Column> {
         let (Self::Changed(pieces, _), Some(now), None) = (self, known.now, &known.lineage.last) else {
             return BTreeMap::new();
@@ -82,7 +84,7 @@ impl Since {
         if pieces.iter().any(converts) {
             return BTreeMap::new();
         }
-        // A new definition removes the comment, and a new name does not.
+        // Mark each column with a COMMENT: MODIFY and CHANGE remove it, whereas RENAME COLUMN keeps it.
         const MARK: &str = "dm's mark of ";
         let (mut marked, mut tracker) = (table.clone(), Tracker::new(true));
         marked.columns.iter_mut().for_each(|column| column.comment = Some(format!("{MARK}{}", column.name)));
@@ -100,7 +102,7 @@ impl Since {
 }
 
 impl TableFacts<'_> {
-    /// `applied`: the pieces that the target's table may have had already.
+    /// The definition of column `idx` at the position. `applied`: the pieces that the target may already include.
     fn column_then(&self, table: &Table, idx: usize, applied: &[Piece]) -> Result<Column, Unknown> {
         let (column, name) = (&table.columns[idx], &table.columns[idx].name);
         let logged = self.logged_columns().get(idx).copied();
@@ -125,7 +127,7 @@ impl TableFacts<'_> {
         let without_charset = |data_type| Column { data_type, charset: None, collation: None, ..column.clone() };
         let logged_collation = self.logged_collation(idx);
         match (logged_collation, logged.and_then(text_type)) {
-            // MariaDB logs a UUID or an address as a BINARY.
+            // MariaDB logs UUID, INET4 and INET6 as BINARY, so the table map is ambiguous here.
             (Some("binary"), Some(DataType::Char { n_chars: 4 | 16 }))
                 if self.servers.source.product == Product::MariaDb => {}
             (Some("binary"), Some(text)) => return Ok(without_charset(text.as_binary())),
@@ -141,10 +143,10 @@ impl TableFacts<'_> {
         let Some(target) = self.target else {
             return fails(format!("column `{name}` was changed later, and the target has no such table"));
         };
-        // Its values are not written.
+        // If the target lacks the column, its values are not written and their decoding does not matter.
         let Some((at, there)) = target.column(name) else { return Ok(column.clone()) };
         let charset = target.column_charset(at);
-        // Bytes that go into a column of bytes stay what they are.
+        // A binary column in the target stores the bytes unchanged, so their charset does not matter.
         let is_bytes = !needs_sign
             && is_string(there)
             && !there.data_type.has_charset()
@@ -202,7 +204,7 @@ impl TableFacts<'_> {
     }
 }
 
-/// Whether an UPDATE or DELETE may look for its row by the column.
+/// Whether the column may appear in the WHERE clause that identifies a row for UPDATE or DELETE.
 fn finds_rows(table: &Table, column: &Column) -> bool {
     let is_required = |name| table.column(name).is_some_and(|(_, it)| !it.nullable);
     let has_key =
@@ -210,7 +212,7 @@ fn finds_rows(table: &Table, column: &Column) -> bool {
     !has_key || table.unique_keys().flat_map(columns).any(|name| name.eq_ignore_ascii_case(&column.name))
 }
 
-/// The type of a logged string if it is a text. Its length is in bytes.
+/// The CHAR, VARCHAR or TEXT type that corresponds to a logged string type. Its length is still in bytes.
 fn text_type(logged: ColumnType) -> Option<DataType> {
     match logged {
         ColumnType::String { max_bytes, .. } => Some(DataType::Char { n_chars: max_bytes.into() }),
@@ -228,14 +230,14 @@ fn is_address(data_type: &DataType) -> bool {
     matches!(data_type, DataType::Uuid | DataType::Inet4 | DataType::Inet6)
 }
 
-/// How many bytes a character may have, if the binlog's length in bytes tells it.
+/// The charset's maximum bytes per character: the logged length in bytes divided by the target's in characters.
 fn width(there: &DataType, logged: ColumnType) -> Option<u8> {
     let (ColumnType::Varchar { max_bytes, .. } | ColumnType::String { max_bytes, .. }) = logged else { return None };
     let (DataType::Char { n_chars } | DataType::VarChar { n_chars }) = *there else { return None };
     (1..=4_u8).find(|width| n_chars > 0 && n_chars * u32::from(*width) == u32::from(max_bytes))
 }
 
-/// Rows have bytes for these types, and do not say what the bytes mean. For an ENUM or SET they have numbers.
+/// Whether row events hold the column as bytes of unspecified encoding. ENUM and SET are logged as integers.
 fn is_string(column: &Column) -> bool {
     use DataType::{Binary, Blob, Inet4, Inet6, LongBlob, MediumBlob, TinyBlob, Uuid, VarBinary};
     (column.data_type.has_charset() && !has_members(column))

@@ -1,7 +1,8 @@
-//! What a column of the source may look like in the target, and the rollback.
+//! Relates source columns to their possible forms in the target, in both directions.
 //!
-//! The target may have a substitute for a type or a collation. So a difference between the two shows a change only if no
-//! translation and no dump explains it. In doubt, these rules say that a column may be the other's copy.
+//! The target may use a *substitute* for a type or collation that it lacks, such as `CHAR(36)` for MariaDB's `UUID`. So
+//! a difference between two columns proves a schema change only if neither DDL translation nor a dump explains it. When
+//! in doubt, these rules assume that the target's column may have been created from the source's.
 
 use dm_binlog::table_map::ColumnType;
 use dm_ddl::table::{Column, DataType, Table, of_collation, standard_name};
@@ -9,7 +10,7 @@ use dm_translate::{Capabilities, Feature, Product, Servers};
 
 use super::{TableFacts, from_target::is_same, has_members, is_integer};
 
-/// By the bytes of their length.
+/// The TEXT types, ordered by the size of their length prefix: 1 to 4 bytes.
 pub(super) const TEXTS: [DataType; 4] = [DataType::TinyText, DataType::Text, DataType::MediumText, DataType::LongText];
 
 /// The source's type for a column of the target, if the table map shows that it has a substitute. The length of a
@@ -38,7 +39,7 @@ pub(super) fn type_behind(there: &DataType, logged: ColumnType, servers: &Server
     }
 }
 
-/// The type of MariaDB that becomes this text in the target.
+/// The MariaDB type (UUID, INET4 or INET6) for which the target may use this string type as a substitute.
 pub(super) fn address_behind(there: &DataType, servers: &Servers) -> Option<DataType> {
     let (address, feature) = match there {
         DataType::Char { n_chars: 36 } => (DataType::Uuid, Feature::Uuid),
@@ -54,11 +55,11 @@ fn text_rank(data_type: &DataType) -> Option<usize> {
 }
 
 impl TableFacts<'_> {
-    /// Whether the column `there` of `target` may have been made from the source's `own`. Both have their charsets
-    /// written out.
+    /// Whether column `there` of `target` may have been created from the source column `own`. Both must have explicit
+    /// charsets.
     pub(super) fn may_be_copy(&self, target: &Table, there: &Column, own: &Column) -> bool {
         let Servers { source, target: server } = self.servers;
-        // Servers and translations add NOT NULL to these, or leave it out.
+        // Servers and DDL translation may change the nullability of these columns implicitly.
         let is_implicit =
             own.generated.is_some() || own.auto_increment || matches!(own.data_type, DataType::Timestamp { .. });
         let comment =
@@ -104,7 +105,7 @@ impl TableFacts<'_> {
         let changed = rules.map(|(_, rules)| format!("utf8mb4_{rules}"));
         let leads_there = |it: &String| {
             let nearest = server.nearest_collation(it);
-            // Keys and equal members may need a binary collation.
+            // Keys, and ENUM or SET members that would compare as equal, may need a binary collation.
             let needs_binary = nearest.as_ref() != Some(it) || has_members(own);
             let binary = nearest.as_deref().and_then(of_collation).filter(|_| needs_binary && name.ends_with("_bin"));
             *it == name || nearest.as_ref() == Some(&name) || binary.is_some_and(|it| of_collation(&name) == Some(it))
@@ -116,7 +117,9 @@ impl TableFacts<'_> {
         is_unnamed || leads_there(&own_name) || changed.as_ref().is_some_and(leads_there)
     }
 
-    /// Whether somebody has given `there`'s collation to what no later statement touches. Then it shows nothing of `own`.
+    /// Whether an operator evidently converted the target to `there`'s collation: a column or table default that no
+    /// later DDL changes has it too, and translation does not explain that. The collation is then no evidence about
+    /// `own`.
     fn is_converted_by_hand(&self, target: &Table, there: &Column, own: &Column) -> bool {
         let with_default = |table: &Table| Column {
             charset: table.default_charset().map(str::to_owned),
@@ -137,13 +140,13 @@ fn collation(server: &Capabilities, column: &Column) -> Option<String> {
     let charset = standard_name(column.charset.as_deref()?);
     match column.collation.as_deref() {
         Some(name) if of_collation(name).is_some() => Some(standard_name(name)),
-        // MariaDB's `uca1400_ai_ci` belongs to the charset around it.
+        // A MariaDB collation such as `uca1400_ai_ci` has no charset prefix; the column's charset applies.
         Some(name) if name != "default" => Some(format!("{charset}_{name}")),
         Some(_) | None => server.charsets.get(&charset).cloned(),
     }
 }
 
-/// The default, if all servers write it alike and no translation leaves it out.
+/// The column's DEFAULT, if all servers print it identically and DDL translation never omits it.
 fn plain_default(column: &Column) -> Option<String> {
     let is_text = matches!(column.data_type, DataType::Char { .. } | DataType::VarChar { .. } | DataType::Enum { .. });
     let text = column.default.as_deref().unwrap_or("null").to_lowercase();
@@ -155,7 +158,7 @@ fn plain_default(column: &Column) -> Option<String> {
     }
 }
 
-/// Such a text is the same in every charset, and no server cuts it.
+/// Whether the string is short and has only ASCII letters, digits, `_` and `marks`, so that no server alters it.
 fn is_plain(text: &str, marks: &str) -> bool {
     text.len() < 256 && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || marks.contains(c))
 }

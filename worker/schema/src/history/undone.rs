@@ -1,7 +1,7 @@
-//! The table definition before some changes, computed backwards from the one after them.
+//! Computes an earlier table definition by undoing later ALTER TABLE statements on the current one.
 //!
-//! Only changes that leave no doubt are undone: columns that were added, and new names. What a column was before a new definition is not
-//! in the statement; the table map of the rows tells the widths and, from MySQL, the signs of integers.
+//! Only unambiguous changes are undone, such as ADD COLUMN and RENAME COLUMN. `MODIFY a BIGINT` does not say what `a`
+//! was, so it needs the table map event of the rows, which has the width and, from MySQL, the signedness of integers.
 
 use dm_binlog::table_map::ColumnType;
 use dm_ddl::{
@@ -16,7 +16,8 @@ use dm_ddl::{
 use super::{Evidence, Since, TableFacts, has_members};
 
 impl Since {
-    /// `None` where the changes cannot be undone, or do not lead back to what the source has now.
+    /// The definition before the later changes. `None` if they cannot be undone, or if the result contradicts the table
+    /// map or does not replay to the current definition.
     pub(super) fn undone(&self, known: TableFacts<'_>) -> Option<Table> {
         let Self::Changed(pieces, _) = self else { return None };
         let mut table = known.now.filter(|_| !known.needs_older_default())?.clone();
@@ -96,14 +97,14 @@ fn undo_constraint(table: &mut Table, constraint: &Constraint) {
     }
 }
 
-/// Whether the table map tells what the column was before it was defined so.
+/// Whether the table map has enough metadata to verify what the column was before it was redefined as `column`.
 fn is_notified(column: &Column, known: TableFacts<'_>) -> bool {
     let Some(metadata) = known.map().map(|map| &map.metadata) else { return false };
     match &column.data_type {
         _ if has_members(column) => metadata.members.is_some(),
         DataType::Other { .. } => false,
         DataType::Date | DataType::Time { .. } | DataType::DateTime { .. } | DataType::Timestamp { .. } => true,
-        // Its charset is found later.
+        // `with_redefined_columns` determines the charset afterwards.
         other if other.has_charset() => true,
         _ => metadata.unsigned.is_some(),
     }

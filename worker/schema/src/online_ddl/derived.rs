@@ -1,5 +1,6 @@
-//! Works out the DDL of an online schema change from the table definitions before and after it. This is for a task that
-//! has not seen the tool's statements, because it began in the middle.
+//! Derives the ALTER TABLE of an online schema change by comparing the table definitions before and after the swap, the
+//! RENAME that replaces the real table with the tool's altered copy (the ghost). This is needed when the task has not
+//! seen the tool's DDL, for example because it started while the tool was running.
 
 use dm_ddl::{
     ParseContext, Piece, SqlMode,
@@ -9,12 +10,12 @@ use dm_model::{TableName, name::quote_identifier};
 
 use super::problem::Problem;
 
-/// What the servers say about the real table.
+/// The definitions of the real table that were looked up in the source and the target.
 #[derive(Debug)]
 pub struct SwapTableDefs {
-    /// In the source, directly after the swap. `None`: it was changed again.
+    /// The source's definition directly after the swap. `None` if the table has changed again since.
     pub after: Option<Table>,
-    /// In the target, without extracted columns. It is read only if the source's former table definition is not known.
+    /// The target's definition, without extracted columns. Read only if the source's former definition is unknown.
     pub target: Option<Table>,
     /// The target executes an ALTER clause by clause.
     pub is_split: bool,
@@ -32,8 +33,9 @@ impl SwapTableDefs {
         if clauses.is_empty() {
             return Err(Problem::NoChange);
         }
-        // The target may differ on purpose, so nothing in it is dropped or modified. And after a crash between two clauses
-        // the next owner would find fewer differences, and take the wrong ones for done.
+        // A comparison with the target allows only ADD clauses, because the target may differ on purpose. They must
+        // also run as one statement: after a crash between two, the next owner would derive fewer clauses and skip the
+        // wrong ones.
         let is_safe = clauses.iter().all(|clause| clause.starts_with("ADD ")) && (!self.is_split || clauses.len() == 1);
         if before.is_none() && !is_safe {
             return Err(Problem::Unsure { clauses: clauses.join(", ") });
@@ -42,7 +44,8 @@ impl SwapTableDefs {
     }
 }
 
-/// A tool that writes out the CREATE TABLE of its ghost makes implicit keys explicit. No later key replaces them (ADR 31).
+/// Prepends clauses that re-create the implicit indexes of foreign keys as explicit ones. A ghost that is created from
+/// a full CREATE TABLE has them as explicit indexes, which no later index replaces (ADR 31).
 pub(super) fn with_explicit_keys(before: Option<&Table>, ghost: &Table, clauses: Vec<String>) -> Vec<String> {
     let keys = before.iter().flat_map(|table| &table.indexes).filter(|key| key.implicit);
     let stays = |key: &&Index| ghost.index(&key.name).is_some_and(|it| print::index(it) == print::index(key));
@@ -56,7 +59,7 @@ pub(super) fn alter(table: &TableName, clauses: &[String], context: &ParseContex
     parse(&format!("ALTER TABLE {table} {}", clauses.join(", ")), SqlMode::default(), context)
 }
 
-/// Parses a text that was written for one `sql_mode` and will be executed in the session of the swap.
+/// Parses SQL that will run in the swap's session. Fails if that session's `sql_mode` may change its meaning.
 pub(super) fn parse(sql: &str, written_for: SqlMode, swap: &ParseContext) -> Result<Vec<Piece>, Problem> {
     let concerned = [
         (SqlMode::ANSI_QUOTES, "\""),

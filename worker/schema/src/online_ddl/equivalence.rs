@@ -1,5 +1,6 @@
-//! Whether an ALTER of the real table gives the same rows as a tool gets: it alters an empty table, and then copies the
-//! rows into it by the names of their columns.
+//! Checks that a direct ALTER TABLE in the target yields the same rows as an online schema change tool did in the
+//! source. The tool alters an empty table and then copies the rows by column name. With `ADD c DATETIME DEFAULT NOW()`,
+//! for example, each row gets the time at which it was copied, which the target cannot reproduce.
 
 use dm_ddl::{
     Piece,
@@ -61,7 +62,7 @@ pub(super) fn check(pieces: &[Piece]) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Whether the difference of the table definitions leads back to `before` with all its values.
+/// Whether a reverse ALTER after the pieces would restore `before` with all its values.
 pub(super) fn can_undo(before: &Table, pieces: &[Piece]) -> bool {
     let keeps_values = |change: &Change| {
         matches!(
@@ -72,7 +73,7 @@ pub(super) fn can_undo(before: &Table, pieces: &[Piece]) -> bool {
                 | Change::SetDefault { .. }
         )
     };
-    // Foreign keys change rows without a trace in the binlog.
+    // Foreign key cascades change rows without appearing in the binlog.
     before.foreign_keys.is_empty() && pieces.iter().flat_map(changes).all(keeps_values)
 }
 

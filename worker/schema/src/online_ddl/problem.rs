@@ -1,4 +1,5 @@
-//! Why the swap of an online schema change cannot be replicated without an operator.
+//! Reasons why an online schema change cannot be replicated without an operator. They are reported at the swap, the
+//! RENAME that replaces the real table with the tool's altered copy (the ghost).
 
 use dm_ddl::table::AmbiguousColumns;
 

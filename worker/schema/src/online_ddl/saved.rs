@@ -1,4 +1,5 @@
-//! Turns the saved statements of a ghost table into DDL on the real table.
+//! Turns the saved statements of a ghost table (the copy that an online schema change tool alters) into DDL on the real
+//! table: `ALTER TABLE _t_gho ADD c INT` becomes `ALTER TABLE t ADD c INT`.
 
 use dm_ddl::{
     ParseContext, Piece, SqlMode,
@@ -31,19 +32,19 @@ pub(super) fn pieces(
         (Some(_), _) => return Err(Problem::NoCopy),
         (None, Some(before)) => renamed_foreign_keys(create, real, before, context)?,
         (None, None) => match saved.iter().find(|piece| changes(piece).any(drops_constraint)) {
-            // The key has another name in the target.
+            // The tool renamed the ghost's foreign keys, so the dropped key has a different name in the target.
             Some(piece) => return Err(Problem::Unsure { clauses: piece.text().to_owned() }),
             None => Vec::new(),
         },
     };
     pieces.push(first.clone());
-    // After the user's ALTER, gh-ost gives the ghost the counter that the real table has anyway.
+    // Skip gh-ost's extra ALTER that copies the real table's AUTO_INCREMENT value to the ghost.
     pieces.extend(later.iter().filter(|piece| !only_sets_counter(piece)).cloned());
     Ok(pieces)
 }
 
-/// pt-online-schema-change creates the ghost from the text of the real table, with new names for its foreign keys. Later
-/// DDL uses these names, so the target needs them, too.
+/// The DDL that renames the real table's foreign keys as in the ghost. pt-online-schema-change creates the ghost from
+/// SHOW CREATE TABLE with new foreign key names, and later DDL uses these names.
 fn renamed_foreign_keys(
     create: &Piece,
     real: &TableName,

@@ -1,7 +1,7 @@
 //! Copies chunks. Each chunk has one source connection and one applier, connected by a channel of a few transactions.
 //!
 //! Owns the sizes that limit memory and transactions. The chunk checkpoint is written in the transaction of its rows,
-//! so the target always tells exactly what it holds. A chunk is read only once; if it ends early, it is partially
+//! so the target always records exactly what it holds. A chunk is read only once; if it ends early, it is partially
 //! copied.
 
 use std::{
@@ -144,7 +144,7 @@ pub(super) async fn pair(round: Arc<CopyRound>, mut reader: Conn, mut writer: Wr
             Some(end) => break end,
         }
     };
-    // It may be in the middle of an answer.
+    // The connection may be in the middle of a result set.
     drop(reader);
     (writer, end)
 }

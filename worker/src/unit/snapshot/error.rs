@@ -30,7 +30,7 @@ const NO_BINLOG: Code = Code::new(
     Level::High,
     "Please check that the binlog is enabled on the source and that the user may read its status.",
 );
-/// The copy of a table has to begin again, but its rows in the target cannot be told from other rows.
+/// The copy of a table has to begin again, but its rows in the target cannot be distinguished from other rows.
 pub const CANNOT_EMPTY: Code = Code::new(
     60052,
     Class::LoadUnit,

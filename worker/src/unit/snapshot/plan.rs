@@ -86,7 +86,7 @@ impl SnapshotRun<'_> {
         Ok(with_feeders.collect())
     }
 
-    /// Makes the whole plan, with the view at `from`.
+    /// Creates the whole plan, with the view at `from`.
     pub(super) async fn plan_all(
         &mut self,
         tables: &BTreeMap<TableName, RoutedTable>,
@@ -350,7 +350,7 @@ impl SnapshotRun<'_> {
         let target = &routed.target.table;
         let there = target::table_def(to, target).await?;
         let is_empty = target::is_empty(to, target).await?;
-        // The target's table was made from the translated definition.
+        // The target's table was created from the translated definition.
         let translated = |table: &Table| self.ownership.translator.table_def(table).unwrap_or_else(|| table.clone());
         let then = self.known.get(name).map(|then| translated(&then.table_def));
         let leftover = Leftover {

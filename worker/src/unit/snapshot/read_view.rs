@@ -192,8 +192,8 @@ async fn position(conn: &mut Conn, facts: &ServerFacts) -> Result<Location, Erro
     Ok(schema::binlog_status(conn, facts).await?.unwrap_or_default())
 }
 
-/// MariaDB tells the position of each view. If all positions are equal, no lock is needed. But that position counts an
-/// `XA COMMIT` before views show its rows, so none may be running.
+/// MariaDB reports the binlog position of each read view. If all positions are equal, no lock is needed. But that
+/// position counts an `XA COMMIT` before views show its rows, so none may be running.
 async fn reported_by_server(readers: &mut [Conn]) -> Result<Option<Location>, Error> {
     const TRIES: u32 = 5;
     for _ in 0..TRIES {
@@ -260,7 +260,8 @@ async fn between_commits(readers: &mut [Conn], facts: &ServerFacts) -> Result<Op
     if facts.version_number >= (8, 0, 30) {
         begin(readers).await?;
     } else if !begin_between_xa_commits(readers).await? {
-        // Older versions log the COMMIT of an XA transaction whose session has ended before they tell the engine.
+        // Older versions log the COMMIT of an XA transaction whose session has ended before they commit it in the
+        // storage engine.
         return Ok(None);
     }
     let after = position(&mut readers[0], facts).await?;

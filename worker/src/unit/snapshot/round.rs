@@ -157,8 +157,8 @@ impl SnapshotRun<'_> {
             let (Some(routed), Some(known)) = (tables.get(&name), self.known.get(&name)) else { continue };
             let now = source::table_def(from, &name).await?;
             read_view::release(from).await?;
-            // A table that was created from another definition than the planned one could not be told from somebody
-            // else's table.
+            // A table that was created from another definition than the planned one could not be distinguished from
+            // somebody else's table.
             let Some((create_sql, _)) = now.filter(|(_, now)| revision::same_rows(&known.table_def, now)) else {
                 info!(table = %name, "the table changed after it was planned");
                 changed.push(name);
@@ -288,7 +288,7 @@ impl SnapshotRun<'_> {
         }
         let n_pairs = view.readers.len().min(jobs.len()).min(self.rows.len());
         let statement_bytes = super::options::statement_bytes(&self.ownership.config);
-        // Ends the pairs of this round, but not the unit.
+        // Stops the pairs of this round, but not the unit.
         let stop = Stop { drain: self.stop.drain.child_token(), kill: self.stop.kill.clone() };
         let round = Arc::new(CopyRound {
             target: Arc::clone(&self.ownership.target),

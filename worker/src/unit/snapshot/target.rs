@@ -44,7 +44,7 @@ pub(super) async fn ensure_schemas(
     Ok(())
 }
 
-/// Makes the source's sequences with their values: defaults of columns may name them. Only MariaDB has sequences.
+/// Creates the source's sequences with their values: defaults of columns may name them. Only MariaDB has sequences.
 pub(super) async fn ensure_sequences(from: &mut Conn, to: &mut Conn, ownership: &Ownership) -> Result<(), Error> {
     let has_sequences = |facts: &ServerFacts| facts.flavor == Flavor::MariaDb && !facts.is_tidb;
     if !has_sequences(&ownership.source.facts) {

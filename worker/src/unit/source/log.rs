@@ -40,7 +40,7 @@ const FIRST_SERVER_ID: u32 = 429_496_729;
 /// Up to the end of the range, so that two subtasks rarely get the same id.
 const N_SERVER_IDS: u64 = 3_800_000_000;
 
-/// What the reader tells the driver.
+/// A message from the binlog reader to the driver.
 #[derive(Debug)]
 pub enum FromSource {
     Started {

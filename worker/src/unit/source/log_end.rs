@@ -1,6 +1,7 @@
 //! Asks the source regularly where its binlog ends and what time it has, for status and lag only.
 //!
-//! It never blocks anything. If the source does not answer in time, the last answer stays, together with the error.
+//! Polling never blocks anything. If the source does not answer in time, the last answer stays, together with the
+//! error.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,8 +1,8 @@
 //! One applier: a task that owns a target connection and its row of `dm_applier_progress`.
 //!
-//! Takes jobs in order and answers each. If the target refuses something for a reason that passes (a lost connection, a
-//! deadlock), the applier tries again. If the target has lost commits, the applier ends, and the target
-//! ownership with it.
+//! The applier executes jobs in order and answers each. It retries after transient errors, such as a lost connection or
+//! a deadlock. If the target has lost commits, the applier exits and the subtask repeats its takeover. A DDL runs as
+//! one or more statements (pieces); an intent row, written before each, lets a new owner determine whether it ran.
 
 mod cascade;
 mod divergence;
@@ -47,8 +47,8 @@ use self::divergence::Diverged;
 pub(super) use self::{divergence::DivergenceLog, left_ddl::LeftDdl};
 use super::{config::BUG, ddl_log::DdlLog, running_ddls::DdlStatuses, table_defs};
 
-/// How often one transaction is tried. With the pauses below that takes about two minutes. Then the subtask pauses, and
-/// the supervisor tries again with its own backoff.
+/// The maximum number of attempts for one transaction. With the pauses below that takes about two minutes. Then the
+/// subtask pauses, and the supervisor tries again with its own backoff.
 const TRIES: u32 = 70;
 const DUPLICATE_KEY: u16 = 1062;
 const WHERE_IS_THE_ROW: &str = "Values of rows are never in messages: the refused row is in the source's binlog between the two locations, which \
@@ -78,14 +78,14 @@ pub(super) struct FromApplier {
     pub(super) spent: Spent,
 }
 
-/// How long a job took, with all its tries, and what it found; for metrics.
+/// Measurements of one job, including its retries, for metrics.
 #[derive(Debug, Default)]
 pub(super) struct Spent {
-    /// The time to make the text of the statements.
+    /// The time spent generating SQL.
     pub(super) writing: Option<Duration>,
     pub(super) n_statements: usize,
     pub(super) parts: Vec<(TimedPart, Duration)>,
-    /// Rows that were not as the source's changes expected them.
+    /// Target rows that did not match what the row events expected.
     pub(super) diverged: Option<Diverged>,
 }
 
@@ -97,7 +97,7 @@ pub(super) enum ApplierAnswer {
     Ended(ApplierEnd),
 }
 
-/// Why an applier cannot go on.
+/// Why an applier cannot continue.
 #[derive(Debug)]
 pub(super) enum ApplierEnd {
     Fenced,
@@ -115,7 +115,7 @@ pub(super) enum ApplierEnd {
     },
 }
 
-/// What all appliers of a stream know.
+/// State shared by all appliers of a stream.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) target: Arc<FenceTarget>,
@@ -127,7 +127,7 @@ pub(super) struct Shared {
     /// The value of `foreign_key_checks` in the target's sessions; `None` when they are not checked.
     pub(super) foreign_key_checks: Option<String>,
     pub(super) kill: CancellationToken,
-    /// Takes the appliers that are killed while they wait for a DDL.
+    /// Receives the appliers that are killed while they wait for a DDL.
     pub(super) left_ddls: mpsc::UnboundedSender<LeftDdl>,
     pub(super) ddl_log: Arc<DdlLog>,
 }
@@ -139,7 +139,7 @@ pub(super) struct ApplierTask {
     row: ProgressRow,
     shared: Arc<Shared>,
     answers: mpsc::Sender<FromApplier>,
-    /// Of the present job.
+    /// Measurements of the current job.
     spent: Spent,
 }
 
@@ -170,7 +170,7 @@ impl ApplierTask {
             () = &mut work => return,
         }
         if let Some(ddl) = shared.running_ddls.of(number).filter(|_| waiting.leave()) {
-            // if nobody takes it, its connection closes
+            // if the receiver is gone, the applier is dropped and its connection closes
             let _ = shared.left_ddls.send(LeftDdl::new(ddl, number, Arc::clone(&shared), work));
         }
     }
@@ -395,7 +395,8 @@ impl ApplierTask {
         Ok(ApplierAnswer::DdlDone { transaction: command.transaction, piece: command.piece, outcome, is_name_in_use })
     }
 
-    /// An operator has changed the pieces of a DDL. A later one of the former pieces must not take effect after them.
+    /// Abandons the later pieces that were sent before an operator changed the DDL, so that none takes effect after the
+    /// new pieces.
     async fn give_up_later_pieces(&mut self, piece: &DdlPiece, update: &FenceUpdate) -> Result<(), ApplierEnd> {
         let shared = Arc::clone(&self.shared);
         let later = shared.intents.range((piece.transaction, piece.piece + 1)..=(piece.transaction, u32::MAX));
@@ -503,7 +504,7 @@ impl NotCommitted {
     }
 }
 
-/// How often the target has refused a transaction for reasons that pass.
+/// Counts the attempts of a transaction that fails with transient errors.
 #[derive(Debug)]
 struct TransactionRetries {
     batch: Option<BatchId>,
@@ -516,7 +517,7 @@ impl TransactionRetries {
         Self { batch, n_tries: 0, pauses: PAUSES }
     }
 
-    /// Waits before the next try, or returns an error when there is none.
+    /// Waits before the next attempt, or returns an error if the transaction must not be retried.
     async fn after(&mut self, outcome: ApplierOutcome) -> Result<(), ApplierEnd> {
         self.n_tries += 1;
         if let ApplierOutcome::Fenced { owner } = outcome {
@@ -537,7 +538,7 @@ impl TransactionRetries {
     }
 }
 
-/// An error of an applier is about the target, and a person needs to know what to do there.
+/// Builds the error report. Its scope defaults to the target, and a refused statement gets a default workaround.
 fn report_of(outcome: &ApplierOutcome) -> Report {
     let mut report = outcome
         .report()
@@ -586,7 +587,7 @@ pub(super) fn settings(session: &DdlSession, zone_use: ZoneUse, source_zone: &[S
         // the source has accepted the statement, maybe with a parent table that does not exist yet
         ("foreign_key_checks".to_owned(), "0".to_owned()),
     ];
-    // They decide the values that a new column gets in the existing rows.
+    // These variables determine the values that a new column gets in the existing rows.
     let (increment, offset) = session.auto_increment.unwrap_or((1, 1));
     variables.push(("auto_increment_increment".to_owned(), increment.to_string()));
     variables.push(("auto_increment_offset".to_owned(), offset.to_string()));
@@ -619,7 +620,7 @@ fn time_zones(session: &DdlSession, zone_use: ZoneUse, source_zone: &[String]) -
     }
 }
 
-/// The modes that MySQL and MariaDB have in common and that change how a DDL is read.
+/// The modes that MySQL and MariaDB have in common and that change how a DDL is interpreted.
 fn sql_mode_text(bits: u64) -> String {
     const MODES: [(u64, &str); 13] = [
         (1, "REAL_AS_FLOAT"),

@@ -1,4 +1,4 @@
-//! Makes the engine's configuration from that of the subtask.
+//! Builds the replication engine's configuration from that of the subtask.
 
 use dm_config::SubtaskConfig;
 use dm_ddl::Timestamps;
@@ -67,7 +67,7 @@ pub(super) fn engine(ownership: &Ownership, merges: Merges, views: Views) -> Res
         slicing: ownership.takeover.taken.resume.slicing,
         limits: Limits {
             batch_rows: usize::try_from(config.sync.batch.max(1)).unwrap_or(usize::MAX),
-            // a foreign key changes rows that no key of its parent tells of: on one connection all happens in the source's order
+            // a cascade changes rows that the parent's keys do not reveal; a single connection keeps the source's order
             n_appliers: if parent_keys { 1 } else { n_appliers(config) },
             ..Limits::default()
         },
@@ -100,7 +100,7 @@ pub(super) fn dialect(ownership: &Ownership) -> Dialect {
     }
 }
 
-/// The leader's operators in the engine's form.
+/// Converts the leader's `binlog skip|replace|inject` commands (operators) for the engine.
 pub(super) fn operators(wanted: &[Operator]) -> Vec<binlog_operator::Operator> {
     wanted
         .iter()

@@ -1,9 +1,9 @@
-//! The event loop of one stream: its `select!` for stop, appliers, table definitions, requests, time and the source.
+//! The event loop of one stream (a binlog reader with its appliers). The driver does the I/O for the replication
+//! engine: it feeds binlog events, answers, requests and timer ticks to the engine, and executes its commands in order.
 //!
-//! Passes every input to the engine and executes the engine's commands in order. Ends when the engine is drained or
-//! stops, when an applier says that the target has lost commits, or when its handle is closed. It says so
-//! at once, and then closes all appliers, so that the next owner need not wait for them. An applier first finishes what
-//! it is working on, which may take hours for a DDL; a kill ends the wait.
+//! The loop exits when the engine is drained or fails, when the target has lost commits, or when the handle is closed.
+//! The driver reports that at once, and then closes all appliers, so that the next owner need not wait for them. An
+//! applier first finishes its current job, which may take hours for a DDL; a kill interrupts the wait.
 
 mod applier_pool;
 mod binlog_connection;
@@ -57,7 +57,7 @@ use crate::unit::{
     source::{log::FromSource, log_error},
 };
 
-/// Answers of appliers wait for at most so many events.
+/// The maximum number of binlog events per loop iteration, which bounds the delay of appliers' answers.
 const EVENTS_PER_TURN: usize = 32;
 const TICK: Duration = Duration::from_millis(250);
 
@@ -82,7 +82,8 @@ pub(super) struct Driver {
     appliers: ApplierPool,
     lookups: Lookups,
     binlog: BinlogConnection,
-    /// The engine knows the changes that DM may have written by the positions of the server at the beginning.
+    /// Whether the engine replays changes that the original DM may have written. They are identified by binlog
+    /// positions, which are only valid on the server that the stream started with.
     has_replay: bool,
     requests: mpsc::UnboundedReceiver<Request>,
     event_sender: mpsc::UnboundedSender<(StreamId, StreamEvent)>,
@@ -109,7 +110,7 @@ pub(super) struct Setup {
 }
 
 impl Driver {
-    /// Runs a stream as a task. The last thing that it tells is its end.
+    /// Spawns the stream's task. Its last event is `StreamEvent::Ended`.
     pub(super) fn spawn(
         ownership: Arc<Ownership>,
         setup: Setup,
@@ -287,7 +288,7 @@ impl Driver {
         }
     }
 
-    /// Also takes the events that wait behind it: a turn of the loop costs more than most events do.
+    /// Handles `first` and the events queued behind it, because a loop iteration costs more than most events do.
     fn on_events(&mut self, first: FromSource) -> Result<(), EarlyEnd> {
         self.on_source(first)?;
         for _ in 1..EVENTS_PER_TURN {
@@ -383,7 +384,7 @@ impl Driver {
     /// killed.
     async fn close(mut self) {
         let tasks = std::mem::replace(&mut self.tasks, Tasks::new());
-        // they end when their channels close
+        // the tasks exit when their channels close
         drop(self);
         tasks.finish().await;
     }

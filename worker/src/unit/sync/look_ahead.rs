@@ -1,8 +1,9 @@
-//! What the source's binlog says of tables between the rows that are read now and its end.
+//! Scans the source's binlog from the replication position to its end. `SHOW CREATE TABLE` only returns the current
+//! definition, so the DDL logged in between is needed to determine the definition at that position.
 //!
-//! A second stream beside the one that is replicated. What it found is kept: the next table that is asked about only needs what was
-//! logged since. Which statement matters to a table is decided by `dm_replication::engine::LookAhead`.
-//! The same stream finds the rollbacks of a transaction that has several slices.
+//! The scan uses a separate binlog connection and caches its results, so the next lookup only reads what was logged
+//! since. `dm_replication::engine::LookAhead` decides which statements matter to a table. A scan also finds the
+//! rollbacks inside a large transaction that is applied in several slices.
 
 use std::sync::Arc;
 
@@ -25,10 +26,10 @@ use crate::unit::source::{
     log_error,
 };
 
-/// Events waiting between the stream and the look at them.
+/// Capacity of the channel from the binlog reader to the look-ahead scan.
 const EVENT_QUEUE: usize = 256;
 
-/// See the module.
+/// The look-ahead scanner, with the last scanned range as its cache.
 #[derive(Debug)]
 pub(super) struct LogAhead {
     source: Source,
@@ -36,7 +37,7 @@ pub(super) struct LogAhead {
     known: Option<ScannedRange>,
 }
 
-/// Statements of a part of one server's log.
+/// The statements found in a range of one server's binlog.
 #[derive(Debug)]
 struct ScannedRange {
     server_uuid: String,
@@ -50,7 +51,7 @@ impl LogAhead {
         Self { source, config, known: None }
     }
 
-    /// The statements from `from` to the log's end. `asked`: the server in whose log `from` is.
+    /// The statements from `from` to the end of the binlog. `asked` is the UUID of the server that `from` refers to.
     pub(super) async fn statements(&mut self, from: &Location, asked: &str) -> Result<Vec<LaterStatement>, Report> {
         let (server_uuid, until) = (asked.to_owned(), self.end(asked).await?);
         let is_start = |known: &ScannedRange| known.server_uuid == server_uuid && known.from <= from.position;
@@ -73,8 +74,8 @@ impl LogAhead {
         Ok(later)
     }
 
-    /// The first event about each table after `from`. `counted_in`: the server in whose log its position is; empty if
-    /// that is this one.
+    /// The first event for each table after `from`. `counted_in` is the UUID of the server that `from` refers to; empty
+    /// means the current one.
     pub(super) async fn first_events(&self, from: &Location, counted_in: &str) -> Result<FirstEvents, Report> {
         let server = &self.source.facts.server_uuid;
         let end = self.end(server).await?;
@@ -97,7 +98,7 @@ impl LogAhead {
         Ok(Input::Rollbacks { start, server_uuid, found })
     }
 
-    /// Where the log of this server ends.
+    /// The end position of the binlog. Fails if the source is no longer the server `expected_uuid`.
     async fn end(&self, expected_uuid: &str) -> Result<BinlogPosition, Report> {
         let asked = async {
             let mut conn = self.source.check_connection().await?;
@@ -151,7 +152,7 @@ impl LogAhead {
                 }
             }
         };
-        // The stream ends when nobody takes its events any more.
+        // The reader exits when the receiver is dropped.
         let (found, ()) = tokio::join!(collecting, log::read(self.source.look_ahead_from(from), events_tx));
         found
     }

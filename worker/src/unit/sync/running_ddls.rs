@@ -1,5 +1,5 @@
-//! The DDLs that the target is executing for this subtask, as users see them: their progress, what they wait
-//! for, and how to end them.
+//! The DDLs that the target is executing for this subtask, as users see them: their progress, what they wait for, and
+//! how to cancel them.
 
 use std::{
     collections::BTreeMap,
@@ -31,7 +31,8 @@ pub(super) struct ShownDdl {
 }
 
 impl DdlStatuses {
-    /// The target is executing the statement. Calling it again for the same statement keeps its start time.
+    /// Records that the target is executing the statement. Calling it again for the same statement keeps its start
+    /// time.
     pub(super) fn begin(&self, applier: u16, piece: &DdlPiece, ddl: RunningDdl) {
         let age = i64::try_from(ddl.age.as_millis()).unwrap_or_default();
         let since = UnixMillis(clock::wall().0.saturating_sub(age));
@@ -80,7 +81,7 @@ pub(super) fn text(ddl: &ShownDdl) -> String {
     let since = jiff::Timestamp::from_second(ddl.since.0.div_euclid(1_000)).unwrap_or_default();
     let mut parts = vec![format!("the target executes it since {since}")];
     parts.extend(describe(&ddl.activity));
-    // A running task would begin an adopted statement again.
+    // A running task would execute the statement again if it was adopted, that is, started by an earlier applier.
     let first = if ddl.is_adopted { "`pause-task` and then " } else { "" };
     parts.extend(ddl.connection.map(|id| format!("{first}`KILL QUERY {id}` in the target ends it")));
     format!("{} ({})", ddl.statement, parts.join("; "))

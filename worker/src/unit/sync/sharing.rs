@@ -1,5 +1,6 @@
-//! Whether other sources of the task have tables that go to a place in the target: asked by the engine before a DDL, answered from the
-//! target's meta tables. If that depends on a source that has not begun, the answer waits for it. It is never guessed.
+//! Determines whether other sources of the task also write to a target table or database. The engine asks before a DDL,
+//! because a `DROP TABLE`, for example, would remove their rows too. The answer comes from the target's meta tables. If
+//! it depends on a source that has not started, the lookup waits rather than guesses.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -15,9 +16,10 @@ use dm_replication::tables::sharing::{OtherTargets, SourceTables, TargetObject};
 use dm_rules::OtherSources;
 use mysql_async::Conn;
 
-/// How often a question is repeated after a lost connection.
+/// The maximum number of attempts after transient errors.
 const TRIES: u32 = 5;
-/// How often it is repeated for a source that has not begun: about ten seconds, in which sources that were started together begin.
+/// The maximum number of attempts while another source has not started: about ten seconds, enough for sources that were
+/// started together.
 const TRIES_FOR_SOURCE: u32 = 13;
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(1));
 
@@ -29,7 +31,7 @@ const NOT_STARTED: Code = Code::new(
     "Start the task on that source, too. This subtask then continues automatically.",
 );
 
-/// Where the tables of the other sources go, as of now.
+/// The current target tables of the other sources.
 pub(super) async fn other_targets<'a>(
     conn: &mut Conn,
     target: &FenceTarget,
@@ -52,7 +54,7 @@ pub(super) async fn other_targets<'a>(
     Ok(OtherTargets::new(others, &tables, is_copied))
 }
 
-/// One answer for each object.
+/// Returns for each object whether another source shares it.
 pub(super) async fn read(
     target: &FenceTarget,
     others: &OtherSources,
@@ -79,7 +81,7 @@ pub(super) async fn read(
 async fn ask<'a>(target: &FenceTarget, others: &'a OtherSources) -> dm_mysql::Result<OtherTargets<'a>> {
     let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
     let answer = other_targets(&mut conn, target, others).await;
-    // if the connection does not close, the server ends it
+    // if the disconnect fails, the server closes the connection
     let _ = conn.disconnect().await;
     answer
 }

@@ -75,13 +75,13 @@ pub(super) struct EngineStart {
     pub(super) resume: Resume,
     pub(super) rows: Vec<ProgressRow>,
     pub(super) table_defs: Vec<StoredTableDef>,
-    /// Those of earlier owners with which the streams go on.
+    /// The DDL intents of earlier owners, which the streams resume.
     pub(super) intents: Vec<Intent>,
     pub(super) to_check: TablesToCheck,
     pub(super) copied: Copied,
-    /// Changes that DM may have written before the task came here.
+    /// Changes that the original DM may have written before its checkpoint was imported.
     pub(super) replay: Option<Replay>,
-    /// XA transactions without a decision, and their events.
+    /// Prepared XA transactions that are neither committed nor rolled back, with their events.
     pub(super) prepared: Vec<(Xid, Vec<u8>)>,
     pub(super) merges: Merges,
     /// The source's tables that have foreign keys; empty unless replication applies their cascades.
@@ -98,11 +98,11 @@ pub(super) struct EngineStart {
 
 /// What has to be in the progress rows before anything is read.
 enum First {
-    /// What is there already.
+    /// Keep the stored progress.
     AsStored,
     /// The first location of a new subtask. `server` is empty if the full copy has stored it.
     Fresh { location: Location, server: String },
-    /// Begin again at another position: the committed-above sets belong to the old one and are emptied. So do the
+    /// Begin again at another position: the committed-above sets belong to the old one and are emptied. So are the
     /// stored table definitions, unless a copy has just been made with them.
     Reset { location: Location, leaves_copy: bool, forgets_table_defs: bool },
 }
@@ -132,7 +132,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
 
     let first = choose(ownership, copy.as_ref(), facts.start_time.as_deref()).await?;
     let leaves_copy = matches!(first, First::Reset { leaves_copy: true, .. });
-    // From another position on they may be prepared once more.
+    // After a reset, the stored XA transactions are discarded: their PREPARE may be read again.
     let is_reset = matches!(first, First::Reset { .. });
     if matches!(first, First::Reset { forgets_table_defs: true, .. }) {
         table_defs.clear();
@@ -152,7 +152,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
             with_writer(ownership, row, async |writer| writer.end_ddl(&old).await).await?;
         }
     }
-    // DM's positions say nothing about what follows another start.
+    // The positions imported from DM do not apply to a new start location.
     if is_reset
         && replay.take().is_some()
         && let Some(row) = rows.first_mut()
@@ -221,7 +221,7 @@ fn unseen_tables(ownership: &Ownership, replicated: &[TableName], table_defs: &[
     replicated.iter().map(|table| spelling.of_table(table)).filter(is_unseen).collect()
 }
 
-/// Gives a stored position its GTID set, so that replication can go on from another server.
+/// Adds the GTID set to a stored binlog position, so that replication can continue after a failover of the source.
 async fn add_gtids(ownership: &Ownership, rows: &mut [ProgressRow], resume: &mut Resume) -> Result<(), EarlyEnd> {
     let (source, location) = (&ownership.source, resume.location.clone());
     let server = &source.facts.server_uuid;
@@ -233,7 +233,7 @@ async fn add_gtids(ownership: &Ownership, rows: &mut [ProgressRow], resume: &mut
         return Ok(());
     }
     let gtid = match gtids_at::find(source, &location.position).await {
-        // Replication meets the same error, and tells its position.
+        // Replication will hit the same error, and report it with its position.
         Err(report) if report.retry == Retry::Never => None,
         found => found?,
     };
@@ -264,12 +264,14 @@ async fn control_rows(ownership: &Ownership, main_rows: &mut [ProgressRow]) -> R
     }
 }
 
-/// `row` fences it: a row of the main stream that no applier uses now.
+/// Creates the progress rows of the control stream. The write is fenced by `row`, a row of the main stream that no
+/// applier is using.
 pub(super) async fn create_control_rows(
     ownership: &Ownership,
     row: &mut ProgressRow,
 ) -> Result<Vec<ProgressRow>, EarlyEnd> {
-    /// One moves tables. The others execute the DDL of merged tables, and more are added if these are busy for long.
+    /// One applier moves tables between streams. The others execute the DDL of merged tables, and more are added if
+    /// these are busy for long.
     const N_APPLIERS: u16 = 4;
     let target = &ownership.target;
     let (progress, slicing) = (unchanged(row), row.slicing);
@@ -303,8 +305,8 @@ async fn choose(
         if !is_used {
             let mut location = start_time::find(&ownership.source, text).await?;
             info!(%location, start_time = %text, "beginning at the start time");
-            // After the copy something was replicated, so somebody has made source and target equal by hand. If the
-            // copy has just been made, nobody has.
+            // If replication has run since the full copy, the operator is assumed to have made source and target
+            // consistent manually. That does not hold for a copy that has just finished.
             let leaves_copy = copy.is_some_and(|copy| !copy.is_fresh);
             if let Some(copy) = copy.filter(|copy| copy.is_fresh) {
                 copy.copied.timeline.prepare_start(&mut location);
@@ -347,7 +349,7 @@ async fn of_meta(ownership: &Ownership, meta: &dm_config::task::Meta) -> Result<
     Ok(Location::new(position, gtid))
 }
 
-/// The GTID set at a position. Only MariaDB can tell it; otherwise [`add_gtids`] reads the binlog.
+/// The GTID set at a position. Only MariaDB has a function for it; otherwise [`add_gtids`] reads the binlog.
 async fn gtid_at(ownership: &Ownership, position: &BinlogPosition) -> Result<Option<GtidSet>, EarlyEnd> {
     if ownership.source.flavor != dm_model::Flavor::MariaDb {
         return Ok(None);
@@ -438,7 +440,7 @@ fn unchanged(row: &ProgressRow) -> Progress {
     }
 }
 
-/// As [`write`], without any progress.
+/// As [`write`], but leaves the progress unchanged.
 pub(super) async fn write_in_place(
     ownership: &Ownership,
     row: &mut ProgressRow,
@@ -477,11 +479,11 @@ async fn with_writer(
     Ok(())
 }
 
-/// What follows from the tables that the source has now.
+/// Facts derived from the source's current tables.
 pub(super) struct StartTables {
     pub(super) replicated: Vec<TableName>,
     merges: Merges,
-    /// Where their rows go.
+    /// The target tables that the replicated tables are routed to.
     targets: BTreeSet<TableName>,
     pub(super) children: Vec<TableName>,
     /// Names of the time zone that the source calls `SYSTEM`.
@@ -495,7 +497,7 @@ impl StartTables {
         let (entries, source_zone) = (schema::tables(&mut conn, None).await, system_time_zone(&mut conn).await);
         let needs_keys = ownership.applies_cascades() || ownership.config.is_sharded();
         let children = if needs_keys { foreign_keys::children(&mut conn).await } else { Ok(Vec::new()) };
-        // if the connection does not close, the server ends it
+        // if the disconnect fails, the server closes the connection
         let _ = conn.disconnect().await;
         let mut merges =
             Merges { others: ownership.others.clone(), is_sharded: ownership.config.is_sharded(), ..Merges::default() };

@@ -1,4 +1,4 @@
-//! Makes the status that users see from the engine's status, and counts on the way.
+//! Derives the positions, lag and rates in `query-status` from the engine's status, and updates the metrics.
 //!
 //! Pure except for the counters: times are arguments.
 
@@ -17,17 +17,17 @@ use crate::{
 
 /// Rates are averages over this time: short enough to follow changes, long enough not to jump.
 const WINDOW_MS: u64 = 5_000;
-/// An answer of the source counts as current for this long: twice the time between two questions.
+/// How long the source's binlog end position counts as current: twice the polling interval.
 const FRESH_MS: i64 = 2_000;
 
 /// Rates and totals of one subtask's replication. Totals continue after a pause, because they belong to the subtask.
 #[derive(Debug)]
 pub(super) struct Totals {
     started_ms: u64,
-    /// Milliseconds, committed rows and bytes of binlog that are applied; oldest first.
+    /// Samples of the time in milliseconds, the committed rows and the binlog bytes read; oldest first.
     seen: VecDeque<(u64, u64, u64)>,
     last: Counters,
-    /// The location at which nothing was left to do the last time; empty before.
+    /// The location at which replication last caught up; empty until it has.
     caught_up: Location,
 }
 
@@ -128,7 +128,7 @@ pub(super) fn show(
         detached: Vec::new(),
     };
     let applied_until = applied_until(status, source, now, cell.progress.applied_until);
-    // a lag from before the pause is no sample of replication
+    // the lag left over from before a pause is not a valid sample
     if let Some(until) = applied_until.filter(|_| has_spoken(source)) {
         let lag_ms = u64::try_from(now.0 - until.0).unwrap_or(0);
         metrics.observe("syncer_replication_lag", &[], lag_ms as f64 / 1_000.0);
@@ -161,7 +161,7 @@ fn is_caught_up(status: &Status, source: &SourceEnd) -> bool {
     status.n_transactions_in_flight == 0 && !end.is_empty() && status.read.has_reached(end)
 }
 
-/// The source was asked where its binlog ends, and it answered or failed.
+/// Whether a query for the source's binlog end position has succeeded or failed yet.
 fn has_spoken(source: &SourceEnd) -> bool {
     source.answered_at.is_some() || source.error.is_some()
 }
@@ -193,7 +193,7 @@ fn applied_until(
     seen.max(known)
 }
 
-/// From a position to the end of the source's binlog, by the sizes of the files between.
+/// The number of bytes from a position to the end of the source's binlog, by the sizes of the files between.
 fn remaining_bytes(from: &BinlogPosition, source: &SourceEnd) -> Option<u64> {
     let end = &source.location.position;
     if end.is_empty() || from.is_empty() {

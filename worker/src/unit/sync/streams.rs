@@ -1,8 +1,9 @@
-//! Runs the streams of a subtask: the main stream, and catch-up streams for tables that are behind.
+//! Runs the streams of a subtask: the main stream, and catch-up streams for tables that are behind. A stream is a
+//! binlog reader with its own appliers and progress rows. A table outside the main stream is detached.
 //!
-//! This is the shell around `dm_replication::coordinator::Coordinator`. It starts and ends streams, writes what the
-//! coordinator decides, and talks to the shard-DDL lock. Each stream is a task of its own, so it does not wait while
-//! this loop does. An error that cannot be limited to some tables ends all streams.
+//! This is the I/O layer around `dm_replication::coordinator::Coordinator`. It starts and stops streams, writes what
+//! the coordinator decides, and talks to the shard-DDL lock. Each stream is a task of its own, so it does not wait
+//! while this loop does. An error that cannot be limited to some tables stops all streams.
 
 mod catch_up;
 mod check;
@@ -89,7 +90,7 @@ pub(super) struct Streams {
     tasks: Tasks,
 }
 
-/// What every new stream is told about the source.
+/// Facts about the source that every new stream needs.
 struct SourceContext {
     copied: Copied,
     /// The source's tables with foreign keys.
@@ -217,7 +218,7 @@ impl Streams {
         }
     }
 
-    /// Does what is due.
+    /// Runs the pending work: user commands, long DDLs, streams, checks, table copies and the shard-DDL lock.
     async fn step(&mut self) -> Result<(), EarlyEnd> {
         // Commands come first: the main stream must not read a table that has to be copied.
         self.obey_commands().await?;
@@ -293,8 +294,8 @@ impl Streams {
         self.running.spawn(Arc::clone(&self.ownership), setup, &self.stop);
     }
 
-    /// Prepares the first move of a table, unless the start has done that. Then the main stream is ended, because one
-    /// of its progress rows has to fence the new ones.
+    /// Creates the control stream, which moves tables between streams, unless it exists. This stops the main stream,
+    /// because one of its progress rows has to fence the creation of the new rows.
     async fn begin_control(&mut self) -> Result<(), EarlyEnd> {
         if self.control.has_row() {
             return Ok(());
@@ -316,7 +317,7 @@ impl Streams {
         Ok(())
     }
 
-    /// Ends a stream, and takes all that it has told. What it has sent may still be committed.
+    /// Stops a stream and handles its queued events. Transactions that it has already sent may still commit.
     async fn end(&mut self, stream: StreamId) {
         self.running.close(stream).await;
         self.note_all();
@@ -324,7 +325,7 @@ impl Streams {
         self.rounds.remove(&stream);
     }
 
-    /// Writes the rows of tables and other statements in one fenced transaction.
+    /// Writes `dm_table_stream` rows and other statements in one fenced transaction.
     async fn commit(&mut self, rows: Vec<TableStream>, mut statements: Vec<SqlWrite>) -> Result<(), EarlyEnd> {
         statements.extend(rows.iter().map(|row| table_defs::put_table(&self.ownership.target, row)));
         self.control.write(&statements).await?;
@@ -334,7 +335,7 @@ impl Streams {
         Ok(())
     }
 
-    /// Takes all that streams have told. A task that is finished without telling its end has panicked.
+    /// Handles all queued stream events. A task that has exited without reporting its end has panicked.
     fn note_ends(&mut self) -> Result<(), EarlyEnd> {
         let finished = self.running.finished();
         self.note_all();
@@ -364,7 +365,7 @@ impl Streams {
         }
     }
 
-    /// Waits until every task has ended. A DDL on a merged table goes on in the target, and the next owner adopts it.
+    /// Waits until every task has ended. A DDL on a merged table continues in the target, and the next owner adopts it.
     async fn close(mut self) {
         self.lock.abort().await;
         self.check = None;

@@ -1,7 +1,8 @@
-//! One try to copy a table and its foreign-key group while the streams run (internals/table-copy.md).
+//! One attempt to copy a table and its foreign-key group while the streams run (internals/table-copy.md).
 //!
-//! [`survey`] chooses the methods, [`replay`] reads the binlog up to the snapshot, and [`rows`] writes. While it runs, it
-//! owns its tables' rows in `dm_table_stream`. It may be cancelled anywhere: these rows always say what the target has.
+//! [`survey`] chooses the methods, [`replay`] reads the binlog up to the snapshot, and [`rows`] writes. A running job
+//! owns its tables' rows in `dm_table_stream`. It may be cancelled at any point: these rows always describe what the
+//! target contains.
 
 mod replay;
 mod rows;
@@ -40,7 +41,7 @@ use crate::{
     },
 };
 
-/// The applier of [`StreamId::TABLE_COPY`] that writes the copy. Those before it apply the binlog.
+/// The applier of [`StreamId::TABLE_COPY`] that writes the copy. Appliers with lower numbers apply the binlog.
 pub(super) const WRITER: u16 = 4;
 
 pub(super) struct CopyJob {
@@ -50,7 +51,7 @@ pub(super) struct CopyJob {
     pub(super) snapshots: &'static dyn Snapshots,
     pub(super) order: CopyOrder,
     pub(super) is_in_safe_mode: bool,
-    /// Whoever holds it can cancel the job between two transactions.
+    /// Whoever holds this mutex can cancel the job between two transactions.
     pub(super) writer: Arc<Mutex<Writer>>,
     /// A sentence for `query-status`.
     pub(super) progress: watch::Sender<String>,
@@ -59,7 +60,7 @@ pub(super) struct CopyJob {
 #[derive(Debug)]
 pub(super) enum CopyEnd {
     Complete,
-    /// Nothing was written, and the table goes on without its repair.
+    /// Nothing was written, and the table continues without its repair.
     Unnecessary,
     /// These tables belong to the foreign-key group, too.
     NeedsParents(Vec<TableName>),
@@ -70,11 +71,12 @@ pub(super) enum CopyEnd {
 /// How one table is copied.
 struct TableCopyPlan {
     due: DueTable,
-    /// `None` when it is gone.
+    /// `None` if the table no longer exists in the source.
     source: Option<(TableEntry, Table)>,
     kind: TargetKind,
     method: Method,
-    /// The rows of its batches after this one are in the target, and have to be deleted.
+    /// Rows that an earlier attempt inserted in batches above this number are still in the target, and have to be
+    /// deleted.
     void_batch: u64,
 }
 
@@ -142,7 +144,7 @@ impl CopyJob {
         Ok(())
     }
 
-    /// After a repair, this counts the target's rows.
+    /// The table's state after the copy. After a repair, it depends on the target's row count.
     async fn state_after(&self, plan: &TableCopyPlan, n_rows: u64) -> Result<TableState, EarlyEnd> {
         if plan.method != Method::Repair {
             return Ok(TableState::Ready);
@@ -154,7 +156,7 @@ impl CopyJob {
         Ok(state_after_repair(&plan.due.row.table, n_rows, n_there))
     }
 
-    /// A DDL of an earlier try must not take effect after the rows of this one.
+    /// A DDL of an earlier attempt must not take effect after the rows of this one.
     async fn end_old_ddl(&self) -> Result<(), EarlyEnd> {
         for intent in intent::read(&mut self.connect().await?, &self.ownership.target).await? {
             if intent.stream == StreamId::TABLE_COPY && intent.state == IntentState::Sent {

@@ -1,7 +1,7 @@
-//! Reads the definitions of tables on both sides with SHOW CREATE TABLE, when the engine asks for them.
+//! Reads the definitions of tables in the source and the target with SHOW CREATE TABLE, when the engine asks for them.
 //!
-//! Each reader has one connection, which is opened when it is first needed and again after errors. If the
-//! text of a table cannot be read, or if a target table cannot roll back, only that question gets an error.
+//! Each reader has one connection, which is opened when it is first needed and again after errors. If a definition
+//! cannot be parsed, or if a target table cannot roll back, only that lookup gets an error.
 
 use std::{sync::Arc, time::Duration};
 
@@ -30,11 +30,11 @@ use mysql_async::Conn;
 use super::look_ahead::LogAhead;
 use crate::unit::{end::Failure, schema_defaults, target::refuse_engine};
 
-/// How often a question is repeated after a lost connection.
+/// The maximum number of attempts after transient errors.
 const TRIES: u32 = 5;
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(1));
 
-/// A burst of DDL on one table is usually over by then.
+/// The maximum number of reads of a definition that keeps changing. A burst of DDL is usually over by then.
 const READS_OF_CHANGING_TABLE: u32 = 50;
 
 const CHANGING: Code = Code::new(
@@ -60,13 +60,13 @@ pub(super) async fn consequences_of(
     effect: Effect,
     from: (&Location, &str),
 ) -> Result<Input, Report> {
-    // The definitions first: whatever has removed one by then is in the log.
+    // Read the definitions first, so that the scan includes any DDL that has already dropped one.
     let current = reader.query(&effect, |conn, effect| Box::pin(consequences::read(conn, effect))).await?;
     Ok(Input::Consequences { effect, current, later: log.statements(from.0, from.1).await? })
 }
 
-/// The table definition first: what changes it afterwards is in the log then. If the log has news about the table, the
-/// definition may be older than they are, or have another name. So both are read again.
+/// Reads a table's current definition, then the DDL logged since `from`. If the scan finds new DDL on the table, the
+/// definition may be outdated or the table renamed, so both are read again.
 pub(super) async fn with_later_statements(
     reader: &mut TableDefReader,
     log: &mut LogAhead,
@@ -213,8 +213,8 @@ pub(super) fn put_table(target: &FenceTarget, row: &TableStream) -> SqlWrite {
     table_stream::put(target, &row.table, row.stream(), &row.progress, &row.reason)
 }
 
-/// The statements that store some table definitions and delete others. They belong into the transaction that makes the
-/// change true.
+/// The statements that store some table definitions and delete others. They belong in the transaction that commits the
+/// corresponding change.
 pub(super) fn put(target: &FenceTarget, table_defs: &[StoredTableDef], obsolete: &[ObsoleteVersions]) -> Vec<SqlWrite> {
     let mut statements = Vec::with_capacity(table_defs.len() + obsolete.len());
     for stored in table_defs {

@@ -1,7 +1,8 @@
-//! Stores which tables the source had where replication begins, if routes can give several of them one target (ADR 30).
+//! Stores which tables the source had at the start location of replication, if routes can merge several of them into
+//! one target table (ADR 30).
 //!
-//! It reads the binlog from there to its end. That happens once, and again when the rules of the task have changed. After
-//! a full copy it is not needed, because the copy has stored all tables.
+//! The list is derived by scanning the binlog from that location to its end. That happens once, and again when the
+//! rules of the task have changed. After a full copy it is not needed, because the copy has stored all tables.
 
 use std::sync::Arc;
 
@@ -26,7 +27,7 @@ use crate::unit::{end::EarlyEnd, ownership::Ownership};
 /// Keeps each transaction in the target small.
 const ROWS_AT_ONCE: usize = 1000;
 
-/// Adds the list to the stored table definitions, and tells the configuration which targets are merged by it.
+/// Adds the list to the stored table definitions, and records in `config` which target tables are merged.
 pub(super) async fn complete(
     ownership: &Ownership,
     begin: &mut EngineStart,
@@ -61,7 +62,7 @@ async fn store(ownership: &Ownership, begin: &mut EngineStart, config: &Config) 
     if !is_copied {
         let log = LogAhead::new(ownership.source.clone(), Arc::new(config.clone()));
         let events = match log.first_events(&begin.resume.location, &begin.resume.source_uuid).await {
-            // Replication meets the same error, and tells its position.
+            // Replication will hit the same error, and report it with its position.
             Err(report) if report.retry == Retry::Never => {
                 warn!(error = %report, "cannot read the binlog ahead; the source's present tables count as those of the start");
                 return Ok(false);
@@ -73,7 +74,7 @@ async fn store(ownership: &Ownership, begin: &mut EngineStart, config: &Config) 
         info!(n_tables = list.len(), location = %begin.resume.location, "found the tables that the source had");
     }
     let Some(row) = begin.rows.first_mut() else { return Ok(false) };
-    // The fact comes last. Until then, a successor completes the list.
+    // The `ListedRules` fact is written last. If it is missing, the next owner completes the list.
     let mut statements = table_defs::put(target, &list, &[]);
     statements.push(task_fact::put(target, &Fact::ListedRules(Some(rules))));
     for some in statements.chunks(ROWS_AT_ONCE) {

@@ -1,6 +1,8 @@
-//! When the trailing copy in DM's checkpoint table is written: at the start, every `checkpoint-flush-interval`, and at the end.
+//! Maintains the trailing copy: the subtask's progress, written to the original DM's checkpoint table so that DM could
+//! resume the task. It is written at the start, every `checkpoint-flush-interval`, and at the end.
 //!
-//! Replication does not depend on the copy, so a failed write is only a warning. But replication ends when DM writes there, too.
+//! Replication does not depend on the copy, so a failed write is only a warning. But replication stops if DM also
+//! writes to that table.
 
 use std::{sync::Arc, time::Duration};
 
@@ -69,7 +71,7 @@ impl TrailingCopy {
         }
     }
 
-    /// After a pause, a stop or an error that needs a person, DM can go on exactly where replication has ended.
+    /// Writes the final position after a pause, a stop or a permanent error, so that DM can resume exactly there.
     pub(super) async fn end(&self, ended: &Result<UnitEnd, EarlyEnd>, stop: &Stop) {
         let stays = match ended {
             Ok(UnitEnd::Drained) => true,

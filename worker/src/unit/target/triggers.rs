@@ -1,7 +1,7 @@
 //! Triggers of target tables. They have fired in the source already, and what they wrote is in its binlog. If they also
 //! fired in the target, their effect would be there twice.
 //!
-//! A user without the privilege TRIGGER does not see them, and nothing else tells of them.
+//! A user without the TRIGGER privilege cannot see triggers, and there is no other way to detect them.
 
 use std::collections::BTreeSet;
 

@@ -112,7 +112,7 @@ impl Writer {
         self.ddl_piece(&piece, None, &|_| {}).await
     }
 
-    /// Ends such a statement of an earlier writer, if it still runs.
+    /// Cancels a DDL that an earlier writer has sent, if it is still running.
     pub async fn end_ddl(&mut self, sent: &Intent) -> Result<(), WriteRefusal> {
         let piece = self.repeatable(&sent.target, sent.statement.clone());
         self.attempt(&self.row.touch(), WriteKind::EndDdl(&piece, sent)).await.map(drop)
@@ -132,8 +132,7 @@ impl Writer {
         }
     }
 
-    /// Executes a DDL, or goes on with the intent that was `found` of it. `notify` is called while the target executes
-    /// it.
+    /// Executes a DDL, or resumes it from the intent that was `found`. `notify` is called while the target executes it.
     pub async fn ddl_piece(
         &mut self,
         piece: &DdlPiece,
@@ -225,7 +224,7 @@ impl WriteRefusal {
     }
 }
 
-/// What the server said. Values of rows were removed when the error was made.
+/// The server's error message. Row values were removed when the error was constructed.
 fn words(error: &dm_mysql::Error) -> String {
     match std::error::Error::source(error) {
         Some(said) => format!(": {said}"),

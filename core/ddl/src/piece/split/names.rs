@@ -122,7 +122,7 @@ fn index(name: &str) -> ElementName {
     if name.eq_ignore_ascii_case("PRIMARY") { ElementName::PrimaryKey } else { ElementName::Index(name.to_lowercase()) }
 }
 
-/// An index without a name is called after its first column.
+/// An unnamed index is named after its first column.
 fn index_name(def: &IndexDef) -> Option<ElementName> {
     if def.index.kind == IndexKind::Primary {
         return Some(ElementName::PrimaryKey);

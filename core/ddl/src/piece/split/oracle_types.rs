@@ -1,4 +1,5 @@
-//! With `sql_mode=ORACLE`, MariaDB gives two names of types another meaning. A piece says the types that were meant.
+//! With `sql_mode=ORACLE`, MariaDB reads DATE as DATETIME and BLOB as LONGBLOB. This module substitutes the effective
+//! types, so that the statement means the same in any `sql_mode`.
 
 use dm_model::Flavor;
 

@@ -1,4 +1,5 @@
-//! Says MariaDB's own clauses about partitions by those that all servers have, and that are followed like any other DDL.
+//! Expands MariaDB-specific partition clauses into statements that are tracked and replicated like any other DDL. For
+//! example, `CONVERT TABLE x TO PARTITION p …` becomes ADD PARTITION, EXCHANGE PARTITION and DROP TABLE.
 
 use super::{Split, head};
 use crate::syntax::alter::{AlterClause, AlterTable, Change, PartitionChange};

@@ -1,4 +1,5 @@
-//! Clauses of ALTER TABLE about partitions. They end the statement in every server, so what follows is theirs.
+//! Parses the partition clauses of ALTER TABLE, such as `DROP PARTITION p0, p1`. Every server requires such a clause to
+//! come last, so the remaining tokens belong to it.
 
 use super::PartitionChange as P;
 use crate::error::Error;
@@ -64,7 +65,7 @@ impl Parser<'_> {
         Ok(P::Exchange { with })
     }
 
-    /// How many items the clause lists inside so many parentheses, up to the statement's end.
+    /// Counts the comma-separated items at parenthesis level `depth`, up to the end of the statement.
     fn n_items(&self, depth: usize) -> usize {
         let (mut at_depth, mut n_commas) = (0usize, 0);
         for token in self.source.lexed.tokens.get(self.at..).unwrap_or_default() {

@@ -1,5 +1,5 @@
-//! Type names of MySQL, MariaDB and TiDB with their lengths. A word that is no known type becomes
-//! [`DataType::Other`] with its text.
+//! Parses the data types of MySQL, MariaDB and TiDB, and resolves synonyms such as `INT8` for BIGINT. An unknown type
+//! becomes [`DataType::Other`] with its text.
 
 use super::ColumnDef;
 use crate::error::Error;
@@ -135,7 +135,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// The display width says nothing about values.
+    /// Skips the display width, which does not affect stored values.
     fn integer(&mut self, data_type: DataType) -> Result<DataType, Error> {
         self.length()?;
         Ok(data_type)

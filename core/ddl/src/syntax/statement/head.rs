@@ -1,4 +1,5 @@
-//! The first words of a statement: what it is, and where its grammar goes on.
+//! Classifies a statement by its head, the leading keywords such as `CREATE TRIGGER`. Table, index and database DDL is
+//! then parsed in full; the rest of any other statement is skipped.
 
 use super::{Body, Database, StatementKind as Kind, TableRole};
 use crate::error::Error;
@@ -29,7 +30,7 @@ impl Parser<'_> {
             "INSERT" | "UPDATE" | "DELETE" | "REPLACE" | "LOAD" | "IMPORT" | "SELECT" | "WITH" | "DO" | "CALL" => {
                 Kind::Dml
             }
-            // MariaDB's ANALYZE runs the statement behind it.
+            // MariaDB's ANALYZE runs the statement that follows it.
             "ANALYZE" if self.is_any(1, &["UPDATE", "DELETE", "INSERT", "REPLACE", "SELECT", "FORMAT", "WITH"]) => {
                 Kind::Dml
             }
@@ -77,7 +78,8 @@ impl Parser<'_> {
         Err(Error::UnknownStatement { near: near.chars().take(40).collect() })
     }
 
-    /// The rest of a statement that is only known by its head. Semicolons of a routine's body are part of it.
+    /// Skips the rest of a statement that is only known by its leading keywords. Semicolons of a routine's body are
+    /// part of it.
     fn skip_rest(&mut self) {
         self.at = self.source.lexed.tokens.len();
     }
@@ -87,7 +89,7 @@ impl Parser<'_> {
         Ok((kind, Body::Head))
     }
 
-    /// Where the statement behind `SET STATEMENT a = b, … FOR` begins.
+    /// The byte offset of the statement that follows `SET STATEMENT a = b, … FOR`.
     pub(super) fn behind_set_statement(mut self) -> Option<usize> {
         if !self.take(&["SET", "STATEMENT"]) {
             return None;
@@ -340,7 +342,7 @@ impl Parser<'_> {
             || (self.is_word(0, "CHARSET") && !is_option_next)
     }
 
-    /// From the name on.
+    /// Parses the database name and options.
     fn database(&mut self, kind: Kind, or_replace: bool, guarded: bool) -> Result<(Kind, Body), Error> {
         let here = self.position();
         let mut database = Database {

@@ -1,4 +1,5 @@
-//! What new charsets do to a table and its columns.
+//! Applies charset changes to a table definition. `CONVERT TO CHARACTER SET` converts the existing columns, whereas
+//! `DEFAULT CHARSET` only changes what new columns inherit.
 
 use dm_model::Flavor;
 
@@ -50,7 +51,7 @@ impl Table {
             let old_width = self.column_charset(idx).and_then(max_bytes_per_char);
             let column = &mut self.columns[idx];
             if flavor == Flavor::MariaDb && column.data_type == DataType::Json {
-                // The column was a text column before, too.
+                // In MariaDB, JSON is an alias for LONGTEXT.
                 column.data_type = DataType::LongText;
             } else if !column.data_type.has_charset() {
                 continue;
@@ -106,7 +107,7 @@ impl Table {
     }
 }
 
-/// What a CONVERT TO asks for: DEFAULT is the schema's.
+/// Resolves the charset and collation of CONVERT TO. DEFAULT means those of the database.
 fn conversion(charset: Option<&str>, collation: Option<&str>, setting: Setting<'_>) -> Result<Conversion, Unknown> {
     let schema = setting.schema;
     let (charset, collation) = match charset {

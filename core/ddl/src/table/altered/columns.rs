@@ -1,5 +1,5 @@
-//! Columns of an altered table. Unchanged and changed columns keep their order; then columns are added and moved in
-//! the order of the clauses.
+//! Computes the columns of a table after ALTER TABLE. Unchanged and changed columns keep their order; then columns are
+//! added and moved in the order of the clauses.
 
 use dm_model::Flavor;
 
@@ -18,7 +18,7 @@ pub(super) struct Slot {
 
 /// A column definition in a clause.
 struct Defined<'a> {
-    /// The column that it changes; `None` where it adds one.
+    /// The old name of the changed column; `None` for an added column.
     old: Option<&'a str>,
     def: &'a ColumnDef,
     position: &'a ColumnPosition,
@@ -61,7 +61,7 @@ pub(super) fn altered(
     }
     let moves = |definition: &&Defined<'_>| definition.old.is_none() || *definition.position != ColumnPosition::Same;
     for definition in defined.iter().filter(moves) {
-        // Until its own clause, a column is at its old place, and others can be put behind it there.
+        // A column keeps its old position until its own clause is applied, so an earlier AFTER refers to that position.
         slots.retain(|slot| !slot.was.as_deref().zip(definition.old).is_some_and(|(a, b)| a.eq_ignore_ascii_case(b)));
         let at = match definition.position {
             ColumnPosition::Same => slots.len(),

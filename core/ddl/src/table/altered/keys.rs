@@ -1,5 +1,5 @@
-//! Indexes and foreign keys of an altered table: the old ones first, under the new names of their columns, then the new ones in
-//! the order of the text.
+//! Computes the indexes and foreign keys of an altered table: the old ones first, under the new names of their columns,
+//! then the new ones in the order of the text.
 
 use dm_model::{Flavor, TableName};
 
@@ -77,7 +77,8 @@ fn kept_part(before: &Table, part: &IndexPart, columns: &[Slot], flavor: Flavor)
     Some(IndexPart { on: IndexOn::Column(slot.column.name.clone()), prefix, descending: part.descending })
 }
 
-/// When an ENUM or SET becomes a text, MySQL takes the bytes of its number for a prefix, unless its texts are as long.
+/// When an ENUM or SET becomes a string type, MySQL uses its storage size as the index prefix length, unless its
+/// longest value has exactly that size.
 fn prefix_after_members(before: &Table, idx: usize) -> Option<u32> {
     let data_type = &before.columns[idx].data_type;
     let n_chars = match data_type {
@@ -89,7 +90,7 @@ fn prefix_after_members(before: &Table, idx: usize) -> Option<u32> {
     Some(n_bytes / width).filter(|n| *n > 0 && n_bytes as usize != n_chars * width as usize)
 }
 
-/// In characters or bytes.
+/// The length of a key part on a whole column: characters for character types, otherwise bytes.
 fn length_in_keys(data_type: &DataType) -> Option<u32> {
     match data_type {
         DataType::TinyInt | DataType::Year => Some(1),
@@ -191,7 +192,7 @@ fn add_constraint(keys: &mut NewKeys<'_>, before: &Table, constraint: &Constrain
         Constraint::ForeignKey(ForeignKey { if_not_exists: true, name: Some(name), .. })
             if before.foreign_key(name).is_some() => {}
         Constraint::Index(def) => return add_index(keys, def),
-        // A server takes it only with IF NOT EXISTS, and then does nothing.
+        // A server accepts a duplicate name only with IF NOT EXISTS, and then ignores the clause.
         Constraint::ForeignKey(key) if key.name.as_ref().is_some_and(|it| keys.table.foreign_key(it).is_some()) => {}
         Constraint::ForeignKey(key) => keys.add_foreign_key(key.clone()),
         Constraint::Check { .. } => {}

@@ -1,7 +1,7 @@
 //! The shape of a statement: its keywords and names, with `?` in place of each value.
 //!
-//! It only parses text that we wrote ourselves, for sessions that we prepared: backslash escapes are on, and double
-//! quotes are strings. It never fails: a value without an end extends to the end of the text.
+//! This module only parses text that we wrote ourselves, for sessions that we prepared: backslash escapes are on, and
+//! double quotes are strings. It never fails: a value without an end extends to the end of the text.
 
 /// Longer shapes are cut.
 const MAX_CHARS: usize = 512;

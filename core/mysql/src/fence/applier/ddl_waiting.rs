@@ -44,7 +44,8 @@ impl DdlWaiting {
 /// What the server has answered to a statement: nothing, or the number and the text of an error.
 pub(in crate::fence) type Answer = Result<(), (u16, String)>;
 
-/// `None` if the error does not tell how the statement has ended. A server that closes the connection may have executed it.
+/// `None` if the error does not show how the statement has ended. A server that closes the connection may have executed
+/// it.
 pub(in crate::fence) fn answer(error: Option<mysql_async::Error>) -> Option<Answer> {
     match error {
         None => Some(Ok(())),

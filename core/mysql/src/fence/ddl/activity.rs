@@ -1,6 +1,6 @@
 //! What a running DDL is doing in the target, and what it waits for.
 //!
-//! This is only shown to users; no decision depends on it. What the target does not tell is left out.
+//! This is only shown to users; no decision depends on it. What the target does not report is left out.
 
 use dm_fence::{DdlJob, JobState};
 use dm_model::TableName;
@@ -18,13 +18,13 @@ use crate::{
 /// See the module.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Activity {
-    /// The target has not told anything yet.
+    /// The target has not reported anything yet.
     Unknown,
     /// MySQL, MariaDB, and a step that writes rows in TiDB.
     Statement {
         /// As in the processlist.
         state: String,
-        /// MySQL tells it only if `performance_schema` records stages.
+        /// MySQL reports it only if `performance_schema` records stages.
         percent: Option<u64>,
         /// While it waits for a metadata lock: connections whose transactions are older than the statement. While it
         /// waits for a row: those that may have locked it.

@@ -37,7 +37,7 @@ enum Failed {
     /// The fence was not ours.
     Check,
     Ddl,
-    /// The end of a step that writes rows. Its intent tells whether it is committed.
+    /// The end of a step that writes rows. Its intent records whether it is committed.
     StepEnd,
 }
 
@@ -307,7 +307,7 @@ impl Applier {
         }
     }
 
-    /// On TiDB no error proves that a DDL failed: its job goes on after KILL QUERY, and when its server shuts down.
+    /// On TiDB no error proves that a DDL failed: its job continues after KILL QUERY, and when its server shuts down.
     async fn job_may_succeed(&mut self, sent: &Intent) -> bool {
         match &mut self.connected {
             Some(ApplierConnection { conn, facts, .. }) if facts.is_tidb => {

@@ -1,4 +1,4 @@
-//! The stored table definitions with which a subtask goes on, for `binlog-schema`.
+//! The stored table definitions with which a subtask resumes, for `binlog-schema`.
 //!
 //! An owner reads them only when it begins or resumes, so they may be changed only while the subtask is paused.
 

@@ -16,7 +16,8 @@ use crate::{
     text::literal,
 };
 
-/// Creates or resets the rows of `n_appliers` appliers, so that the stream begins at `start`. Their versions go on.
+/// Creates or resets the rows of `n_appliers` appliers, so that the stream begins at `start`. Row versions are not
+/// reset.
 pub fn reset(
     target: &FenceTarget,
     stream: StreamId,

@@ -1,5 +1,5 @@
-//! ALTER IGNORE deletes the rows that a CHECK refuses, also if the check is older than the statement. No target does: it
-//! lacks the check, or its session does not apply checks.
+//! Finds rows that the source's ALTER IGNORE may have deleted for violating a CHECK constraint, new or existing. The
+//! target would keep them, because it either lacks the constraint or does not enforce it in DM's session.
 
 use dm_ddl::table::{Checks, Column, DataType};
 use dm_model::name::quote_identifier;

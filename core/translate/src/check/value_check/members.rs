@@ -1,8 +1,9 @@
 //! Finds the values that may become another member of an ENUM or SET in the target than in the source.
 //!
 //! A server that converts a value takes the first member that equals it in the column's collation; one that changes the
-//! column in place keeps the numbers. So servers disagree if two members are equal (`'a'` and `'ä'`, which only a session
-//! without strict mode allows), and if the target's collation is a substitute that tells `'A'` from `'a'`.
+//! column in place keeps the numeric values. So servers disagree if two members are equal (`'a'` and `'ä'`, which only
+//! a session without strict mode allows), and if the target's collation is a substitute that distinguishes `'A'` from
+//! `'a'`.
 
 use dm_ddl::fold::Fold;
 use dm_ddl::table::{Column, DataType, plain_words};
@@ -16,9 +17,10 @@ use crate::collation::{fold_of, folded};
 /// The members of a column after the statement, and how the servers compare them.
 struct Members<'a> {
     texts: &'a [String],
-    /// Of the source's collation, and of its substitute if it has one. Each with the folded members.
+    /// The fold (comparison key function) of the source's collation and of its substitute, if any, each with the
+    /// members' keys.
     folds: Vec<(Fold, Vec<Vec<u8>>)>,
-    /// The source has refused equal members.
+    /// The source ran in strict mode, which rejects duplicate members.
     are_distinct: bool,
 }
 
@@ -27,7 +29,7 @@ impl Members<'_> {
         self.folds.len() > 1
     }
 
-    /// The positions of the members that one of the servers may take for `text`.
+    /// The positions of the members that one of the servers may consider equal to `text`.
     fn equal_to(&self, text: &str) -> Vec<usize> {
         let keys: Vec<Vec<u8>> = self.folds.iter().map(|(fold, _)| folded(*fold, text)).collect();
         let is_equal = |idx: &usize| self.folds.iter().zip(&keys).any(|((_, members), key)| members[*idx] == *key);
@@ -54,7 +56,7 @@ impl Members<'_> {
 }
 
 impl ValueCheck<'_> {
-    /// The condition that finds such values in a column that gets a new definition.
+    /// The condition that finds values of a redefined column which may map to different members.
     pub(super) fn doubtful_members(&self, old: &Column, new: &Column) -> Option<String> {
         let collation = self.ddl.collation_before(old);
         if old.data_type == new.data_type && collation == self.ddl.collation_after(new) {

@@ -1,5 +1,6 @@
-//! Without strict mode, the source cuts a text that its new type cannot hold, and writes `?` for characters that its new
-//! charset lacks. The target keeps such a text if it has a larger type or charset in their place.
+//! Finds strings that the source changed but the target would preserve. In non-strict mode, the source truncates a
+//! string that exceeds its new type, and stores `?` for characters that its new charset lacks. The target does not if
+//! it uses a substitute: a larger type or charset instead of the source's.
 
 use dm_ddl::table::{Column, max_bytes_per_char};
 use dm_model::name::quote_identifier;
@@ -10,11 +11,11 @@ use crate::check::doubt::{hex, utf8_hex};
 use crate::check::type_class::TypeClass;
 use crate::collation::charset_of;
 
-/// The charsets that have all characters.
+/// The charsets that cover all of Unicode.
 const COMPLETE: [&str; 5] = ["utf8mb4", "utf16", "utf16le", "utf32", "gb18030"];
 
 impl ValueCheck<'_> {
-    /// Conditions that find such texts.
+    /// Conditions that match strings which only the source truncates or stores with `?`.
     pub(super) fn kept_by_substitute(&self, old: &Column, new: &Column) -> Vec<String> {
         let (from, to) = (self.ddl.collation_before(old), self.ddl.collation_after(new));
         let Some(to) = to.filter(|_| !self.ddl.is_strict() && TypeClass::of(new) == TypeClass::Text) else {

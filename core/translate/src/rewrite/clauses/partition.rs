@@ -57,7 +57,8 @@ impl ClauseRewrite<'_> {
             };
             columns = table.columns.iter().filter(is_in_key).collect();
         }
-        // With a binary collation the target takes only the listed values. MariaDB may have a partition for all others.
+        // With a binary collation the target accepts only the listed values. MariaDB may have a DEFAULT partition for
+        // all others.
         let takes_only_listed = |it: &Column| {
             let is_list = plain_words(text, SqlMode::default()).get(2).is_some_and(|word| word == "list");
             let collation =

@@ -11,9 +11,9 @@ use dm_fence::SequenceNumber;
 
 use crate::apply::graph::{Graph, TransactionLoad};
 
-/// When many rows wait, a batch may contain this many times the requested rows …
+/// With a backlog, a batch may grow to this multiple of the configured row count.
 pub const MAX_GROWTH: usize = 8;
-/// … but at most this part of the ready rows, so that the other appliers get work, too.
+/// A batch grows to at most 1/`SHARES` of the ready rows, so that the other appliers get work too.
 const SHARES: usize = 4;
 
 /// When a batch is full. The first transaction is always taken.

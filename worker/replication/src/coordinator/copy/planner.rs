@@ -1,4 +1,8 @@
-//! Decides which tables are copied next, and how a table continues without its copy.
+//! Decides which tables are copied next, and where a table resumes if its copy is abandoned.
+//!
+//! Tables connected by foreign keys (a foreign-key group) are copied together. A *repair* is a copy that DM starts
+//! itself, because a check found that the table differs from its source. A *row* is an entry of `dm_table_stream`; a
+//! schema has one too while its DDL, such as `DROP DATABASE`, waits for tables that are behind.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +37,7 @@ impl Coordinator {
 }
 
 impl<'a> CopyPlanner<'a> {
-    /// What the target has of a table that the allow list has taken in.
+    /// Which rows the target holds of a table that was newly added to the allow list.
     pub fn rows_of_added(&self, table: &TableName) -> TargetRows {
         // It was in the task before, and its changes since then were left out.
         if self.coordinator.table_defs.get(table).is_some_and(|row| !row.is_only_listed())
@@ -58,7 +62,7 @@ impl<'a> CopyPlanner<'a> {
         )
     }
 
-    /// `running`: the foreign-key group that is being copied.
+    /// The next action for table copies. `running`: the foreign-key group that is being copied.
     pub fn copy_step(&self, running: Option<&[TableName]>, now: UnixMillis) -> Option<CopyStep> {
         let can_give_up =
             |table: &TableName| self.coordinator.rows.get(table).is_some_and(TableStream::can_give_up_copy);
@@ -71,7 +75,7 @@ impl<'a> CopyPlanner<'a> {
         {
             return Some(CopyStep::GiveUp(row.table.clone()));
         }
-        // To copy a schema means to leave out its DDLs. Then none of its detached tables can go on.
+        // Copying a schema means skipping its DDLs, so all its detached tables need a copy too.
         if let Some(schema) =
             self.coordinator.rows().find(|row| is_schema(&row.table) && row.is_to_copy()).map(|row| &row.table)
         {
@@ -90,7 +94,7 @@ impl<'a> CopyPlanner<'a> {
         let is_asked_for = |table: &TableName| {
             self.coordinator.rows.get(table).is_some_and(|it| it.is_to_copy() && !it.is_to_repair())
         };
-        // A repair takes no other table along.
+        // A repair never causes other tables to be copied.
         if let Some(table) = fk_group.iter().find(is_repair).filter(|_| !fk_group.iter().any(is_asked_for)) {
             let must_wait = fk_group.len() > 1 || self.schema_before_copy(&fk_group).is_some();
             let postponed = self.without_repair(table, None).filter(|_| must_wait).map(Box::new);
@@ -105,27 +109,29 @@ impl<'a> CopyPlanner<'a> {
         (!others.is_empty()).then_some(CopyStep::Mark(others))
     }
 
-    /// The schema that has to return before one of these tables is copied. Its DROP DATABASE would take the copy along.
+    /// The detached schema that must return before any of these tables is copied, because its pending DROP DATABASE
+    /// would drop the copy.
     pub fn schema_before_copy(&self, tables: &[TableName]) -> Option<&'a TableName> {
         let mut schemas = self.coordinator.rows().filter(|row| row.is_schema_detached()).map(|row| &row.table);
         schemas.find(|it| tables.iter().any(|table| is_reached_by_schema(&self.coordinator.config, &it.schema, table)))
     }
 
-    /// The schemas that stand before their DROP DATABASE, each with a table that was behind.
+    /// The schemas that wait at their DROP DATABASE, each paired with a table that was behind.
     fn awaited_by_schemas(&self) -> impl Iterator<Item = (&TableStream, &TableName)> {
         self.coordinator
             .partners()
             .filter(|(row, partner)| is_schema(&row.table) && !row.is_to_copy() && !is_schema(partner))
     }
 
-    /// Its schema waits for it, and it has older changes. After a mark for a copy, it leaves them out.
+    /// Whether the table's schema waits for it to apply changes from before a DROP DATABASE. Marking the table for a
+    /// copy skips those changes.
     fn is_before_its_drop(&self, table: &TableName) -> bool {
         let Some(row) = self.coordinator.rows.get(table) else { return false };
         self.awaited_by_schemas().any(|(schema, it)| it == table && row.progress.since < schema.progress.since)
     }
 
-    /// The row with which the table goes on: at the DROP DATABASE of its schema, or else where the main stream is.
-    /// `None` if its copy has come too far meanwhile.
+    /// The row with which the table resumes: at its schema's DROP DATABASE or, if it is no longer replicated, at the
+    /// main stream's position. `None` if the copy can no longer be abandoned.
     pub fn without_copy(&self, table: &TableName, main: &Reached) -> Option<TableStream> {
         let row = self
             .coordinator
@@ -159,7 +165,8 @@ impl<'a> CopyPlanner<'a> {
         ))
     }
 
-    /// A table that waits for this one at a DDL could never pass it after the copy, so it is copied, too.
+    /// The tables to copy together with `table`: its foreign-key group, and tables that wait for it at a multi-table
+    /// DDL, which they could never pass after the copy.
     pub(super) fn copy_fk_group(&self, table: &TableName) -> Vec<TableName> {
         let binds = |row: &&TableStream| row.is_to_copy() || row.reason.state == TableState::AtMultiTableDdl;
         let pairs = self
@@ -182,7 +189,8 @@ impl<'a> CopyPlanner<'a> {
         }
     }
 
-    /// The row with which a table goes on, or waits for an operator after `error`. `None` if its repair has changed rows.
+    /// The row with which a table resumes unrepaired, or waits for an operator after `error`. `None` if the repair has
+    /// already changed rows.
     pub fn without_repair(&self, table: &TableName, error: Option<&Report>) -> Option<TableStream> {
         let row = self
             .coordinator

@@ -1,4 +1,6 @@
-//! Answers of appliers: commits, failures, and outcomes of DDL pieces.
+//! Handles the results from appliers (target connections): commits, failures, and outcomes of DDL pieces.
+//!
+//! A piece is one of the target statements that a source DDL becomes. Late and repeated acknowledgements are ignored.
 
 use dm_fence::SequenceNumber;
 use dm_model::{Location, error::Report};
@@ -10,7 +12,7 @@ use crate::{
 };
 
 impl Committer {
-    /// An applier is registered and ready. Twice: ignored.
+    /// Marks an applier as ready. A repeated call is ignored.
     pub(in crate::engine) fn opened(&mut self, applier: u16) {
         self.appliers.opened(applier);
     }
@@ -79,7 +81,7 @@ impl Committer {
             return Err(RunError::of_ddl_report(report, ddl.span.clone(), &ddl.origin_sql).about(ddl.tables.clone()));
         }
         let done = ddl.pieces.get(piece as usize).filter(|_| outcome == DdlOutcome::Committed).cloned();
-        // Behind the last piece, a command without a statement commits the DDL.
+        // After the last piece, a command without a statement commits the DDL.
         let next = piece + 1 + done.as_ref().map_or(0, |part| part.n_fallbacks);
         let is_last = piece as usize + 1 >= ddl.pieces.len();
         self.counters.n_target_transactions += 1;

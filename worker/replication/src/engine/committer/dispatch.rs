@@ -1,4 +1,7 @@
-//! Gives work to appliers: batches, DDL pieces, idle progress. Also opens more appliers, and reports progress.
+//! Assigns work to appliers (target connections), opens more of them when needed, and reports progress.
+//!
+//! Work is a batch of source transactions, a *piece* (one target statement of a source DDL), or *idle progress* (a
+//! transaction that records progress without writing replicated rows).
 
 use dm_fence::SequenceNumber;
 use dm_model::UnixMillis;
@@ -55,8 +58,8 @@ impl Committer {
         !self.unsaved.is_empty() && self.appliers.n_with_ddls() > self.fresh_pieces.len()
     }
 
-    /// A successor must compute the same steps for a DDL, so the table definition that they come from is stored before
-    /// the first one.
+    /// The next owner must derive the same steps for a DDL, so the underlying table definition is stored before the
+    /// first step runs.
     fn steps_wait_for_table_defs(&self) -> bool {
         let is_soon_done = |applier: &u16| {
             self.fresh_pieces.contains_key(applier)
@@ -68,7 +71,8 @@ impl Committer {
             && self.unsaved.iter().chain(sent).any(|it| !self.ddls.contains_key(&it.from_sequence_number))
     }
 
-    /// MySQL and MariaDB gain nothing from several short DDLs at a time. There a DDL only passes slow ones.
+    /// MySQL and MariaDB gain nothing from concurrent short DDLs, so there a DDL starts only if all running ones are
+    /// slow.
     fn may_start_ddl(&self) -> bool {
         self.graph.has_ready_solo()
             && self.appliers.has_room_for_ddl()
@@ -200,7 +204,7 @@ impl Committer {
                 continue;
             }
             let mode = if transaction.safe { WriteMode::SAFE } else { self.config.mode };
-            // The target's foreign keys change rows that no conflict key tells of, so no change may pass another.
+            // Cascades in the target change rows that no conflict key covers, so changes must not be reordered.
             let mode = if self.config.parent_keys { WriteMode { safe: mode.safe, ..WriteMode::SINGLE } } else { mode };
             match runs.last_mut() {
                 Some(run) if run.mode == mode => run.changes.extend(transaction.changes),

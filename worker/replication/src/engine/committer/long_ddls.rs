@@ -1,4 +1,7 @@
-//! What stands behind a DDL that the target executes for a long time, and which tables would have to leave with it.
+//! Determines what a long-running DDL in the target blocks, and which tables to suspend so that the rest can continue.
+//!
+//! For example, during `ALTER TABLE a FORCE`, a transaction that writes both `a` and `b` waits, and so do later changes
+//! to the same rows of `b`.
 
 use std::collections::BTreeSet;
 
@@ -16,16 +19,16 @@ use crate::{
 struct Behind<'a> {
     /// The DDL itself, and those that depend on it.
     ddls: Vec<&'a Ddl>,
-    /// What the rows of their tables use.
+    /// The graph resources that row changes of these DDLs' tables use.
     resources: BTreeSet<Resource>,
     has_rows: bool,
-    /// Some have nothing to do with these tables.
+    /// Some waiting transactions do not involve these tables.
     has_strangers: bool,
 }
 
 impl Committer {
-    /// A stream begins again at its oldest open transaction when tables leave it, and applies nothing until it is back
-    /// at its position. So a DDL leaves before the stream is further ahead than this many times its memory.
+    /// Suspending tables restarts the stream at its oldest uncommitted transaction. To bound the rereading, a DDL's
+    /// tables are suspended once the stream has read this multiple of its memory limit past the DDL.
     const MAX_READ_AGAIN: u64 = 2;
 
     /// The DDLs of these appliers. `n_bytes_read`: as in [`Counters`](crate::engine::Counters).

@@ -1,7 +1,8 @@
-//! Which stream executes a DDL, and which tables leave their stream at it.
+//! The assign stage: decides which stream (binlog reader) executes a DDL, and which tables are suspended at it.
 //!
-//! A DDL of several tables is never split. A stream that has only some of them suspends these, and all go on together.
-//! A DDL in a schema that is behind waits for that schema in the same way.
+//! A multi-table DDL such as `RENAME TABLE a TO b, c TO a` is never split. A stream that applies only some of its
+//! tables suspends them, and all resume together as *partners* in one catch-up stream. Likewise, a table's DDL waits
+//! for a schema that is *behind*, that is, detached from this stream at an earlier position.
 
 mod parent_names;
 mod schema_owner;
@@ -29,7 +30,7 @@ use crate::{
 #[derive(Debug)]
 pub(super) enum Assignment {
     ThisStream,
-    /// This stream only stores the suspension of these tables, which go on in the other one.
+    /// This stream only stores the suspension of these tables, which resume in another stream.
     OtherStream(Vec<TableStream>),
 }
 
@@ -94,10 +95,11 @@ impl DdlAssigner<'_> {
         }
         let mut suspended = Vec::new();
         if own.is_empty() || (is_committed && own.len() < tables.len()) {
-            // Nothing of it is left for this stream.
+            // No part of the DDL is left for this stream.
         } else if let Some(table) = copied {
             self.detached.check_passed(self.cursor, &table)?;
-            // The tables of a tool and mere parents lose nothing if the statement is left out.
+            // Skipping the statement is harmless for online schema change tables and for tables that it only
+            // references.
             let is_parent = |table| named.parents.contains(table) || named.loose_parents.contains(table);
             if own.iter().any(|it| is_replicated(self.config, it) && !is_parent(it)) {
                 return Err(self.cursor.error(&Error::CopiedLater { table }).about(own).into());
@@ -121,7 +123,8 @@ impl DdlAssigner<'_> {
         Ok(Assignment::OtherStream(suspended))
     }
 
-    /// The tables that are behind, and have to come to this DDL first because of their targets. See [`existing`](super::existing).
+    /// The lagging tables that must reach this DDL first, because they may share a target table with its tables. See
+    /// [`existing`](super::existing).
     fn awaited_by_tables(&self, named: &DdlObjects, own: &[TableName]) -> Result<Vec<TableName>, Blocked> {
         let (router, allowed) = (&self.config.router, &self.config.block_allow);
         let changed = own.iter().filter(|table| !named.parents.contains(table) && !named.loose_parents.contains(table));
@@ -129,7 +132,8 @@ impl DdlAssigner<'_> {
         targets.retain(|target| router.way_to(target, allowed) == Reachability::Route);
         let existing = self.census().existing(|target| targets.contains(target));
         targets.retain(|target| !existing.stays_merged(target));
-        // Then the main stream has applied the older rows of its tables, and has told which tables are behind.
+        // Once the main stream has passed the DDL, it has applied its earlier rows and reported which tables are
+        // behind.
         let waits_for_main = !targets.is_empty()
             && self.detached.stream() != StreamId::MAIN
             && !self.detached.has_main_passed_ddl(self.cursor);

@@ -1,6 +1,6 @@
-//! DDL in the stream that runs before a table's copy: definitions follow it, and nothing is executed.
+//! Handles DDL in the stream that replays a table's key changes up to the snapshot of its new copy.
 //!
-//! A statement that changes the keys of the stream's tables stops it.
+//! That stream tracks table definitions but executes no DDL. A statement that changes the keys of its tables stops it.
 
 use dm_ddl::{Piece, StatementKind};
 use dm_model::{TableName, UnixMillis};
@@ -42,7 +42,7 @@ impl DdlPipeline<'_> {
                     return Err(stop());
                 }
             } else if self.is_online_swap(&table, &own) {
-                // Its next row looks the new table definition up.
+                // The table's next row event triggers a lookup of the new definition.
                 self.schemas.table_defs.forget(&table);
                 self.schemas.catalog.source_changed(&table);
                 table_defs.push(self.schemas.table_defs.entry(&table, number));
@@ -64,7 +64,8 @@ impl DdlPipeline<'_> {
         Ok(self.executor().metadata_only(Metadata { table_defs, suspended: Vec::new() }, src_ts))
     }
 
-    /// A ghost table with the same rows takes the table's place.
+    /// Whether the pieces are the cut-over of an online schema change: a ghost table with the same rows replaces the
+    /// table.
     fn is_online_swap(&self, table: &TableName, pieces: &[&Piece]) -> bool {
         let (Some(patterns), [out, back]) = (&self.config.online_ddl, pieces) else { return false };
         let is = |name: Option<TableName>, kind| name.is_some_and(|name| patterns.kind(&name.table) == kind);

@@ -1,4 +1,7 @@
-//! Places a DDL among the other transactions: its scope, and the resources by which the graph orders it.
+//! Determines which transactions a DDL must wait for, and which must wait for it.
+//!
+//! The DDL's *scope* lists the target objects that it uses or changes. Each becomes a *resource* in the dependency
+//! graph, where shared and exclusive access order transactions much as metadata locks do.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +20,7 @@ use crate::{
     source::binlog_operator::Instead,
 };
 
-/// What the statements and the old table definitions tell. Call it before the definitions follow the DDL.
+/// The scope derived from the statements and the old table definitions. Call it before the DDL is applied to them.
 pub(super) fn scope_before(config: &Config, schemas: &Schemas, plan: &DdlPlan, event: &DdlEvent<'_>) -> DdlScope {
     let mut scope = DdlScope::new(config.dialect);
     let sql_mode = SqlMode(event.text.session.sql_mode.unwrap_or_default());
@@ -73,7 +76,8 @@ pub(super) fn scope_after(
     scope
 }
 
-/// Rows use their table and its schema shared. So they wait for a DDL that uses one of these exclusively.
+/// The graph resources of a DDL. Row changes take shared access to their table and schema, so they wait for a DDL with
+/// exclusive access to either.
 pub(super) fn resources(schemas: &mut Schemas, ddl: &Ddl) -> Vec<(Resource, Access)> {
     let mut uses = Vec::new();
     let access = if ddl.scope.stops_rows { Access::Exclusive } else { Access::Shared };

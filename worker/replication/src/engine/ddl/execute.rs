@@ -69,7 +69,8 @@ impl DdlExecutor<'_> {
             }
         }
         let has_streams = self.config.merges.is_sharded || self.detached.is_in_use();
-        // An operator or a new filter may leave out a statement that runs. An applier ends it before later rows come.
+        // An operator or a new filter may skip a statement that is still running in the target. An applier must end
+        // that statement before later rows are written.
         let may_run = self.detached.was_sent(transaction) && !named.tables.is_empty() && leaving.is_empty();
         let runs_nothing = plan.parts.is_empty() && plan.warnings.is_empty() && !may_run;
         if has_streams && !(runs_nothing && table_defs.is_empty()) {
@@ -239,7 +240,8 @@ impl DdlExecutor<'_> {
         newest.into_values().collect()
     }
 
-    /// The rows of a table that is gone stay, unless the parts remove its target. That also removes what others have left.
+    /// Marks removed source tables as `RowsLeft` unless `parts` drop their target table. Dropping it also removes the
+    /// rows that other source tables left there.
     fn note_rows_left(&mut self, changed: &mut Vec<StoredTableDef>, parts: &[Part], runs: Runs) {
         let mut removed = BTreeMap::new();
         for entry in changed.iter_mut().filter(|entry| entry.existence == Existence::Gone) {

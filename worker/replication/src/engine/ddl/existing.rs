@@ -1,9 +1,10 @@
-//! Which tables of this source go to a target at the position of a DDL (ADR 30). Only this module answers that.
+//! Determines which tables of this source feed a target table at the binlog position of a DDL (ADR 30). For example,
+//! `DROP TABLE t1` must not drop a target table that also holds the rows of `t2`.
 //!
-//! A stream knows its own tables from the binlog, and those of other streams from what these have stored. Of a table that
-//! is behind, nobody knows yet whether it exists here, and its older rows have still to arrive. So the DDL waits for it,
-//! unless another table makes the target a shared one anyway. A new table waits by the same rule. Then no DDL that is
-//! behind can empty the target after the new table's rows.
+//! A stream (binlog reader) knows its own tables from the binlog, and the others from what their streams have stored.
+//! For a table that is *behind* this position, existence is still unknown and earlier rows are outstanding. The DDL
+//! waits for such a table, unless the target is shared anyway. CREATE TABLE waits by the same rule, so that a delayed
+//! DDL cannot empty the target after the new table's rows have arrived.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +30,7 @@ pub(super) enum Presence {
     MayExist,
     /// Another stream has still to bring it to this position.
     Behind,
-    /// It never comes to this position, because only a copy brings it back.
+    /// The table will never reach this position, because it needs a new copy.
     Stuck,
     /// It does not exist here, but a copy may have put its later rows into the target already.
     Later,
@@ -52,7 +53,7 @@ impl Existing {
         self.by_target.get(target).into_iter().flatten().map(|(table, presence)| (table, *presence))
     }
 
-    /// The tables that go with their schema, each with its target.
+    /// The tables that DROP DATABASE would remove from this source schema, each with its target.
     pub(super) fn of_schema(&self, schema: &str) -> BTreeMap<&TableName, &TableName> {
         let own = self.all().filter(|(table, _, presence)| table.schema == schema && *presence != Presence::Later);
         own.map(|(table, target, _)| (table, target)).collect()
@@ -113,7 +114,7 @@ pub(super) struct TableCensus<'a> {
 }
 
 impl TableCensus<'_> {
-    /// For all targets that decide about these pieces.
+    /// Collects the source tables of all targets that these pieces affect.
     pub(super) fn existing_around(&self, pieces: &[Piece]) -> Existing {
         let needs_all = |it: &Piece| matches!(it.kind(), StatementKind::DropDatabase | StatementKind::AlterDatabase);
         if pieces.iter().any(needs_all) {
@@ -136,7 +137,7 @@ impl TableCensus<'_> {
             target_of(table).into_iter().for_each(|target| existing.set(table, target, existence));
         }
         if self.cursor.numbering.was_committed(number) {
-            // All that decided about it was stored before this stream began.
+            // Everything that the DDL's plan depended on was stored before this stream started.
             return existing;
         }
         // The main stream follows every table, or gets it back with its definition.

@@ -1,8 +1,10 @@
-//! Looks up what a DDL takes for granted and the task has not seen yet: the table that it alters, renames or copies with LIKE, its implicit keys,
-//! the default charset of a new table's schema, and the engine of a table that gets foreign keys. All are those of the
-//! DDL's position in the binlog, not today's.
+//! The lookup stage: fetches what a DDL depends on and the task has not seen yet. This covers the table that it alters,
+//! renames or copies with LIKE, implicit indexes of foreign keys, the database's default charset, and the storage
+//! engine of a table that gets foreign keys.
 //!
-//! Where nothing shows them, the table gets a [`Doubt`]. That stops the run only if the target would execute a guess.
+//! All are needed as of the DDL's binlog position. They are derived from an *answer*: the source's current definition
+//! plus the DDL logged since. If that fails, the table gets a [`Doubt`], which stops the run only if the target would
+//! execute a guess.
 
 mod ignored_drops;
 mod lost_foreign_keys;
@@ -61,10 +63,12 @@ impl DdlLookup<'_> {
         blocked.map_or(Ok(()), Err)
     }
 
-    /// Returns what the event has to wait for; then it is called again. What cannot be read or routed stops the run later.
+    /// Returns what the event must wait for, and is called again after the wait. Parse and routing errors are reported
+    /// later.
     fn learn_before_ddl(&mut self, event: &DdlEvent<'_>) -> Option<Blocked> {
         let transaction = self.cursor.number();
-        // The DDL may wait for something else afterwards, also for another answer about its table. That one must stay.
+        // Run only once per DDL: a later stage may wait for another answer about the table, which must not be
+        // discarded.
         if self.schemas.table_defs.found.complete_for == Some(transaction) {
             return None;
         }
@@ -84,13 +88,13 @@ impl DdlLookup<'_> {
         if statement.kind == StatementKind::RenameTable {
             return self.learn_renamed_children(&pieces).err();
         }
-        // That of a table that becomes a partition.
+        // Ignore the DROP TABLE piece of a table that is converted to a partition.
         pieces.retain(|piece| statement.kind != StatementKind::AlterTable || piece.kind() != StatementKind::DropTable);
         let piece = pieces.pop()?;
         let table = piece.target().filter(|table| self.is_replicated_from_here(table))?;
         let like = piece.tables().find(|(role, _)| *role == TableRole::LikeSource).map(|(_, name)| name);
         let learned = match (&statement.body, &like) {
-            // The target's table shows the result already.
+            // The target table already reflects this statement.
             _ if self.cursor.numbering.was_committed(transaction) => Ok(()),
             (Body::AlterTable(_) | Body::CreateIndex { .. } | Body::DropIndex { .. }, _) => self
                 .learn_named_default(&table, &piece)
@@ -122,7 +126,7 @@ impl DdlLookup<'_> {
         learned.err()
     }
 
-    /// False also where the full copy has read the table after this DDL.
+    /// Whether the table is replicated, and the full copy does not already include this DDL.
     fn is_replicated_from_here(&mut self, table: &TableName) -> bool {
         let Ok(Some(target)) = self.schemas.target_of(table) else { return false };
         self.overlap
@@ -133,7 +137,7 @@ impl DdlLookup<'_> {
     /// MySQL and TiDB have no IF EXISTS for an ALTER or a RENAME. So it is left out if the target has no such table.
     fn learn_missing_tables(&mut self, pieces: &[Piece]) -> Result<(), Blocked> {
         let transaction = self.cursor.number();
-        // The target may show the statement's own result.
+        // The target may already reflect this statement.
         if self.cursor.numbering.was_committed(transaction) || self.detached.was_begun(transaction) {
             return Ok(());
         }
@@ -190,8 +194,8 @@ impl DdlLookup<'_> {
         Ok(())
     }
 
-    /// The source's later keys show whether the piece has replaced an implicit key. The result is not stored: a successor
-    /// asks again.
+    /// Infers from the source's later indexes whether the piece replaced the implicit index of a foreign key. The
+    /// result is not stored: the next owner looks it up again.
     fn learn_implicit_keys(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
         let Some(before) = self.schemas.table_defs.table(table) else { return Ok(()) };
         let variants = before.variants_before(piece);
@@ -212,7 +216,8 @@ impl DdlLookup<'_> {
         Ok(())
     }
 
-    /// The names of foreign keys change with those of their tables. MySQL and MariaDB see to that, unless a name is routed.
+    /// Looks up renamed child tables, because generated foreign key names (`t_ibfk_1`) change with the table name.
+    /// MySQL and MariaDB targets rename them correctly, unless a route changes the table name.
     fn learn_renamed_children(&mut self, pieces: &[Piece]) -> Result<(), Blocked> {
         let transaction = self.cursor.number();
         let is_routed = |(_, table): (_, TableName)| {
@@ -240,7 +245,7 @@ impl DdlLookup<'_> {
         Ok(self.table_in_target(table)?.is_some_and(|it| !it.foreign_keys.is_empty()))
     }
 
-    /// After all earlier DDL of it.
+    /// The target table's definition, once all earlier DDL on it has finished.
     fn table_in_target(&mut self, table: &TableName) -> Result<Option<Arc<Table>>, Blocked> {
         let Ok(Some(target)) = self.schemas.target_of(table) else { return Ok(None) };
         if self.pending.changes_any(&self.schemas.catalog.uses(&target)) {
@@ -270,7 +275,8 @@ impl DdlLookup<'_> {
         Ok(())
     }
 
-    /// The schema shows its default unless it was changed later. Then the new table may still show it.
+    /// Determines the database's default charset at a CREATE TABLE. The current default applies unless it was changed
+    /// later; in that case it may still be inferred from the new table.
     fn learn_schema(&mut self, table: &TableName, create: &CreateTable) -> Result<(), Blocked> {
         let determines_charsets = !self.config.charsets.collations.is_empty();
         let is_known = self.schemas.table_defs.schema_defaults(&table.schema).is_some();
@@ -309,7 +315,7 @@ impl DdlLookup<'_> {
         let n_keys = piece.n_keys_without_engine(self.schemas.table_defs.table(table).filter(|_| !is_new));
         let by_default = self.config.default_engine.as_deref().map(ForeignKeyFate::in_engine);
         let Some(by_default) = by_default.filter(|_| n_keys > 0) else { return Ok(()) };
-        // From the same positions as the other questions. So an ALTER is the first statement of its own answer.
+        // Use the same start positions as the other lookups, so an ALTER is the first statement of its own answer.
         let (from, n_keys) =
             if is_new { (self.cursor.after_event(), n_keys) } else { (self.cursor.stream.transaction_location(), 0) };
         let lineage = &self.schemas.answer_from(self.cursor, table, from)?.lineage;
@@ -319,7 +325,8 @@ impl DdlLookup<'_> {
         Ok(())
     }
 
-    /// Servers also log a CREATE TABLE IF NOT EXISTS that has found a table, whose columns may be others.
+    /// Checks whether CREATE TABLE IF NOT EXISTS created the table. Servers also log the statement if the table already
+    /// existed, possibly with different columns.
     fn check_is_new(&mut self, table: &TableName, create: &CreateTable, piece: &Piece) -> Result<(), Blocked> {
         if !create.if_not_exists || self.schemas.table_defs.table(table).is_some() {
             return Ok(());
@@ -371,7 +378,8 @@ impl DdlLookup<'_> {
             || self.schemas.table_defs.without_table_def().any(|(name, it)| name == table && it == Existence::Exists)
     }
 
-    /// For a table whose definition is not known. The target of shards says nothing about one of them.
+    /// Whether a table with an unknown definition may exist already. A merged target table is no evidence that a
+    /// particular shard exists.
     fn may_exist_already(&mut self, table: &TableName) -> Result<bool, Blocked> {
         if self.is_known_to_exist(table) {
             return Ok(true);

@@ -1,5 +1,7 @@
-//! Connects the reader with [`dm_schema::online_ddl`]: looks up the table definitions that a swap needs, and keeps what
-//! is known about the tables of the tools.
+//! Connects the reader with [`dm_schema::online_ddl`], which replicates an online schema change as plain DDL.
+//!
+//! Tools such as gh-ost alter and fill a *ghost* table, then *swap* it in: `RENAME TABLE t TO _t_del, _t_gho TO t`.
+//! This module looks up the table definitions that a swap needs, and tracks these *tool tables*.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -34,7 +36,7 @@ pub(in crate::engine) struct OnlineChange {
 }
 
 impl OnlineChange {
-    /// The DDL that takes the place of the statement. `None`: it stays as it is.
+    /// The DDL that replaces the statement; `None` if the statement is unchanged.
     pub(in crate::engine) fn pieces(&self) -> Option<&[Piece]> {
         (self.rewritten.pieces != self.own).then_some(&self.rewritten.pieces)
     }
@@ -57,7 +59,7 @@ impl OnlineDdl {
         Self { config, undos: Vec::new() }
     }
 
-    /// Changes nothing, so it can be repeated when the event had to wait.
+    /// Rewrites the statement without recording its effect, so the call can be repeated after a wait.
     pub(super) fn online_change(
         &self,
         cursor: &Cursor,
@@ -108,7 +110,7 @@ impl OnlineDdl {
         Ok(OnlineChange { own, rewritten })
     }
 
-    /// The statement is decided. Returns what its transaction has to store.
+    /// Records the effect of a planned statement on the tool tables. Returns what its transaction must store.
     pub(super) fn follow_online_change(
         &mut self,
         cursor: &Cursor,

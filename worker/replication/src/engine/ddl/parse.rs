@@ -1,4 +1,6 @@
 //! The parse stage: decodes a query event, splits its statement into pieces, and finds the objects that it names.
+//!
+//! A *piece* is a part of a statement that is filtered and routed on its own: `DROP TABLE a, b` has one per table.
 
 use dm_binlog::{
     Header,
@@ -121,7 +123,7 @@ pub(in crate::engine) struct DdlEvent<'a> {
     pub(in crate::engine) before: &'a [String],
     /// `binlog skip` and `binlog replace`.
     pub(in crate::engine) instead: Option<&'a Instead>,
-    /// The DDL on real tables that takes the place of a statement of an online schema change tool.
+    /// The DDL on real tables that replaces a statement of an online schema change tool.
     pub(in crate::engine) rewritten: Option<&'a [Piece]>,
 }
 
@@ -136,18 +138,19 @@ impl<'a> DdlEvent<'a> {
         Self { text, parsed, split, before, instead, rewritten: None }
     }
 
-    /// The pieces of the event's statement, or those that take its place.
+    /// The pieces of the event's statement, or of its replacement.
     pub(super) fn pieces(&self) -> Result<&[Piece], dm_ddl::Error> {
         self.rewritten.map_or_else(|| self.split.as_deref().map_err(Clone::clone), Ok)
     }
 
-    /// The same, but empty if the statement is no DDL or cannot be parsed. The planner reports the latter.
+    /// Like `pieces`, but empty if the statement is not DDL or cannot be parsed. The planner reports parse errors.
     pub(super) fn ddl_pieces(&self) -> &[Piece] {
         let is_ddl = self.parsed.as_ref().is_ok_and(|statement| statement.treatment() == Treatment::Ddl);
         if is_ddl { self.pieces().unwrap_or_default() } else { &[] }
     }
 
-    /// The session in which the target executes the DDL. ALTER IGNORE cuts values as a session without strict mode does.
+    /// The session in which the target executes the DDL. ALTER IGNORE truncates values, so strict mode is turned off
+    /// for it.
     pub(super) fn session(&self) -> DdlSession {
         let mut session = self.text.session.clone();
         if self
@@ -160,7 +163,7 @@ impl<'a> DdlEvent<'a> {
         session
     }
 
-    /// The text for messages: the statement, and what takes its place.
+    /// The statement for messages, followed by its replacement if it has one.
     pub(in crate::engine) fn shown(&self) -> String {
         let texts: Vec<&str> = self.rewritten.into_iter().flatten().map(Piece::text).collect();
         if self.parsed.as_ref().is_ok_and(Statement::fills_by_query) {
@@ -173,12 +176,12 @@ impl<'a> DdlEvent<'a> {
     }
 }
 
-/// What a DDL is about.
+/// The source tables or the schema that a DDL names.
 #[derive(Debug, Default)]
 pub(super) struct DdlObjects {
     /// Replicated tables and those of online schema change tools. It includes the parents of new foreign keys.
     pub(super) tables: Vec<TableName>,
-    /// These parents.
+    /// Those of `tables` that are named only as parents of new foreign keys.
     pub(super) parents: Vec<TableName>,
     /// The parents of new foreign keys that do not order rows. The target finds a parent by its name, so the DDL still
     /// has to come between the right DDLs of it. For shards, see `assign::parent_names`.
@@ -232,7 +235,7 @@ pub(super) fn is_followed(config: &Config, table: &TableName) -> bool {
     rules.allows_table(table) || (is_tool && rules.allows_schema(&table.schema))
 }
 
-/// Whether the target changes the name of a table. The swap of an online schema change does not get there.
+/// Whether the piece renames a table in the target. The cut-over of an online schema change does not.
 fn renames_table(config: &Config, piece: &Piece) -> bool {
     let Some(names) = piece.target().zip(piece.renamed_to()).map(<[TableName; 2]>::from) else { return false };
     let is_tool =

@@ -1,7 +1,8 @@
-//! What a DDL means: which pieces run in the target, and which change the source's table definitions.
+//! The plan stage: decides what a source DDL executes in the target, and how it changes the tracked table definitions.
 //!
-//! The plan depends on the statement, the table definitions and the rules, and changes nothing. Pieces that depend on
-//! an earlier piece of the same statement are evaluated on a copy of the table definitions.
+//! A *piece* is a separately filtered part of the source statement: `DROP TABLE a, b` has two. A *part* is a routed and
+//! translated statement for the target. Planning has no side effects: pieces that depend on an earlier piece are
+//! evaluated on a copy of the table definitions.
 
 mod dropped_schema;
 mod merged;
@@ -35,7 +36,7 @@ use crate::{
     tables::{catalog::Catalog, sharing::Sharing},
 };
 
-/// See the module.
+/// The effects of one DDL event on the target, the tracked definitions and the shard-DDL lock.
 #[derive(Debug, Default)]
 pub(super) struct DdlPlan {
     /// What runs in the target, in order.
@@ -149,7 +150,7 @@ impl DdlPlanner<'_> {
             if self.is_in_snapshot(&piece)? || self.was_executed_by_dm(&piece) {
                 continue;
             }
-            // The target's defaults are its own: what the source took for granted is said.
+            // The target may have different defaults, so spell out the source's implicit charset and collation.
             let schema = piece.target().and_then(|table| self.table_defs.schema_defaults(&table.schema));
             let written_out = piece.with_charsets(&event.text.charsets, schema).map_err(Error::ParseDdl)?;
             if event.instead.is_none() {
@@ -167,7 +168,8 @@ impl DdlPlanner<'_> {
                 }
                 plan.parts.extend(parts);
             }
-            // Servers also log a CREATE DATABASE IF NOT EXISTS that has found the schema, and left its charset alone.
+            // Servers also log CREATE DATABASE IF NOT EXISTS for an existing database, whose charset then stays
+            // unchanged.
             let is_guarded = matches!(&statement.body, Body::Database(database) if database.guarded);
             let is_known = piece.database().is_some_and(|schema| {
                 self.table_defs.schema_defaults(schema).is_some()
@@ -206,7 +208,7 @@ impl DdlPlanner<'_> {
         changed_tables(piece).iter().any(|table| replay.has_ddl(table, self.position.end, self.position.gtid))
     }
 
-    /// DM may have executed the statement, and the user has not accepted that it runs twice.
+    /// Whether the original DM may have executed the statement, and the user has not accepted that it runs twice.
     pub(super) fn must_not_repeat(&self) -> bool {
         self.config
             .replay
@@ -214,8 +216,8 @@ impl DdlPlanner<'_> {
             .is_some_and(|replay| !replay.is_accepted && replay.covers(self.position.end, self.position.gtid))
     }
 
-    /// If the piece changes or creates a table that was copied, the copy was made after it. Tables that it only refers
-    /// to say nothing.
+    /// Whether the full copy already includes the piece, because it read a table after the piece changed or created it.
+    /// Tables that the piece only references are ignored.
     pub(super) fn is_in_snapshot(&self, piece: &Piece) -> Result<bool, Error> {
         for table in changed_tables(piece) {
             if self.is_copied_later(table)? == Some(true) {
@@ -225,8 +227,8 @@ impl DdlPlanner<'_> {
         Ok(false)
     }
 
-    /// If the copy has read one table before an EXCHANGE PARTITION and the other one after it, it has read some rows twice
-    /// and others never. Neither executing the statement nor leaving it out brings those.
+    /// Fails if the full copy read one table before an EXCHANGE PARTITION and the other after it. Some rows were then
+    /// copied twice and others never, which neither executing nor skipping the statement can fix.
     fn check_exchange(&self, piece: &Piece) -> Result<(), Error> {
         let partner = piece.tables().find(|(role, _)| *role == TableRole::ExchangePartner).map(|(_, name)| name);
         let Some((own, partner)) = piece.target().zip(partner) else { return Ok(()) };

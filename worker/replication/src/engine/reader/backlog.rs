@@ -1,4 +1,5 @@
-//! Events that have arrived but were not read yet, and compressed transactions that are being unpacked.
+//! Queues binlog events that were received but not handled yet. The events inside a compressed transaction
+//! (`binlog_transaction_compression`) are unpacked one at a time, ahead of the rest of the queue.
 
 use std::collections::VecDeque;
 
@@ -76,13 +77,13 @@ impl Backlog {
         }
     }
 
-    /// Events that were kept come before the others; `header` is of the event that calls for them.
+    /// Queues the saved events of an XA transaction ahead of all others. `header` belongs to the event that commits it.
     pub(super) fn replay(&mut self, events: Vec<u8>, header: Header) -> Result<(), Error> {
         self.payload = Some(OpenPayload { events: InnerEvents::plain(events, self.decoder.limits())?, header });
         Ok(())
     }
 
-    /// Adds an event to others, as it would stand inside a transaction payload.
+    /// Appends an event to `kept`, in the format used inside a transaction payload.
     pub(super) fn keep(&self, event: &Raw, kept: &mut Vec<u8>) -> Result<(), Error> {
         match event {
             Raw::Outer(bytes) => self.decoder.push_inner(bytes, kept),

@@ -1,4 +1,5 @@
-//! What happens for each kind of event. All known kinds are listed; an unknown one stops the run.
+//! Dispatches each binlog event by its type, and advances the binlog position. An unknown event type stops the run,
+//! unless the event is flagged as ignorable.
 
 use dm_binlog::{Body, Event, Header, event::MariaDbGtid, payload::PayloadRange};
 use dm_model::{UnixMillis, gtid::Gtid};
@@ -16,7 +17,7 @@ pub(super) enum Flow {
     Done,
     /// Its inner events come next.
     Unpack(PayloadRange, Header),
-    /// These events come next, as those inside of it.
+    /// These saved XA events are read next, as if the event contained them.
     Replay(Vec<u8>, Header),
     /// Repeat the event when this is over.
     Wait(Blocked),
@@ -60,7 +61,8 @@ impl Reader {
         let is_inner = matches!(raw, Raw::Inner(..));
         let moves = match &event.body {
             Body::Rotate(_) => false,
-            // A new file of MySQL ends with it. Without GTIDs only the position shows that everything was read.
+            // This is the last event of a fresh MySQL binlog file. Without GTIDs, only the position shows that
+            // everything was read.
             Body::PreviousGtids(_) => self.cursor.stream.read().gtid.is_none(),
             _ => event.moves_position(),
         };
@@ -180,8 +182,8 @@ Flow::after(self.rows_handler().handle(rows, src_ts))
     }
 }
 
-/// Events that the server creates itself have no time of the data, and neither have those at the beginning of a file:
-/// they are as old as the file, and each stream that is opened again begins with them.
+/// The event's timestamp, if it dates a data change. Artificial events and file headers do not: the latter are as old
+/// as the file, and are resent on every reconnect.
 fn time_of_data(event: &Event<'_>) -> Option<UnixMillis> {
     let is_data = event.moves_position() && !matches!(event.body, Body::BinlogCheckpoint(_) | Body::StartEncryption(_));
     source_time(&event.header).filter(|_| is_data)

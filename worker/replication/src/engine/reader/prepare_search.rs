@@ -1,8 +1,9 @@
-//! Finds the rows of an XA transaction that the stream has not seen prepared, in the binlog before its COMMIT.
+//! Searches older binlog for the rows of an XA transaction whose `XA COMMIT` was read without its `XA PREPARE`.
 //!
-//! A driver reads the COMMIT's file from its beginning, then older files one by one, and gives every event to a [`PrepareSearch`].
-//! The search also keeps the other transactions that are undecided at that COMMIT, so that one search serves all writers of an
-//! application. A name can be used again: a PREPARE counts only if no decision of that name follows it.
+//! The driver reads the COMMIT's file from its beginning, then older files one by one, and gives every event to a
+//! [`PrepareSearch`]. The search also keeps the other transactions that are *undecided* (prepared, but neither
+//! committed nor rolled back) at that COMMIT, to save further searches. An XID can be reused, so a PREPARE counts only
+//! if no COMMIT or ROLLBACK of that XID lies in between.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,7 +20,7 @@ use crate::{
     tables::catalog::Catalog,
 };
 
-/// See the module.
+/// The state of one backward search for an XA PREPARE.
 #[derive(Debug)]
 pub struct PrepareSearch {
     config: Arc<Config>,
@@ -28,7 +29,7 @@ pub struct PrepareSearch {
     is_confirmed: bool,
     /// From the files that were read to their end.
     found: PreparedTransactions,
-    /// Names whose PREPARE in an older file is not the one that we look for.
+    /// XIDs whose PREPARE in an older file must be ignored.
     settled: BTreeSet<Xid>,
     file: FileScan,
 }
@@ -44,7 +45,7 @@ struct FileScan {
     /// Whether the table of an id is replicated.
     tables: BTreeMap<u64, bool>,
     undecided: PreparedTransactions,
-    /// Names that are decided in this file without being prepared in it.
+    /// XIDs that are committed or rolled back in this file without being prepared in it.
     decided: BTreeSet<Xid>,
 }
 
@@ -63,7 +64,7 @@ impl FileScan {
 }
 
 impl PrepareSearch {
-    /// It begins with the file of the COMMIT.
+    /// Starts the search in the binlog file of the COMMIT.
     pub fn new(config: Arc<Config>, commit: UnknownCommit) -> Self {
         let file = FileScan::new(&config, &commit.end.file);
         Self {
@@ -76,7 +77,7 @@ impl PrepareSearch {
         }
     }
 
-    /// The file whose events it takes.
+    /// The binlog file whose events `read` expects.
     pub fn file(&self) -> &str {
         &self.file.at.file
     }
@@ -85,7 +86,8 @@ impl PrepareSearch {
         self.file.is_over
     }
 
-    /// Ends the present file and goes on with the one before it among `files`, which are oldest first. False: the search is over.
+    /// Finishes the current file and moves to its predecessor in `files` (oldest first). Returns false if the search is
+    /// over.
     pub fn go_back(&mut self, files: &[String]) -> bool {
         for (xid, events) in std::mem::take(&mut self.file.undecided).into_events() {
             if !self.settled.contains(&xid) && self.found.get(&xid).is_none() {
@@ -183,7 +185,7 @@ impl PrepareSearch {
         self.file.tables.clear();
         match self.file.open.take() {
             Some(events) => self.file.undecided.insert(xid, events.into()),
-            // It is too large.
+            // The transaction was too large to keep.
             None => drop(self.file.decided.insert(xid)),
         }
     }

@@ -1,4 +1,5 @@
-//! Query events: they begin and end transactions, are skipped, stop the run, or contain DDL.
+//! Handles query events: transaction control (BEGIN, COMMIT, SAVEPOINT, XA), DDL, and statement-format DML. Such DML
+//! stops the run if it may change a replicated table. Other statements are skipped.
 
 use dm_binlog::{Header, event::Query};
 use dm_ddl::{Statement, StatementKind, Treatment};

@@ -59,7 +59,7 @@ enum Admission {
     Apply(Admitted),
 }
 
-/// An event whose rows have to be looked at one by one.
+/// An event whose rows must be decoded and filtered individually.
 #[derive(Clone, Copy)]
 struct Admitted {
     /// Its position among the snapshot positions.
@@ -204,7 +204,7 @@ impl RowsHandler<'_> {
             Written::Maybe => true,
             Written::No => false,
         };
-        // Only the target's keys tell whether a change can be repeated.
+        // Whether a change can be repeated depends on the target's unique keys, so wait for the DDL.
         if is_replayed && self.sequencer.pending.is_postponed(self.cursor, routed) {
             return Err(Blocked::Ddl(routed.target.clone()).into());
         }
@@ -382,7 +382,7 @@ impl RowsHandler<'_> {
         Ok(sizes.len() as u64)
     }
 
-    /// Whether these rows may change others.
+    /// Whether these row changes may cascade through foreign keys.
     fn is_parent(&mut self, rows: &Rows<'_>, routed: &Routed, position: Rank) -> Result<bool, Interrupt> {
         let is_checked = rows.flags & Rows::FLAG_NO_FOREIGN_KEY_CHECKS == 0;
         if !self.config.cascades || !is_checked || rows.kind == RowsKind::Insert {

@@ -1,4 +1,5 @@
-//! The table map events of the current statement, and how its row events fall into slices.
+//! Keeps the table map events of the current statement, and computes which slices a row event spans. A *slice* is a
+//! part of a large source transaction that has its own sequence number.
 
 use std::sync::Arc;
 
@@ -43,7 +44,7 @@ impl TableMaps {
         self.tables.clear();
     }
 
-    /// The table map of a table that is not replicated may be of any kind: it is only evaluated when rows need it.
+    /// Registers a table map. Decoding errors are ignored for tables that are not replicated.
     pub(super) fn learn(
         &mut self,
         cursor: &mut Cursor,

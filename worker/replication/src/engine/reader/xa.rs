@@ -1,6 +1,8 @@
-//! XA transactions: PREPARE keeps what is read, the decision reads it again or drops it.
+//! Handles XA transactions: `XA PREPARE` saves the row events, `XA COMMIT` replays them, and `XA ROLLBACK` discards
+//! them.
 //!
-//! PREPARE and the decision take one number each, however many rows there are: a run that begins between them counts as this one did.
+//! The PREPARE and the *decision* (commit or rollback) each take one sequence number regardless of the row count, so a
+//! run that starts between them assigns the same numbers.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -128,7 +130,7 @@ impl XaHandler<'_> {
         Ok(())
     }
 
-    /// The rows before take effect when `xid` is committed.
+    /// `XA PREPARE`: stores the preceding rows, which take effect when `xid` is committed.
     pub(super) fn prepare(&mut self, xid: Xid, src_ts: Option<UnixMillis>) -> Result<(), RunError> {
         let mut events = std::mem::take(self.cursor.intake.kept());
         for table in std::mem::take(&mut self.xa.left_out) {
@@ -216,7 +218,7 @@ impl XaHandler<'_> {
         }
     }
 
-    /// The stream does not have its rows, so they are looked up in the binlog.
+    /// Commits an XA transaction whose rows were not stored, by searching the binlog for its PREPARE.
     fn commit_unknown(&mut self, xid: Xid, sql: &str, header: &Header) -> Result<Flow, RunError> {
         let position = self.overlap.enter(&self.cursor.stream.change_position());
         if self.sequencer.prepared().get(&xid).is_none()
@@ -258,7 +260,7 @@ impl XaHandler<'_> {
         Xid::of_statement(sql).ok_or_else(|| self.cursor.ddl_error(&Error::XidUnreadable, sql))
     }
 
-    /// Reads events that were kept, and an end of the transaction behind them.
+    /// Replays saved events, followed by a synthetic XID event that commits them.
     fn replay(&mut self, mut events: Vec<u8>, header: &Header) -> Flow {
         const TRANSACTION_NUMBER: [u8; 8] = [0; 8];
         let event_size = (Header::BYTES + TRANSACTION_NUMBER.len()) as u32;

@@ -1,4 +1,7 @@
 //! Where the reader is: the binlog position, the sequence number, and whether that number is already committed.
+//!
+//! Sequence numbers count transactions, and slices (parts) of large ones, in binlog order. After a source failover the
+//! order may differ, so numbers from the previous server are checked against GTIDs.
 
 use dm_checkpoint::replay::Written;
 use dm_fence::{ReadPoint, Resume, SequenceNumber, TableProgress};
@@ -67,12 +70,13 @@ impl Cursor {
         ReadPoint { number: self.last_read(), location: self.stream.read().clone(), source_uuid }
     }
 
-    /// By position, because the rows of a CREATE TABLE … SELECT follow under the same GTID.
+    /// The location after the current event. It has no GTID set, because the rows of a CREATE TABLE … SELECT follow
+    /// under the same GTID.
     pub(in crate::engine) fn after_event(&self) -> Location {
         Location::new(self.stream.span().end.position, None)
     }
 
-    /// True when the rows that come now take effect with a decision that is still to come.
+    /// True inside an XA transaction, whose rows take effect only at a later XA COMMIT.
     pub(in crate::engine) fn is_xa(&self) -> bool {
         self.stream.transaction().is_some_and(|transaction| transaction.xa)
     }
@@ -102,7 +106,7 @@ impl Cursor {
     }
 }
 
-/// The state of the numbering.
+/// Which sequence numbers are already committed or passed to the committer.
 #[derive(Debug)]
 pub(in crate::engine) struct Numbering {
     /// What was committed when this run began.
@@ -122,7 +126,7 @@ impl Numbering {
         self.handed_over = self.handed_over.max(transaction);
     }
 
-    /// True when it was already read to its end.
+    /// Whether the transaction was already passed to the committer.
     pub(in crate::engine) fn is_handed_over(&self, transaction: SequenceNumber) -> bool {
         transaction <= self.handed_over
     }
@@ -137,7 +141,7 @@ impl Numbering {
         self.resume.committed_above.contains(transaction)
     }
 
-    /// The same, and its number was counted in the log of another server.
+    /// Whether a former run committed the transaction under a number assigned from another server's binlog.
     pub(in crate::engine) fn was_committed_elsewhere(&self, transaction: SequenceNumber) -> bool {
         transaction <= self.elsewhere && self.was_committed(transaction)
     }

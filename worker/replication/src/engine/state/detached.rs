@@ -1,8 +1,9 @@
-//! Which tables this stream applies, how it passes the others, and how tables leave it and come back.
+//! Tracks which tables this stream (binlog reader) applies. A table is *detached* from the main stream while it is
+//! suspended, catching up or being copied; its *row* in `dm_table_stream` records that.
 //!
-//! The reader leaves out a table's changes as soon as it has read the DDL that suspends it. Until that is committed,
-//! every transaction that lacks such a change waits for it. Otherwise a successor could find the transaction committed
-//! and the table not suspended.
+//! The reader skips a table's changes as soon as it has read the DDL that suspends the table. Every transaction with a
+//! skipped change waits until the suspension is committed. Otherwise the next owner could find the transaction
+//! committed but the table not suspended, and the change would be lost.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -138,12 +139,12 @@ impl DetachedTables {
         all.filter(move |(_, next)| *next <= transaction).map(|(table, _)| table)
     }
 
-    /// A change of the table is left out.
+    /// Notes that a change of the table is skipped, so the transaction waits for the table's suspension to commit.
     pub(in crate::engine) fn pass(&mut self, table: &TableName) {
         self.waits_for.extend(self.unsaved.get(table));
     }
 
-    /// A transaction is left out of which it is not known which tables it changes.
+    /// Like `pass`, for a skipped transaction whose tables are unknown.
     pub(in crate::engine) fn pass_all(&mut self) {
         self.waits_for.extend(self.unsaved.values());
     }
@@ -220,7 +221,7 @@ impl DetachedTables {
         self.rows.values().take_while(|_| self.has_other_order).filter(is_fixed).map(|row| &row.progress)
     }
 
-    /// A source transaction begins.
+    /// At the start of a source transaction, checks that its number and GTID agree with `fixed_orders`.
     pub(super) fn check_fixed_orders(&self, cursor: &Cursor, gtid: Option<&Gtid>) -> Result<(), RunError> {
         let transaction = cursor.number();
         if gtid.is_none_or(|gtid| self.fixed_orders(cursor).all(|progress| progress.agrees(transaction, gtid))) {
@@ -246,7 +247,7 @@ impl DetachedTables {
         }
     }
 
-    /// By its number, a table of any stream has this transaction behind it. After a failover its GTIDs must say so, too.
+    /// For a table that has passed this transaction by sequence number, checks after a failover that its GTIDs agree.
     pub(in crate::engine) fn check_passed(&self, cursor: &Cursor, table: &TableName) -> Result<(), RunError> {
         let transaction = cursor.number();
         let row = self.rows.get(table).filter(|row| row.progress.may_disagree_with(cursor.stream.server_uuid()));
@@ -298,7 +299,7 @@ impl DetachedTables {
         self.tables().filter(|table| self.has_table(table)).map(|it| schemas.table_defs.entry(it, number)).collect()
     }
 
-    /// The tables are back. Their stream may have changed them on both sides.
+    /// Takes tables back from a catch-up stream, which may have changed their source and target definitions.
     pub(in crate::engine) fn take_back(&mut self, cursor: &Cursor, schemas: &mut Schemas, tables: Vec<StoredTableDef>) {
         schemas.take_stored_table_defs(cursor);
         let mut targets = BTreeSet::new();
@@ -316,8 +317,8 @@ impl DetachedTables {
         targets.iter().for_each(|target| schemas.catalog.target_changed(target));
     }
 
-    /// The intents of a DDL are found by its number. With another number it would run twice, and another DDL would be
-    /// taken for it.
+    /// Checks that a begun DDL still has the same sequence number. Its intents are keyed by that number, so otherwise
+    /// it would run twice, and another DDL would be mistaken for it.
     pub(in crate::engine) fn check_begun_ddls(&self, cursor: &Cursor) -> Result<(), RunError> {
         let (begun, transaction) = (&self.begun_ddls, cursor.number());
         let Some(gtid) = cursor.stream.change_position().gtid.filter(|_| !begun.is_empty()).map(Gtid::to_string) else {

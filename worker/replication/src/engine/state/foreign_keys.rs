@@ -1,4 +1,5 @@
-//! The source's foreign keys at the position that is being read.
+//! Tracks the source's foreign keys as of the binlog position being read. DM needs them to replay actions such as
+//! `ON DELETE CASCADE`, and to keep connected tables (a foreign-key group) in one stream.
 //!
 //! They are part of the children's table definitions. A child may never have a row in the binlog, so the definitions of
 //! all tables that may have foreign keys are looked up before the first update or delete.
@@ -38,13 +39,13 @@ use crate::{
     },
 };
 
-/// See the module.
+/// The known child tables, and the cascades derived from their foreign keys.
 #[derive(Debug)]
 pub(in crate::engine) struct ForeignKeys {
     config: Arc<Config>,
     /// Tables that have foreign keys at some position from here on.
     children: BTreeSet<TableName>,
-    /// Tables that may have had some, and are dropped later.
+    /// Tables that may have foreign keys here, and are dropped later.
     dropped: BTreeSet<TableName>,
     /// Schemas that are dropped later. Their tables are only known as the parents of others.
     dropped_schemas: BTreeSet<String>,
@@ -113,7 +114,8 @@ impl ForeignKeys {
         self.version = None;
     }
 
-    /// Call it before the table definitions follow the piece: afterwards its table's definition may be unknown.
+    /// Updates the set of child tables for a DDL piece. Call it before the piece is applied to the table definitions,
+    /// because the table's definition may be unknown afterwards.
     pub(in crate::engine) fn note_foreign_keys(&mut self, schemas: &Schemas, piece: &Piece) {
         self.looked_up.clear();
         self.version = None;
@@ -232,7 +234,7 @@ impl ForeignKeyResolver<'_> {
         }
         if self.config.cascades {
             let refreshed = self.refresh_cascades();
-            // Under the number of a DDL they would count as its result.
+            // Do not store the looked-up definitions: under the DDL's sequence number they would count as its result.
             self.schemas.table_defs.take_unsaved();
             refreshed?;
         }

@@ -1,7 +1,7 @@
-//! Which source table is the parent of a foreign key that only the target table still shows.
+//! Finds the source parent table of a foreign key that is known only from the target's table definition.
 //!
-//! The key names a target table, so the routes have to be read backwards. Every table that the source may have had at
-//! the position is tried. If several lead there, or one that nobody knows may, there is no answer.
+//! The key references a target table, so the routes must be inverted by trying every table that the source may have had
+//! at this binlog position. There is no answer if several tables match, or if an unknown table might.
 
 use std::collections::BTreeSet;
 

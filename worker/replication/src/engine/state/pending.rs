@@ -1,4 +1,7 @@
-//! Rows that have to wait for a DDL in the target: when they are postponed, and when their changes are computed.
+//! Postpones rows whose target table has an uncommitted DDL, so that the reader need not block.
+//!
+//! For example, rows logged after `ALTER TABLE t ADD c INT` can be mapped to target columns only once the ALTER has
+//! finished and the new definition has been read.
 
 use std::{collections::VecDeque, sync::Arc};
 

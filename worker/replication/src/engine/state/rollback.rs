@@ -1,11 +1,11 @@
-//! Transactions, or parts of them, that the source rolled back but logged nevertheless.
+//! Discards rows that the source logged but rolled back.
 //!
-//! Servers do so when the transaction contains something that cannot be rolled back, for example a temporary table: the
-//! log contains the rows, and then ROLLBACK or ROLLBACK TO SAVEPOINT. In tables with transactions, nothing of such rows
-//! remains.
+//! Servers log such rows when the transaction also contains something that cannot be rolled back, such as
+//! `CREATE TEMPORARY TABLE`: the binlog has the rows, followed by ROLLBACK or ROLLBACK TO SAVEPOINT.
 //!
-//! A slice cannot be undone once it is cut. So before a transaction's first cut, the driver looks ahead for its rollbacks, and each
-//! slice loses the rows that they undo. No event says this earlier: MariaDB flags such a transaction like any other.
+//! A large transaction is cut into *slices*, which commit separately and cannot be undone. So before the first cut, the
+//! driver scans the transaction for rollbacks, and each slice omits the rows that they undo. No earlier event announces
+//! a rollback: MariaDB flags such a transaction like any other.
 
 use std::collections::VecDeque;
 
@@ -31,7 +31,7 @@ struct RollbacksAhead {
 #[derive(Debug)]
 pub(in crate::engine) struct Rollbacks {
     savepoints: Savepoints<Savepoint>,
-    /// False once an operator's rule has taken a savepoint statement: the numbers in `ahead` no longer fit.
+    /// False once a `binlog` command has intercepted a savepoint statement, which invalidates the numbers in `ahead`.
     are_savepoints_counted: bool,
     ahead: Option<RollbacksAhead>,
 }
@@ -45,7 +45,7 @@ impl Rollbacks {
         *self = Self { ahead: self.ahead.take(), ..Self::new(cursor) };
     }
 
-    /// Notes that an operator's rule has taken a savepoint statement.
+    /// Notes that a `binlog skip`, `replace` or `inject` has intercepted a savepoint statement.
     pub(in crate::engine) fn miss_savepoint(&mut self) {
         self.are_savepoints_counted = false;
     }
@@ -55,7 +55,8 @@ impl Rollbacks {
         self.savepoints.move_to(rollback, cursor.intake.savepoint());
     }
 
-    /// What a rows event has to wait for if a slice ends before one of its rows.
+    /// Requests the scan for rollbacks if this row event ends the first slice. Returns `Some` while the scan is
+    /// running.
     pub(in crate::engine) fn look_for_rollbacks(
         &mut self,
         cursor: &Cursor,
@@ -125,8 +126,7 @@ fn roll_back(cursor: &mut Cursor, schemas: &Schemas, savepoint: Savepoint) -> Re
     let Some(mut changed) = cursor.intake.changed_since(savepoint) else {
         return Err(cursor.error(&Error::RolledBackTooLate));
     };
-    // Rows of tables without transactions are logged in separate transactions, unless one statement changes both
-    // kinds.
+    // Rows of nontransactional tables are logged in separate transactions, unless one statement changes both kinds.
     let remains = changed.find(|table| {
         let engine = schemas.table_defs.table(table).and_then(|table_def| table_def.engine.as_deref());
         engine.is_some_and(|engine| !is_transactional(engine))

@@ -1,4 +1,5 @@
-//! DDLs that were read and are not committed yet, and the table definitions that they change in the target.
+//! Tracks the DDLs that were read but are not committed yet, and the *resources* (such as target tables and schemas)
+//! that each changes. The reader must not rely on the target's definition of those until the DDL commits.
 
 use std::collections::BTreeMap;
 
@@ -17,13 +18,13 @@ impl RunningDdls {
         self.changes.insert(transaction, changed.collect());
     }
 
-    /// The last transaction before this one that is no running DDL. `None` if only running DDLs come before it.
+    /// The last transaction before this one that is not a running DDL. `None` if only running DDLs precede it.
     pub(super) fn last_other_before(&self, transaction: SequenceNumber) -> Option<SequenceNumber> {
         let found = (0..transaction.0).rev().map(SequenceNumber).find(|number| !self.changes.contains_key(number));
         found.filter(|number| number.0 > 0 || transaction.0 == 1)
     }
 
-    /// Repeating it has no effect.
+    /// Removes a committed DDL. Idempotent.
     pub(super) fn end(&mut self, transaction: SequenceNumber) {
         self.changes.remove(&transaction);
     }

@@ -92,13 +92,14 @@ impl Schemas {
         })
     }
 
-    /// What orders the transactions of a source table.
+    /// The dependency-graph resource that orders the transactions of a source table.
     pub(in crate::engine) fn resource_of(&mut self, table: &TableName) -> Resource {
         let target = self.target_name(table);
         self.catalog.table_resource(target.as_ref().unwrap_or(table))
     }
 
-    /// A target that other tables share stays.
+    /// Whether `parts`, the target statements of a DDL that removes `table`, also remove its target table. A shared
+    /// target table is kept.
     pub(in crate::engine) fn is_dropped(&self, table: &TableName, parts: &[Part]) -> bool {
         let Some(target) = self.target_name(table) else { return false };
         parts.iter().any(|part| part.target_schemas.contains(&target.schema) || part.targets.contains(&target))
@@ -139,7 +140,7 @@ impl Schemas {
         }
     }
 
-    /// Asks for the source's table definition and what its log says of later changes, once.
+    /// Requests, once, the source's current table definition and the DDL logged since this transaction.
     pub(in crate::engine) fn ask_source(&mut self, cursor: &Cursor, table: &TableName) -> Blocked {
         if self.table_defs.ask(table) {
             let (from, server_uuid) = (cursor.stream.transaction_location(), cursor.stream.server_uuid().to_owned());
@@ -164,12 +165,13 @@ impl Schemas {
         Err(Blocked::SourceTableDef(table.clone()))
     }
 
-    /// Table definitions that a former owner stored for the transaction that begins.
+    /// Loads the table definitions that a former owner stored for transactions up to the current one.
     pub(in crate::engine) fn take_stored_table_defs(&mut self, cursor: &Cursor) {
         self.take_table_defs_until(cursor.number());
     }
 
-    /// Also those that another stream has stored: this one does not follow the DROP of a table that was detached.
+    /// Loads the stored definitions up to `transaction`, including those from other streams, because this stream does
+    /// not track the DROP of a detached table.
     pub(super) fn take_table_defs_until(&mut self, transaction: SequenceNumber) {
         for (table, existence) in self.table_defs.begin(transaction) {
             self.catalog.source_changed(&table);

@@ -237,8 +237,8 @@ impl Sequencer {
         self.hand_over(cursor, Numbered { number, boundary, src_ts, work });
     }
 
-    /// A transaction begins. If the one before it did not end, it had no effect. But if slices of it were already
-    /// passed on, they have one, and the same transaction must follow.
+    /// Starts a transaction and discards an unfinished previous one. If slices of that one were already passed to the
+    /// committer, only the same transaction may follow.
     pub(in crate::engine) fn begin(
         &mut self,
         cursor: &mut Cursor,

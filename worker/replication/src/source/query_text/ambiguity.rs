@@ -1,7 +1,8 @@
-//! Finds DDL whose quotes may have ended elsewhere for the source than its event suggests (ADR 33).
+//! Detects DDL whose quoted strings and identifiers the source may have tokenized differently from DM (ADR 33).
 //!
-//! An event has the `sql_mode` and client charset of the statement's execution. With PREPARE or `SET STATEMENT`, the
-//! source has parsed it in others. Ordinary text with escaped quotes is no SQL at all under other settings.
+//! An event records the `sql_mode` and client charset at execution, but with PREPARE or `SET STATEMENT` the source may
+//! have parsed the text under others. `ALTER TABLE t COMMENT 'x\', DROP v -- '` drops a column only under
+//! NO_BACKSLASH_ESCAPES. Ordinary escaped quotes are unambiguous, because the text is invalid SQL under other settings.
 
 use dm_ddl::{
     ParseContext, SqlMode,
@@ -18,7 +19,7 @@ const CHARSETS: [&str; 5] = ["binary", "big5", "gbk", "gb18030", "sjis"];
 /// One mode for each way to quote names.
 const QUOTING: [u64; 3] = [0, SqlMode::ANSI_QUOTES.0, SqlMode::ANSI_QUOTES.0 | SqlMode::MSSQL.0];
 
-/// Whether the text is also a statement, but another one, under settings other than the event's `collation` and `context`.
+/// Whether the text could be a different statement under settings other than the event's `collation` and `context`.
 pub(crate) fn is_ambiguous(sql: &[u8], collation: Option<u16>, context: &ParseContext) -> bool {
     let has_backslash = sql.contains(&b'\\');
     if !has_backslash && !sql.windows(2).any(|it| matches!(it, [0x80..=0xff, b'`'])) {

@@ -1,6 +1,7 @@
-//! When each table existed, as far as its stream has stored that.
+//! Records at which sequence numbers each source table existed, according to the stored table definitions.
 //!
-//! A stream only follows the DDL of its own tables. About all others it asks this history.
+//! A stream (binlog reader) tracks only the DDL of the tables that it applies, and consults this history for the
+//! others.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +9,10 @@ use dm_fence::{Existence, SequenceNumber};
 use dm_model::TableName;
 use dm_schema::StoredTableDef;
 
-/// See the module.
+/// The existence of each source table over time.
 #[derive(Debug, Clone, Default)]
 pub struct History {
-    /// By the transaction after which it holds.
+    /// Each table's entries, keyed by the transaction after which they apply.
     tables: BTreeMap<TableName, BTreeMap<SequenceNumber, Existence>>,
     /// Some table has several entries.
     has_old_entries: bool,
@@ -50,7 +51,7 @@ impl History {
         self.has_old_entries
     }
 
-    /// No stream reads this transaction or an earlier one again.
+    /// Drops the entries superseded at or before `transaction`. No stream may read that part of the binlog again.
     pub(crate) fn forget_up_to(&mut self, transaction: SequenceNumber) {
         for entries in self.tables.values_mut() {
             if let Some((&newest, _)) = entries.range(..=transaction).next_back() {

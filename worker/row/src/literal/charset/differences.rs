@@ -22,7 +22,7 @@ static DIFFERENCES: LazyLock<BTreeMap<&[u8], Characters>> = LazyLock::new(|| {
     all
 });
 
-/// `None` if the bytes are not valid. Without an `encoding`, what is no difference has to be ASCII.
+/// `None` if the bytes are invalid. Without an `encoding`, characters not listed in `differences.txt` must be ASCII.
 pub(super) fn decode(charset: &[u8], encoding: Option<&'static Encoding>, bytes: &[u8]) -> Option<String> {
     let plain = |bytes| match encoding {
         Some(encoding) => encoding.decode_without_bom_handling_and_without_replacement(bytes),
@@ -43,7 +43,7 @@ pub(super) fn decode(charset: &[u8], encoding: Option<&'static Encoding>, bytes:
     Some(text + &plain(bytes.get(done..)?)?)
 }
 
-/// The bytes of the first character.
+/// The length of the first character in bytes.
 fn char_length(charset: &[u8], bytes: &[u8]) -> usize {
     match (charset, bytes) {
         (_, [..=0x80, ..]) | (b"sjis" | b"cp932", [0xa1..=0xdf, ..]) => 1,

@@ -1,4 +1,5 @@
-//! Runs the steps of a foreign key's cascade inside an applier's transaction.
+//! Runs the steps of a foreign key's cascade inside an applier's transaction. The binlog has no row events for the
+//! child rows that `ON DELETE CASCADE` removes, so DM reads and changes them in the target itself.
 
 use std::sync::Arc;
 

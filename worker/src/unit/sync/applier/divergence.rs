@@ -1,6 +1,6 @@
-//! Rows that were not in the target as the source's changes expected them, because someone else has written there. They
-//! are always counted. Now and then they are logged, with their position in the source's binlog and never with values.
-//! Replication continues.
+//! Detects divergence: target rows that do not match what a row event expects, such as a DELETE that finds no row
+//! because another client has removed it. Such rows are always counted. Logging is rate-limited, and shows binlog
+//! positions but never values. Replication continues.
 
 use std::time::{Duration, Instant};
 
@@ -8,20 +8,20 @@ use dm_model::BinlogPosition;
 use dm_row::sqlgen::Affected;
 use tracing::warn;
 
-/// If someone has emptied a table, every transaction finds missing rows. They are logged this often.
+/// The minimum interval between warnings. If someone has emptied a table, every transaction finds missing rows.
 const PERIOD: Duration = Duration::from_secs(10);
 
 /// What was found in one target transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Diverged {
     pub(crate) n_rows: u64,
-    /// The beginning of the source transactions that were in it.
+    /// The binlog position at which the batch's source transactions begin.
     pub(super) start: BinlogPosition,
     pub(super) end: BinlogPosition,
 }
 
-/// How many rows were not as expected. `found` has the rows that the server has counted for each statement that changes
-/// rows; it is empty when the answer was lost.
+/// How many rows were not as expected. `found` has the affected-rows count of each DML statement; it is empty when the
+/// answer was lost.
 pub(super) fn n_rows(expected: &[Affected], found: &[u64]) -> u64 {
     expected.iter().zip(found).map(|(expected, found)| expected.divergence(*found)).sum()
 }

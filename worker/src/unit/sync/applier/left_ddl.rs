@@ -1,4 +1,5 @@
-//! An applier whose stream has ended while the target executes its DDL. It only waits for the end of the statement.
+//! Keeps an applier alive whose stream was stopped while the target executes its DDL. The applier holds its connection
+//! open and only waits for the statement to finish.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use crate::unit::sync::running_ddls::{self, ShownDdl};
 /// Dropping it closes the applier's connection.
 #[derive(Debug)]
 pub(crate) struct LeftDdl {
-    /// As it was when the stream ended.
+    /// The DDL's status when the stream stopped.
     pub(in crate::unit::sync) shown: ShownDdl,
     applier: u16,
     shared: Arc<Shared>,
@@ -30,9 +31,9 @@ impl LeftDdl {
         Self { shown, applier, shared, task }
     }
 
-    /// Also true when the applier has lost its connection.
+    /// Whether the statement has finished, or the applier has lost its connection.
     pub(crate) fn is_over(&mut self) -> bool {
-        // a panic is in the log
+        // a panic has already been logged
         let _ended = self.task.try_join_next();
         self.task.is_empty()
     }

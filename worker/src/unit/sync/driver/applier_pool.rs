@@ -17,9 +17,9 @@ use crate::unit::{
     },
 };
 
-/// Answers that wait: each applier has only a few.
+/// Capacity of the channel from the appliers to the driver. Each applier has only a few answers pending.
 const ANSWER_QUEUE: usize = 256;
-/// Jobs that wait for an applier: the engine gives it one at a time.
+/// Capacity of an applier's job channel. The engine sends one job at a time.
 const JOB_QUEUE: usize = 2;
 
 /// When it is dropped, each applier finishes its current job and closes its connection.

@@ -1,4 +1,5 @@
-//! How a running stream is steered, and what it tells.
+//! The handle that controls a running stream (a binlog reader with its appliers), and the events that the stream
+//! reports.
 
 use std::sync::{
     Arc,
@@ -26,7 +27,7 @@ pub(super) enum Request {
     ReadUntil { limit: SequenceNumber, held: oneshot::Sender<ReaderPause> },
 }
 
-/// What a stream tells, in the order in which it has happened.
+/// An event that a stream reports. Events arrive in order.
 #[derive(Debug)]
 pub(crate) enum StreamEvent {
     Committed(Metadata),
@@ -37,10 +38,10 @@ pub(crate) enum StreamEvent {
 /// What a stream's appliers wait for in the target.
 #[derive(Debug, Default)]
 pub(crate) struct TargetWaits {
-    /// As users see them.
+    /// Descriptions for `query-status`.
     pub(crate) running_ddls: Vec<String>,
     pub(crate) long_ddls: Vec<LongDdl>,
-    /// A batch takes as long as a long DDL.
+    /// Whether a batch has been in flight for at least `LONG_DDL`.
     pub(crate) has_slow_batch: bool,
 }
 
@@ -58,7 +59,7 @@ pub(crate) struct Handle {
     task: Option<JoinHandle<()>>,
     kill: CancellationToken,
     last_read: Arc<AtomicU64>,
-    /// The last one that the stream has told.
+    /// The last status that the stream has reported.
     pub(crate) status: Status,
     pub(crate) waits: TargetWaits,
 }
@@ -74,12 +75,13 @@ impl Handle {
         Self { requests: Some(requests), task: Some(task), kill, last_read, status, waits: TargetWaits::default() }
     }
 
-    /// A stream that has ended ignores it.
+    /// Sends an input to the engine. Ignored if the stream has exited.
     pub(crate) fn feed(&self, input: Input) {
         self.send(Request::Input(Box::new(input)));
     }
 
-    /// The answer comes when the stream stands after `limit`, or at the next end of a transaction if it is further.
+    /// Pauses the reader after transaction `limit`, or at the next transaction boundary if it is already past it. The
+    /// receiver resolves once the reader has paused.
     pub(crate) fn read_until(&self, limit: SequenceNumber) -> oneshot::Receiver<ReaderPause> {
         let (held, answer) = oneshot::channel();
         self.send(Request::ReadUntil { limit, held });
@@ -94,16 +96,17 @@ impl Handle {
         self.task.as_ref().is_none_or(JoinHandle::is_finished)
     }
 
-    /// Its appliers drop their connections, or are left behind in a DDL. A DDL that has begun goes on in the target.
+    /// Kills the stream. Its appliers drop their connections, except those that wait for a DDL. A running DDL continues
+    /// in the target.
     pub(crate) fn kill(&self) {
         self.kill.cancel();
     }
 
-    /// Ends the stream, and waits until its appliers have finished their present work. Cancel safe.
+    /// Stops the stream, and waits until its appliers have finished their current jobs. Cancel safe.
     pub(crate) async fn close(&mut self) {
         self.requests = None;
         if let Some(task) = &mut self.task {
-            // a panic is in the log
+            // a panic has already been logged
             let _ = task.await;
         }
         self.task = None;

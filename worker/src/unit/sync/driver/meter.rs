@@ -1,4 +1,4 @@
-//! Counts what the driver does, under DM's names. It decides nothing.
+//! Records the metrics of one stream under DM's metric names. Nothing here affects replication.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -19,7 +19,7 @@ use crate::{
     unit::sync::applier::{ApplierAnswer, ApplierJob, Spent},
 };
 
-/// One for each target ownership. The counters belong to the subtask and continue.
+/// One for each run of a stream. The counters belong to the subtask and outlive the meter.
 #[derive(Debug)]
 pub(super) struct Meter {
     metrics: Arc<SubtaskMetrics>,
@@ -28,9 +28,9 @@ pub(super) struct Meter {
     jobs: HashMap<u16, Given>,
     idle_since: Instant,
     committed_at: Option<Instant>,
-    /// When the questions about table definitions that have no answer yet were asked. They are answered in order.
+    /// Start times of the pending table definition lookups, which complete in order.
     asked: VecDeque<Instant>,
-    /// Of all transactions of this target ownership.
+    /// The total duration of the committed batches that had rows.
     busy_secs: f64,
     n_rows: u64,
     before: Counters,
@@ -140,12 +140,12 @@ impl Meter {
         self.idle_since = now;
     }
 
-    /// A question about a table definition is asked.
+    /// Records the start of a table definition lookup.
     pub(super) fn asked(&mut self) {
         self.asked.push_back(Instant::now());
     }
 
-    /// The oldest question is answered.
+    /// Records the duration of the oldest pending lookup, which has just completed.
     pub(super) fn mark_notified(&mut self) {
         if let Some(since) = self.asked.pop_front() {
             self.metrics.observe("syncer_query_duration_time", &[], since.elapsed().as_secs_f64());

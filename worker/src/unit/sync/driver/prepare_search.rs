@@ -1,4 +1,5 @@
-//! Reads older binlogs of the source for a [`PrepareSearch`], on a stream beside the one that is replicated.
+//! Reads older binlogs of the source for a [`PrepareSearch`], on a separate binlog connection. An `XA COMMIT` has no
+//! row events: they are logged at `XA PREPARE`, which may precede the start of replication.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use crate::unit::source::{
     log_error,
 };
 
-/// Events that wait between the stream and the search.
+/// Capacity of the channel from the binlog reader to the search.
 const EVENT_QUEUE: usize = 256;
 
 /// Scans the binlog files, newest first, for the XA PREPARE that belongs to `commit`.
@@ -25,7 +26,7 @@ pub(super) async fn search(source: &Source, config: &Arc<Config>, commit: Unknow
     loop {
         info!(xid = %commit.xid, file = search.file(), "looking for the PREPARE of an XA transaction");
         let (events_tx, events) = mpsc::channel(EVENT_QUEUE);
-        // The stream ends when nobody takes its events any more.
+        // The reader exits when the receiver is dropped.
         let stream = log::read(source.search_file(search.file()), events_tx);
         tokio::join!(read_file(&mut search, &commit.server_uuid, events), stream).0?;
         if !search.go_back(&source.log_files().await?) {

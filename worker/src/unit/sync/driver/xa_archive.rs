@@ -14,7 +14,7 @@ use dm_mysql::{
 use dm_replication::source::xa::Xid;
 use mysql_async::Conn;
 
-/// Between looks at a transaction that the main stream has read, but not committed.
+/// Backoff for polling a transaction that the main stream has read, but not committed.
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(5), Duration::from_secs(1));
 
 /// Waits until the main stream has archived the transaction. `None` if it never will.

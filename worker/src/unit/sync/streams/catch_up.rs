@@ -1,7 +1,8 @@
-//! Starts catch-up streams, leads them up to the main stream, and gives their tables back.
+//! Runs catch-up streams: additional binlog readers that apply the changes of tables that are behind, until these
+//! tables can return to the main stream.
 //!
-//! A catch-up stream works in rounds: each goes as far as the main stream had read when the round began. After a short
-//! round the main stream stops reading, and the catch-up stream goes to the same position.
+//! A catch-up stream works in rounds: each reads as far as the main stream had read when the round began. After a short
+//! round the main stream stops reading, and the catch-up stream advances to the same position.
 
 use std::time::Duration;
 
@@ -32,7 +33,7 @@ pub(super) struct Round {
 }
 
 impl Streams {
-    /// Does what is due for one catch-up stream.
+    /// Starts, advances or stops one catch-up stream, depending on the tables assigned to it.
     pub(super) async fn steer(&mut self, stream: StreamId) -> Result<(), EarlyEnd> {
         let has_tables = self.core.tables_of(stream).next().is_some();
         match (self.running.get(stream).is_some(), has_tables) {
@@ -52,7 +53,7 @@ impl Streams {
         Ok(())
     }
 
-    /// The statements that make a stream begin at `start`. They cover all rows that it has ever had.
+    /// The statements that reset a stream to `start`. They cover every progress row that the stream has ever had.
     pub(super) async fn reset(&mut self, stream: StreamId, start: &ReadPoint) -> Result<Vec<SqlWrite>, EarlyEnd> {
         let (mut conn, target) = (self.control.connect().await?, &self.ownership.target);
         let n_rows = stream::rows(&mut conn, target, stream).await?.last().map_or(0, |row| row.applier + 1);
@@ -98,7 +99,8 @@ impl Streams {
         Ok(())
     }
 
-    /// Leaves the main stream held, whether the tables have returned or not.
+    /// Pauses both streams at the same position and returns the tables to the main stream. The main stream stays
+    /// paused, whether that succeeds or not.
     async fn meet(&mut self, stream: StreamId, hold: Duration) -> Result<(), EarlyEnd> {
         let running = &self.running;
         let meeting = async {
@@ -107,7 +109,7 @@ impl Streams {
             Some((main, catch_up))
         };
         let Ok(Some((main, catch_up))) = timeout(hold, meeting).await else { return Ok(()) };
-        // The stream may have suspended tables on its way.
+        // The stream may have suspended tables in the meantime.
         self.note_all();
         if let Some(rows) = self.core.returned(stream, &main, &catch_up) {
             let n_tables = rows.len();
@@ -118,7 +120,8 @@ impl Streams {
         Ok(())
     }
 
-    /// Removes what only returned tables needed, and marks as `NeedsCopy` those that can never go on.
+    /// Deletes the metadata that only returned tables needed, and marks as `NeedsCopy` the tables that can never
+    /// resume.
     pub(super) async fn clean_up(&mut self) -> Result<(), EarlyEnd> {
         let Some(main) = self.running.main() else { return Ok(()) };
         let (watermark, target) = (main.status.reached.low_watermark, &self.ownership.target);

@@ -1,5 +1,6 @@
-//! Compares tables with their source after an ALTER has numbered their rows, one at a time. Replication continues
-//! meanwhile.
+//! Compares a table with its source after an ALTER TABLE has added an AUTO_INCREMENT column, because the target may
+//! have numbered the existing rows in a different order. One table is compared at a time, by checksum, while
+//! replication continues.
 
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ pub(super) struct RunningCheck {
 }
 
 impl Streams {
-    /// Does what is due for checks.
+    /// Collects the result of a finished comparison, and executes the coordinator's next step for checks.
     pub(super) async fn steer_checks(&mut self) -> Result<(), EarlyEnd> {
         if let Some(ended) = self.check.as_mut().and_then(|check| check.task.try_join_next())
             && let Some(RunningCheck { comparison, .. }) = self.check.take()
@@ -85,7 +86,7 @@ impl Streams {
         Ok(())
     }
 
-    /// A stream has to know them when it reads a RENAME.
+    /// Sends the list of tables that await a comparison to all streams, which need it when they read a RENAME.
     pub(super) fn send_checks(&self) {
         self.running.feed_all(&Input::ToCheck(self.core.tables_to_check()));
     }

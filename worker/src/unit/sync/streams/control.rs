@@ -1,4 +1,5 @@
-//! The connection that moves tables between streams, and what it reads to start a stream.
+//! The control connection, which commits the moves of tables between streams and loads the stored state that a stream
+//! starts from. It has its own progress row, so its writes are fenced like those of an applier.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ use crate::unit::{
     target::writer::{WriteRefusal, Writer},
 };
 
-/// What the target has about a stream that does not run.
+/// The state of a stopped stream, as stored in the target.
 #[derive(Debug)]
 pub(super) struct StoredStream {
     pub(super) resume: Resume,
@@ -72,7 +73,7 @@ impl Control {
         let to_check = table_check::load(&mut conn, target).await?;
         let prepared = if stream == StreamId::MAIN { prepared_xa::load(&mut conn, target).await? } else { Vec::new() };
         let _closed = conn.disconnect().await;
-        // The rows are ours only if nobody has taken them over before they were read.
+        // An empty fenced transaction proves that no other owner took over before the rows were read.
         self.transact(&[]).await?;
         let mut resume = dm_fence::resume(&rows, stream).ok_or_else(|| without_rows(stream))?;
         if !self.ownership.config.enable_gtid {
@@ -96,7 +97,7 @@ impl Control {
     }
 }
 
-/// The next start creates those of the control stream.
+/// The error for a stream without progress rows. It causes a restart, which creates the control stream's rows.
 fn without_rows(stream: StreamId) -> EarlyEnd {
     EarlyEnd::TakeOverAgain(Report::new(
         OWNERSHIP_ENDED,

@@ -1,6 +1,8 @@
-//! Starts and ends the copies of single tables, one foreign-key group at a time.
+//! Starts and stops the copies of single tables during replication, one foreign-key group (the tables that foreign keys
+//! connect) at a time.
 //!
-//! However a copy ends, its progress rows are closed and its tables' rows are read again. Its errors stop no other table.
+//! Whatever the outcome, the copy's progress rows are closed to further commits, and its rows in `dm_table_stream` are
+//! reloaded. A failed copy stops no other table.
 
 use std::{sync::Arc, time::Duration};
 
@@ -75,7 +77,8 @@ impl Streams {
         Ok(())
     }
 
-    /// Its parents leave the main stream at once, because their cascades would miss the table.
+    /// Schedules the copy of a table that is added to the task. Its parent tables leave the main stream at once,
+    /// because their cascades would miss the table.
     pub(super) async fn add_table(&mut self, table: TableName, done: Vec<SqlWrite>) -> Result<(), EarlyEnd> {
         // The copy reports why a table definition cannot be read.
         let table_def = table_defs::TableDefReader::new(self.ownership.source.connector.clone()).read(&table).await;
@@ -107,7 +110,7 @@ impl Streams {
         self.commit(rows, done).await
     }
 
-    /// Does what is due for copies.
+    /// Handles a finished copy, and executes the copy planner's next step.
     pub(super) async fn steer_copy(&mut self) -> Result<(), EarlyEnd> {
         if let Some(ended) = self.copy.as_mut().and_then(|copy| copy.task.try_join_next()) {
             let panicked = |_| Err(Report::new(BUG, Retry::Backoff, "the copy of a table ended unexpectedly").into());
@@ -130,10 +133,10 @@ impl Streams {
     async fn start_copy(&mut self, fk_group: Vec<TableName>, order: CopyOrder) -> Result<(), EarlyEnd> {
         let targets: Vec<TableName> = fk_group.iter().filter_map(|table| self.core.target_of(table)).collect();
         self.long_ddls.give_up(|target| targets.contains(target)).await;
-        // A DELETE goes on without its client, and must not take the copied rows.
+        // A DELETE keeps running after its client has disconnected, and must not remove the copied rows.
         let revoked: Vec<_> = targets.iter().map(|it| stream::revoke_steps(&self.ownership.target, it)).collect();
         self.control.write(&revoked).await?;
-        // The rows may still say what an earlier owner has replayed.
+        // The copy's progress rows may still record what an earlier owner has replayed; save that before the reset.
         let replayed: Vec<TableName> =
             self.core.rows().filter(|it| it.reason.rows == TargetRows::Replaying).map(|it| it.table.clone()).collect();
         if !replayed.is_empty() {
@@ -206,7 +209,8 @@ impl Streams {
         Ok(())
     }
 
-    /// Call it before the rows of these tables or of their foreign-key groups are written.
+    /// Stops the running copy if it includes these tables or their foreign-key groups. Call this before writing their
+    /// rows in `dm_table_stream`.
     pub(super) async fn end_copy_of(&mut self, tables: &[TableName]) -> Result<(), EarlyEnd> {
         let core = &self.core;
         let Some(copy) = self.copy.take_if(|copy| core.fk_group(tables).iter().any(|it| copy.fk_group.contains(it)))

@@ -1,7 +1,8 @@
-//! Asks the shard-DDL lock, and executes what it decides.
+//! Reports this subtask's shards to the leader's shard-DDL lock, which decides when a merged table is altered, and
+//! executes its decisions.
 //!
-//! One question is open at a time. Without an answer, tables stay suspended and everything else goes on. A DDL on a
-//! merged table has an applier of its own, so no stream waits for it.
+//! One request is in flight at a time. Without an answer, tables stay suspended and everything else continues. A DDL on
+//! a merged table has an applier of its own, so no stream waits for it.
 
 use std::{
     collections::BTreeMap,
@@ -41,7 +42,7 @@ use crate::{
     },
 };
 
-/// Between two questions: while a table waits or the report has changed, and otherwise.
+/// The interval between requests: while a table waits or the report has changed, and otherwise.
 const SHORT_PAUSE: Duration = Duration::from_millis(100);
 const LONG_PAUSE: Duration = Duration::from_secs(1);
 
@@ -51,15 +52,15 @@ static NEXT_VERSION: AtomicU64 = AtomicU64::new(1);
 #[derive(Debug)]
 pub(super) struct LockWork {
     tasks: JoinSet<LockEvent>,
-    /// When the last question ended; `None` while one is open.
+    /// When the last request completed; `None` while one is in flight.
     answered_at: Option<Instant>,
-    /// With the coordinator's revision that it was made from.
+    /// The last report, with the coordinator's revision that it was built from.
     report: (u64, Arc<dm_shard::ShardReport>),
-    /// The rows of the appliers that execute nothing.
+    /// The progress rows of idle appliers.
     free: Vec<ProgressRow>,
-    /// Since when.
+    /// The target tables with a running DDL, and when each DDL started.
     executing: BTreeMap<TableName, Instant>,
-    /// The targets whose DDL has not begun for lack of room.
+    /// The target tables whose DDL is postponed because too many others are running.
     postponed: Vec<TableName>,
     running_ddls: Arc<DdlStatuses>,
 }
@@ -164,7 +165,7 @@ impl Streams {
     async fn on_answer(&mut self, answer: LockAnswer) -> Result<(), EarlyEnd> {
         let mut changes = self.core.on_answer(answer);
         changes.changed.into_iter().for_each(|target| self.running.feed_all(&Input::MergedTarget(target)));
-        // What runs is finished first. The leader repeats what it still wants then.
+        // A running DDL finishes first. The leader repeats any decision that still applies afterwards.
         changes.merged.retain(|merged| !self.lock.executing.contains_key(&merged.target));
         self.store(changes.passed, changes.merged).await?;
         if !changes.require_copy.is_empty() {
@@ -199,7 +200,7 @@ impl Streams {
         Ok(())
     }
 
-    /// The row of an applier that executes nothing.
+    /// The progress row of an idle applier, created if all are busy.
     async fn free_row(&mut self) -> Result<ProgressRow, EarlyEnd> {
         if let Some(row) = self.lock.free.pop() {
             return Ok(row);

@@ -1,7 +1,8 @@
-//! Takes tables out of their streams while the target executes a long DDL for them, and lets them go on afterwards.
+//! Suspends tables while the target executes a long DDL on them, such as `ADD INDEX`, so that the other tables keep
+//! replicating. The tables resume when the DDL has finished.
 //!
-//! A stream's own DDL is followed by the applier that the stream has left behind. The DDL of a merged table may belong
-//! to another worker, so it is found by its intent.
+//! A stream's own DDL is monitored by the applier that the stream has left behind. The DDL of a merged table may belong
+//! to another worker, so it is found by its intent, the row written to the target before a DDL runs.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -24,7 +25,7 @@ use crate::{
     unit::{end::EarlyEnd, ownership::Ownership, sync::applier::LeftDdl},
 };
 
-/// Between two looks at the DDLs of merged tables. It is also the limit for one look.
+/// The interval at which the DDLs of merged tables are polled, and the timeout of one poll.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -68,7 +69,7 @@ impl LongDdls {
         }
     }
 
-    /// A DDL that has begun goes on in the target, and the next owner adopts it.
+    /// Closes all waiting connections. A running DDL continues in the target, and the next owner adopts it.
     pub(super) async fn close(&mut self) {
         self.give_up(|_| true).await;
     }
@@ -87,7 +88,7 @@ impl LongDdls {
 }
 
 impl Streams {
-    /// Does what is due because of long DDLs.
+    /// Suspends the tables that a long DDL blocks, and releases those whose DDL has finished.
     pub(super) async fn steer_long_ddls(&mut self) -> Result<(), EarlyEnd> {
         let is_main_awaited =
             self.running.handles().any(|it| matches!(it.status.blocked_on, Some(Blocked::SchemaDdl(_))));
@@ -106,7 +107,7 @@ impl Streams {
         if self.core.leaving(stream, &ddls, is_main_awaited).is_empty() {
             return Ok(());
         }
-        // This may show more foreign keys.
+        // This loads table definitions, which may reveal more foreign keys.
         self.begin_control().await?;
         let mut tables = Vec::new();
         for wait in self.core.leaving(stream, &ddls, is_main_awaited) {
@@ -118,8 +119,8 @@ impl Streams {
         self.take_out(tables).await
     }
 
-    /// Rows of other shards wait in MySQL or MariaDB while a DDL locks their table, and with them all that shares their
-    /// batches. TiDB lets rows pass, except those that a step of a DDL has locked.
+    /// Suspends shards that a DDL on their merged table blocks. In MySQL and MariaDB, its table lock blocks their
+    /// writes and so their whole batches. TiDB only blocks the rows that a step of the DDL has locked.
     async fn follow_merged_tables(&mut self) -> Result<(), EarlyEnd> {
         let is_held_up = self.running.handles().any(|handle| handle.waits.has_slow_batch);
         let may_be_locked = is_held_up && self.config.merges.is_sharded;
@@ -157,7 +158,7 @@ fn end_waits(core: &mut Coordinator, awaited: &mut BTreeSet<SequenceNumber>, run
     awaited.retain(|number| running.contains(number));
 }
 
-/// `None` if the target does not answer. The appliers find out what that means.
+/// The long-running DDLs of merged tables. `None` if the query fails; handling an outage is left to the appliers.
 async fn merged_ddls(ownership: &Ownership) -> Option<Vec<(SequenceNumber, TableName, String)>> {
     let target = &ownership.target;
     let look = async {

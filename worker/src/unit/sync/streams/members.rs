@@ -18,7 +18,7 @@ use crate::{
     unit::{end::EarlyEnd, ownership::Ownership, sync::look_ahead::LogAhead},
 };
 
-/// What the target has about the main stream.
+/// The state of the main stream, as stored in the target.
 pub(super) struct Known<'a> {
     pub(super) resume: &'a Resume,
     pub(super) copied: &'a Copied,
@@ -34,7 +34,7 @@ pub(super) async fn learn(
     replicated: &[TableName],
 ) -> Result<Vec<StoredTableDef>, EarlyEnd> {
     let (resume, server) = (begin.resume, &ownership.source.facts.server_uuid);
-    // A copy has stored all table definitions. Positions of another server say nothing here.
+    // A full copy has stored all table definitions. A binlog position of another server cannot be scanned from.
     if begin.copied.timeline.oldest().is_some() || !(resume.source_uuid.is_empty() || resume.source_uuid == *server) {
         return Ok(Vec::new());
     }

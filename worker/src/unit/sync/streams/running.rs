@@ -137,7 +137,7 @@ impl RunningStreams {
     pub(super) fn restart_point<'a>(&'a self, row: &'a TableStream) -> (SequenceNumber, &'a Location) {
         let start = &row.progress.start;
         match row.stream().and_then(|stream| self.get(stream)).map(|handle| &handle.status.reached) {
-            // Also if that is before the table's own start: a stream begins again at its watermark.
+            // Even if that is before the table's own start: a stream restarts at its watermark.
             Some(reached) => (reached.low_watermark, &reached.location),
             None => (start.number, &start.location),
         }

@@ -64,7 +64,7 @@ impl SuspendedTables<'_> {
         }
     }
 
-    /// Such a table is in the main stream, but not known to be equal to its source.
+    /// Describes the tables that await a comparison: they are in the main stream, but may differ from their source.
     fn describe_checks(&self, main: &Status) -> impl Iterator<Item = DetachedTable> {
         self.core.open_checks().map(|(table, since, error)| {
             let next = match error {
@@ -85,7 +85,7 @@ impl SuspendedTables<'_> {
         })
     }
 
-    /// What ends the partner's wait also ends that of the table which it holds back.
+    /// Explains a table that `partner` holds back. The command that releases the partner releases this table too.
     fn explain_partner(&self, partner: &TableName) -> (DetachedState, String, String) {
         let together = format!("it goes on together with {partner}, because of a foreign key or a DDL");
         let Some(row) = self.core.row(partner).filter(|row| row.is_detached()) else {

@@ -1,7 +1,8 @@
-//! Suspends tables from outside their streams: after a refusal, and for an operator.
+//! Suspends tables while the others keep replicating, for example after the target has refused a change, or for
+//! `table suspend`.
 //!
-//! The stream is ended, and its progress rows are closed to its appliers. Then these rows say exactly what is committed
-//! of each of its tables. The stream begins again without the suspended ones.
+//! The tables' stream is stopped, and its progress rows are closed so that its appliers cannot commit. These rows then
+//! record exactly what is committed for each table. The stream restarts without the suspended tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +30,8 @@ use crate::{
 };
 
 impl Streams {
-    /// Returns the stream's error unless the other tables can go on.
+    /// Handles a stream that has exited. Returns its error unless a restart, or suspending some tables, lets
+    /// replication continue.
     pub(super) async fn on_end(&mut self, stream: StreamId, end: StreamEnd) -> Result<(), EarlyEnd> {
         let failure = match end.outcome {
             Ok(_) => return Ok(()),
@@ -92,7 +94,7 @@ impl Streams {
     ) -> Result<(), EarlyEnd> {
         let mut closed = BTreeMap::new();
         loop {
-            // A stream that ends may tell of another foreign key.
+            // Stopping a stream may reveal another foreign key, which enlarges the group.
             let streams: BTreeSet<StreamId> =
                 self.core.fk_group(tables).iter().filter_map(|it| self.core.stream_of(it)).collect();
             let Some(stream) = streams.into_iter().find(|stream| !closed.contains_key(stream)) else { break };
@@ -106,12 +108,12 @@ impl Streams {
         self.commit(rows, statements).await
     }
 
-    /// Ends a stream so that nothing of it can be committed any more, and returns what is.
+    /// Stops a stream, prevents any further commit by it, and returns its committed progress.
     pub(super) async fn close_stream(&mut self, stream: StreamId) -> Result<Resume, EarlyEnd> {
         self.end(stream).await;
         self.first = None;
         self.control.write(&[stream::close(&self.ownership.target, stream)]).await?;
-        // Its last commits may not have been told. Other streams tell theirs themselves, in order.
+        // The stream may not have reported its last commits, so reload them. Other streams report their own, in order.
         let mut conn = self.control.connect().await?;
         let mut suspended = table_defs::load_tables(&mut conn, &self.ownership.target).await?;
         let _closed = conn.disconnect().await;

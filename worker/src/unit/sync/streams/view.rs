@@ -48,7 +48,7 @@ impl Streams {
         {
             (status.reached.low_watermark, status.reached.location) = (number, location.clone());
         }
-        // A catch-up stream reads from the oldest of its tables on, and needs the operators from there on, too.
+        // A catch-up stream reads from its oldest table's position, and needs the `binlog` commands from there on.
         let positions = self.running.handles().map(|handle| &handle.status.reached.location.position);
         let used = self.commands.consumed(positions.fold(&status.reached.location.position, Ord::min));
         let mut running_ddls = self.lock.texts();

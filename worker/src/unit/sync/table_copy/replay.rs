@@ -1,6 +1,8 @@
-//! Reads the binlog up to exactly the snapshot, which gives the snapshot a sequence number.
+//! Reads the binlog up to exactly the snapshot position of a table copy. This determines the snapshot's sequence
+//! number, from which the table later resumes replication.
 //!
-//! The stream only counts, unless a shard needs the keys that it has gained and lost while it was detached.
+//! Normally the stream only counts transactions. It applies changes only for a shard whose keys in the merged table
+//! must first reflect the inserts and deletes that happened while the shard was detached.
 
 use std::sync::Arc;
 
@@ -38,7 +40,8 @@ impl CopyJob {
         Ok(TableProgress::of_stream(&self.resume(&rows, StreamId::MAIN)?).start)
     }
 
-    /// `main` was read before the snapshot was taken.
+    /// Returns the snapshot's point in the stream. `main` is the main stream's watermark, read before the snapshot was
+    /// taken.
     pub(super) async fn read_to_snapshot(
         &self,
         plans: &[TableCopyPlan],
@@ -68,12 +71,12 @@ impl CopyJob {
 
         let setup = self.setup(tables, limit.clone()).await?;
         let (event_sender, mut events) = mpsc::unbounded_channel();
-        // It ends with its handle.
+        // These tokens are never cancelled: the handle stops the stream.
         let stop = Stop { drain: CancellationToken::new(), kill: CancellationToken::new() };
         let mut handle = Driver::spawn(Arc::clone(&self.ownership), setup, &stop, event_sender);
         let mut held = handle.read_until(SequenceNumber(u64::MAX));
         let reached = loop {
-            // A stream tells its end before it drops `held`.
+            // A stream reports its end before it drops `held`.
             tokio::select! {
                 biased;
                 Some((_, event)) = events.recv() => match event {
@@ -89,7 +92,7 @@ impl CopyJob {
         };
         handle.close().await;
         let point = reached?.point;
-        // A server sends a transaction a moment before a snapshot shows it.
+        // The source sends a transaction to replicas shortly before it becomes visible to snapshots.
         if !limit.is_at(&point.source_uuid, &point.location)
             || plans.iter().any(|it| it.due.row.progress.last() > point.number)
         {
@@ -104,7 +107,7 @@ impl CopyJob {
         rows.retain(|row| row.applier < WRITER);
         let table_defs = table_defs::load(&mut conn, target).await?;
         let _closed = conn.disconnect().await;
-        // The rows are ours only if nobody has taken them over before they were read.
+        // An empty fenced transaction proves that no other owner took over before the rows were read.
         self.write(&[]).await?;
         // Children get their rows from the snapshot.
         let mut config = Config { cascades: false, safe_mode: Vec::new(), ..(*self.config).clone() };
@@ -124,7 +127,7 @@ impl CopyJob {
                 ..StreamRole::default()
             },
         };
-        // It executes no DDL.
+        // This stream executes no DDL.
         let (left_ddls, _) = mpsc::unbounded_channel();
         Ok(Setup { config, start, intents: Vec::new(), source_zone: Vec::new(), left_ddls, ddl_log: Arc::default() })
     }

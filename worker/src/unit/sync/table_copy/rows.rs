@@ -29,11 +29,12 @@ use crate::unit::{
 };
 
 const ROWS_PER_DELETE: u64 = 10_000;
-/// A batch's number is the version of the writer's progress row, and this many bits that count its transaction's inserts.
+/// A batch number is the version of the writer's progress row, followed by this many bits that number the INSERTs of
+/// the transaction.
 const INSERT_BITS: u32 = 16;
 
 impl CopyJob {
-    /// Returns the number of rows that it has written.
+    /// Copies one table, and returns the number of rows written.
     pub(super) async fn copy_table(
         &self,
         plan: &TableCopyPlan,
@@ -75,7 +76,7 @@ impl CopyJob {
             Box::pin(self.fit(plan, &now, &there)).await?;
             there = snapshot.ensure_target(table, target).await?;
         }
-        // The next try changes the target from this table definition on.
+        // A later attempt alters the target starting from this table definition.
         self.write(&self.put_table_def(plan, point)).await?;
         let (batches, received) = mpsc::channel(1);
         let copy = self.compile(plan, &now, &there)?;
@@ -121,7 +122,7 @@ impl CopyJob {
         }
     }
 
-    /// Also deletes the rows that the batches after `void` have inserted.
+    /// Removes the table's batch records, and deletes the rows that the batches after `void` have inserted.
     pub(super) async fn remove_batches(&self, plan: &TableCopyPlan, void: u64) -> Result<(), EarlyEnd> {
         let (fence, table) = (&self.ownership.target, &plan.due.row.table);
         let (mut conn, mut last) = (self.connect().await?, 0);
@@ -190,7 +191,8 @@ fn delete(target: &TableName, condition: &[u8]) -> SqlWrite {
     SqlWrite::new([format!("DELETE FROM {target} WHERE ").as_bytes(), condition].concat())
 }
 
-/// In a merged table a row may be on its way between shards, or the lock may have changed the definition.
+/// Converts a refused write to an error. In a merged table it is retried: a row may be moving between shards, or the
+/// lock may have changed the definition.
 fn of_rows(plan: &TableCopyPlan, refusal: WriteRefusal) -> EarlyEnd {
     match refusal {
         WriteRefusal::EarlyEnd(early_end) => early_end,

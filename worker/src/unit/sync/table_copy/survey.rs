@@ -1,4 +1,5 @@
-//! Asks both servers what a copy has to know, and finds each table's method. No row of a table is changed here.
+//! Inspects the source and the target before a table copy, and chooses each table's copy method. The method depends,
+//! among other things, on whether the target table is empty or shared with other shards. No user rows are changed here.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,9 @@
-//! With shards: keeps new foreign keys in their order with the renames of their parents.
+//! In a sharded task, keeps `ADD FOREIGN KEY … REFERENCES p` in binlog order with `RENAME TABLE p TO q` when different
+//! streams (binlog readers) apply child and parent. The order matters because the target resolves a parent by name.
 //!
-//! The target finds a parent by its name. Without shards, both tables meet at the DDL that adds the key. With shards
-//! that could stop a lock for ever: one shard waits for the lock, the parent for that shard, and the next shard for the
-//! parent. So here only the later DDL waits, until the table that is behind has passed the earlier one.
+//! Without shards, both tables join one stream at the DDL that adds the key. With shards that could deadlock: one shard
+//! waits for the shard-DDL lock, the parent for that shard, and the next shard for the parent. So here only the later
+//! DDL waits, until the lagging table has passed the earlier one.
 
 use dm_fence::StreamId;
 use dm_model::TableName;
@@ -11,9 +12,9 @@ use super::DdlAssigner;
 use crate::engine::{Blocked, ddl::parse::DdlObjects};
 
 impl DdlAssigner<'_> {
-    /// A table that has to come to this DDL first. `own` is one of its tables, which this stream applies.
+    /// A table that must reach this DDL first. `own` is a table of the DDL that this stream applies.
     ///
-    /// It is only one, because partners wait for each other, and two shards of one lock must not.
+    /// Only one table is returned, because partners wait for each other, and two shards of one lock must not.
     pub(super) fn table_to_wait_for(&self, named: &DdlObjects, own: &TableName) -> Result<Option<TableName>, Blocked> {
         // The target of a shard keeps its name.
         let can_be_renamed = |parent: &&TableName| {
@@ -25,7 +26,8 @@ impl DdlAssigner<'_> {
         if !self.config.merges.is_sharded || (parents.is_empty() && !named.is_rename) {
             return Ok(None);
         }
-        // Then the main stream has no earlier DDL left, and has told which tables are behind.
+        // Once the main stream has passed this DDL, it has no earlier DDL left and has reported which tables are
+        // behind.
         if self.detached.stream() != StreamId::MAIN && !self.detached.has_main_passed_ddl(self.cursor) {
             return Err(Blocked::SchemaDdl(own.clone()));
         }

@@ -1,8 +1,8 @@
-//! Which stream executes the DDL of a schema (ADR 29).
+//! Decides which stream (binlog reader) executes CREATE, ALTER or DROP DATABASE (ADR 29).
 //!
-//! A schema belongs to one stream, like a table. No stream waits for the last changes of a table at a DROP DATABASE:
-//! the schema and its tables are suspended before it, and go on together. A catch-up stream decides only when the main
-//! stream has passed the DDL. Then it knows all tables that have left the main stream before.
+//! A schema belongs to one stream, like a table. A stream never blocks at DROP DATABASE for a lagging table: the schema
+//! and its tables are suspended before the statement, and resume together. A catch-up stream decides only after the
+//! main stream has passed the DDL, because only then does it know all tables that left the main stream earlier.
 
 use std::collections::BTreeSet;
 
@@ -51,7 +51,7 @@ impl DdlAssigner<'_> {
             return Err(Blocked::SchemaDdl(name).into());
         }
         if !is_drop && !scope_before(self.config, self.schemas, plan, event).stops_rows {
-            // Their rows go on. Their DDLs wait for the schema by themselves.
+            // The tables' rows keep replicating. Their DDLs wait for the schema anyway.
             own.clear();
         }
         let (mut partners, mut may_meet_ddl) = (Vec::new(), false);
@@ -111,7 +111,7 @@ impl DdlAssigner<'_> {
         all.filter(|it| it.schema == schema && !is_schema(it) && is_followed(self.config, it)).cloned().collect()
     }
 
-    /// The tables that are behind, and on which it depends what the DDL removes or alters in the target.
+    /// The lagging tables whose existence determines what the DDL drops or alters in the target.
     fn awaited_by_schema(&self, kind: StatementKind, schema: &str) -> Vec<TableName> {
         let Ok(target_schema) = self.config.router.route_schema(schema) else { return Vec::new() };
         let existing = self.census().existing(|_| kind != StatementKind::CreateDatabase);

@@ -1,4 +1,6 @@
-//! Notes the tables whose rows may get other numbers in the target than in the source (internals/table-copy.md, "New numbers").
+//! Marks tables for comparison with the source after a DDL that generates values for existing rows, such as `ALTER
+//! TABLE t ADD id INT AUTO_INCREMENT PRIMARY KEY`. The binlog lacks those values, and the target may generate different
+//! ones (internals/table-copy.md, "New numbers").
 
 use std::collections::BTreeSet;
 
@@ -15,7 +17,8 @@ use crate::{
 };
 
 impl DdlExecutor<'_> {
-    /// Call it before the table definitions follow the DDL.
+    /// The tables to compare with the source after this DDL. Call it before the DDL is applied to the table
+    /// definitions.
     pub(super) fn tables_to_check(&mut self, plan: &DdlPlan, event: &DdlEvent<'_>) -> BTreeSet<TableName> {
         let (ddl, config, table_defs) = (self.cursor.number(), self.config, &self.schemas.table_defs);
         if table_defs.is_stored(ddl) || self.cursor.numbering.was_committed(ddl) {

@@ -1,7 +1,7 @@
-//! Finds out whether MariaDB has ignored the DROP CONSTRAINT of a foreign key ([`Piece::foreign_keys_in_doubt`]). If it has,
-//! the task goes on applying the key's cascades, and the target keeps the key.
+//! Determines whether MariaDB ignored the DROP CONSTRAINT of a foreign key ([`Piece::foreign_keys_in_doubt`]), as it
+//! does when the ALTER copies the table. If so, DM keeps replaying the key's cascades, and the target keeps the key.
 //!
-//! The source's current table tells, or else the statements that an operator has given instead of the ALTER.
+//! The evidence is the source's current table or, failing that, the operator's replacement for the ALTER.
 
 use dm_ddl::{Piece, table::ForeignKey};
 use dm_model::TableName;
@@ -31,7 +31,7 @@ impl DdlLookup<'_> {
             let matters = self.config.cascades && key.changes_rows() && piece.alter_changes().count() > 1;
             match lineage.outlives_first_piece(&key).or(said) {
                 Some(true) => self.schemas.table_defs.found.ignored_drops.push(name.to_owned()),
-                // Also if the table is dropped later: its cascades go on to its own children.
+                // This matters even if the table is dropped later, because cascades propagate to its own children.
                 None if matters => {
                     let why = "the source has ignored its DROP CONSTRAINT if it has copied the table, and later statements hide \
                                that. If the foreign key is gone, `binlog replace` the ALTER with itself. If not, leave out that clause";

@@ -1,7 +1,7 @@
-//! Finds out whether an ALTER with RENAME TO has cost the source foreign keys ([`Piece::may_lose_foreign_keys`]). If it
-//! has, the task must not apply their cascades any more.
+//! Determines whether the source lost foreign keys in an `ALTER TABLE … RENAME TO` that copied the table
+//! ([`Piece::may_lose_foreign_keys`]). If so, DM must stop replaying their cascades.
 //!
-//! The source's current tables tell, unless later statements have removed the traces. Then the run stops.
+//! The evidence is the source's current table definitions. If later DDL hides the outcome for a cascade, the run stops.
 
 use std::collections::BTreeMap;
 
@@ -23,11 +23,11 @@ impl DdlLookup<'_> {
         if at_risk.is_empty() && unknown.is_empty() {
             return Ok(());
         }
-        // Then the keys of its children have the old name today in both cases.
+        // If the table was renamed back, its children now reference the old name whether or not their keys were lost.
         let is_renamed_back =
             self.schemas.answer_from(self.cursor, &new_name, self.cursor.after_event())?.lineage.gets_name(table);
         let (mut found, mut is_open) = (BTreeMap::new(), false);
-        // Otherwise the source tells about them when their cascades are needed.
+        // Otherwise unknown children are looked up in the source when their cascades are needed.
         let unknown = if is_renamed_back { unknown } else { Vec::new() };
         for child in &unknown {
             is_open |= self.may_have_cascade(child, [table, &new_name])?;
@@ -58,7 +58,8 @@ impl DdlLookup<'_> {
         Ok(())
     }
 
-    /// For a table whose definition is not known. `parent`: the names before and after the ALTER.
+    /// Whether `child`, whose definition is unknown, may have a cascading foreign key to the parent. `parent`: its
+    /// names before and after the ALTER.
     fn may_have_cascade(&mut self, child: &TableName, parent: [&TableName; 2]) -> Result<bool, Blocked> {
         let target_of = |table| self.schemas.target_name(table);
         let (Some(target), in_target) = (target_of(child), target_of(parent[0])) else { return Ok(false) };

@@ -1,4 +1,6 @@
-//! What a DDL needs to know of the task's other sources before it is decided.
+//! Looks up whether other sources of the task write to the target tables and schemas that a DDL changes.
+//!
+//! The planner needs this because `DROP TABLE t` on one source must not drop a table that holds rows of another.
 
 use dm_ddl::{Piece, StatementKind};
 use dm_schema::changed_tables::changed_tables;
@@ -18,7 +20,7 @@ impl DdlLookup<'_> {
         }
         let pieces = event.ddl_pieces();
         for schema in pieces.iter().filter(|it| it.kind() == StatementKind::DropDatabase).filter_map(Piece::database) {
-            // If these exist, they go with their schema.
+            // If these tables exist, they are dropped with their schema.
             for (table, _) in self.schemas.table_defs.without_table_def().filter(|(table, _)| table.schema == schema) {
                 let _route = self.schemas.catalog.route(self.config, table);
             }
@@ -58,7 +60,8 @@ impl DdlLookup<'_> {
     }
 }
 
-/// Whoever comes first makes a table or a schema, and the others find it.
+/// Whether the piece creates a table or a schema. The first source to do so creates it; for the others it already
+/// exists.
 fn is_creation(piece: &Piece) -> bool {
     matches!(piece.kind(), StatementKind::CreateTable | StatementKind::CreateDatabase)
 }

@@ -1,7 +1,7 @@
-//! What DROP DATABASE does in the target, where routes move tables into and out of schemas.
+//! Plans DROP DATABASE, given that routes can move tables into and out of the target database.
 //!
-//! The target's schema is dropped only if all that it holds goes with the source's. Every other target table that belongs to one
-//! dropped table alone gets a DROP TABLE. Otherwise a new table of the same name would find the old rows.
+//! The target database is dropped only if all its tables come from the dropped source database. Any other target table
+//! that is fed by one dropped table alone gets a DROP TABLE, so that a later table of that name starts empty.
 
 use dm_ddl::{ParseContext, Piece};
 use dm_fence::DdlEffect;
@@ -33,7 +33,8 @@ impl DdlPlanner<'_> {
             if self.is_shared(table, target, &[])? {
                 plan.left_out.push(stays("DROP", table, target));
             } else if let Some(drop) = self.kept(drop, drop.text())? {
-                // A successor may know other tables, so it must not take one piece's effect for that of another.
+                // The next owner may know different tables and number the pieces differently, so each DROP must be
+                // repeatable.
                 parts.push(Part { effect: DdlEffect::Repeatable, ..self.routed(&drop)? });
             }
         }

@@ -1,7 +1,8 @@
-//! DDL of a source table that shares its target with others.
+//! Plans DDL on a shard, a source table that shares its target table with others.
 //!
-//! The first shard creates the target, and no shard drops or empties it. Every other change goes to the shard-DDL lock,
-//! or stops a task that has none.
+//! The first shard creates the target table, and no shard drops or empties it. Other changes, such as
+//! `ALTER TABLE orders_1 ADD c INT`, go to the shard-DDL lock, with which the leader decides when the merged table is
+//! altered. In a task without `shard-mode` they stop the run.
 
 use std::collections::BTreeMap;
 
@@ -54,7 +55,7 @@ impl MergedStep {
             table: piece.target().as_ref().map(route),
             effect: effect(piece),
             zone_use: piece.zone_use(),
-            // A table that an earlier rebuild has left would have old rows.
+            // Ignore no errors for a rebuild table: one left over from an earlier rebuild would hold stale rows.
             ignorable: if piece.target().is_some_and(|it| is_rebuild_table(&it)) { &[] } else { ignorable(piece) },
             n_fallbacks: 0,
             converts_charset: piece.converts_charset(),
@@ -125,7 +126,7 @@ impl DdlPlanner<'_> {
         for table in changed_tables(piece) {
             let Some(target) = self.target_of(&table)? else { continue };
             let is_sharded = self.config.merges.is_sharded;
-            // Without a lock, whoever comes first makes the table, and the others find it.
+            // Without a shard-DDL lock, every shard sends its CREATE TABLE, and only the first takes effect.
             if (piece.kind() == StatementKind::CreateTable && !is_sharded) || !self.is_shared(&table, &target, named)? {
                 continue;
             }
@@ -166,7 +167,7 @@ impl DdlPlanner<'_> {
         let after =
             tracker.table(&table).ok_or_else(|| refusal("the table's definition afterwards is not known"))?.clone();
         if is_new && before == Some(&after) {
-            // CREATE TABLE IF NOT EXISTS has found the table.
+            // CREATE TABLE IF NOT EXISTS was a no-op.
             return Ok(());
         }
         let first =
@@ -179,7 +180,8 @@ impl DdlPlanner<'_> {
         Ok(())
     }
 
-    /// Only extracted columns determine which rows of the target are the shard's.
+    /// Turns TRUNCATE of a shard into a DELETE of its rows. Skips it with a warning unless extracted columns identify
+    /// them.
     fn truncate_shard(&self, table: &TableName, target: TableName, plan: &mut DdlPlan) -> Vec<Part> {
         let Config { router, source, merges, .. } = self.config;
         let mark = |table: &TableName| {
@@ -220,8 +222,11 @@ impl DdlPlanner<'_> {
             || self.existing.is_schema_shared(schema, &target))
     }
 
+    /// Whether other source tables also feed `target`.
+    ///
     /// # Errors
-    /// It depends on a table that may exist. With `shard-mode` such a table counts as a shard.
+    ///
+    /// The answer depends on a table that may or may not exist. With `shard-mode`, such a table counts as a shard.
     pub(super) fn is_shared(&self, table: &TableName, target: &TableName, named: &[TableName]) -> Result<bool, Error> {
         let merges = &self.config.merges;
         if self.sharing.with_others(&merges.others, &TargetObject::Table(target.clone()))

@@ -1,5 +1,5 @@
-//! A route may lead a new table into a schema that no CREATE DATABASE of the source makes. It is made with the table, as
-//! in the full copy.
+//! Adds `CREATE DATABASE IF NOT EXISTS` when a route sends a new or renamed table to a different target database. No
+//! statement of the source would create that database, so it is created with the table, as in the full copy.
 
 use dm_ddl::{Piece, StatementKind, ZoneUse};
 use dm_fence::DdlEffect;

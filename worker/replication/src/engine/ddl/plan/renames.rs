@@ -1,4 +1,6 @@
-//! Renames of tables: several in one statement, and the names of foreign keys that change with them.
+//! Plans table renames. The pairs of `RENAME TABLE a TO b, c TO a` are routed separately and then rejoined, so that the
+//! rename stays atomic where the target allows it. Foreign keys that are named after their table are renamed
+//! afterwards.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +23,8 @@ impl DdlPlanner<'_> {
         Ok(if is_to_tidb && confuses_tidb(&parts) { parts } else { joined })
     }
 
-    /// What runs after the pieces of one statement that rename tables. The definitions have followed them.
+    /// The statements to run after the renames of one statement. The table definitions must already reflect the
+    /// renames.
     pub(super) fn after_renames(&self, renames: &[Piece]) -> Result<Vec<Part>, Error> {
         let Some(first) = renames.first() else { return Ok(Vec::new()) };
         let mut old_names: BTreeMap<TableName, TableName> = BTreeMap::new();
@@ -50,16 +53,16 @@ fn together(mut parts: Vec<Part>) -> Vec<Part> {
     for part in parts {
         whole.targets.extend(part.targets);
     }
-    // In a ring the first name is there before and after.
+    // In a cyclic rename, the first name exists both before and after.
     if whole.targets.iter().skip(1).any(|table| *table == whole.targets[0]) {
         whole.effect = DdlEffect::Identity;
     }
     vec![whole]
 }
 
-/// If one statement renames a table twice, TiDB leaves the foreign keys of its children with the first new name. Over several
-/// schemas it may also give out the table's hidden row ids again. So it gets such pairs one by one. That must not depend on
-/// what is known of children: a successor has to compute the same steps.
+/// Whether one statement renames a table twice. TiDB then leaves the children's foreign keys pointing at the
+/// intermediate name, and across schemas may reuse hidden row IDs, so the pairs are sent one by one. The decision
+/// ignores which children are known, because the next owner must compute the same steps.
 fn confuses_tidb(parts: &[Part]) -> bool {
     parts.iter().enumerate().any(|(at, part)| parts[..at].iter().any(|it| it.targets.get(1) == part.targets.first()))
 }

@@ -1,4 +1,6 @@
-//! Applies the rules to one piece of a DDL, and determines what executing it needs.
+//! Applies the block-allow list, the event filter and the routes to one piece of a DDL (`DROP TABLE a, b` has two).
+//!
+//! Also determines how to recognize after a crash that the piece has run, and which server errors count as success.
 
 use dm_ddl::{
     EventKind, Piece, StatementKind,
@@ -48,7 +50,7 @@ impl DdlPlanner<'_> {
     /// A piece that an operator gave: it is routed and otherwise unchanged.
     pub(super) fn given_part(&self, piece: &Piece) -> Result<Option<Part>, Error> {
         if piece.target().is_some_and(|table| is_rebuild_table(&table)) {
-            // A table that an earlier rebuild has left would have old rows.
+            // Ignore no errors: a table left over from an earlier rebuild would hold stale rows.
             return Ok(Some(Part { ignorable: &[], ..self.routed(piece)? }));
         }
         if self.is_ignored(piece) {
@@ -94,7 +96,7 @@ impl DdlPlanner<'_> {
         self.table_defs.table(&from).is_none() && self.views.has_renamed(&from, &to)
     }
 
-    /// A table that gets another name, or is made like another one, where both go to the same target: nothing changes there.
+    /// Whether the piece is a RENAME or CREATE TABLE … LIKE between tables with the same target, and so a no-op there.
     fn stays_within_one_target(&self, piece: &Piece) -> Result<bool, Error> {
         let is_rename = match &piece.statement().body {
             Body::RenameTable { .. } => true,
@@ -142,7 +144,7 @@ impl DdlPlanner<'_> {
         }
         let changed = changed_tables(piece);
         let to = |table: &TableName| names.get(table).unwrap_or(table).clone();
-        // A DDL commits the fence by itself.
+        // DDL implicitly commits the transaction that the fence opened; DML needs an explicit COMMIT.
         let commit = if piece.kind() == StatementKind::Dml { "; COMMIT" } else { "" };
         Ok(Part {
             sql: piece.rename(&to) + commit,
@@ -180,7 +182,7 @@ pub(super) fn effect(piece: &Piece) -> DdlEffect {
     match piece.event_kind(None) {
         Some(EventKind::TruncateTable | EventKind::TruncateTablePartition) => DdlEffect::Repeatable,
         Some(EventKind::ExchangePartition) => DdlEffect::Identity,
-        // Translations and rebuilds write only such changes of rows as may run twice.
+        // Translations and rebuilds generate only idempotent DML.
         None if piece.kind() == StatementKind::Dml => DdlEffect::Repeatable,
         Some(_) | None => DdlEffect::TableDef,
     }

@@ -1,4 +1,5 @@
-//! Translates a piece that the rules have kept into what the target executes.
+//! Translates a piece of a source DDL that passed the filters into *steps*: routed statements in the target's dialect.
+//! Fails if the translation would depend on a guessed table definition or charset.
 
 use dm_ddl::{Piece, alter::Change};
 use dm_model::TableName;
@@ -8,7 +9,7 @@ use dm_translate::{Step, Subject};
 use super::{DdlPlanner, rules::ignorable};
 use crate::engine::{Error, read::Part};
 
-/// What servers answer to a DROP CONSTRAINT that finds nothing.
+/// The server errors for DROP CONSTRAINT of a constraint that does not exist.
 const NO_CONSTRAINT: &[u16] = &[1091, 3940];
 
 impl DdlPlanner<'_> {
@@ -59,8 +60,7 @@ impl DdlPlanner<'_> {
     }
 }
 
-/// Whether the source has said IF EXISTS in this DROP CONSTRAINT. No table definition shows whether there was such a
-/// check.
+/// Whether this DROP CONSTRAINT had IF EXISTS in the source. Tracked definitions do not record CHECK constraints.
 fn may_find_no_constraint(piece: &Piece, change: &Change) -> bool {
     matches!(change, Change::DropConstraint { .. })
         && piece.clauses().iter().any(|it| it.is_guarded() && it.change == *change)

@@ -1,4 +1,5 @@
-//! Decides for a row that is deleted or updated whether foreign keys change other rows. See [`dm_row::cascade`].
+//! Plans the foreign-key actions, such as `ON DELETE CASCADE`, of a deleted or updated parent row. The binlog lacks the
+//! changes to child rows, so DM replays them itself. See [`dm_row::cascade`].
 
 use std::sync::Arc;
 
@@ -63,7 +64,7 @@ impl CascadePlanner<'_> {
         cascades.links(&routed.source).iter().any(may_act)
     }
 
-    /// Call it when the table definition of the rows is known.
+    /// Resolves the columns that foreign keys reference. The table's definition must be known.
     pub(super) fn parent(&self, routed: &Routed, position: Rank) -> Result<Parent, RunError> {
         let table = &routed.source;
         if self.detached.is_in_use() {
@@ -89,8 +90,8 @@ impl CascadePlanner<'_> {
         Ok(Parent { table: table.clone(), position, referred })
     }
 
-    /// What a row's change does to other rows. Nobody knows their keys, so the transaction is ordered against all others
-    /// on their tables.
+    /// The cascades of one row change. The keys of the child rows are unknown, so the transaction conflicts with all
+    /// others on the child tables.
     pub(super) fn walk(
         &mut self,
         parent: &Parent,
@@ -124,7 +125,7 @@ impl CascadePlanner<'_> {
         Ok(Some(walk))
     }
 
-    /// Whether the step may change rows that DM has written later, and that the replay does not write again.
+    /// Whether the step may change rows that the original DM wrote later, and that the replay does not write again.
     fn may_hit_newer_rows(&self, step: &CascadeStep) -> bool {
         match self.cursor.written_by_dm(self.config, &step.link.child) {
             _ if self.config.replay.as_ref().is_some_and(|replay| replay.is_accepted) => false,

@@ -1,4 +1,7 @@
 //! Finds the source table definition and the column mapping for the rows under a table map.
+//!
+//! A *mapping* converts row images to the target's columns. While a DDL on the target table is uncommitted, no mapping
+//! can be compiled, so the rows are *postponed*.
 
 use std::sync::Arc;
 
@@ -20,7 +23,7 @@ use crate::{
 /// How rows become changes.
 pub(super) enum RowConversion {
     Now(Arc<Mapping>),
-    /// When a DDL is finished; until then rows are kept with the source's table definition.
+    /// The rows are mapped after a DDL finishes; until then they are kept with the source's table definition.
     Later(Arc<dm_ddl::table::Table>),
 }
 
@@ -29,7 +32,7 @@ impl RowConversion {
     pub(super) fn can_do_without(&self, column: usize) -> bool {
         match self {
             Self::Now(mapping) => mapping.can_do_without(column),
-            // the target's table definition tells later
+            // Checked again once the target's table definition is known.
             Self::Later(table_def) => table_def.columns.get(column).is_none_or(|column| column.generated.is_some()),
         }
     }
@@ -81,8 +84,8 @@ impl RowMapper<'_> {
         mapping.map_err(|error| self.cursor.error(&error).into())
     }
 
-    /// The table definition by which these rows were written: the tracked one, else what the source and the target
-    /// have, as far as the source's binlog shows that it was so at the rows' position; else 36027.
+    /// The table definition with which these rows were logged: the tracked one, or else one derived from the current
+    /// source and target tables and the DDL logged since. Fails with error 36027 if neither is possible.
     fn source_table_def(
         &mut self,
         map: &dm_binlog::MappedTable,
