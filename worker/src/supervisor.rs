@@ -214,13 +214,13 @@ mod tests {
             acted.clone(),
             LockClient::channel().0,
         );
-        let [waited_for, taken_away] =
+        let [waited_for, revoked] =
             ["a", "b"].map(|source| SubtaskId::new(TaskName::parse("t").unwrap(), SourceId::parse(source).unwrap()));
         let mut wanted = Assignments {
             revision: 1,
             cluster_id: ClusterId("c".into()),
             secret_key: PasswordKey::None,
-            subtasks: [&waited_for, &taken_away].map(|id| (id.clone(), assignment())).into(),
+            subtasks: [&waited_for, &revoked].map(|id| (id.clone(), assignment())).into(),
             former: BTreeMap::new(),
             ending: BTreeSet::new(),
         };
@@ -231,10 +231,10 @@ mod tests {
         }
         board.cells().iter().for_each(|(_, cell)| cell.update(|view| view.unsettled = true));
         wanted.end_all();
-        wanted.ending.remove(&(taken_away.clone(), Epoch(5)));
+        wanted.ending.remove(&(revoked.clone(), Epoch(5)));
         wanted.revision = 2;
         desired.send_replace(Some(wanted));
-        while board.views().iter().any(|(id, _)| *id == taken_away) {
+        while board.views().iter().any(|(id, _)| *id == revoked) {
             acted.news().await;
         }
         shutdown.drain.cancel();

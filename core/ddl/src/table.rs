@@ -74,7 +74,7 @@ pub struct Column {
     #[serde(default)]
     pub left_out: bool,
     /// The definition is for a historical binlog position, and the column's charset at that position could not be
-    /// determined. No row is decoded with such a definition. Only stored definitions keep this flag.
+    /// determined. No row is decoded with such a definition. Persisted only as a marker in stored CREATE TABLE text.
     #[serde(skip)]
     pub charset_guessed: bool,
 }
@@ -173,7 +173,8 @@ pub struct Index {
     pub kind: IndexKind,
     pub parts: Vec<IndexPart>,
     pub invisible: bool,
-    /// The server is known to have created this index for a foreign key. Only stored table definitions keep the flag.
+    /// The server is known to have created this index for a foreign key. Persisted only as a marker in stored CREATE
+    /// TABLE text.
     #[serde(skip)]
     pub implicit: bool,
 }

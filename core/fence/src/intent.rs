@@ -164,7 +164,7 @@ pub enum TableEvidence {
     Unclear,
 }
 
-/// Judges a statement that was sent, by the table as it is now. Only valid once no connection holds its user lock.
+/// Evaluates a statement that was sent, by the table as it is now. Only valid once no connection holds its user lock.
 pub fn classify_sent(intent: &Intent, now: &Observed) -> TableEvidence {
     let is_changed = intent.before.hash != now.hash;
     match intent.effect {
@@ -209,7 +209,7 @@ pub(crate) mod tests {
         assert_eq!(intents, [merged]);
     }
 
-    fn judge(
+    fn evaluate(
         effect: DdlEffect,
         before: (Option<&str>, Option<&str>),
         now: (Option<&str>, Option<&str>),
@@ -238,20 +238,23 @@ pub(crate) mod tests {
 
     #[test]
     fn another_definition_means_done_the_same_means_again() {
-        assert_eq!(judge(DdlEffect::TableDef, (Some("a"), None), (Some("b"), None)), TableEvidence::Done);
-        assert_eq!(judge(DdlEffect::TableDef, (Some("a"), None), (None, None)), TableEvidence::Done);
-        assert_eq!(judge(DdlEffect::TableDef, (None, None), (Some("a"), None)), TableEvidence::Done);
-        assert_eq!(judge(DdlEffect::TableDef, (Some("a"), Some("1")), (Some("a"), Some("2"))), TableEvidence::Again);
+        assert_eq!(evaluate(DdlEffect::TableDef, (Some("a"), None), (Some("b"), None)), TableEvidence::Done);
+        assert_eq!(evaluate(DdlEffect::TableDef, (Some("a"), None), (None, None)), TableEvidence::Done);
+        assert_eq!(evaluate(DdlEffect::TableDef, (None, None), (Some("a"), None)), TableEvidence::Done);
+        assert_eq!(evaluate(DdlEffect::TableDef, (Some("a"), Some("1")), (Some("a"), Some("2"))), TableEvidence::Again);
     }
 
     #[test]
     fn what_may_run_twice_runs_again_whatever_the_table_shows() {
-        assert_eq!(judge(DdlEffect::Repeatable, (Some("a"), Some("1")), (Some("a"), Some("2"))), TableEvidence::Again);
+        assert_eq!(
+            evaluate(DdlEffect::Repeatable, (Some("a"), Some("1")), (Some("a"), Some("2"))),
+            TableEvidence::Again
+        );
     }
 
     #[test]
     fn a_swap_is_told_by_ids_or_by_a_person() {
-        let by_ids = |before, now| judge(DdlEffect::Identity, (Some("a"), before), (Some("a"), now));
+        let by_ids = |before, now| evaluate(DdlEffect::Identity, (Some("a"), before), (Some("a"), now));
         assert_eq!(by_ids(Some("1"), Some("1")), TableEvidence::Again);
         assert_eq!(by_ids(Some("1"), Some("2")), TableEvidence::Done);
         assert_eq!(by_ids(None, Some("2")), TableEvidence::Unclear);

@@ -62,7 +62,7 @@ pub enum JobVerdict {
     },
 }
 
-/// Judges a statement by all jobs that carry its uuid.
+/// Evaluates a statement by all jobs that carry its uuid.
 pub fn classify_jobs(jobs: &[DdlJob]) -> JobVerdict {
     const CANCELLED: u16 = 8214;
     if let Some(active) = jobs.iter().find(|job| !matches!(job.state, JobState::Synced | JobState::RolledBack)) {

@@ -82,7 +82,7 @@ impl CommitVerdict {
     }
 }
 
-/// Judges the fence's UPDATE. `row` is the locked row read afterwards, needed only when `affected` is not 1.
+/// Evaluates the fence's UPDATE. `row` is the locked row read afterwards, needed only when `affected` is not 1.
 pub fn classify_update(attempt: &Attempt, affected: u64, row: Option<&ProgressRow>) -> FenceVerdict {
     if affected == 1 {
         return FenceVerdict::Held;
@@ -103,7 +103,7 @@ pub fn classify_update(attempt: &Attempt, affected: u64, row: Option<&ProgressRo
     }
 }
 
-/// Judges a lost COMMIT by the row, read FOR UPDATE on a new connection to the same target (rule 3).
+/// Evaluates a lost COMMIT by the row, read FOR UPDATE on a new connection to the same target (rule 3).
 ///
 /// The verdict holds only after a **probe** in the same transaction was acknowledged: `row_version = row_version + 1`
 /// guarded by epoch and the row_version just read, with `batch_crc = NULL` iff the verdict is `NotCommitted`. The probe

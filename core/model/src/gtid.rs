@@ -62,7 +62,8 @@ impl GtidSet {
         }
     }
 
-    /// The text for the meta tables. `Display` is for servers and people, and lacks MariaDB's earlier transactions.
+    /// The text for the meta tables. For MariaDB it includes the *earlier transactions*: per domain, the last known one
+    /// of each server id other than the position's. `Display` is for servers and people, and omits them.
     pub fn to_stored(&self) -> String {
         match self {
             Self::MySql(set) => set.to_string(),

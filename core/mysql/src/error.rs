@@ -64,7 +64,7 @@ pub const EDITED_ROW: Code = Code::new(
      equal and start over with `start-task --remove-meta`. To go on from the row as it is now, set its `row_crc` to NULL.",
 );
 
-/// A DDL whose times would mean others in the target.
+/// The target does not know the time zone in which the source executed a DDL.
 pub const UNKNOWN_TIME_ZONE: Code = Code::new(
     60035,
     Class::SyncUnit,
@@ -124,7 +124,7 @@ pub enum Error {
         needed_packet(.n_bytes)
     )]
     TooLarge { n_bytes: usize, limit: u64 },
-    #[error("{table} holds a {column} that is none: {text}")]
+    #[error("{table} holds an invalid {column}: {text}")]
     CorruptMeta { table: &'static str, column: &'static str, text: String },
     #[error("the row of stream {stream}, applier {applier} in dm_applier_progress is not as it was written")]
     EditedRow { stream: dm_fence::StreamId, applier: u16 },

@@ -114,18 +114,24 @@ impl EventFilter {
         self.rules.is_empty()
     }
 
-    /// Judges one event. `table` is empty for a statement about a schema; both names are empty and `event` is `None` for
+    /// Evaluates one event. `table` is empty for a statement about a schema; both names are empty and `event` is `None` for
     /// a statement that cannot be parsed. `sql` is the statement where there is one.
-    pub fn judge(&self, schema: &str, table: &str, event: Option<EventName>, sql: Option<&str>) -> FilterDecision<'_> {
+    pub fn evaluate(
+        &self,
+        schema: &str,
+        table: &str,
+        event: Option<EventName>,
+        sql: Option<&str>,
+    ) -> FilterDecision<'_> {
         let applies = |rule: &&CompiledFilter| {
             rule.schema.matches(schema) && rule.table.as_ref().is_none_or(|pattern| pattern.matches(table))
         };
-        self.rules.iter().filter(applies).find_map(|rule| rule.judge(event, sql)).unwrap_or(FilterDecision::Keep)
+        self.rules.iter().filter(applies).find_map(|rule| rule.evaluate(event, sql)).unwrap_or(FilterDecision::Keep)
     }
 
     /// Evaluates a statement whose changes cannot be separated; `events` has one entry for each. The whole statement is
     /// refused if one change is refused, else dropped if one is dropped. So an `Ignore` or `Error` rule has to name one
-    /// of them, a `Do` rule all. Without events as [`judge`](Self::judge).
+    /// of them, a `Do` rule all. Without events as [`evaluate`](Self::evaluate).
     pub fn evaluate_together(
         &self,
         schema: &str,
@@ -133,13 +139,13 @@ impl EventFilter {
         events: &[EventName],
         sql: Option<&str>,
     ) -> FilterDecision<'_> {
-        let verdicts = events.iter().map(|event| self.judge(schema, table, Some(*event), sql));
-        verdicts.max().unwrap_or_else(|| self.judge(schema, table, None, sql))
+        let verdicts = events.iter().map(|event| self.evaluate(schema, table, Some(*event), sql));
+        verdicts.max().unwrap_or_else(|| self.evaluate(schema, table, None, sql))
     }
 
-    /// Judges a change of rows.
+    /// Evaluates a change of rows.
     pub fn evaluate_dml(&self, table: &TableName, event: EventName) -> FilterDecision<'_> {
-        self.judge(&table.schema, &table.table, Some(event), None)
+        self.evaluate(&table.schema, &table.table, Some(event), None)
     }
 }
 
@@ -186,7 +192,7 @@ impl CompiledFilter {
     }
 
     /// `None` when this rule does not decide and the next one is evaluated.
-    fn judge(&self, event: Option<EventName>, sql: Option<&str>) -> Option<FilterDecision<'_>> {
+    fn evaluate(&self, event: Option<EventName>, sql: Option<&str>) -> Option<FilterDecision<'_>> {
         let by_event = event.and_then(|event| self.decide(self.lists(event), Some(event)));
         by_event.or_else(|| match (&self.sql, sql) {
             (Some(regex), Some(sql)) if !sql.is_empty() => self.decide(regex.is_match(sql), event),

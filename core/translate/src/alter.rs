@@ -70,6 +70,8 @@ impl<'a> AlterPlanner<'a> {
             translate_clauses(self.ddl, self.warnings, self.doubts)?;
         let new_name = self.ddl.piece.renamed_to().filter(|_| last.is_empty());
         let later_head = format!("ALTER {ignore}TABLE {guard}{}", new_name.as_ref().unwrap_or(&table));
+        // A column that becomes part of a key may need a binary collation. Redefine it in the main ALTER if possible,
+        // otherwise before or after it.
         for (old_name, column) in self.ddl.columns_that_join_keys() {
             // No two clauses of a statement may change one column.
             let sets =

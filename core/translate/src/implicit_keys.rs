@@ -3,6 +3,9 @@
 //!
 //! TiDB names an implicit index after its foreign key and never drops it. MySQL and MariaDB drop only indexes that they
 //! created themselves, and after a full copy all indexes are explicit.
+//!
+//! So for MySQL and MariaDB, the ALTER gets a DROP INDEX for each replaced index. For TiDB, a replaced index whose name
+//! is needed is renamed before the ALTER; further statements after it drop and rename indexes to match the source.
 
 mod foreign_keys;
 
@@ -13,7 +16,9 @@ use crate::index::spare_name;
 
 /// The indexes and foreign key names that the source has added or dropped without a clause for them.
 pub(crate) struct ImplicitKeys {
+    /// The implicit indexes that the source dropped because another index replaces them.
     replaced: Vec<Index>,
+    /// The foreign keys that the statement adds, each with its implicit index if the source created one.
     added: Vec<AddedForeignKey>,
 }
 
@@ -24,7 +29,7 @@ impl ImplicitKeys {
 
     /// For TiDB: gives a temporary name to each replaced key whose name the ALTER needs. Returns the clauses that do
     /// so. Afterwards `before` is the table that the ALTER finds.
-    pub(crate) fn require_copy(&mut self, before: &mut Table, after: &Table) -> Vec<String> {
+    pub(crate) fn free_names(&mut self, before: &mut Table, after: &Table) -> Vec<String> {
         let mut clauses = Vec::new();
         for at in 0..self.replaced.len() {
             let key = &self.replaced[at];
@@ -57,8 +62,10 @@ impl ImplicitKeys {
         self.replaced.iter().map(|key| format!("DROP INDEX {}", quote_identifier(&key.name))).collect()
     }
 
-    /// For TiDB: the clauses of the statements after the ALTER. A RENAME that finds no key is not an error: the steps
-    /// of the fallback add each key under its right name.
+    /// For TiDB: the clauses of the statements after the ALTER. `after`: the source's resulting definition.
+    ///
+    /// A RENAME that finds no index is not an error. If TiDB rejects the ALTER, its fallback (one statement per change)
+    /// runs instead and adds each index under its final name.
     pub(crate) fn corrections(&self, after: Option<&Table>) -> Vec<String> {
         let (mut drops, mut renames) = (Vec::new(), Vec::new());
         for key in &self.replaced {

@@ -137,6 +137,8 @@ impl Translator {
         self.depends_on_source(piece, table, |_, _| false)
     }
 
+    /// Whether, between different products, the ALTER converts or deletes rows in a way that the target's definition
+    /// alone does not determine. `is_doubtful` selects further conversions, given the old and the new column.
     fn depends_on_source(&self, piece: &Piece, target: &Table, is_doubtful: impl Fn(&Column, &Column) -> bool) -> bool {
         let converts = |old: &str, new: &Column| {
             let is_address = matches!(new.data_type, DataType::Uuid | DataType::Inet4 | DataType::Inet6);
@@ -229,6 +231,8 @@ impl Translator {
         Ok(translation)
     }
 
+    /// Normalizes the ALTER, plans its statements, and puts the doubts before them. Steps that the target may reject
+    /// carry advice for the operator, such as a *rebuild*: SQL that copies the rows into a new table.
     fn alter(&self, piece: &Piece, subject: Subject<'_>) -> Result<Translation, Refusal> {
         let n_clauses = |it: &Change| if let Change::AddList { elements, .. } = it { elements.len() } else { 1 };
         if piece.alter_changes().map(n_clauses).sum::<usize>() > MAX_CLAUSES {
@@ -250,8 +254,8 @@ impl Translator {
         let piece = without_version_comments(&piece, self.servers.target.product)?;
         let (after, keys) = piece.table_def_after(subject.before, subject.schema).unzip();
         let (mut keys, mut before) = (ImplicitKeys::new(keys.unwrap_or_default()), subject.before.cloned());
-        let require_copy = match (&mut before, &after) {
-            (Some(before), Some(after)) if self.servers.is_to_tidb() => keys.require_copy(before, after),
+        let temporary_renames = match (&mut before, &after) {
+            (Some(before), Some(after)) if self.servers.is_to_tidb() => keys.free_names(before, after),
             _ => Vec::new(),
         };
         let ddl = self.source_ddl(&piece, before.as_ref(), after.as_ref());
@@ -264,7 +268,7 @@ impl Translator {
         let (converting, table) = (rebuild(&converted.conversions()), table_of(&piece));
         let (mut warnings, mut doubts) = (BTreeSet::new(), Vec::new());
         let planned =
-            AlterPlanner::new(ddl, &keys, &mut warnings, &mut doubts).alter_table(subject.target, require_copy);
+            AlterPlanner::new(ddl, &keys, &mut warnings, &mut doubts).alter_table(subject.target, temporary_renames);
         let doubts: Vec<Doubt> = ValueCheck::new(ddl).doubt().into_iter().chain(doubts).collect();
         let (texts, last_doubt) = match planned {
             Ok(texts) => (texts, converted.conversion_check()),

@@ -85,7 +85,7 @@ impl ComparisonPlan {
         })
     }
 
-    /// Judges the checksums of complete scans.
+    /// Evaluates the checksums of complete scans.
     pub fn verdict(&self, sources: Checksums, target: Checksums) -> Equality {
         let ranges = sources.differences(target);
         if ranges.is_empty() {

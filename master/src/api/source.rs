@@ -259,11 +259,11 @@ async fn verify(
         .await
         .map_err(|_| Error::SourceSilent { source_id: source.source_id.clone(), seconds: VERIFY_LIMIT.as_secs() })?
         .map_err(|error| Error::of_database(Scope::Upstream, error))?;
-    judge(source, &facts)?;
+    evaluate(source, &facts)?;
     Ok((facts, missing))
 }
 
-fn judge(source: &SourceConfig, facts: &ServerFacts) -> Result<(), Error> {
+fn evaluate(source: &SourceConfig, facts: &ServerFacts) -> Result<(), Error> {
     if let Some(flavor) = source.flavor
         && flavor != facts.flavor
     {

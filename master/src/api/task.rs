@@ -109,7 +109,7 @@ async fn pause(
     for id in ids.iter().filter(|id| !owned.contains(id)) {
         outcomes.insert(id.clone(), WaitOutcome::NotYet);
     }
-    take_away(context, leading, outcomes, Unfenced::Keep).await
+    revoke(context, leading, outcomes, Unfenced::Keep).await
 }
 
 async fn stop(
@@ -125,7 +125,7 @@ async fn stop(
     for id in ids.iter().filter(|id| !owned.contains(id)) {
         outcomes.insert(id.clone(), WaitOutcome::NotYet);
     }
-    let elements = take_away(context, leading, outcomes, unfenced).await?;
+    let elements = revoke(context, leading, outcomes, unfenced).await?;
     let has_stopped =
         |id: &&SubtaskId| elements.iter().any(|one| one.result.is_ok() && one.source == id.source.as_str());
     let stopped: Vec<SubtaskId> = ids.iter().filter(has_stopped).cloned().collect();
@@ -148,7 +148,7 @@ fn is_answering(leading: &LeaderState, state: &State, id: &SubtaskId) -> bool {
 
 /// Fences the subtasks whose owner has not answered. A subtask for which nobody can write needs no fence: it never had
 /// an owner, or the last one has released it.
-async fn take_away(
+async fn revoke(
     context: &Context,
     leading: &Arc<LeaderState>,
     mut outcomes: BTreeMap<SubtaskId, WaitOutcome>,

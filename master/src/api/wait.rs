@@ -37,7 +37,7 @@ pub(super) enum WaitOutcome {
     Failed(String),
     /// Something may still be written for it: by an owner that was replaced without an answer, or because the target
     /// has not answered its last transaction. Only a fence prevents that.
-    TakenAway,
+    Revoked,
     NotYet,
 }
 
@@ -59,7 +59,7 @@ pub(super) async fn until(
             .iter()
             .map(|id| {
                 let latest = leading.statuses.latest(id);
-                (id.clone(), judge(state.subtask(id), latest.as_ref(), revision, goal))
+                (id.clone(), evaluate(state.subtask(id), latest.as_ref(), revision, goal))
             })
             .collect();
         if outcomes.values().all(|outcome| *outcome != WaitOutcome::NotYet) || leading.cancel.is_cancelled() {
@@ -78,16 +78,16 @@ pub(super) async fn until(
     }
 }
 
-fn judge(subtask: Option<&Subtask>, latest: Option<&Reported>, revision: Revision, goal: Goal) -> WaitOutcome {
+fn evaluate(subtask: Option<&Subtask>, latest: Option<&Reported>, revision: Revision, goal: Goal) -> WaitOutcome {
     let Some(subtask) = subtask else {
         return if goal == Goal::Ended { WaitOutcome::Reached } else { WaitOutcome::NotYet };
     };
     // a lost owner may still write, whatever its successor reports
-    let rested = if subtask.unfenced.is_some() { WaitOutcome::TakenAway } else { WaitOutcome::Reached };
+    let rested = if subtask.unfenced.is_some() { WaitOutcome::Revoked } else { WaitOutcome::Reached };
     let Some(owner) = subtask.owner else {
         return match goal {
             Goal::Ended => rested,
-            Goal::Paused if rested == WaitOutcome::TakenAway => rested,
+            Goal::Paused if rested == WaitOutcome::Revoked => rested,
             Goal::Paused | Goal::Running | Goal::StartTimeFound => WaitOutcome::NotYet,
         };
     };
@@ -99,7 +99,7 @@ fn judge(subtask: Option<&Subtask>, latest: Option<&Reported>, revision: Revisio
     };
     // the worker does nothing any more, but what it has sent may still take effect
     if report.unsettled && matches!(goal, Goal::Paused | Goal::Ended) {
-        return WaitOutcome::TakenAway;
+        return WaitOutcome::Revoked;
     }
     if report.desired_revision < revision {
         return WaitOutcome::NotYet;
@@ -125,7 +125,7 @@ pub(super) fn elements(state: &State, outcomes: BTreeMap<SubtaskId, WaitOutcome>
             let result = match outcome {
                 WaitOutcome::Reached => Ok(String::new()),
                 WaitOutcome::Failed(errors) => Err(Error::SubtaskFailed { errors }),
-                WaitOutcome::NotYet | WaitOutcome::TakenAway => {
+                WaitOutcome::NotYet | WaitOutcome::Revoked => {
                     Err(Error::WorkerTimeout { source_id: id.source.clone(), seconds: LIMIT.as_secs() })
                 }
             };
@@ -141,7 +141,7 @@ pub(super) fn element(state: &State, id: &SubtaskId, result: Result<String, ApiE
 
 /// Subtasks that have not reached the goal, or whose last owner has not confirmed it.
 pub(super) fn behind(outcomes: &BTreeMap<SubtaskId, WaitOutcome>) -> BTreeSet<SubtaskId> {
-    let is_behind = |outcome: &WaitOutcome| matches!(outcome, WaitOutcome::NotYet | WaitOutcome::TakenAway);
+    let is_behind = |outcome: &WaitOutcome| matches!(outcome, WaitOutcome::NotYet | WaitOutcome::Revoked);
     outcomes.iter().filter(|(_, outcome)| is_behind(outcome)).map(|(id, _)| id.clone()).collect()
 }
 
@@ -194,15 +194,15 @@ mod tests {
         let paused = reported(Stage::Paused);
         for (owner, unfenced, latest, goal, expected) in [
             (None, None, None, Goal::Ended, WaitOutcome::Reached),
-            (None, Some(9), None, Goal::Ended, WaitOutcome::TakenAway),
+            (None, Some(9), None, Goal::Ended, WaitOutcome::Revoked),
             (Some(10), None, None, Goal::Ended, WaitOutcome::NotYet),
             (Some(10), None, Some(&paused), Goal::Paused, WaitOutcome::Reached),
-            (Some(10), Some(9), Some(&paused), Goal::Paused, WaitOutcome::TakenAway),
-            (None, Some(9), Some(&paused), Goal::Paused, WaitOutcome::TakenAway),
+            (Some(10), Some(9), Some(&paused), Goal::Paused, WaitOutcome::Revoked),
+            (None, Some(9), Some(&paused), Goal::Paused, WaitOutcome::Revoked),
             (None, None, Some(&paused), Goal::Paused, WaitOutcome::NotYet),
             (None, Some(9), None, Goal::Running, WaitOutcome::NotYet),
         ] {
-            let outcome = judge(Some(&subtask(owner, unfenced)), latest, ASKED, goal);
+            let outcome = evaluate(Some(&subtask(owner, unfenced)), latest, ASKED, goal);
             assert_eq!(outcome, expected, "{owner:?} {unfenced:?} {goal:?}");
         }
     }
@@ -214,12 +214,12 @@ mod tests {
         for (unsettled, goal, expected) in [
             (false, Goal::Paused, WaitOutcome::Reached),
             (false, Goal::Ended, WaitOutcome::NotYet),
-            (true, Goal::Paused, WaitOutcome::TakenAway),
-            (true, Goal::Ended, WaitOutcome::TakenAway),
+            (true, Goal::Paused, WaitOutcome::Revoked),
+            (true, Goal::Ended, WaitOutcome::Revoked),
             (true, Goal::Running, WaitOutcome::NotYet),
         ] {
             paused.report.unsettled = unsettled;
-            let outcome = judge(Some(&subtask(Some(10), None)), Some(&paused), ASKED, goal);
+            let outcome = evaluate(Some(&subtask(Some(10), None)), Some(&paused), ASKED, goal);
             assert_eq!(outcome, expected, "{unsettled} {goal:?}");
         }
     }

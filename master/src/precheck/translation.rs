@@ -1,4 +1,4 @@
-//! Judges what the target would make of the source's tables and values.
+//! Evaluates what the target would make of the source's tables and values.
 
 use dm_ddl::table::{DataType, Table};
 use dm_model::error::{Chain, Coded as _};

@@ -318,7 +318,7 @@ async fn statement_format_stops() -> Result<()> {
     let error = bench.wait_error("texts").await?;
     let text = error.to_string();
     ensure!(text.contains("binlog_format") && text.contains("ROW"), "{error:#}");
-    ensure!(text.contains("UPDATE texts.t SET v = 'as text'") && text.contains("startLocation"), "{error:#}");
+    ensure!(text.contains("UPDATE texts.t SET v = ?") && text.contains("startLocation"), "{error:#}");
     ensure!(bench.count_at_target("texts").await? == 4);
     // the change is made by hand in the target, and then the statement is skipped
     bench.at_target(&["UPDATE texts.t SET v = 'as text' WHERE id = 1"]).await?;

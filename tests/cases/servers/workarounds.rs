@@ -238,7 +238,9 @@ const CASES: &[Case] = &[
 /// TiDB's own errors begin at 8000; `cases/tidb` has them.
 #[test]
 fn every_workaround_has_a_case() {
-    let tried: Vec<_> = CASES.iter().map(|case| case.number).chain([SYNTAX]).map(workaround::of).collect();
+    // `sync/dead_target.rs` makes a read-only target writable, and `fence/single_statement.rs` raises the limit of 1461.
+    let elsewhere = [SYNTAX, 1015, 1461];
+    let tried: Vec<_> = CASES.iter().map(|case| case.number).chain(elsewhere).map(workaround::of).collect();
     for number in (0..8000).filter(|number| workaround::of(*number).is_some()) {
         assert!(tried.contains(&workaround::of(number)), "{number}");
     }

@@ -5,6 +5,11 @@
 //! transactions in the target. This module passes inputs on to them and decides when a run ends. Nothing is kept
 //! between runs: a new run starts from the progress rows. A run ends with a [`RunError`] once everything before the
 //! error is committed, or at once when an applier cannot continue.
+//!
+//! An *applier* is a target connection that commits batches; its *progress row* in the target records what is
+//! committed. All transactions up to the *low watermark* are committed, and the *committed-above set* lists later ones
+//! that are too. The *main stream* applies all tables except *detached* ones, for which a *catch-up stream* reads the
+//! binlog again.
 
 #![allow(clippy::result_large_err, reason = "an error comes once in a run")]
 
@@ -228,6 +233,7 @@ impl Engine {
         }
     }
 
+    /// Maps the rows of transactions that had to wait for a running DDL to change their target table.
     fn complete_postponed(&mut self) {
         if let Err(stop) = self.reader.complete_postponed() {
             self.stop_reading(stop);

@@ -229,7 +229,7 @@ impl DueTable {
 
     fn keeps(&self, config: &Config, event: EventName) -> bool {
         let table = &self.row.table;
-        config.event_filter.judge(&table.schema, &table.table, Some(event), None) == FilterDecision::Keep
+        config.event_filter.evaluate(&table.schema, &table.table, Some(event), None) == FilterDecision::Keep
     }
 
     /// The source's table definition as it is stored. Columns that an operator has kept from the target stay out of it.

@@ -126,8 +126,6 @@ pub(crate) struct Intake {
     kept: Vec<u8>,
     uses: BTreeSet<(Resource, Access)>,
     safe: bool,
-    /// An earlier slice of this transaction has changes.
-    has_earlier_changes: bool,
 }
 
 /// A point in the transaction that is being read, to which it may be rolled back.
@@ -168,7 +166,6 @@ impl Intake {
             kept: Vec::new(),
             uses: BTreeSet::new(),
             safe: false,
-            has_earlier_changes: false,
         }
     }
 
@@ -187,7 +184,6 @@ impl Intake {
         self.next = self.transaction_first;
         self.postponed_tables.clear();
         self.clear();
-        self.has_earlier_changes = false;
     }
 
     /// True when the next row belongs to another slice.
@@ -291,7 +287,6 @@ impl Intake {
 
     /// Ends the slice, but not its transaction; the next slice begins.
     pub(crate) fn cut(&mut self) -> (SequenceNumber, Collected) {
-        self.has_earlier_changes |= self.is_begun();
         let transaction = self.next;
         self.next = transaction.next();
         self.postponed_tables.clear();
@@ -302,7 +297,6 @@ impl Intake {
     pub(crate) fn end(&mut self) -> (SequenceNumber, Collected) {
         let ended = self.cut();
         self.transaction_first = self.next;
-        self.has_earlier_changes = false;
         ended
     }
 

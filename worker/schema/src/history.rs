@@ -243,6 +243,8 @@ impl Since {
 
     /// Determines the columns and their order. Signedness and charsets may still be the current ones or the target's.
     fn columns(&self, known: TableFacts<'_>) -> Result<Table, String> {
+        // Take the first candidate that the evidence confirms: the current definition, then the target's, then the
+        // current one with the later DDL undone.
         if let Some(same) = known.lineage.with_same_columns().filter(|it| known.fits(it)) {
             return Ok(same.clone());
         }
@@ -250,8 +252,8 @@ impl Since {
         // Column names in the table map confirm a candidate, except for its charsets.
         let is_named = known.map().is_some_and(|map| map.metadata.names.is_some()) && self.keeps_charsets();
         let pieces = self.before_drop(known);
-        let is_notified = |now: &&Table| known.check_columns(now, pieces).is_ok();
-        let of_now = now.filter(is_notified).map_or(Evidence::Unsure, |now| self.judge(now, known));
+        let is_determined = |now: &&Table| known.check_columns(now, pieces).is_ok();
+        let of_now = now.filter(is_determined).map_or(Evidence::Unsure, |now| self.evaluate(now, known));
         // Without a table map, only the target can show what a column was before MODIFY or CHANGE.
         let is_same = of_now == Evidence::Same && known.rows.is_some() && !known.needs_older_default();
         // The target also shows the default charset before a CONVERT TO CHARACTER SET.
@@ -286,7 +288,7 @@ impl Since {
     /// Returns `target` if the later statements are consistent with it. Fails if it may already include one of them, so
     /// that the earlier columns cannot be confirmed.
     fn if_older(&self, target: Table, known: TableFacts<'_>) -> Result<Option<Table>, String> {
-        if self.judge(&target, known) == Evidence::Unsure {
+        if self.evaluate(&target, known) == Evidence::Unsure {
             return Ok(None);
         }
         known.check_columns(&target, self.maybe_applied(known)).map(|()| Some(target))
@@ -319,7 +321,9 @@ impl Since {
         }
     }
 
-    fn judge(&self, then: &Table, known: TableFacts<'_>) -> Evidence {
+    /// Replays the later pieces on the candidate `then`, and compares the result with the current definition.
+    /// `Tracked::Stale` means that a piece could not be replayed; `Tracked::Unknown`, that no table has the name.
+    fn evaluate(&self, then: &Table, known: TableFacts<'_>) -> Evidence {
         let Self::Changed(pieces, _) = self else { return Evidence::Unsure };
         let mut tracker = Tracker::new(true);
         tracker.put(known.table.clone(), then.clone());

@@ -11,7 +11,7 @@
 //! use dm_ddl::{SqlMode, table::parse_create};
 //! use dm_fence::SequenceNumber;
 //! use dm_model::TableName;
-//! use dm_schema::{StoredTableDef, structures::{Knowledge, Structures}};
+//! use dm_schema::{StoredTableDef, table_defs::{Knowledge, TableDefs}};
 //!
 //! let name = TableName::new("shop", "t");
 //! let version = |from, sql| {
@@ -20,7 +20,7 @@
 //! };
 //! let stored = vec![version(1, "CREATE TABLE t (a INT)"), version(20, "CREATE TABLE t (a INT, b INT)")];
 //!
-//! let tracker = Structures::new(stored, SequenceNumber(10), true);
+//! let tracker = TableDefs::new(stored, SequenceNumber(10), true);
 //! assert!(matches!(tracker.knowledge(&name), Knowledge::Known(table) if table.columns.len() == 1));
 //! ```
 

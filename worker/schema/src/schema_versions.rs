@@ -54,7 +54,7 @@ impl SchemaVersions {
     #[must_use]
     pub fn keeping_drops_of(mut self, tables: &[TableName]) -> Self {
         self.listed.extend(tables.iter().map(lower));
-        self.outdated.clone().iter().for_each(|table| self.judge(table));
+        self.outdated.clone().iter().for_each(|table| self.evaluate(table));
         self
     }
 
@@ -92,7 +92,7 @@ impl SchemaVersions {
                     self.rows.remove(table);
                 }
             }
-            self.judge(table);
+            self.evaluate(table);
         }
         found
     }
@@ -100,10 +100,10 @@ impl SchemaVersions {
     fn add(&mut self, row: &StoredTableDef) {
         let presence = if row.existence.is_over() { Presence::Dropped } else { Presence::Exists };
         self.rows.entry(row.table.clone()).or_default().insert(row.from_sequence_number, presence);
-        self.judge(&row.table);
+        self.evaluate(&row.table);
     }
 
-    fn judge(&mut self, table: &TableName) {
+    fn evaluate(&mut self, table: &TableName) {
         if self.before(table, SequenceNumber(u64::MAX)).is_some() {
             self.outdated.insert(table.clone());
         } else {

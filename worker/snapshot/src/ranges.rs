@@ -31,7 +31,7 @@ pub struct Ranges<'a> {
 /// An inclusive range of key values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Range {
-    low_watermark: i128,
+    low: i128,
     high: i128,
 }
 
@@ -84,10 +84,10 @@ impl<'a> Ranges<'a> {
         }
         Some(match self.open.last()? {
             OpenQuestion::Count { range, .. } => {
-                RangeQuestion::Rows(select::expected_rows(name, table, key, range.low_watermark, range.high))
+                RangeQuestion::Rows(select::expected_rows(name, table, key, range.low, range.high))
             }
             OpenQuestion::Tighten { range, .. } => {
-                RangeQuestion::MinMax(select::min_max_in(name, table, key, range.low_watermark, range.high))
+                RangeQuestion::MinMax(select::min_max_in(name, table, key, range.low, range.high))
             }
         })
     }
@@ -96,9 +96,7 @@ impl<'a> Ranges<'a> {
     /// stands for a value that is not an integer.
     pub fn answer(&mut self, numbers: &[Option<i128>]) {
         let pair = || match numbers {
-            [Some(low_watermark), Some(high)] if low_watermark <= high => {
-                Some(Range { low_watermark: *low_watermark, high: *high })
-            }
+            [Some(low), Some(high)] if low <= high => Some(Range { low: *low, high: *high }),
             _ => None,
         };
         if !self.is_started {
@@ -143,11 +141,11 @@ impl<'a> Ranges<'a> {
     fn split(&mut self, range: Range, n_rows: u64) {
         let n_parts = n_rows.div_ceil(self.cell_rows()).clamp(2, Self::MAX_PARTS).min(range.width());
         let guess = n_rows / n_parts.max(1);
-        let (n, width) = (i128::from(n_parts), range.high.saturating_sub(range.low_watermark).saturating_add(1));
+        let (n, width) = (i128::from(n_parts), range.high.saturating_sub(range.low).saturating_add(1));
         // The k-th bound lies at low + width·k/n, which spreads the remainder evenly.
-        let high_of = |k: i128| range.low_watermark - 1 + (width / n) * k + (width % n) * k / n;
+        let high_of = |k: i128| range.low - 1 + (width / n) * k + (width % n) * k / n;
         for k in (1..=n).rev() {
-            let part = Range { low_watermark: high_of(k - 1) + 1, high: high_of(k) };
+            let part = Range { low: high_of(k - 1) + 1, high: high_of(k) };
             self.open.push(OpenQuestion::Count { range: part, guess });
         }
     }
@@ -196,7 +194,7 @@ impl<'a> Ranges<'a> {
 
 impl Range {
     fn width(self) -> u64 {
-        u64::try_from(self.high.saturating_sub(self.low_watermark).saturating_add(1)).unwrap_or(u64::MAX)
+        u64::try_from(self.high.saturating_sub(self.low).saturating_add(1)).unwrap_or(u64::MAX)
     }
 }
 

@@ -65,7 +65,7 @@ pub enum CopyDecision {
 }
 
 /// Decides whether an unfinished table resumes or is copied again.
-pub fn judge(table: &Unfinished<'_>) -> CopyDecision {
+pub fn evaluate(table: &Unfinished<'_>) -> CopyDecision {
     let is_like_then = table.then.is_some_and(|then| same_rows(then, table.now));
     if !is_like_then || table.same_table == SameTable::No || table.is_invalidated {
         return if is_read_by_old_changes(table, is_like_then) { CopyDecision::Refused } else { begin_again(table) };
@@ -120,7 +120,7 @@ pub struct Leftover<'a> {
     pub target: Option<&'a Table>,
     /// No other table of the task has this target table.
     pub is_alone: bool,
-    /// Rows were copied, and [`judge`] has decided that they may be deleted.
+    /// Rows were copied, and [`evaluate`] has decided that they may be deleted.
     pub is_partially_copied: bool,
     /// The target table has no rows.
     pub is_empty: bool,

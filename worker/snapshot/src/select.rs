@@ -19,29 +19,21 @@ pub(crate) fn min_max(name: &TableName, table: &Table, key: &ChunkKey) -> Vec<u8
     sql
 }
 
-/// `SELECT MIN(key), MAX(key)` of the keys from `low_watermark` to `high`; for keys of [`Order::Integer`](super::Order::Integer).
-pub(crate) fn min_max_in(name: &TableName, table: &Table, key: &ChunkKey, low_watermark: i128, high: i128) -> Vec<u8> {
+/// `SELECT MIN(key), MAX(key)` of the keys from `low` to `high`; for keys of [`Order::Integer`](super::Order::Integer).
+pub(crate) fn min_max_in(name: &TableName, table: &Table, key: &ChunkKey, low: i128, high: i128) -> Vec<u8> {
     let columns = key_columns(table, key);
     let column = columns.first().map(String::as_str).unwrap_or("NULL");
     let mut sql = Vec::new();
     write_to(
         &mut sql,
-        format_args!(
-            "SELECT MIN({column}),MAX({column}) FROM {name} WHERE {column}>={low_watermark} AND {column}<={high}"
-        ),
+        format_args!("SELECT MIN({column}),MAX({column}) FROM {name} WHERE {column}>={low} AND {column}<={high}"),
     );
     sql
 }
 
 /// An EXPLAIN whose `rows` column estimates the rows in the inclusive key range, or is NULL if there are none. It costs
 /// two index dives regardless of the range's size. FORCE INDEX would make MySQL skip these dives.
-pub(crate) fn expected_rows(
-    name: &TableName,
-    table: &Table,
-    key: &ChunkKey,
-    low_watermark: i128,
-    high: i128,
-) -> Vec<u8> {
+pub(crate) fn expected_rows(name: &TableName, table: &Table, key: &ChunkKey, low: i128, high: i128) -> Vec<u8> {
     let columns = key_columns(table, key);
     let column = columns.first().map(String::as_str).unwrap_or("NULL");
     let index = quote_identifier(&key.index);
@@ -49,7 +41,7 @@ pub(crate) fn expected_rows(
     write_to(
         &mut sql,
         format_args!(
-            "EXPLAIN FORMAT=TRADITIONAL SELECT {column} FROM {name} USE INDEX ({index}) WHERE {column}>={low_watermark} AND \
+            "EXPLAIN FORMAT=TRADITIONAL SELECT {column} FROM {name} USE INDEX ({index}) WHERE {column}>={low} AND \
              {column}<={high}"
         ),
     );

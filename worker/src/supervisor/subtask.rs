@@ -354,7 +354,7 @@ async fn drain(stop: &Stop, units: &mut (impl Future<Output = UnitEnd> + Unpin))
         () = sleep(DRAIN_LIMIT) => warn!(limit = ?DRAIN_LIMIT, "the units do not end, cutting them off"),
         () = stop.kill.cancelled() => {}
     }
-    let was_notified = stop.kill.is_cancelled();
+    let was_killed = stop.kill.is_cancelled();
     stop.kill.cancel();
-    (units.await, !was_notified)
+    (units.await, !was_killed)
 }

@@ -102,7 +102,7 @@ fn rules_of_the_merge_example_work_together() {
     let target = rules.router.route_table(&table, "mysql-01").unwrap();
     assert_eq!(target.table.to_string(), "`shop`.`orders`");
     assert_eq!(target.extracted, [("c_table".to_owned(), "7".to_owned())]);
-    let drop = rules.event_filter.judge("shop_01", "orders_7", Some(dm_rules::EventName::TruncateTable), None);
+    let drop = rules.event_filter.evaluate("shop_01", "orders_7", Some(dm_rules::EventName::TruncateTable), None);
     assert_eq!(drop, dm_rules::event_filter::FilterDecision::Drop);
 }
 

@@ -108,7 +108,7 @@ pub enum Treatment {
 }
 
 impl StatementKind {
-    /// Spec 6.7.4 as a decision by kind.
+    /// How replication treats statements of this kind (spec 6.7.4).
     pub fn treatment(self) -> Treatment {
         match self {
             Self::CreateDatabase

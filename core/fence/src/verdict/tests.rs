@@ -47,14 +47,14 @@ fn only_one_affected_row_holds_the_fence() {
 #[test]
 fn a_lost_commit_is_judged_truly_however_many_probes_are_lost_too() {
     const BATCH: u32 = 77;
-    let mut n_judged = 0;
+    let mut n_evaluated = 0;
     for batch_committed in [false, true] {
         for before in [None, Some(5), Some(BATCH)] {
             let start = if batch_committed { row(7, 11, Some(BATCH)) } else { row(7, 10, before) };
-            n_judged += explore(&start, 0, batch_committed);
+            n_evaluated += explore(&start, 0, batch_committed);
         }
     }
-    assert!(n_judged > 100, "the enumeration must not be empty: {n_judged}");
+    assert!(n_evaluated > 100, "the enumeration must not be empty: {n_evaluated}");
 }
 
 fn explore(row: &ProgressRow, lost_probes: u64, batch_committed: bool) -> usize {
@@ -87,12 +87,12 @@ fn explore(row: &ProgressRow, lost_probes: u64, batch_committed: bool) -> usize 
 #[test]
 fn what_our_history_cannot_explain_ends_the_ownership() {
     let attempt = attempt(10, 77);
-    let judge = |lost, row: ProgressRow| classify_unknown_commit(&attempt, lost, Some(&row));
+    let evaluate = |lost, row: ProgressRow| classify_unknown_commit(&attempt, lost, Some(&row));
     assert_eq!(classify_unknown_commit(&attempt, 0, None), CommitVerdict::Broken(Breach::RowMissing));
     let row_version = |found| CommitVerdict::Broken(Breach::RowVersion { expected: 10, found });
-    assert_eq!(judge(0, row(7, 9, None)), row_version(9));
-    assert_eq!(judge(0, row(7, 12, Some(77))), row_version(12));
-    assert_eq!(judge(0, row(7, 11, None)), row_version(11));
-    assert_eq!(judge(0, row(7, 11, Some(78))), CommitVerdict::Broken(Breach::ForeignTransaction));
-    assert_eq!(judge(0, row(6, 10, None)), CommitVerdict::Broken(Breach::EpochRegressed { found: Epoch(6) }));
+    assert_eq!(evaluate(0, row(7, 9, None)), row_version(9));
+    assert_eq!(evaluate(0, row(7, 12, Some(77))), row_version(12));
+    assert_eq!(evaluate(0, row(7, 11, None)), row_version(11));
+    assert_eq!(evaluate(0, row(7, 11, Some(78))), CommitVerdict::Broken(Breach::ForeignTransaction));
+    assert_eq!(evaluate(0, row(6, 10, None)), CommitVerdict::Broken(Breach::EpochRegressed { found: Epoch(6) }));
 }

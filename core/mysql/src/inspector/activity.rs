@@ -33,13 +33,13 @@ impl Inspector {
         limited(replica_status::lag(&mut self.conn, &self.facts)).await
     }
 
-    /// The first result of `judge`, which gets the type and the description of each event between two positions. It may
+    /// The first result of `evaluate`, which gets the type and the description of each event between two positions. It may
     /// also get some later events. It is an error if the first file was purged.
     pub async fn find_event<T>(
         &mut self,
         from: &BinlogPosition,
         until: &BinlogPosition,
-        judge: impl Fn(&str, &str) -> Option<T>,
+        evaluate: impl Fn(&str, &str) -> Option<T>,
     ) -> Result<Option<T>> {
         let files = limited(schema::binary_logs(&mut self.conn)).await?;
         let starts = files.into_iter().map(|file| BinlogPosition::new(file.name, BinlogPosition::FIRST_OFFSET));
@@ -51,7 +51,7 @@ impl Inspector {
                 let page: Vec<EventLine> = self.query(&sql).await?;
                 for (_, _, event_type, _, _, info) in &page {
                     if let Some(found) =
-                        judge(event_type, &String::from_utf8_lossy(info.as_deref().unwrap_or_default()))
+                        evaluate(event_type, &String::from_utf8_lossy(info.as_deref().unwrap_or_default()))
                     {
                         return Ok(Some(found));
                     }

@@ -164,31 +164,31 @@ mod tests {
     const A: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
     const B: &str = "4e11fa47-71ca-11e1-9e33-c80aa9429562";
 
-    fn judge(known: &str, has: &str) -> GtidComparison {
+    fn evaluate(known: &str, has: &str) -> GtidComparison {
         check_mariadb_gtids(mariadb::Set::parse(known).unwrap().iter(), &last_of_each(has).unwrap())
     }
 
     #[test]
     fn a_mariadb_must_have_what_each_domain_was_read_to() {
-        assert_eq!(judge("0-1-5", "0-1-5"), GtidComparison::Has);
-        assert_eq!(judge("0-1-5", "0-1-7,0-2-9"), GtidComparison::Has);
-        assert_eq!(judge("0-1-5,3-1-2", "0-1-5,3-1-2,7-1-1"), GtidComparison::Has);
-        assert_eq!(judge("0-1-5", "0-1-4"), GtidComparison::Behind("0-1-5".into()));
-        assert_eq!(judge("0-1-5", ""), GtidComparison::Behind("0-1-5".into()));
-        assert_eq!(judge("0-1-5", "5-1-50"), GtidComparison::Behind("0-1-5".into()));
-        assert_eq!(judge("0-1-5,3-1-2", "0-1-4,0-2-6,3-1-2"), GtidComparison::Other("0-1-5".into()));
-        assert_eq!(judge("0-1-5", "0-2-5"), GtidComparison::Other("0-1-5".into()));
+        assert_eq!(evaluate("0-1-5", "0-1-5"), GtidComparison::Has);
+        assert_eq!(evaluate("0-1-5", "0-1-7,0-2-9"), GtidComparison::Has);
+        assert_eq!(evaluate("0-1-5,3-1-2", "0-1-5,3-1-2,7-1-1"), GtidComparison::Has);
+        assert_eq!(evaluate("0-1-5", "0-1-4"), GtidComparison::Behind("0-1-5".into()));
+        assert_eq!(evaluate("0-1-5", ""), GtidComparison::Behind("0-1-5".into()));
+        assert_eq!(evaluate("0-1-5", "5-1-50"), GtidComparison::Behind("0-1-5".into()));
+        assert_eq!(evaluate("0-1-5,3-1-2", "0-1-4,0-2-6,3-1-2"), GtidComparison::Other("0-1-5".into()));
+        assert_eq!(evaluate("0-1-5", "0-2-5"), GtidComparison::Other("0-1-5".into()));
     }
 
     #[test]
     fn a_mariadb_from_a_backup_need_not_know_servers_before_the_place() {
-        let judge = |above: &str, has: &str| {
+        let evaluate = |above: &str, has: &str| {
             let known = ["0-2-90;0-1-50", above].map(|text| GtidSet::MariaDb(mariadb::Set::parse(text).unwrap()));
             check_mariadb_gtids(wanted_of_mariadb(&known).iter(), &last_of_each(has).unwrap())
         };
-        assert_eq!(judge("0-2-95;0-1-50", "0-2-99"), GtidComparison::Has);
-        assert_eq!(judge("0-2-95;0-1-50", "0-2-94"), GtidComparison::Behind("0-2-95".into()));
-        assert_eq!(judge("0-2-95;0-1-51", "0-2-99"), GtidComparison::Other("0-1-51".into()));
+        assert_eq!(evaluate("0-2-95;0-1-50", "0-2-99"), GtidComparison::Has);
+        assert_eq!(evaluate("0-2-95;0-1-50", "0-2-94"), GtidComparison::Behind("0-2-95".into()));
+        assert_eq!(evaluate("0-2-95;0-1-51", "0-2-99"), GtidComparison::Other("0-1-51".into()));
     }
 
     #[test]

@@ -51,14 +51,14 @@ pub(crate) async fn lag(conn: &mut Conn, facts: &ServerFacts) -> Result<Option<R
         let may_be_replica = applied.is_some_and(|(_, gtids)| !gtids.is_empty()) || has_running_applier(conn).await?;
         return Ok(may_be_replica.then_some(ReplicaLag::Hidden));
     };
-    let judge = |now: &[Channel]| now.iter().zip(&first).find_map(|(now, first)| now.lag_behind(&first.received));
-    let mut lag = judge(&first);
+    let evaluate = |now: &[Channel]| now.iter().zip(&first).find_map(|(now, first)| now.lag_behind(&first.received));
+    let mut lag = evaluate(&first);
     for _ in 0..CATCH_UP_POLLS {
         if !matches!(lag, Some(ReplicaLag::Behind { .. })) {
             break;
         }
         tokio::time::sleep(POLL).await;
-        lag = channels(conn, facts).await?.map_or(Some(ReplicaLag::Hidden), |now| judge(&now));
+        lag = channels(conn, facts).await?.map_or(Some(ReplicaLag::Hidden), |now| evaluate(&now));
     }
     Ok(lag)
 }

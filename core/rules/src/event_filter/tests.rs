@@ -18,12 +18,12 @@ fn filter(rules: &[Rule]) -> EventFilter {
 }
 
 fn drops(filter: &EventFilter, event: EventName) -> bool {
-    filter.judge("shop", "orders", Some(event), None) == FilterDecision::Drop
+    filter.evaluate("shop", "orders", Some(event), None) == FilterDecision::Drop
 }
 
 #[test]
 fn no_rule_keeps_everything() {
-    assert_eq!(filter(&[]).judge("a", "b", Some(EventName::DropTable), Some("drop table b")), FilterDecision::Keep);
+    assert_eq!(filter(&[]).evaluate("a", "b", Some(EventName::DropTable), Some("drop table b")), FilterDecision::Keep);
 }
 
 #[test]
@@ -31,7 +31,7 @@ fn ignore_drops_what_it_names_and_keeps_the_rest() {
     let filter = filter(&[rule("shop", "orders", &["Truncate Table", "drop table"], &[], "Ignore")]);
     assert!(drops(&filter, EventName::TruncateTable));
     assert!(!drops(&filter, EventName::Insert));
-    assert_eq!(filter.judge("shop", "other", Some(EventName::DropTable), None), FilterDecision::Keep);
+    assert_eq!(filter.evaluate("shop", "other", Some(EventName::DropTable), None), FilterDecision::Keep);
 }
 
 #[test]
@@ -39,24 +39,24 @@ fn do_drops_all_it_does_not_name() {
     let filter = filter(&[rule("shop", "", &["insert", "create table"], &[], "Do")]);
     assert!(!drops(&filter, EventName::Insert));
     assert!(drops(&filter, EventName::Update));
-    assert_eq!(filter.judge("shop", "", Some(EventName::DropDatabase), None), FilterDecision::Drop);
+    assert_eq!(filter.evaluate("shop", "", Some(EventName::DropDatabase), None), FilterDecision::Drop);
 }
 
 #[test]
 fn do_without_events_drops_every_known_event() {
     let filter = filter(&[rule("shop", "*", &[], &["."], "Do")]);
     assert!(drops(&filter, EventName::Insert));
-    assert_eq!(filter.judge("shop", "t", None, Some("create trigger x")), FilterDecision::Keep);
+    assert_eq!(filter.evaluate("shop", "t", None, Some("create trigger x")), FilterDecision::Keep);
 }
 
 #[test]
 fn do_needs_events_and_sql_to_match() {
     let filter = filter(&[rule("shop", "*", &["all ddl"], &["^create"], "Do")]);
     assert_eq!(
-        filter.judge("shop", "t", Some(EventName::CreateTable), Some("CREATE TABLE t (a int)")),
+        filter.evaluate("shop", "t", Some(EventName::CreateTable), Some("CREATE TABLE t (a int)")),
         FilterDecision::Keep
     );
-    assert_eq!(filter.judge("shop", "t", Some(EventName::DropTable), Some("drop table t")), FilterDecision::Drop);
+    assert_eq!(filter.evaluate("shop", "t", Some(EventName::DropTable), Some("drop table t")), FilterDecision::Drop);
 }
 
 #[test]
@@ -135,18 +135,18 @@ fn a_statement_without_events_is_judged_by_its_text() {
 #[test]
 fn sql_patterns_are_joined_unanchored_and_blind_to_case() {
     let filter = filter(&[rule("*", "", &[], &[r"^DROP\s+PROCEDURE", "add partition"], "Ignore")]);
-    let judge = |sql| filter.judge("", "", None, Some(sql));
-    assert_eq!(judge("drop  procedure p"), FilterDecision::Drop);
-    assert_eq!(judge("alter table t ADD PARTITION x"), FilterDecision::Drop);
-    assert_eq!(judge("/* */ drop procedure p"), FilterDecision::Keep);
+    let evaluate = |sql| filter.evaluate("", "", None, Some(sql));
+    assert_eq!(evaluate("drop  procedure p"), FilterDecision::Drop);
+    assert_eq!(evaluate("alter table t ADD PARTITION x"), FilterDecision::Drop);
+    assert_eq!(evaluate("/* */ drop procedure p"), FilterDecision::Keep);
 }
 
 #[test]
 fn unparsable_statements_meet_only_rules_for_everything() {
     let filter = filter(&[rule("shop*", "", &[], &["."], "Ignore"), rule("*", "t", &[], &["."], "Ignore")]);
-    assert_eq!(filter.judge("", "", None, Some("create function f")), FilterDecision::Keep);
+    assert_eq!(filter.evaluate("", "", None, Some("create function f")), FilterDecision::Keep);
     let star = self::filter(&[rule("*", "*", &[], &["function"], "Ignore")]);
-    assert_eq!(star.judge("", "", None, Some("create function f")), FilterDecision::Drop);
+    assert_eq!(star.evaluate("", "", None, Some("create function f")), FilterDecision::Drop);
 }
 
 #[test]
@@ -167,7 +167,7 @@ fn of_two_rules_with_the_same_patterns_the_first_counts() {
     let filter =
         filter(&[rule("Shop", "t", &["insert"], &[], "Ignore"), rule("shop", "T", &["delete"], &[], "Ignore")]);
     assert_eq!(filter.collisions(), ["`shop`.`T` Ignore"]);
-    assert_eq!(filter.judge("shop", "t", Some(EventName::Delete), None), FilterDecision::Keep);
+    assert_eq!(filter.evaluate("shop", "t", Some(EventName::Delete), None), FilterDecision::Keep);
 }
 
 #[test]

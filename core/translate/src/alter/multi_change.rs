@@ -99,6 +99,8 @@ fn may_have_company(change: &Change) -> bool {
 }
 
 impl<'a> Whole<'a> {
+    /// Records the columns and indexes that the clause names. Returns false if TiDB may reject it, given the original
+    /// table and the earlier clauses. The caller checks for overlaps between the sets of columns.
     fn takes(&mut self, change: &Change) -> bool {
         let before = self.before;
         match change {

@@ -80,6 +80,8 @@ impl<'a> StepPlan<'a> {
         Ok(attempt.into_iter().chain(steps.into_iter().map(|text| (text, 0))).collect())
     }
 
+    /// Assigns each clause to a phase, and returns the clauses in phase order. Renames are ordered separately, because
+    /// they may swap names; so a CHANGE among other clauses is split into a rename and a MODIFY.
     fn single_changes(mut self, translated: &Piece) -> Result<Vec<String>, Refusal> {
         let editor = Editor::new(translated);
         for clause in translated.clauses() {

@@ -46,6 +46,8 @@ impl<'a> Duplicates<'a> {
         let after = self.ddl.after?;
         let delete = self.delete(target);
         let mut found = Vec::new();
+        // A key that is shortened in the target, or whose collation the target lacks, stops the ALTER if there are
+        // rows. With a DELETE and a collation in `PLAIN_FOR_ASCII`, only values beyond printable ASCII stop it.
         for key in &self.new_keys {
             found.extend(self.ddl.mapping.shortened(after, key).map(|_| StopsIf::HasRows));
             for column in column_definitions(after, key) {

@@ -73,6 +73,9 @@ impl<'a> OwnResults<'a> {
         (rounds || !self.ddl.is_strict()) && (!is_constrained || self.ddl.keeps_ignore())
     }
 
+    /// Whether TiDB is expected to accept the column change. A new type or collation requires that no primary key,
+    /// foreign key, expression or partitioning prevents it, and that TiDB converts between both types and both
+    /// charsets.
     fn tidb_converts(&self, before: &Table, old: &Column, new: &Column) -> bool {
         use TypeClass::{
             Bit, Bytes, Date, DateTime, Decimal, Enum, Float, Integer, Json, Other, Set, Text, Time, Year,

@@ -111,6 +111,8 @@ impl<'a> ValueCheck<'a> {
         converted.into_iter().chain(gets_time.then(|| format!("{name} IS NULL"))).collect()
     }
 
+    /// The list of conversions, by old and new type class: which values of column `name` both servers convert equally.
+    /// The first matching arm applies, and an unlisted pair is trusted for no value.
     fn equal_values(&self, name: &str, old: &Column, new: &Column) -> EqualValues {
         use TypeClass::{
             Bit, Bytes, Date, DateTime, Decimal, Enum, Float, Integer, Json, Other, Set, Text, Time, Year,

@@ -53,6 +53,8 @@ impl ImplicitKeys {
         let mut take = |key: &ForeignKey| Some(added.remove(added.iter().position(|it| it.columns == key.columns)?));
         let mut editor = Editor::new(translated);
         let unchanged = editor.text(editor.all());
+        // Match each definition by its columns to a foreign key that the source added, and write out that key's name
+        // and implicit index where needed. An inline REFERENCES becomes a separate constraint.
         for (definition, run) in definitions(translated) {
             let add = if translated.clauses().iter().any(|clause| clause.run == run) { "ADD " } else { "" };
             match definition {

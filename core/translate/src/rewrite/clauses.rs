@@ -117,6 +117,9 @@ impl ClauseRewrite<'_> {
     /// Edits a clause, and adds the further clauses that it needs.
     fn clause(&mut self, clause: &AlterClause, out: &mut Clauses) -> Result<(), Refusal> {
         let (servers, run) = (self.ddl.servers, clause.run.clone());
+        // `run` is the clause's range of tokens. Each arm rewrites or removes what the target would reject or execute
+        // differently; the last arm changes nothing. `missing_kind` identifies indexes that were never created in the
+        // target, so clauses about them are removed.
         match &clause.change {
             Change::AddColumn { def, .. } => self.add_column(def, out)?,
             Change::AddList { elements, if_not_exists } => {

@@ -57,6 +57,8 @@ impl Rewrite<'_> {
         );
     }
 
+    /// Translates the attribute in the token range `run`, by its first keyword. The first arms rewrite it and return;
+    /// the others decide whether it is removed, with a warning.
     fn attribute(&mut self, def: &ColumnDef, run: Range<usize>) -> Result<(), Refusal> {
         let (servers, column) = (self.ddl.servers, &def.column);
         let word = self.editor.word(run.start);

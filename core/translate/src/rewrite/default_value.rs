@@ -108,6 +108,8 @@ impl Rewrite<'_> {
         let is_large =
             data_type.is_some_and(|it| it.is_blob() || it.max_text_bytes().is_some() || *it == DataType::Json);
         let compact = self.compact(inner.clone());
+        // Keep the source's spelling where the target accepts it. Otherwise write a literal or CURRENT_TIMESTAMP
+        // without parentheses, and any other expression that the target supports with them.
         let text = if self.ddl.servers.is_to_mariadb() {
             (!calls(&ONLY_IN_MYSQL)).then_some(written)
         } else if !self.ddl.servers.leaves_mariadb() && (has_expressions || (inner == value && !is_large)) {

@@ -50,6 +50,8 @@ impl Rewrite<'_> {
     /// clauses.
     pub(super) fn table_options(&mut self, lists: impl Iterator<Item = Range<usize>>) -> Result<(), Refusal> {
         let (mut charset, mut collation, mut runs) = (None, None, Vec::new());
+        // Each list and each run is a range of tokens. Charset and collation options are collected in `runs`, to be
+        // replaced together; other options are handled at once.
         for list in lists {
             let mut at = list.start;
             while at < list.end {
@@ -84,6 +86,7 @@ impl Rewrite<'_> {
             self.ddl.mapping.resolve(charset.as_deref(), collation.as_deref()).filter(|_| runs.len() > n_allowed);
         if let Some(collation) = written.or(single) {
             let mut text = format!("DEFAULT {}", charset_clause(&collation));
+            // The first option receives the whole clause, and the others become empty.
             for run in runs {
                 self.editor.replace(run, std::mem::take(&mut text));
             }

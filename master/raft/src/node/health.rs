@@ -112,7 +112,7 @@ enum HashComparison {
 
 /// Decides who is right: a majority of the voters, or the leader if there is no majority. `leader`: the one that this
 /// node knows.
-fn judge(
+fn evaluate(
     me: u64,
     mine: &StateHashes,
     others: &BTreeMap<u64, StateHashes>,
@@ -206,7 +206,7 @@ fn compare(watched: &Watched) -> Result<(), Error> {
     let others = watched.health.lock().iter().map(|(node, reported)| (*node, reported.hashes.clone())).collect();
     let voters = metrics.membership_config.voter_ids().collect();
     let me = watched.peers.identity().node_id;
-    match judge(me, &watched.hashes.known(), &others, &voters, metrics.current_leader) {
+    match evaluate(me, &watched.hashes.known(), &others, &voters, metrics.current_leader) {
         HashComparison::Agree(mut agreement) => {
             let mut present = watched.health.agreement.lock().unwrap_or_else(PoisonError::into_inner);
             agreement.checked = agreement.checked.max(present.checked);
@@ -295,7 +295,7 @@ mod tests {
 
     fn judged(me: u64, mine: u64, others: &[(u64, u64)], n_voters: u64, leader: Option<u64>) -> Result<Vec<u64>, u64> {
         let others = others.iter().map(|(node, hash)| (*node, hashes(&[(64, *hash)]))).collect();
-        match judge(me, &hashes(&[(64, mine)]), &others, &(1..=n_voters).collect(), leader) {
+        match evaluate(me, &hashes(&[(64, mine)]), &others, &(1..=n_voters).collect(), leader) {
             HashComparison::Agree(agreement) => Ok(agreement.differing.into_iter().collect()),
             HashComparison::Differ { theirs, .. } => Err(theirs),
         }
@@ -334,7 +334,7 @@ mod tests {
     fn only_the_same_index_is_compared() {
         let mine = hashes(&[(64, 1), (128, 2)]);
         let others = BTreeMap::from([(2, hashes(&[(64, 1), (192, 9)])), (3, hashes(&[(192, 9)]))]);
-        let verdict = judge(1, &mine, &others, &(1..=3).collect(), Some(1));
+        let verdict = evaluate(1, &mine, &others, &(1..=3).collect(), Some(1));
         assert_eq!(verdict, HashComparison::Agree(Agreement { checked: Some(64), differing: BTreeSet::new() }));
     }
 }

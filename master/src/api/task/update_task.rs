@@ -43,7 +43,7 @@ pub(crate) async fn update(
     let _latch = context.latches.take(&name)?;
     let state = leading.read().await?;
     let task = state.task(&name).ok_or_else(|| Error::from(Rejection::TaskUnknown { task: name.clone() }))?;
-    let pairs = judge(context, &state, &new)?;
+    let pairs = evaluate(context, &state, &new)?;
     password::check_target(context, leading, &new.task).await?;
     let verdict = precheck::of_update(&new.task, &pairs).await?;
     if !verdict.is_passed() {
@@ -153,7 +153,7 @@ pub(crate) async fn not_running(leading: &LeaderState, ids: &[SubtaskId], revisi
 }
 
 /// Refuses what cannot be changed in an existing task.
-fn judge(context: &Context, state: &State, new: &CheckedTask) -> Result<Vec<Pair>, Error> {
+fn evaluate(context: &Context, state: &State, new: &CheckedTask) -> Result<Vec<Pair>, Error> {
     let mut pairs = Vec::new();
     for subtask in state.subtasks_of_task(&new.task.name) {
         let source_id = subtask.id.source.to_string();

@@ -115,7 +115,7 @@ impl fmt::Display for ExpiryCause {
     }
 }
 
-/// Judges one session at `now`.
+/// Evaluates one session at `now`.
 ///
 /// A session that this leader has not heard yet has `silent + grace` from the start of the timers, because workers need
 /// time to find the new leader. If its process is known to be dead, because its address refuses connections, it has

@@ -30,15 +30,15 @@ impl TimestampRange {
     }
 
     pub(super) fn check(self, seconds: u32, micros: u32) -> Result<(), Error> {
-        self.judge(seconds == 0 && micros > 0, seconds > i32::MAX.unsigned_abs())
+        self.evaluate(seconds == 0 && micros > 0, seconds > i32::MAX.unsigned_abs())
     }
 
     /// Checks a timestamp that is given as a string in UTC, such as `2024-05-06 07:08:09.123`.
     pub(super) fn check_text(self, text: &str) -> Result<(), Error> {
-        self.judge(!text.starts_with("0000-00-00") && text < "1970-01-01 00:00:01", text >= "2038-01-19 03:14:08")
+        self.evaluate(!text.starts_with("0000-00-00") && text < "1970-01-01 00:00:01", text >= "2038-01-19 03:14:08")
     }
 
-    fn judge(self, is_in_first_second: bool, is_late: bool) -> Result<(), Error> {
+    fn evaluate(self, is_in_first_second: bool, is_late: bool) -> Result<(), Error> {
         match self {
             Self::ToYear2038 if is_in_first_second || is_late => Err(Error::Timestamp),
             Self::MariaDbToYear2038 if is_late => Err(Error::Timestamp),

@@ -42,7 +42,7 @@ pub(crate) struct NarrowColumn {
 impl Strictness {
     pub(super) fn of(spec: &Spec<'_>, written: &[MappedColumn]) -> Self {
         let targets = &spec.target_table_def.columns;
-        let mut may_be_judged = targets.iter().any(|column| column.generated.is_some());
+        let mut may_be_rejected = targets.iter().any(|column| column.generated.is_some());
         let mut narrow = Vec::new();
         for target in targets {
             let quoted = quote_identifier(&target.name);
@@ -51,7 +51,7 @@ impl Strictness {
                 ValueOrigin::Row { column, .. } => spec.source_table_def.columns.get(*column),
                 ValueOrigin::Constant { .. } => None,
             };
-            may_be_judged |= source.is_some() && matches!(target.data_type, DataType::Enum { .. });
+            may_be_rejected |= source.is_some() && matches!(target.data_type, DataType::Enum { .. });
             let room = match source {
                 Some(source) if holds_all(spec, source, target) => continue,
                 Some(source) if holds_all_but_null(spec, source, target) => Room::All,
@@ -59,7 +59,7 @@ impl Strictness {
             };
             narrow.push(NarrowColumn { at, room, is_nullable: target.nullable });
         }
-        match may_be_judged {
+        match may_be_rejected {
             true => Self::Lenient { dialect: spec.dialect, narrow },
             false => Self::Strict,
         }

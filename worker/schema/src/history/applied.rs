@@ -4,6 +4,9 @@
 //! loaded from a later dump. If it looks like the result of a statement such as `MODIFY a INT UNSIGNED FIRST`, it is no
 //! evidence of what that statement or an earlier one replaced: a column's position, ENUM or SET members, signedness or
 //! charset.
+//!
+//! A *piece* is a statement that changes one table or database. A table's *lineage* is its history in the source from
+//! the position to the end of the binlog.
 
 use dm_ddl::{
     Piece,
@@ -21,6 +24,8 @@ impl Since {
         let (pieces, target) = (self.before_drop(known), known.lineage.without_extra_columns(target));
         let mut start = known.lineage.with_default_then(&target).unwrap_or_else(|| target.clone());
         start.columns = (0..target.columns.len()).map(|idx| target.written_out(idx)).collect();
+        // Whether the target may have been created from `table`. Columns that no later DDL redefines or drops (`kept`)
+        // are compared by name only.
         let may_be = |table: &Table| {
             table.columns.len() == start.columns.len()
                 && start.columns.iter().enumerate().all(|(idx, there)| {
@@ -29,9 +34,12 @@ impl Since {
                         && (known.lineage.kept(there).is_some() || known.may_be_copy(&target, there, &own))
                 })
         };
+        // The target resembles the source's current definition, so it may include every piece.
         if known.now.is_some_and(may_be) && !known.lineage.is_dropped {
             return pieces;
         }
+        // Replay the pieces on the target's own definition. If the result after a piece still resembles the target, the
+        // target may already include that piece.
         let (mut tracker, mut n_applied) = (Tracker::new(true), 0);
         tracker.put(known.table.clone(), start.clone());
         for (n, piece) in (1..).zip(pieces) {
@@ -75,7 +83,9 @@ impl TableFacts<'_> {
         let mut has_one_position =
             |idx: usize| has_names || (*moved.get_or_insert(idx) == idx && !self.fits_elsewhere(table, idx, applied));
         for piece in applied {
-            let is_notified = piece.alter_changes().all(|change| match change {
+            // A change is harmless if what it may have overwritten is still known: the column's position from logged
+            // names or as the only one that fits the table map, and its ENUM or SET members from logged members.
+            let is_determined = piece.alter_changes().all(|change| match change {
                 Change::ModifyColumn { def, position, .. } | Change::ChangeColumn { def, position, .. } => {
                     let stays = *position == ColumnPosition::Same;
                     match table.column(&def.column.name) {
@@ -94,7 +104,7 @@ impl TableFacts<'_> {
                 Change::NotModelled => false,
                 _ => true,
             });
-            if !is_notified {
+            if !is_determined {
                 let sql = shorten(piece.text());
                 return Err(format!("the target's table may be from before or after a later statement ({sql})"));
             }

@@ -57,6 +57,8 @@ impl KeysThen {
         let with_guard =
             |it: &'a LaterStatement| it.pieces.as_deref().unwrap_or_default().iter().zip(repeat(it.is_guarded));
         let all: Vec<(&Piece, bool)> = later.iter().flat_map(with_guard).collect();
+        // Walk backwards from the current definition. After each iteration, `name` and `then` are the table's name and
+        // foreign keys before that piece.
         for (at, &(piece, is_guarded)) in all.iter().enumerate().rev() {
             // A foreign key still refers to a dropped parent by name, so it may have had this name before the rename.
             let was_dropped = |parent: &TableName| all[..at].iter().any(|(earlier, _)| drops_table(earlier, parent));
@@ -102,6 +104,8 @@ impl KeysThen {
         match self {
             Self::Known(keys) => Some(keys),
             Self::MayBeDropped { kept, doubtful } => {
+                // A doubtful key did not exist if the target has no index for it, or has a unique key or a CHECK
+                // constraint of that name.
                 let rules_out = |target: &Table, key: &ForeignKey| {
                     let has_no_key = !target.indexes.iter().any(|it| key.columns.is_empty() || key.is_served_by(it));
                     // MariaDB does not let a CHECK share a foreign key's name, and MySQL could not drop such a name.
@@ -163,6 +167,7 @@ impl KeysThen {
         let (is_own, mut added) = (piece.target().as_ref() == Some(table), piece.added_foreign_keys());
         // With IF NOT EXISTS the key may have been there.
         let is_certain = is_own && !piece.is_guarded();
+        // A key that this piece adds and a later one drops did not exist before, so the ADD and the DROP cancel out.
         let mut gone = Vec::new();
         if is_certain {
             let is_new = |key: &ForeignKey, gone: &DroppedName<'_>| {
@@ -215,6 +220,8 @@ impl Lineage {
         let mut key = key.clone();
         // Unnamed keys that are added later: the server may have reused this key's `_ibfk_N` name for one of them.
         let mut rivals: Vec<&ForeignKey> = Vec::new();
+        // Follow the key's name forwards: a later DROP proves that the key survived, and an ADD of that name proves
+        // that it did not. If neither occurs, the current definition decides.
         for (at, piece) in self.pieces.iter().enumerate() {
             let (name, added) = (key.name.as_deref()?, piece.added_foreign_keys());
             let is_it = |other: &str| other.eq_ignore_ascii_case(name);

@@ -3,6 +3,9 @@
 //! The target shows which columns existed, and in which order. Its types, charsets and indexes may be *substitutes* for
 //! ones that it does not support, such as `CHAR(36)` for MariaDB's `UUID`. So these are taken from the source's current
 //! definition, unless DDL after the position has changed them.
+//!
+//! Throughout, `then` is a definition at the position, `last` is the source's current one, and a *piece* is a single
+//! operation of the DDL in between.
 
 use std::collections::BTreeSet;
 
@@ -113,6 +116,7 @@ impl Lineage {
         }
         let mut keys = self.last.as_deref().unwrap_or(then).indexes.clone();
         let of_target = |name: &str| target?.index(name).cloned();
+        // Undo the pieces, newest first: remove added indexes, restore former names, then restore dropped indexes.
         for piece in self.without_idle_clauses(then, target).iter().rev().filter(|_| self.last.is_some()) {
             let mut dropped = Vec::new();
             match &piece.statement().body {
@@ -144,6 +148,7 @@ impl Lineage {
             dropped.retain(|old| keys.iter().all(|key| !key.name.eq_ignore_ascii_case(&old.name)));
             keys.extend(dropped);
         }
+        // DROP COLUMN shrinks or removes indexes without naming them, so those are taken from the target too.
         let is_dropped = |name| then.column(name).is_some_and(|(_, column)| self.fate(column) == ColumnFate::Dropped);
         for key in target.iter().flat_map(|it| &it.indexes).filter(|key| columns(key).any(is_dropped)) {
             keys.retain(|other| !other.name.eq_ignore_ascii_case(&key.name));

@@ -68,6 +68,8 @@ impl Lineage {
     /// the replay fails for all `variants`, which are the candidates before the first statement.
     fn n_wrong_keys(&self, variants: Vec<Table>) -> Option<usize> {
         let mut tables: Vec<(usize, Table)> = variants.into_iter().map(|table| (0, table)).collect();
+        // Replay all candidates in step. Each may branch into variants before a piece, and is discarded if the piece
+        // fails on it. A DROP INDEX of an index that it lacks counts as one difference.
         for (at, piece) in self.pieces.iter().enumerate() {
             let mut next = Vec::new();
             for (n_wrong, table) in tables {

@@ -59,6 +59,8 @@ impl Lineage {
             may_be_created_later: false,
         };
         let mut has_exchanged = false;
+        // Collect the pieces (single DDL operations) of the table, following its renames. A DROP, a creation or an
+        // unparsable statement ends the trace without `last`, because the current definition is then no evidence.
         for statement in later {
             if statement.pieces.is_none() && has_word(&statement.sql, &lineage.last_name.table) {
                 return lineage;

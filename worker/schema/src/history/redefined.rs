@@ -125,6 +125,7 @@ impl TableFacts<'_> {
             Column { data_type, charset, collation, ..column.clone() }
         };
         let without_charset = |data_type| Column { data_type, charset: None, collation: None, ..column.clone() };
+        // A collation in the table map decides without the target.
         let logged_collation = self.logged_collation(idx);
         match (logged_collation, logged.and_then(text_type)) {
             // MariaDB logs UUID, INET4 and INET6 as BINARY, so the table map is ambiguous here.
@@ -139,6 +140,7 @@ impl TableFacts<'_> {
             }
             (None, _) | (_, None) => {}
         }
+        // Otherwise use the target's column (`there`), unless it may already include the redefinition.
         let fails = |why: String| Err(Unknown { why, charsets: BTreeSet::new() });
         let Some(target) = self.target else {
             return fails(format!("column `{name}` was changed later, and the target has no such table"));
@@ -166,6 +168,7 @@ impl TableFacts<'_> {
         if needs_sign || !is_string(there) {
             return Ok(column.clone());
         }
+        // The source's type, if the target uses a substitute for it, such as CHAR(36) for UUID.
         let behind = logged.and_then(|logged| type_behind(&there.data_type, logged, self.servers));
         let Some(charset) = charset else {
             return Ok(if there.data_type.has_charset() {
@@ -185,6 +188,8 @@ impl TableFacts<'_> {
         if logged.is_none() && address_behind(&there.data_type, self.servers).is_some() {
             return fails(format!("column `{name}` may have been a UUID or an address"));
         }
+        // List the source charsets that can explain the target's, and keep those that match the logged byte length. One
+        // charset must be able to decode all that remain.
         let collation = target.column_collation(at);
         let mut possible = self.lineage.possible_charsets(target, charset, collation, self.servers);
         if let Some(width) = logged.and_then(|logged| width(&there.data_type, logged)) {

@@ -3,6 +3,8 @@
 //! The target may use a *substitute* for a type or collation that it lacks, such as `CHAR(36)` for MariaDB's `UUID`. So
 //! a difference between two columns proves a schema change only if neither DDL translation nor a dump explains it. When
 //! in doubt, these rules assume that the target's column may have been created from the source's.
+//!
+//! Throughout, `there` is the target's column or type, `own` is the source's, and `server` is the target server.
 
 use dm_binlog::table_map::ColumnType;
 use dm_ddl::table::{Column, DataType, Table, of_collation, standard_name};
@@ -74,6 +76,8 @@ impl TableFacts<'_> {
     }
 
     fn may_have_type(&self, there: &Column, own: &Column) -> bool {
+        // Text may need more bytes in another charset, so translation may have widened the type. TiDB stores every
+        // charset as UTF-8.
         let is_recoded = !is_same(there.charset.as_deref(), own.charset.as_deref())
             || (self.servers.target.product == Product::TiDb
                 && own.charset.as_deref().is_some_and(|charset| !charset.starts_with("utf8")));
@@ -97,12 +101,16 @@ impl TableFacts<'_> {
         }
     }
 
+    /// Whether DDL translation or a dump may have turned the collation of `own` into that of `there`. True if either
+    /// has no known collation.
     fn may_have_collation(&self, target: &Table, there: &Column, own: &Column) -> bool {
         let Servers { source, target: server } = self.servers;
         let Some((name, own_name)) = collation(server, there).zip(collation(source, own)) else { return true };
         // TiDB changes a charset only to utf8mb4.
         let rules = own_name.split_once('_').filter(|_| server.product == Product::TiDb);
         let changed = rules.map(|(_, rules)| format!("utf8mb4_{rules}"));
+        // Whether `there` has the collation `it`, the nearest one that the target supports, or a binary collation of
+        // that one's charset.
         let leads_there = |it: &String| {
             let nearest = server.nearest_collation(it);
             // Keys, and ENUM or SET members that would compare as equal, may need a binary collation.
@@ -126,6 +134,8 @@ impl TableFacts<'_> {
             collation: table.collation.clone(),
             ..own.clone()
         };
+        // Build (target, source) pairs of what no later DDL changes. The table defaults are wrapped in columns, so that
+        // the same comparison applies to them.
         let default = self.lineage.with_same_default().map(|last| (with_default(target), with_default(last)));
         let kept = |idx| self.lineage.kept(&target.columns[idx]).map(|kept| (target.written_out(idx), kept));
         let mut untouched = (0..target.columns.len()).filter_map(kept).chain(default);

@@ -29,11 +29,13 @@ impl Since {
                 column.data_type = of_width(*width)?;
             }
         }
-        let is_right = known.fits(&table) && self.judge(&table, known) == Evidence::Older;
+        let is_right = known.fits(&table) && self.evaluate(&table, known) == Evidence::Older;
         is_right.then_some(table)
     }
 }
 
+/// Reverts one ALTER on `table`: removes the columns and indexes that it added, and restores former column names.
+/// `None` if the piece is not an ALTER of this table, or has a clause that cannot be undone.
 fn undo(table: &mut Table, piece: &Piece, known: TableFacts<'_>) -> Option<()> {
     let Body::AlterTable(alter) = &piece.statement().body else { return None };
     if piece.target().as_ref() != Some(known.table) {
@@ -55,9 +57,9 @@ fn undo(table: &mut Table, piece: &Piece, known: TableFacts<'_>) -> Option<()> {
             Change::AddConstraint(constraint) => undo_constraint(table, constraint),
             Change::RenameColumn { from, to } if !clause.is_guarded() => renamed.push((from, to)),
             Change::ModifyColumn { def, position: ColumnPosition::Same, if_exists: false }
-                if is_notified(&def.column, known) => {}
+                if is_determined(&def.column, known) => {}
             Change::ChangeColumn { old, def, position: ColumnPosition::Same, if_exists: false }
-                if is_notified(&def.column, known) =>
+                if is_determined(&def.column, known) =>
             {
                 renamed.push((old, &def.column.name));
             }
@@ -98,7 +100,7 @@ fn undo_constraint(table: &mut Table, constraint: &Constraint) {
 }
 
 /// Whether the table map has enough metadata to verify what the column was before it was redefined as `column`.
-fn is_notified(column: &Column, known: TableFacts<'_>) -> bool {
+fn is_determined(column: &Column, known: TableFacts<'_>) -> bool {
     let Some(metadata) = known.map().map(|map| &map.metadata) else { return false };
     match &column.data_type {
         _ if has_members(column) => metadata.members.is_some(),

@@ -33,10 +33,10 @@ fn of(then: &str, now: &str, same_table: SameTable, copied: PartiallyCopied, are
         own_rows: OwnRows::NotCounted,
         checks_parents: false,
     };
-    match judge(&unfinished) {
+    match evaluate(&unfinished) {
         CopyDecision::Count => {
             unfinished.own_rows = if are_own { OwnRows::Yes } else { OwnRows::No };
-            judge(&unfinished)
+            evaluate(&unfinished)
         }
         verdict => verdict,
     }
@@ -101,7 +101,7 @@ fn for_all(mut check: impl FnMut(&Unfinished<'_>)) {
 
 #[test]
 fn rows_of_others_never_go_and_are_counted_once_at_most() {
-    for_all(|unfinished| match judge(unfinished) {
+    for_all(|unfinished| match evaluate(unfinished) {
         CopyDecision::BeginsAgain => {
             assert!(!unfinished.copied.own || unfinished.own_rows == OwnRows::Yes, "{unfinished:?}");
         }

@@ -240,7 +240,7 @@ impl SnapshotRun<'_> {
             let now = source::table_def(from, &name).await?;
             read_view::release(from).await?;
             let verdict = match (tables.get(&name), now) {
-                (Some(routed), Some((_, now))) => Some(self.judge(&name, routed, &now, tables, to).await?),
+                (Some(routed), Some((_, now))) => Some(self.evaluate(&name, routed, &now, tables, to).await?),
                 (Some(_) | None, _) => None,
             };
             verdicts.insert(name, verdict);
@@ -297,7 +297,7 @@ impl SnapshotRun<'_> {
     ///
     /// # Errors
     /// The table has to begin again, but its target may hold rows of others.
-    async fn judge(
+    async fn evaluate(
         &self,
         name: &TableName,
         routed: &RoutedTable,
@@ -317,10 +317,10 @@ impl SnapshotRun<'_> {
             own_rows: OwnRows::NotCounted,
             checks_parents: checks_foreign_keys(&self.ownership.config),
         };
-        let mut verdict = revision::judge(&unfinished);
+        let mut verdict = revision::evaluate(&unfinished);
         if verdict == CopyDecision::Count {
             unfinished.own_rows = self.own_rows(name, routed, to).await?;
-            verdict = revision::judge(&unfinished);
+            verdict = revision::evaluate(&unfinished);
         }
         if unfinished.copied.own && unfinished.same_table == SameTable::Likely {
             warn!(

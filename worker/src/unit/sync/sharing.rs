@@ -37,7 +37,8 @@ pub(super) async fn other_targets<'a>(
     target: &FenceTarget,
     others: &'a OtherSources,
 ) -> dm_mysql::Result<OtherTargets<'a>> {
-    // In this order: a table leaves the first list only when it is in the second.
+    // A source lists its tables in two places: `unseen` has those without a stored definition at its last start,
+    // `stored` those with one. Reading in this order misses none: a table leaves `unseen` only when it is in `stored`.
     let unseen = task_fact::unseen_tables(conn, target).await?;
     let stored = table_def::tables_of_task(conn, target).await?;
     let is_copied = stored.values().any(|it| it.is_copied);
@@ -46,7 +47,7 @@ pub(super) async fn other_targets<'a>(
         .map(|(source, unseen)| (source, SourceTables { unseen, ..SourceTables::default() }))
         .collect();
     for (source, stored) in stored {
-        // Only a copy stores all tables.
+        // Without a full copy or an `unseen` list, `stored` may be incomplete, so the source counts as not started.
         if stored.is_copied || tables.contains_key(&source) {
             tables.entry(source).or_default().stored = stored.tables;
         }

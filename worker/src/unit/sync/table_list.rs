@@ -1,6 +1,7 @@
 //! Stores which tables the source had at the start location of replication, if routes can merge several of them into
 //! one target table (ADR 30).
 //!
+//! The list shows which source tables share a target table, so that dropping one does not drop the rows of the others.
 //! The list is derived by scanning the binlog from that location to its end. That happens once, and again when the
 //! rules of the task have changed. After a full copy it is not needed, because the copy has stored all tables.
 
@@ -43,7 +44,8 @@ pub(super) async fn complete(
     Ok(())
 }
 
-/// False if the binlog cannot be read. The next start tries again.
+/// Stores the list, unless one exists for the task's current rules. Returns false if it could not be stored, for
+/// example because the binlog cannot be read. The next start then tries again.
 async fn store(ownership: &Ownership, begin: &mut EngineStart, config: &Config) -> Result<bool, EarlyEnd> {
     let (target, rules) = (&ownership.target, CopyRules::of(&ownership.config));
     let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
@@ -60,6 +62,7 @@ async fn store(ownership: &Ownership, begin: &mut EngineStart, config: &Config) 
     let _closed = conn.disconnect().await;
     let mut list = Vec::new();
     if !is_copied {
+        // The source shows only its current tables. The first event about a table reveals whether it existed earlier.
         let log = LogAhead::new(ownership.source.clone(), Arc::new(config.clone()));
         let events = match log.first_events(&begin.resume.location, &begin.resume.source_uuid).await {
             // Replication will hit the same error, and report it with its position.
@@ -73,6 +76,7 @@ async fn store(ownership: &Ownership, begin: &mut EngineStart, config: &Config) 
         list = events.into_list(config, &begin.replicated, stored, &in_target);
         info!(n_tables = list.len(), location = %begin.resume.location, "found the tables that the source had");
     }
+    // Writes go through a progress (checkpoint) row, which rejects them if another worker has taken over the subtask.
     let Some(row) = begin.rows.first_mut() else { return Ok(false) };
     // The `ListedRules` fact is written last. If it is missing, the next owner completes the list.
     let mut statements = table_defs::put(target, &list, &[]);

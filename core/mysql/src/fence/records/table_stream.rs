@@ -1,4 +1,8 @@
-//! Detached tables from the main stream (`dm_table_stream`). A table without a row is in the main stream.
+//! Reads and writes `dm_table_stream`, the table in the target that records the progress of detached tables.
+//!
+//! The *main stream* (binlog reader 0) applies every table that has no row here. A *detached* table is either suspended
+//! (`stream` is NULL) or applied by another stream until it catches up. It then *returns* (`stream` is 0). A table's
+//! changes before transaction number `since` are committed.
 
 use dm_fence::{SequenceNumber, StreamId, TableProgress};
 use dm_model::TableName;
@@ -37,13 +41,14 @@ pub fn put(
     ))
 }
 
-/// Removes the rows of tables that are back, if the main stream never reads again what they have passed.
+/// Removes the rows of returned tables once the main stream has committed everything before `since`. Until then, a
+/// restart needs the row to skip changes that another stream has applied.
 pub fn remove_returned(target: &FenceTarget, low_watermark: SequenceNumber) -> SqlWrite {
     let (table, condition) = (target.table(TABLE_STREAM), target.condition());
     SqlWrite::new(format!("DELETE FROM {table} WHERE {condition} AND stream = 0 AND since <= {}", low_watermark.next()))
 }
 
-/// Replication begins again at another position, for all tables.
+/// Removes all rows of the subtask, for when replication restarts at another position for all tables.
 pub fn clear(target: &FenceTarget) -> SqlWrite {
     SqlWrite::new(format!("DELETE FROM {} WHERE {}", target.table(TABLE_STREAM), target.condition()))
 }
@@ -80,7 +85,7 @@ pub async fn detached_tables(conn: &mut Conn, target: &FenceTarget) -> Result<Ve
     select(conn, target, "", " AND NOT (stream <=> 0)").await?.iter().map(name).collect()
 }
 
-/// Whether the main stream's progress rows alone say what is committed.
+/// Whether the subtask has no rows here, so that the main stream's checkpoint holds for all tables.
 pub async fn is_empty(conn: &mut Conn, target: &FenceTarget) -> Result<bool> {
     Ok(select(conn, target, "", " LIMIT 1").await?.is_empty())
 }

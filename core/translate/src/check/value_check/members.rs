@@ -66,6 +66,8 @@ impl ValueCheck<'_> {
         let doubtful = |old: &[String]| -> Vec<usize> {
             (0..old.len()).filter(|idx| !members.agree_on(*idx, &old[*idx])).collect()
         };
+        // From ENUM to ENUM and SET to SET, find the disputed members by their numeric values. For other strings under
+        // a substitute collation, find values that are not spelled exactly like members (in hex; 2C is a comma).
         match (&old.data_type, &new.data_type) {
             (DataType::Enum { members: old }, DataType::Enum { .. }) => {
                 let numbers: Vec<String> = doubtful(old).iter().map(|idx| (idx + 1).to_string()).collect();

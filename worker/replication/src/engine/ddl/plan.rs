@@ -104,7 +104,8 @@ impl DdlPlanner<'_> {
         Ok(plan)
     }
 
-    /// The statement that the source executed. If an operator replaced it, it only changes the table definitions.
+    /// Plans the statement that the source executed. If an operator replaced it (`event.instead`), it only changes the
+    /// table definitions. `table_defs.found()` holds what earlier lookups determined about its effect in the source.
     fn source_pieces(&mut self, event: &DdlEvent<'_>, plan: &mut DdlPlan) -> Result<(), Error> {
         let statement = match &event.parsed {
             Ok(statement) => statement,
@@ -125,6 +126,7 @@ impl DdlPlanner<'_> {
                 return Err(Error::StatementFormat(Refusal::Changes { table }));
             }
         }
+        // CREATE TABLE IF NOT EXISTS had no effect, because a view has that name.
         if self.table_defs.found().has_found_view {
             return Ok(());
         }
@@ -132,6 +134,8 @@ impl DdlPlanner<'_> {
         let named: Vec<TableName> = pieces.iter().flat_map(changed_tables).collect();
         self.table_defs.include(named.iter().cloned());
         let (n_before, mut renames) = (plan.parts.len(), Vec::new());
+        // Reduce each piece to what took effect in the source, and skip it if the target already includes it. Otherwise
+        // translate what the task's filters keep of it, and apply it to the tracked definitions even if it is filtered.
         for piece in pieces {
             if piece.may_find_no_table()
                 && piece.target().is_some_and(|table| self.table_defs.found().missing_tables.contains(&table))
@@ -140,6 +144,7 @@ impl DdlPlanner<'_> {
             }
             let before = piece.target().and_then(|table| self.table_defs.table(&table));
             let piece = piece.with_timestamps(event.text.session.timestamps, before).map_err(Error::ParseDdl)?;
+            // Without an ENGINE clause, the statement does not show whether the source ignored its foreign keys.
             let unnamed = self.table_defs.found().unnamed_engine.map_or(ForeignKeyFate::Kept, |engine| engine.keys);
             let Some(piece) = piece.without_ignored_keys(before, unnamed).map_err(Error::ParseDdl)? else { continue };
             let ignored = &self.table_defs.found().ignored_drops;
@@ -188,6 +193,7 @@ impl DdlPlanner<'_> {
                 format!("{table}: the source no longer shows which engine it had; its foreign keys are {done}, as for the source's default_storage_engine")
             }));
         }
+        // These steps need the parts of all pieces together. Statements that an operator injected stay first.
         let parts = plan.parts.split_off(n_before);
         plan.parts.extend(self.missing_schemas(&plan.followed, &parts)?);
         plan.parts.extend(self.with_renames_joined(parts)?);
@@ -203,6 +209,7 @@ impl DdlPlanner<'_> {
         self.given_part(&piece).map_err(refusal)
     }
 
+    /// Whether the original DM, from which this task was taken over, has already executed the piece.
     pub(super) fn was_executed_by_dm(&self, piece: &Piece) -> bool {
         let Some(replay) = &self.config.replay else { return false };
         changed_tables(piece).iter().any(|table| replay.has_ddl(table, self.position.end, self.position.gtid))
@@ -239,7 +246,7 @@ impl DdlPlanner<'_> {
         }
     }
 
-    /// `None` if nothing was copied, or the table is not replicated.
+    /// Whether the full copy read the table after the DDL. `None` if nothing was copied, or it is not replicated.
     fn is_copied_later(&self, table: TableName) -> Result<Option<bool>, Error> {
         if self.overlap.is_empty() {
             return Ok(None);

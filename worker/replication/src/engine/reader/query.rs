@@ -110,7 +110,7 @@ impl Reader {
         // MySQL's list includes the databases that triggers, views and routines use.
         let schemas = &text.updated_schemas;
         let is_elsewhere = !schemas.is_empty() && !schemas.iter().any(|it| self.config.block_allow.allows_schema(it));
-        let filtered = self.config.event_filter.judge("", "", None, Some(&text.sql));
+        let filtered = self.config.event_filter.evaluate("", "", None, Some(&text.sql));
         if is_elsewhere || filtered == FilterDecision::Drop {
             return Ok(Flow::Done);
         }

@@ -29,7 +29,7 @@ pub(super) fn n_rows(expected: &[Affected], found: &[u64]) -> u64 {
 /// Limits how much is logged.
 #[derive(Debug, Default)]
 pub(crate) struct DivergenceLog {
-    notified_at: Option<Instant>,
+    reported_at: Option<Instant>,
     n_unreported: u64,
 }
 
@@ -44,10 +44,10 @@ impl DivergenceLog {
     /// How many rows to log now, including those that were not logged before.
     fn due(&mut self, n_rows: u64, now: Instant) -> Option<u64> {
         self.n_unreported += n_rows;
-        if self.notified_at.is_some_and(|at| now.duration_since(at) < PERIOD) {
+        if self.reported_at.is_some_and(|at| now.duration_since(at) < PERIOD) {
             return None;
         }
-        self.notified_at = Some(now);
+        self.reported_at = Some(now);
         Some(std::mem::take(&mut self.n_unreported))
     }
 }

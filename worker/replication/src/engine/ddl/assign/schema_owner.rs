@@ -3,6 +3,10 @@
 //! A schema belongs to one stream, like a table. A stream never blocks at DROP DATABASE for a lagging table: the schema
 //! and its tables are suspended before the statement, and resume together. A catch-up stream decides only after the
 //! main stream has passed the DDL, because only then does it know all tables that left the main stream earlier.
+//!
+//! The *main stream* applies all tables except *detached* ones. These are either *suspended* (no stream applies them)
+//! or applied by a *catch-up stream*, which reads the binlog again from an earlier position. The *partners* of a
+//! suspended table must resume in the same stream as it. A schema is tracked under a pseudo table name.
 
 use std::collections::BTreeSet;
 
@@ -36,12 +40,14 @@ impl DdlAssigner<'_> {
         src_ts: Option<UnixMillis>,
     ) -> Result<Assignment, Interrupt> {
         let number = self.cursor.number();
+        // There is nothing to decide if this stream applies every table, or if the DDL is already committed.
         let is_open = self.detached.is_in_use() && !self.cursor.numbering.was_committed(number);
         let Some((kind, schema)) = named.schema.as_ref().filter(|_| is_open) else { return Ok(Assignment::ThisStream) };
         let (name, is_drop) = (schema_name(schema), *kind == StatementKind::DropDatabase);
         let mut own = self.known_in(schema);
         self.detached.check_table_order(self.cursor, &name)?;
         own.iter().filter(|_| is_drop).try_for_each(|table| self.detached.check_table_order(self.cursor, table))?;
+        // From here on, `own` holds the schema's tables that this stream applies.
         own.retain(|table| self.detached.applies(table, number));
         let has_schema = self.detached.applies(&name, number);
         if self.detached.stream() != StreamId::MAIN
@@ -54,6 +60,9 @@ impl DdlAssigner<'_> {
             // The tables' rows keep replicating. Their DDLs wait for the schema anyway.
             own.clear();
         }
+        // Collect what must reach the DDL first. If another stream has the schema, that stream executes the DDL, and
+        // our tables wait for the schema if it lags. Otherwise the DDL waits for lagging schemas and tables that it
+        // affects or depends on.
         let (mut partners, mut may_meet_ddl) = (Vec::new(), false);
         let is_replicated = !plan.parts.is_empty() || !plan.left_out.is_empty();
         let awaited = if has_schema && is_replicated { self.awaited_by_schema(*kind, schema) } else { Vec::new() };
@@ -84,6 +93,8 @@ impl DdlAssigner<'_> {
         if partners.is_empty() && !may_meet_ddl {
             return Ok(Assignment::ThisStream);
         }
+        // Instead of blocking, suspend our tables, those that foreign keys connect to them, and the schema if it is
+        // ours.
         let mut leaving = self.foreign_key_resolver().fk_group(&Vec::from_iter(own))?;
         leaving.extend(has_schema.then(|| name.clone()));
         leaving.retain(|table| self.detached.has_table(table));

@@ -61,7 +61,7 @@ impl DdlPlanner<'_> {
 
     /// For a statement that cannot be parsed: only rules for all tables, by SQL pattern, can drop it.
     pub(super) fn is_unknown_statement_dropped(&self, sql: &str) -> Result<bool, Error> {
-        is_dropped_by(self.config.event_filter.judge("", "", None, Some(sql)))
+        is_dropped_by(self.config.event_filter.evaluate("", "", None, Some(sql)))
     }
 
     fn is_ignored(&self, piece: &Piece) -> bool {
