@@ -1,7 +1,11 @@
-//! Does in the target what the source did to its implicit keys (ADR 31).
+//! Reproduces the source's changes to implicit indexes in the target (ADR 31). The source creates such an index for a
+//! foreign key that has none, and drops it when another index replaces it.
 //!
-//! TiDB names an implicit key after its foreign key, and never drops it. MySQL and MariaDB drop only the keys that they
-//! have added themselves, and after a full copy all keys are explicit.
+//! TiDB names an implicit index after its foreign key and never drops it. MySQL and MariaDB drop only indexes that they
+//! created themselves, and after a full copy all indexes are explicit.
+//!
+//! So for MySQL and MariaDB, the ALTER gets a DROP INDEX for each replaced index. For TiDB, a replaced index whose name
+//! is needed is renamed before the ALTER; further statements after it drop and rename indexes to match the source.
 
 mod foreign_keys;
 
@@ -12,7 +16,9 @@ use crate::index::spare_name;
 
 /// The indexes and foreign key names that the source has added or dropped without a clause for them.
 pub(crate) struct ImplicitKeys {
+    /// The implicit indexes that the source dropped because another index replaces them.
     replaced: Vec<Index>,
+    /// The foreign keys that the statement adds, each with its implicit index if the source created one.
     added: Vec<AddedForeignKey>,
 }
 
@@ -21,9 +27,9 @@ impl ImplicitKeys {
         Self { replaced, added }
     }
 
-    /// For TiDB: gives a spare name to each replaced key whose name the ALTER needs. Returns the clauses that do so.
-    /// Afterwards `before` is the table that the ALTER finds.
-    pub(crate) fn require_copy(&mut self, before: &mut Table, after: &Table) -> Vec<String> {
+    /// For TiDB: gives a temporary name to each replaced key whose name the ALTER needs. Returns the clauses that do
+    /// so. Afterwards `before` is the table that the ALTER finds.
+    pub(crate) fn free_names(&mut self, before: &mut Table, after: &Table) -> Vec<String> {
         let mut clauses = Vec::new();
         for at in 0..self.replaced.len() {
             let key = &self.replaced[at];
@@ -46,7 +52,7 @@ impl ImplicitKeys {
         all.filter(|(_, new)| !self.replaced.iter().any(|old| old.has_parts_of(new)))
     }
 
-    /// The new implicit key with the same columns. TiDB keeps the old one in its place.
+    /// The new implicit key with the same columns. TiDB keeps the old one instead.
     fn successor(&self, replaced: &Index) -> Option<&Index> {
         self.added.iter().filter_map(|added| added.implicit_key.as_ref()).find(|new| replaced.has_parts_of(new))
     }
@@ -56,8 +62,10 @@ impl ImplicitKeys {
         self.replaced.iter().map(|key| format!("DROP INDEX {}", quote_identifier(&key.name))).collect()
     }
 
-    /// For TiDB: the clauses of the statements after the ALTER. A RENAME that finds no key is no error: the steps of the
-    /// fallback add each key under its right name.
+    /// For TiDB: the clauses of the statements after the ALTER. `after`: the source's resulting definition.
+    ///
+    /// A RENAME that finds no index is not an error. If TiDB rejects the ALTER, its fallback (one statement per change)
+    /// runs instead and adds each index under its final name.
     pub(crate) fn corrections(&self, after: Option<&Table>) -> Vec<String> {
         let (mut drops, mut renames) = (Vec::new(), Vec::new());
         for key in &self.replaced {

@@ -1,4 +1,4 @@
-//! Numbered transactions: what is applied as a whole, and how they are made from source transactions.
+//! Collects row changes into numbered transactions, the units that are applied atomically in the target.
 //!
 //! Every source transaction and DDL is counted before any filter. A source transaction with more than `slice_rows`
 //! rows, or more than `slice_bytes` of row images, becomes several slices with numbers of their own. They are cut at
@@ -32,10 +32,10 @@ pub(crate) struct Transaction {
     pub end: BinlogPosition,
     pub gtid: Option<Gtid>,
     pub src_ts: Option<UnixMillis>,
-    /// It is the PREPARE of an XA transaction, or its decision.
+    /// Set for XA PREPARE, XA COMMIT and XA ROLLBACK.
     pub xa: Option<StoredEvents>,
     pub archived: Option<Box<ArchivedEvents>>,
-    /// It is a DDL for which the target executes nothing here.
+    /// Set for a DDL that only writes to the meta tables.
     pub metadata: Option<Box<Metadata>>,
 }
 
@@ -126,8 +126,6 @@ pub(crate) struct Intake {
     kept: Vec<u8>,
     uses: BTreeSet<(Resource, Access)>,
     safe: bool,
-    /// An earlier slice of this transaction has changes.
-    has_earlier_changes: bool,
 }
 
 /// A point in the transaction that is being read, to which it may be rolled back.
@@ -168,7 +166,6 @@ impl Intake {
             kept: Vec::new(),
             uses: BTreeSet::new(),
             safe: false,
-            has_earlier_changes: false,
         }
     }
 
@@ -187,7 +184,6 @@ impl Intake {
         self.next = self.transaction_first;
         self.postponed_tables.clear();
         self.clear();
-        self.has_earlier_changes = false;
     }
 
     /// True when the next row belongs to another slice.
@@ -237,7 +233,7 @@ impl Intake {
         self.uses.extend(uses.map(|resource| (resource, Access::Shared)));
     }
 
-    /// The transaction changes rows of this table that nobody has named: all others on the table come before it or behind it.
+    /// Takes exclusive access to a table in which the transaction changes rows with unknown keys, as a cascade does.
     pub(crate) fn use_whole(&mut self, [schema, table]: [Resource; 2]) {
         self.uses.extend([(schema, Access::Shared), (table, Access::Exclusive)]);
     }
@@ -291,7 +287,6 @@ impl Intake {
 
     /// Ends the slice, but not its transaction; the next slice begins.
     pub(crate) fn cut(&mut self) -> (SequenceNumber, Collected) {
-        self.has_earlier_changes |= self.is_begun();
         let transaction = self.next;
         self.next = transaction.next();
         self.postponed_tables.clear();
@@ -302,7 +297,6 @@ impl Intake {
     pub(crate) fn end(&mut self) -> (SequenceNumber, Collected) {
         let ended = self.cut();
         self.transaction_first = self.next;
-        self.has_earlier_changes = false;
         ended
     }
 

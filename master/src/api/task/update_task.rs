@@ -1,7 +1,7 @@
 //! `config task update`: changes the text of an existing task. Settings that decide which rows were copied, and to
 //! which tables, must stay.
 //!
-//! Source transactions are numbered before any filter, so a subtask continues at the right place whatever the new
+//! Source transactions are numbered before any filter, so a subtask continues at the right position whatever the new
 //! filters are.
 
 use std::{
@@ -43,7 +43,7 @@ pub(crate) async fn update(
     let _latch = context.latches.take(&name)?;
     let state = leading.read().await?;
     let task = state.task(&name).ok_or_else(|| Error::from(Rejection::TaskUnknown { task: name.clone() }))?;
-    let pairs = judge(context, &state, &new)?;
+    let pairs = evaluate(context, &state, &new)?;
     password::check_target(context, leading, &new.task).await?;
     let verdict = precheck::of_update(&new.task, &pairs).await?;
     if !verdict.is_passed() {
@@ -153,7 +153,7 @@ pub(crate) async fn not_running(leading: &LeaderState, ids: &[SubtaskId], revisi
 }
 
 /// Refuses what cannot be changed in an existing task.
-fn judge(context: &Context, state: &State, new: &CheckedTask) -> Result<Vec<Pair>, Error> {
+fn evaluate(context: &Context, state: &State, new: &CheckedTask) -> Result<Vec<Pair>, Error> {
     let mut pairs = Vec::new();
     for subtask in state.subtasks_of_task(&new.task.name) {
         let source_id = subtask.id.source.to_string();
@@ -219,8 +219,8 @@ fn refusal(old: &SubtaskConfig, new: &SubtaskConfig, phase: SubtaskPhase) -> Opt
     let mut changed = tables.into_iter().filter(|(_, differs)| *differs).map(|(key, _)| key);
     match phase {
         SubtaskPhase::Copying => changed.next().map(|key| (key, "wait until the full copy has ended")),
-        // the change would send rows to another table from some place in the binlog on, so somebody has to prepare that
-        // table
+        // the change would send rows to another table from some position in the binlog on, so somebody has to prepare
+        // that table
         SubtaskPhase::Replicating => changed.find(|key| *key == "routes").map(|key| (key, "use `pause-task` first")),
         SubtaskPhase::Paused => None,
     }

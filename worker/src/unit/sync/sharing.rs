@@ -1,5 +1,6 @@
-//! Whether other sources of the task have tables that go to a place in the target: asked by the engine before a DDL, answered from the
-//! target's meta tables. If that depends on a source that has not begun, the answer waits for it. It is never guessed.
+//! Determines whether other sources of the task also write to a target table or database. The engine asks before a DDL,
+//! because a `DROP TABLE`, for example, would remove their rows too. The answer comes from the target's meta tables. If
+//! it depends on a source that has not started, the lookup waits rather than guesses.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -15,9 +16,10 @@ use dm_replication::tables::sharing::{OtherTargets, SourceTables, TargetObject};
 use dm_rules::OtherSources;
 use mysql_async::Conn;
 
-/// How often a question is repeated after a lost connection.
+/// The maximum number of attempts after transient errors.
 const TRIES: u32 = 5;
-/// How often it is repeated for a source that has not begun: about ten seconds, in which sources that were started together begin.
+/// The maximum number of attempts while another source has not started: about ten seconds, enough for sources that were
+/// started together.
 const TRIES_FOR_SOURCE: u32 = 13;
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(1));
 
@@ -29,13 +31,14 @@ const NOT_STARTED: Code = Code::new(
     "Start the task on that source, too. This subtask then continues automatically.",
 );
 
-/// Where the tables of the other sources go, as of now.
+/// The current target tables of the other sources.
 pub(super) async fn other_targets<'a>(
     conn: &mut Conn,
     target: &FenceTarget,
     others: &'a OtherSources,
 ) -> dm_mysql::Result<OtherTargets<'a>> {
-    // In this order: a table leaves the first list only when it is in the second.
+    // A source lists its tables in two places: `unseen` has those without a stored definition at its last start,
+    // `stored` those with one. Reading in this order misses none: a table leaves `unseen` only when it is in `stored`.
     let unseen = task_fact::unseen_tables(conn, target).await?;
     let stored = table_def::tables_of_task(conn, target).await?;
     let is_copied = stored.values().any(|it| it.is_copied);
@@ -44,7 +47,7 @@ pub(super) async fn other_targets<'a>(
         .map(|(source, unseen)| (source, SourceTables { unseen, ..SourceTables::default() }))
         .collect();
     for (source, stored) in stored {
-        // Only a copy stores all tables.
+        // Without a full copy or an `unseen` list, `stored` may be incomplete, so the source counts as not started.
         if stored.is_copied || tables.contains_key(&source) {
             tables.entry(source).or_default().stored = stored.tables;
         }
@@ -52,7 +55,7 @@ pub(super) async fn other_targets<'a>(
     Ok(OtherTargets::new(others, &tables, is_copied))
 }
 
-/// One answer for each object.
+/// Returns for each object whether another source shares it.
 pub(super) async fn read(
     target: &FenceTarget,
     others: &OtherSources,
@@ -79,7 +82,7 @@ pub(super) async fn read(
 async fn ask<'a>(target: &FenceTarget, others: &'a OtherSources) -> dm_mysql::Result<OtherTargets<'a>> {
     let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
     let answer = other_targets(&mut conn, target, others).await;
-    // if the connection does not close, the server ends it
+    // if the disconnect fails, the server closes the connection
     let _ = conn.disconnect().await;
     answer
 }

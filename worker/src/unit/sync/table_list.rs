@@ -1,7 +1,9 @@
-//! Stores which tables the source had where replication begins, if routes can give several of them one target (ADR 30).
+//! Stores which tables the source had at the start location of replication, if routes can merge several of them into
+//! one target table (ADR 30).
 //!
-//! It reads the binlog from there to its end. That happens once, and again when the rules of the task have changed. After
-//! a full copy it is not needed, because the copy has stored all tables.
+//! The list shows which source tables share a target table, so that dropping one does not drop the rows of the others.
+//! The list is derived by scanning the binlog from that location to its end. That happens once, and again when the
+//! rules of the task have changed. After a full copy it is not needed, because the copy has stored all tables.
 
 use std::sync::Arc;
 
@@ -26,7 +28,7 @@ use crate::unit::{end::EarlyEnd, ownership::Ownership};
 /// Keeps each transaction in the target small.
 const ROWS_AT_ONCE: usize = 1000;
 
-/// Adds the list to the stored table definitions, and tells the configuration which targets are merged by it.
+/// Adds the list to the stored table definitions, and records in `config` which target tables are merged.
 pub(super) async fn complete(
     ownership: &Ownership,
     begin: &mut EngineStart,
@@ -42,7 +44,8 @@ pub(super) async fn complete(
     Ok(())
 }
 
-/// False if the binlog cannot be read. The next start tries again.
+/// Stores the list, unless one exists for the task's current rules. Returns false if it could not be stored, for
+/// example because the binlog cannot be read. The next start then tries again.
 async fn store(ownership: &Ownership, begin: &mut EngineStart, config: &Config) -> Result<bool, EarlyEnd> {
     let (target, rules) = (&ownership.target, CopyRules::of(&ownership.config));
     let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
@@ -59,9 +62,10 @@ async fn store(ownership: &Ownership, begin: &mut EngineStart, config: &Config) 
     let _closed = conn.disconnect().await;
     let mut list = Vec::new();
     if !is_copied {
+        // The source shows only its current tables. The first event about a table reveals whether it existed earlier.
         let log = LogAhead::new(ownership.source.clone(), Arc::new(config.clone()));
         let events = match log.first_events(&begin.resume.location, &begin.resume.source_uuid).await {
-            // Replication meets the same error, and tells its position.
+            // Replication will hit the same error, and report it with its position.
             Err(report) if report.retry == Retry::Never => {
                 warn!(error = %report, "cannot read the binlog ahead; the source's present tables count as those of the start");
                 return Ok(false);
@@ -72,8 +76,9 @@ async fn store(ownership: &Ownership, begin: &mut EngineStart, config: &Config) 
         list = events.into_list(config, &begin.replicated, stored, &in_target);
         info!(n_tables = list.len(), location = %begin.resume.location, "found the tables that the source had");
     }
+    // Writes go through a progress (checkpoint) row, which rejects them if another worker has taken over the subtask.
     let Some(row) = begin.rows.first_mut() else { return Ok(false) };
-    // The fact comes last. Until then, a successor completes the list.
+    // The `ListedRules` fact is written last. If it is missing, the next owner completes the list.
     let mut statements = table_defs::put(target, &list, &[]);
     statements.push(task_fact::put(target, &Fact::ListedRules(Some(rules))));
     for some in statements.chunks(ROWS_AT_ONCE) {

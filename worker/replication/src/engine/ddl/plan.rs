@@ -1,7 +1,8 @@
-//! What a DDL means: which pieces run in the target, and which change the source's table definitions.
+//! The plan stage: decides what a source DDL executes in the target, and how it changes the tracked table definitions.
 //!
-//! The plan depends on the statement, the table definitions and the rules, and changes nothing. Pieces that depend on
-//! an earlier piece of the same statement are evaluated on a copy of the table definitions.
+//! A *piece* is a separately filtered part of the source statement: `DROP TABLE a, b` has two. A *part* is a routed and
+//! translated statement for the target. Planning has no side effects: pieces that depend on an earlier piece are
+//! evaluated on a copy of the table definitions.
 
 mod dropped_schema;
 mod merged;
@@ -35,7 +36,7 @@ use crate::{
     tables::{catalog::Catalog, sharing::Sharing},
 };
 
-/// See the module.
+/// The effects of one DDL event on the target, the tracked definitions and the shard-DDL lock.
 #[derive(Debug, Default)]
 pub(super) struct DdlPlan {
     /// What runs in the target, in order.
@@ -103,7 +104,8 @@ impl DdlPlanner<'_> {
         Ok(plan)
     }
 
-    /// The statement that the source executed. If an operator replaced it, it only changes the table definitions.
+    /// Plans the statement that the source executed. If an operator replaced it (`event.instead`), it only changes the
+    /// table definitions. `table_defs.found()` holds what earlier lookups determined about its effect in the source.
     fn source_pieces(&mut self, event: &DdlEvent<'_>, plan: &mut DdlPlan) -> Result<(), Error> {
         let statement = match &event.parsed {
             Ok(statement) => statement,
@@ -124,6 +126,7 @@ impl DdlPlanner<'_> {
                 return Err(Error::StatementFormat(Refusal::Changes { table }));
             }
         }
+        // CREATE TABLE IF NOT EXISTS had no effect, because a view has that name.
         if self.table_defs.found().has_found_view {
             return Ok(());
         }
@@ -131,6 +134,8 @@ impl DdlPlanner<'_> {
         let named: Vec<TableName> = pieces.iter().flat_map(changed_tables).collect();
         self.table_defs.include(named.iter().cloned());
         let (n_before, mut renames) = (plan.parts.len(), Vec::new());
+        // Reduce each piece to what took effect in the source, and skip it if the target already includes it. Otherwise
+        // translate what the task's filters keep of it, and apply it to the tracked definitions even if it is filtered.
         for piece in pieces {
             if piece.may_find_no_table()
                 && piece.target().is_some_and(|table| self.table_defs.found().missing_tables.contains(&table))
@@ -139,6 +144,7 @@ impl DdlPlanner<'_> {
             }
             let before = piece.target().and_then(|table| self.table_defs.table(&table));
             let piece = piece.with_timestamps(event.text.session.timestamps, before).map_err(Error::ParseDdl)?;
+            // Without an ENGINE clause, the statement does not show whether the source ignored its foreign keys.
             let unnamed = self.table_defs.found().unnamed_engine.map_or(ForeignKeyFate::Kept, |engine| engine.keys);
             let Some(piece) = piece.without_ignored_keys(before, unnamed).map_err(Error::ParseDdl)? else { continue };
             let ignored = &self.table_defs.found().ignored_drops;
@@ -149,7 +155,7 @@ impl DdlPlanner<'_> {
             if self.is_in_snapshot(&piece)? || self.was_executed_by_dm(&piece) {
                 continue;
             }
-            // The target's defaults are its own: what the source took for granted is said.
+            // The target may have different defaults, so spell out the source's implicit charset and collation.
             let schema = piece.target().and_then(|table| self.table_defs.schema_defaults(&table.schema));
             let written_out = piece.with_charsets(&event.text.charsets, schema).map_err(Error::ParseDdl)?;
             if event.instead.is_none() {
@@ -167,7 +173,8 @@ impl DdlPlanner<'_> {
                 }
                 plan.parts.extend(parts);
             }
-            // Servers also log a CREATE DATABASE IF NOT EXISTS that has found the schema, and left its charset alone.
+            // Servers also log CREATE DATABASE IF NOT EXISTS for an existing database, whose charset then stays
+            // unchanged.
             let is_guarded = matches!(&statement.body, Body::Database(database) if database.guarded);
             let is_known = piece.database().is_some_and(|schema| {
                 self.table_defs.schema_defaults(schema).is_some()
@@ -186,6 +193,7 @@ impl DdlPlanner<'_> {
                 format!("{table}: the source no longer shows which engine it had; its foreign keys are {done}, as for the source's default_storage_engine")
             }));
         }
+        // These steps need the parts of all pieces together. Statements that an operator injected stay first.
         let parts = plan.parts.split_off(n_before);
         plan.parts.extend(self.missing_schemas(&plan.followed, &parts)?);
         plan.parts.extend(self.with_renames_joined(parts)?);
@@ -201,12 +209,13 @@ impl DdlPlanner<'_> {
         self.given_part(&piece).map_err(refusal)
     }
 
+    /// Whether the original DM, from which this task was taken over, has already executed the piece.
     pub(super) fn was_executed_by_dm(&self, piece: &Piece) -> bool {
         let Some(replay) = &self.config.replay else { return false };
         changed_tables(piece).iter().any(|table| replay.has_ddl(table, self.position.end, self.position.gtid))
     }
 
-    /// DM may have executed the statement, and the user has not accepted that it runs twice.
+    /// Whether the original DM may have executed the statement, and the user has not accepted that it runs twice.
     pub(super) fn must_not_repeat(&self) -> bool {
         self.config
             .replay
@@ -214,8 +223,8 @@ impl DdlPlanner<'_> {
             .is_some_and(|replay| !replay.is_accepted && replay.covers(self.position.end, self.position.gtid))
     }
 
-    /// If the piece changes or creates a table that was copied, the copy was made after it. Tables that it only refers
-    /// to say nothing.
+    /// Whether the full copy already includes the piece, because it read a table after the piece changed or created it.
+    /// Tables that the piece only references are ignored.
     pub(super) fn is_in_snapshot(&self, piece: &Piece) -> Result<bool, Error> {
         for table in changed_tables(piece) {
             if self.is_copied_later(table)? == Some(true) {
@@ -225,8 +234,8 @@ impl DdlPlanner<'_> {
         Ok(false)
     }
 
-    /// If the copy has read one table before an EXCHANGE PARTITION and the other one after it, it has read some rows twice
-    /// and others never. Neither executing the statement nor leaving it out brings those.
+    /// Fails if the full copy read one table before an EXCHANGE PARTITION and the other after it. Some rows were then
+    /// copied twice and others never, which neither executing nor skipping the statement can fix.
     fn check_exchange(&self, piece: &Piece) -> Result<(), Error> {
         let partner = piece.tables().find(|(role, _)| *role == TableRole::ExchangePartner).map(|(_, name)| name);
         let Some((own, partner)) = piece.target().zip(partner) else { return Ok(()) };
@@ -237,7 +246,7 @@ impl DdlPlanner<'_> {
         }
     }
 
-    /// `None` if nothing was copied, or the table is not replicated.
+    /// Whether the full copy read the table after the DDL. `None` if nothing was copied, or it is not replicated.
     fn is_copied_later(&self, table: TableName) -> Result<Option<bool>, Error> {
         if self.overlap.is_empty() {
             return Ok(None);

@@ -1,4 +1,5 @@
-//! Query events: they begin and end transactions, are skipped, stop the run, or contain DDL.
+//! Handles query events: transaction control (BEGIN, COMMIT, SAVEPOINT, XA), DDL, and statement-format DML. Such DML
+//! stops the run if it may change a replicated table. Other statements are skipped.
 
 use dm_binlog::{Header, event::Query};
 use dm_ddl::{Statement, StatementKind, Treatment};
@@ -109,7 +110,7 @@ impl Reader {
         // MySQL's list includes the databases that triggers, views and routines use.
         let schemas = &text.updated_schemas;
         let is_elsewhere = !schemas.is_empty() && !schemas.iter().any(|it| self.config.block_allow.allows_schema(it));
-        let filtered = self.config.event_filter.judge("", "", None, Some(&text.sql));
+        let filtered = self.config.event_filter.evaluate("", "", None, Some(&text.sql));
         if is_elsewhere || filtered == FilterDecision::Drop {
             return Ok(Flow::Done);
         }
