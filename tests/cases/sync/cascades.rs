@@ -286,8 +286,8 @@ async fn a_filter_keeps_children_from_being_deleted() -> Result<()> {
 
 /// A child that only the target has shows whether the worker has added a cascade of its own.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn logged_cascades_are_not_made_again() -> Result<()> {
-    let bench = Bench::start(ServerKind::MySql, ServerKind::MariaDb, true).await?;
+async fn cascades_that_mysql_9_logs_are_not_repeated() -> Result<()> {
+    let bench = Bench::start(Version::MYSQL_9_7, ServerKind::MariaDb, true).await?;
     ensure!(children_after_a_delete(bench, &["INSERT INTO app.child VALUES (2, 1)"]).await? == 1);
     Ok(())
 }

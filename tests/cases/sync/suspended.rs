@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use dm_model::TableName;
-use dm_tests::{ServerKind, subtask::LIMIT, wait};
+use dm_tests::{subtask::LIMIT, wait};
 use dm_worker::{assignment::TableAction, status::DetachedState};
 use mysql_async::prelude::Queryable;
 
@@ -89,11 +89,12 @@ async fn what_depends_on_a_suspended_table_waits_with_it(bench: Bench) -> Result
     )
     .await?;
     until_rows(&bench, "other", 2).await?;
-    // This MySQL logs what a cascade changes, so there the parent need not wait for its child.
-    until_rows(&bench, "parent", if bench.source.kind() == ServerKind::MariaDb { 2 } else { 1 }).await?;
+    // MySQL 9.7 logs what a cascade changes, so there the parent need not wait for its child.
+    let parent_waits = bench.source.version() != dm_tests::Version::MYSQL_9_7;
+    until_rows(&bench, "parent", if parent_waits { 2 } else { 1 }).await?;
     // `b` is ready, but the RENAME needs `a`. The parent is ready, too.
     let held = [("b", "a"), ("x", "a"), ("parent", "child")];
-    for (table, partner) in &held[..if bench.source.kind() == ServerKind::MariaDb { 3 } else { 2 }] {
+    for (table, partner) in &held[..if parent_waits { 3 } else { 2 }] {
         until_suspended(&run, table, &format!("`{partner}` is detached: an operator")).await?;
         let wanted = format!("dmctl table resume t app.{partner} -s one");
         run.until(&wanted, |view| view.detached.iter().any(|it| it.table.table == *table && it.command == wanted))
@@ -160,3 +161,9 @@ async fn a_drop_database_waits_for_tables_that_an_operator_has_suspended(bench: 
 on_pairs!(a_drop_database_waits_for_tables_that_an_operator_has_suspended:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_parent_in_mysql_9_does_not_wait_for_its_child() -> Result<()> {
+    let version = dm_tests::Version::MYSQL_9_7;
+    what_depends_on_a_suspended_table_waits_with_it(Bench::start(version, version, true).await?).await
+}

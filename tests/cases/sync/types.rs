@@ -148,5 +148,10 @@ on_pairs!(every_type_keeps_its_value:
     mariadb_to_mariadb_by_position = (MariaDb, MariaDb, false),
     mariadb_to_mysql = (MariaDb, MySql, true),
     mysql_to_mariadb = (MySql, MariaDb, true),
-    mysql_to_mysql_by_position = (MySql, MySql, false),
 );
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_type_of_mysql_9_keeps_its_value() -> Result<()> {
+    let version = dm_tests::Version::MYSQL_9_7;
+    every_type_keeps_its_value(Bench::start(version, version, false).await?).await
+}
