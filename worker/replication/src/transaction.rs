@@ -281,10 +281,6 @@ impl Intake {
         self.kept.truncate(savepoint.n_kept_bytes);
     }
 
-    fn is_begun(&self) -> bool {
-        !self.changes.is_empty() || !self.postponed.is_empty()
-    }
-
     /// Ends the slice, but not its transaction; the next slice begins.
     pub(crate) fn cut(&mut self) -> (SequenceNumber, Collected) {
         let transaction = self.next;

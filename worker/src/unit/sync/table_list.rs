@@ -1,9 +1,9 @@
-//! Stores which tables the source had at the start location of replication, if routes can merge several of them into
-//! one target table (ADR 30).
+//! Stores which tables the source had at the binlog location where replication starts, if it has routes (ADR 30).
 //!
-//! The list shows which source tables share a target table, so that dropping one does not drop the rows of the others.
-//! The list is derived by scanning the binlog from that location to its end. That happens once, and again when the
-//! rules of the task have changed. After a full copy it is not needed, because the copy has stored all tables.
+//! Routes can merge several source tables into one target table. A `TRUNCATE` or `DROP TABLE` of one of them must then
+//! be skipped, or it would delete the rows of the others. A lagging task cannot decide this from the source's current
+//! tables, so the list is derived by scanning the binlog from the start location to its end. The scan runs once, and
+//! again when the allow list or the routes change. It is skipped if a full copy has already stored all these tables.
 
 use std::sync::Arc;
 
