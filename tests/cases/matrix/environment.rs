@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 /// How long the target may need to apply everything on a busy machine. The locks of a connection that is not registered
 /// last 10 s.
-const SETTLE_LIMIT: Duration = Duration::from_secs(60);
+const SETTLE_LIMIT: Duration = Duration::from_secs(180);
 
 /// The sources and targets, which all streams share.
 pub(crate) struct Servers {
