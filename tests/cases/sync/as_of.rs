@@ -64,7 +64,7 @@ on_pairs!(older_rows_have_older_table_defs:
 );
 
 /// The target table `swap` has the definition that the source's table had at the start time. The target table `wider`
-/// has today's.
+/// has the current one.
 async fn a_start_time_in_the_past_reads_older_definitions(mut bench: Bench) -> Result<()> {
     bench.on_source(&TABLES[..2]).await?;
     bench.on_source(&["CREATE TABLE app.wider (id INT PRIMARY KEY, a INT)", "SELECT SLEEP(2)"]).await?;

@@ -44,7 +44,7 @@ pub(crate) async fn transfer(
     let mut note = String::new();
     let mut transferred = leading.cluster.node().transfer_leader(to, SlowDisk::Refuse).await;
     if let Err(slow @ TransferError::SlowDisk { .. }) = &transferred {
-        // an operator who insists gets the transfer, and is told how reliable the measurement is
+        // an operator who insists gets the transfer, and learns how reliable the measurement is
         note = slow.to_string();
         transferred = leading.cluster.node().transfer_leader(to, SlowDisk::Accept).await;
     }
