@@ -49,6 +49,7 @@ impl Subtask {
             desired_revision: 1,
             task_yaml: self.task_yaml.clone(),
             source_yaml: self.source_yaml.clone(),
+            peer_source_yamls: Default::default(),
             created: self.created,
             start_time: self.start_time.clone(),
             operators: self.operators.clone(),

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
@@ -58,6 +59,8 @@ pub struct Assignment {
     pub desired_revision: u64,
     pub task_yaml: String,
     pub source_yaml: String,
+    /// Includes those of the task's other sources, for the validation of merged tables.
+    pub peer_source_yamls: Arc<[String]>,
     /// The revision in which the subtask was created: it distinguishes the subtask from an earlier one of the same
     /// name.
     pub created: u64,
@@ -179,6 +182,7 @@ pub fn parse(wire: session::Assignment) -> Result<(SubtaskId, Assignment), Error
         desired_revision: wire.desired_revision,
         task_yaml: wire.task_yaml,
         source_yaml: wire.source_yaml,
+        peer_source_yamls: Arc::default(),
         created: wire.created,
         start_time: Some(wire.start_time).filter(|text| !text.is_empty()),
         operators,

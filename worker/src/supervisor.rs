@@ -194,6 +194,7 @@ mod tests {
             desired_revision: 1,
             task_yaml: String::new(),
             source_yaml: String::new(),
+            peer_source_yamls: Default::default(),
             created: 1,
             start_time: None,
             operators: Vec::new(),

@@ -124,10 +124,11 @@ async fn run_ownership(context: &UnitContext, resolved: &ResolvedSubtask, stop: 
         let message = format!("the target {}:{} has not answered for {seconds} s", db.host, db.port);
         EarlyEnd::from(Report::new(TARGET_SILENT, Retry::Backoff, message))
     });
+    let (validator, _inbox) = dm_validator::Handle::new();
     let ownership = tokio::select! {
         biased;
         () = stop.requested() => return Ok(UnitEnd::Drained),
-        ownership = Ownership::begin(context, resolved) => ownership?,
+        ownership = Ownership::begin(context, resolved, validator) => ownership?,
         end = &mut silence => return Err(end),
     };
     crate::fail_point::pass("taken-over");

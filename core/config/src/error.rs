@@ -142,7 +142,7 @@ errors! {
         "Please use one of logical, physical, import-into, the same for all instances.";
     20054 Config Medium OnDuplicate { text: String } "`on-duplicate-logical` `{text}` is not one of auto, replace, error, ignore",
         "Please check `on-duplicate-logical` in the task file.";
-    20055 Config High ValidationMode { text: String } "the validation `mode` `{text}` is not one of none, fast, full",
+    20055 Config High ValidationMode { text: String } "the validation `mode` `{text}` is not one of none, once, fast, full",
         "Please check `validators` in the task file.";
     20056 Config Medium NoValidator { index: usize, name: String } "mysql-instances[{index}] names the section `{name}`, which `validators` does not have",
         "Please check `validator-config-name` in the task file.";

@@ -6,7 +6,7 @@
 use crate::TableName;
 
 /// Names of our own tables.
-const OURS: [&str; 11] = [
+const OURS: [&str; 14] = [
     "dm_applier_progress",
     "dm_fence_session",
     "dm_ddl_intent",
@@ -18,6 +18,9 @@ const OURS: [&str; 11] = [
     "dm_table_copy",
     "dm_table_check",
     "dm_prepared_transaction",
+    "dm_validation",
+    "dm_validation_table",
+    "dm_validation_difference",
 ];
 /// DM's tables begin with the task's name.
 const ENDINGS_OF_DM: [&str; 9] = [

@@ -18,6 +18,7 @@ pub mod source;
 pub mod source_position;
 pub mod text;
 pub mod tls;
+pub mod validation;
 mod wire;
 
 pub use catalog::{capabilities, ddl_jobs, foreign_keys, privileges, probe, schema, scratch_schema};

@@ -7,8 +7,10 @@
 mod checksum;
 pub mod cutover;
 mod json;
+mod literal;
 mod normal_form;
 mod plan;
+pub mod record;
 mod scan;
 mod verdict;
 

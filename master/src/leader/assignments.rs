@@ -1,6 +1,8 @@
 //! The assignments of one worker, made from the state. The list is always complete: the worker ends every subtask that
 //! is not in it.
 
+use std::collections::BTreeSet;
+
 use dm_model::{SessionId, SourceId, SubtaskId, TaskName};
 use dm_proto::{pb, session as wire};
 use dm_state::{
@@ -17,6 +19,7 @@ use crate::leader_state::statuses::Statuses;
 /// are released when the worker does not report them any more.
 pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
     let (mut subtasks, mut ending) = (Vec::new(), Vec::new());
+    let mut peers = BTreeSet::new();
     for assignment in state.assignment_for(session) {
         for (epoch, subtask) in &assignment.owned {
             if assignment.draining || subtask.finished || subtask.desired_stage == DesiredStage::Stopped {
@@ -27,6 +30,8 @@ pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
                 });
                 continue;
             }
+            let of_task = state.subtasks_of_task(&subtask.id.task).map(|peer| &peer.id.source);
+            peers.extend(of_task.filter(|source| **source != subtask.id.source).cloned());
             subtasks.push(wire::Assignment {
                 task: subtask.id.task.to_string(),
                 source: subtask.id.source.to_string(),
@@ -46,7 +51,8 @@ pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
             });
         }
     }
-    wire::Assignments { revision: state.applied().0, subtasks, ending, texts: Vec::new() }
+    let peer_source_yamls = peers.iter().filter_map(|id| Some(state.source(id)?.config.as_str().to_owned())).collect();
+    wire::Assignments { revision: state.applied().0, subtasks, ending, texts: Vec::new(), peer_source_yamls }
 }
 
 /// Adds the last reported lag of each subtask. Only this leader's memory has it.

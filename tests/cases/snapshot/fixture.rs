@@ -92,6 +92,7 @@ impl Bench {
             desired_revision: 1,
             task_yaml,
             source_yaml,
+            peer_source_yamls: Default::default(),
             created: 1,
             start_time: None,
             operators: Vec::new(),
@@ -116,8 +117,9 @@ impl Bench {
     /// Takes the target over and starts the copy in the background.
     pub(crate) async fn begin(&self, epoch: u64) -> Result<Run> {
         let (context, resolved) = self.context(epoch)?;
-        let mut ownership =
-            Ownership::begin(&context, &resolved).await.map_err(|leave| anyhow::anyhow!("{leave:?}"))?;
+        let mut ownership = Ownership::begin(&context, &resolved, Default::default())
+            .await
+            .map_err(|leave| anyhow::anyhow!("{leave:?}"))?;
         let stop = Stop { drain: CancellationToken::new(), kill: CancellationToken::new() };
         let told = stop.clone();
         let ended = tokio::spawn(async move {

@@ -76,6 +76,21 @@ pub const LAWS: &[Law] = &[
         ],
     ),
     law(
+        "dm-validator",
+        Io,
+        &[
+            "dm-model",
+            "dm-rules",
+            "dm-config",
+            "dm-ddl",
+            "dm-mysql",
+            "dm-runtime",
+            "dm-binlog",
+            "dm-row",
+            "dm-validation",
+        ],
+    ),
+    law(
         "dm-master",
         Io,
         &[
@@ -116,6 +131,7 @@ pub const LAWS: &[Law] = &[
             "dm-schema",
             "dm-replication",
             "dm-validation",
+            "dm-validator",
             "dm-shard",
         ],
     ),

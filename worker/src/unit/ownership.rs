@@ -48,6 +48,7 @@ pub struct Ownership {
     pub translator: Arc<Translator>,
     /// What a complete full copy has left in the target; `None` when there was none.
     pub copy: Option<FullCopy>,
+    pub validator: dm_validator::Handle,
 }
 
 /// What replication has to know of a complete full copy: where to begin, and which changes the copy has already.
@@ -64,7 +65,11 @@ pub struct FullCopy {
 
 impl Ownership {
     /// Connects to both sides and takes the target over. It waits as long as an earlier owner holds its locks.
-    pub async fn begin(context: &UnitContext, resolved: &ResolvedSubtask) -> Result<Self, EarlyEnd> {
+    pub async fn begin(
+        context: &UnitContext,
+        resolved: &ResolvedSubtask,
+        validator: dm_validator::Handle,
+    ) -> Result<Self, EarlyEnd> {
         let config = &resolved.config;
         let source = Source::connect(config, &context.cluster_id).await?;
         let target = Connector::new(&config.target, Purpose::Applier);
@@ -112,6 +117,7 @@ impl Ownership {
             control_rows,
             translator,
             copy: None,
+            validator,
         })
     }
 

@@ -118,12 +118,6 @@ fn passwords_are_decrypted_with_the_clusters_key() {
 
 #[test]
 fn what_cannot_be_done_yet_is_refused_with_a_workaround() {
-    refusals(
-        include_str!("../task/testdata/shop.yaml"),
-        "{source-id: mysql-01, enable-relay: true, from: {host: s}}",
-        expect![[r#"
-            not supported yet: `mode: full` in `validators`; set `mode: none`, or remove `validator-config-name`"#]],
-    );
     let physical = TASK.replace("{source-id: a}", "{source-id: a, loader: {import-mode: physical}}");
     refusals(&physical, SOURCE, expect!["not supported yet: `import-mode: physical`; use `import-mode: logical`"]);
     refusals(

@@ -4,7 +4,7 @@
 use super::SubtaskConfig;
 use crate::{
     Error,
-    task::{ImportMode, TaskMode, ValidationMode, extra_args::ExtraArgs},
+    task::{ImportMode, TaskMode, extra_args::ExtraArgs},
 };
 
 pub(super) fn of(subtask: &SubtaskConfig) -> Vec<Error> {
@@ -15,10 +15,6 @@ pub(super) fn of(subtask: &SubtaskConfig) -> Vec<Error> {
         TaskMode::Dump | TaskMode::Load | TaskMode::LoadAndSync => {
             refuse("task-mode", format!("`task-mode: {}`", subtask.mode), "use `all`, `full` or `incremental`")
         }
-    }
-    if subtask.mode.has_sync() && subtask.validate.mode != ValidationMode::None {
-        let what = format!("`mode: {}` in `validators`", subtask.validate.mode);
-        refuse("validators", what, "set `mode: none`, or remove `validator-config-name`");
     }
     if subtask.mode.has_load() && subtask.load.import_mode != ImportMode::Logical {
         let what = format!("`import-mode: {}`", subtask.load.import_mode);

@@ -98,9 +98,10 @@ choice!(
     }
 );
 choice!(
-    /// What continuous validation compares.
+    /// What validation compares.
     ValidationMode {
         None => "none",
+        Once => "once",
         Fast => "fast",
         Full => "full",
     }

@@ -8,8 +8,8 @@ use dm_model::SourceId;
 use dm_rules::{block_allow, event_filter, route};
 
 use super::{
-    DumpOptions, ExpressionFilter, Instance, LoadOptions, Meta, Sections, SyncOptions, TaskMode, ValidateOptions, raw,
-    unit::non_empty,
+    DumpOptions, ExpressionFilter, Instance, LoadOptions, Meta, Sections, SyncOptions, TaskMode, ValidateOptions,
+    ValidationMode, raw, unit::non_empty,
 };
 use crate::{Error, Warning};
 
@@ -125,6 +125,7 @@ impl NamedSections {
 
         let validator = non_empty(raw.validator_config_name);
         let validate = self.validators.one(validator, |name| Error::NoValidator { index, name })?.unwrap_or_default();
+        let validation_mode = if mode.has_load() { ValidationMode::Once } else { ValidationMode::None };
         Ok(Instance {
             source_id,
             meta,
@@ -135,7 +136,7 @@ impl NamedSections {
             dump,
             load: LoadOptions::check(load, raw.loader_thread)?,
             sync: SyncOptions::check(sync, raw.syncer_thread)?,
-            validate: ValidateOptions::check(validate)?,
+            validate: ValidateOptions::check(validate, validation_mode)?,
         })
     }
 

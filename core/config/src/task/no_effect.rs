@@ -45,7 +45,8 @@ pub(super) fn of(raw: &raw::Task) -> Vec<Warning> {
     let named = raw.mydumpers.iter().flat_map(|dumpers| dumpers.values().flatten());
     let dumpers = named.chain(instances().filter_map(|one| one.mydumper.as_ref()));
     let of_units = dumpers.flat_map(of_dumper).chain(loaders.iter().copied().flat_map(of_loader));
-    for warning in of_units.chain(syncers.iter().copied().flat_map(of_syncer)) {
+    let of_validators = raw.validators.iter().flat_map(|named| named.values().flatten()).flat_map(of_validator);
+    for warning in of_units.chain(syncers.iter().copied().flat_map(of_syncer)).chain(of_validators) {
         if !warnings.contains(&warning) {
             warnings.push(warning);
         }
@@ -92,6 +93,22 @@ fn of_syncer(raw: &raw::Sync) -> Vec<Warning> {
     Warning::no_effects([
         ("compact: false", raw.compact == Some(false), COMBINED),
         ("multiple-rows: false", raw.multiple_rows == Some(false), COMBINED),
+    ])
+}
+
+fn of_validator(raw: &raw::Validate) -> Vec<Warning> {
+    const EVERY_SECOND: &str = "changed rows are compared, and the results saved, every second";
+    const IN_BINLOG: &str = "changes wait in the source's binlog, not in memory";
+    Warning::no_effects([
+        ("check-interval", is_other(&raw.check_interval, "5s"), EVERY_SECOND),
+        ("meta-flush-interval", is_other(&raw.meta_flush_interval, "5m"), EVERY_SECOND),
+        (
+            "row-error-delay",
+            is_other(&raw.row_error_delay, "30m"),
+            "lag is never reported, so differences appear at once",
+        ),
+        ("max-pending-row-size", is_other(&raw.max_pending_row_size, "500m"), IN_BINLOG),
+        ("max-pending-row-count", raw.max_pending_row_count.is_some_and(|n| n < i32::MAX as u32), IN_BINLOG),
     ])
 }
 

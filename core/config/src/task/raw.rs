@@ -161,6 +161,8 @@ pub struct Sync {
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Validate {
     pub mode: Option<String>,
+    pub budget: Option<String>,
+    pub extra_rows: Option<String>,
     pub worker_count: Option<u32>,
     pub validate_interval: Option<String>,
     pub check_interval: Option<String>,

@@ -78,14 +78,16 @@ pub struct SyncOptions {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ValidateOptions {
     pub mode: ValidationMode,
+    /// The share of time during which the validator may work, from 1 to 100.
+    pub budget_percent: u32,
+    /// Rows that only the target has are no difference (`extra-rows: ignore`).
+    pub ignores_extra_rows: bool,
+    /// Chunks that are compared in parallel.
     pub worker_count: u32,
+    /// The pause between two rounds.
     pub validate_interval: Duration,
-    pub check_interval: Duration,
-    pub row_error_delay: Duration,
-    pub meta_flush_interval: Duration,
+    /// Keys in one query.
     pub batch_query_size: u32,
-    pub max_pending_row_size_bytes: u64,
-    pub max_pending_row_count: u32,
 }
 
 impl DumpOptions {
@@ -178,24 +180,39 @@ impl SyncOptions {
 }
 
 impl ValidateOptions {
-    pub(crate) fn check(raw: raw::Validate) -> Result<Self, Error> {
-        let size = non_empty(raw.max_pending_row_size).unwrap_or_else(|| "500m".to_owned());
+    /// `default` is the mode if the section has none.
+    pub(crate) fn check(raw: raw::Validate, default: ValidationMode) -> Result<Self, Error> {
+        // These keys have no effect, but a file that DM refuses is refused here too.
+        duration("check-interval", raw.check_interval, 0)?;
+        duration("row-error-delay", raw.row_error_delay, 0)?;
+        duration("meta-flush-interval", raw.meta_flush_interval, 0)?;
+        one_of(raw.max_pending_row_size, 0, size::parse).map_err(|text| Error::Value {
+            key: "max-pending-row-size",
+            text,
+            expected: "a size",
+        })?;
+        let is_ignore = |text: &str| matches!(text, "report" | "ignore").then_some(text == "ignore");
         Ok(Self {
-            mode: one_of(raw.mode, ValidationMode::None, ValidationMode::parse)
-                .map_err(|text| Error::ValidationMode { text })?,
+            mode: one_of(raw.mode, default, ValidationMode::parse).map_err(|text| Error::ValidationMode { text })?,
+            budget_percent: one_of(raw.budget, 20, Self::parse_budget).map_err(|text| Error::Value {
+                key: "budget",
+                text,
+                expected: "a percentage from 1% to 100%",
+            })?,
+            ignores_extra_rows: one_of(raw.extra_rows, false, is_ignore).map_err(|text| Error::Value {
+                key: "extra-rows",
+                text,
+                expected: "`report` or `ignore`",
+            })?,
             worker_count: positive(raw.worker_count).unwrap_or(4),
             validate_interval: duration("validate-interval", raw.validate_interval, 10)?,
-            check_interval: duration("check-interval", raw.check_interval, 5)?,
-            row_error_delay: duration("row-error-delay", raw.row_error_delay, 30 * 60)?,
-            meta_flush_interval: duration("meta-flush-interval", raw.meta_flush_interval, 5 * 60)?,
-            batch_query_size: positive(raw.batch_query_size).unwrap_or(100),
-            max_pending_row_size_bytes: size::parse(&size).ok_or(Error::Value {
-                key: "max-pending-row-size",
-                text: size,
-                expected: "a size",
-            })?,
-            max_pending_row_count: positive(raw.max_pending_row_count).unwrap_or(i32::MAX as u32),
+            batch_query_size: positive(raw.batch_query_size).unwrap_or(1000),
         })
+    }
+
+    /// Parses `20%` or `20`. `None` unless it is between 1 and 100.
+    pub fn parse_budget(text: &str) -> Option<u32> {
+        text.strip_suffix('%').unwrap_or(text).parse().ok().filter(|percent| (1..=100).contains(percent))
     }
 }
 

@@ -19,12 +19,29 @@ pub const TABLE_STREAM: &str = "dm_table_stream";
 pub const MERGED_TABLE: &str = "dm_merged_table";
 pub const TABLE_COPY: &str = "dm_table_copy";
 pub const TABLE_CHECK: &str = "dm_table_check";
+pub const VALIDATION: &str = "dm_validation";
+pub const VALIDATION_TABLE: &str = "dm_validation_table";
+pub const DIFFERENCE: &str = "dm_validation_difference";
 
 /// All of them.
-pub const ALL: [&str; 11] =
-    [PROGRESS, SESSION, INTENT, CHUNK, TABLE_DEF, FACT, PREPARED, TABLE_STREAM, MERGED_TABLE, TABLE_COPY, TABLE_CHECK];
+pub const ALL: [&str; 14] = [
+    PROGRESS,
+    SESSION,
+    INTENT,
+    CHUNK,
+    TABLE_DEF,
+    FACT,
+    PREPARED,
+    TABLE_STREAM,
+    MERGED_TABLE,
+    TABLE_COPY,
+    TABLE_CHECK,
+    VALIDATION,
+    VALIDATION_TABLE,
+    DIFFERENCE,
+];
 
-const COLUMNS: [(&str, &str); 11] = [
+const COLUMNS: [(&str, &str); 14] = [
     (
         PROGRESS,
         "task VARCHAR(128), source VARCHAR(64), stream INT UNSIGNED, applier INT,
@@ -119,6 +136,27 @@ const COLUMNS: [(&str, &str); 11] = [
         "task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(64), src_table VARCHAR(64),
   sequence_number BIGINT UNSIGNED NOT NULL,
   PRIMARY KEY (task, source, src_schema, src_table)",
+    ),
+    (
+        VALIDATION,
+        "task VARCHAR(128), source VARCHAR(64),
+  mode VARCHAR(16), budget INT UNSIGNED, is_stopped BOOL NOT NULL DEFAULT 0, min_round BIGINT UNSIGNED NOT NULL DEFAULT 0,
+  urgent_until BIGINT NOT NULL DEFAULT 0, cutover MEDIUMTEXT,
+  epoch BIGINT UNSIGNED NOT NULL DEFAULT 0, status MEDIUMTEXT,
+  PRIMARY KEY (task, source)",
+    ),
+    (
+        VALIDATION_TABLE,
+        "task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(64), src_table VARCHAR(64),
+  status MEDIUMTEXT NOT NULL,
+  PRIMARY KEY (task, source, src_schema, src_table)",
+    ),
+    (
+        DIFFERENCE,
+        "id BIGINT UNSIGNED AUTO_INCREMENT,
+  task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(64), src_table VARCHAR(64), key_hash CHAR(32),
+  state VARCHAR(16) NOT NULL, changed_at BIGINT NOT NULL, note TEXT NOT NULL, detail LONGTEXT NOT NULL,
+  PRIMARY KEY (id), UNIQUE KEY by_row (task, source, src_schema, src_table, key_hash), KEY by_state (task, source, state)",
     ),
 ];
 

@@ -1,0 +1,12 @@
+//! What validation stores in the target's meta schema. Masters write [`Settings`]; the subtask's validator writes
+//! [`Status`], [`TableStatus`] and [`Difference`]s.
+
+mod difference;
+mod settings;
+mod status;
+
+pub use self::{
+    difference::{Cell, Difference, DifferenceKind, DifferenceState, RowKey, StoredDifference},
+    settings::{Budget, Mode, Settings},
+    status::{ChangeCounts, DifferenceCounts, Gap, Status, TableCounts, TableState, TableStatus, Verdict},
+};

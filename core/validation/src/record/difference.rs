@@ -1,0 +1,130 @@
+//! A row that differs between source and target. Its values are for operators only: `Debug` omits them.
+
+use std::fmt;
+
+use dm_ddl::table::Table;
+use dm_model::{TableName, UnixMillis, name::quote_identifier};
+use serde::{Deserialize, Serialize};
+
+use crate::literal;
+
+/// A column with its value in normal form; `None` is NULL.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cell {
+    pub column: String,
+    pub value: Option<Vec<u8>>,
+}
+
+/// The values that identify a row: those of a unique key and the extracted columns, or all if there is no key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RowKey(pub Vec<Cell>);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DifferenceKind {
+    /// The target lacks the row, or has fewer copies of it.
+    Missing,
+    /// Only the target has the row, or it has more copies.
+    Extra,
+    Changed,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Difference {
+    /// For an extra row of a merged table this is any one of its shards.
+    pub source: TableName,
+    pub target: TableName,
+    pub kind: DifferenceKind,
+    pub key: RowKey,
+    /// Whether `key` is a unique key. If not, a changed row is reported as one missing and one extra row.
+    pub has_unique_key: bool,
+    /// Whether other source tables are routed to `target` too.
+    pub is_merged: bool,
+    /// The columns that differ, for [`DifferenceKind::Changed`].
+    pub columns: Vec<String>,
+    /// For display: long values are shortened. Empty if that side has no such row.
+    pub source_row: Vec<Cell>,
+    pub target_row: Vec<Cell>,
+    /// By the worker's clock, just before the rows were read.
+    pub found_at: UnixMillis,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DifferenceState {
+    Open,
+    /// Open, and an operator has asked for its repair.
+    RepairRequested,
+    /// An operator has accepted it. It stays ignored when it is found again.
+    Ignored,
+    /// A later comparison found the rows equal, or an operator says that they are.
+    Resolved,
+    Repaired,
+}
+
+/// A difference with what became of it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoredDifference {
+    /// Unique in the meta schema.
+    pub id: u64,
+    pub state: DifferenceState,
+    /// When the state last changed, and why or by whom.
+    pub changed_at: UnixMillis,
+    pub note: String,
+    pub difference: Difference,
+}
+
+impl DifferenceState {
+    pub const ALL: [Self; 5] = [Self::Open, Self::RepairRequested, Self::Ignored, Self::Resolved, Self::Repaired];
+    pub const OPEN: [Self; 2] = [Self::Open, Self::RepairRequested];
+
+    pub fn parse(text: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|state| state.as_str() == text)
+    }
+
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Open => "open",
+            Self::RepairRequested => "repair-requested",
+            Self::Ignored => "ignored",
+            Self::Resolved => "resolved",
+            Self::Repaired => "repaired",
+        }
+    }
+}
+
+impl RowKey {
+    /// A WHERE condition for the row in a source or target table, under that table's collations. Columns that the
+    /// table lacks, such as extracted ones, are left out. `None` if none remains, or a value has no literal (JSON,
+    /// geometry).
+    pub fn condition(&self, table: &Table) -> Option<String> {
+        let present = self.0.iter().filter_map(|cell| Some((table.column(&cell.column)?.1, cell.value.as_deref())));
+        let terms = present.map(|(column, value)| {
+            let name = quote_identifier(&column.name);
+            let Some(value) = value else { return Some(format!("{name} IS NULL")) };
+            Some(format!("{name} = {}", literal::of(&column.data_type, value)?))
+        });
+        terms.collect::<Option<Vec<_>>>().filter(|terms| !terms.is_empty()).map(|terms| terms.join(" AND "))
+    }
+}
+
+impl Cell {
+    /// The value for display: `0x…` unless it is UTF-8 without control characters; `None` for NULL.
+    pub fn to_text(&self) -> Option<String> {
+        let value = self.value.as_deref()?;
+        let text = std::str::from_utf8(value).ok().filter(|text| !text.contains(char::is_control));
+        Some(text.map_or_else(|| format!("0x{}", hex::encode(value)), str::to_owned))
+    }
+}
+
+impl fmt::Debug for Cell {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Cell").field("column", &self.column).finish_non_exhaustive()
+    }
+}
+
+/// `id=7, region=north`
+impl fmt::Display for RowKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let show = |cell: &Cell| format!("{}={}", cell.column, cell.to_text().as_deref().unwrap_or("NULL"));
+        f.write_str(&self.0.iter().map(show).collect::<Vec<_>>().join(", "))
+    }
+}

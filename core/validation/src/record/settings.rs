@@ -1,0 +1,88 @@
+//! What operators and the cutover ask of a running validator.
+
+use std::time::Duration;
+
+use dm_model::Location;
+use serde::{Deserialize, Serialize};
+
+/// What a validator compares. A *round* is one comparison of all rows of all tables.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Mode {
+    /// Only tables that replication asks for.
+    #[default]
+    None,
+    /// One round.
+    Once,
+    /// Changed rows only.
+    Fast,
+    /// Changed rows, and one round after another.
+    Full,
+}
+
+impl Mode {
+    pub fn parse(text: &str) -> Option<Self> {
+        [Self::None, Self::Once, Self::Fast, Self::Full].into_iter().find(|mode| mode.as_str() == text)
+    }
+
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::None => "none",
+            Self::Once => "once",
+            Self::Fast => "fast",
+            Self::Full => "full",
+        }
+    }
+
+    pub fn follows_changes(self) -> bool {
+        matches!(self, Self::Fast | Self::Full)
+    }
+
+    pub fn has_rounds(self) -> bool {
+        matches!(self, Self::Once | Self::Full)
+    }
+}
+
+/// The share of time during which a validator may work, in percent. At 100 it never rests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Budget(u8);
+
+impl Budget {
+    pub const UNLIMITED: Self = Self(100);
+
+    /// `None` unless `percent` is between 1 and 100.
+    pub fn from_percent(percent: u32) -> Option<Self> {
+        u8::try_from(percent).ok().filter(|percent| (1..=100).contains(percent)).map(Self)
+    }
+
+    pub fn percent(self) -> u32 {
+        u32::from(self.0.clamp(1, 100))
+    }
+
+    /// How long to rest after working for `busy`.
+    pub fn rest_after(self, busy: Duration) -> Duration {
+        busy * (100 - self.percent()) / self.percent()
+    }
+}
+
+impl Default for Budget {
+    fn default() -> Self {
+        Self(20)
+    }
+}
+
+/// Overrides of the task file. They last until the task's meta data is removed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Settings {
+    pub mode: Option<Mode>,
+    pub budget: Option<Budget>,
+    /// Set by `validation stop`.
+    pub is_stopped: bool,
+    /// Results of rounds with a lower number are discarded. Rounds count from 1.
+    pub min_round: u64,
+    /// A cutover is waiting: the validator runs in [`Mode::Full`] without a budget, whatever the other settings are,
+    /// and does not scan tables that already have a result.
+    pub is_urgent: bool,
+    /// Set by `validation update`. The validator does not use it.
+    pub cutover: Option<Location>,
+}

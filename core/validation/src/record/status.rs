@@ -1,0 +1,153 @@
+//! How far a validator has come, and what that proves. Nothing here may be logged that is marked as a row value.
+
+use dm_model::{Location, TableName, UnixMillis, error::Report};
+use serde::{Deserialize, Serialize};
+
+use super::{Budget, Mode, RowKey};
+
+/// The state of one subtask's validator.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    /// The settings in effect.
+    pub mode: Mode,
+    pub budget: Budget,
+    pub is_stopped: bool,
+    /// The newest [`Settings::min_round`](super::Settings::min_round) that `tables` takes into account.
+    pub min_round: u64,
+    /// The current or last round; 0 before the first.
+    pub round: u64,
+    /// The last round that has ended.
+    pub finished_round: u64,
+    /// Rows read in `round`, and the source's estimate of all rows.
+    pub n_round_rows: u64,
+    pub n_estimated_rows: u64,
+    /// `None` until the tables have been listed.
+    pub tables: Option<TableCounts>,
+    /// In every compared table, each row whose last change is before this location was compared after that change.
+    pub validated: Option<Location>,
+    /// The UUID of the source server that `validated` refers to.
+    pub source_uuid: String,
+    /// Row changes that were read from the binlog and compared, or are still to be compared.
+    pub processed: ChangeCounts,
+    pub pending: ChangeCounts,
+    pub differences: DifferenceCounts,
+    /// Totals since validation began.
+    pub n_rows_compared: u64,
+    pub busy_ms: u64,
+    /// When the oldest comparison on which the result rests began.
+    pub oldest_comparison: Option<UnixMillis>,
+    /// What the validator is waiting for.
+    pub waiting: Option<String>,
+    /// Why the last attempt failed. The validator retries by itself.
+    pub error: Option<Report>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangeCounts {
+    pub n_inserts: u64,
+    pub n_updates: u64,
+    pub n_deletes: u64,
+}
+
+/// Stored differences by state. Those that await a repair count as open.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DifferenceCounts {
+    pub n_open: u64,
+    pub n_ignored: u64,
+    pub n_resolved: u64,
+    pub n_repaired: u64,
+}
+
+/// Source tables by [`TableState`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableCounts {
+    pub n_pending: u64,
+    pub n_compared: u64,
+    pub n_different: u64,
+    pub n_not_compared: u64,
+}
+
+/// The result for one source table.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableStatus {
+    pub source: TableName,
+    pub target: TableName,
+    pub state: TableState,
+    /// The round of the last complete scan, its number of source rows, and when it began.
+    pub round: u64,
+    pub n_rows: u64,
+    pub compared_at: Option<UnixMillis>,
+    /// What the comparison leaves out by design, such as columns that only the target has.
+    pub notes: Vec<String>,
+    /// Where an unfinished scan resumes: its pass, and the last key that is done. Contains row values.
+    pub cursor: Option<(usize, Option<RowKey>)>,
+    /// The rows that the unfinished scan has read, and when it began.
+    pub n_rows_scanned: u64,
+    pub scan_began_at: Option<UnixMillis>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TableState {
+    /// No scan has finished since the table was created, copied or altered.
+    Pending,
+    /// Every row was compared. Those that differ are stored as differences.
+    Compared,
+    /// The table differs as a whole, for the given reason: the target lacks it, or too many rows differ.
+    Different(String),
+    /// Some or all of its migrated data cannot be compared, for the given reason.
+    NotCompared(String),
+}
+
+/// What validation proves about a subtask. The verdict of a task is the greatest of its subtasks'.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Verdict {
+    Valid,
+    Incomplete(Gap),
+    Different,
+}
+
+/// Why a verdict is incomplete. Waiting closes every gap but the first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Gap {
+    TablesNotCompared,
+    ChangesPending,
+    TablesPending,
+}
+
+impl Status {
+    /// What is missing for a proof up to `end`, or up to `validated` if no end is given. Ignores differences.
+    pub fn gap(&self, end: Option<&Location>) -> Option<Gap> {
+        let has_reached = |end| self.validated.as_ref().is_some_and(|validated| validated.has_reached(end));
+        match self.tables {
+            None | Some(TableCounts { n_pending: 1.., .. }) => Some(Gap::TablesPending),
+            Some(_) if !end.is_none_or(has_reached) => Some(Gap::ChangesPending),
+            Some(tables) => (tables.n_not_compared > 0).then_some(Gap::TablesNotCompared),
+        }
+    }
+
+    /// The verdict up to `end`, as for [`gap`](Self::gap).
+    pub fn verdict(&self, end: Option<&Location>) -> Verdict {
+        if self.differences.n_open > 0 || self.tables.is_some_and(|tables| tables.n_different > 0) {
+            return Verdict::Different;
+        }
+        self.gap(end).map_or(Verdict::Valid, Verdict::Incomplete)
+    }
+}
+
+impl TableStatus {
+    pub fn pending(source: TableName, target: TableName) -> Self {
+        Self {
+            source,
+            target,
+            state: TableState::Pending,
+            round: 0,
+            n_rows: 0,
+            compared_at: None,
+            notes: Vec::new(),
+            cursor: None,
+            n_rows_scanned: 0,
+            scan_began_at: None,
+        }
+    }
+}
