@@ -8,15 +8,18 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().unwrap()
 }
 
-#[test]
-fn crates_depend_downwards_only() {
-    let metadata = cargo_metadata::MetadataCommand::new()
+fn metadata() -> cargo_metadata::Metadata {
+    cargo_metadata::MetadataCommand::new()
         .manifest_path(root().join("Cargo.toml"))
         .no_deps()
         .other_options(["--offline".to_owned()])
         .exec()
-        .unwrap();
-    let graph: dependencies::Graph = metadata
+        .unwrap()
+}
+
+#[test]
+fn crates_depend_downwards_only() {
+    let graph: dependencies::Graph = metadata()
         .packages
         .iter()
         .map(|package| {
@@ -58,9 +61,12 @@ fn cited_pages_and_rules_exist() {
 }
 
 #[test]
-fn the_code_map_matches_the_folders() {
+fn the_code_map_lists_the_crates() {
     let map = std::fs::read_to_string(root().join("docs/code-map.md")).unwrap();
-    let found = code_map::violations(&map, &tree::sources(&root()).unwrap(), |path| root().join(path).exists());
+    let metadata = metadata();
+    let folders = metadata.packages.iter().map(|package| package.manifest_path.parent().unwrap());
+    let folders = folders.map(|folder| folder.strip_prefix(&metadata.workspace_root).unwrap().as_str()).collect();
+    let found = code_map::violations(&map, &folders);
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }
 
