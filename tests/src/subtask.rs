@@ -130,6 +130,11 @@ impl Run {
         self.cell.read()
     }
 
+    /// Passes on the texts of the task's other sources, as the leader does.
+    pub fn set_peers(&self, source_yamls: &[String]) {
+        self.desired.send_modify(|desired| desired.peer_source_yamls = source_yamls.into());
+    }
+
     /// Sends a table command, as `dmctl table` does, and waits until the unit has carried it out.
     ///
     /// # Errors

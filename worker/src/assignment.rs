@@ -23,6 +23,15 @@ pub enum PasswordKey {
     Missing,
 }
 
+impl PasswordKey {
+    pub fn known(&self) -> Option<&SecretKey> {
+        match self {
+            Self::Known(key) => Some(key),
+            Self::None | Self::Missing => None,
+        }
+    }
+}
+
 /// Everything that the leader wants of this worker at one time. What is not in it must end.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Assignments {

@@ -503,10 +503,12 @@ impl SessionService {
         wire.restore_texts();
         let Some(cluster_id) = self.cluster_id.clone() else { return };
         let (mut subtasks, mut former) = (BTreeMap::new(), BTreeMap::new());
+        let peer_source_yamls = wire.peer_source_yamls.into();
         for one in wire.subtasks {
             let known = assignment::parse_former(&one);
             match assignment::parse(one) {
-                Ok((id, assignment)) => {
+                Ok((id, mut assignment)) => {
+                    assignment.peer_source_yamls.clone_from(&peer_source_yamls);
                     former.extend(known.map(|known| (id.clone(), known)));
                     subtasks.insert(id, assignment);
                 }

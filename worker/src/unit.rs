@@ -17,6 +17,7 @@ pub mod source;
 pub mod sync;
 pub mod table_snapshot;
 pub mod target;
+mod validation;
 
 use std::{sync::Arc, time::Duration};
 
@@ -124,7 +125,7 @@ async fn run_ownership(context: &UnitContext, resolved: &ResolvedSubtask, stop: 
         let message = format!("the target {}:{} has not answered for {seconds} s", db.host, db.port);
         EarlyEnd::from(Report::new(TARGET_SILENT, Retry::Backoff, message))
     });
-    let (validator, _inbox) = dm_validator::Handle::new();
+    let (validator, inbox) = dm_validator::Handle::new();
     let ownership = tokio::select! {
         biased;
         () = stop.requested() => return Ok(UnitEnd::Drained),
@@ -140,7 +141,7 @@ async fn run_ownership(context: &UnitContext, resolved: &ResolvedSubtask, stop: 
     let target = Arc::clone(&ownership.target);
     let ended = tokio::select! {
         biased;
-        ended = run_units(ownership, resolved, stop) => ended,
+        ended = run_units(ownership, inbox, resolved, stop) => ended,
         end = silence => Err(end),
     };
     // a statement that was interrupted may still reach the target
@@ -151,11 +152,17 @@ async fn run_ownership(context: &UnitContext, resolved: &ResolvedSubtask, stop: 
     ended
 }
 
-async fn run_units(mut ownership: Ownership, resolved: &ResolvedSubtask, stop: &Stop) -> Result<UnitEnd, EarlyEnd> {
+async fn run_units(
+    mut ownership: Ownership,
+    inbox: dm_validator::Inbox,
+    resolved: &ResolvedSubtask,
+    stop: &Stop,
+) -> Result<UnitEnd, EarlyEnd> {
     for unit in units(ownership.config.mode) {
         match unit {
             Unit::Copy => Box::pin(snapshot::run(&mut ownership, stop)).await?,
             Unit::Replicate => {
+                let _validator = validation::spawn(&ownership, inbox);
                 let replicate = |stop| {
                     Box::pin(async move { Box::pin(sync::run(ownership, &snapshot::SingleTables, &stop)).await })
                 };
@@ -164,7 +171,7 @@ async fn run_units(mut ownership: Ownership, resolved: &ResolvedSubtask, stop: &
         }
         crate::fail_point::pass("unit-change");
     }
-    Ok(UnitEnd::Finished)
+    Ok(Box::pin(validation::compare_copy(&ownership, stop)).await)
 }
 
 #[cfg(test)]

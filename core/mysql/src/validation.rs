@@ -9,7 +9,7 @@ mod results;
 use std::time::Duration;
 
 use dm_config::{SubtaskConfig, task::ValidationMode};
-use dm_model::{Location, SubtaskId, name::quote_identifier};
+use dm_model::{BinlogPosition, Flavor, GtidSet, Location, SubtaskId, TableName, name::quote_identifier};
 use dm_validation::record::{Budget, Mode, Settings, Status, TableStatus};
 use mysql_async::{
     Conn,
@@ -22,7 +22,7 @@ use crate::{
     Connector, Error, Purpose, Result, error_number,
     fence::{
         ensure_meta_tables,
-        tables::{VALIDATION, VALIDATION_TABLE},
+        tables::{PROGRESS, TABLE_STREAM, VALIDATION, VALIDATION_TABLE},
     },
     query::typed,
     text::{literal, literal_or_null},
@@ -134,6 +134,21 @@ impl ValidationStore {
     pub async fn tables(&mut self) -> Result<Vec<TableStatus>> {
         let texts: Vec<String> = self.select("status", VALIDATION_TABLE, "ORDER BY src_schema, src_table").await?;
         texts.iter().map(|text| decode(VALIDATION_TABLE, "status", text)).collect()
+    }
+
+    /// What the progress rows say is applied: the main stream's location, and the tables that are detached from it.
+    pub async fn applied(&mut self, flavor: Flavor) -> Result<(Location, Vec<TableName>)> {
+        let columns = "low_watermark_file, low_watermark_off, low_watermark_gtid";
+        let newest = "AND stream = 0 AND low_watermark_file <> '' ORDER BY low_watermark DESC, 1 DESC, 2 DESC LIMIT 1";
+        let row: Option<(String, u64, Option<String>)> = self.select(columns, PROGRESS, newest).await?.pop();
+        let location = row.map(|(file, offset, gtids)| {
+            Location::new(BinlogPosition { file, offset }, gtids.and_then(|text| GtidSet::parse(flavor, &text).ok()))
+        });
+        let detached = self.select("src_schema, src_table", TABLE_STREAM, "AND NOT (stream <=> 0)").await?;
+        Ok((
+            location.unwrap_or_default(),
+            detached.into_iter().map(|(schema, table)| TableName { schema, table }).collect(),
+        ))
     }
 
     /// `rest` follows the condition that selects the subtask's rows.

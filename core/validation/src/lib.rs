@@ -6,15 +6,23 @@
 
 mod checksum;
 pub mod cutover;
+pub mod digest;
 mod json;
+pub mod ledger;
 mod literal;
 mod normal_form;
 mod plan;
+pub mod reader;
 pub mod record;
+pub mod row;
+pub mod rule;
 mod scan;
+mod side;
+pub mod table_plan;
 mod verdict;
 
 pub use checksum::Checksums;
-pub use plan::{ComparisonPlan, ComparisonSide};
+pub use plan::ComparisonPlan;
 pub use scan::{Scan, ScanBound};
+pub use side::ComparisonSide;
 pub use verdict::Equality;

@@ -27,3 +27,20 @@ pub(crate) fn of(data_type: &DataType, value: &[u8]) -> Option<String> {
 pub(crate) fn quote(text: &str) -> String {
     format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''").replace('\0', "\\0"))
 }
+
+/// Whether every value of the type is either above this one or not. That does not hold for invalid dates, nor for
+/// strings without a Unicode equivalent.
+pub(crate) fn is_ordered(data_type: &DataType, value: &[u8]) -> bool {
+    let Ok(text) = std::str::from_utf8(value) else { return !data_type.has_charset() };
+    if !matches!(data_type, DataType::Date | DataType::DateTime { .. } | DataType::Timestamp { .. }) {
+        return true;
+    }
+    let [year, month, day] =
+        [0..4, 5..7, 8..10].map(|part| text.get(part).and_then(|it| it.parse().ok()).unwrap_or(0_u32));
+    let n_days = match month {
+        2 => 28 + u32::from(year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400))),
+        4 | 6 | 9 | 11 => 30,
+        _ => 31,
+    };
+    month > 0 && (1..=n_days).contains(&day)
+}

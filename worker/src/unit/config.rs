@@ -35,11 +35,7 @@ impl ResolvedSubtask {
         let fail = |error: dm_config::Error| Report::of(&error as &dyn Coded, Retry::Never);
         let (task, _) = TaskConfig::parse(&assignment.task_yaml).map_err(fail)?;
         let (source, _) = SourceConfig::parse(&assignment.source_yaml).map_err(fail)?;
-        let secret = match key {
-            PasswordKey::Known(key) => Some(key),
-            PasswordKey::None | PasswordKey::Missing => None,
-        };
-        let config = SubtaskConfig::resolve(&task, &source, secret).map_err(fail)?;
+        let config = SubtaskConfig::resolve(&task, &source, key.known()).map_err(fail)?;
         if *key == PasswordKey::Missing {
             refuse_encrypted(&config).map_err(fail)?;
         }

@@ -1,6 +1,6 @@
 //! The interface between replication and its validator. No call blocks replication.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_model::{Location, TableName};
 use dm_validation::record::{Status, TableState};
@@ -18,7 +18,7 @@ pub struct Applied {
 /// Replication's end of the interface.
 #[derive(Debug, Clone)]
 pub struct Handle {
-    applied: watch::Sender<Applied>,
+    progress: watch::Sender<Progress>,
     requests: mpsc::UnboundedSender<Request>,
     status: watch::Receiver<Status>,
 }
@@ -26,9 +26,19 @@ pub struct Handle {
 /// The validator's end of the interface.
 #[derive(Debug)]
 pub struct Inbox {
-    pub(crate) applied: watch::Receiver<Applied>,
+    pub(crate) progress: watch::Receiver<Progress>,
+    seen_detachments: BTreeMap<TableName, u64>,
+    /// Requests that are not answered yet. They outlive a session.
+    pub(crate) waiting: BTreeMap<TableName, Vec<oneshot::Sender<Option<TableState>>>>,
     pub(crate) requests: mpsc::UnboundedReceiver<Request>,
     pub(crate) status: watch::Sender<Status>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    pub(crate) applied: Applied,
+    /// How often each table has been detached, so that a short absence is not missed.
+    detachments: BTreeMap<TableName, u64>,
 }
 
 #[derive(Debug)]
@@ -46,14 +56,21 @@ impl Default for Handle {
 
 impl Handle {
     pub fn new() -> (Self, Inbox) {
-        let (applied_tx, applied) = watch::channel(Applied::default());
+        let (progress_tx, progress) = watch::channel(Progress::default());
         let (requests_tx, requests) = mpsc::unbounded_channel();
         let (status, status_rx) = watch::channel(Status::default());
-        (Self { applied: applied_tx, requests: requests_tx, status: status_rx }, Inbox { applied, requests, status })
+        let inbox = Inbox { progress, seen_detachments: BTreeMap::new(), waiting: BTreeMap::new(), requests, status };
+        (Self { progress: progress_tx, requests: requests_tx, status: status_rx }, inbox)
     }
 
+    /// A table must be reported as detached before the location passes one of its changes, and before it is copied.
     pub fn set_applied(&self, applied: Applied) {
-        self.applied.send_replace(applied);
+        self.progress.send_modify(|progress| {
+            for table in applied.detached.difference(&progress.applied.detached) {
+                *progress.detachments.entry(table.clone()).or_default() += 1;
+            }
+            progress.applied = applied;
+        });
     }
 
     /// Compares all rows of a source table from the beginning, ahead of other tables and in every mode. The reply comes
@@ -68,4 +85,38 @@ impl Handle {
     pub fn status(&self) -> Status {
         self.status.borrow().clone()
     }
+}
+
+impl Inbox {
+    pub(crate) async fn replication_started(&mut self) {
+        // Without a handle, the validator is about to be dropped.
+        let _ = self.progress.wait_for(|progress| !progress.applied.location.is_empty()).await;
+    }
+
+    /// The tables and databases that have been detached since the last call.
+    pub(crate) fn take_detachments(&mut self) -> Vec<TableName> {
+        let progress = self.progress.borrow();
+        let new = progress.detachments.iter().filter(|(table, count)| self.seen_detachments.get(table) != Some(count));
+        let tables: Vec<TableName> = new.map(|(table, _)| table.clone()).collect();
+        if !tables.is_empty() {
+            self.seen_detachments.clone_from(&progress.detachments);
+        }
+        tables
+    }
+}
+
+impl Progress {
+    pub(crate) fn is_detached(&self, table: &TableName) -> bool {
+        self.applied.detached.iter().any(|detached| covers(detached, table))
+    }
+
+    pub(crate) fn n_detachments(&self, table: &TableName) -> u64 {
+        self.detachments.iter().filter(|(detached, _)| covers(detached, table)).map(|(_, count)| count).sum()
+    }
+}
+
+/// Whether replication's name for a table or database may stand for `table`.
+pub(crate) fn covers(name: &TableName, table: &TableName) -> bool {
+    name.schema.eq_ignore_ascii_case(&table.schema)
+        && (name.table.is_empty() || name.table.eq_ignore_ascii_case(&table.table))
 }

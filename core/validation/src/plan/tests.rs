@@ -1,6 +1,7 @@
 //! Small tables are compared from their definitions to the verdict.
 
 use dm_ddl::{SqlMode, table::parse_create};
+use dm_model::TableName;
 
 use super::*;
 

@@ -15,7 +15,7 @@ pub struct Cell {
     pub value: Option<Vec<u8>>,
 }
 
-/// The values that identify a row: those of a unique key and the extracted columns, or all if there is no key.
+/// The values that identify a row: those of a unique key, which may include extracted columns, or all if there is no key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowKey(pub Vec<Cell>);
 

@@ -59,6 +59,12 @@ impl Budget {
         u32::from(self.0.clamp(1, 100))
     }
 
+    /// The budget of each of two activities.
+    #[must_use]
+    pub fn half(self) -> Self {
+        if self == Self::UNLIMITED { self } else { Self(self.0.div_ceil(2)) }
+    }
+
     /// How long to rest after working for `busy`.
     pub fn rest_after(self, busy: Duration) -> Duration {
         busy * (100 - self.percent()) / self.percent()

@@ -135,6 +135,14 @@ impl Status {
     }
 }
 
+impl std::ops::AddAssign for ChangeCounts {
+    fn add_assign(&mut self, more: Self) {
+        self.n_inserts += more.n_inserts;
+        self.n_updates += more.n_updates;
+        self.n_deletes += more.n_deletes;
+    }
+}
+
 impl TableStatus {
     pub fn pending(source: TableName, target: TableName) -> Self {
         Self {

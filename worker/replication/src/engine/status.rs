@@ -37,6 +37,11 @@ pub struct Status {
 impl Status {
     pub const MAX_PREPARED: usize = 20;
 
+    /// The newest location before which everything is committed.
+    pub fn committed(&self) -> &Location {
+        if self.n_transactions_in_flight == 0 { &self.read } else { &self.reached.location }
+    }
+
     /// Whether everything before this position is committed.
     pub fn has_passed(&self, position: &Location) -> bool {
         self.reached.location.has_reached(position)

@@ -331,6 +331,7 @@ impl Streams {
         self.control.write(&statements).await?;
         if !rows.is_empty() {
             self.core.committed(Metadata { table_defs: Vec::new(), suspended: rows });
+            self.tell_validator();
         }
         Ok(())
     }
@@ -356,6 +357,7 @@ impl Streams {
             StreamEvent::Committed(metadata) => {
                 let adds_check = metadata.table_defs.iter().any(|entry| entry.needs_check);
                 self.core.committed(metadata);
+                self.tell_validator();
                 if adds_check {
                     self.send_checks();
                 }

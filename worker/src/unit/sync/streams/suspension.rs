@@ -121,6 +121,7 @@ impl Streams {
         suspended.retain(|row| row.is_detached() && self.core.stream_of(&row.table) == Some(stream));
         stored.table_defs.retain(|entry| self.core.stream_of(&entry.table) == Some(stream));
         self.core.committed(Metadata { table_defs: stored.table_defs, suspended });
+        self.tell_validator();
         self.core.add_checks(stored.to_check);
         Ok(stored.resume)
     }

@@ -24,11 +24,19 @@ impl Streams {
         let n_rows = status.counters.n_rows_committed.saturating_sub(handle.status.counters.n_rows_committed);
         (handle.status, handle.waits) = (status, waits);
         if stream == StreamId::MAIN {
+            self.tell_validator();
             return self.show();
         }
         let cell = &self.ownership.context.cell;
         cell.update(|view| view.n_rows_synced += n_rows);
         cell.metrics().add("syncer_finished_rows_total", &[], n_rows);
+    }
+
+    /// Reports what the target has. Must follow every write that detaches a table.
+    pub(super) fn tell_validator(&self) {
+        let location = self.running.main().map(|main| main.status.committed().clone()).unwrap_or_default();
+        let detached = self.core.rows().filter(|row| row.is_detached()).map(|row| row.table.clone()).collect();
+        self.ownership.validator.set_applied(dm_validator::Applied { location, detached });
     }
 
     /// Updates the status that users and the leader see.

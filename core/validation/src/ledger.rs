@@ -1,0 +1,168 @@
+//! The results of a subtask's tables: which need a scan, and which have changed since they were saved.
+//!
+//! A table keeps its result while a later round scans it again. It loses it when changes may have gone uncompared.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_model::{TableName, UnixMillis};
+
+use crate::record::{RowKey, Status, TableCounts, TableState, TableStatus};
+
+/// With more differences than this, a table differs as a whole, and no further ones are stored.
+pub const MAX_DIFFERENCES: usize = 10_000;
+
+#[derive(Debug, Default)]
+pub struct Ledger {
+    tables: BTreeMap<TableName, TableStatus>,
+    unsaved: BTreeSet<TableName>,
+    /// Tables whose current scan cannot prove them equal.
+    doubted: BTreeSet<TableName>,
+    /// Differences since the table's last scan began.
+    n_differences: BTreeMap<TableName, usize>,
+}
+
+impl Ledger {
+    pub fn new(stored: Vec<TableStatus>) -> Self {
+        Self { tables: stored.into_iter().map(|table| (table.source.clone(), table)).collect(), ..Self::default() }
+    }
+
+    pub fn tables(&self) -> impl Iterator<Item = &TableStatus> {
+        self.tables.values()
+    }
+
+    /// Takes the current source tables with their targets. Returns the tables that no longer exist.
+    pub fn set_tables(&mut self, routes: BTreeMap<TableName, TableName>) -> Vec<TableName> {
+        let mut former = std::mem::take(&mut self.tables);
+        for (source, target) in routes {
+            let table = former.remove(&source).filter(|known| known.target == target).unwrap_or_else(|| {
+                self.unsaved.insert(source.clone());
+                TableStatus::pending(source.clone(), target)
+            });
+            self.tables.insert(source, table);
+        }
+        former.into_keys().collect()
+    }
+
+    /// Discards the table's result and its unfinished scan.
+    pub fn reset(&mut self, name: &TableName) {
+        self.change(name, |table| (table.state, table.cursor, table.scan_began_at) = (TableState::Pending, None, None));
+    }
+
+    /// A change of the table was not compared. A running scan may finish, but another must follow.
+    pub fn doubt(&mut self, name: &TableName) {
+        self.doubted.insert(name.clone());
+        self.change(name, |table| {
+            table.cursor = None;
+            if table.state == TableState::Compared {
+                table.state = TableState::Pending;
+            }
+        });
+    }
+
+    /// Begins or resumes a scan, and returns its cursor.
+    pub fn begin_scan(&mut self, name: &TableName, now: UnixMillis) -> Option<(usize, Option<RowKey>)> {
+        self.doubted.remove(name);
+        self.n_differences.remove(name);
+        let table = self.tables.get_mut(name)?;
+        if table.cursor.is_none() {
+            (table.n_rows_scanned, table.scan_began_at) = (0, Some(now));
+        }
+        table.cursor.clone()
+    }
+
+    /// All chunks up to `cursor` are compared. The last of them had `n_rows` source rows.
+    pub fn advance(&mut self, name: &TableName, cursor: (usize, Option<RowKey>), n_rows: u64) {
+        let cursor = Some(cursor).filter(|_| !self.doubted.contains(name));
+        self.change(name, |table| (table.cursor, table.n_rows_scanned) = (cursor, table.n_rows_scanned + n_rows));
+    }
+
+    /// Ends a scan that counts for `round`.
+    pub fn finish(&mut self, name: &TableName, round: u64, state: TableState, notes: Vec<String>) {
+        let is_doubted = self.doubted.remove(name) && state == TableState::Compared;
+        self.change(name, |table| {
+            table.state = if is_doubted { TableState::Pending } else { state };
+            (table.round, table.notes, table.cursor) = (round, notes, None);
+            if let Some(began_at) = table.scan_began_at.take() {
+                (table.n_rows, table.compared_at) = (std::mem::take(&mut table.n_rows_scanned), Some(began_at));
+            }
+        });
+    }
+
+    /// Counts differences. Returns the table's state if there are too many now.
+    pub fn count_differences(&mut self, name: &TableName, n_more: usize) -> Option<TableState> {
+        let count = self.n_differences.entry(name.clone()).or_default();
+        *count += n_more;
+        (*count > MAX_DIFFERENCES).then(|| TableState::Different(format!("more than {MAX_DIFFERENCES} rows differ")))
+    }
+
+    /// The tables to scan: first those without a result, then, if `round` is given, those with an older one.
+    pub fn due(&self, round: Option<u64>) -> impl Iterator<Item = &TableName> {
+        let pending = self.tables().filter(|it| it.state == TableState::Pending);
+        let old = self.tables().filter(move |it| it.state != TableState::Pending && Some(it.round) < round);
+        pending.chain(old).map(|table| &table.source)
+    }
+
+    pub fn take_unsaved(&mut self) -> Vec<TableStatus> {
+        std::mem::take(&mut self.unsaved).iter().filter_map(|name| self.tables.get(name)).cloned().collect()
+    }
+
+    /// Updates the fields of `status` that summarize the tables.
+    pub fn summarize(&self, status: &mut Status) {
+        let mut counts = TableCounts::default();
+        for table in self.tables() {
+            match table.state {
+                TableState::Pending => counts.n_pending += 1,
+                TableState::Compared => counts.n_compared += 1,
+                TableState::Different(_) => counts.n_different += 1,
+                TableState::NotCompared(_) => counts.n_not_compared += 1,
+            }
+        }
+        status.tables = Some(counts);
+        status.n_round_rows =
+            self.tables().map(|it| if it.round < status.round { it.n_rows_scanned } else { it.n_rows }).sum();
+        status.oldest_comparison =
+            self.tables().filter(|it| it.state == TableState::Compared).filter_map(|it| it.compared_at).min();
+    }
+
+    fn change(&mut self, name: &TableName, change: impl FnOnce(&mut TableStatus)) {
+        let Some(table) = self.tables.get_mut(name) else { return };
+        let before = table.clone();
+        change(table);
+        if *table != before {
+            self.unsaved.insert(name.clone());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn half_scanned() -> (Ledger, TableName) {
+        let (mut ledger, name) = (Ledger::default(), TableName::new("s", "t"));
+        ledger.set_tables([(name.clone(), name.clone())].into());
+        ledger.begin_scan(&name, UnixMillis(1));
+        ledger.advance(&name, (1, None), 5);
+        (ledger, name)
+    }
+
+    #[test]
+    fn a_new_owner_resumes_a_scan() {
+        let (mut former, name) = half_scanned();
+        let mut ledger = Ledger::new(former.take_unsaved());
+        assert_eq!(ledger.begin_scan(&name, UnixMillis(2)), Some((1, None)));
+        ledger.finish(&name, 1, TableState::Compared, Vec::new());
+        assert!(ledger.tables().all(|it| (it.n_rows, it.compared_at) == (5, Some(UnixMillis(1)))));
+        assert_eq!([1, 2].map(|round| ledger.due(Some(round)).count()), [0, 1]);
+    }
+
+    #[test]
+    fn a_scan_proves_nothing_if_a_change_was_skipped_meanwhile() {
+        let (mut ledger, name) = half_scanned();
+        ledger.doubt(&name);
+        ledger.advance(&name, (2, None), 5);
+        assert_eq!(Ledger::new(ledger.take_unsaved()).begin_scan(&name, UnixMillis(2)), None);
+        ledger.finish(&name, 1, TableState::Compared, Vec::new());
+        assert_eq!(ledger.due(None).count(), 1);
+    }
+}

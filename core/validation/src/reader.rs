@@ -1,0 +1,211 @@
+//! The queries that read one table of a comparison, and the conversion of their rows and of row images to normal form.
+//!
+//! Chunks are key ranges `(lower, upper]`. The first has no lower bound and the last no upper bound, so together they
+//! cover every row even on a server that sorts the bounds differently.
+
+use std::{borrow::Cow, collections::BTreeSet};
+
+use dm_ddl::table::DataType;
+use dm_model::name::quote_identifier;
+use sha2::{Digest, Sha256};
+
+use crate::{
+    ComparisonSide, literal,
+    normal_form::NormalForm,
+    record::{Cell, RowKey},
+    row::{Key, Logged, Row, pack, unpack},
+};
+
+/// A longer value is replaced by its beginning and its hash, unless it is used to look rows up.
+const MAX_VALUE_BYTES: usize = 512;
+
+/// Reads the compared columns of one table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Reader {
+    pub side: ComparisonSide,
+    /// The key's fields come first.
+    pub(crate) fields: Vec<Field>,
+    pub(crate) n_key_fields: usize,
+    /// Whether an index can be expected to find single keys.
+    pub(crate) has_index: bool,
+}
+
+/// A compared column.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Field {
+    /// Its position in the table definition; `None` for an extracted column.
+    pub column_idx: Option<usize>,
+    pub target_type: DataType,
+    pub(crate) name: String,
+    pub(crate) expression: String,
+    pub(crate) form: NormalForm,
+    /// Whether lookups have a condition on it.
+    pub(crate) is_searched: bool,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct Chunk {
+    pub lower: Option<RowKey>,
+    pub upper: Option<RowKey>,
+}
+
+impl Reader {
+    /// The query for the row `n_rows` after `lower`, by the fields `order`. It finds none in the last chunk.
+    pub fn bound_query(&self, order: &[usize], lower: Option<&RowKey>, n_rows: u64) -> String {
+        let fields = || order.iter().map(|at| &self.fields[*at]);
+        let list = join(fields().map(|field| field.expression.clone()), ", ");
+        let sort = join(fields().map(|field| quote_identifier(&field.name)), ", ");
+        let (table, after) = (&self.side.name, self.beyond(lower, ">", ">"));
+        format!("SELECT {list} FROM {table} WHERE {after} ORDER BY {sort} LIMIT 1 OFFSET {}", n_rows.saturating_sub(1))
+    }
+
+    /// The row of a [`bound_query`](Self::bound_query). `None` if servers may not compare with it reliably.
+    pub fn bound(&self, order: &[usize], values: &[Option<&[u8]>]) -> Option<RowKey> {
+        let cell = |(at, value): (&usize, &Option<&[u8]>)| {
+            let field = &self.fields[*at];
+            let value = field.form.normalize((*value)?).into_owned();
+            literal::is_ordered(self.data_type(field), &value)
+                .then(|| Cell { column: field.name.clone(), value: Some(value) })
+        };
+        order.iter().zip(values).map(cell).collect::<Option<_>>().map(RowKey)
+    }
+
+    /// Whether a stored bound has the fields `order`.
+    pub fn is_bound_of(&self, order: &[usize], bound: &RowKey) -> bool {
+        order.iter().map(|at| &self.fields[*at].name).eq(bound.0.iter().map(|cell| &cell.column))
+    }
+
+    pub fn chunk_query(&self, chunk: &Chunk) -> String {
+        let (lower, upper) =
+            (self.beyond(chunk.lower.as_ref(), ">", ">"), self.beyond(chunk.upper.as_ref(), "<", "<="));
+        self.select(&format!("{lower} AND {upper}"))
+    }
+
+    /// A query for at least the rows with these keys. `None` if the extracted values rule all of them out.
+    pub fn lookup_query(&self, keys: &[Key]) -> Option<String> {
+        let is_possible = |values: &Vec<Option<&[u8]>>| {
+            self.fields
+                .iter()
+                .zip(values)
+                .all(|(field, value)| self.constant(field).is_none_or(|it| Some(&*it) == *value))
+        };
+        let keys: Vec<Vec<_>> = keys.iter().map(|key| unpack(key).collect()).filter(is_possible).collect();
+        keys.first()?;
+        let searched = || self.fields.iter().enumerate().filter(|(_, it)| it.is_searched && it.column_idx.is_some());
+        let matching = |keys: &[Vec<Option<&[u8]>>]| {
+            join(searched().map(|(at, field)| self.one_of(field, keys.iter().map(|key| key[at]).collect())), " AND ")
+        };
+        Some(self.select(&match searched().count() {
+            0 => "TRUE".to_owned(),
+            // All servers use an index for OR, but MariaDB does not for `(a, b) IN (…)`.
+            2.. if self.has_index => join(keys.chunks(1).map(matching), " OR "),
+            _ => matching(&keys),
+        }))
+    }
+
+    /// How many of `keys` one lookup should take. Without an index each lookup reads the whole table, so `n_wanted`
+    /// does not apply.
+    pub fn batch_len(&self, keys: &[Key], n_wanted: usize) -> usize {
+        const MAX_BYTES: usize = 256 << 10;
+        let mut n_bytes = 0;
+        let fitting = keys.iter().take(if self.has_index { n_wanted } else { usize::MAX }).take_while(|key| {
+            n_bytes += key.len();
+            n_bytes <= MAX_BYTES
+        });
+        fitting.count().max(1)
+    }
+
+    /// Replaces `row` with a row of a chunk or lookup query.
+    pub fn read(&self, values: &[Option<&[u8]>], row: &mut Row) {
+        row.bytes.clear();
+        row.key_len = 0;
+        for (at, (field, value)) in self.fields.iter().zip(values).enumerate() {
+            pack(value.map(|value| field.normalize(value)).as_deref(), &mut row.bytes);
+            if at < self.n_key_fields {
+                row.key_len = row.bytes.len();
+            }
+        }
+    }
+
+    /// The values of a row image in normal form. `text` returns a column's value as its SELECT expression would.
+    pub fn image(&self, text: impl Fn(&Field) -> Logged) -> impl Iterator<Item = Logged> {
+        self.fields.iter().map(move |field| match (self.constant(field), text(field)) {
+            (Some(constant), _) => Logged::Value(constant.into_owned()),
+            (None, Logged::Value(value)) => Logged::Value(field.normalize(&value).into_owned()),
+            (None, other) => other,
+        })
+    }
+
+    /// The key of a row image; `None` if one of its values is unknown.
+    pub fn image_key(&self, text: impl Fn(&Field) -> Logged) -> Option<Key> {
+        let mut key = Key::new();
+        for value in self.image(text).take(self.n_key_fields) {
+            match value {
+                Logged::Null => pack(None, &mut key),
+                Logged::Value(value) => pack(Some(&value), &mut key),
+                Logged::Unknown => return None,
+            }
+        }
+        Some(key)
+    }
+
+    pub(crate) fn data_type<'a>(&'a self, field: &'a Field) -> &'a DataType {
+        field.column_idx.map_or(&field.target_type, |at| &self.side.table_def.columns[at].data_type)
+    }
+
+    fn constant(&self, field: &Field) -> Option<Cow<'_, [u8]>> {
+        self.side.extracted_value(&field.name).map(|value| field.normalize(value.as_bytes()))
+    }
+
+    fn select(&self, condition: &str) -> String {
+        let list = join(self.fields.iter().map(|field| field.expression.clone()), ", ");
+        format!("SELECT {list} FROM {} WHERE {condition}", self.side.name)
+    }
+
+    fn one_of(&self, field: &Field, values: BTreeSet<Option<&[u8]>>) -> String {
+        let name = quote_identifier(&field.name);
+        let list = join(values.iter().filter_map(|value| literal::of(self.data_type(field), (*value)?)), ",");
+        match (list.is_empty(), values.contains(&None)) {
+            (true, _) => format!("{name} IS NULL"),
+            (false, true) => format!("({name} IS NULL OR {name} IN ({list}))"),
+            (false, false) => format!("{name} IN ({list})"),
+        }
+    }
+
+    /// The lexicographic comparison with a bound: by `strict`, and by `last` in its last column.
+    fn beyond(&self, bound: Option<&RowKey>, strict: &str, last: &str) -> String {
+        let term = |cell: &Cell| {
+            let field = self.fields.iter().find(|field| field.name == cell.column)?;
+            let operand = field.column_idx.map_or_else(|| field.expression.clone(), |_| quote_identifier(&field.name));
+            Some((operand, literal::of(self.data_type(field), cell.value.as_deref()?)?))
+        };
+        let terms: Vec<_> = bound.and_then(|bound| bound.0.iter().map(term).collect()).unwrap_or_default();
+        let alternatives = terms.iter().enumerate().map(|(at, (operand, value))| {
+            let equal = terms[..at].iter().map(|(operand, value)| format!("{operand} = {value}"));
+            let operator = if at + 1 == terms.len() { last } else { strict };
+            join(equal.chain([format!("{operand} {operator} {value}")]), " AND ")
+        });
+        match terms.as_slice() {
+            [] => "TRUE".to_owned(),
+            [(operand, value)] => format!("{operand} {last} {value}"),
+            // The separate condition on the first column makes every optimizer see a range.
+            [(operand, value), ..] => format!("{operand} {strict}= {value} AND ({})", join(alternatives, " OR ")),
+        }
+    }
+}
+
+impl Field {
+    fn normalize<'a>(&self, value: &'a [u8]) -> Cow<'a, [u8]> {
+        let value = self.form.normalize(value);
+        if value.len() <= MAX_VALUE_BYTES || self.is_searched {
+            return value;
+        }
+        let beginning = String::from_utf8_lossy(&value[..64]);
+        let hash = hex::encode(&Sha256::digest(&value)[..16]);
+        Cow::Owned(format!("{}… ({} bytes, hash {hash})", beginning.escape_debug(), value.len()).into_bytes())
+    }
+}
+
+fn join(parts: impl Iterator<Item = String>, separator: &str) -> String {
+    parts.collect::<Vec<_>>().join(separator)
+}

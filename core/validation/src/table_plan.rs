@@ -1,0 +1,190 @@
+//! Which columns of a target table and of its source tables are compared, and which of them identify a row.
+//!
+//! Columns are matched by name, as in replication.
+
+mod passes;
+#[cfg(test)]
+pub(crate) mod tests;
+
+use dm_ddl::table::{Column, DataType, IndexOn};
+
+pub use self::passes::{Pass, Server};
+use crate::{
+    ComparisonSide, literal,
+    normal_form::NormalForm,
+    reader::{Field, Reader},
+    record::{Cell, RowKey},
+    row::{Key, pack, unpack},
+};
+
+/// Lookups in a table without a key have conditions on at most this many columns.
+const MAX_SEARCHED: usize = 8;
+
+/// Which rows of the target table a plan is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    /// All; it has one source table.
+    Table,
+    /// Those of one shard of a merged table.
+    Shard,
+    /// What takes all shards to decide: extra rows, or all rows if the table has no unique key.
+    AllShards,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TablePlan {
+    pub scope: Scope,
+    pub sources: Vec<Reader>,
+    pub target: Reader,
+    /// If not, all values of a row are its key.
+    pub has_unique_key: bool,
+    /// Whether rows that only the target has are no difference.
+    pub ignores_extra_rows: bool,
+    /// Columns that are not migrated: virtual ones, and those that only the target has.
+    pub ignored_columns: Vec<String>,
+    /// Migrated columns that the target or another shard lacks.
+    pub unmatched_columns: Vec<String>,
+}
+
+impl TablePlan {
+    /// `None` if the tables have no column in common.
+    pub fn new(scope: Scope, sources: &[ComparisonSide], target: &ComparisonSide) -> Option<Self> {
+        let sides = || [target].into_iter().chain(sources);
+        let Columns { compared, ignored, mut unmatched } = Columns::of(sources, target);
+        compared.first()?;
+        let has_type = |name: &str, is_it: fn(&DataType) -> bool| {
+            sides().any(|side| side.column(name).is_some_and(|column| is_it(&column.data_type)))
+        };
+        let source_keys = unique_keys(sources.first()?, &compared);
+        let unique_key = choose_key(scope, &source_keys, unique_keys(target, &compared));
+        // Row images may lack generated columns.
+        let is_logged = |name: &&str| sources.iter().all(|side| side.stores(name));
+        let key = unique_key.clone().unwrap_or_else(|| compared.iter().copied().filter(is_logged).collect());
+        let indexed = unique_key.as_ref().or(source_keys.first());
+        let searched: Vec<&str> = match indexed {
+            Some(names) => {
+                names.iter().copied().filter(|name| !has_type(name, |it| literal::of(it, b"0").is_none())).collect()
+            }
+            None => key
+                .iter()
+                .copied()
+                .filter(|name| !has_type(name, |it| !passes::has_ranges(it)))
+                .take(MAX_SEARCHED)
+                .collect(),
+        };
+        let mut names = key.clone();
+        if scope == Scope::AllShards && unique_key.is_some() {
+            unmatched.clear();
+        } else {
+            names.extend(compared.iter().filter(|name| !key.contains(name)));
+        }
+        let reader = |side: &ComparisonSide| {
+            let field = |name: &&str| {
+                let target_type = target.column(name)?.data_type.clone();
+                let (expression, form) = side.field(name, &target_type)?;
+                Some(Field {
+                    column_idx: side.table_def.column(name).map(|(at, _)| at),
+                    target_type,
+                    name: (*name).to_owned(),
+                    expression,
+                    // MariaDB's JSON is text. It is compared by value as soon as one side has a real JSON column.
+                    form: if has_type(name, |it| *it == DataType::Json) { NormalForm::Json } else { form },
+                    is_searched: searched.contains(name) && key.contains(name),
+                })
+            };
+            let fields = names.iter().map(field).collect::<Option<_>>()?;
+            Some(Reader { side: side.clone(), fields, n_key_fields: key.len(), has_index: indexed.is_some() })
+        };
+        Some(Self {
+            scope,
+            sources: sources.iter().map(reader).collect::<Option<_>>()?,
+            target: reader(target)?,
+            has_unique_key: unique_key.is_some(),
+            ignores_extra_rows: scope == Scope::Shard,
+            ignored_columns: ignored,
+            unmatched_columns: unmatched,
+        })
+    }
+
+    /// Whether the plan is about a key that the source, the target or both have.
+    pub fn covers(&self, [in_source, in_target]: [bool; 2]) -> bool {
+        if in_source {
+            !(self.scope == Scope::AllShards && self.has_unique_key)
+        } else {
+            in_target && !self.ignores_extra_rows
+        }
+    }
+
+    pub fn key_columns(&self) -> impl Iterator<Item = &String> {
+        self.target.fields[..self.target.n_key_fields].iter().map(|field| &field.name)
+    }
+
+    /// Packs a stored key. `None` if the table has another key now.
+    pub fn pack_key(&self, key: &RowKey) -> Option<Key> {
+        let mut packed = Key::new();
+        key.0.iter().for_each(|cell| pack(cell.value.as_deref(), &mut packed));
+        self.key_columns().eq(key.0.iter().map(|cell| &cell.column)).then_some(packed)
+    }
+
+    /// Unpacks a key or a row.
+    pub fn cells(&self, packed: &[u8]) -> Vec<Cell> {
+        let values = self.target.fields.iter().zip(unpack(packed));
+        values.map(|(field, value)| Cell { column: field.name.clone(), value: value.map(<[u8]>::to_vec) }).collect()
+    }
+
+    /// Whether a foreign key cascade can change this column.
+    pub(crate) fn cascades_to(&self, name: &str) -> bool {
+        self.sources.iter().any(|Reader { side, .. }| {
+            let mut columns = side.table_def.foreign_keys.iter().flat_map(|key| &key.columns);
+            columns.any(|column| column.eq_ignore_ascii_case(name)) || !side.stores(name)
+        })
+    }
+}
+
+/// The columns of all sides by their role. Compared ones have the target's spelling and order.
+#[derive(Default)]
+struct Columns<'a> {
+    compared: Vec<&'a str>,
+    ignored: Vec<String>,
+    unmatched: Vec<String>,
+}
+
+impl<'a> Columns<'a> {
+    fn of(sources: &'a [ComparisonSide], target: &'a ComparisonSide) -> Self {
+        let sides = || [target].into_iter().chain(sources);
+        let is_virtual = |column: &Column| column.generated.as_ref().is_some_and(|generated| !generated.stored);
+        let (mut columns, mut seen) = (Self::default(), std::collections::BTreeSet::new());
+        for name in sides().flat_map(ComparisonSide::column_names).filter(|name| seen.insert(name.to_ascii_lowercase()))
+        {
+            let is_migrated = |side: &ComparisonSide| {
+                side.stores(name) && !side.column(name).is_some_and(Column::is_generated_invisible_key)
+            };
+            if sides().all(|side| side.has(name)) && !sides().all(|side| side.column(name).is_some_and(is_virtual)) {
+                columns.compared.push(name);
+            } else if sources.iter().any(is_migrated) {
+                columns.unmatched.push(name.to_owned());
+            } else {
+                columns.ignored.push(name.to_owned());
+            }
+        }
+        columns
+    }
+}
+
+/// The unique keys whose columns are all compared and NOT NULL.
+fn unique_keys<'a>(side: &ComparisonSide, compared: &[&'a str]) -> Vec<Vec<&'a str>> {
+    let usable = |on: &IndexOn| match on {
+        IndexOn::Column(name) if !side.column(name)?.nullable => {
+            compared.iter().copied().find(|it| it.eq_ignore_ascii_case(name))
+        }
+        IndexOn::Column(_) | IndexOn::Expression(_) => None,
+    };
+    side.table_def.unique_keys().filter_map(|index| index.parts.iter().map(|part| usable(&part.on)).collect()).collect()
+}
+
+/// Prefers a key for which both sides have an index. A shard's own key need not be unique in the merged table.
+fn choose_key<'a>(scope: Scope, of_source: &[Vec<&'a str>], of_target: Vec<Vec<&'a str>>) -> Option<Vec<&'a str>> {
+    let is_common = |key: &&Vec<&str>| of_source.iter().any(|own| own.iter().all(|name| key.contains(name)));
+    let of_source = of_source.first().filter(|_| scope == Scope::Table);
+    of_target.iter().find(is_common).or(of_source).or(of_target.first()).cloned()
+}

@@ -1,0 +1,70 @@
+//! Plans and queries for small tables.
+
+use dm_ddl::{SqlMode, table::parse_create};
+use dm_model::TableName;
+
+use super::*;
+use crate::{reader::Chunk, row::Row};
+
+pub(crate) fn side(columns: &str) -> ComparisonSide {
+    let (_, _, table_def) =
+        parse_create(&format!("CREATE TABLE t ({columns}) CHARSET=utf8mb4"), SqlMode::default()).unwrap();
+    ComparisonSide { name: TableName::new("s", "t"), table_def, extracted: Vec::new(), is_tidb: false }
+}
+
+pub(crate) fn plan(source: &str, target: &str) -> TablePlan {
+    TablePlan::new(Scope::Table, &[side(source)], &side(target)).unwrap()
+}
+
+/// Values are separated by commas.
+pub(crate) fn row(plan: &TablePlan, text: &str) -> Row {
+    let values: Vec<_> = text.split(',').map(|value| (value != "NULL").then_some(value.as_bytes())).collect();
+    let mut row = Row::default();
+    plan.target.read(&values, &mut row);
+    row
+}
+
+#[test]
+fn columns_that_are_not_compared_are_listed() {
+    let generated = "id INT PRIMARY KEY, s INT AS (id) STORED, v INT AS (id)";
+    let plan = plan(&format!("{generated}, lost INT"), &format!("own INT, {generated}"));
+    assert_eq!(plan.target.chunk_query(&Chunk::default()), "SELECT `id`, `s` FROM `s`.`t` WHERE TRUE AND TRUE");
+    assert_eq!(plan.ignored_columns, ["own", "v"]);
+    assert_eq!(plan.unmatched_columns, ["lost"]);
+}
+
+#[test]
+fn hostile_values_are_quoted() {
+    let plan = plan("a INT, b CHAR(9), c JSON", "a INT, b CHAR(9), c JSON");
+    let keys = ["1) OR (1,\\',1", "NULL,x,1"].map(|text| row(&plan, text).key().to_vec());
+    assert_eq!(
+        plan.target.lookup_query(&keys).unwrap(),
+        r"SELECT `a`, `b`, `c` FROM `s`.`t` WHERE (`a` IS NULL OR `a` IN ('1) OR (1')) AND `b` IN ('\\''','x')"
+    );
+}
+
+#[test]
+fn keys_that_sort_differently_are_looked_up_from_both_sides() {
+    let passes = |target| {
+        plan("k CHAR(9) PRIMARY KEY", target).passes().iter().map(|it| (it.driver, it.looks_up)).collect::<Vec<_>>()
+    };
+    assert_eq!(passes("k CHAR(9) PRIMARY KEY"), [(Server::Source, false)]);
+    assert_eq!(passes("k CHAR(9) COLLATE utf8mb4_bin PRIMARY KEY"), [(Server::Source, true), (Server::Target, true)]);
+}
+
+#[test]
+fn a_shard_is_not_asked_for_the_keys_of_another() {
+    let shard = ComparisonSide { extracted: vec![("n".into(), "01".into())], ..side("id INT PRIMARY KEY, v INT") };
+    let plan = TablePlan::new(Scope::AllShards, &[shard], &side("id INT, v INT, n INT, PRIMARY KEY (n, id)")).unwrap();
+    let query = |key| plan.sources[0].lookup_query(&[row(&plan, key).key().to_vec()]);
+    assert_eq!(query("1,7").unwrap(), "SELECT '01', `id` FROM `s`.`t` WHERE `id` IN (7)");
+    assert_eq!(query("2,7"), None);
+}
+
+#[test]
+fn an_invalid_date_is_no_bound() {
+    let plan = plan("d DATE PRIMARY KEY", "d DATE PRIMARY KEY");
+    for (date, is_bound) in [("2024-02-29", true), ("2023-02-29", false), ("0000-00-00", false)] {
+        assert_eq!(plan.target.bound(&[0], &[Some(date.as_bytes())]).is_some(), is_bound, "{date}");
+    }
+}

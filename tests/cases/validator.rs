@@ -1,0 +1,10 @@
+//! The validator against real servers, in the test's process: the situations in which its rule could go wrong.
+
+#[path = "validator/fixture.rs"]
+mod fixture;
+#[path = "validator/recovery.rs"]
+mod recovery;
+#[path = "validator/tables.rs"]
+mod tables;
+#[path = "validator/timing.rs"]
+mod timing;

@@ -1,0 +1,73 @@
+//! Takeovers, purged binlogs and DDL.
+
+use anyhow::{Result, ensure};
+use dm_model::Epoch;
+use dm_mysql::validation::Setting;
+use dm_validation::record::Status;
+
+use crate::fixture::{FULL, Records, mariadb_pair, script};
+
+#[tokio::test]
+async fn a_new_owner_compares_the_pending_changes_and_scans_only_after_a_purge() -> Result<()> {
+    let pair = mariadb_pair(FULL).await?;
+    script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY, n INT) SELECT seq id, 0 n FROM seq_1_to_9").await?;
+    let (mut run, records) = (pair.begin().await?, Records::of(&pair)?);
+    let mut store = records.store().await?;
+    records.validated(&pair.source).await?;
+    for (id, purges, n_rows_compared) in [(1, false, 9), (2, true, 18)] {
+        store.set(Setting::Stopped(true)).await?;
+        records.until("validation stops", |it| it.is_stopped).await?;
+        script(&pair.source, &format!("UPDATE t SET n = 1 WHERE id = {id}")).await?;
+        pair.source.execute_as_root(&["FLUSH BINARY LOGS", "UPDATE app.t SET n = n + 1 WHERE id = 9"]).await?;
+        pair.settle(&run).await?;
+        run.abort().await;
+        script(&pair.target, &format!("UPDATE t SET n = 0 WHERE id = {id}")).await?;
+        if purges {
+            pair.source.purge_binlogs_to(&pair.source_end().await?.position.file).await?;
+        }
+        store.set(Setting::Stopped(false)).await?;
+        run = pair.begin().await?;
+        let status = records.validated(&pair.source).await?;
+        ensure!((status.differences.n_open, status.n_rows_compared) == (id, n_rows_compared), "{status:?}");
+    }
+    run.drain().await?;
+
+    let former = Epoch(1);
+    store.claim(former).await?;
+    store.save_status(former, &Status::default()).await?;
+    store.resolve(former, Default::default(), "").await?;
+    ensure!(store.status().await?.round == 1);
+    records.expect(&["t Changed id=1 n", "t Changed id=2 n"]).await
+}
+
+#[tokio::test]
+async fn tables_may_vanish_appear_and_change_their_key() -> Result<()> {
+    let pair = mariadb_pair(FULL).await?;
+    for table in ["gone", "rekeyed", "fixed"] {
+        script(
+            &pair.source,
+            &format!("CREATE TABLE {table} (id INT PRIMARY KEY, k INT NOT NULL); INSERT INTO {table} VALUES (1, 2)"),
+        )
+        .await?;
+    }
+    let (run, records) = (pair.begin().await?, Records::of(&pair)?);
+    script(&pair.target, "DELETE FROM gone; DELETE FROM rekeyed; DELETE FROM fixed").await?;
+    records.round().await?;
+    let ddls = "DROP TABLE gone; ALTER TABLE rekeyed DROP PRIMARY KEY, ADD PRIMARY KEY (k);
+                CREATE TABLE a (id INT); INSERT INTO a VALUES (1); ALTER TABLE a ADD b TEXT FIRST; RENAME TABLE a TO b";
+    script(&pair.source, ddls).await?;
+    script(&pair.target, "INSERT INTO fixed VALUES (1, 2)").await?;
+    records.validated(&pair.source).await?;
+    records.until("the fix is noticed", |it| it.differences.n_open == 1 && it.n_round_rows == 3).await?;
+    script(&pair.target, "DELETE FROM fixed").await?;
+    records.round().await?;
+    records
+        .expect(&[
+            "fixed Missing id=1",
+            "gone Missing id=1 resolved",
+            "rekeyed Missing id=1 resolved",
+            "rekeyed Missing k=2",
+        ])
+        .await?;
+    run.drain().await
+}

@@ -1,0 +1,99 @@
+//! Tables that cannot simply be cut into the same ranges on both sides.
+
+use anyhow::{Result, ensure};
+use dm_tests::{Server, ServerKind, ServerOptions, config_text, subtask::Subtask};
+use dm_validation::record::Verdict;
+use dm_worker::unit::UnitEnd;
+
+use crate::fixture::{FULL, Records, mariadb_pair, script, while_writing};
+
+#[tokio::test]
+async fn every_table_is_compared_or_listed_with_the_reason() -> Result<()> {
+    let mut pair = mariadb_pair("budget: 100%").await?;
+    pair.instance += ", filter-rules: [u, d]";
+    pair.sections += "filters: {u: {schema-pattern: app, table-pattern: filtered, events: [update], action: Ignore}, \
+                      d: {schema-pattern: app, table-pattern: archive, events: [delete], action: Ignore}}";
+    let tables = "CREATE TABLE sorted (k CHAR(9) PRIMARY KEY) SELECT CONCAT(IF(seq % 2, 'a', 'B'), seq) k FROM seq_1_to_21000;
+        CREATE TABLE wide (d DATE, n INT, PRIMARY KEY (d, n)) SELECT '2024-01-01' + INTERVAL seq % 3 DAY d, seq n FROM seq_1_to_21000;
+        CREATE TABLE twins (a INT) SELECT NULL a FROM seq_1_to_3; CREATE TABLE lost (a INT); CREATE TABLE narrow (a INT, b INT);
+        CREATE TABLE filtered (id INT PRIMARY KEY) SELECT 1 id; CREATE TABLE archive (id INT PRIMARY KEY) SELECT 1 id";
+    script(&pair.source, tables).await?;
+    pair.on_target(&["CREATE DATABASE app", "CREATE TABLE app.sorted (k CHAR(9) COLLATE utf8mb4_bin PRIMARY KEY)"])
+        .await?;
+    let (run, records) = (pair.begin().await?, Records::of(&pair)?);
+    let status = records.until("the first round ends", |it| it.finished_round == 1).await?;
+    ensure!((status.verdict(None), status.n_round_rows) == (Verdict::Valid, 42_005), "{status:?}");
+
+    script(&pair.source, "UPDATE filtered SET id = 2; DELETE FROM archive").await?;
+    let damage = "UPDATE sorted SET k = 'A1' WHERE k = 'a1'; INSERT INTO wide VALUES ('2030-01-01', 0); DELETE FROM wide WHERE n = 3;
+                  DELETE FROM twins LIMIT 2; DROP TABLE lost; ALTER TABLE narrow DROP b";
+    script(&pair.target, damage).await?;
+    records.round().await?;
+    let expected = [
+        "filtered: rows differ, but an event filter drops changes of rows",
+        "lost: the target has no such table",
+        "narrow: the target or a shard lacks these columns: b; the other columns were compared",
+        "sorted Extra k=A1",
+        "sorted Missing k=a1",
+        "twins Missing a=NULL",
+        "wide Extra d=2030-01-01, n=0",
+        "wide Missing d=2024-01-01, n=3",
+    ];
+    records.expect(&expected).await?;
+
+    script(&pair.target, "TRUNCATE wide").await?;
+    records.round().await?;
+    let status = records.store().await?.status().await?;
+    ensure!(status.tables.is_some_and(|it| it.n_different == 2) && status.differences.n_open < 20_000, "{status:?}");
+    run.drain().await
+}
+
+#[tokio::test]
+async fn a_task_that_only_copies_is_compared_before_it_finishes() -> Result<()> {
+    let mut pair = mariadb_pair("").await?;
+    pair.mode = "full";
+    script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY, n DECIMAL(3,2)); INSERT INTO t VALUES (1, 1), (2, 1.01)")
+        .await?;
+    pair.on_target(&["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY, n DECIMAL(3,1))"]).await?;
+    ensure!(matches!(pair.spawn().await?.end().await?, UnitEnd::Finished));
+    Records::of(&pair)?.expect(&["t Changed id=2 n"]).await
+}
+
+#[tokio::test]
+async fn a_row_of_a_merged_table_is_extra_only_if_no_source_has_it() -> Result<()> {
+    let pair = mariadb_pair("").await?;
+    let second = Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(3)).await?;
+    second.execute(&["CREATE DATABASE app COLLATE utf8mb4_general_ci"]).await?;
+    for (server, n) in [(&pair.source, 1), (&second, 2), (&second, 3)] {
+        let tables = "CREATE TABLE t_# (id INT PRIMARY KEY, n INT); INSERT INTO t_# VALUES (#, 0), (1#, 0);
+                      CREATE TABLE log_# (a INT); INSERT INTO log_# VALUES (7)";
+        script(server, &tables.replace('#', &n.to_string())).await?;
+    }
+    let route = |name| {
+        format!("{name}: {{schema-pattern: app, table-pattern: '{name}_*', target-schema: app, target-table: {name}}}")
+    };
+    let instance = |id| format!("{{source-id: {id}, route-rules: [t, log], validator-config-name: v}}");
+    let task = format!(
+        "name: t\ntask-mode: all\ntarget-database: {}\nmysql-instances: [{}, {}]\nroutes: {{{}, {}}}\nvalidators: {{v: {{{FULL}}}}}",
+        config_text::database(pair.target.port()),
+        instance("one"),
+        instance("two"),
+        route("t"),
+        route("log"),
+    );
+    let sources = [pair.source_yaml(), config_text::source("two", &config_text::database(second.port()), false)];
+    let runs = [Subtask::new(&task, &sources[0]).run(1)?, Subtask::new(&task, &sources[1]).run(1)?];
+    runs.iter().for_each(|run| run.set_peers(&sources));
+    let (one, two) = (Records::new(&task, &sources[0])?, Records::new(&task, &sources[1])?);
+    two.validated(&second).await?;
+    one.validated(&pair.source).await?;
+
+    script(&pair.target, "INSERT INTO t VALUES (99, 0); UPDATE t SET n = 1 WHERE id = 13; DELETE FROM log LIMIT 1")
+        .await?;
+    let moves = "DELETE FROM t_2 WHERE id = 2; INSERT INTO t_3 VALUES (2, #); DELETE FROM t_3 WHERE id = 2;
+                 INSERT INTO t_2 VALUES (2, 0); INSERT INTO log_2 VALUES (-#)";
+    while_writing(&second, moves, Box::pin(async { tokio::try_join!(one.round(), two.round()).map(drop) })).await?;
+    two.validated(&second).await?;
+    one.expect(&["log_1 Missing a=7", "t_1 Extra id=99"]).await?;
+    two.expect(&["t_3 Changed id=13 n"]).await
+}

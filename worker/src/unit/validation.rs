@@ -1,0 +1,62 @@
+//! Starts a subtask's validator. Whatever happens to it, the subtask continues.
+
+use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
+use dm_runtime::Tasks;
+use dm_validator::{Inbox, Replication, Subtask};
+use tokio_util::task::AbortOnDropHandle;
+use tracing::warn;
+
+use super::{
+    end::{Stop, UnitEnd},
+    ownership::Ownership,
+};
+use crate::assignment::{Assignment, PasswordKey};
+
+/// Validates beside replication until the handle is dropped. The validator restarts when the task's sources change.
+pub(super) fn spawn(ownership: &Ownership, mut inbox: Inbox) -> AbortOnDropHandle<()> {
+    let mut subtask = subtask(ownership, Replication::Running);
+    let (mut desired, key) = (ownership.context.desired.clone(), ownership.context.secret_key.clone());
+    let validate = async move {
+        loop {
+            let assignment = desired.borrow_and_update().clone();
+            subtask.peers = peers(&assignment, &key, &subtask.config);
+            let changed =
+                async { desired.wait_for(|it| it.peer_source_yamls != assignment.peer_source_yamls).await.is_ok() };
+            tokio::select! {
+                biased;
+                true = changed => {}
+                never = Box::pin(dm_validator::run(subtask.clone(), &mut inbox)) => match never {},
+            }
+        }
+    };
+    AbortOnDropHandle::new(Tasks::new().spawn("validator", Box::pin(validate)))
+}
+
+/// Compares the result of a task that only copies.
+pub(super) async fn compare_copy(ownership: &Ownership, stop: &Stop) -> UnitEnd {
+    let location = ownership.copy.as_ref().map(|copy| copy.location.clone()).unwrap_or_default();
+    let mut subtask = subtask(ownership, Replication::CopyOnly(location));
+    subtask.peers = peers(&ownership.context.desired.borrow(), &ownership.context.secret_key, &ownership.config);
+    tokio::select! {
+        biased;
+        () = stop.requested() => UnitEnd::Drained,
+        compared = Box::pin(dm_validator::finish_round(subtask)) => {
+            if let Err(error) = compared {
+                warn!(%error, "the copy is complete, but could not be validated");
+            }
+            UnitEnd::Finished
+        }
+    }
+}
+
+fn subtask(ownership: &Ownership, replication: Replication) -> Subtask {
+    let (config, others) = (ownership.config.clone(), ownership.others.clone());
+    Subtask { config, peers: Vec::new(), others, epoch: ownership.context.assignment.epoch, replication }
+}
+
+/// The task's other subtasks. Sources of other tasks do not resolve.
+fn peers(assignment: &Assignment, key: &PasswordKey, own: &SubtaskConfig) -> Vec<SubtaskConfig> {
+    let Ok((task, _)) = TaskConfig::parse(&assignment.task_yaml) else { return Vec::new() };
+    let resolve = |yaml: &String| SubtaskConfig::resolve(&task, &SourceConfig::parse(yaml).ok()?.0, key.known()).ok();
+    assignment.peer_source_yamls.iter().filter_map(resolve).filter(|peer| peer.id != own.id).collect()
+}

@@ -1,0 +1,55 @@
+//! Which tables a statement in the binlog may have changed. In doubt it names too many, which only costs a scan.
+
+use dm_binlog::event::Query;
+use dm_ddl::{
+    ParseContext, SqlMode, StatementKind, parse_from_source,
+    statement::{Body, TableRole},
+};
+use dm_model::TableName;
+
+use crate::catalog::fold;
+
+/// A statement that changes tables without row events. Names are in lower case.
+pub(crate) enum Ddl {
+    /// No table has changed, but there may be a new one.
+    CreateIfMissing,
+    Tables(Vec<TableName>),
+    Database(String),
+    Unparsed(String),
+}
+
+impl Ddl {
+    pub(super) fn of(query: &Query<'_>, syntax: &ParseContext) -> Option<Self> {
+        use StatementKind::{AlterTable, CreateTable, Dml, DropDatabase, DropTable, RenameTable, TruncateTable};
+        if query.is_begin() || query.is_commit() {
+            return None;
+        }
+        let sql = String::from_utf8_lossy(&query.sql);
+        let syntax = ParseContext { sql_mode: SqlMode(query.status.sql_mode.unwrap_or(0)), ..*syntax };
+        let Ok(statement) = parse_from_source(&sql, &syntax) else { return Some(Self::Unparsed(sql.to_lowercase())) };
+        match (statement.kind, &statement.body) {
+            (kind, Body::Database(database)) if kind == DropDatabase || database.or_replace => {
+                statement.database().map(|name| Self::Database(name.to_lowercase()))
+            }
+            (CreateTable, _) if statement.is_guarded() => Some(Self::CreateIfMissing),
+            (CreateTable | AlterTable | DropTable | RenameTable | TruncateTable | Dml, _) => {
+                let changed = statement
+                    .tables
+                    .iter()
+                    .filter(|it| !matches!(it.role, TableRole::LikeSource | TableRole::ForeignKeyParent));
+                let tables: Vec<_> = changed.map(|it| fold(&it.qualified(query.schema))).collect();
+                (!tables.is_empty()).then_some(Self::Tables(tables))
+            }
+            _ => None,
+        }
+    }
+
+    pub(crate) fn may_change(&self, table: &TableName) -> bool {
+        match self {
+            Self::CreateIfMissing => false,
+            Self::Tables(tables) => tables.contains(&fold(table)),
+            Self::Database(name) => *name == table.schema.to_lowercase(),
+            Self::Unparsed(sql) => sql.contains(&table.table.to_lowercase()),
+        }
+    }
+}

@@ -1,0 +1,232 @@
+//! The subtask's current tables, the shards that share their targets, and the plans that compare them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use dm_config::{SubtaskConfig, subtask::Rules};
+use dm_ddl::{
+    SqlMode,
+    table::{Table, parse_create},
+};
+use dm_model::TableName;
+use dm_rules::{EventName, event_filter::FilterDecision, route::Reachability};
+use dm_validation::{
+    ComparisonSide,
+    record::TableState,
+    table_plan::{Scope, TablePlan},
+};
+
+use crate::{
+    error::{Error, Result},
+    servers::{Connection, Servers},
+    subtask::{OWN, Subtask},
+};
+
+#[derive(Default)]
+pub(crate) struct Catalog {
+    pub(crate) tables: BTreeMap<TableName, Arc<Entry>>,
+    /// The names by their lower case, if the source ignores case.
+    folded: BTreeMap<TableName, TableName>,
+}
+
+/// A table of the subtask's own source.
+pub(crate) struct Entry {
+    pub(crate) shard: Shard,
+    /// All source tables with the same target, including this one. Every subtask has them in the same order.
+    pub(crate) group: Arc<[Shard]>,
+    /// Whether a source without a subtask may have written to the target table too.
+    pub(crate) has_unknown_shards: bool,
+    /// The source's estimates.
+    pub(crate) n_rows: u64,
+    pub(crate) n_bytes: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Shard {
+    pub(crate) source_idx: usize,
+    pub(crate) name: TableName,
+    pub(crate) target: TableName,
+    extracted: Vec<(String, String)>,
+    /// Why the task makes rows differ on purpose.
+    omission: Option<&'static str>,
+    keeps_deleted_rows: bool,
+}
+
+/// A plan, and the shard behind each of its source readers.
+pub(crate) struct Comparison {
+    pub(crate) entry: Arc<Entry>,
+    pub(crate) shards: Vec<Shard>,
+    pub(crate) plan: TablePlan,
+}
+
+/// A comparison, or the state of a table that has none.
+pub(crate) type Planned = std::result::Result<Arc<Comparison>, TableState>;
+
+impl Catalog {
+    pub(crate) async fn list(subtask: &Subtask, servers: &mut Servers) -> Result<Self> {
+        let ignores_case = servers.target.facts().lower_case_table_names != 0;
+        let target_of = |shard: &Shard| if ignores_case { fold(&shard.target) } else { shard.target.clone() };
+        let own = list_shards(&subtask.config, OWN, servers.sources.get(OWN).await?).await?;
+        let mut shards: Vec<Shard> = own.iter().map(|(shard, ..)| shard.clone()).collect();
+        for (peer, source_idx) in subtask.peers.iter().zip(1..) {
+            let rules = peer.rules()?;
+            if own.iter().any(|(it, ..)| rules.router.way_to(&it.target, &rules.block_allow) != Reachability::None) {
+                let listed = list_shards(peer, source_idx, servers.sources.get(source_idx).await?).await?;
+                shards.extend(listed.into_iter().map(|(shard, ..)| shard));
+            }
+        }
+        shards
+            .sort_by_cached_key(|it| (target_of(it), subtask.source(it.source_idx).id.source.clone(), it.name.clone()));
+        let groups: BTreeMap<TableName, Arc<[Shard]>> = shards
+            .chunk_by(|a, b| target_of(a) == target_of(b))
+            .map(|group| (target_of(&group[0]), group.into()))
+            .collect();
+        let folds = servers.sources.get(OWN).await?.facts().lower_case_table_names != 0;
+        let mut catalog = Self::default();
+        for (shard, n_rows, n_bytes) in own {
+            let mut absent =
+                subtask.others.rules().iter().filter(|it| subtask.peers.iter().all(|peer| peer.id.source != it.source));
+            let has_unknown_shards =
+                absent.any(|it| it.router.way_to(&shard.target, &it.allowed) != Reachability::None);
+            let (name, group) = (shard.name.clone(), Arc::clone(&groups[&target_of(&shard)]));
+            catalog.folded.extend(folds.then(|| (fold(&name), name.clone())));
+            catalog.tables.insert(name, Arc::new(Entry { shard, group, has_unknown_shards, n_rows, n_bytes }));
+        }
+        Ok(catalog)
+    }
+
+    pub(crate) fn find(&self, name: &TableName) -> Option<&Arc<Entry>> {
+        self.tables.get(name).or_else(|| self.tables.get(self.folded.get(&fold(name))?))
+    }
+}
+
+impl Entry {
+    pub(crate) fn is_merged(&self) -> bool {
+        self.group.len() > 1 || self.has_unknown_shards
+    }
+
+    /// The scope that covers this table's own rows.
+    pub(crate) fn own_scope(&self) -> Scope {
+        if self.is_merged() { Scope::Shard } else { Scope::Table }
+    }
+
+    /// Whether this table's scan includes [`Scope::AllShards`].
+    pub(crate) fn leads_group(&self) -> bool {
+        self.is_merged() && self.group[0] == self.shard
+    }
+
+    /// Why rows that only the target has are no difference, if so.
+    pub(crate) fn reason_for_extra_rows(&self, subtask: &Subtask) -> Option<&'static str> {
+        let reasons = [
+            (subtask.config.validate.ignores_extra_rows, "`extra-rows` is `ignore`"),
+            (self.group.iter().any(|shard| shard.keeps_deleted_rows), "an event filter drops deletes"),
+            (self.has_unknown_shards, "the task is not started on all of its sources"),
+        ];
+        reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
+    }
+
+    /// Reads the current definitions.
+    pub(crate) async fn plan(
+        self: &Arc<Self>,
+        scope: Scope,
+        subtask: &Subtask,
+        servers: &mut Servers,
+    ) -> Result<Planned> {
+        let shards = if scope == Scope::AllShards { self.group.to_vec() } else { vec![self.shard.clone()] };
+        let mut sources = Vec::new();
+        for Shard { source_idx, name, extracted, .. } in &shards {
+            match definition(servers.sources.get(*source_idx).await?, name).await?.ok_or(Error::Stale)? {
+                Ok(table_def) => sources.push(ComparisonSide {
+                    name: name.clone(),
+                    table_def,
+                    extracted: extracted.clone(),
+                    is_tidb: false,
+                }),
+                Err(state) => return Ok(Err(state)),
+            }
+        }
+        let (name, is_tidb) = (self.shard.target.clone(), servers.target.facts().is_tidb);
+        let missing = || Err(TableState::Different("the target has no such table".to_owned()));
+        let table_def = definition(&mut servers.target, &name).await?.unwrap_or_else(missing);
+        Ok(table_def.and_then(|table_def| {
+            let plan =
+                TablePlan::new(scope, &sources, &ComparisonSide { name, table_def, extracted: Vec::new(), is_tidb });
+            let mut plan =
+                plan.ok_or_else(|| TableState::NotCompared("the tables have no column in common".to_owned()))?;
+            plan.ignores_extra_rows |= self.reason_for_extra_rows(subtask).is_some();
+            Ok(Arc::new(Comparison { entry: Arc::clone(self), shards, plan }))
+        }))
+    }
+}
+
+impl Comparison {
+    pub(crate) fn name(&self) -> &TableName {
+        &self.entry.shard.name
+    }
+
+    pub(crate) fn source_idxs(&self) -> BTreeSet<usize> {
+        self.shards.iter().map(|shard| shard.source_idx).collect()
+    }
+
+    /// Why the task makes these rows differ on purpose, if it does.
+    pub(crate) fn omission(&self) -> Option<&'static str> {
+        self.shards.iter().find_map(|shard| shard.omission)
+    }
+}
+
+/// `None` if there is no such table.
+pub(crate) async fn definition(
+    server: &mut Connection,
+    name: &TableName,
+) -> Result<Option<std::result::Result<Table, TableState>>> {
+    Ok(server.create_table(name).await?.map(|sql| match parse_create(&sql, SqlMode::default()) {
+        // Table options do not matter here, and some are counters.
+        Ok((_, _, table)) => Ok(Table { tail: String::new(), ..table }),
+        Err(error) => Err(TableState::NotCompared(format!("cannot parse the definition of {name}: {error}"))),
+    }))
+}
+
+pub(crate) fn fold(name: &TableName) -> TableName {
+    TableName::new(name.schema.to_lowercase(), name.table.to_lowercase())
+}
+
+/// Each with its estimated rows and bytes.
+async fn list_shards(
+    config: &SubtaskConfig,
+    source_idx: usize,
+    source: &mut Connection,
+) -> Result<Vec<(Shard, u64, u64)>> {
+    let (listed, rules) = (source.tables().await?, config.rules()?);
+    let migrated = config.taken_in(listed.iter().filter(|it| it.is_table()).map(|it| it.name.clone()))?;
+    let mut shards = Vec::new();
+    for table in listed.into_iter().filter(|it| migrated.contains(&it.name)) {
+        let route = rules.router.route_table(&table.name, config.id.source.as_str()).map_err(dm_config::Error::from)?;
+        let shard = Shard {
+            source_idx,
+            omission: omission(config, &rules, &table.name),
+            keeps_deleted_rows: drops(&rules, &table.name, EventName::Delete),
+            name: table.name,
+            target: route.table,
+            extracted: route.extracted,
+        };
+        shards.push((shard, table.rows, table.data_bytes));
+    }
+    Ok(shards)
+}
+
+fn omission(config: &SubtaskConfig, rules: &Rules, table: &TableName) -> Option<&'static str> {
+    if drops(rules, table, EventName::Insert) || drops(rules, table, EventName::Update) {
+        Some("an event filter drops changes of rows")
+    } else if config.expression_filters.iter().any(|it| fold(&TableName::new(&it.schema, &it.table)) == fold(table)) {
+        Some("an expression filter drops changes of rows")
+    } else {
+        let has_condition = !config.dump.condition.is_empty() || config.dump.extra_args.contains("--where");
+        has_condition.then_some("the full copy had a `where` condition")
+    }
+}
+
+fn drops(rules: &Rules, table: &TableName, event: EventName) -> bool {
+    rules.event_filter.evaluate_dml(table, event) == FilterDecision::Drop
+}

@@ -1,0 +1,191 @@
+//! Compares rows by key: at a glance, which can only show that they are equal, or by the steps of the rule.
+
+mod window;
+
+use std::collections::BTreeMap;
+
+use dm_mysql::validation::ValidationStore;
+use dm_runtime::clock;
+use dm_validation::{
+    record::{Difference, DifferenceKind, TableState},
+    row::{Found, Key},
+    rule::{Observation, Outcome, STEPS, Step, Unlogged},
+    table_plan::Scope,
+};
+
+use self::window::Window;
+use crate::{
+    catalog::{Catalog, Comparison},
+    context::Lane,
+    error::{Error, Result},
+    handle::covers,
+    job::{Event, Job},
+    servers::Isolation,
+    subtask::{OWN, Replication},
+};
+
+/// The most keys whose rows are in memory at once.
+pub(crate) const MAX_KEYS: usize = 5_000;
+
+pub(crate) type Observations = BTreeMap<Key, Observation>;
+
+/// Reads both sides without waiting for replication. Rows that do not match may be changing.
+pub(crate) async fn glance(lane: &mut Lane<'_>, comparison: &Comparison, keys: &[Key]) -> Result<Observations> {
+    let steps = [Step::ReadUncommitted, Step::ReadSource, Step::ReadTarget];
+    Box::pin(observe(lane, comparison, keys, &steps)).await.map(|(observations, _)| observations)
+}
+
+/// Applies the rule, reports the differences, and returns the outcome for each key.
+pub(crate) async fn judge(
+    job: &Job,
+    lane: &mut Lane<'_>,
+    comparison: &Comparison,
+    keys: &[Key],
+) -> Result<Vec<(Key, Outcome)>> {
+    let (found_at, plan) = (clock::wall(), &comparison.plan);
+    let n_detachments = count_detachments(lane, comparison).await?;
+    let (observations, unlogged) = Box::pin(observe(lane, comparison, keys, &STEPS)).await?;
+    let (mut outcomes, mut differences) = (Vec::new(), Vec::new());
+    for (key, seen) in observations {
+        let outcome = seen.outcome(plan, unlogged);
+        if outcome == Outcome::Different {
+            differences.push(seen.to_difference(plan, comparison.name(), &key, found_at));
+        }
+        outcomes.push((key, outcome));
+    }
+    if differences.is_empty() {
+        return Ok(outcomes);
+    }
+    Box::pin(verify_premises(lane, comparison, &differences)).await?;
+    if count_detachments(lane, comparison).await? != n_detachments {
+        return Err(Error::Stale);
+    }
+    let table = comparison.name().clone();
+    let event = match excuse(lane, comparison).await? {
+        Some(excuse) => Event::Finished {
+            table,
+            state: TableState::NotCompared(format!("rows differ, but {excuse}")),
+            notes: Vec::new(),
+        },
+        None => Event::Differences(table, differences),
+    };
+    job.send(event).await;
+    Ok(outcomes)
+}
+
+async fn observe(
+    lane: &mut Lane<'_>,
+    comparison: &Comparison,
+    keys: &[Key],
+    steps: &[Step],
+) -> Result<(Observations, Unlogged)> {
+    let plan = &comparison.plan;
+    let mut all: Observations = keys.iter().map(|key| (key.clone(), Observation::default())).collect();
+    let (mut window, mut unlogged) = (Window::default(), Unlogged::Nothing);
+    for step in steps {
+        match step {
+            Step::OpenWindow => window = Window::open(lane, comparison).await?,
+            Step::ReadUncommitted => {
+                let found = read_source(lane, comparison, keys, Isolation::Uncommitted).await?;
+                record(&mut all, found, |seen, found| seen.uncommitted = found);
+            }
+            Step::ReadSource => {
+                let found = read_source(lane, comparison, keys, Isolation::Committed).await?;
+                record(&mut all, found, |seen, found| seen.source = found);
+            }
+            Step::AwaitReplication => {
+                for source_idx in comparison.source_idxs() {
+                    lane.await_replication(source_idx).await?;
+                }
+            }
+            Step::ReadTarget => {
+                let target = &mut lane.servers.target;
+                target
+                    .look_up(&plan.target, keys, |row| all.entry(row.key().to_vec()).or_default().target.add(row))
+                    .await?;
+                if all.values().all(|seen| seen.matches(plan)) {
+                    break;
+                }
+            }
+            Step::RereadSource if !plan.sources.iter().any(|reader| reader.side.table_def.has_cascades()) => {}
+            Step::RereadSource => {
+                for isolation in [Isolation::Uncommitted, Isolation::Committed] {
+                    let found = read_source(lane, comparison, keys, isolation).await?;
+                    record(&mut all, found, |seen, found| seen.on_reread(&found));
+                }
+            }
+            Step::ReadWindow => unlogged = window.read(lane, comparison, &mut all).await?,
+        }
+    }
+    Ok((all, unlogged))
+}
+
+async fn read_source(
+    lane: &mut Lane<'_>,
+    comparison: &Comparison,
+    keys: &[Key],
+    isolation: Isolation,
+) -> Result<BTreeMap<Key, Found>> {
+    let mut found: BTreeMap<Key, Found> = BTreeMap::new();
+    for (shard, reader) in comparison.shards.iter().zip(&comparison.plan.sources) {
+        let source = lane.servers.sources.get(shard.source_idx).await?;
+        source.set_isolation(isolation).await?;
+        source.look_up(reader, keys, |row| found.entry(row.key().to_vec()).or_default().add(row)).await?;
+    }
+    Ok(found)
+}
+
+fn record(all: &mut Observations, mut found: BTreeMap<Key, Found>, set: impl Fn(&mut Observation, Found)) {
+    for (key, seen) in all {
+        set(seen, found.remove(key).unwrap_or_default());
+    }
+}
+
+/// How often the subtask's own shards have left the main stream. Fails if any shard is detached now.
+async fn count_detachments(lane: &mut Lane<'_>, comparison: &Comparison) -> Result<u64> {
+    let (context, mut count) = (lane.context, 0);
+    for source_idx in comparison.source_idxs() {
+        let mut detached = Vec::new();
+        if source_idx != OWN {
+            let flavor = lane.servers.sources.get(source_idx).await?.facts().flavor;
+            (_, detached) =
+                Box::pin(ValidationStore::connect(context.subtask.source(source_idx))).await?.applied(flavor).await?;
+        }
+        let progress = context.progress.borrow();
+        for shard in comparison.shards.iter().filter(|shard| shard.source_idx == source_idx) {
+            if (source_idx == OWN && progress.is_detached(&shard.name))
+                || detached.iter().any(|it| covers(it, &shard.name))
+            {
+                return Err(Error::Waiting(format!("{} to return to the main stream", shard.name)));
+            }
+            count += progress.n_detachments(&shard.name);
+        }
+    }
+    Ok(count)
+}
+
+/// Fails if the servers, the table definitions or the shards are no longer those that the comparison assumed.
+async fn verify_premises(lane: &mut Lane<'_>, comparison: &Comparison, differences: &[Difference]) -> Result<()> {
+    let (subtask, Comparison { entry, plan, .. }) = (&lane.context.subtask, comparison);
+    lane.servers.sources = lane.context.new_sources();
+    let mut is_current = entry.plan(plan.scope, subtask, &mut lane.servers).await?.is_ok_and(|it| it.plan == *plan);
+    let may_be_merged = plan.scope != Scope::Table || !subtask.peers.is_empty() || !subtask.config.routes.is_empty();
+    if may_be_merged && differences.iter().any(|it| it.kind == DifferenceKind::Extra) {
+        let catalog = Catalog::list(subtask, &mut lane.servers).await?;
+        is_current &= catalog.find(comparison.name()).is_some_and(|it| it.group == entry.group);
+    }
+    if is_current { Ok(()) } else { Err(Error::Stale) }
+}
+
+/// Why differences prove no damage, if so.
+async fn excuse(lane: &mut Lane<'_>, comparison: &Comparison) -> Result<Option<&'static str>> {
+    if let Replication::CopyOnly(copied) = &lane.context.subtask.replication {
+        if comparison.source_idxs().len() > 1 {
+            return Ok(Some("other sources may be copying, or may have changed since their copy"));
+        }
+        if copied.is_empty() || !copied.has_reached(&lane.servers.sources.get(OWN).await?.binlog_end().await?) {
+            return Ok(Some("the source may have changed since the copy"));
+        }
+    }
+    Ok(comparison.omission())
+}

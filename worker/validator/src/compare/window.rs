@@ -1,0 +1,141 @@
+//! Reads the part of each source's binlog that was written during a comparison, and passes its changes to the rule.
+
+use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
+
+use dm_binlog::RowsKind;
+use dm_ddl::table::Table;
+use dm_model::{BinlogPosition, TableName};
+use dm_validation::{reader::Reader, rule::Unlogged, table_plan::TablePlan};
+
+use super::Observations;
+use crate::{
+    binlog::{Binlog, ImageReader, Images, Item, RowsEvent},
+    catalog::{Comparison, definition, fold},
+    context::Lane,
+    error::{Error, Result},
+    servers::Connection,
+};
+
+/// Where it begins in each source.
+#[derive(Default)]
+pub(super) struct Window(Vec<(usize, BinlogPosition)>);
+
+/// A table whose changes can cascade to a compared one.
+struct Ancestor {
+    table_def: Table,
+    referenced: BTreeSet<usize>,
+}
+
+impl Window {
+    pub(super) async fn open(lane: &mut Lane<'_>, comparison: &Comparison) -> Result<Self> {
+        let mut starts = Vec::new();
+        if lane.context.subtask.is_replicating() {
+            for source_idx in comparison.source_idxs() {
+                starts.push((source_idx, lane.servers.sources.get(source_idx).await?.binlog_end().await?.position));
+            }
+        }
+        Ok(Self(starts))
+    }
+
+    pub(super) async fn read(
+        &self,
+        lane: &mut Lane<'_>,
+        comparison: &Comparison,
+        all: &mut Observations,
+    ) -> Result<Unlogged> {
+        let (plan, mut unlogged) = (&comparison.plan, Unlogged::Nothing);
+        for (source_idx, start) in &self.0 {
+            let source = lane.servers.sources.get(*source_idx).await?;
+            let end = source.binlog_end().await?.position;
+            if end == *start {
+                continue;
+            }
+            let readers: Vec<(TableName, &Reader)> = (comparison.shards.iter().zip(&plan.sources))
+                .filter_map(|(shard, reader)| (shard.source_idx == *source_idx).then_some((fold(&shard.name), reader)))
+                .collect();
+            let ancestors = ancestors(source, &readers).await?;
+            let mut binlog =
+                Binlog::open(lane.context.subtask.source(*source_idx), source.facts(), start.clone()).await?;
+            while let Some(item) = binlog.next(&end).await? {
+                match item {
+                    Item::Ddl(ddl) if readers.iter().any(|(name, _)| ddl.may_change(name)) => return Err(Error::Stale),
+                    Item::Ddl(ddl) if ancestors.keys().any(|name| ddl.may_change(name)) => {
+                        unlogged = Unlogged::Anything
+                    }
+                    Item::Ddl(_) => {}
+                    Item::Rows(event) => {
+                        let table = fold(&event.table);
+                        if let Some(ancestor) = ancestors.get(&table) {
+                            unlogged = unlogged.max(ancestor.cascade(&mut binlog, &event));
+                        }
+                        for (_, reader) in readers.iter().filter(|(name, _)| *name == table) {
+                            if binlog
+                                .changes(&event, &reader.side.table_def, |it| pass_on(plan, reader, it, all))
+                                .is_none()
+                            {
+                                unlogged = Unlogged::Anything;
+                            }
+                        }
+                    }
+                }
+            }
+        }
+        Ok(unlogged)
+    }
+}
+
+impl Ancestor {
+    fn cascade(&self, binlog: &mut Binlog, event: &RowsEvent) -> Unlogged {
+        let keeps_keys = |[before, after]: Images<'_>| {
+            let (before, after) = (before?, after?);
+            self.referenced.iter().all(|at| before.get(*at) == after.get(*at)).then_some(())
+        };
+        match event.kind {
+            RowsKind::Update if binlog.changes(event, &self.table_def, keeps_keys).is_none() => {
+                Unlogged::ParentKeyUpdate
+            }
+            RowsKind::Delete => Unlogged::ParentDelete,
+            RowsKind::Insert | RowsKind::Update => Unlogged::Nothing,
+        }
+    }
+}
+
+/// `None` if a key of the change cannot be determined.
+fn pass_on(plan: &TablePlan, reader: &Reader, images: Images<'_>, all: &mut Observations) -> Option<()> {
+    let reader = ImageReader(reader);
+    let [old_key, new_key] = images.map(|image| image.map(|image| reader.key(image)));
+    if old_key != new_key
+        && let Some(key) = old_key
+        && let Some(seen) = all.get_mut(&key?)
+    {
+        seen.on_change(plan, None);
+    }
+    if let Some(key) = new_key
+        && let Some(seen) = all.get_mut(&key?)
+    {
+        seen.on_change(plan, Some(&reader.row(images[1]?)));
+    }
+    Some(())
+}
+
+/// By name in lower case.
+async fn ancestors(source: &mut Connection, readers: &[(TableName, &Reader)]) -> Result<BTreeMap<TableName, Ancestor>> {
+    let links = |child: &TableName, table: &Table| -> Vec<(TableName, Vec<String>)> {
+        let cascading = table.foreign_keys.iter().filter(|key| key.changes_rows());
+        cascading.map(|key| (key.parent(child), key.parent_columns.clone())).collect()
+    };
+    let mut next: Vec<_> = readers.iter().flat_map(|(_, it)| links(&it.side.name, &it.side.table_def)).collect();
+    let mut found = BTreeMap::new();
+    while let Some((name, columns)) = next.pop() {
+        let ancestor = match found.entry(fold(&name)) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(vacant) => {
+                let Some(Ok(table_def)) = definition(source, &name).await? else { continue };
+                next.extend(links(&name, &table_def));
+                vacant.insert(Ancestor { table_def, referenced: BTreeSet::new() })
+            }
+        };
+        ancestor.referenced.extend(columns.iter().filter_map(|name| Some(ancestor.table_def.column(name)?.0)));
+    }
+    Ok(found)
+}

@@ -1,0 +1,188 @@
+//! What the jobs of a session share: connections, the budget, the list of tables, and replication's progress.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    time::Duration,
+};
+
+use dm_model::{Location, TableName};
+use dm_mysql::validation::ValidationStore;
+use tokio::{
+    sync::{Semaphore, SemaphorePermit, watch},
+    time::{Instant, sleep, timeout},
+};
+
+use crate::{
+    catalog::Catalog,
+    error::{Error, Result},
+    handle::Progress,
+    pace::{Pace, Turn},
+    servers::{Servers, Sources},
+    subtask::{OWN, Subtask},
+};
+
+/// Scans pause while replication lags by more than this.
+const MAX_LAG: Duration = Duration::from_secs(2);
+/// Connections that were unused for so long are closed.
+const IDLE_LIMIT: Duration = Duration::from_secs(5);
+/// A peer may be paused, so other tables get their turn after this time.
+const PEER_LIMIT: Duration = Duration::from_secs(15);
+const POLL: Duration = Duration::from_millis(200);
+
+pub(crate) struct Context {
+    pub(crate) subtask: Arc<Subtask>,
+    pub(crate) progress: watch::Receiver<Progress>,
+    pub(crate) scan_pace: Pace,
+    pub(crate) change_pace: Pace,
+    uuids: Arc<[OnceLock<String>]>,
+    lanes: Semaphore,
+    shared: Mutex<Shared>,
+}
+
+#[derive(Default)]
+pub(crate) struct Shared {
+    pub(crate) catalog: Arc<Catalog>,
+    /// Tables that differ as a whole or cannot be compared. Their changes are skipped.
+    pub(crate) given_up: BTreeSet<TableName>,
+    idle: Vec<(Instant, Servers)>,
+    /// Replication has applied all that the source had logged at this time.
+    applied_as_of: Option<Instant>,
+    /// When a job last found that it had waited for longer than `MAX_LAG`.
+    stalled_at: Option<Instant>,
+}
+
+/// Connections with the permission to use them.
+pub(crate) struct Lane<'a> {
+    pub(crate) context: &'a Context,
+    pub(crate) servers: Servers,
+    turn: Turn,
+    _permit: Option<SemaphorePermit<'a>>,
+}
+
+impl Context {
+    pub(crate) fn new(subtask: Arc<Subtask>, progress: watch::Receiver<Progress>) -> Self {
+        Self {
+            progress,
+            scan_pace: Pace::new(),
+            change_pace: Pace::new(),
+            uuids: vec![OnceLock::new(); subtask.peers.len() + 1].into(),
+            lanes: Semaphore::new(subtask.parallelism()),
+            shared: Mutex::default(),
+            subtask,
+        }
+    }
+
+    pub(crate) fn shared(&self) -> MutexGuard<'_, Shared> {
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn catalog(&self) -> Arc<Catalog> {
+        Arc::clone(&self.shared().catalog)
+    }
+
+    /// New connections, which show whether a source has failed over.
+    pub(crate) fn new_sources(&self) -> Sources {
+        Sources::new(Arc::clone(&self.subtask), Arc::clone(&self.uuids))
+    }
+
+    /// Waits until the budget and replication's lag allow another piece of a scan.
+    pub(crate) async fn scan_lane(&self) -> Result<Lane<'_>> {
+        let permit = self.lanes.acquire().await.ok();
+        let mut lane = self.lane(&self.scan_pace, permit).await?;
+        if self.shared().applied_as_of.is_none_or(|at| at.elapsed() > MAX_LAG) {
+            lane.await_replication(OWN).await?;
+        }
+        Ok(lane)
+    }
+
+    pub(crate) async fn change_lane(&self) -> Result<Lane<'_>> {
+        self.lane(&self.change_pace, None).await
+    }
+
+    pub(crate) fn close_idle_connections(&self) {
+        self.shared().idle.retain(|(since, _)| since.elapsed() < IDLE_LIMIT);
+    }
+
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.shared().stalled_at.is_some_and(|at| at.elapsed() < MAX_LAG)
+    }
+
+    async fn lane<'a>(&'a self, pace: &Pace, permit: Option<SemaphorePermit<'a>>) -> Result<Lane<'a>> {
+        let turn = pace.turn().await;
+        let idle = self.shared().idle.pop();
+        let servers = match idle {
+            Some((_, servers)) => servers,
+            None => Servers::connect(self.new_sources()).await?,
+        };
+        Ok(Lane { context: self, servers, turn, _permit: permit })
+    }
+
+    /// Waits until replication's location has reached `end`, and returns that location.
+    async fn reach(&self, source_idx: usize, end: &Location) -> Result<Location> {
+        let began = Instant::now();
+        if source_idx == OWN {
+            let mut progress = self.progress.clone();
+            loop {
+                let applied = progress.borrow_and_update().applied.location.clone();
+                if applied.has_reached(end) {
+                    return Ok(applied);
+                }
+                if let Ok(Err(_)) = timeout(POLL, progress.changed()).await {
+                    return Err(Error::Waiting("replication to start".to_owned()));
+                }
+                if began.elapsed() > MAX_LAG {
+                    self.shared().stalled_at = Some(Instant::now());
+                }
+            }
+        }
+        let peer = self.subtask.source(source_idx);
+        let flavor = end.gtid.as_ref().map_or(dm_model::Flavor::MySql, dm_model::GtidSet::flavor);
+        let mut store = Box::pin(ValidationStore::connect(peer)).await?;
+        while began.elapsed() < PEER_LIMIT {
+            let (applied, _) = store.applied(flavor).await?;
+            if applied.has_reached(end) {
+                return Ok(applied);
+            }
+            sleep(POLL).await;
+        }
+        Err(Error::Waiting(format!("source {} to catch up", peer.id.source)))
+    }
+}
+
+impl Lane<'_> {
+    /// Keeps the connections for reuse. A lane that is merely dropped closes them.
+    pub(crate) fn release(self) {
+        self.context.shared().idle.push((Instant::now(), self.servers));
+    }
+
+    pub(crate) async fn pause(&mut self) {
+        sleep(POLL).await;
+        self.turn.discount(POLL);
+    }
+
+    /// Waits until the target has all that a source has logged by now, except for detached tables. Returns that location.
+    pub(crate) async fn await_replication(&mut self, source_idx: usize) -> Result<Location> {
+        if !self.context.subtask.is_replicating() {
+            return Ok(Location::default());
+        }
+        let (began, context) = (Instant::now(), self.context);
+        let source = self.servers.sources.get(source_idx).await?;
+        let waiting = async {
+            let end = source.binlog_end().await?;
+            // The GTIDs may lack the last transactions before the position. Replication need not reach the position
+            // itself if only a rotation precedes it, so later GTIDs are awaited instead.
+            if context.reach(source_idx, &end).await?.position < end.position {
+                sleep(POLL).await;
+                context.reach(source_idx, &source.binlog_end().await?).await?;
+            }
+            Ok(end)
+        };
+        let end = Box::pin(waiting).await;
+        self.turn.discount(began.elapsed());
+        if source_idx == OWN && end.is_ok() {
+            context.shared().applied_as_of = Some(began);
+        }
+        end
+    }
+}

@@ -1,0 +1,286 @@
+//! Follows the binlog behind replication, and compares the rows that it changes.
+//!
+//! Each pass reads a bounded number of keys and glances at their rows. Those that do not match are carried over to the
+//! next pass. If that has a newer change of the key, it replaces the older one; otherwise the rule decides.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use dm_binlog::RowsKind;
+use dm_model::{Location, TableName};
+use dm_validation::{
+    record::ChangeCounts,
+    row::Key,
+    rule::{Outcome, Unlogged},
+    table_plan::Scope,
+};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    binlog::{Binlog, ImageReader, Item, RowsEvent},
+    catalog::{Comparison, Entry},
+    compare::{MAX_KEYS, glance, judge},
+    context::Lane,
+    error::{Error, Result},
+    job::{Event, Job},
+    subtask::OWN,
+};
+
+/// A pass stops reading when its keys take this much memory, or after this time.
+const PASS_BYTES: usize = 4 << 20;
+const PASS_TIME: Duration = Duration::from_secs(1);
+/// The memory of a pending key besides its bytes.
+const KEY_OVERHEAD: usize = 96;
+/// With a budget, so many ticks lie between two passes. Without one, a single tick.
+const TICKS_PER_PAUSE: usize = 10;
+const TICK: Duration = Duration::from_millis(100);
+/// How often the rule is applied to rows that keep changing, and the source's identity is verified.
+const THOROUGH_INTERVAL: Duration = Duration::from_secs(10);
+
+struct Follower {
+    job: Job,
+    binlog: Binlog,
+    /// Everything before it has been read.
+    read: Arc<Location>,
+    tables: BTreeMap<TableName, Followed>,
+    /// Tables whose changes this pass does not compare.
+    skipped: BTreeSet<TableName>,
+    processed: ChangeCounts,
+}
+
+struct Followed {
+    comparison: Arc<Comparison>,
+    pending: BTreeMap<Key, Pending>,
+}
+
+/// The last change of a key.
+struct Pending {
+    /// A location before it.
+    since: Arc<Location>,
+    kind: RowsKind,
+    is_suspect: bool,
+}
+
+/// Runs until it fails.
+pub(crate) async fn run(job: Job, from: Location) -> Result<()> {
+    let context = Arc::clone(&job.context);
+    let mut lane = context.change_lane().await?;
+    // An open stream that nobody reads during a backlog would time out.
+    lane.await_replication(OWN).await?;
+    let facts = lane.servers.sources.get(OWN).await?.facts();
+    let binlog = Binlog::open(&context.subtask.config, facts, from.position.clone()).await?;
+    lane.release();
+    let (tables, skipped, processed) = Default::default();
+    let mut follower = Follower { job, binlog, read: Arc::new(from), tables, skipped, processed };
+    let (mut thorough_at, mut unreached) = (Instant::now(), None);
+    loop {
+        let is_thorough = thorough_at.elapsed() > THOROUGH_INTERVAL;
+        let mut lane = context.change_lane().await?;
+        if is_thorough {
+            (thorough_at, lane.servers.sources) = (Instant::now(), context.new_sources());
+        }
+        let end = match unreached.take() {
+            Some(end) if !is_thorough => end,
+            Some(_) | None => lane.await_replication(OWN).await?,
+        };
+        follower.collect(&mut lane, &end).await?;
+        follower.compare(&mut lane, is_thorough).await?;
+        lane.release();
+        follower.report().await;
+        if *follower.read != end {
+            unreached = Some(end);
+            continue;
+        }
+        for _ in 0..TICKS_PER_PAUSE {
+            sleep(TICK).await;
+            if context.change_pace.is_unlimited() {
+                break;
+            }
+        }
+    }
+}
+
+impl Follower {
+    /// Reads keys up to `end`, or as many as a pass may have.
+    async fn collect(&mut self, lane: &mut Lane<'_>, end: &Location) -> Result<()> {
+        if end.position < self.read.position {
+            return Err(Error::BinlogLost);
+        }
+        // A table that this list lacks has not been scanned yet, so its scan will see all changes before `end`.
+        let (catalog, began, mut n_bytes) = (lane.context.catalog(), Instant::now(), 0);
+        while n_bytes < PASS_BYTES && began.elapsed() < PASS_TIME {
+            match self.binlog.next(&end.position).await? {
+                Some(Item::Rows(event)) => {
+                    let Some(entry) = catalog.find(&event.table) else { continue };
+                    self.follow(lane, entry).await?;
+                    match self.add(&entry.shard.name, &event) {
+                        Some(n_more) => n_bytes += n_more,
+                        None => self.skip(entry.shard.name.clone()),
+                    }
+                }
+                Some(Item::Ddl(ddl)) => {
+                    self.tables.retain(|name, _| !ddl.may_change(name));
+                    self.job.send(Event::Altered(ddl)).await;
+                }
+                None => {
+                    self.read = Arc::new(end.clone());
+                    return Ok(());
+                }
+            }
+        }
+        self.read = Arc::new(Location::new(self.binlog.boundary().clone(), None));
+        Ok(())
+    }
+
+    /// Adds the table to `tables` if its changes can be compared.
+    async fn follow(&mut self, lane: &mut Lane<'_>, entry: &Arc<Entry>) -> Result<()> {
+        let (name, subtask) = (&entry.shard.name, &lane.context.subtask);
+        if self.tables.contains_key(name) || self.skipped.contains(name) || self.is_excluded(name) {
+            return Ok(());
+        }
+        let mut planned = entry.plan(entry.own_scope(), subtask, &mut lane.servers).await;
+        if entry.is_merged() && matches!(&planned, Ok(Ok(own)) if !own.plan.has_unique_key) {
+            planned = entry.plan(Scope::AllShards, subtask, &mut lane.servers).await;
+        }
+        match planned {
+            Ok(Ok(comparison)) if comparison.plan.unmatched_columns.is_empty() => {
+                self.tables.insert(name.clone(), Followed { comparison, pending: BTreeMap::new() });
+                Ok(())
+            }
+            Err(error) if !concerns_table(&error) => Err(error),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Returns the memory of the new keys; `None` if the event's changes cannot be compared.
+    fn add(&mut self, name: &TableName, event: &RowsEvent) -> Option<usize> {
+        let Followed { comparison, pending } = self.tables.get_mut(name)?;
+        let shard_idx = comparison.shards.iter().position(|shard| *shard == comparison.entry.shard)?;
+        let (reader, mut n_bytes) = (&comparison.plan.sources[shard_idx], 0);
+        self.binlog.changes(event, &reader.side.table_def, |images| {
+            count(&mut self.processed, event.kind);
+            for image in images.into_iter().flatten() {
+                let key = ImageReader(reader).key(image)?;
+                let size = key.len() + KEY_OVERHEAD;
+                if pending
+                    .insert(key, Pending { since: Arc::clone(&self.read), kind: event.kind, is_suspect: false })
+                    .is_none()
+                {
+                    n_bytes += size;
+                }
+            }
+            Some(())
+        })?;
+        Some(n_bytes)
+    }
+
+    async fn compare(&mut self, lane: &mut Lane<'_>, is_thorough: bool) -> Result<()> {
+        let names: Vec<TableName> =
+            self.tables.iter().filter(|(_, it)| !it.pending.is_empty()).map(|(name, _)| name.clone()).collect();
+        for name in names {
+            let is_excluded = self.is_excluded(&name);
+            let Some(table) = self.tables.get_mut(&name) else { continue };
+            let compared =
+                if is_excluded { Err(Error::Stale) } else { table.compare(&self.job, lane, is_thorough).await };
+            match compared {
+                Ok(()) if table.pending.len() * KEY_OVERHEAD <= PASS_BYTES => {}
+                Ok(()) => self.skip(name),
+                Err(error) if concerns_table(&error) => {
+                    // The connections may be in any state.
+                    lane.servers.sources = lane.context.new_sources();
+                    self.skip(name);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    async fn report(&mut self) {
+        let skipped = std::mem::take(&mut self.skipped).into_iter().collect();
+        self.job.send(Event::Skipped(skipped)).await;
+        let (mut validated, mut pending) = (&self.read, ChangeCounts::default());
+        for change in self.tables.values().flat_map(|table| table.pending.values()) {
+            count(&mut pending, change.kind);
+            if change.since.position < validated.position {
+                validated = &change.since;
+            }
+        }
+        let (validated, processed) = (Location::clone(validated), std::mem::take(&mut self.processed));
+        self.job.send(Event::Followed { validated, processed, pending }).await;
+    }
+
+    fn is_excluded(&self, name: &TableName) -> bool {
+        self.job.context.progress.borrow().is_detached(name) || self.job.context.shared().given_up.contains(name)
+    }
+
+    /// Leaves the table's pending changes to a scan.
+    fn skip(&mut self, name: TableName) {
+        self.tables.remove(&name);
+        self.skipped.insert(name);
+    }
+}
+
+impl Followed {
+    async fn compare(&mut self, job: &Job, lane: &mut Lane<'_>, is_thorough: bool) -> Result<()> {
+        let (own, keys): (_, Vec<Key>) = (Arc::clone(&self.comparison), self.pending.keys().cloned().collect());
+        for batch in keys.chunks(MAX_KEYS) {
+            let (mut suspects, mut foreign) = (Vec::new(), Vec::new());
+            for (key, seen) in glance(lane, &own, batch).await? {
+                // The row is gone from this shard, so the target's must belong to another.
+                let is_foreign = own.plan.scope == Scope::Shard && seen.source.is_absent() && !seen.target.is_absent();
+                if !is_foreign && seen.outcome(&own.plan, Unlogged::Anything) == Outcome::Equal {
+                    self.pending.remove(&key);
+                } else if let Some(pending) = self.pending.get_mut(&key)
+                    && seen.source != seen.target
+                    && (std::mem::replace(&mut pending.is_suspect, true) || is_thorough)
+                {
+                    if is_foreign { &mut foreign } else { &mut suspects }.push(key);
+                }
+            }
+            if !suspects.is_empty() {
+                self.settle(judge(job, lane, &own, &suspects).await?);
+            }
+            if !foreign.is_empty() {
+                let group = own.entry.plan(Scope::AllShards, &job.context.subtask, &mut lane.servers).await?;
+                let has_same_key = |group: &Arc<Comparison>| group.plan.key_columns().eq(own.plan.key_columns());
+                let group = group.ok().filter(has_same_key).ok_or(Error::Stale)?;
+                for (key, seen) in glance(lane, &group, &std::mem::take(&mut foreign)).await? {
+                    match seen.outcome(&group.plan, Unlogged::Anything) {
+                        Outcome::Equal => self.settle(vec![(key, Outcome::Equal)]),
+                        _ => foreign.push(key),
+                    }
+                }
+                if !foreign.is_empty() {
+                    self.settle(judge(job, lane, &group, &foreign).await?);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn settle(&mut self, outcomes: Vec<(Key, Outcome)>) {
+        for (key, outcome) in outcomes {
+            match outcome {
+                Outcome::Equal | Outcome::Newer | Outcome::Different => drop(self.pending.remove(&key)),
+                Outcome::EqualUntilCommit | Outcome::Undecided => {}
+            }
+        }
+    }
+}
+
+/// Whether other tables can still be followed.
+fn concerns_table(error: &Error) -> bool {
+    matches!(error, Error::Stale | Error::Waiting(_)) || error.refusal().is_some()
+}
+
+fn count(counts: &mut ChangeCounts, kind: RowsKind) {
+    match kind {
+        RowsKind::Insert => counts.n_inserts += 1,
+        RowsKind::Update => counts.n_updates += 1,
+        RowsKind::Delete => counts.n_deletes += 1,
+    }
+}

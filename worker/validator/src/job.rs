@@ -1,0 +1,76 @@
+//! Jobs are the tasks of a session. They store nothing themselves, but send it events, which arrive in order.
+
+use std::{panic::AssertUnwindSafe, sync::Arc};
+
+use dm_model::{Location, TableName};
+use dm_runtime::Tasks;
+use dm_validation::record::{ChangeCounts, Difference, RowKey, TableState};
+use futures::FutureExt;
+use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::{
+    binlog::Ddl,
+    context::Context,
+    error::{Error, Result},
+};
+
+pub(crate) type JobId = u64;
+
+/// A job's access to its session.
+#[derive(Clone)]
+pub(crate) struct Job {
+    pub(crate) id: JobId,
+    pub(crate) context: Arc<Context>,
+    pub(crate) events: mpsc::Sender<(JobId, Event)>,
+}
+
+pub(crate) enum Event {
+    Differences(TableName, Vec<Difference>),
+    /// Stored differences, and why they are none any more.
+    Resolved(Vec<u64>, &'static str),
+    Scanned {
+        table: TableName,
+        cursor: (usize, Option<RowKey>),
+        n_rows: u64,
+    },
+    Finished {
+        table: TableName,
+        state: TableState,
+        notes: Vec<String>,
+    },
+    /// Changes of these tables were not compared.
+    Skipped(Vec<TableName>),
+    Altered(Ddl),
+    /// `processed` counts the changes since the last such event.
+    Followed {
+        validated: Location,
+        processed: ChangeCounts,
+        pending: ChangeCounts,
+    },
+    Ended(Result<()>),
+}
+
+impl Job {
+    pub(crate) async fn send(&self, event: Event) {
+        // A session that has ended aborts its jobs.
+        let _ = self.events.send((self.id, event)).await;
+    }
+
+    /// Runs `work` until the handle is dropped. Its last event is [`Event::Ended`].
+    pub(crate) fn spawn<F>(self, work: impl FnOnce(Self) -> F) -> AbortOnDropHandle<()>
+    where
+        F: Future<Output = Result<()>> + Send + 'static,
+    {
+        let work = Box::pin(work(self.clone()));
+        spawn(async move { self.send(Event::Ended(catch_panic(work).await)).await })
+    }
+}
+
+pub(crate) fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> AbortOnDropHandle<T> {
+    AbortOnDropHandle::new(Tasks::new().spawn("validation", Box::pin(work)))
+}
+
+pub(crate) async fn catch_panic(work: impl Future<Output = Result<()>>) -> Result<()> {
+    AssertUnwindSafe(work).catch_unwind().await.unwrap_or(Err(Error::Panic))
+}

@@ -1,0 +1,148 @@
+//! Compares all rows of a table, several chunks at a time. Chunks are reported in order, so that one key says where the
+//! scan resumes.
+
+mod chunk;
+mod recheck;
+
+use std::{collections::VecDeque, sync::Arc};
+
+use dm_validation::{
+    reader::Chunk,
+    record::{RowKey, StoredDifference, TableState},
+    table_plan::{Pass, Scope, Server},
+};
+use tokio_util::task::AbortOnDropHandle;
+
+pub(crate) use self::recheck::recheck;
+use crate::{
+    catalog::{Comparison, Entry, Planned},
+    error::{Error, Result},
+    job::{self, Event, Job},
+    subtask::OWN,
+};
+
+/// A chunk is small enough that its statement does not delay a DDL or the purge noticeably.
+const CHUNK_ROWS: u64 = 20_000;
+const CHUNK_BYTES: u64 = 16 << 20;
+
+/// Scans a table from `cursor`. `open` are its stored differences, which are resolved if they are gone.
+pub(crate) async fn run(
+    job: Job,
+    entry: Arc<Entry>,
+    cursor: Option<(usize, Option<RowKey>)>,
+    open: Vec<StoredDifference>,
+) -> Result<()> {
+    let table = entry.shard.name.clone();
+    let mut comparisons = Vec::new();
+    for scope in [entry.own_scope()].into_iter().chain(entry.leads_group().then_some(Scope::AllShards)) {
+        match settled_plan(&job, &entry, scope).await? {
+            Ok(comparison) => comparisons.push(comparison),
+            Err(state) => {
+                job.send(Event::Finished { table, state, notes: Vec::new() }).await;
+                return Ok(());
+            }
+        }
+    }
+    let passes: Vec<_> =
+        comparisons.iter().flat_map(|it| it.plan.passes().into_iter().map(move |pass| (it, pass))).collect();
+    let (first_pass, mut lower) = cursor.unwrap_or_default();
+    for (pass_idx, (comparison, pass)) in passes.into_iter().enumerate().skip(first_pass) {
+        walk(&job, comparison, (pass_idx, pass), lower.take()).await?;
+    }
+    recheck::after_scan(&job, &entry, &open).await?;
+    let state = match comparisons.iter().map(|it| &it.plan.unmatched_columns).find(|columns| !columns.is_empty()) {
+        Some(columns) => TableState::NotCompared(format!(
+            "the target or a shard lacks these columns: {}; the other columns were compared",
+            columns.join(", ")
+        )),
+        None => TableState::Compared,
+    };
+    job.send(Event::Finished { table, state, notes: notes(&job, &comparisons[0]) }).await;
+    Ok(())
+}
+
+/// Definitions that do not match may be due to a DDL that is not applied yet, so they are read a second time.
+async fn settled_plan(job: &Job, entry: &Arc<Entry>, scope: Scope) -> Result<Planned> {
+    let (mut lane, subtask) = (job.context.scan_lane().await?, &job.context.subtask);
+    let planned = entry.plan(scope, subtask, &mut lane.servers).await?;
+    if !planned.as_ref().is_ok_and(|it| it.plan.unmatched_columns.is_empty()) {
+        lane.await_replication(OWN).await?;
+        let again = entry.plan(scope, subtask, &mut lane.servers).await?;
+        if again.as_ref().map(|it| &it.plan) != planned.as_ref().map(|it| &it.plan) {
+            return Err(Error::Stale);
+        }
+    }
+    lane.release();
+    Ok(planned)
+}
+
+async fn walk(
+    job: &Job,
+    comparison: &Arc<Comparison>,
+    (pass_idx, pass): (usize, Pass),
+    mut lower: Option<RowKey>,
+) -> Result<()> {
+    if lower.as_ref().is_some_and(|bound| !comparison.plan.target.is_bound_of(&pass.order, bound)) {
+        return Err(Error::Stale);
+    }
+    let mut running: VecDeque<(Option<RowKey>, AbortOnDropHandle<Result<u64>>)> = VecDeque::new();
+    loop {
+        let upper = next_bound(job, comparison, &pass, lower.as_ref()).await?;
+        let chunk = Chunk { lower: std::mem::replace(&mut lower, upper.clone()), upper: upper.clone() };
+        running
+            .push_back((upper, job::spawn(chunk::compare(job.clone(), Arc::clone(comparison), pass.clone(), chunk))));
+        let runs_ahead = lower.is_some() && job.context.scan_pace.is_unlimited();
+        while running.len() > if runs_ahead { job.context.subtask.parallelism() } else { 0 }
+            && let Some((upper, task)) = running.pop_front()
+        {
+            let n_rows = task.await.map_err(|_| Error::Panic)??;
+            let cursor = (pass_idx + usize::from(upper.is_none()), upper);
+            // Later passes read the same rows again.
+            job.send(Event::Scanned {
+                table: comparison.name().clone(),
+                cursor,
+                n_rows: if pass_idx == 0 { n_rows } else { 0 },
+            })
+            .await;
+        }
+        if lower.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+/// `None` if the rest of the table is one chunk.
+async fn next_bound(job: &Job, comparison: &Comparison, pass: &Pass, lower: Option<&RowKey>) -> Result<Option<RowKey>> {
+    if pass.order.is_empty() {
+        return Ok(None);
+    }
+    let row_bytes = comparison.entry.n_bytes.checked_div(comparison.entry.n_rows).unwrap_or(0);
+    let n_rows = (CHUNK_BYTES / row_bytes.max(1)).clamp(1_000, CHUNK_ROWS);
+    let (mut lane, reader) = (job.context.scan_lane().await?, &comparison.plan.readers(pass.driver)[0]);
+    let server = match pass.driver {
+        Server::Source => lane.servers.sources.get(OWN).await?,
+        Server::Target => &mut lane.servers.target,
+    };
+    let mut bound = None;
+    server.query(&reader.bound_query(&pass.order, lower, n_rows), |row| bound = reader.bound(&pass.order, row)).await?;
+    lane.release();
+    Ok(bound.filter(|bound| Some(bound) != lower))
+}
+
+fn notes(job: &Job, Comparison { entry, plan, .. }: &Comparison) -> Vec<String> {
+    let subtask = &job.context.subtask;
+    let mut notes = Vec::new();
+    if !plan.ignored_columns.is_empty() {
+        notes.push(format!("these columns are not migrated and not compared: {}", plan.ignored_columns.join(", ")));
+    }
+    if let Some(reason) = entry.reason_for_extra_rows(subtask) {
+        notes.push(format!("rows that only the target has are not reported, because {reason}"));
+    }
+    if entry.is_merged() && !plan.has_unique_key {
+        let (first, source) = (&entry.group[0].name, &subtask.source(entry.group[0].source_idx).id.source);
+        notes.push(format!(
+            "the target has no unique key, so all shards are compared and counted under {first} of source {source}"
+        ));
+    }
+    notes
+}

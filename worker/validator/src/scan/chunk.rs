@@ -1,0 +1,115 @@
+//! Compares one chunk: first by sums of row hashes, and then the suspects by the rule.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use dm_validation::{
+    digest::Digest,
+    reader::{Chunk, Reader},
+    row::Key,
+    rule::Outcome,
+    table_plan::{Pass, Server},
+};
+
+use crate::{
+    catalog::Comparison,
+    compare::{MAX_KEYS, glance, judge},
+    context::Lane,
+    error::{Error, Result},
+    job::Job,
+    servers::{Connection, Servers, Sources},
+};
+
+/// After so many undecided attempts, other tables get their turn.
+const MAX_ATTEMPTS: usize = 10;
+
+#[derive(Clone, Copy)]
+enum Rows<'a> {
+    Range(&'a Chunk),
+    Keys(&'a [Key]),
+}
+
+/// Returns the number of source rows.
+pub(super) async fn compare(job: Job, comparison: Arc<Comparison>, pass: Pass, chunk: Chunk) -> Result<u64> {
+    let mut lane = job.context.scan_lane().await?;
+    let [source, target] = digests(&mut lane.servers, &comparison, &pass, &chunk, None).await?;
+    if let Some(suspects) = source.suspects(&target) {
+        settle(&job, &mut lane, &comparison, suspects).await?;
+    } else {
+        for buckets in source.rereads(&target) {
+            let [source, target] = digests(&mut lane.servers, &comparison, &pass, &chunk, Some(buckets)).await?;
+            settle(&job, &mut lane, &comparison, source.suspects(&target).unwrap_or_default()).await?;
+        }
+    }
+    lane.release();
+    Ok(source.n_rows())
+}
+
+/// Those of the source and of the target.
+async fn digests(
+    servers: &mut Servers,
+    comparison: &Comparison,
+    pass: &Pass,
+    chunk: &Chunk,
+    only: Option<BTreeSet<usize>>,
+) -> Result<[Digest; 2]> {
+    let (Servers { sources, target }, reader, range) = (servers, &comparison.plan.target, Rows::Range(chunk));
+    let (mut of_source, mut of_target) = (Digest::new(only.clone()), Digest::new(only));
+    match (pass.looks_up, pass.driver) {
+        (false, _) => {
+            tokio::try_join!(
+                add_shards(sources, comparison, range, &mut of_source),
+                add(target, reader, range, &mut of_target)
+            )?;
+        }
+        (true, Server::Source) => {
+            add_shards(sources, comparison, range, &mut of_source).await?;
+            add(target, reader, of_source.keys().as_deref().map_or(range, Rows::Keys), &mut of_target).await?;
+        }
+        (true, Server::Target) => {
+            add(target, reader, range, &mut of_target).await?;
+            add_shards(sources, comparison, of_target.keys().as_deref().map_or(range, Rows::Keys), &mut of_source)
+                .await?;
+        }
+    }
+    Ok([of_source, of_target])
+}
+
+async fn add_shards(sources: &mut Sources, comparison: &Comparison, rows: Rows<'_>, digest: &mut Digest) -> Result<()> {
+    for (shard, reader) in comparison.shards.iter().zip(&comparison.plan.sources) {
+        add(sources.get(shard.source_idx).await?, reader, rows, digest).await?;
+    }
+    Ok(())
+}
+
+async fn add(server: &mut Connection, reader: &Reader, rows: Rows<'_>, digest: &mut Digest) -> Result<()> {
+    match rows {
+        Rows::Range(chunk) => server.read(reader, &reader.chunk_query(chunk), |row| digest.add(row)).await,
+        Rows::Keys(keys) => server.look_up(reader, keys, |row| digest.add(row)).await,
+    }
+}
+
+async fn settle(
+    job: &Job,
+    lane: &mut Lane<'_>,
+    comparison: &Comparison,
+    suspects: Vec<(Key, [bool; 2])>,
+) -> Result<()> {
+    let plan = &comparison.plan;
+    let suspects: Vec<Key> =
+        suspects.into_iter().filter(|(_, sides)| plan.covers(*sides)).map(|(key, _)| key).collect();
+    for batch in suspects.chunks(MAX_KEYS) {
+        let seen = glance(lane, comparison, batch).await?;
+        let mut keys: Vec<Key> = seen.into_iter().filter(|(_, seen)| !seen.matches(plan)).map(|(key, _)| key).collect();
+        for attempt in 0.. {
+            match attempt {
+                _ if keys.is_empty() => break,
+                0 => {}
+                MAX_ATTEMPTS => return Err(Error::Waiting(format!("transactions on {} to end", comparison.name()))),
+                _ => lane.pause().await,
+            }
+            let outcomes = judge(job, lane, comparison, &keys).await?;
+            keys = outcomes.into_iter().filter(|(_, it)| *it == Outcome::Undecided).map(|(key, _)| key).collect();
+        }
+    }
+    Ok(())
+}

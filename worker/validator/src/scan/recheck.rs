@@ -1,0 +1,66 @@
+//! Resolves stored differences whose rows have become equal.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use dm_model::TableName;
+use dm_validation::{
+    record::{DifferenceKind, StoredDifference},
+    row::Key,
+    table_plan::Scope,
+};
+
+use crate::{
+    catalog::Entry,
+    compare::{MAX_KEYS, glance},
+    error::Result,
+    job::{Event, Job},
+};
+
+/// Compares the rows of open differences of any tables.
+pub(crate) async fn recheck(job: Job, open: Vec<StoredDifference>) -> Result<()> {
+    let mut by_table: BTreeMap<TableName, Vec<StoredDifference>> = BTreeMap::new();
+    for stored in open {
+        by_table.entry(stored.difference.source.clone()).or_default().push(stored);
+    }
+    let catalog = job.context.catalog();
+    for (table, open) in by_table {
+        if let Some(entry) = catalog.find(&table) {
+            resolve_equal(&job, entry, &open).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Also resolves differences under a key that the table no longer has. The scan has reported them under the new one.
+pub(super) async fn after_scan(job: &Job, entry: &Arc<Entry>, open: &[StoredDifference]) -> Result<()> {
+    let obsolete = resolve_equal(job, entry, open).await?;
+    job.send(Event::Resolved(obsolete, "the table has another key now, and was compared again")).await;
+    Ok(())
+}
+
+/// Returns the IDs of the differences whose key does not fit the table.
+async fn resolve_equal(job: &Job, entry: &Arc<Entry>, open: &[StoredDifference]) -> Result<Vec<u64>> {
+    let (of_group, own): (Vec<_>, Vec<_>) = open.iter().partition(|StoredDifference { difference, .. }| {
+        entry.is_merged() && (difference.kind == DifferenceKind::Extra || !difference.has_unique_key)
+    });
+    let mut obsolete = Vec::new();
+    for (scope, open) in [(entry.own_scope(), own), (Scope::AllShards, of_group)] {
+        for batch in open.chunks(MAX_KEYS) {
+            let mut lane = job.context.scan_lane().await?;
+            let Ok(comparison) = entry.plan(scope, &job.context.subtask, &mut lane.servers).await? else { break };
+            let mut ids: BTreeMap<Key, u64> = BTreeMap::new();
+            for stored in batch {
+                match comparison.plan.pack_key(&stored.difference.key) {
+                    Some(key) => ids.extend([(key, stored.id)]),
+                    None => obsolete.push(stored.id),
+                }
+            }
+            let keys: Vec<Key> = ids.keys().cloned().collect();
+            let seen = glance(&mut lane, &comparison, &keys).await?;
+            lane.release();
+            ids.retain(|key, _| seen[key].matches(&comparison.plan));
+            job.send(Event::Resolved(ids.into_values().collect(), "a later comparison found the rows equal")).await;
+        }
+    }
+    Ok(obsolete)
+}

@@ -1,0 +1,156 @@
+//! Connections that read rows and definitions. Every query is autocommitted, so no snapshot or metadata lock outlives it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    sync::{Arc, OnceLock},
+};
+
+use dm_config::db::DbConfig;
+use dm_model::{Location, TableName};
+use dm_mysql::{ServerFacts, inspector::Inspector, schema::TableEntry};
+use dm_validation::{
+    reader::Reader,
+    row::{Key, Row},
+};
+
+use crate::{
+    error::{Error, Result},
+    subtask::Subtask,
+};
+
+/// A connection to the target, and those to the sources that have been needed. After an error, drop all of them.
+pub(crate) struct Servers {
+    pub(crate) sources: Sources,
+    pub(crate) target: Connection,
+}
+
+pub(crate) struct Sources {
+    subtask: Arc<Subtask>,
+    /// The server behind each source's address. Binlog positions are only valid there.
+    uuids: Arc<[OnceLock<String>]>,
+    open: BTreeMap<usize, Connection>,
+}
+
+pub(crate) struct Connection {
+    inspector: Inspector,
+    /// For errors.
+    name: String,
+    batch_size: usize,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Isolation {
+    Committed,
+    Uncommitted,
+}
+
+impl Servers {
+    pub(crate) async fn connect(sources: Sources) -> Result<Self> {
+        let target = Connection::open(&sources.subtask, &sources.subtask.config.target, "target".to_owned()).await?;
+        Ok(Self { sources, target })
+    }
+}
+
+impl Sources {
+    pub(crate) fn new(subtask: Arc<Subtask>, uuids: Arc<[OnceLock<String>]>) -> Self {
+        Self { subtask, uuids, open: BTreeMap::new() }
+    }
+
+    /// Fails with [`Error::Failover`] if a new connection leads to another server than the first one did.
+    pub(crate) async fn get(&mut self, source_idx: usize) -> Result<&mut Connection> {
+        let vacant = match self.open.entry(source_idx) {
+            Entry::Occupied(open) => return Ok(open.into_mut()),
+            Entry::Vacant(vacant) => vacant,
+        };
+        let config = self.subtask.source(source_idx);
+        let mut connection =
+            Connection::open(&self.subtask, &config.from, format!("source {}", config.id.source)).await?;
+        connection.set_isolation(Isolation::Committed).await?;
+        let uuid = &connection.facts().server_uuid;
+        if self.uuids[source_idx].get_or_init(|| uuid.clone()) != uuid {
+            return Err(Error::Failover);
+        }
+        Ok(vacant.insert(connection))
+    }
+}
+
+impl Connection {
+    async fn open(subtask: &Subtask, db: &DbConfig, name: String) -> Result<Self> {
+        let inspector = Box::pin(Inspector::connect(db)).await.map_err(|error| Error::of_server(&name, error))?;
+        let mut connection = Self { inspector, name, batch_size: subtask.config.validate.batch_query_size as usize };
+        // Keys may be such dates.
+        connection.execute("SET sql_mode = 'ALLOW_INVALID_DATES'").await?;
+        Ok(connection)
+    }
+
+    pub(crate) fn facts(&self) -> &ServerFacts {
+        self.inspector.facts()
+    }
+
+    pub(crate) async fn set_isolation(&mut self, isolation: Isolation) -> Result<()> {
+        let level = match isolation {
+            Isolation::Committed => "COMMITTED",
+            Isolation::Uncommitted => "UNCOMMITTED",
+        };
+        self.execute(&format!("SET SESSION TRANSACTION ISOLATION LEVEL READ {level}")).await
+    }
+
+    pub(crate) async fn tables(&mut self) -> Result<Vec<TableEntry>> {
+        self.inspector.tables().await.map_err(|error| self.error(error))
+    }
+
+    pub(crate) async fn create_table(&mut self, table: &TableName) -> Result<Option<String>> {
+        self.inspector.create_table(table).await.map_err(|error| self.error(error))
+    }
+
+    /// Where the binlog ends. No server reports position and GTIDs atomically, so the GTIDs are read first: they never
+    /// include a transaction after the position.
+    pub(crate) async fn binlog_end(&mut self) -> Result<Location> {
+        let first = self.inspector.binlog_end().await.map_err(|error| self.error(error))?;
+        let second = self.inspector.binlog_end().await.map_err(|error| self.error(error))?;
+        first.zip(second).map(|(first, second)| Location::new(second.position, first.gtid)).ok_or(Error::BinlogLost)
+    }
+
+    pub(crate) async fn query(&mut self, sql: &str, take: impl FnMut(&[Option<&[u8]>])) -> Result<()> {
+        self.inspector.read_rows(sql, take).await.map(drop).map_err(|error| self.error(error))
+    }
+
+    /// Passes the rows of one of `reader`'s queries to `take`.
+    pub(crate) async fn read(&mut self, reader: &Reader, sql: &str, mut take: impl FnMut(&Row)) -> Result<()> {
+        let mut row = Row::default();
+        self.query(sql, |values| {
+            reader.read(values, &mut row);
+            take(&row);
+        })
+        .await
+    }
+
+    /// Passes the rows with exactly these distinct keys to `take`.
+    pub(crate) async fn look_up(
+        &mut self,
+        reader: &Reader,
+        mut keys: &[Key],
+        mut take: impl FnMut(&Row),
+    ) -> Result<()> {
+        while let Some((batch, rest)) = keys.split_at_checked(reader.batch_len(keys, self.batch_size)) {
+            keys = rest;
+            let Some(sql) = reader.lookup_query(batch) else { continue };
+            let wanted: BTreeSet<&[u8]> = batch.iter().map(Vec::as_slice).collect();
+            self.read(reader, &sql, |row| {
+                if wanted.contains(row.key()) {
+                    take(row);
+                }
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn execute(&mut self, sql: &str) -> Result<()> {
+        self.inspector.execute(sql).await.map_err(|error| self.error(error))
+    }
+
+    fn error(&self, error: dm_mysql::Error) -> Error {
+        Error::of_server(&self.name, error)
+    }
+}

@@ -1,0 +1,79 @@
+//! The running jobs of a session. Removing a job aborts it, and its remaining events no longer count.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use dm_model::TableName;
+use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::{
+    context::Context,
+    error::Result,
+    job::{Event, Job, JobId},
+};
+
+/// An event may hold thousands of differences.
+const MAX_QUEUED_EVENTS: usize = 4;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum JobKind {
+    Follower,
+    Scan { table: TableName, round: u64 },
+    Recheck,
+}
+
+pub(super) struct Jobs {
+    /// The next job is a clone of it.
+    next: Job,
+    events: mpsc::Receiver<(JobId, Event)>,
+    running: BTreeMap<JobId, (JobKind, AbortOnDropHandle<()>)>,
+}
+
+impl Jobs {
+    pub(super) fn new(context: Arc<Context>) -> Self {
+        let (events_tx, events) = mpsc::channel(MAX_QUEUED_EVENTS);
+        Self { next: Job { id: 0, context, events: events_tx }, events, running: BTreeMap::new() }
+    }
+
+    pub(super) fn spawn<F>(&mut self, kind: JobKind, work: impl FnOnce(Job) -> F)
+    where
+        F: Future<Output = Result<()>> + Send + 'static,
+    {
+        self.running.insert(self.next.id, (kind, self.next.clone().spawn(work)));
+        self.next.id += 1;
+    }
+
+    /// Cancel safe.
+    pub(super) async fn next_event(&mut self) -> Option<(JobId, Event)> {
+        self.events.recv().await
+    }
+
+    /// `None` if the job was removed.
+    pub(super) fn kind(&self, id: JobId) -> Option<&JobKind> {
+        self.running.get(&id).map(|(kind, _)| kind)
+    }
+
+    pub(super) fn has(&self, wanted: &JobKind) -> bool {
+        self.running.values().any(|(kind, _)| kind == wanted)
+    }
+
+    pub(super) fn n_scans(&self) -> usize {
+        self.running.values().filter(|(kind, _)| matches!(kind, JobKind::Scan { .. })).count()
+    }
+
+    /// The round in which the table's running scan began.
+    pub(super) fn round_of_scan(&self, name: &TableName) -> Option<u64> {
+        self.running.values().find_map(|(kind, _)| match kind {
+            JobKind::Scan { table, round } => (table == name).then_some(*round),
+            JobKind::Follower | JobKind::Recheck => None,
+        })
+    }
+
+    pub(super) fn retain(&mut self, keep: impl Fn(&JobKind) -> bool) {
+        self.running.retain(|_, (kind, _)| keep(kind));
+    }
+
+    pub(super) fn stop_scans(&mut self, is_affected: impl Fn(&TableName) -> bool) {
+        self.retain(|kind| !matches!(kind, JobKind::Scan { table, .. } if is_affected(table)));
+    }
+}

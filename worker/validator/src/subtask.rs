@@ -1,0 +1,44 @@
+//! What a validator is started with.
+
+use dm_config::SubtaskConfig;
+use dm_model::{Epoch, Location};
+use dm_rules::OtherSources;
+
+/// The index of the subtask's own source. Peers follow it.
+pub(crate) const OWN: usize = 0;
+
+#[derive(Debug, Clone)]
+pub struct Subtask {
+    pub config: SubtaskConfig,
+    /// The task's other subtasks. Their sources are read only for merged tables.
+    pub peers: Vec<SubtaskConfig>,
+    /// The rules of all other sources in the task file, including those without a subtask.
+    pub others: OtherSources,
+    pub epoch: Epoch,
+    pub replication: Replication,
+}
+
+/// How changes of the source reach the target.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Replication {
+    Running,
+    /// They do not. The target is a copy as of this location, which is empty if the source has no binlog.
+    CopyOnly(Location),
+    /// The caller knows that there are none.
+    Idle,
+}
+
+impl Subtask {
+    pub(crate) fn source(&self, source_idx: usize) -> &SubtaskConfig {
+        source_idx.checked_sub(1).map_or(&self.config, |peer_idx| &self.peers[peer_idx])
+    }
+
+    pub(crate) fn is_replicating(&self) -> bool {
+        self.replication == Replication::Running
+    }
+
+    /// How many chunks may be compared at once.
+    pub(crate) fn parallelism(&self) -> usize {
+        self.config.validate.worker_count.clamp(1, 64) as usize
+    }
+}
