@@ -30,6 +30,10 @@ impl Ledger {
         self.tables.values()
     }
 
+    pub fn is_pending(&self, name: &TableName) -> bool {
+        self.tables.get(name).is_some_and(|table| table.state == TableState::Pending)
+    }
+
     /// Takes the current source tables with their targets. Returns the tables that no longer exist.
     pub fn set_tables(&mut self, routes: BTreeMap<TableName, TableName>) -> Vec<TableName> {
         let mut former = std::mem::take(&mut self.tables);

@@ -8,7 +8,7 @@ use dm_mysql::validation::{Selection, ValidationStore};
 use dm_tests::{
     Server, ServerKind, Version,
     pair::{Pair, end_of_log},
-    subtask::LIMIT,
+    subtask::{LIMIT, Run},
     wait,
 };
 use dm_validation::record::{DifferenceState, Gap, Status, TableState};
@@ -34,9 +34,10 @@ pub(crate) async fn script(server: &Server, sql: &str) -> Result<()> {
     server.execute(&["USE app"].into_iter().chain(sql.split(';')).collect::<Vec<_>>()).await
 }
 
-/// Repeats a script, with a counter in place of `#`, until `meanwhile` has ended.
+/// Repeats a script, with a counter in place of `#`, until `meanwhile` has ended. Slows down if `run` falls behind.
 pub(crate) async fn while_writing(
     server: &Server,
+    run: &Run,
     sql: &str,
     meanwhile: impl Future<Output = Result<()>>,
 ) -> Result<()> {
@@ -44,7 +45,12 @@ pub(crate) async fn while_writing(
     let write = async {
         let mut conn = server.session().await?;
         conn.query_drop("USE app").await?;
+        let mut end = end_of_log(server).await?;
         for n in (1..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+            if n % 50 == 0 {
+                run.until("replication follows", |view| view.synced.position >= end.position).await?;
+                end = end_of_log(server).await?;
+            }
             for statement in sql.replace('#', &n.to_string()).split(';').chain(["DO SLEEP(0.01)"]) {
                 conn.query_drop(statement).await.with_context(|| statement.to_owned())?;
             }

@@ -92,7 +92,8 @@ async fn a_row_of_a_merged_table_is_extra_only_if_no_source_has_it() -> Result<(
         .await?;
     let moves = "DELETE FROM t_2 WHERE id = 2; INSERT INTO t_3 VALUES (2, #); DELETE FROM t_3 WHERE id = 2;
                  INSERT INTO t_2 VALUES (2, 0); INSERT INTO log_2 VALUES (-#)";
-    while_writing(&second, moves, Box::pin(async { tokio::try_join!(one.round(), two.round()).map(drop) })).await?;
+    while_writing(&second, &runs[1], moves, Box::pin(async { tokio::try_join!(one.round(), two.round()).map(drop) }))
+        .await?;
     two.validated(&second).await?;
     one.expect(&["log_1 Missing a=7", "t_1 Extra id=99"]).await?;
     two.expect(&["t_3 Changed id=13 n"]).await

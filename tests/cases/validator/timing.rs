@@ -55,7 +55,7 @@ async fn hot_rows_of_all_types(pair: Pair) -> Result<()> {
         ensure!(found.iter().any(|it| it.difference.key.to_string() == "id=0"), "{found:?}");
         records.validated(&pair.source).await.map(drop)
     };
-    while_writing(&pair.source, writes, Box::pin(rounds)).await?;
+    while_writing(&pair.source, &run, writes, Box::pin(rounds)).await?;
     ensure!(records.validated(&pair.source).await?.processed.n_updates > 0);
     let found = records.store().await?.differences(Default::default(), 9).await?;
     ensure!(found.iter().all(|it| it.difference.source.table == "t"), "{found:?}");

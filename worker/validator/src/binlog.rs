@@ -106,9 +106,7 @@ impl Binlog {
                 return Ok(None);
             } else {
                 self.payload = None;
-                let failed =
-                    |source| Error::of_server("source", dm_mysql::Error::Query { doing: "read the binlog", source });
-                (self.events.next().await.map_err(failed)?.ok_or(Error::StreamClosed)?, None)
+                (self.receive().await?, None)
             };
             if let Some(item) = self.handle(raw, payload)? {
                 return Ok(Some(item));
@@ -134,6 +132,14 @@ impl Binlog {
             ])?;
         }
         Some(())
+    }
+
+    async fn receive(&mut self) -> Result<Vec<u8>> {
+        match self.events.next().await.map_err(|source| dm_mysql::Error::Query { doing: "read the binlog", source }) {
+            Ok(Some(raw)) => Ok(raw),
+            Err(refusal) if refusal.number().is_some() => Err(Error::of_server("source", refusal)),
+            Ok(None) | Err(_) => Err(Error::StreamClosed),
+        }
     }
 
     fn decode<'a>(&mut self, raw: &'a [u8], payload: Option<Header>) -> Result<Event<'a>> {

@@ -22,7 +22,7 @@ use crate::{
     subtask::{OWN, Subtask},
 };
 
-/// Scans pause while replication lags by more than this.
+/// With a budget, scans work for this long and then wait until replication has caught up.
 const MAX_LAG: Duration = Duration::from_secs(2);
 /// Connections that were unused for so long are closed.
 const IDLE_LIMIT: Duration = Duration::from_secs(5);
@@ -46,8 +46,8 @@ pub(crate) struct Shared {
     /// Tables that differ as a whole or cannot be compared. Their changes are skipped.
     pub(crate) given_up: BTreeSet<TableName>,
     idle: Vec<(Instant, Servers)>,
-    /// Replication has applied all that the source had logged at this time.
-    applied_as_of: Option<Instant>,
+    /// When a wait for replication last ended.
+    caught_up_at: Option<Instant>,
     /// When a job last found that it had waited for longer than `MAX_LAG`.
     stalled_at: Option<Instant>,
 }
@@ -90,7 +90,7 @@ impl Context {
     pub(crate) async fn scan_lane(&self) -> Result<Lane<'_>> {
         let permit = self.lanes.acquire().await.ok();
         let mut lane = self.lane(&self.scan_pace, permit).await?;
-        if self.shared().applied_as_of.is_none_or(|at| at.elapsed() > MAX_LAG) {
+        if !self.scan_pace.is_unlimited() && self.shared().caught_up_at.is_none_or(|at| at.elapsed() > MAX_LAG) {
             lane.await_replication(OWN).await?;
         }
         Ok(lane)
@@ -181,7 +181,7 @@ impl Lane<'_> {
         let end = Box::pin(waiting).await;
         self.turn.discount(began.elapsed());
         if source_idx == OWN && end.is_ok() {
-            context.shared().applied_as_of = Some(began);
+            context.shared().caught_up_at = Some(Instant::now());
         }
         end
     }

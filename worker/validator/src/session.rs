@@ -166,7 +166,10 @@ impl<'a> Session<'a> {
         let (follows, runs_rounds) = (self.follows(), self.runs_rounds());
         self.jobs.retain(|kind| match kind {
             JobKind::Follower => follows,
-            JobKind::Scan { table, .. } => runs_rounds || self.inbox.waiting.contains_key(table),
+            JobKind::Scan { table, .. } if self.inbox.waiting.contains_key(table) => true,
+            JobKind::Scan { table, .. } => {
+                runs_rounds && (!(self.is_urgent && follows) || self.ledger.is_pending(table))
+            }
             JobKind::Recheck => true,
         });
         self.queue.clear();
@@ -237,7 +240,7 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Tables that have to wait do not keep the others from their next round.
+    /// Detached tables do not keep the others from their next round.
     fn is_round_complete(&self) -> bool {
         let (progress, repeats) = (self.inbox.progress.borrow(), self.status.mode == Mode::Full);
         self.ledger.tables().all(|it| it.round >= self.status.round || (repeats && progress.is_detached(&it.source)))

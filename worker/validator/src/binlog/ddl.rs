@@ -45,10 +45,15 @@ impl Ddl {
     }
 
     pub(crate) fn may_change(&self, table: &TableName) -> bool {
+        let is = |lower: &str, name: &str| {
+            lower.eq_ignore_ascii_case(name) || (!name.is_ascii() && lower == name.to_lowercase())
+        };
         match self {
             Self::CreateIfMissing => false,
-            Self::Tables(tables) => tables.contains(&fold(table)),
-            Self::Database(name) => *name == table.schema.to_lowercase(),
+            Self::Tables(tables) => {
+                tables.iter().any(|it| is(&it.table, &table.table) && is(&it.schema, &table.schema))
+            }
+            Self::Database(name) => is(name, &table.schema),
             Self::Unparsed(sql) => sql.contains(&table.table.to_lowercase()),
         }
     }

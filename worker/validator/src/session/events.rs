@@ -102,7 +102,7 @@ impl Session<'_> {
             (JobKind::Scan { table, .. }, Some(reason), _) => {
                 self.finish(&table, TableState::NotCompared(reason), Vec::new())
             }
-            (JobKind::Scan { table, .. }, _, Error::Stale) => {
+            (JobKind::Scan { table, .. }, _, Error::Stale) if self.subtask.is_replicating() => {
                 self.ledger.reset(&table);
                 self.is_listed = false;
                 self.defer(format!("a DDL of {table} to be applied"), table);
@@ -115,7 +115,8 @@ impl Session<'_> {
                 self.reset(|_| true);
                 self.status.validated = None;
             }
-            (JobKind::Recheck, Some(_), _) => {}
+            // A source closes a stream that is not read for a while. The next step opens it again.
+            (JobKind::Follower, _, Error::StreamClosed) | (JobKind::Recheck, Some(_), _) => {}
             (JobKind::Recheck, _, Error::Stale) => self.is_listed = false,
             (_, _, error) => return Err(error),
         }
