@@ -20,20 +20,6 @@ pub async fn read(conn: &mut Conn, source: &str) -> Result<Option<Appliers>> {
     progress_rows::read(conn, TASK, source).await
 }
 
-/// Epochs of all sources that have one.
-///
-/// # Errors
-/// The target does not answer, or nothing was ever written there.
-pub async fn epochs(env: &Environment) -> Result<Vec<Option<u64>>> {
-    let mut conn = shop::connect(env.target().root_opts()).await?;
-    let mut epochs = Vec::new();
-    for shop in &SHOPS {
-        epochs.push(read(&mut conn, shop.source_id).await?.map(|appliers| appliers.epoch));
-    }
-    conn.disconnect().await?;
-    Ok(epochs)
-}
-
 /// Until both sources have had changes applied for `calm`.
 ///
 /// # Errors

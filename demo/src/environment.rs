@@ -238,19 +238,23 @@ impl Environment {
         for name in cluster.master_names().into_iter().chain(cluster.worker_names()) {
             pids.push(cluster.process(&name)?.pid().to_string());
         }
-        text.push_str(&format!("It goes on running; configs and logs are in {}\n\nask it:\n", folder.display()));
+        text.push_str(&format!("The cluster keeps running; its files are in {}\n\nTry:\n", folder.display()));
         for command in
             ["list-member", &format!("query-status {TASK}"), "transfer-leader master1", "operate-source show"]
         {
             text.push_str(&format!("  {dmctl} {command}\n"));
         }
-        text.push_str("\nlook at the rows (what you write to a source comes to the target):\n");
+        text.push_str("\nChange a row in a source, and find it in the target:\n");
         for (name, server) in self.servers() {
             text.push_str(&format!("  mariadb -h127.0.0.1 -P{} -uroot    # {name}\n", server.port()));
             pids.extend(server.pid().map(|pid| pid.to_string()));
             folders.push(server.dir().display().to_string());
         }
-        text.push_str(&format!("\nend it:\n  kill -9 {}; rm -rf {}\n", pids.join(" "), folders.join(" ")));
+        text.push_str(&format!(
+            "\nStop and remove everything:\n  kill -9 {}; rm -rf {}\n",
+            pids.join(" "),
+            folders.join(" ")
+        ));
         if let Some(folder) = self.folder.take() {
             let _kept = folder.keep();
         }

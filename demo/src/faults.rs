@@ -1,158 +1,119 @@
-//! The faults in the demo, and how long each interrupted writes or replication.
+//! Injects the demo's faults and measures, from outside, how long the cluster takes to recover.
 //!
-//! Every fault concerns one process and is undone at the end: the process is started again. The interruption is
-//! measured from outside. It fails when the cluster does not recover in time.
+//! A killed process is restarted once another one has taken over.
 
 use std::{
     cell::RefCell,
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result, bail};
-use dm_tests::wait;
-
-use dm_tests::probe::Prober;
-
-use super::{
-    appliers,
-    environment::Environment,
-    shop::{self},
+use anyhow::{Context, Result, ensure};
+use dm_tests::{
+    probe::{self, Prober},
+    wait,
 };
 
-/// How long recovery may take.
+use super::{appliers, console::Console, environment::Environment, shop};
+
 const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
-/// The fault is over after this many acknowledged writes. It is more than can be in flight.
+/// The masters have recovered after this many acknowledged writes, which is more than can be in flight.
 const N_CALM_ACKS: usize = 60;
 
-/// One fault.
-#[derive(Debug, Clone)]
-pub struct Fault {
-    pub what: String,
-    pub gap: Duration,
-    /// What the gap is, and further measurements.
-    pub note: String,
+/// How long the two crashes were felt.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Outages {
+    /// The longest time in which the masters acknowledged no write.
+    pub leader: Duration,
+    /// From the SIGKILL to the successor's first transaction in the target.
+    pub worker: Duration,
 }
 
-/// All faults of a run in order.
-#[derive(Debug, Clone, Default)]
-pub struct Faults {
-    pub list: Vec<Fault>,
-    /// Subtasks that got another epoch while the leadership moved; `None` where that could not be seen.
-    pub n_restarts: Option<u64>,
+/// Transfers the leadership to another master, as an operator does before maintenance.
+///
+/// # Errors
+/// No other master accepts it in time.
+pub async fn transfer_leader(env: &mut Environment, console: &Console) -> Result<()> {
+    console.status("handing the leadership to another master");
+    let leader = env.cluster()?.wait_leader(RECOVERY_LIMIT).await?;
+    let others: Vec<String> = env.cluster()?.master_names().into_iter().filter(|name| *name != leader).collect();
+    let dmctl = env.dmctl()?;
+    let prober = start_prober(env).await?;
+    // A master whose log is slightly behind is refused, so both are tried in turn.
+    let candidates = RefCell::new(others.iter().cycle());
+    let begun = Instant::now();
+    let next = wait::until("the leadership to move", RECOVERY_LIMIT, || async {
+        let next = candidates.borrow_mut().next().context("find another master")?;
+        dmctl.ok(&["transfer-leader", next]).await.context("transfer the leadership")?;
+        Ok(Some(next))
+    })
+    .await?;
+    let seconds = outage(prober, begun).await?.as_secs_f64();
+    console.line(format!("{leader} handed the leadership to {next} in {seconds:.2} s, as it would for maintenance."));
+    Ok(())
 }
 
-impl Faults {
-    pub fn last_line(&self) -> String {
-        self.list
-            .last()
-            .map(|fault| format!("{}: gap {} ms ({})", fault.what, ms(fault.gap), fault.note))
-            .unwrap_or_default()
-    }
+/// Kills the leader and returns [`Outages::leader`].
+///
+/// # Errors
+/// No other master is elected in time.
+pub async fn kill_leader(env: &mut Environment, console: &Console) -> Result<Duration> {
+    console.status("killing the leader and watching the cluster recover");
+    let leader = env.cluster()?.wait_leader(RECOVERY_LIMIT).await?;
+    let prober = start_prober(env).await?;
+    let begun = Instant::now();
+    env.cluster()?.process(&leader)?.kill()?;
+    console.line(format!("kill -9 {leader}, the leader."));
+    let dmctl = env.dmctl()?;
+    let next = wait::until("another leader", RECOVERY_LIMIT, || async {
+        let answer = dmctl.json(&["list-member", "--leader"]).await?;
+        let name = answer["members"][0]["leader"]["name"].as_str().unwrap_or_default();
+        Ok(Some(name.to_owned()).filter(|name| !name.is_empty() && *name != leader))
+    })
+    .await?;
+    let outage = outage(prober, begun).await?;
+    env.cluster()?.start_master(&leader)?;
+    console.line(format!("{next} took over after {:.2} s.", outage.as_secs_f64()));
+    Ok(outage)
+}
 
-    /// Moves the leadership to another master, as an operator does.
-    ///
-    /// # Errors
-    /// dmctl is refused, or writes do not go on.
-    pub async fn transfer_leader(&mut self, env: &mut Environment, prober: &Prober) -> Result<()> {
-        let epochs = appliers::epochs(env).await?;
-        let leader = env.cluster()?.wait_leader(RECOVERY_LIMIT).await?;
-        let others: Vec<String> = env.cluster()?.master_names().into_iter().filter(|name| *name != leader).collect();
-        let dmctl = env.dmctl()?;
-        // If a master is slightly behind, it is refused as the next leader. Then the other one is tried, as an operator
-        // would do.
-        let tries = RefCell::new(others.iter().cycle());
-        let begun = Instant::now();
-        let (next, answer) = wait::until("the leadership to move", RECOVERY_LIMIT, || async {
-            let Some(next) = tries.borrow_mut().next() else { bail!("there is only one master") };
-            let answer = dmctl.ok(&["transfer-leader", next]).await.context("transfer the leadership")?;
-            Ok(Some((next, answer)))
-        })
-        .await?;
-        prober.wait_acks(N_CALM_ACKS, RECOVERY_LIMIT).await?;
-        let own = answer["writeGapMs"].as_f64().unwrap_or_default();
-        self.list.push(Fault {
-            what: format!("leadership moved {leader} → {next} during the snapshot"),
-            gap: prober.longest_gap(begun),
-            note: format!("no write acknowledged; the leader's own measure {own:.1} ms"),
-        });
-        self.count_restarts(env, &epochs).await
-    }
-
-    /// SIGKILL of the leader; it is started again when another leads.
-    ///
-    /// # Errors
-    /// Nobody leads in time.
-    pub async fn kill_leader(&mut self, env: &mut Environment, prober: &Prober) -> Result<()> {
-        let epochs = appliers::epochs(env).await?;
-        let leader = env.cluster()?.wait_leader(RECOVERY_LIMIT).await?;
-        prober.wait_acks(N_CALM_ACKS, RECOVERY_LIMIT).await?;
-        let begun = Instant::now();
-        env.cluster()?.process(&leader)?.kill()?;
-        let dmctl = env.dmctl()?;
-        let next = wait::until("another leader", RECOVERY_LIMIT, || async {
-            let answer = dmctl.json(&["list-member", "--leader"]).await?;
-            let name = answer["members"][0]["leader"]["name"].as_str().unwrap_or_default();
-            Ok(Some(name.to_owned()).filter(|name| !name.is_empty() && *name != leader))
-        })
-        .await?;
-        prober.wait_acks(N_CALM_ACKS, RECOVERY_LIMIT).await?;
-        let gap = prober.longest_gap(begun);
-        env.cluster()?.start_master(&leader)?;
-        let what = format!("leader {leader} killed, {next} leads");
-        self.list.push(Fault { what, gap, note: "no write acknowledged; the killed master is back".to_owned() });
-        self.count_restarts(env, &epochs).await
-    }
-
-    /// SIGKILL of the worker that carries a source; it is started again when another carries on.
-    ///
-    /// # Errors
-    /// Nobody carries on in time.
-    pub async fn kill_worker(&mut self, env: &mut Environment, source: &str) -> Result<()> {
-        let worker = env.worker_of(source).await?;
-        let mut conn = shop::connect(env.target().root_opts()).await?;
-        let before = appliers::read(&mut conn, source).await?.context("find progress rows")?;
-        let begun = Instant::now();
-        env.cluster()?.process(&worker)?.kill()?;
-        let mut taken_over = None;
-        let gap = loop {
-            let appliers = appliers::read(&mut conn, source).await?.context("find progress rows")?;
-            if appliers.epoch > before.epoch {
-                let (at, n_transactions) = *taken_over.get_or_insert((begun.elapsed(), appliers.n_transactions));
-                if appliers.n_transactions > n_transactions {
-                    break (begun.elapsed(), at);
-                }
-            }
-            if begun.elapsed() > RECOVERY_LIMIT {
-                bail!(
-                    "nobody applies changes of {source} {RECOVERY_LIMIT:?} after {worker} was killed; appliers: {appliers:?}"
-                );
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        };
-        conn.disconnect().await?;
-        let next = env.worker_of(source).await.unwrap_or_else(|_| "another".to_owned());
-        env.cluster()?.start_worker(&worker)?;
-        self.list.push(Fault {
-            what: format!("{worker}, which carried {source}, killed; {next} carries on"),
-            gap: gap.0,
-            note: format!("until the first transaction of the new owner; target taken over after {} ms", ms(gap.1)),
-        });
-        Ok(())
-    }
-
-    async fn count_restarts(&mut self, env: &Environment, before: &[Option<u64>]) -> Result<()> {
-        let after = appliers::epochs(env).await?;
-        let seen: Vec<_> =
-            before.iter().zip(&after).filter_map(|(before, after)| Some(((*before)?, (*after)?))).collect();
-        if !seen.is_empty() {
-            let n = seen.iter().filter(|(before, after)| before != after).count() as u64;
-            self.n_restarts = Some(self.n_restarts.unwrap_or(0) + n);
+/// Kills the worker of `source` and returns [`Outages::worker`].
+///
+/// # Errors
+/// No other worker resumes replication in time.
+pub async fn kill_worker(env: &mut Environment, source: &str, console: &Console) -> Result<Duration> {
+    console.status("killing a worker and watching the cluster recover");
+    let worker = env.worker_of(source).await?;
+    let mut conn = shop::connect(env.target().root_opts()).await?;
+    let before = appliers::read(&mut conn, source).await?.context("find progress rows")?;
+    let begun = Instant::now();
+    env.cluster()?.process(&worker)?.kill()?;
+    console.line(format!("kill -9 {worker}, which is replicating {source}."));
+    let mut n_at_takeover = None;
+    let outage = loop {
+        let now = appliers::read(&mut conn, source).await?.context("find progress rows")?;
+        if now.epoch > before.epoch && now.n_transactions > *n_at_takeover.get_or_insert(now.n_transactions) {
+            break begun.elapsed();
         }
-        Ok(())
-    }
+        ensure!(begun.elapsed() < RECOVERY_LIMIT, "no worker took over {source} within {RECOVERY_LIMIT:?}: {now:?}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    };
+    conn.disconnect().await?;
+    let next = env.worker_of(source).await.unwrap_or_else(|_| "Another worker".to_owned());
+    env.cluster()?.start_worker(&worker)?;
+    console.line(format!("{next} continued its work after {:.2} s.", outage.as_secs_f64()));
+    Ok(outage)
 }
 
-/// Milliseconds with one digit.
-pub(crate) fn ms(duration: Duration) -> String {
-    format!("{:.1}", duration.as_secs_f64() * 1000.0)
+/// The prober runs only around a fault, because its writes keep unoptimised masters busy.
+async fn start_prober(env: &mut Environment) -> Result<Prober> {
+    let prober = Prober::start(probe::masters(&env.cluster()?.master_addrs())?);
+    prober.wait_acks(N_CALM_ACKS, RECOVERY_LIMIT).await?;
+    Ok(prober)
+}
+
+async fn outage(prober: Prober, since: Instant) -> Result<Duration> {
+    prober.wait_acks(N_CALM_ACKS, RECOVERY_LIMIT).await?;
+    let outage = prober.longest_gap(since);
+    prober.stop().await;
+    Ok(outage)
 }

@@ -1,33 +1,23 @@
 //! `dm-demo`: see `dm_demo`. Exits with 0 only if sources and target are equal at the end.
 
-use std::{io::IsTerminal, process::ExitCode, time::Instant};
+use std::{process::ExitCode, time::Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::{Parser, ValueEnum};
-use dm_demo::{environment::Environment, progress::Console, report::Report};
+use dm_demo::{Options, console::Console, environment::Environment, report::Report};
 use dm_tests::{Version, server::tidb};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Merges two sharded MariaDB sources into one target with a cluster of three masters and two workers, while writers
 /// write and faults happen, and compares every row at the end.
 #[derive(Debug, Parser)]
-#[command(name = "dm-demo")]
+#[command(name = "dm-demo", args_override_self = true)]
 struct Flags {
     /// leave everything running at the end and print commands to play with
     #[arg(long)]
     keep: bool,
-    /// let Prometheus watch, and fail if a query of the dashboards or alerts in deploy/ has no data
-    #[arg(long)]
-    prometheus: bool,
-    /// rows of each of the eight shards before the task starts
-    #[arg(long, default_value_t = 130_000)]
-    rows: u64,
-    /// transactions per second of each of the two writers, at most
-    #[arg(long, default_value_t = 40)]
-    tx_rate: u32,
-    /// seed of the writers
-    #[arg(long, default_value_t = 1)]
-    seed: u64,
+    #[command(flatten)]
+    options: Options,
     /// the target; for tidb, TIDB_SERVER names a tidb-server program or TIDB_ADDR an empty, running TiDB
     #[arg(long, value_enum, default_value_t = Target::Mariadb)]
     target: Target,
@@ -66,30 +56,38 @@ async fn demo(flags: &Flags) -> Result<bool> {
     if flags.keep && is_external {
         bail!("--keep needs TIDB_SERVER: the workers reach TIDB_ADDR through this process");
     }
+    if flags.options.wants_proof && matches!(flags.target, Target::Tidb) {
+        bail!("--proof reads the target's binlog, and TiDB writes none");
+    }
+    println!("This demo migrates a live, sharded database, crashes DM twice on the way, and checks the result.");
+    if cfg!(debug_assertions) {
+        println!("Its programs are unoptimised, to keep the build short. `make bench` measures the real speed.");
+    }
     let begun = Instant::now();
-    let console = Console::default();
-    let (phase, target) = match flags.target {
-        Target::Mariadb => (console.phase("starting three MariaDB servers"), Version::MARIADB_10_11),
-        Target::Tidb => (console.phase("starting two MariaDB servers and TiDB"), Version::TIDB),
+    let console = Console::start();
+    let (servers, target) = match flags.target {
+        Target::Mariadb => ("three MariaDB servers", Version::MARIADB_10_11),
+        Target::Tidb => ("two MariaDB servers, TiDB", Version::TIDB),
     };
+    console.step(format!("Start {servers} and a DM cluster on this machine"));
+    console.status("starting the database servers");
     let mut env = Environment::start(target).await?;
-    phase.done(&env.folder().display().to_string());
-    let options = dm_demo::Options {
-        n_shard_rows: flags.rows,
-        tx_per_second: flags.tx_rate,
-        seed: flags.seed,
-        is_monitored: flags.prometheus,
-    };
     let outcome = tokio::select! {
-        outcome = dm_demo::run(&mut env, &options, &console) => outcome,
+        outcome = dm_demo::run(&mut env, &flags.options, &console) => outcome,
         name = interrupted() => match name {
-            // Dropping the place ends everything.
+            // Dropping the environment stops everything.
             Ok(name) => bail!("ended by {name}"),
             Err(error) => Err(error),
         },
     };
     match outcome {
-        Ok(report) => finish(env, &report, flags.keep, begun),
+        Ok(report) => {
+            console.status("cleaning up");
+            let remains = clean_up(env, &report, flags)?;
+            drop(console);
+            println!("\nFinished in {} s. {}\n\n{report}", begun.elapsed().as_secs(), remains.trim_end());
+            Ok(report.is_success())
+        }
         Err(error) => {
             let folder = env.keep_folder()?;
             Err(error.context(format!("the demo failed; logs and configs are in {}", folder.display())))
@@ -97,19 +95,15 @@ async fn demo(flags: &Flags) -> Result<bool> {
     }
 }
 
-fn finish(env: Environment, report: &Report, keep: bool, begun: Instant) -> Result<bool> {
-    println!("{report}");
-    println!("\n{:.1} s in all", begun.elapsed().as_secs_f64());
-    let equal = report.is_success();
-    if keep {
-        println!("\n{}", env.keep()?);
-    } else if !equal {
-        println!("\nsources and target differ; logs and configs are in {}", env.keep_folder()?.display());
+/// Stops the processes unless they are to be kept. Returns what the user should know about the remains.
+fn clean_up(env: Environment, report: &Report, flags: &Flags) -> Result<String> {
+    if flags.keep {
+        env.keep()
+    } else if report.is_success() {
+        Ok("`make demo KEEP=1` leaves the cluster running for you to explore.".to_owned())
+    } else {
+        Ok(format!("Logs and configuration files are in {}.", env.keep_folder()?.display()))
     }
-    if std::io::stdout().is_terminal() {
-        println!("{}", if equal { "✔ nothing lost, nothing doubled" } else { "✘ sources and target differ" });
-    }
-    Ok(equal)
 }
 
 async fn interrupted() -> Result<&'static str> {

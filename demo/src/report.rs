@@ -1,68 +1,65 @@
-//! The demo's summary: what was migrated, how long each fault lasted, and what was lost or duplicated.
+//! The demo's verdict, in plain words.
 
 use std::{fmt, time::Duration};
 
 use dm_tests::{binlog_text::ProofResult, rows::Differences};
+use indicatif::HumanCount;
 
-use super::{
-    faults::{Faults, ms},
-    writer::Counts,
-};
+use super::{faults::Outages, writer::Counts};
 
-#[derive(Debug)]
+/// The outcome of a demo that ran to its end.
+#[derive(Debug, Default)]
 pub struct Report {
-    pub n_snapshot_rows: u64,
-    pub snapshot: Duration,
+    /// What the application wrote during the migration.
     pub written: Counts,
-    /// From before the snapshot until the target had the last transaction.
-    pub duration: Duration,
-    pub n_probes: usize,
-    pub faults: Faults,
+    pub outages: Outages,
     pub found: Differences,
-    /// What the binlogs say; `None` for TiDB, which has none.
+    /// `None` without `--proof`.
     pub proof: Option<ProofResult>,
 }
 
 impl Report {
+    /// Whether rows were compared, all were equal, and the proof, if any, holds.
     pub fn is_success(&self) -> bool {
-        self.found.is_equal() && self.found.n_sources > 0 && self.proof.as_ref().is_none_or(ProofResult::is_proven)
+        self.failure().is_none()
+    }
+
+    fn failure(&self) -> Option<&'static str> {
+        if !self.found.is_equal() {
+            Some("the target differs from the sources")
+        } else if self.found.n_sources == 0 {
+            Some("there were no rows to compare")
+        } else if self.proof.as_ref().is_some_and(|proof| !proof.is_proven()) {
+            Some("the rows are equal, but the binlogs do not prove that every change was applied once")
+        } else {
+            None
+        }
     }
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { n_snapshot_rows, snapshot, written, duration, n_probes, faults, found, proof } = self;
-        let snapshot_s = snapshot.as_secs_f64();
-        let rate = *n_snapshot_rows as f64 / snapshot_s.max(0.001);
-        writeln!(f, "\nmoved     snapshot: {n_snapshot_rows} rows in {snapshot_s:.1} s ({rate:.0} rows/s)")?;
-        writeln!(f, "          changes: {written}")?;
-        writeln!(f, "          {:.1} s from the first write to the last row in the target", duration.as_secs_f64())?;
-        writeln!(f, "faults")?;
-        for fault in &faults.list {
-            writeln!(f, "  {:>9} ms  {} ({})", ms(fault.gap), fault.what, fault.note)?;
-        }
-        match faults.n_restarts {
-            Some(n) => writeln!(f, "          subtasks restarted while the leadership moved: {n}")?,
-            None => writeln!(f, "          subtasks restarted while the leadership moved: not seen")?,
-        }
-        writeln!(f, "          gaps of leaders by {n_probes} acknowledged writes, one every 5 ms")?;
-        writeln!(
-            f,
-            "compared  {} rows of the sources with {} rows of the target, every column",
-            found.n_sources, found.n_target
-        )?;
+        let Self { written, outages, found, proof } = self;
+        let [n_changed, n_rows, n_missing, n_doubled, n_different] =
+            [written.n_rows, found.n_sources, found.n_missing, found.n_doubled, found.n_different].map(HumanCount);
+        let [leader, worker] = [&outages.leader, &outages.worker].map(Duration::as_secs_f64);
+        writeln!(f, "DM merged 8 shards while the application made {n_changed} row changes and 3 schema changes.")?;
+        writeln!(f, "It replaced a killed leader in {leader:.2} s and a killed worker in {worker:.2} s.")?;
+        writeln!(f, "Of {n_rows} rows, {n_missing} are missing, {n_doubled} duplicated and {n_different} different.")?;
         for sample in &found.samples {
             writeln!(f, "  {}", sample.replace('\n', "\n  "))?;
         }
         match proof {
-            Some(proof) => {
-                let word = if proof.is_proven() { "proven" } else { "NOT PROVEN" };
-                writeln!(f, "{word:<9} from the binlogs: {proof}")?;
+            Some(proof) if proof.is_proven() => {
+                writeln!(f, "The binlogs prove that every change was applied once and in order.")?;
             }
-            None => writeln!(f, "          no proof from binlogs: TiDB writes none")?,
+            Some(proof) => writeln!(f, "The binlogs show: {proof}")?,
+            None => {}
         }
-        writeln!(f, "lost: {}", found.n_lost())?;
-        write!(f, "doubled: {}", found.n_doubled)
+        match self.failure() {
+            None => write!(f, "\nPASSED: the target has exactly the same rows as the sources."),
+            Some(reason) => write!(f, "\nFAILED: {reason}."),
+        }
     }
 }
 
@@ -70,34 +67,21 @@ impl fmt::Display for Report {
 mod tests {
     use super::*;
 
-    fn report(found: Differences) -> Report {
-        Report {
-            n_snapshot_rows: 0,
-            snapshot: Duration::ZERO,
-            written: Counts::default(),
-            duration: Duration::ZERO,
-            n_probes: 0,
-            faults: Faults::default(),
-            found,
-            proof: Some(ProofResult { n_fenced: 1, ..ProofResult::default() }),
-        }
-    }
-
     #[test]
-    fn only_an_equal_comparison_of_something_is_a_success() {
+    fn only_an_equal_comparison_of_something_passes() {
         let equal = Differences { n_sources: 5, n_target: 5, ..Differences::default() };
-        assert!(report(equal.clone()).is_success());
-        assert!(!report(Differences::default()).is_success());
-        for different in [
-            Differences { n_missing: 1, ..equal.clone() },
-            Differences { n_different: 1, ..equal.clone() },
-            Differences { n_doubled: 1, ..equal.clone() },
+        for (found, proof, verdict) in [
+            (equal.clone(), None, "PASSED"),
+            (equal.clone(), Some(ProofResult { n_fenced: 1, ..ProofResult::default() }), "PASSED"),
+            (equal.clone(), Some(ProofResult::default()), "FAILED"),
+            (Differences::default(), None, "FAILED"),
+            (Differences { n_missing: 1, ..equal.clone() }, None, "FAILED"),
+            (Differences { n_different: 1, ..equal.clone() }, None, "FAILED"),
+            (Differences { n_doubled: 1, ..equal }, None, "FAILED"),
         ] {
-            assert!(!report(different).is_success());
+            let report = Report { found, proof, ..Report::default() };
+            assert_eq!(report.is_success(), verdict == "PASSED", "{report}");
+            assert!(report.to_string().lines().last().unwrap().starts_with(verdict), "{report}");
         }
-        let unproven = Report { proof: Some(ProofResult::default()), ..report(equal.clone()) };
-        assert!(!unproven.is_success());
-        let text = report(equal).to_string();
-        assert!(text.ends_with("lost: 0\ndoubled: 0"), "{text}");
     }
 }

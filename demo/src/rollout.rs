@@ -9,8 +9,8 @@ use dm_tests::{shard_state, wait};
 use mysql_async::prelude::Queryable;
 
 use super::{
+    console::Console,
     environment::{Environment, TASK},
-    progress::Console,
     shop::{self, Alter, SHOPS},
     writer::Writer,
 };
@@ -36,40 +36,48 @@ impl<'a> Rollout<'a> {
     /// Alters the first shards.
     ///
     /// # Errors
-    /// As [`Rollout::show_lock`].
+    /// As [`Rollout::wait_for_lock`].
     pub async fn begin(alter: Alter, env: &Environment, writers: &'a [Writer], console: &'a Console) -> Result<Self> {
         let rollout = Self { alter, writers, console };
+        console.line(format!("ALTER TABLE orders_N {}", alter.clause()));
         rollout.alter(&FIRST).await?;
+        rollout.wait_for_lock(env).await?;
         let effect = match alter {
-            Alter::AddPriority => "the target has the column, and all shards go on",
-            Alter::RenameNote => "these wait, and all other tables go on",
-            Alter::DropAttributes => "the target keeps the column, and all shards go on",
+            Alter::AddPriority => "The target has the new column and takes rows from all 8.",
+            Alter::RenameNote => "A DDL lock holds their changes back; the others continue.",
+            Alter::DropAttributes => "The target keeps the column for the others.",
         };
-        rollout.show_lock(env, effect).await?;
+        console.line(format!("{} of 8 shards are altered. {effect}", FIRST.len()));
         Ok(rollout)
     }
 
-    /// Prints the lock table as soon as it has the first shards.
+    /// Prints the table of locks, without the details that follow it.
+    ///
+    /// # Errors
+    /// dmctl fails.
+    pub async fn show_lock(&self, env: &Environment) -> Result<()> {
+        let output = env.dmctl()?.run(&["shard-ddl-lock", TASK, "--output", "table"]).await?;
+        ensure!(output.code == Some(0), "{}{}", output.stdout, output.stderr);
+        let table: Vec<&str> = output.stdout.lines().take_while(|line| !line.is_empty()).collect();
+        self.console.line(format!("$ dmctl shard-ddl-lock\n{}", table.join("\n")));
+        Ok(())
+    }
+
+    /// Waits until the leader's lock lists the first shards.
     ///
     /// # Errors
     /// They do not arrive, or the target has the wrong columns.
-    pub async fn show_lock(&self, env: &Environment, comment: &str) -> Result<()> {
-        let phase = self.console.phase(&format!("{} on {} of 8 shards", self.alter.clause(), FIRST.len()));
+    pub async fn wait_for_lock(&self, env: &Environment) -> Result<()> {
         let dmctl = env.dmctl()?;
-        let table = wait::until_every(PACE, "the altered shards in the lock table", LIMIT, || async {
+        wait::until_every(PACE, "the altered shards in the lock table", LIMIT, || async {
             let is_altered = self.is_in_target(env).await?;
             let comes_first = self.alter == Alter::AddPriority;
             wait::always(comes_first || !is_altered, || "the target has changed before the last shard".to_owned())?;
             let answer = dmctl.ok(&["shard-ddl-lock", TASK]).await?;
             ensure!(answer["locks"][0]["synced"].as_array().map(Vec::len) == Some(FIRST.len()), "{answer}");
-            let table = dmctl.run(&["shard-ddl-lock", TASK, "--output", "table"]).await?;
-            ensure!(table.code == Some(0), "{}{}", table.stdout, table.stderr);
-            Ok((is_altered == comes_first).then_some(table.stdout))
+            Ok((is_altered == comes_first).then_some(()))
         })
-        .await?;
-        phase.done(comment);
-        self.console.line(&format!("$ dmctl shard-ddl-lock\n{}", table.trim_end()).replace('\n', "\n          "));
-        Ok(())
+        .await
     }
 
     /// Alters the other shards, and waits until all are back in the main stream.
@@ -77,7 +85,6 @@ impl<'a> Rollout<'a> {
     /// # Errors
     /// They are not in time.
     pub async fn finish(self, env: &Environment) -> Result<()> {
-        let phase = self.console.phase(&format!("the same on the other {}", REST.len()));
         self.alter(&REST).await?;
         let dmctl = env.dmctl()?;
         wait::until_every(PACE, "the end of the lock", LIMIT, || async {
@@ -86,17 +93,19 @@ impl<'a> Rollout<'a> {
             shard_state::ensure_nothing_waits(&dmctl, &mut conn, TASK).await.map(Some)
         })
         .await?;
-        phase.done("the target is altered, no lock is left, no table waits");
+        self.console.line("All 8 shards are altered, and the target has the same columns.");
         Ok(())
     }
 
     async fn alter(&self, shards: &[u64]) -> Result<()> {
         for shard in shards {
+            self.console.status(format!("altering orders_{shard}"));
             for (_, writer) in SHOPS.iter().zip(self.writers).filter(|(shop, _)| shop.shards.contains(shard)) {
                 writer.alter(*shard, self.alter).await?;
             }
             tokio::time::sleep(PACE).await;
         }
+        self.console.status("waiting for DM to replicate the schema change");
         Ok(())
     }
 

@@ -1,17 +1,11 @@
-//! The data of the demo: eight shards of `orders` and a table without a key, on two sources; their target; their comparison.
+//! The data of the demo: eight shards of `orders` and a table without a key, on two sources.
 //!
 //! Owns names, table definitions and the rows that are there before the task starts, made by the servers themselves.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context, Result};
-use dm_tests::{
-    rows::{
-        Differences,
-        read::{self, TableAt},
-    },
-    wait,
-};
+use dm_tests::wait;
 use mysql_async::{Conn, Opts, Row, prelude::Queryable};
 
 use super::environment::Environment;
@@ -206,23 +200,4 @@ pub async fn wait_markers(env: &Environment, limit: Duration) -> Result<()> {
         Ok((n_seen >= Some(n_markers)).then_some(()))
     })
     .await
-}
-
-/// Compares every row of every shard and of the keyless table with the target.
-///
-/// # Errors
-/// A server cannot be read.
-pub async fn compare(env: &Environment) -> Result<Differences> {
-    let target = |table| TableAt::new(env.target().root_opts(), "shop", table);
-    let (mut orders, mut events) = (Vec::new(), Vec::new());
-    for shop in &SHOPS {
-        let opts = env.source(shop)?.root_opts();
-        orders.extend(shop.shards.map(|shard| TableAt::new(opts.clone(), shop.schema, format!("orders_{shard}"))));
-        if shop.has_events {
-            events.push(TableAt::new(opts, shop.schema, "events"));
-        }
-    }
-    let mut found = read::keyed(&orders, &target("orders"), "id").await.context("compare orders")?;
-    found.add(read::keyless(&events, &target("events")).await.context("compare events")?);
-    Ok(found)
 }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use dm_demo::{
+    comparison,
     environment::Environment,
     shop::{self, SHARD_STRIDE, SHOPS},
     writer::Writer,
@@ -69,7 +70,7 @@ async fn an_exact_copy_is_equal_and_every_difference_is_found() {
         }
     }
     shop::wait_markers(&env, Duration::from_secs(1)).await.unwrap();
-    let found = shop::compare(&env).await.unwrap();
+    let found = comparison::run(&env).await.unwrap();
     assert!(found.is_equal(), "{found:#?}");
     assert_eq!(found.n_sources, found.n_target);
     assert!(found.n_sources > n_rows / 2, "{found:?}");
@@ -87,7 +88,7 @@ async fn an_exact_copy_is_equal_and_every_difference_is_found() {
     ] {
         target.query_drop(sql).await.unwrap();
     }
-    let found = shop::compare(&env).await.unwrap();
+    let found = comparison::run(&env).await.unwrap();
     assert_eq!((found.n_missing, found.n_different, found.n_doubled), (3, 2, 2), "{found:#?}");
     assert_eq!(found.n_lost(), 5);
     target.disconnect().await.unwrap();

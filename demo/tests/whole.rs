@@ -1,22 +1,39 @@
-//! The demo itself, with fewer rows: a visitor's first command ends well.
+//! The whole demo, with fewer rows.
 
-use std::process::Command;
+use std::process::{Command, Output};
 
 #[test]
 fn the_demo_ends_well() {
-    run(&["--rows", "8000", "--prometheus"]);
+    let said = passes(&["--rows", "5000", "--proof", "--prometheus"]);
+    assert!(said.contains("The binlogs prove") && said.contains("queries have data"), "{said}");
 }
 
 #[test]
 #[ignore = "needs TiDB"]
 fn the_demo_ends_well_in_tidb() {
-    run(&["--target", "tidb", "--rows", "3000", "--tx-rate", "20"]);
+    let said = passes(&["--target", "tidb", "--rows", "3000"]);
+    assert!(!said.contains("The binlogs prove"), "{said}");
 }
 
-fn run(args: &[&str]) {
-    let output = Command::new(env!("CARGO_BIN_EXE_dm-demo")).args(args).output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
+#[test]
+fn a_proof_needs_a_target_with_a_binlog() {
+    let output = run(&["--target", "tidb", "--proof"]);
+    assert!(!output.status.success());
+    assert!(String::from_utf8_lossy(&output.stderr).contains("TiDB writes none"), "{output:?}");
+}
+
+fn passes(args: &[&str]) -> String {
+    let output = run(args);
+    let said = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
-    assert!(said.contains("the new leader has the lock"), "{said}");
-    assert!(said.contains("lost: 0\ndoubled: 0"), "{said}");
+    assert_eq!(said.contains("unoptimised"), cfg!(debug_assertions), "{said}");
+    for text in ["kill -9 master", "The new leader has the lock", "kill -9 worker", " 0 are missing, 0 duplicated"] {
+        assert!(said.contains(text), "{text}: {said}");
+    }
+    assert!(said.lines().last().unwrap().starts_with("PASSED"), "{said}");
+    said
+}
+
+fn run(args: &[&str]) -> Output {
+    Command::new(dm_tests::process::binary("dm-demo").unwrap()).args(args).output().unwrap()
 }

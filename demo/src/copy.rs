@@ -1,0 +1,51 @@
+//! Follows the full copy with `dmctl query-status` and shows its progress.
+
+use std::{
+    cell::Cell,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Result, ensure};
+use dm_tests::wait;
+use indicatif::HumanCount;
+
+use super::{
+    console::Console,
+    environment::{Environment, Subtask},
+    shop::SHOPS,
+};
+
+const LIMIT: Duration = Duration::from_secs(600);
+/// How long a paused subtask may take to resume automatically.
+const PAUSE_LIMIT: Duration = Duration::from_secs(12);
+const POLL: Duration = Duration::from_millis(400);
+const BAR_WIDTH: usize = 12;
+
+/// Waits until every source has been copied and is being replicated.
+///
+/// # Errors
+/// A subtask stays paused, or the copy does not finish in time.
+pub async fn wait_done(env: &Environment, console: &Console) -> Result<()> {
+    let unpaused_at = Cell::new(Instant::now());
+    wait::until_every(POLL, "the end of the copy", LIMIT, || async {
+        let subtasks = env.subtasks().await?;
+        console.status(subtasks.iter().map(progress).collect::<Vec<_>>().join("   "));
+        if subtasks.iter().all(|it| it.stage != "Paused") {
+            unpaused_at.set(Instant::now());
+        }
+        wait::always(unpaused_at.get().elapsed() < PAUSE_LIMIT, || "the copy is paused".to_owned())?;
+        let n_done = subtasks.iter().filter(|it| it.unit == "Sync" && it.stage == "Running").count();
+        ensure!(n_done == SHOPS.len(), "{subtasks:?}");
+        Ok(Some(()))
+    })
+    .await
+}
+
+fn progress(subtask: &Subtask) -> String {
+    let Subtask { source, unit, n_loaded, n_to_load, .. } = subtask;
+    if unit == "Sync" {
+        return format!("{source} is copied");
+    }
+    let n_filled = usize::try_from(n_loaded * BAR_WIDTH as u64 / n_to_load.max(n_loaded).max(&1)).unwrap_or(BAR_WIDTH);
+    format!("{source} {:░<BAR_WIDTH$} {} rows", "█".repeat(n_filled), HumanCount(*n_loaded))
+}
