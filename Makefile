@@ -19,9 +19,11 @@ build:
 	CARGO_INCREMENTAL=0 cargo build --locked -p dm-master -p dm-worker -p dmctl -p dm-demo
 
 # A three-master cluster migrates sharded MariaDB data while writers write, and survives the loss of its leader and a worker.
-# KEEP=1 leaves the cluster running and prints commands to play with.
+# KEEP=1 leaves the cluster running and prints commands to play with. FULL=1 migrates a million rows, and proves from the binlogs
+# that every change was applied once (except into TiDB, which has no binlog).
+FULL_DEMO = --rows 130000 --tx-rate 40 $(if $(filter tidb,$(TARGET)),,--proof)
 demo: build
-	@$(BIN)/dm-demo $(if $(KEEP),--keep) $(if $(TARGET),--target $(TARGET)) $(DEMO_ARGS)
+	@$(BIN)/dm-demo $(if $(KEEP),--keep) $(if $(FULL),$(FULL_DEMO)) $(if $(TARGET),--target $(TARGET)) $(DEMO_ARGS)
 
 # Fault runs: PROFILE=smoke (2 minutes), ci (15) or soak (TIME=seconds); SEED chooses another plan. jepsen/README.md says how to read them.
 PROFILE ?= smoke
@@ -101,6 +103,14 @@ bench: setup
 	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-bench --bin dm-bench
 	@$(CACHE)/target-release/release/dm-bench $(filter-out mariadb,$(TARGET)) $(BENCH_ARGS)
 
+# The same migration by our programs and by the original DM, whose programs are in the folder REAL_DM. TIDB_SERVER or TIDB_ADDR names
+# the target. See docs/operations/bench.md.
+.PHONY: bench-dm
+bench-dm: setup
+	$(if $(REAL_DM),,$(error set REAL_DM to the folder with dm-master, dm-worker and dmctl of the original DM))
+	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dmctl -p dm-bench
+	@$(CACHE)/target-release/release/dm-bench original $(BENCH_ARGS)
+
 # How long the loss of a master or a worker is felt, beside etcd's figures in the same run; see docs/operations/failover.md. The
 # programs are built as for production, except that RocksDB is the library in the cache.
 bench-ha: setup
@@ -115,7 +125,7 @@ release: setup
 
 # A short demo that Prometheus watches. Fails if a query of deploy/grafana or deploy/prometheus has no data.
 monitoring: setup build
-	@$(BIN)/dm-demo --rows 5000 --tx-rate 50 --prometheus
+	@$(BIN)/dm-demo --prometheus
 
 # Debian packages of `make release`, or of the programs in the folder PROGRAMS. docs/operations/install.md.
 PACKAGED = $(or $(PROGRAMS),$(CACHE)/target-package/release)

@@ -43,6 +43,8 @@ struct Flags {
 enum Inner {
     /// Measures with TiDB as the target (TIDB_SERVER or TIDB_ADDR), beside plain clients.
     Tidb(dm_bench::tidb::Options),
+    /// Migrates from MySQL into TiDB, beside the original DM (REAL_DM).
+    Original(dm_bench::tidb::original::Options),
     /// Runs one subtask without masters, for the measurements.
     #[command(hide = true)]
     Subtask { file: PathBuf },
@@ -61,6 +63,9 @@ fn main() -> ExitCode {
         match flags.inner {
             Some(Inner::Subtask { file }) => subtask::run(&file).await,
             Some(Inner::Tidb(options)) => Box::pin(dm_bench::tidb::run(&options, &mut std::io::stdout())).await,
+            Some(Inner::Original(options)) => {
+                Box::pin(dm_bench::tidb::original::run(&options, &mut std::io::stdout())).await
+            }
             None => {
                 let options = Options {
                     quick: flags.quick,

@@ -5,6 +5,7 @@
 
 mod copy;
 mod index;
+pub mod original;
 mod replication;
 mod workload;
 

@@ -2,6 +2,7 @@
 
 pub mod dmctl;
 mod membership;
+pub mod minimal;
 mod repair;
 
 use std::{

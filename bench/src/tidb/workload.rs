@@ -64,9 +64,14 @@ pub(super) async fn clients(server: &Server, lists: &[Vec<String>]) -> Result<f6
 
 /// Fails if a table has other rows in the target than in the source.
 pub(super) async fn compare(pair: &Pair, tables: Range<u64>) -> Result<()> {
+    compare_servers(&pair.source, &pair.target, tables).await
+}
+
+/// As [`compare`], for any two servers.
+pub(super) async fn compare_servers(source: &Server, target: &Server, tables: Range<u64>) -> Result<()> {
     for table in tables {
         let sql = format!("SELECT SUM(CRC32(CONCAT_WS('|', id, k, name, pad))) FROM bench.t{table}");
-        ensure!(pair.source.number(&sql).await? == pair.target.number(&sql).await?, "bench.t{table} differs");
+        ensure!(source.number(&sql).await? == target.number(&sql).await?, "bench.t{table} differs");
     }
     Ok(())
 }

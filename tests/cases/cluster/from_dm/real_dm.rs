@@ -4,10 +4,11 @@
 use anyhow::{Context, Result, ensure};
 use dm_tests::{
     Server, ServerKind, ServerOptions, Version,
-    cluster::{Options, dmctl::run_program},
-    contents,
-    process::{Process, free_port},
-    wait,
+    cluster::{
+        Options,
+        minimal::{self, MinimalCluster},
+    },
+    contents, wait,
 };
 
 use crate::fixture::{Bench, SOON, rows, says};
@@ -20,21 +21,21 @@ const TYPES: &str = "CREATE TABLE back.types (id BIGINT UNSIGNED NOT NULL, code 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs TiDB and the original DM"]
 async fn dm_goes_on_between_two_alters() -> Result<()> {
-    let programs = std::env::var("REAL_DM").context("read REAL_DM")?;
+    let programs = minimal::real_dm()?;
     for (source, by_gtid) in [(Version::MARIADB_10_11, false), (Version::MYSQL_8_0, true)] {
         let mut bench =
             Bench::start(ServerKind::MariaDb, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
         bench.source = Server::start(source, ServerOptions::default()).await?;
         bench.target = Server::start(Version::TIDB, ServerOptions::default()).await?;
-        let dm = RealDm::start(&bench, &programs).await?;
+        let dm = MinimalCluster::start(&programs, bench.folder()).await?;
         Box::pin(there_and_back(&bench, &dm, by_gtid))
             .await
-            .with_context(|| format!("{source:?}: {}", dm.processes[1].log_tail(25)))?;
+            .with_context(|| format!("{source:?}: {}", dm.workers[0].log_tail(25)))?;
     }
     Ok(())
 }
 
-async fn there_and_back(bench: &Bench, dm: &RealDm<'_>, by_gtid: bool) -> Result<()> {
+async fn there_and_back(bench: &Bench, dm: &MinimalCluster, by_gtid: bool) -> Result<()> {
     let dmctl = bench.dmctl();
     let source = bench.file("src.yaml", &bench.source_text("src").replace("true", &by_gtid.to_string()))?;
     let task = bench.file("back.yaml", &bench.task("back", "all", &["src"], "back"))?;
@@ -85,43 +86,4 @@ async fn write(bench: &Bench, n: u32) -> Result<()> {
 async fn until_equal(bench: &Bench) -> Result<()> {
     let compare = || async { contents::same((&bench.source, "back"), (&bench.target, "back")).await.map(Some) };
     wait::until("equal tables", 2 * SOON, compare).await
-}
-
-/// One master and one worker.
-struct RealDm<'a> {
-    bench: &'a Bench,
-    dmctl: String,
-    master_addr: String,
-    processes: Vec<Process>,
-}
-
-impl<'a> RealDm<'a> {
-    async fn start(bench: &'a Bench, programs: &str) -> Result<Self> {
-        let (addr, peer, worker) = (format!("127.0.0.1:{}", free_port()?), free_port()?, free_port()?);
-        let master_addr = format!("--master-addr={addr}");
-        let all = [
-            ("master", [master_addr.clone(), format!("--peer-urls=http://127.0.0.1:{peer}")], "leader"),
-            ("worker", [format!("--join={addr}"), format!("--worker-addr=127.0.0.1:{worker}")], "free"),
-        ];
-        let mut dm = Self { bench, dmctl: format!("{programs}/dmctl"), master_addr, processes: Vec::new() };
-        for (kind, args, word) in all {
-            let name = format!("real-{kind}");
-            dm.processes.push(Process::start(bench.folder(), &name, &format!("{programs}/dm-{kind}"), &args, &[])?);
-            wait::until(&name, 2 * SOON, || async { Ok(dm.ok(&["list-member"]).await?.contains(word).then_some(())) })
-                .await?;
-        }
-        Ok(dm)
-    }
-
-    async fn ok(&self, args: &[&str]) -> Result<String> {
-        let out =
-            run_program(&self.dmctl, &[&[self.master_addr.as_str()], args].concat(), "", self.bench.folder()).await?;
-        ensure!(
-            out.code == Some(0) && !out.stdout.contains("\"result\": false"),
-            "{args:?} in DM: {}{}",
-            out.stdout,
-            out.stderr
-        );
-        Ok(out.stdout)
-    }
 }
