@@ -125,7 +125,7 @@ release: setup
 
 # A short demo that Prometheus watches. Fails if a query of deploy/grafana or deploy/prometheus has no data.
 monitoring: setup build
-	@$(BIN)/dm-demo --prometheus
+	@$(BIN)/dm-demo --rows 5000 --prometheus
 
 # Debian packages of `make release`, or of the programs in the folder PROGRAMS. docs/operations/install.md.
 PACKAGED = $(or $(PROGRAMS),$(CACHE)/target-package/release)
