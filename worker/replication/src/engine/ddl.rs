@@ -48,6 +48,10 @@ use super::{
 };
 
 /// Takes one DDL event through the stages, and lends each the state that it needs.
+///
+/// The *main stream* (binlog reader) applies all tables except *detached* ones, which are suspended, being copied, or
+/// applied by a *catch-up stream* that rereads the binlog. The *committer* schedules the resulting work in the target.
+/// `overlap` determines which changes the full copy already includes.
 pub(super) struct DdlPipeline<'a> {
     pub(super) config: &'a Config,
     pub(super) cursor: &'a mut Cursor,

@@ -3,6 +3,10 @@
 //! A multi-table DDL such as `RENAME TABLE a TO b, c TO a` is never split. A stream that applies only some of its
 //! tables suspends them, and all resume together as *partners* in one catch-up stream. Likewise, a table's DDL waits
 //! for a schema that is *behind*, that is, detached from this stream at an earlier position.
+//!
+//! The *main stream* (binlog reader) applies all tables except *detached* ones, which are suspended, being copied, or
+//! applied by a *catch-up stream* that rereads the binlog. A *loose parent* is referenced by a new foreign key that the
+//! target does not check and whose cascades DM does not replay.
 
 mod parent_names;
 mod schema_owner;
@@ -76,6 +80,8 @@ impl DdlAssigner<'_> {
         };
         let tables: Vec<TableName> =
             named.tables.iter().chain(named.loose_parents.iter().filter(is_needed)).cloned().collect();
+        // Classify each table: this stream applies it, another one does, or it is already past this DDL (`Nobody`), for
+        // example after a new copy.
         for table in &tables {
             self.detached.check_table_order(self.cursor, table)?;
             self.detached.pass(table);
@@ -85,6 +91,7 @@ impl DdlAssigner<'_> {
                 Owner::Nobody => copied = Some(table.clone()),
             }
         }
+        // The lagging tables and schemas that must reach this DDL before it can run.
         let mut former = Vec::new();
         if !is_committed {
             former = [self.awaited_by_tables(named, &own)?, self.schemas_behind(&own)].concat();
@@ -106,7 +113,8 @@ impl DdlAssigner<'_> {
             }
         } else if is_split || !former.is_empty() {
             let fk_group = self.foreign_key_resolver().fk_group(&own)?;
-            // The first row names all partners, each further one the table before it.
+            // Chain the suspended tables so that they resume together: the first names all partners, and each further
+            // one its predecessor.
             let mut partners = [tables, if is_split { Vec::new() } else { former }].concat();
             let state = if is_split { TableState::AtMultiTableDdl } else { TableState::Ready };
             for table in fk_group {

@@ -1,6 +1,9 @@
-//! Handles DDL in the stream that replays a table's key changes up to the snapshot of its new copy.
+//! Handles DDL during the key replay that precedes a new copy of a table. A separate stream (binlog reader) replays the
+//! table's key changes up to the binlog position of the copy's snapshot.
 //!
-//! That stream tracks table definitions but executes no DDL. A statement that changes the keys of its tables stops it.
+//! That stream tracks table definitions but executes no DDL. A statement that may change the keys of its tables, such
+//! as `DROP DATABASE`, stops it. A *piece* is a single operation of a DDL statement: `DROP TABLE a, b` has two. The
+//! *main stream* replicates the other tables meanwhile.
 
 use dm_ddl::{Piece, StatementKind};
 use dm_model::{TableName, UnixMillis};
@@ -25,6 +28,8 @@ impl DdlPipeline<'_> {
         let is_ahead_of_main = self.detached.before_copy().is_some_and(|it| number > it.main_watermark);
         let (mut table_defs, mut is_altered) = (Vec::new(), false);
         self.schemas.table_defs.expect_result();
+        // For each table, decide whether the DDL stops the replay, invalidates the table's definition, or can be
+        // applied to that definition.
         for table in self.detached.tables().cloned().collect::<Vec<_>>() {
             let stop = || self.cursor.ddl_error(&Error::BeforeCopy { table: table.clone() }, &event.text.sql);
             let is_dropped = pieces

@@ -2,6 +2,9 @@
 //!
 //! The DDL's *scope* lists the target objects that it uses or changes. Each becomes a *resource* in the dependency
 //! graph, where shared and exclusive access order transactions much as metadata locks do.
+//!
+//! Foreign keys widen the scope to their parent tables and constraint names. `plan.parts` are the statements for the
+//! target; `plan.followed` are the source's operations (*pieces*), whether or not the target executes them.
 
 use std::collections::BTreeSet;
 
@@ -30,6 +33,7 @@ pub(super) fn scope_before(config: &Config, schemas: &Schemas, plan: &DdlPlan, e
     // An operator's statements may be about any table.
     let mut is_known = event.before.is_empty() && !matches!(event.instead, Some(Instead::Statements(_)));
     let mut new_names = BTreeSet::new();
+    // Add the existing foreign keys of each changed or dropped table. A table with an unknown definition may have any.
     for piece in plan.followed.iter().filter(|piece| piece.kind() != StatementKind::TruncateTable) {
         let Some(table) = piece.target().filter(|table| schemas.target_name(table).is_some()) else { continue };
         match schemas.table_defs.table(&table) {

@@ -3,6 +3,11 @@
 //!
 //! The source table definitions change at once, in binlog order; the target changes when the committer runs the work.
 //! Nothing here waits, because these effects cannot be repeated.
+//!
+//! A *piece* is a single operation of a DDL statement: `DROP TABLE a, b` has two. A *part* is a routed statement for
+//! the target. A *resource* stands for a target table or schema in the dependency graph that orders transactions. A
+//! *suspended* table leaves this stream (binlog reader) and resumes later in another. The *shard-DDL lock* in the
+//! DM-master leader decides when a shard's DDL alters the merged target table.
 
 mod new_numbers;
 
@@ -171,7 +176,7 @@ impl DdlExecutor<'_> {
         Work::Rows { transaction, uses: uses.into_iter().collect() }
     }
 
-    /// The shards wait for the lock, and the other tables for them.
+    /// Suspends `leaving` after this DDL. Shards wait for the shard-DDL lock, and the other tables for the first shard.
     fn suspend_shards(
         &mut self,
         mut leaving: BTreeSet<TableName>,
@@ -207,6 +212,8 @@ impl DdlExecutor<'_> {
         runs: Runs,
     ) -> Vec<StoredTableDef> {
         let mut newest: BTreeMap<TableName, StoredTableDef> = BTreeMap::new();
+        // For each piece: forget the names that it drops or renames, update the definitions, and invalidate the cached
+        // column mappings.
         for piece in &plan.followed {
             self.foreign_keys.note_foreign_keys(self.schemas, piece);
             let lives_on = piece.target().is_some_and(|it| living_on.contains(&it)) && piece.renamed_to().is_none();

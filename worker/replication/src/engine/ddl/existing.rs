@@ -22,13 +22,13 @@ use crate::{
     table_stream::TableState,
 };
 
-/// Why a table counts for its target.
+/// Why a source table counts as feeding its target table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Presence {
     Exists,
     /// See [`Existence::MayExist`].
     MayExist,
-    /// Another stream has still to bring it to this position.
+    /// Another stream has yet to apply its changes up to this position.
     Behind,
     /// The table will never reach this position, because it needs a new copy.
     Stuck,
@@ -125,7 +125,9 @@ impl TableCensus<'_> {
         self.existing(|target| targets.contains(target))
     }
 
-    /// For the targets that are wanted. In a catch-up stream it is only complete when the main stream has passed the DDL.
+    /// Collects the source tables of the selected targets: first those that this stream knows, then the stored state of
+    /// the others. In a stream that is catching up, the result is complete only after the main stream has passed the
+    /// DDL.
     pub(super) fn existing(&self, is_wanted: impl Fn(&TableName) -> bool) -> Existing {
         let (number, mut existing) = (self.cursor.number(), Existing::default());
         let target_of = |table: &TableName| self.schemas.target_name(table).filter(&is_wanted);
@@ -164,8 +166,9 @@ impl TableCensus<'_> {
         existing
     }
 
-    /// The targets that the full copy has merged, and those of the shard-DDL lock. Without a list, all that is known is
-    /// which targets had several tables when the stream began.
+    /// The targets that stay merged even if only one shard is left: those merged by the full copy or known to the
+    /// shard-DDL lock. With `shard-mode`, or without a stored list of all source tables, so do those that had several
+    /// tables when the stream began.
     fn merged_for_good(&self) -> impl Iterator<Item = TableName> {
         let merges = &self.config.merges;
         let at_start = merges.targets.iter().take_while(|_| merges.is_sharded || !merges.is_listed);

@@ -5,6 +5,9 @@
 //! All are needed as of the DDL's binlog position. They are derived from an *answer*: the source's current definition
 //! plus the DDL logged since. If that fails, the table gets a [`Doubt`], which stops the run only if the target would
 //! execute a guess.
+//!
+//! That later DDL is the table's *lineage*. A *piece* is a single operation of a DDL statement: `DROP TABLE a, b` has
+//! two. A method returns `Blocked` while a lookup or an earlier DDL is outstanding; the event is then handled again.
 
 mod ignored_drops;
 mod lost_foreign_keys;
@@ -151,6 +154,8 @@ impl DdlLookup<'_> {
         Ok(())
     }
 
+    /// Derives the table's definition before the DDL, unless it is known. A failure is recorded as a doubt only if the
+    /// translation needs the definition.
     fn learn_table(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
         if self.schemas.table_defs.table(table).is_some() {
             return Ok(());
@@ -181,7 +186,7 @@ impl DdlLookup<'_> {
                 });
                 with_keys.transpose().map_err(|_| FOREIGN_KEYS_CHANGED.to_owned())
             });
-        // If an earlier owner has begun the ALTER, the target may show keys that the ALTER itself has added.
+        // If an earlier run has begun the ALTER, the target may show indexes that the ALTER itself added.
         let is_begun = self.detached.was_begun(self.cursor.number());
         let needs = if is_begun { Translator::needs_table_def_for_rows } else { Translator::needs_table_def };
         match found {

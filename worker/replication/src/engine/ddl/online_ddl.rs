@@ -2,6 +2,9 @@
 //!
 //! Tools such as gh-ost alter and fill a *ghost* table, then *swap* it in: `RENAME TABLE t TO _t_del, _t_gho TO t`.
 //! This module looks up the table definitions that a swap needs, and tracks these *tool tables*.
+//!
+//! A *piece* is a single operation of a DDL statement: `DROP TABLE a, b` has two. An *undo* is kept in case the tool
+//! swaps the original table back, and is discarded once either table changes.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -79,6 +82,7 @@ impl OnlineDdl {
         }
         let rank = overlap.enter(&cursor.stream.change_position());
         let mut looked_up = BTreeMap::new();
+        // The rewriter names one missing table definition at a time. Look it up and retry until none is missing.
         let mut rewritten = loop {
             let is_copied_later = |table: &TableName| match (schemas.target_of(table), rank) {
                 (Ok(Some(target)), Ok(rank)) => overlap.holds_all(table, &target, rank),

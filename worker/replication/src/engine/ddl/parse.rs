@@ -1,6 +1,9 @@
 //! The parse stage: decodes a query event, splits its statement into pieces, and finds the objects that it names.
 //!
 //! A *piece* is a part of a statement that is filtered and routed on its own: `DROP TABLE a, b` has one per table.
+//!
+//! The event also carries the session settings (`sql_mode`, charsets, time zone) that determine what its text means. An
+//! *operator* is a person who overrides the event with `binlog skip`, `replace` or `inject`.
 
 use dm_binlog::{
     Header,
@@ -183,8 +186,9 @@ pub(super) struct DdlObjects {
     pub(super) tables: Vec<TableName>,
     /// Those of `tables` that are named only as parents of new foreign keys.
     pub(super) parents: Vec<TableName>,
-    /// The parents of new foreign keys that do not order rows. The target finds a parent by its name, so the DDL still
-    /// has to come between the right DDLs of it. For shards, see `assign::parent_names`.
+    /// The parents of new foreign keys that the target does not check and whose cascades DM does not replay. The target
+    /// resolves a parent by name, so the DDL must still keep its order with the parent's DDLs. For shards, see
+    /// `assign::parent_names`.
     pub(super) loose_parents: Vec<TableName>,
     pub(super) is_rename: bool,
     pub(super) adds_foreign_key: bool,
@@ -229,6 +233,8 @@ pub(super) fn named_tables(config: &Config, event: &DdlEvent<'_>) -> DdlObjects 
     named
 }
 
+/// Whether DM tracks the table's DDL: it is in the allow list, or belongs to an online schema change in an allowed
+/// schema.
 pub(super) fn is_followed(config: &Config, table: &TableName) -> bool {
     let rules = &config.block_allow;
     let is_tool = config.online_ddl.as_ref().is_some_and(|it| it.kind(&table.table) != TableKind::Real);

@@ -3,6 +3,10 @@
 //! A *piece* is a separately filtered part of the source statement: `DROP TABLE a, b` has two. A *part* is a routed and
 //! translated statement for the target. Planning has no side effects: pieces that depend on an earlier piece are
 //! evaluated on a copy of the table definitions.
+//!
+//! `event.before` and `event.instead` hold an operator's `binlog inject` and `binlog skip` or `replace`. `overlap`
+//! determines whether the full copy already includes the DDL. The *shard-DDL lock* in the DM-master leader decides when
+//! a shard's DDL alters the merged target table.
 
 mod dropped_schema;
 mod merged;
@@ -51,7 +55,7 @@ pub(super) struct DdlPlan {
     pub(super) shards: BTreeMap<TableName, ShardChange>,
 }
 
-/// See [`ShardDdl`](crate::table_stream::ShardDdl).
+/// A shard's routed statements, and its definition before and after them. `before` is `None` for a new shard.
 #[derive(Debug)]
 pub(super) struct ShardChange {
     pub(super) statements: Vec<String>,

@@ -4,6 +4,9 @@
 //! Without shards, both tables join one stream at the DDL that adds the key. With shards that could deadlock: one shard
 //! waits for the shard-DDL lock, the parent for that shard, and the next shard for the parent. So here only the later
 //! DDL waits, until the lagging table has passed the earlier one.
+//!
+//! `loose_parents` are the tables referenced by new foreign keys that impose no order on row changes. The *shard-DDL
+//! lock* in the DM-master leader decides when a shard's DDL alters the merged target table.
 
 use dm_fence::StreamId;
 use dm_model::TableName;

@@ -2,6 +2,9 @@
 //! does when the ALTER copies the table. If so, DM keeps replaying the key's cascades, and the target keeps the key.
 //!
 //! The evidence is the source's current table or, failing that, the operator's replacement for the ALTER.
+//!
+//! The table's *lineage* is the DDL logged from this position on, with its current definition. A *doubt* recorded here
+//! makes the planner stop at the ALTER.
 
 use dm_ddl::{Piece, table::ForeignKey};
 use dm_model::TableName;
@@ -23,6 +26,8 @@ impl DdlLookup<'_> {
             let lineage =
                 &self.schemas.answer_from(self.cursor, table, self.cursor.stream.transaction_location())?.lineage;
             let name = key.name.as_deref().unwrap_or_default();
+            // A replacement that does not mention the key implies that the source kept it; `binlog skip` implies that
+            // it did not.
             let said = event.instead.map(|_| {
                 let given = event.text.statements(event.instead);
                 !given.is_empty() && !given.iter().any(|sql| has_word(sql, name))

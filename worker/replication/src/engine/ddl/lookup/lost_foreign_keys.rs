@@ -2,6 +2,9 @@
 //! ([`Piece::may_lose_foreign_keys`]). If so, DM must stop replaying their cascades.
 //!
 //! The evidence is the source's current table definitions. If later DDL hides the outcome for a cascade, the run stops.
+//!
+//! An *answer* is the source's current definition of a table plus its *lineage*, the DDL logged since this position.
+//! `KeysThen` holds the foreign keys derived from it for the position just after the ALTER.
 
 use std::collections::BTreeMap;
 
@@ -32,6 +35,7 @@ impl DdlLookup<'_> {
         for child in &unknown {
             is_open |= self.may_have_cascade(child, [table, &new_name])?;
         }
+        // Record each table's keys after the ALTER. `is_open` is set if the fate of a cascading key remains unknown.
         for (name, has_cascades) in &at_risk {
             match &self.schemas.answer_from(self.cursor, name, self.cursor.after_event())?.foreign_keys {
                 KeysThen::Known(keys) if *name == new_name || !is_renamed_back => {

@@ -1,6 +1,9 @@
 //! Looks up whether other sources of the task write to the target tables and schemas that a DDL changes.
 //!
 //! The planner needs this because `DROP TABLE t` on one source must not drop a table that holds rows of another.
+//!
+//! A *piece* is a single operation of a DDL statement: `DROP TABLE a, b` has two. The *shard-DDL lock* in the DM-master
+//! leader decides when a shard's DDL alters the merged target table.
 
 use dm_ddl::{Piece, StatementKind};
 use dm_schema::changed_tables::changed_tables;
@@ -12,8 +15,8 @@ use crate::{
 };
 
 impl DdlLookup<'_> {
-    /// Asks about all that the DDL changes in the target and other sources may share. Returns the last question. What cannot be read
-    /// or routed is left out here: the DDL stops the run by itself.
+    /// Requests a lookup for each target object that the DDL changes and other sources may share. Returns the last one,
+    /// for the caller to wait on. Parse and routing errors are left to the planner.
     pub(super) fn unknown_sharing(&mut self, event: &DdlEvent<'_>) -> Option<TargetObject> {
         if event.instead.is_some() {
             return None;
@@ -49,7 +52,8 @@ impl DdlLookup<'_> {
         changed_tables(piece).into_iter().filter_map(target).collect()
     }
 
-    /// The first shard creates the target. Later ones have to ask the lock.
+    /// Requests the target's definition for a CREATE TABLE in a sharded task: the first shard creates the target table,
+    /// whereas later ones go to the lock.
     pub(super) fn unknown_target_of_new_shard(&mut self, event: &DdlEvent<'_>) -> Option<Blocked> {
         if !self.config.merges.is_sharded {
             return None;

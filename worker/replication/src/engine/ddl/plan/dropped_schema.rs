@@ -2,6 +2,8 @@
 //!
 //! The target database is dropped only if all its tables come from the dropped source database. Any other target table
 //! that is fed by one dropped table alone gets a DROP TABLE, so that a later table of that name starts empty.
+//!
+//! A *piece* is an operation in the source's names; a *part* is a routed statement for the target.
 
 use dm_ddl::{ParseContext, Piece};
 use dm_fence::DdlEffect;
@@ -13,6 +15,7 @@ impl DdlPlanner<'_> {
     pub(super) fn drop_schema(&self, piece: &Piece, schema: &str, plan: &mut DdlPlan) -> Result<Vec<Part>, Error> {
         let target_schema = self.config.router.route_schema(schema).map_err(Error::Route)?;
         let (mut drops, mut schema_stays) = (Vec::new(), self.is_schema_shared(schema)?);
+        // Prepare a DROP TABLE for each table, and determine whether one of them forces the target database to stay.
         for (table, target) in self.existing.of_schema(schema) {
             // A merged table stays, also if all its shards are in this schema.
             let is_shard = |(other, presence)| other != table && presence == Presence::Exists;

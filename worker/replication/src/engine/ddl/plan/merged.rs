@@ -3,6 +3,10 @@
 //! The first shard creates the target table, and no shard drops or empties it. Other changes, such as
 //! `ALTER TABLE orders_1 ADD c INT`, go to the shard-DDL lock, with which the leader decides when the merged table is
 //! altered. In a task without `shard-mode` they stop the run.
+//!
+//! An *execution* is the list of statements that the lock then orders. A *piece* is a single operation of a DDL
+//! statement: `DROP TABLE a, b` has two. A *part* is a routed statement for the target. *Extracted columns* are filled
+//! by a route with the source, schema or table name, and so mark a shard's rows.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +38,7 @@ const FIRST_LOCK_STEP: u32 = 1 << 20;
 /// One statement of an [`Execution`], in the target's dialect.
 #[derive(Debug, Clone)]
 pub struct MergedStep {
-    /// Identifies the step's intent. It grows from step to step.
+    /// Identifies the step's intent, the row in the target that records that it was begun. Increases with each step.
     pub number: u32,
     pub sql: String,
     /// The table that it changes.
@@ -42,7 +46,7 @@ pub struct MergedStep {
     pub effect: DdlEffect,
     pub zone_use: ZoneUse,
     pub ignorable: &'static [u16],
-    /// As in [`Step`](dm_translate::Step).
+    /// The number of following steps that run only if the target rejects this one.
     pub n_fallbacks: u32,
     pub converts_charset: bool,
 }
@@ -123,6 +127,7 @@ impl DdlPlanner<'_> {
             }
             (_, Some(_)) => {}
         }
+        // The first changed table with a shared target decides. Without one, the piece is translated as usual.
         for table in changed_tables(piece) {
             let Some(target) = self.target_of(&table)? else { continue };
             let is_sharded = self.config.merges.is_sharded;
@@ -144,6 +149,7 @@ impl DdlPlanner<'_> {
         self.translated(piece, &mut plan.warnings)
     }
 
+    /// Adds the piece and the shard's resulting definition to `plan.shards`, for the lock to decide on.
     fn for_lock(&self, piece: &Piece, table: TableName, plan: &mut DdlPlan) -> Result<(), Error> {
         let refusal = |why| Error::ShardDdl { table: table.clone(), why };
         if self.table_defs.is_followed() {

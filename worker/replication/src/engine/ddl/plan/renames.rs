@@ -1,6 +1,9 @@
 //! Plans table renames. The pairs of `RENAME TABLE a TO b, c TO a` are routed separately and then rejoined, so that the
 //! rename stays atomic where the target allows it. Foreign keys that are named after their table are renamed
 //! afterwards.
+//!
+//! Each pair is a *piece* in the source's names, and a *part* once routed. `DdlEffect::Identity` marks a swap, after
+//! which the table definitions may not show whether it ran.
 
 use std::collections::BTreeMap;
 
@@ -28,6 +31,7 @@ impl DdlPlanner<'_> {
     pub(super) fn after_renames(&self, renames: &[Piece]) -> Result<Vec<Part>, Error> {
         let Some(first) = renames.first() else { return Ok(Vec::new()) };
         let mut old_names: BTreeMap<TableName, TableName> = BTreeMap::new();
+        // Collapse chains such as `a TO tmp, tmp TO b`, so that each final name maps to the original one.
         for (from, to) in renames.iter().filter_map(|piece| piece.target().zip(piece.renamed_to())) {
             let old = old_names.remove(&from).unwrap_or(from);
             old_names.insert(to, old);

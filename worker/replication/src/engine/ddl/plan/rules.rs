@@ -1,6 +1,10 @@
 //! Applies the block-allow list, the event filter and the routes to one piece of a DDL (`DROP TABLE a, b` has two).
 //!
 //! Also determines how to recognize after a crash that the piece has run, and which server errors count as success.
+//!
+//! The result is a *part*, a statement with the target's names. A *rebuild table* (`_dm_rebuild_…`) exists only in the
+//! target, where an operator's `binlog replace` fills it to emulate an ALTER. *Ghost* and *trash* tables are the new
+//! and the old table of an online schema change.
 
 use dm_ddl::{
     EventKind, Piece, StatementKind,
@@ -178,6 +182,7 @@ fn is_dropped_by(verdict: FilterDecision<'_>) -> Result<bool, Error> {
     }
 }
 
+/// How to recover if the piece's outcome is unknown: repeat it, or compare the table's identity or definition.
 pub(super) fn effect(piece: &Piece) -> DdlEffect {
     match piece.event_kind(None) {
         Some(EventKind::TruncateTable | EventKind::TruncateTablePartition) => DdlEffect::Repeatable,
