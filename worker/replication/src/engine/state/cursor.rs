@@ -2,6 +2,10 @@
 //!
 //! Sequence numbers count transactions, and slices (parts) of large ones, in binlog order. After a source failover the
 //! order may differ, so numbers from the previous server are checked against GTIDs.
+//!
+//! Transactions commit in parallel: all up to the *low watermark* are committed, and `committed_above` lists the later
+//! ones that are too. A transaction is *handed over* once it is passed to the *committer*, which schedules it in the
+//! target. `intake` collects the rows of the current transaction.
 
 use dm_checkpoint::replay::Written;
 use dm_fence::{ReadPoint, Resume, SequenceNumber, TableProgress};
@@ -151,7 +155,8 @@ impl Numbering {
         self.is_handed_over(transaction) || self.was_committed(transaction)
     }
 
-    /// The log comes from another server, which may have another order.
+    /// Notes a source failover. Fails if MariaDB's replication domains may have reordered transactions that are
+    /// committed above the low watermark.
     pub(in crate::engine) fn change_server(
         &mut self,
         location: &Location,
@@ -166,7 +171,8 @@ impl Numbering {
         Ok(())
     }
 
-    /// A domain that is new to the committed transactions may have another position among them in another server's log.
+    /// After a MariaDB failover, fails if GTID and number disagree on whether the transaction is committed. Another
+    /// server may interleave replication domains differently.
     pub(super) fn check_domain(&self, transaction: SequenceNumber, gtid: Option<&Gtid>) -> Result<(), Error> {
         let is_among_committed =
             transaction <= self.elsewhere && self.resume.committed_above.last() >= Some(transaction);

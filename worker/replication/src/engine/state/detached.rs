@@ -4,6 +4,10 @@
 //! The reader skips a table's changes as soon as it has read the DDL that suspends the table. Every transaction with a
 //! skipped change waits until the suspension is committed. Otherwise the next owner could find the transaction
 //! committed but the table not suspended, and the change would be lost.
+//!
+//! A *catch-up stream* rereads the binlog for detached tables. Progress is kept in *sequence numbers*, which count
+//! transactions and *slices* (parts of large ones) in binlog order; after a source failover they are checked against
+//! GTIDs. A *resource* stands for a target table or schema in the dependency graph that orders transactions.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,7 +34,7 @@ pub(in crate::engine) struct DetachedTables {
     rows: BTreeMap<TableName, TableStream>,
     /// Tables whose suspension is not committed, with the resource that it uses.
     unsaved: BTreeMap<TableName, Resource>,
-    /// The resources by which the source transaction being read keeps its position among suspensions.
+    /// The resources that order the current transaction relative to suspensions.
     waits_for: BTreeSet<Resource>,
     /// A row's numbers were counted in the log of another server.
     has_other_order: bool,
@@ -42,11 +46,11 @@ pub(in crate::engine) struct DetachedTables {
     behind: Vec<(TableName, SequenceNumber)>,
     /// The source has foreign keys, or a DDL has added one.
     has_foreign_keys: bool,
-    /// [`StreamRole::sent_ddls`].
+    /// DDLs that an earlier stream sent, and that the target may still be executing.
     sent_ddls: BTreeSet<SequenceNumber>,
-    /// [`StreamRole::begun_ddls`].
+    /// DDLs of which an earlier stream sent or finished a statement, with their GTIDs.
     begun_ddls: BTreeMap<SequenceNumber, Option<String>>,
-    /// [`StreamRole::before_copy`].
+    /// Set if this stream only replays key changes up to the snapshot of a table copy.
     before_copy: Option<BeforeCopy>,
 }
 
@@ -171,7 +175,7 @@ impl DetachedTables {
     ) {
         let is_own = |row: &TableStream| row.stream() == Some(self.stream);
         let reported: BTreeSet<&TableName> = rows.iter().map(|row| &row.table).collect();
-        // The others have returned.
+        // A table that is no longer reported is back in the main stream.
         self.rows.retain(|table, row| is_own(row) || reported.contains(table));
         rows.retain(|row| !is_own(row) && !self.rows.get(&row.table).is_some_and(is_own));
         self.rows.extend(rows.into_iter().map(|row| (row.table.clone(), row)));

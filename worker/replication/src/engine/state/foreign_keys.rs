@@ -3,6 +3,10 @@
 //!
 //! They are part of the children's table definitions. A child may never have a row in the binlog, so the definitions of
 //! all tables that may have foreign keys are looked up before the first update or delete.
+//!
+//! An *answer* is the source's current definition of a table plus its *lineage*, the DDL logged since this position. A
+//! *piece* is a single operation of a DDL statement: `DROP TABLE a, b` has two. A *link* is a foreign key together with
+//! its child's route and event filters.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -95,7 +99,8 @@ impl ForeignKeys {
         self.version = None;
     }
 
-    /// Later statements show tables that have foreign keys here, but not in the source as it is now.
+    /// Finds tables that may have foreign keys at this position but not in the source's current state. Walks the later
+    /// DDL backwards, so that renames lead to the names at this position.
     pub(in crate::engine) fn look_ahead(&mut self, later: &[LaterStatement]) {
         for piece in foreign_keys::pieces(later).rev() {
             if foreign_keys::may_drop_key(piece) || piece.renamed_to().is_some_and(|to| self.children.contains(&to)) {
@@ -251,7 +256,7 @@ impl ForeignKeyResolver<'_> {
         let is_unknown =
             |it: &&TableName| self.schemas.table_defs.table(it).is_none() && !keys.looked_up.contains_key(it);
         let unknown: Vec<TableName> = keys.children.union(&keys.dropped).filter(is_unknown).cloned().collect();
-        // All questions are asked at once.
+        // Request all lookups before waiting for any.
         let mut waits_for = None;
         for table in unknown {
             if let Some(blocked) = self.foreign_keys.renamed_parent(self.schemas, self.pending, &table) {
@@ -267,6 +272,8 @@ impl ForeignKeyResolver<'_> {
             return Err(blocked.into());
         }
         let links = self.links()?;
+        // DROP DATABASE does not name its tables, so they are discovered as parents. They may be children too: repeat
+        // until no new one appears.
         let (n_dropped, keys) = (self.foreign_keys.dropped.len(), &mut *self.foreign_keys);
         let parents = links.iter().map(|link| &link.parent).filter(|it| keys.dropped_schemas.contains(&it.schema));
         keys.dropped.extend(parents.cloned());
@@ -374,7 +381,8 @@ impl ForeignKeyResolver<'_> {
         key.parts.iter().map(|part| name(&part.on)).collect()
     }
 
-    /// See [`ShardMarks`].
+    /// Removes the links whose cascade could reach another shard's rows: the child shares its target table, and no
+    /// extracted column (a source, schema or table name added by the route) distinguishes its rows.
     fn without_unmarked_shards(&mut self, mut links: Vec<Link>) -> Result<Vec<Link>, Blocked> {
         let merges = &self.config.merges;
         let mut marks = ShardMarks::default();

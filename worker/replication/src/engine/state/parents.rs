@@ -2,6 +2,8 @@
 //!
 //! The key references a target table, so the routes must be inverted by trying every table that the source may have had
 //! at this binlog position. There is no answer if several tables match, or if an unknown table might.
+//!
+//! For example, with a route from `shop` to `dw`, `REFERENCES dw.users` leads back to `shop.users`.
 
 use std::collections::BTreeSet;
 
@@ -37,7 +39,8 @@ pub(super) fn source_of<'a>(
     };
     let names = seen.cloned().chain(config.views.tables().cloned()).chain(pieces(later).flat_map(changed_tables));
     let mut found: BTreeSet<_> = names.map(|it| Spelling::new(config).of_table(&it)).filter(leads_there).collect();
-    // DROP DATABASE does not name its tables.
+    // DROP DATABASE does not name its tables. If a database that is dropped later could have held the parent, assume a
+    // table of the same name there, and give up if that is not routed to `parent`.
     let dropped = pieces(later).filter(|it| it.kind() == StatementKind::DropDatabase).filter_map(Piece::database);
     for schema in dropped.filter(|schema| may_lead_from(schema, parent, config)) {
         if !found.iter().any(|name| name.schema == schema) {

@@ -1,6 +1,9 @@
-//! Routes and table definitions at the current binlog position.
+//! Holds the routes and the source and target table definitions at the current binlog position.
 //!
-//! What is not known yet is requested from the driver once, and the caller gets the [`Blocked`] to wait on.
+//! This code does no I/O. A missing definition becomes a *question*, a command for the *driver* that queries the
+//! servers. The caller gets a [`Blocked`], and handles its event again when the reply arrives. An *answer* is the
+//! source's current definition of a table plus its *lineage*, the DDL logged since this position. The *catalog* caches
+//! routes and target definitions; `table_defs` tracks the source's.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -149,6 +152,7 @@ impl Schemas {
         Blocked::SourceTableDef(table.clone())
     }
 
+    /// The cached answer for the table. If there is none, requests it once, with the DDL logged since `from`.
     pub(in crate::engine) fn answer_from(
         &mut self,
         cursor: &Cursor,

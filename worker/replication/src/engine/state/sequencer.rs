@@ -3,6 +3,10 @@
 //!
 //! Every source transaction and DDL is counted before any filter, so that numbers are the same after a restart. If
 //! GTIDs show that a number now belongs to another transaction than before, the run stops.
+//!
+//! The *committer* schedules transactions in the target; to *hand over* is to queue one for it. A large transaction is
+//! *cut* into *slices*, each with its own number and commit. *Postponed* rows wait for a running DDL on their target
+//! table. `uses` lists the tables and schemas by which a transaction is ordered against others.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -117,7 +121,7 @@ impl Sequencer {
         Ok(())
     }
 
-    /// The slice is full, or there is a DDL inside the transaction.
+    /// Ends the current slice, because it is full or a DDL follows inside the transaction.
     pub(in crate::engine) fn cut_slice(
         &mut self,
         cursor: &mut Cursor,
