@@ -52,12 +52,13 @@ use crate::{
 pub struct Coordinator {
     config: Arc<Config>,
     rows: BTreeMap<TableName, TableStream>,
-    /// The newest stored row of each table.
+    /// The newest stored definition of each table.
     table_defs: BTreeMap<TableName, StoredTableDef>,
     /// Which tables existed at which sequence number. Shared with catch-up streams.
     history: Arc<History>,
     merged: BTreeMap<TableName, MergedTable>,
-    /// The targets that have refused their execution in this run. A refusal of an earlier run is tried again.
+    /// Merged tables on which the statements ordered by the shard-DDL lock failed in this run. A failure from an
+    /// earlier run is retried.
     refused_targets: BTreeSet<TableName>,
     /// The version of each merged table, as last reported by the leader.
     versions: BTreeMap<TableName, u64>,
@@ -148,7 +149,8 @@ impl Coordinator {
         Input::MainWatermark { reached, tables: self.rows().cloned().collect(), history: Arc::clone(&self.history) }
     }
 
-    /// What a catch-up stream has to know besides the main stream's watermark. Only tasks with shards need it.
+    /// Tells a catch-up stream which tables lag, each with its next transaction. Only sharded tasks with foreign keys
+    /// need it.
     pub fn behind(&self, main: &Status) -> Option<Input> {
         let tables = self.rows().filter_map(|row| Some((row.table.clone(), row.next_transaction()?)));
         (self.config.merges.is_sharded && main.has_foreign_keys).then(|| Input::Behind(tables.collect()))
@@ -202,6 +204,7 @@ impl Coordinator {
         fk_groups.of(tables).into_iter().filter_map(suspend).collect()
     }
 
+    /// Pairs each row with its partners: the tables that must resume in the same stream, or that it waits for.
     fn partners(&self) -> impl Iterator<Item = (&TableStream, &TableName)> {
         self.rows().flat_map(|row| row.reason.partners.iter().map(move |partner| (row, partner)))
     }
@@ -210,7 +213,8 @@ impl Coordinator {
         self.rows.get(table).is_some_and(TableStream::is_detached)
     }
 
-    /// Forgets the rows of returned tables that the main stream never needs again. True when there were some.
+    /// Forgets the rows of tables that are back in the main stream, once that stream has committed everything that they
+    /// record. Returns whether any were removed.
     pub fn forget_returned(&mut self, main_watermark: SequenceNumber) -> bool {
         let n_before = self.rows.len();
         self.rows.retain(|_, row| row.is_detached() || row.progress.last() > main_watermark);

@@ -2,6 +2,10 @@
 //!
 //! A catch-up stream rereads the binlog for tables that are behind the main stream. A table's *partners* are the tables
 //! that it needs in the same stream, for example because of a foreign key or `RENAME TABLE a TO b, c TO a`.
+//!
+//! A table's *row* is its entry in the meta table `dm_table_stream`, with its state and progress. A schema has a row
+//! too while its DDL waits. The *shard-DDL lock* in the DM-master leader decides when a shard's DDL alters the merged
+//! target table.
 
 use std::{
     cell::LazyCell,
@@ -23,7 +27,8 @@ use crate::{
 pub struct CatchUp {
     pub start: ReadPoint,
     pub rows: Vec<TableStream>,
-    /// See [`StreamRole::combines`](crate::engine::StreamRole::combines).
+    /// Apply everything readable in one batch, so that a duplicate-key INSERT and the later DELETE of its row cancel
+    /// out.
     pub combines: bool,
 }
 
@@ -41,7 +46,8 @@ impl Coordinator {
 }
 
 impl CatchUpPlanner<'_> {
-    /// Gives all tables that are ready, with their partners, to a stream that has no table.
+    /// Assigns the ready tables whose partners are ready too to an idle stream, which starts at the position of the
+    /// table that is furthest behind.
     pub fn catch_up(&self, stream: StreamId, now: UnixMillis) -> Option<CatchUp> {
         let held = self.held_back(now);
         let mut ready: Vec<&TableStream> =
@@ -83,12 +89,14 @@ impl CatchUpPlanner<'_> {
         let mut unready: Vec<&TableName> = bonds.tables().filter(|table| !is_ready(table)).collect();
         unready.sort_by_key(|table| self.coordinator.rows.get(table).is_none_or(TableStream::goes_on_by_itself));
         let mut held = BTreeMap::new();
+        // A table that is not ready holds back every table that is connected to it.
         for partner in unready {
             if !held.contains_key(partner) {
                 held.extend(bonds.of([partner]).into_iter().map(|table| (table, partner.clone())));
             }
         }
-        // A table waits for its schema, but the schema does not wait for it. Schemas may wait for each other.
+        // A table waits for its schema, but not the reverse. Schemas may wait for each other, so propagate the waits
+        // until no further table is held back.
         let followers: Vec<_> =
             self.coordinator.partners().filter(|(_, it)| is_schema(it) && self.coordinator.is_detached(it)).collect();
         let mut n_before = None;
@@ -104,7 +112,7 @@ impl CatchUpPlanner<'_> {
         held
     }
 
-    /// The tables that have to begin in one stream.
+    /// The graph of partners that must start in one stream. It omits pairs whose wait is unnecessary or could deadlock.
     fn bonds(&self) -> FkGroups {
         let by_keys = LazyCell::new(|| self.coordinator.fk_groups());
         let waits_for_schema = |row: &&TableStream| {

@@ -3,6 +3,10 @@
 //!
 //! Attempts and join states are not persisted. A new owner of the subtask reports such a shard as `NeedsCopy`, and
 //! restarts its copy.
+//!
+//! The *shard-DDL lock* in the DM-master leader decides when a shard's DDL alters the merged target table. Its
+//! *verdict* `Skip` accepts the definition. A table's *row* is its entry in the meta table `dm_table_stream`, with its
+//! state and progress. A *foreign-key group* is a set of tables connected by foreign keys.
 
 mod planner;
 
@@ -137,8 +141,7 @@ impl Coordinator {
         }
     }
 
-    /// These shards of the foreign-key group ask to join with these definitions. The source is asked again until they
-    /// have.
+    /// Records that these shards ask to join with these definitions. The group's copy is retried after a backoff.
     pub fn join(&mut self, fk_group: &[TableName], shards: Vec<(TableName, Table)>, now: UnixMillis) {
         self.revision += 1;
         for table in fk_group {
@@ -162,6 +165,7 @@ impl Coordinator {
         self.copies.values().any(|it| matches!(it.membership, JoinState::Joining { .. }))
     }
 
+    /// Adds joining and joined shards to the report for the lock. A join is announced as a DDL without statements.
     pub(super) fn report_copies(&self, report: &mut dm_shard::ShardReport) {
         for (table, attempts) in &self.copies {
             let Some((target, row)) = self.target_of(table).zip(self.rows.get(table)) else { continue };

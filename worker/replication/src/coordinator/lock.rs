@@ -2,6 +2,10 @@
 //!
 //! The worker reports the definition and pending DDL of each shard. The answer contains *verdicts* (a shard passes its
 //! DDL, waits, or needs a copy) and *executions* (statements that this worker must run on a merged table).
+//!
+//! A *shard* (or *member*) is a source table that shares its target, the *merged table*, with others. A table's *row*
+//! is its entry in the meta table `dm_table_stream`, with its state and progress. An *intent* is a row written to the
+//! target before a DDL runs, from which a restarted worker determines whether it ran.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +25,7 @@ use crate::{
     tables::table_list,
 };
 
-/// What has to be done because of an answer.
+/// The actions that the caller must take for an answer of the lock.
 #[derive(Debug, Default)]
 pub struct LockChanges {
     /// Rows of tables that have passed their DDL.
@@ -87,7 +91,7 @@ impl Coordinator {
             || self.merged.values().any(|merged| merged.executing.is_some())
     }
 
-    /// What the lock has said that a table waits for.
+    /// Why the table waits, as reported by the lock.
     pub fn waits_for(&self, table: &TableName) -> Option<&str> {
         self.waits.get(table).map(String::as_str)
     }
@@ -115,6 +119,8 @@ impl Coordinator {
                 (Verdict::Suspend { reason }, _) => drop(self.waits.insert(table, reason)),
             }
         }
+        // Clear a stored execution that has failed or is superseded, once the leader no longer requests one for its
+        // table.
         let is_unwanted = |merged: &&MergedTable| {
             let is_over =
                 |it: &Execution| merged.refusal.is_some() || self.versions.get(&it.target) >= Some(&it.record.version);
@@ -127,6 +133,7 @@ impl Coordinator {
         changes
     }
 
+    /// Schedules an execution, unless it is already done or the target has rejected it in this run.
     fn accept(&self, execution: Execution, changes: &mut LockChanges) {
         let known = self.merged.get(&execution.target);
         let record = known.and_then(|known| known.record.clone());

@@ -3,6 +3,10 @@
 //! They are stored as `Ready`, but get no stream (binlog reader) while this worker sees the DDL running. The wait is
 //! not persisted: the next owner gives them a catch-up stream, which adopts the running DDL, and then suspends them
 //! again. A mistake here can therefore delay a table, but never lets its rows overtake the DDL.
+//!
+//! The *main stream* (binlog reader) applies all tables except *detached* ones, which are suspended, being copied, or
+//! applied by a *catch-up stream* that rereads the binlog. To *adopt* a DDL is to wait for the running statement
+//! instead of sending it again.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -39,8 +43,8 @@ pub struct DdlWait {
 }
 
 impl Coordinator {
-    /// The tables that have to leave a stream because of its long DDLs. `is_awaited`: another stream waits for this one's
-    /// watermark. A table that is detached already keeps no catch-up stream, because there are few of them.
+    /// The tables that must leave a stream because of its long DDLs. `is_awaited`: another stream waits for this one's
+    /// progress. Tables always leave a catch-up stream, because such streams are few.
     pub fn leaving(&self, stream: StreamId, ddls: &[LongDdl], is_awaited: bool) -> Vec<DdlWait> {
         let must_leave = |ddl: &&LongDdl| {
             (ddl.holds_back_others || is_awaited || stream != StreamId::MAIN)

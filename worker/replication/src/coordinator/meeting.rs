@@ -1,6 +1,9 @@
 //! Returns tables to the main stream once their catch-up stream, a second binlog reader, has reached it.
 //!
 //! Both streams must be paused at the same position, so that no transaction is missed or applied twice.
+//!
+//! A table's *row* is its entry in the meta table `dm_table_stream`, with its state and progress. A `number` counts
+//! transactions in binlog order; GTIDs are compared too, because a source failover may change that order.
 
 use dm_fence::{StreamId, TableProgress};
 

@@ -3,6 +3,8 @@
 //!
 //! The error has the binlog position of the shard whose statements ran, and `binlog` commands for that position change
 //! what the next attempt sends.
+//!
+//! The *shard-DDL lock* in the DM-master leader decides when a shard's DDL alters the merged target table.
 
 use dm_model::{
     TableName,

@@ -3,6 +3,9 @@
 //! Tables connected by foreign keys (a foreign-key group) are copied together. A *repair* is a copy that DM starts
 //! itself, because a check found that the table differs from its source. A *row* is an entry of `dm_table_stream`; a
 //! schema has one too while its DDL, such as `DROP DATABASE`, waits for tables that are behind.
+//!
+//! A *detached* table is one that the main stream (binlog reader) does not apply. Its *partners* are the tables that it
+//! waits for or must resume with. A *tool table* belongs to an online schema change tool such as gh-ost.
 
 use std::collections::BTreeSet;
 
@@ -39,7 +42,7 @@ impl Coordinator {
 impl<'a> CopyPlanner<'a> {
     /// Which rows the target holds of a table that was newly added to the allow list.
     pub fn rows_of_added(&self, table: &TableName) -> TargetRows {
-        // It was in the task before, and its changes since then were left out.
+        // The target may hold stale rows from a time when the table was part of the task.
         if self.coordinator.table_defs.get(table).is_some_and(|row| !row.is_only_listed())
             || self.coordinator.rows.get(table).is_some_and(|row| row.reason.rows == TargetRows::Inserted)
         {
@@ -177,6 +180,7 @@ impl<'a> CopyPlanner<'a> {
         let partners =
             FkGroups::new(pairs.filter(|(_, it)| self.coordinator.stream_of(it).is_none() && !is_schema(it)));
         let (by_keys, mut fk_group) = (self.coordinator.fk_groups(), BTreeSet::from([table.clone()]));
+        // Extend the set by partners and by foreign keys in turn, until it stops growing.
         loop {
             let more = by_keys.of(&partners.of(&fk_group));
             if more == fk_group {
@@ -205,7 +209,8 @@ impl<'a> CopyPlanner<'a> {
         Some(row.clone().with_state(state))
     }
 
-    /// All tables of the foreign-key group must be in the state `Copy`.
+    /// Collects what the copy of this group needs: routes, stored definitions and failure counts. All its tables must
+    /// be in the state `Copy`.
     pub fn copy_order(&self, fk_group: &[TableName]) -> Result<CopyOrder, Report> {
         let with_rows = self.coordinator.table_defs.iter().filter(|(_, row)| row.existence != Existence::Gone);
         let known = with_rows
