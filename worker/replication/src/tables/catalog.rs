@@ -2,6 +2,9 @@
 //! of target tables and schemas by which the dependency graph orders transactions.
 //!
 //! Entries are kept until a DDL invalidates them. The catalog does no I/O: the caller fetches missing definitions.
+//!
+//! A *mapping* converts the rows of a source table to its target's columns. It is checked against a *table map*, the
+//! binlog event with the column types. Rows are *postponed* while a DDL on their target table is uncommitted.
 
 #![allow(clippy::result_large_err, reason = "an error comes once in a run")]
 
@@ -51,7 +54,7 @@ pub enum TargetKnowledge {
 
 #[derive(Debug, Default)]
 pub struct Catalog {
-    /// See [`Mapping::of_keys`].
+    /// Map only key columns, for the replay of key changes before a table copy.
     needs_only_keys: bool,
     routes: BTreeMap<TableName, Route>,
     targets: BTreeMap<TableName, Option<Arc<Table>>>,
@@ -305,7 +308,7 @@ pub fn is_reached_by_schema(config: &Config, schema: &str, name: &TableName) -> 
     name.schema == schema || both.is_some_and(|(one, other)| one.to_lowercase() == other.to_lowercase())
 }
 
-/// How rows with one definition are written to a table with another one.
+/// Builds the mapping from the source's definition to the target's.
 pub fn build(
     config: &Config,
     routed: &Routed,

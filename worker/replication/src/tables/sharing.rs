@@ -4,6 +4,9 @@
 //! Routes show only where other sources' tables could go; the target's meta tables show which exist. These are reread
 //! for each DDL, because other sources create and drop tables at any time. With `shard-mode` a matching route is
 //! enough, because shards may be created later.
+//!
+//! `Reachability` says how another source's rules could lead to a target object: not at all, by an unrouted table of
+//! the same name, or by a route. `RowsLeft` marks a dropped source table whose rows remain in the target.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -96,6 +99,7 @@ impl<'a> OtherTargets<'a> {
     /// `tables`: of the sources that have begun, by source id. `is_copied`: the task began with a full copy.
     pub fn new(others: &'a OtherSources, tables: &BTreeMap<String, SourceTables>, is_copied: bool) -> Self {
         let (mut used, mut not_started) = (BTreeSet::new(), Vec::new());
+        // Route each table of each started source with that source's rules, and collect the targets that are in use.
         for rules in others.rules() {
             let Some(tables) = tables.get(rules.source.as_str()) else {
                 not_started.push(rules);

@@ -3,6 +3,10 @@
 //! A source lists only its current tables, so the first event for each name after that position decides:
 //! `CREATE TABLE t` shows that `t` did not exist, a row event that it did. Tables without events are unchanged. The
 //! resulting *list* is stored once, and each later DDL updates it.
+//!
+//! `DROP TABLE IF EXISTS t` proves neither, and yields `MayExist`. A *row* is a table's stored entry in the target.
+//! *Sequence numbers* count transactions in binlog order; all up to the *low watermark* are committed. `Spelling`
+//! normalizes the case of table names.
 
 mod history;
 #[cfg(test)]
@@ -114,7 +118,8 @@ impl FirstEvents {
         self.tables.entry(table).or_insert(shown);
     }
 
-    /// The rows for the replicated tables that were there, or may have been, and of which nothing or the opposite is stored.
+    /// The entries to store for replicated tables that existed or may have existed, but have no entry or are stored as
+    /// gone.
     ///
     /// `now`: the source's tables before the end of the binlog was read. `in_target`: the target's tables.
     pub fn into_list(

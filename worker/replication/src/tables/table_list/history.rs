@@ -2,6 +2,8 @@
 //!
 //! A stream (binlog reader) tracks only the DDL of the tables that it applies, and consults this history for the
 //! others.
+//!
+//! *Sequence numbers* count transactions in binlog order.
 
 use std::collections::BTreeMap;
 
