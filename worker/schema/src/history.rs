@@ -122,7 +122,8 @@ pub enum Since {
     Unclear(String),
 }
 
-/// The evidence from which a table's historical definition is derived.
+/// The evidence from which a table's historical definition is derived. `lineage` traces the table through the later DDL
+/// and renames.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TableFacts<'a> {
     pub(crate) table: &'a TableName,
@@ -208,6 +209,7 @@ impl Since {
         let mut related = BTreeSet::from([table.clone()]);
         let mut changes = Vec::new();
         let mut first = None;
+        // Walk backwards, so that a RENAME reveals a related table before that table's earlier DDL is reached.
         for statement in later.iter().rev() {
             let Some(pieces) = &statement.pieces else {
                 if has_word(&statement.sql, &table.table) {

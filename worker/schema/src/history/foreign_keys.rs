@@ -4,6 +4,9 @@
 //! former names. `DROP FOREIGN KEY fk` cannot be undone, because the binlog lacks the key's definition; only the target
 //! table may still have it. A statement is *guarded* if it has IF EXISTS or IF NOT EXISTS, and so may have had no
 //! effect.
+//!
+//! `now` is the current definition, and `then` the state at the position. A *lineage* holds the table's later DDL as
+//! *pieces* (single operations), and its current definition as `last`.
 
 use std::iter::repeat;
 

@@ -26,6 +26,8 @@ impl Lineage {
     pub(super) fn in_source_terms(&self, target: &Table, servers: &Servers, drops_rows: bool) -> Result<Table, String> {
         let with_default = self.with_default_then(target);
         let mut table = with_default.clone().unwrap_or_else(|| target.clone());
+        // A column that later DDL left unchanged takes its current source definition. Any other column that has the
+        // target's default charset is assumed to have inherited the source's.
         for (idx, column) in target.columns.iter().enumerate() {
             let inherits = is_same(target.column_charset(idx), target.default_charset())
                 && target.column_collation(idx) == target.collation.as_deref();

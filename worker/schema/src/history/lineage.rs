@@ -3,6 +3,9 @@
 //! Whatever this DDL has not changed can be read from the source's current definition: a column's type and charset, an
 //! index, the default charset. After `ALTER TABLE t MODIFY a BIGINT, RENAME TO u`, table `u` still shows every column
 //! except `a` as it was. Only the rest has to come from the target, whose types and charsets may differ.
+//!
+//! A *piece* is a single operation of a DDL statement: `DROP TABLE a, b` has two. A statement is *guarded* if it has IF
+//! EXISTS or IF NOT EXISTS. `then` is a candidate for the definition at the position.
 
 use std::sync::Arc;
 
@@ -174,6 +177,7 @@ impl Lineage {
         })
     }
 
+    /// Follows the column through the later pieces, under its changing name.
     pub(super) fn fate(&self, column: &Column) -> ColumnFate {
         let (mut name, mut is_redefined, mut is_converted) = (column.name.as_str(), false, false);
         for piece in &self.pieces {

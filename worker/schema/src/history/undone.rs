@@ -2,6 +2,9 @@
 //!
 //! Only unambiguous changes are undone, such as ADD COLUMN and RENAME COLUMN. `MODIFY a BIGINT` does not say what `a`
 //! was, so it needs the table map event of the rows, which has the width and, from MySQL, the signedness of integers.
+//!
+//! A *piece* is a single operation of the later DDL. `known` holds the evidence, including the current definition,
+//! `now`.
 
 use dm_binlog::table_map::ColumnType;
 use dm_ddl::{
@@ -24,6 +27,7 @@ impl Since {
         for piece in pieces.iter().rev() {
             undo(&mut table, piece, known)?;
         }
+        // Undoing leaves a modified integer column with its new type, so take its former width from the table map.
         for (column, logged) in table.columns.iter_mut().zip(known.logged_columns()) {
             if let (Some(_), ColumnType::Int { width }) = (width(&column.data_type), logged) {
                 column.data_type = of_width(*width)?;
