@@ -3,6 +3,10 @@
 //! run only if it rejects the combined ALTER.
 //!
 //! A doubt is a query that stops the ALTER if the target could end up with different rows than the source.
+//!
+//! `before` and `after` are the source's table definitions around the statement. An *implicit* index is one that the
+//! server creates for a foreign key. The number paired with a statement counts the following statements that form its
+//! fallback.
 
 pub(crate) mod added_columns;
 pub(crate) mod correction;

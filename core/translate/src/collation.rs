@@ -120,6 +120,7 @@ pub(crate) fn is_similar(from: &str, to: &str) -> bool {
 /// The rules of a Unicode collation (its name without the charset), and those that are like them, nearest first.
 fn similar(rules: &str) -> Vec<String> {
     let mut all = vec![rules.to_owned(), rules.replace("nopad_", "")];
+    // Find the language and sensitivity of `rules`, and add MySQL's and MariaDB's names for that combination.
     for (short, long) in LANGUAGES {
         for strength in ["ai_ci", "as_ci", "as_cs"] {
             let family = [

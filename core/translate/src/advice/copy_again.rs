@@ -3,6 +3,9 @@
 //! The advice never pairs the copy with a `binlog replace` that leaves wrong rows in the table until the copy begins:
 //! replication would continue meanwhile, and a cascade, RENAME or EXCHANGE PARTITION could spread them to tables that
 //! are not copied.
+//!
+//! `binlog replace` executes the given SQL instead of the ALTER. The *partner* is the other table of an EXCHANGE
+//! PARTITION, and *steps* are the statements into which the ALTER was translated.
 
 use dm_ddl::Piece;
 use dm_ddl::alter::{Change, PartitionChange};

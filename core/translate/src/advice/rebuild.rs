@@ -3,6 +3,9 @@
 //!
 //! A rebuild is only suggested, never run automatically, because it copies the table in one transaction and drops the
 //! old one.
+//!
+//! A `Piece` is a parsed statement on one table, and *steps* are the statements into which the ALTER was translated.
+//! `before` and `after` are the source's table definitions around the statement.
 
 use std::collections::BTreeMap;
 
@@ -114,6 +117,8 @@ impl RebuildPlan {
         let short: String = PREFIX.chars().chain(old.table.chars()).take(MAX_NAME_CHARS).collect();
         let new = TableName::new(old.schema.clone(), short);
         let (mut values, mut left_out) = (Vec::new(), Vec::new());
+        // Each column is filled from a conversion, its old column or its default. Without any of these, it is omitted
+        // together with its indexes.
         for column in after.columns.iter().filter(|column| column.generated.is_none()) {
             let found = match conversions.get(&column.name) {
                 Some(expression) => Some(ColumnOrigin::Expression(expression.clone()?)),

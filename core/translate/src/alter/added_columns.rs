@@ -1,5 +1,8 @@
 //! MariaDB lets an ALTER change a column that it also adds, as in `ADD c INT, ALTER c SET DEFAULT 1`. Existing rows
 //! then get the last default, so other targets get one ADD with the final definition.
+//!
+//! A `Piece` is the parsed ALTER, and `sibling` parses edited text in the same context. A `run` is a range of token
+//! indexes in the statement.
 
 use dm_ddl::alter::{AlterClause, Change};
 use dm_ddl::column::ColumnDef;
@@ -14,6 +17,8 @@ pub(crate) fn with_final_columns(mut piece: Piece) -> Result<Piece, Error> {
     Ok(piece)
 }
 
+/// Merges the first clause that changes an added column: a default moves into the ADD, whereas a MODIFY or CHANGE
+/// becomes the ADD. `None` if there is no such clause.
 fn with_one_change_merged(piece: &Piece) -> Result<Option<Piece>, Error> {
     let mut editor = Editor::new(piece);
     for (at, clause) in piece.clauses().iter().enumerate() {

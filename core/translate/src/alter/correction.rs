@@ -6,6 +6,8 @@
 //!
 //! If TiDB rejects the whole ALTER, it runs in steps of one change each. The statements after it are valid in both
 //! cases, so DM need not record which one ran.
+//! `before` and `after` are the source's table definitions around the statement. A `run` is a range of token indexes in
+//! the statement.
 
 use std::collections::BTreeSet;
 

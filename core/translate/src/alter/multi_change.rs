@@ -4,6 +4,9 @@
 //! TiDB validates each clause against the original table, and rejects a statement that names a column or index twice,
 //! such as `DROP INDEX i, ADD INDEX i (b)`. An unnecessary fallback does not run as long as TiDB accepts the statement.
 //! `tests/cases/servers/translation/together.rs` compares these rules with a real TiDB.
+//!
+//! `before` and `after` are the source's table definitions around the statement. `missing_kind` identifies indexes that
+//! the target does not support, and `is_in_the_way` those that make TiDB reject a change of their columns.
 
 use std::collections::BTreeSet;
 

@@ -3,6 +3,10 @@
 //! In MySQL the clauses of one statement work together, in any order. TiDB checks each of them against the table as it
 //! was before. So the steps are sorted: `DROP INDEX i` frees its name before `ADD INDEX i (b)` reuses it, and a column
 //! comes before its keys.
+//!
+//! The steps are the *fallback* of the whole statement. `before` and `after` are the source's table definitions around
+//! the statement. `keys.to_build()` lists the indexes that the source created implicitly for new foreign keys, and
+//! `missing_kind` identifies indexes that the target does not support.
 
 use std::collections::BTreeSet;
 
@@ -178,6 +182,8 @@ impl<'a> StepPlan<'a> {
             && key.parts.iter().all(|part| stays(&part.on))
     }
 
+    /// Plans a DROP INDEX. If the ALTER also adds an index, the old one is kept under a temporary name until then,
+    /// where its columns allow it.
     fn drop_key(&mut self, name: &str) {
         let adds_key =
             self.ddl.piece.alter_changes().any(|it| matches!(it, Change::AddConstraint(Constraint::Index(_))))

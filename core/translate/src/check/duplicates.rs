@@ -2,6 +2,9 @@
 //!
 //! With a new unique key, the source keeps the first row of each value and deletes the others. Its binlog does not have
 //! these deletes. InnoDB reads the rows in the order of the primary key, so the target can delete the same ones.
+//!
+//! A *doubt* is a query that runs before the ALTER and stops it if its `StopsIf` condition holds. `before` and `after`
+//! are the source's table definitions around the statement.
 
 use dm_ddl::Editor;
 use dm_ddl::alter::Change;
@@ -89,6 +92,8 @@ impl<'a> Duplicates<'a> {
             .filter(|own| !has_members && !own.ends_with("_bin") && self.ddl.mapping.in_target(own, None) != *own)
     }
 
+    /// Builds a DELETE that keeps the lowest primary key of each group of duplicates. Requires exactly one new unique
+    /// key, unchanged columns and a known read order.
     fn delete(&self, target: &TableName) -> Option<String> {
         let (before, after) = (self.ddl.before?, self.ddl.after?);
         let editor = Editor::new(self.ddl.piece);

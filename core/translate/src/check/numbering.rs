@@ -37,7 +37,8 @@ impl<'a> Numbering<'a> {
         numbers_rows.then(|| if self.keeps_order() { NewNumbers::AsInSource } else { NewNumbers::MayDiffer })
     }
 
-    /// A key that becomes AUTO_INCREMENT usually has no 0, and then keeps all its values. TiDB has no such ALTER.
+    /// The column name and the condition that stops the ALTER if a key column that becomes AUTO_INCREMENT contains 0.
+    /// Only such a row gets a new value. TiDB does not support this ALTER.
     pub(super) fn doubtful_zero(&self) -> Option<(String, StopsIf)> {
         let old =
             self.new_counter.filter(|it| self.is_key(it) && !self.keeps_order() && !self.ddl.servers.is_to_tidb())?;

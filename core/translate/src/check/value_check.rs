@@ -4,6 +4,10 @@
 //! `04:05:06.7` to whole seconds, and MariaDB truncates it. So a query runs before the ALTER, and fails if the table
 //! has such a value. A conversion counts as equal only if it is listed here. `tests/cases/servers/conversions.rs` tries
 //! the list on real servers, without strict mode and without the types of class `Other`.
+//!
+//! That query and its error are a *doubt*; `StopsIf` is its condition. `old` and `new` are a column's source
+//! definitions before and after the ALTER. A *substitute* is the type, charset or collation that the target uses
+//! instead of one that it lacks.
 
 mod ignored_checks;
 mod members;

@@ -3,6 +3,9 @@
 //! Later statements use these names. A target would choose others if it is another product, if the table has another
 //! name there, or if it alters the table in another way. And only some servers understand REFERENCES in the definition
 //! of a column.
+//!
+//! The *implicit key* is the index that a server creates for a foreign key that has none. For example,
+//! `ADD FOREIGN KEY (p) …` on `t` gets the name `t_ibfk_1`. A `run` is a range of token indexes in the statement.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -53,6 +53,7 @@ impl Mapping<'_> {
         if strings.iter().map(|(n_chars, width)| n_chars * width).sum::<u32>() <= MAX_KEY_BYTES {
             return None;
         }
+        // Reserve space for the non-string parts, and divide the rest equally among the strings.
         let n_others = (index.parts.len() - strings.len()) as u32;
         let share = MAX_KEY_BYTES.saturating_sub(n_others * MAX_SCALAR_BYTES) / strings.len() as u32;
         let shorten = |part: &IndexPart| match size(part) {

@@ -2,6 +2,10 @@
 //! example, TiDB gets `ADD c INT UNIQUE` as `ADD c INT` and `ADD UNIQUE (c)`.
 //!
 //! A doubt is a query that stops the ALTER if the target could end up with different rows than the source.
+//!
+//! `before` and `after` are the source's table definitions around the statement. A `run` is a range of token indexes in
+//! the statement. A clause is *guarded* if it has IF EXISTS or IF NOT EXISTS. `leaves_mariadb` means that the source is
+//! MariaDB and the target is not.
 
 mod partition;
 
@@ -234,7 +238,8 @@ impl ClauseRewrite<'_> {
         Ok(())
     }
 
-    /// See [`Piece::may_lose_foreign_keys`](dm_ddl::Piece::may_lose_foreign_keys).
+    /// MariaDB and old MySQL versions may lose foreign keys in an ALTER that both renames and copies a table. If only
+    /// the target could, the RENAME runs separately; if only the source could, a warning is added.
     fn rename_table(&mut self, run: Range<usize>, out: &mut Clauses) {
         if self.ddl.piece.clauses().len() == 1 || self.ddl.before.is_none_or(|table| table.foreign_keys.is_empty()) {
             return;

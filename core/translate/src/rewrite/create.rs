@@ -1,5 +1,7 @@
 //! Translates CREATE TABLE, and CREATE and ALTER DATABASE. Each column, constraint and option is translated in place,
 //! and elements that the target cannot have are removed with their comma.
+//!
+//! A `run` is a range of token indexes in the statement.
 
 use dm_ddl::StatementKind;
 use dm_ddl::create_table::{CreateTable, Element};
@@ -41,6 +43,8 @@ impl Rewrite<'_> {
         let first = self.editor.position_after(database.name_span);
         let collation = self.collation_to_write((database.charset.as_deref(), database.collation.as_deref()), None)?;
         let mut start = first;
+        // Each iteration consumes one option, `[DEFAULT] name [=] value`. A name may have two words, as in CHARACTER
+        // SET.
         while start < self.editor.all().end {
             let name = start + usize::from(self.editor.is(start, &["DEFAULT"]));
             let n_words = if self.editor.is(name + 1, &["SET", "ONLY", "POLICY"]) { 2 } else { 1 };

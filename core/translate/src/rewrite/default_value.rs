@@ -2,6 +2,10 @@
 //!
 //! Replicated rows contain all their values, so a default that the target lacks can be left out. ADD COLUMN is the
 //! exception: there the default is also the value of the existing rows.
+//!
+//! So if the target allows no default for TEXT, `ADD c TEXT DEFAULT 'x'` adds a VARCHAR with that default, and a second
+//! statement changes its type. A `run` is a range of token indexes in the statement. `leaves_mariadb` means that the
+//! source is MariaDB and the target is not.
 
 use std::ops::Range;
 
@@ -145,6 +149,8 @@ impl Rewrite<'_> {
         let n_opening = run.clone().take_while(|at| self.editor.is(*at, &["("])).count();
         let n_closing = run.clone().rev().take_while(|at| self.editor.is(*at, &[")"])).count();
         let (mut depth, mut n_pairs) = (n_opening, n_opening.min(n_closing));
+        // The lowest depth between the leading and trailing parentheses is the number of enclosing pairs: 0 for
+        // `(a) + (b)`.
         for at in run.start + n_opening..run.end - n_closing {
             match self.editor.raw(at) {
                 "(" => depth += 1,

@@ -3,6 +3,9 @@
 //! When the source renames `t` to `u`, its foreign key `t_ibfk_1` becomes `u_ibfk_1`. TiDB does not do that. MySQL and
 //! MariaDB use the table's names in the target, which routes may change. No server can rename a foreign key, so it is
 //! added and dropped. That reads no rows, unless the task's sessions have `foreign_key_checks` on.
+//!
+//! Each rename is the *fallback* of a query that fails if the old name exists: the `n_fallbacks` *steps* (statements)
+//! after a step run only if the target rejects it.
 
 use dm_ddl::Piece;
 use dm_ddl::table::{ForeignKey, Index, IndexKind, Table, print};
@@ -33,6 +36,7 @@ impl Translator {
     /// As [`parse`](dm_ddl::parse); it does not fail for table definitions that were parsed before.
     pub fn after_renames(&self, piece: &Piece, tables: &[RenamedTable<'_>]) -> Result<Vec<Step>, Refusal> {
         let mut pending = Vec::new();
+        // Derive each key's present name in the target (`there`): undo the source's rename, then apply the target's.
         for table in tables {
             let ([old, new], [old_target, new_target]) = (&table.in_source, &table.in_target);
             for key in &table.table_def.foreign_keys {
@@ -47,6 +51,7 @@ impl Translator {
             }
         }
         let mut steps = Vec::new();
+        // `one_by_one` orders the renames so that each new name is free.
         for ((table, key), from, to) in one_by_one(pending) {
             let mut changes = Vec::new();
             for clauses in self.renaming_clauses(table.table_def, key, &from, to) {

@@ -1,5 +1,8 @@
 //! Finds rows that the source's ALTER IGNORE may have deleted for violating a CHECK constraint, new or existing. The
 //! target would keep them, because it either lacks the constraint or does not enforce it in DM's session.
+//!
+//! MariaDB's JSON columns have an implicit `CHECK (JSON_VALID(c))`, which a query can test. With arbitrary constraints
+//! (`Checks::Any`) or an unknown definition, any row stops the ALTER.
 
 use dm_ddl::table::{Checks, Column, DataType};
 use dm_model::name::quote_identifier;

@@ -4,6 +4,9 @@
 //! column in place keeps the numeric values. So servers disagree if two members are equal (`'a'` and `'ä'`, which only
 //! a session without strict mode allows), and if the target's collation is a substitute that distinguishes `'A'` from
 //! `'a'`.
+//!
+//! A *substitute* is the type, charset or collation that the target uses instead of one that it lacks. The conditions
+//! built here go into a query that stops the ALTER if a row matches.
 
 use dm_ddl::fold::Fold;
 use dm_ddl::table::{Column, DataType, plain_words};

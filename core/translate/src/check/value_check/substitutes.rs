@@ -1,6 +1,9 @@
 //! Finds strings that the source changed but the target would preserve. In non-strict mode, the source truncates a
 //! string that exceeds its new type, and stores `?` for characters that its new charset lacks. The target does not if
 //! it uses a substitute: a larger type or charset instead of the source's.
+//!
+//! The conditions built here go into a query that stops the ALTER if a row matches. `old` and `new` are the column's
+//! source definitions before and after the ALTER.
 
 use dm_ddl::table::{Column, max_bytes_per_char};
 use dm_model::name::quote_identifier;
@@ -37,7 +40,8 @@ impl ValueCheck<'_> {
             .then(|| format!("CHAR_LENGTH({}) > {n_chars}", quote_identifier(&old.name)))
     }
 
-    /// `from` and `to` are the collations in the source.
+    /// A condition that matches characters which the source's new charset may lack. It tests the value's UTF-8 in hex,
+    /// where a byte `F…` starts a four-byte character. `from` and `to` are the source's collations.
     fn has_lost_character(&self, old: &Column, from: &str, to: &str) -> Option<String> {
         let (name, charset) = (quote_identifier(&old.name), charset_of(to));
         if charset_of(&self.ddl.mapping.in_target(to, Some(from))) == charset
