@@ -1,9 +1,11 @@
-//! The fence in the target: its tables, takeover, appliers and DDL intents.
+//! Keeps a replaced worker from writing to the target, and records there exactly what is committed.
 //!
-//! dm-fence decides, this module executes. One [`Applier`] is one connection to the target that writes under the fence:
-//! a transaction is committed only if the applier's progress row has our epoch and our `row_version`. Every outcome is
-//! a value of [`ApplierOutcome`]. A connection whose state is uncertain is closed, and killed by its id before its
-//! applier writes again.
+//! Each new *owner* of a subtask gets a higher *epoch*, which its *takeover* writes to all *progress rows* in the
+//! target. An [`Applier`] is one target connection with its own progress row. Each of its transactions begins with the
+//! *fence*, `UPDATE … WHERE epoch = 7 AND row_version = 42`, and commits only if that changed the row.
+//!
+//! dm-fence decides, this module executes. Every outcome is an [`ApplierOutcome`]. A connection whose transaction is in
+//! an uncertain state is closed, and killed before its applier writes again.
 
 pub mod applier;
 pub mod ddl;
@@ -109,7 +111,7 @@ impl FenceTarget {
         self.n_unknown.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Its outcome is known now.
+    /// Reverses one call of `sent`, once the statement's outcome is known.
     pub(crate) fn known(&self) {
         self.n_unknown.fetch_sub(1, Ordering::SeqCst);
     }

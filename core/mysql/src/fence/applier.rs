@@ -4,6 +4,10 @@
 //! UPDATE has changed exactly one row (rule 2). After an error before COMMIT the transaction is rolled back, or its
 //! connection dropped (rule 5). An error at COMMIT is resolved by [`resolve_commit`] (rule 3). Only this
 //! connection writes the applier's progress row.
+//!
+//! The *progress row* records what this applier has committed. The *fence* is an UPDATE of it that requires the
+//! expected `row_version` and our *epoch*, which a new worker raises in its *takeover*. A *probe* is the write that
+//! settles an unanswered COMMIT. The rule numbers refer to exactly-once.md.
 
 pub(super) mod ddl_waiting;
 pub mod open;
@@ -61,7 +65,7 @@ pub struct Applier {
     pub(super) n_opened: u64,
     /// Earlier connections of this applier that may still be alive on the server.
     pub(super) stale: Vec<RegisteredSession>,
-    /// How far the row's row_version is ahead of the owner's count, because of probes, DDL intents and DDLs.
+    /// How far the stored `row_version` is ahead of the caller's count, because of probes, DDL intents and DDLs.
     pub(super) ahead: u64,
     pub(super) max_packet_bytes: usize,
     pub(super) answer_timeout: Duration,
@@ -241,7 +245,7 @@ impl Applier {
         }
     }
 
-    /// Runs a transaction. `row_version` is the row's current one, `owner_seq` the one that its owner expects.
+    /// Runs a transaction. `row_version` is the stored one, `owner_row_version` the one that the caller has counted.
     pub(super) async fn transact(
         &mut self,
         fence: Fence<'_>,
@@ -318,6 +322,7 @@ impl Applier {
         if takes_hints || settings().all(|setting| setting.is_none()) {
             return self.send(attempt, guard, statements).await;
         }
+        // Insert the SETs, and record where each original statement ends up, to map results and errors back.
         let (mut all, mut positions) = (Vec::new(), Vec::new());
         for (at, setting) in settings().enumerate() {
             all.extend(setting.map(SqlWrite::new));

@@ -1,8 +1,13 @@
-//! Executes a piece of a DDL on an applier: announce, execute, complete (exactly-once.md rule 7).
+//! Executes one statement (*piece*) of a DDL, which cannot commit atomically with the progress (exactly-once.md rule
+//! 7).
 //!
-//! [`DdlRun`] decides the order of steps; this module executes them. [`packet`](self::packet) builds the packet with
-//! the statement, and [`running_ddl`](super::running_ddl) finds out whether a statement still runs. The caller makes
-//! sure that all earlier transactions of the table are acknowledged, and holds back later ones.
+//! To *announce* it is to commit an *intent*, a row with the statement and the table's prior state. It is then
+//! executed, and *completed* by marking the intent done. After a lost response or a change of worker, the applier
+//! (target connection) *looks*: it waits for the statement to end and determines whether it took effect. These writes
+//! pass the *fence*, an UPDATE of the applier's progress row that fails once another worker has taken over.
+//!
+//! [`DdlRun`] orders the steps, [`packet`](self::packet) sends the statement, and [`running_ddl`](super::running_ddl)
+//! detects whether it still runs. The caller waits for the table's earlier transactions, and holds back later ones.
 
 pub mod activity;
 mod packet;
@@ -74,7 +79,7 @@ pub struct RunningDdl {
     pub activity: Activity,
 }
 
-/// How executing ended.
+/// Whether the statement was executed.
 enum Executed {
     Yes,
     /// The statement has no effect and never will. The caller gets the outcome.
@@ -158,7 +163,7 @@ impl Applier {
         }
     }
 
-    /// By this, the owner can leave the applier behind in a DDL.
+    /// A handle with which the caller can stop using the applier while it keeps waiting for a running DDL.
     pub fn ddl_waiting(&self) -> DdlWaiting {
         self.waiting.clone()
     }

@@ -1,4 +1,9 @@
-//! DDL intents as SQL.
+//! Reads and writes `dm_ddl_intent`. A DDL cannot commit atomically with the replication progress, so each of its
+//! statements (*pieces*) is first *announced* in a row, its *intent*. After a crash, the next worker uses that row to
+//! determine whether the statement ran. The state goes from `open` through `sent` to `done`, or is `skipped`.
+//!
+//! *Sequence numbers* count transactions in binlog order; all up to the *low watermark* are committed. A *stream* is
+//! one reader of the binlog. Stream 0 is the main one.
 
 use std::time::Duration;
 

@@ -1,12 +1,12 @@
-//! Finds out whether a DDL that was sent still runs, and reads the state of its table afterwards.
+//! Determines whether a DDL that was sent still runs, and reads the state of its table afterwards. The DDL is
+//! identified by the UUID of its *intent*, the row written to the target before it was sent.
 //!
-//! On MySQL and MariaDB the user lock with the intent's uuid shows it. The lock exists exactly as long as its
-//! connection: through commits and DDLs and until a killed statement is rolled back, but not after a restart. Every
-//! user can query it without a privilege. The processlist shows only connections of the same user, and its ids are
-//! reused after a restart.
+//! On MySQL and MariaDB, the sender holds a user lock (`GET_LOCK`) with that UUID. The lock survives commits and DDLs
+//! and lasts until a killed statement is rolled back, but not past a restart. Querying it needs no privilege, whereas
+//! the processlist shows only the same user's connections, and reuses its ids after a restart.
 //!
-//! On TiDB the job with the intent's uuid shows it. The user lock, which holds in the whole cluster, and the
-//! [`tidb_server`] only say whether a job can still appear. A [`row_step`] has no job.
+//! On TiDB, the DDL job with that UUID decides. The cluster-wide user lock and the [`tidb_server`] only show whether a
+//! job can still appear. A [`row_step`] (DML that runs as part of a DDL) has no job.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
-//! Registered connections as SQL: register, read and kill them, and check that they have ended.
+//! Registers DM's writing connections in the target (`dm_fence_session`), and kills those of earlier owners.
+//!
+//! A worker that hangs may keep a transaction open, whose locks block the next *owner* (worker) of the subtask. So each
+//! connection records its id and its owner's *epoch*, a number that grows with each owner. Ids are reused after a
+//! restart, so the server's UUID and start time (its *run*) are recorded too.
 
 use std::time::Duration;
 

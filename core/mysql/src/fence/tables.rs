@@ -1,8 +1,8 @@
-//! The meta tables of the fence (control-plane.md, "Meta tables") and their creation.
+//! Defines and creates the *meta tables*, in which DM keeps its state in the target (control-plane.md, "Meta tables").
+//! Being there, the state commits atomically with the replicated rows.
 //!
-//! In addition to that page, the progress row contains how source transactions become transactions (`consistency`,
-//! `slice_rows`) and a checksum (`row_crc`), and the intent contains its `effect` (whether the statement may be
-//! repeated). Creation is idempotent, and several workers may do it at the same time.
+//! Every row belongs to a subtask, identified by `task` and `source`. Creation is idempotent, and several workers may
+//! run it at the same time.
 
 use mysql_async::{Conn, prelude::Queryable};
 

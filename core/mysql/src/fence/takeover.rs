@@ -2,6 +2,11 @@
 //!
 //! Errors that a retry cannot resolve, such as missing privileges, end it at once. A broken connection is an answer
 //! like any other. Repeating a takeover is harmless.
+//!
+//! In a *takeover*, a new *owner* (worker) of a subtask kills the connections of earlier owners, and *claims* all
+//! progress rows by writing its higher *epoch* to them, after which no earlier owner can commit. A *progress row* in
+//! the target records what one applier (writing connection) has committed. An *intent* is a row written to the target
+//! before a DDL runs, from which a restarted worker determines whether it ran. C1 to C5 are step numbers of that page.
 
 mod regions;
 
@@ -28,7 +33,7 @@ pub struct TakeoverReport {
     pub facts: ServerFacts,
 }
 
-/// How many appliers shall have a row, and how transactions become transactions for a first owner.
+/// How many appliers get a progress row, and how a new subtask splits large source transactions (`slicing`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TakeoverOptions {
     pub n_appliers: u16,

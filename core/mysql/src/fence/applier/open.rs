@@ -3,6 +3,10 @@
 //!
 //! The registration is committed before anything else is written: a successor could not kill a connection whose id is
 //! only in an open transaction.
+//!
+//! A *progress row* in the target records what one applier (writing connection) has committed. It holds the *epoch*, a
+//! number that a successor raises to stop this worker's commits. A `row_version` below an acknowledged one shows that
+//! the target lost commits (exactly-once.md, rule 4).
 
 use std::time::Duration;
 
@@ -104,6 +108,7 @@ impl Applier {
             row_version: 0,
             batch_crc: 0,
         };
+        // Lock the progress row, retrying on lock wait timeouts, and register only if it still has our epoch.
         for n_tries in 1.. {
             let Some(ApplierConnection { conn, session, .. }) = &mut self.connected else {
                 break;

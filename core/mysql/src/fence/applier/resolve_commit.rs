@@ -1,5 +1,9 @@
-//! Finds out the outcome of a COMMIT that was not answered: reconnect, kill the old connection, lock and read the row,
-//! and write a probe.
+//! Determines the outcome of a COMMIT whose response was lost.
+//!
+//! Every transaction of an *applier* (a writing connection) increments `row_version` in its *progress row* in the
+//! target, and stores a checksum there. So the applier reconnects, kills the old connection, and locks and reads that
+//! row. It then commits a *probe*, an UPDATE that increments the version again, so that the old transaction cannot
+//! commit later.
 //!
 //! [`dm_fence::classify_unknown_commit`] gives the verdict. It is valid only after the probe's own COMMIT was
 //! acknowledged.
@@ -40,6 +44,7 @@ impl Applier {
         let mut lost_probes = 0;
         let mut last = lost;
         let mut pauses = Pauses::new(Duration::from_millis(80), Duration::from_secs(1));
+        // A probe's response may be lost too. Count such probes, because each may have incremented the version.
         for n_tries in 0..Self::RESOLVE_TRIES {
             if n_tries > 0 {
                 tokio::time::sleep(pauses.after_failure()).await;
@@ -105,7 +110,7 @@ impl Applier {
             return ProbeResult::Ended(outcome);
         }
         fail_point::pass("resolved");
-        // The row carries row_version + 1; its owner will count owner_seq + 1, or owner_seq again.
+        // The stored version is now `row_version + 1`. The caller increments its own count only after a commit.
         let counted = if committed {
             CommitVerdict::Committed { row_version }
         } else {

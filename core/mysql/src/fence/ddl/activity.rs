@@ -1,6 +1,9 @@
 //! What a running DDL is doing in the target, and what it waits for.
 //!
 //! This is only shown to users; no decision depends on it. What the target does not report is left out.
+//!
+//! MySQL and MariaDB show the statement in the processlist. TiDB runs it as a *job* in a cluster-wide queue. A *step
+//! that writes rows* is an INSERT or DELETE that DM executes as part of a DDL.
 
 use dm_fence::{DdlJob, JobState};
 use dm_model::TableName;
@@ -15,7 +18,7 @@ use crate::{
     text::literal,
 };
 
-/// See the module.
+/// The state of a running DDL, and the connections that may block it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Activity {
     /// The target has not reported anything yet.
@@ -119,7 +122,8 @@ async fn row_lock_holders(conn: &mut Conn, product: Product, id: u64) -> Option<
             return holders;
         }
     }
-    // The user may not read them, or they are switched off. It is one of those that have locked any row before.
+    // The lock wait tables are inaccessible or disabled. List all transactions that hold row locks and predate the
+    // wait.
     let sql = format!(
         "SELECT {account} FROM {transactions} t JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id \
          JOIN {transactions} ours ON ours.trx_id = {waiting} \

@@ -1,9 +1,12 @@
-//! The packet that begins a DDL under the fence, and the meaning of its results.
+//! Sends a DDL in one multi-statement packet that has no effect if another worker has taken over, however late it
+//! arrives: `BEGIN; fence; check; mark the intent as sent; DDL`.
 //!
-//! The statement first commits the fence's UPDATE and `state = sent`, and does not run if that fails. So a former
-//! owner's packet has no effect, however late it arrives. A step that reads or writes rows ends with `; COMMIT`, and
-//! runs after the fence's commit, too. [`row_step`] has the rules for one that writes.
-//! The piece's text enters the packet only as a [`SingleStatement`].
+//! The *fence* is an UPDATE of this connection's progress row that matches only while we own the subtask; the *check*
+//! raises an error if it did not. The *intent* is the row that announced the DDL. The DDL's implicit commit commits
+//! both UPDATEs before it runs. A *user lock* (`GET_LOCK`) shows other workers that it is still running.
+//!
+//! A *step* that reads or writes rows ends with `; COMMIT`, and also runs after the fence's commit; [`row_step`] has
+//! the rules for one that writes. The statement's text enters the packet only as a [`SingleStatement`].
 
 use std::time::{Duration, Instant};
 
@@ -115,7 +118,7 @@ impl Applier {
         finish: &FenceUpdate,
         notify: &(dyn Fn(RunningDdl) + Send + Sync),
     ) -> Executed {
-        // The server would only say so after all DDLs that run in the schema, and let later ones wait meanwhile.
+        // Skip CREATE DATABASE for an existing schema: it would wait for all running DDLs there, and block later ones.
         if piece.ignorable == [SCHEMA_EXISTS]
             && (announced.before.hash.is_some() || self.has_schema(&piece.target.schema).await)
         {
@@ -192,7 +195,7 @@ impl Applier {
         executed
     }
 
-    /// False also when the target does not say it. The statement that follows meets the same error.
+    /// Whether the schema exists. False if the query fails; the following statement then reports the error.
     async fn has_schema(&mut self, schema: &str) -> bool {
         let Some(ApplierConnection { conn, .. }) = &mut self.connected else { return false };
         let answer =
@@ -238,7 +241,7 @@ impl Applier {
         }
     }
 
-    /// The connection is used for rows again.
+    /// Releases the user lock and restores the session, so that the connection can write rows again.
     async fn leave(&mut self, piece: &DdlPiece, announced: &Intent) {
         if let Some(ApplierConnection { conn, .. }) = &mut self.connected {
             let released = conn.query_drop(format!("DO RELEASE_LOCK({})", literal(&announced.lock_name()))).await;

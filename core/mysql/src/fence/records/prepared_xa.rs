@@ -1,8 +1,10 @@
-//! XA transactions that were prepared in the source and are not decided yet (`dm_prepared_transaction`): their binlog events.
+//! Stores the binlog events of undecided XA transactions in the target (`dm_prepared_transaction`). Their rows are
+//! logged at `XA PREPARE` but applied at `XA COMMIT`, and a restart in between does not reread them.
 //!
-//! Written by statements of an applier in the transaction that counts the PREPARE as done, deleted in the one that applies the decision.
-//! While tables are detached, the events of committed transactions are archived here for them, under names that begin
-//! with `@`.
+//! The events are written atomically with the progress past the PREPARE, and deleted with the commit or rollback. While
+//! tables are *detached* from the main stream (binlog reader) to catch up later, the events of committed transactions
+//! are *archived* for them. An archive name is `@`, the transaction's number in binlog order, and a checksum of its
+//! XID.
 
 use dm_fence::SequenceNumber;
 use mysql_async::{Conn, Row, prelude::Queryable};

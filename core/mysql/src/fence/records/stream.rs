@@ -1,5 +1,9 @@
-//! The progress rows of one stream as a whole: how they are reset, closed to their appliers, and read.
-//! Also what happens to its DDL intents when tables leave it.
+//! Resets, closes and reads the progress rows of a *stream* (one binlog reader), and maintains its DDL intents.
+//!
+//! A *progress row* in the target records what one applier (writing connection) has committed. An applier commits only
+//! if that row has the `row_version` that it expects, so incrementing it stops the applier. An *intent* is a row
+//! written to the target before a DDL runs, from which a restarted worker determines whether it ran. A *step* is DML
+//! that runs as part of a DDL; it commits only while its intent is `sent`.
 
 use dm_fence::{ProgressRow, ReadPoint, SequenceNumber, Slicing, StreamId};
 use dm_model::TableName;
@@ -60,7 +64,8 @@ pub async fn rows(conn: &mut Conn, target: &FenceTarget, stream: StreamId) -> Re
     Ok(rows)
 }
 
-/// Tables leave a stream, which then counts their DDL as done. It must not remove the intents that their next stream needs.
+/// Moves the intents of uncommitted DDLs to the control stream when tables leave `stream`. That stream will skip their
+/// DDL, and would otherwise delete intents that the tables' next stream needs.
 pub fn detach_intents(target: &FenceTarget, stream: StreamId, low_watermark: SequenceNumber) -> SqlWrite {
     let (table, condition, control) = (target.table(tables::INTENT), target.condition(), StreamId::CONTROL);
     SqlWrite::new(format!(

@@ -1,7 +1,9 @@
-//! What copies of single tables have to remember about merged tables (`dm_table_copy`).
+//! Records which rows the copy of a shard has inserted into a merged table (`dm_table_copy`), so that an interrupted
+//! copy can be undone without deleting the rows of other shards.
 //!
-//! A batch is a condition that finds rows which an unfinished copy has inserted. It has the name of the source table,
-//! and a number that only grows within its source. Number 0 has the name of a target table that was found empty.
+//! A *batch* is a WHERE condition that matches the rows of one INSERT. It is stored under the source table's name and a
+//! number that only grows within its source. Number 0, under a target table's name, notes that this table was found
+//! empty.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +21,7 @@ use crate::{
     text::{binary, literal},
 };
 
-/// Belongs into the transaction that inserts the rows.
+/// Records a batch. Must run in the transaction that inserts its rows.
 pub fn put_batch(target: &FenceTarget, table: &TableName, batch: u64, condition: &[u8]) -> SqlWrite {
     put("INSERT", target, table, batch, &binary(condition))
 }

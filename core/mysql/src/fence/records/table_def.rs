@@ -1,6 +1,9 @@
-//! Source definitions as of a transaction (`dm_table_structure`), with which a successor decodes rows.
+//! Stores the versions of source table definitions in the target (`dm_table_structure`). A restarted worker needs them
+//! to decode row events, because the source shows only its current definitions.
 //!
-//! Statements of an applier write them, in the transaction from which on they are valid (the plan, a DDL's completion).
+//! Each version applies from a *sequence number*, which counts transactions in binlog order. It is written atomically
+//! with the full copy's plan, or with the progress of replication. `RowsLeft` marks a dropped source table whose rows
+//! remain in the target.
 
 use std::collections::BTreeMap;
 

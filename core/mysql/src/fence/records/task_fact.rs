@@ -1,6 +1,8 @@
-//! Facts about a subtask that are neither progress nor table definition (`dm_task_fact`): one row with typed columns.
+//! Stores miscellaneous state of a subtask (one task on one source) in the target: one row of `dm_task_fact`.
 //!
-//! Statements of an applier write them, in the transaction from which on they are true.
+//! Each *fact* is written in the transaction that makes it true. A *progress row* in the target records what one
+//! applier (writing connection) has committed. `Replay` and `Handover` concern a task that was taken over from the
+//! original DM.
 
 use std::collections::BTreeMap;
 
