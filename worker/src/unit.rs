@@ -1,10 +1,12 @@
-//! What a subtask does, one unit after the other: take the target over, copy, replicate.
+//! Runs a subtask (one task on one source): takes the target over, then runs its *units*, the full copy and
+//! replication.
 //!
-//! Read in this order: [`config`] (what the task says), [`source`] and [`ownership`] (the two sides), then the units.
-//! Units do not know each other and never restart themselves: they return how they ended, and the supervisor decides.
-//! What replication needs to know of the full copy is in the [`Ownership`]. There is one exception: when the target
-//! does not have what we remember (it was restarted and lost commits), everything remembered is dropped and the
-//! takeover runs again, a few times at most (exactly-once.md rule 4).
+//! A *takeover* stops earlier workers from committing and reads the progress stored in the target. The [`Ownership`]
+//! that it begins also carries what replication needs from the full copy. To *drain* is to stop after the transactions
+//! in flight. Read [`config`] first, then [`source`] and [`ownership`], then the units.
+//!
+//! Units return how they ended, and the supervisor decides on a restart. The exception is a target that has lost
+//! commits: all in-memory state is dropped and the takeover repeats, a few times at most (exactly-once.md rule 4).
 
 pub mod config;
 pub mod end;

@@ -1,6 +1,5 @@
-//! Reads the texts of an assignment once, into what the units use.
-//!
-//! Nothing after this parses a task or a source again, and no unit compiles a pattern.
+//! Parses and validates an *assignment*: the task and source YAML that the DM-master leader sends for a subtask (one
+//! task on one source). The full copy and replication use the result, and never parse or compile these rules again.
 
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig, secret, subtask::Rules, task};
 use dm_model::error::{Class, Code, Coded, Level, Report, Retry, Scope};

@@ -1,7 +1,10 @@
-//! Takes the target over for a subtask: connections, facts about the server, the takeover itself.
+//! Begins an *ownership*: the period in which this worker may write to the target for a subtask.
 //!
-//! An ownership begins with a takeover. It ends with the first sign that the target does not have what this worker
-//! remembers.
+//! It starts with a *takeover*, which writes the worker's *epoch* (higher than any earlier owner's) to all progress
+//! rows, so that earlier owners cannot commit. It ends as soon as the target contradicts this worker's state. A
+//! *progress row* in the target records what one applier (writing connection) has committed. The rows of the *main
+//! stream* belong to the binlog reader; those of the *control stream* guard metadata writes and the DDL of merged
+//! tables.
 
 use std::{
     sync::Arc,

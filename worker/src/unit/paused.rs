@@ -1,4 +1,5 @@
-//! While replication is paused, its status still shows where the source's binlog ends. Nothing else depends on this.
+//! Polls the end of the source's binlog while replication is paused, so that `query-status` keeps showing it. The
+//! result only goes into the subtask's status (`StatusCell`).
 
 use std::{convert::Infallible, time::Duration};
 

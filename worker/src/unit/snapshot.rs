@@ -1,9 +1,12 @@
-//! The full copy: copies all tables of the source, as of one snapshot position, into the target (exactly-once.md).
+//! The full copy: copies the source's tables into the target from a consistent read *view* (exactly-once.md).
 //!
-//! Read in this order: [`options`] (what the task asks for), [`read_view`] (a consistent view of the source),
-//! [`source`] and [`target`] (tables), [`plan`] (what is left to do), [`copy`] (rows), [`round`] (one pass over
-//! everything). The plan and its progress are in `dm_snapshot_chunk`, written under the fence together with the rows,
-//! so that a new owner continues from there. The rules about chunks, texts and skipped changes are in dm-snapshot.
+//! Tables are split into key ranges, *chunks*. Their progress commits with their rows in `dm_snapshot_chunk`, which the
+//! *ledger* mirrors, so that another worker can continue. A *round* copies what is left with one view. Each view has a
+//! binlog position, its *snapshot position*; the *timeline* orders them. Replication starts at the oldest, which is
+//! stored in the target's *progress rows*, and *filters* drop the changes that later views already included.
+//!
+//! Read in this order: [`options`], [`read_view`], [`source`] and [`target`], [`plan`], [`copy`], [`round`]. The rules
+//! about chunks, SQL generation and skipped changes are in dm-snapshot.
 
 mod copy;
 mod dm_load;
@@ -268,6 +271,8 @@ impl<'a> SnapshotRun<'a> {
         Ok((FullCopy { location, copied, is_fresh }, self.rows))
     }
 
+    /// Builds the filters for changes that the copy already includes. Shards of one target table are evaluated
+    /// together, because they share its keys.
     async fn filters(&self, timeline: &Timeline) -> Result<Vec<(TableName, TableFilter<Rank>)>, Error> {
         let ledger = locked(&self.ledger).clone();
         let source_id = self.ownership.context.id.source.as_str();

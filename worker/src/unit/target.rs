@@ -1,5 +1,8 @@
-//! What all units need to know of the target: how rows are written under the fence, which tables can hold them, and
-//! what is stored beside the progress rows.
+//! Checks of the target that the full copy and replication share: tables must be transactional, and no progress row may
+//! be missing.
+//!
+//! A *progress row* in the target records what one applier (writing connection) has committed. Without it, those
+//! transactions could be applied twice.
 
 pub mod triggers;
 pub mod writer;

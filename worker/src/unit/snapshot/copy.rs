@@ -3,6 +3,10 @@
 //! Owns the sizes that limit memory and transactions. The chunk checkpoint is written in the transaction of its rows,
 //! so the target always records exactly what it holds. A chunk is read only once; if it ends early, it is partially
 //! copied.
+//!
+//! A *chunk* is a range of a table's rows that is copied together. An *applier* is a target connection; with its source
+//! connection it forms a *pair*. All pairs of a *round* read the same consistent *view*. The *ledger* mirrors the
+//! committed checkpoints. To *drain* is to stop after the current transaction.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -264,7 +268,7 @@ impl ReadEnd {
 pub(super) struct OpenBatch {
     /// See [`RowBatch::conditions`].
     conditions: Vec<Vec<u8>>,
-    /// That of the open statement.
+    /// The WHERE condition that matches the rows of the open statement.
     pub(super) condition: Vec<u8>,
     statements: Vec<SqlWrite>,
     /// The statement to which rows are added; empty when there is none.

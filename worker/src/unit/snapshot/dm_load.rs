@@ -1,7 +1,7 @@
-//! Discards the load that DM has left, if the start has planned that.
+//! Discards an unfinished load of the original DM, if `start-task` has recorded that (`Handover::Load`).
 //!
-//! The tables are emptied first: while DM's record of its load is there, no start copies over their rows. A new owner repeats
-//! everything until that record is deleted.
+//! The target tables are truncated first, and DM's record of its load is deleted last: while that record exists, no
+//! copy starts on top of their rows. After a crash, the next worker repeats both steps.
 
 use std::collections::BTreeSet;
 

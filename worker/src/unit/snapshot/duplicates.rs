@@ -2,6 +2,10 @@
 //!
 //! Every batch is first sent as a plain INSERT, so no row is replaced or ignored without passing through here.
 //! `dm_snapshot::duplicates` has the rules.
+//!
+//! The *verb* for the retry is REPLACE or INSERT IGNORE. The existing row may be an outdated one from an interrupted
+//! copy, or belong to another *shard* (a source table with the same target), which REPLACE would lose. A *chunk* is a
+//! range of a table's rows that is copied together.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
-//! Tells whether a table is still the same one. A new owner may find another table under the same name and with the
-//! same columns, or one that was altered and altered back.
+//! Detects whether a source table was replaced, truncated or altered during the full copy. Comparing definitions is not
+//! enough: after `RENAME TABLE t TO old, new TO t`, another table may have the same name and columns.
 //!
-//! Reads what is needed from the source. Create times are exact to a second. A TRUNCATE is noticed only if the user may
-//! read InnoDB's list of tables (PROCESS).
+//! A table is identified by its `create_time`, exact to a second, and its InnoDB table id. TRUNCATE is detected only by
+//! the id, which needs the PROCESS privilege. A *view* is a connection's consistent snapshot.
 
 use std::collections::BTreeMap;
 

@@ -1,11 +1,12 @@
-//! Plans the copy: which tables there are, how they are split into chunks, and which parts of an older plan are still
-//! valid.
+//! Plans the full copy: splits tables into *chunks* (key ranges), and *revises* the stored plan after an interruption.
 //!
-//! A plan belongs to the view with which it was made. Its position is the oldest one of all chunks, so tables that were
-//! created later come with the binlog. There are exceptions: tables that must be read again, tables that were renamed
-//! before they were read completely, and tables that feed the same target as others that are still to be read. Then
-//! tables that the plan does not know are added to it. If nothing was copied yet, a new plan is made. A plan is stored
-//! in one transaction, together with the table definitions.
+//! A plan belongs to the *view* (consistent snapshot) with which it was made. Replication starts at the oldest view's
+//! position, so tables created later arrive through the binlog. They are added to the plan only if a table must be read
+//! again, was renamed before it was read completely, or shares its target with tables that are still to be read. If
+//! nothing was copied yet, a new plan is made. A plan is stored in one transaction with the table definitions.
+//!
+//! The *ledger* mirrors the stored chunks. `from` and `to` are connections to the source and the target; `then`, `now`
+//! and `there` are a table's planned, current and target definitions.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,7 @@
-//! XA transactions of the source that are prepared when a copy begins. No view shows their rows, so replication has to find
-//! them in the binlog before the view.
+//! Waits for the source's prepared XA transactions to commit or roll back before the full copy takes its snapshot.
 //!
-//! That binlog may be purged if a transaction is old. So the copy first waits for those that are prepared now. It does not wait
-//! for later ones: with steady writers there are always some.
+//! A snapshot does not show their rows, so replication would have to find their `XA PREPARE` in an earlier binlog,
+//! which may be purged. Transactions that are prepared during the wait are not awaited: a busy source always has some.
 
 use std::time::Duration;
 

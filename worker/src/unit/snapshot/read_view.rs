@@ -2,6 +2,10 @@
 //!
 //! Locks are held as shortly as possible. Each lock has a connection of its own, which is closed when anything fails. A
 //! view without a binlog has an empty location.
+//!
+//! Each connection runs `START TRANSACTION WITH CONSISTENT SNAPSHOT`. MariaDB reports each snapshot's position, so it
+//! is first tried without a lock. Otherwise the snapshots start under a read lock or, if none can be had, in an
+//! interval without commits.
 
 use std::time::Duration;
 

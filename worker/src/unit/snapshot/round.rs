@@ -2,6 +2,10 @@
 //!
 //! A round ends early when it loses its view or when a table has changed. The next round has another view, so the rest
 //! of the tables has another snapshot position.
+//!
+//! A *view* is a consistent snapshot, and its binlog position is the *snapshot position*. A *chunk* is a range of a
+//! table's rows that is copied together. The *ledger* mirrors the chunks' stored progress. A *pair* is a source and a
+//! target connection that copy one chunk at a time.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -107,6 +111,8 @@ impl SnapshotRun<'_> {
             prepared_xa::wait_for_decisions(&mut conn).await?;
         }
         let mut opened = None;
+        // The table list is not part of a snapshot. Read it before and after opening the view, and retry until both
+        // agree.
         for _ in 0..LIST_TRIES {
             let before = source::list(&mut conn, &ownership.rules, ownership.online_ddl.as_ref()).await?;
             let identities = identity::all(&mut conn).await?;
@@ -310,6 +316,7 @@ impl SnapshotRun<'_> {
         }
         let mut left: Option<EarlyEnd> = None;
         let mut lost = None;
+        // Wait for all pairs. The first failure asks the others to stop.
         while let Some(ended) = pairs.join_next().await {
             let end = match ended {
                 Ok((writer, end)) => {

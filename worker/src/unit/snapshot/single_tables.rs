@@ -1,6 +1,9 @@
 //! Reads single tables for a task that replicates already, with one view and one connection. It stores no plan.
 //!
 //! A table is locked against DDL only while one of its chunks is read. So it is checked again before each chunk.
+//!
+//! This serves `dmctl table copy`. A *view* is a consistent snapshot, and a *chunk* a key range. A table's *identity*
+//! (creation time and InnoDB id) reveals that it was replaced or truncated.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -25,7 +28,7 @@ use crate::unit::{
     table_snapshot::{RowRequest, Snapshots, SourceTables, TableSnapshot},
 };
 
-/// See the module.
+/// Opens snapshots of individual tables for replication.
 #[derive(Debug)]
 pub struct SingleTables;
 

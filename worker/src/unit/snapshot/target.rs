@@ -2,6 +2,9 @@
 //!
 //! The statements are the source's, translated and routed. Several workers may create the same table at the same time.
 //! Nothing is dropped or altered.
+//!
+//! `from` and `to` are connections to the source and the target. `ownership` holds the subtask's rules and DDL
+//! translator.
 
 use dm_ddl::{Piece, table::Table};
 use dm_model::{Flavor, TableName};

@@ -1,4 +1,5 @@
-//! The charsets that the source gives to what names none.
+//! Reads the source's collation ids and its default charsets and collations. They are needed to interpret binlog
+//! events, and DDL that names no charset, such as `CREATE TABLE t (c TEXT)`.
 
 use dm_ddl::table::SchemaDefaults;
 use dm_replication::engine::SourceCharsets;

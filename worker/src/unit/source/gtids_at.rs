@@ -1,4 +1,7 @@
 //! Finds the GTID set of a binlog position, by reading its file from the beginning.
+//!
+//! The file starts with the set of all earlier GTIDs, and `TransactionBoundary` adds each complete transaction up to
+//! the position. With the result, a task that began by file and offset can survive a source failover.
 
 use dm_binlog::{Body, Decoder};
 use dm_model::{BinlogPosition, GtidSet, error::Report};

@@ -142,7 +142,7 @@ async fn scan(source: &Source, file: &str, wanted: UnixMillis) -> Result<Locatio
     }
 }
 
-/// Up to where transactions are complete.
+/// Follows binlog events, and keeps in `end` the position and GTID set after the last complete transaction.
 pub(super) struct TransactionBoundary {
     pub(super) end: Location,
     pub(super) offset: u64,

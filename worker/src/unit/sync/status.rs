@@ -1,6 +1,9 @@
 //! Derives the positions, lag and rates in `query-status` from the engine's status, and updates the metrics.
 //!
 //! Pure except for the counters: times are arguments.
+//!
+//! The *engine* is the replication state machine. In its status, `read` is how far the binlog was read, and `reached`
+//! how far everything is committed in the target.
 
 use std::collections::VecDeque;
 

@@ -4,6 +4,10 @@
 //! This is the I/O layer around `dm_replication::coordinator::Coordinator`. It starts and stops streams, writes what
 //! the coordinator decides, and talks to the shard-DDL lock. Each stream is a task of its own, so it does not wait
 //! while this loop does. An error that cannot be limited to some tables stops all streams.
+//!
+//! An *applier* is a target connection, and its *progress row* records its commits. `core` is the coordinator;
+//! `control` is the connection that commits its decisions. The *shard-DDL lock* in the DM-master leader decides when a
+//! shard's DDL alters the merged target table.
 
 mod catch_up;
 mod check;

@@ -3,6 +3,10 @@
 //! [`survey`] chooses the methods, [`replay`] reads the binlog up to the snapshot, and [`rows`] writes. A running job
 //! owns its tables' rows in `dm_table_stream`. It may be cancelled at any point: these rows always describe what the
 //! target contains.
+//!
+//! A *stream* is one reader of the binlog. A *foreign-key group* is a set of tables connected by foreign keys. A
+//! *method* says how old target rows are replaced. A shard must first *join* its merged table: the shard-DDL lock has
+//! to accept its definition.
 
 mod replay;
 mod rows;
@@ -95,6 +99,7 @@ impl CopyJob {
         }
         let fk_group: Vec<TableName> = plans.iter().map(|plan| plan.due.row.table.clone()).collect();
         let (mut missing, mut shards, mut begun) = (Vec::new(), Vec::new(), Vec::new());
+        // Find what must happen first: parents that are missing from the group, and shards that have not joined.
         for plan in &mut plans {
             if let TableState::Copy { can_resume, .. } = &mut plan.due.row.reason.state {
                 *can_resume = false;

@@ -3,6 +3,8 @@
 //!
 //! Replication does not depend on the copy, so a failed write is only a warning. But replication stops if DM also
 //! writes to that table.
+//!
+//! The *exit point* is the checkpoint entry that tells DM that nothing was written beyond it.
 
 use std::{sync::Arc, time::Duration};
 

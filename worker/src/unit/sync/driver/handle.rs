@@ -1,5 +1,8 @@
 //! The handle that controls a running stream (a binlog reader with its appliers), and the events that the stream
 //! reports.
+//!
+//! An *applier* is a target connection that commits batches of source transactions. The *engine* is the stream's state
+//! machine. *Sequence numbers* count transactions in binlog order.
 
 use std::sync::{
     Arc,

@@ -3,6 +3,10 @@
 //!
 //! One request is in flight at a time. Without an answer, tables stay suspended and everything else continues. A DDL on
 //! a merged table has an applier of its own, so no stream waits for it.
+//!
+//! *Shards* are source tables that feed one *merged table*. An *execution* is the list of statements that the lock
+//! orders for it. A *progress row* in the target records what one applier (writing connection) has committed. `core` is
+//! the coordinator, which holds the tables' states.
 
 use std::{
     collections::BTreeMap,
@@ -309,6 +313,7 @@ async fn run(
 ) -> Result<(), WriteRefusal> {
     let applier = writer.row().applier;
     let mut rest = pieces.iter();
+    // `continue` enters a piece's fallback, which follows it in the list. After a success, the fallback is skipped.
     while let Some(MergedPiece { piece, fallback, n_fallbacks }) = rest.next() {
         match fallback.resume_merged(piece.transaction, piece.piece, &piece.statement, intents) {
             Resumption::Done => {}

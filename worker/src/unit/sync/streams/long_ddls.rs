@@ -3,6 +3,9 @@
 //!
 //! A stream's own DDL is monitored by the applier that the stream has left behind. The DDL of a merged table may belong
 //! to another worker, so it is found by its intent, the row written to the target before a DDL runs.
+//!
+//! A *stream* is a binlog reader, and its *appliers* are target connections. Suspending tables restarts the stream, but
+//! the applier with the DDL is *left behind* to wait for it. `core` is the coordinator, which selects the tables.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -2,6 +2,10 @@
 //!
 //! An engine looks a definition up at the table's first row. That is too late for the shard-DDL lock, which must also
 //! wait for shards without writes, and for finding the tables that a foreign key connects.
+//!
+//! Each definition is derived from the source's current one, the DDL logged since, and the target table. It applies at
+//! the *watermark*, up to which the main stream (binlog reader) has committed everything. The *shard-DDL lock* in the
+//! DM-master leader decides when a shard's DDL alters the merged target table.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -1,4 +1,8 @@
 //! The status of all streams together. Lag and rates are the main stream's; the position is the oldest of any table.
+//!
+//! The *main stream* (binlog reader) applies all tables except *detached* ones, which are suspended, being copied, or
+//! applied by a *catch-up stream* that rereads the binlog. A stream's `reached` is the position up to which it has
+//! committed everything.
 
 use std::time::Duration;
 

@@ -1,6 +1,9 @@
-//! Prepares one table's target, and writes the snapshot's rows.
+//! Prepares one table's target for a table copy, and writes the snapshot's rows.
 //!
-//! Rows are written by a plain INSERT, so a key that another shard has is an error and never a lost row. Only a repair uses REPLACE.
+//! The target is the table's `Own`, or merged from shards whose rows are `Marked` by a column or `Unmarked`. `Refill`
+//! first deletes the table's old rows. `Overwrite` deletes each row by key just before inserting it. `Insert` records
+//! the keys of each INSERT as a *batch*, so that an interrupted copy can be undone. These methods use a plain INSERT,
+//! so a duplicate key is an error. `now` is the source's definition, and `there` the target's.
 
 use dm_ddl::table::Table;
 use dm_fence::{ReadPoint, TableProgress};
@@ -155,6 +158,8 @@ impl CopyJob {
         Ok(())
     }
 
+    /// Alters the target table to match the source's definition. If the target rejects that during a `Refill`, a table
+    /// without columns or indexes of its own is dropped, to be created again.
     async fn fit(&self, plan: &TableCopyPlan, now: &Table, there: &Table) -> Result<(), EarlyEnd> {
         let (fit, target) = (Fit::new(&self.config, &plan.due, now), &plan.due.target.table);
         // TiDB refuses many combinations of clauses.
