@@ -3,7 +3,11 @@
 //! It counts what it writes. Each transaction is sent in one packet; after any error the writer ends. Its rate is
 //! limited, and lower on a slow server. The seed determines what it writes, but not when.
 
-use std::{collections::VecDeque, fmt, time::Duration};
+use std::{
+    collections::VecDeque,
+    fmt,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context, Result};
 use mysql_async::{Conn, Opts, prelude::Queryable};
@@ -15,6 +19,11 @@ use tokio::{
 };
 
 use super::shop::{self, Alter, FRESH_IDS, N_KINDS, SHARD_STRIDE, Shop};
+
+/// If the next ALTER has not come after this long, the demo is waiting for a target that cannot keep up. The writer then
+/// slows down to [`SLOW_PACE`], so that the backlog shrinks.
+const PATIENCE: Duration = Duration::from_secs(8);
+const SLOW_PACE: Duration = Duration::from_millis(300);
 
 /// What was written: statements by kind, and the rows they changed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -113,12 +122,17 @@ async fn write(
 ) -> Result<Counts> {
     let mut pace = tokio::time::interval(Duration::from_secs(1) / tx_per_second.max(1));
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut altered_at: Option<Instant> = None;
     while !*stopped.borrow() {
         pace.tick().await;
+        if altered_at.is_some_and(|at| at.elapsed() > PATIENCE) {
+            tokio::time::sleep(SLOW_PACE).await;
+        }
         if let Ok((shard, alter)) = alters.try_recv() {
             let sql = format!("ALTER TABLE {} {}", script.shop.orders(shard), alter.clause());
             conn.query_drop(&sql).await.with_context(|| format!("execute {sql}"))?;
             script.altered.push((shard, alter));
+            altered_at = Some(Instant::now());
         }
         let sql = script.transaction();
         script.counts.n_rows += execute(&mut conn, &sql).await.with_context(|| format!("execute {sql}"))?;
