@@ -1,7 +1,7 @@
 //! The block-allow list: which schemas and tables are replicated.
 //!
-//! `do-dbs` has precedence over `ignore-dbs`, `do-tables` over `ignore-tables`, and system schemas are never
-//! replicated. Only compiling can fail.
+//! `do-dbs` has precedence over `ignore-dbs`, and `except-tables` over `do-tables` over `ignore-tables`. System schemas
+//! are never replicated. Only compiling can fail.
 
 use dm_model::TableName;
 use serde::{Deserialize, Serialize};
@@ -23,6 +23,9 @@ pub struct Rule {
     pub do_tables: Vec<TablePattern>,
     #[serde(deserialize_with = "crate::null::as_default", skip_serializing_if = "Vec::is_empty")]
     pub ignore_tables: Vec<TablePattern>,
+    /// Tables that are not migrated even if `do-tables` matches them. Not a key of DM. Default: none.
+    #[serde(deserialize_with = "crate::null::as_default", skip_serializing_if = "Vec::is_empty")]
+    pub except_tables: Vec<TablePattern>,
 }
 
 /// Both patterns are required; an empty one is an error when the rule is compiled.
@@ -40,6 +43,7 @@ pub struct BlockAllowList {
     ignore_dbs: Vec<Pattern>,
     do_tables: Vec<(Pattern, Pattern)>,
     ignore_tables: Vec<(Pattern, Pattern)>,
+    except_tables: Vec<(Pattern, Pattern)>,
 }
 
 impl BlockAllowList {
@@ -71,6 +75,7 @@ impl BlockAllowList {
             ignore_dbs,
             do_tables: tables("do-tables", &rule.do_tables)?,
             ignore_tables: tables("ignore-tables", &rule.ignore_tables)?,
+            except_tables: tables("except-tables", &rule.except_tables)?,
         })
     }
 
@@ -92,6 +97,9 @@ impl BlockAllowList {
         let any = |pairs: &[(Pattern, Pattern)]| {
             pairs.iter().any(|(schema, name)| schema.matches(&table.schema) && name.matches(&table.table))
         };
+        if any(&self.except_tables) {
+            return false;
+        }
         if any(&self.do_tables) {
             return true;
         }
