@@ -50,6 +50,8 @@ pub struct TlsConfig {
     pub cert_allowed_cn: Vec<String>,
     /// The server's certificate must be valid for the host that is connected to.
     pub verify_identity: bool,
+    /// Any server certificate is accepted.
+    pub skip_verify: bool,
 }
 
 /// The value of `foreign_key_checks` in a `session`; `None` when it is certainly off, which is the default. Servers accept

@@ -225,7 +225,7 @@ fn ssl_opts(tls: &TlsConfig) -> SslOpts {
     /// The library leaves the name unchecked where the error's text has the name of an older error, `NotValidForName`. The newer one shows
     /// the name that was expected instead.
     const ANY_NAME: &str = "NotValidForName.invalid";
-    let mut ssl = SslOpts::default();
+    let mut ssl = SslOpts::default().with_danger_accept_invalid_certs(tls.skip_verify);
     if tls.ca_pem.is_some() && !tls.verify_identity {
         ssl = ssl.with_danger_skip_domain_validation(true).with_danger_tls_hostname_override(Some(ANY_NAME));
     }

@@ -4,6 +4,7 @@
 //! user's own, the certificate may be for any name, as in DM, because the certificates that MySQL and several clouds
 //! create contain no host name. Users can require names (`cert-allowed-cn`) or the host's name (`ssl-verify-identity`).
 //! Public authorities sign certificates for anybody, so with them the host's name is always checked.
+//! `ssl-skip-verify` turns all of this off.
 
 use std::sync::{Arc, Once};
 
@@ -50,7 +51,7 @@ pub(crate) fn client_config(tls: &TlsConfig) -> Result<Arc<ClientConfig>, Databa
     let names = tls.cert_allowed_cn.clone();
     let host = tls.verify_identity || tls.ca_pem.is_none() && names.is_empty();
     let authority = WebPkiServerVerifier::builder(Arc::new(roots)).build().map_err(DatabaseTlsError::Authority)?;
-    let verifier = Arc::new(Verifier { authority, names, host });
+    let verifier = Arc::new(Verifier { authority, names, host, accepts_any: tls.skip_verify });
     let builder = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier);
     let config = match (&tls.cert_pem, &tls.key_pem) {
         (Some(certificate), Some(key)) => {
@@ -77,6 +78,8 @@ struct Verifier {
     names: Vec<String>,
     /// The certificate is for the host.
     host: bool,
+    /// `ssl-skip-verify`.
+    accepts_any: bool,
 }
 
 impl ServerCertVerifier for Verifier {
@@ -88,6 +91,9 @@ impl ServerCertVerifier for Verifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        if self.accepts_any {
+            return Ok(ServerCertVerified::assertion());
+        }
         // The name is checked last: if only the name is wrong, the certificate is otherwise valid.
         let is_for = |name: &ServerName<'_>| match self.authority.verify_server_cert(
             end_entity,

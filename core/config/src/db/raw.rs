@@ -55,6 +55,10 @@ pub struct Security {
     /// clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ssl_verify_identity: Option<bool>,
+    /// Not a key of DM: encrypts without verifying the server's certificate, as with `REQUIRED` of MySQL's clients.
+    /// Default: `false`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ssl_skip_verify: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ssl_ca_bytes: Option<Bytes>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -149,11 +153,16 @@ impl Security {
             key_pem: part("ssl-key", &self.ssl_key_bytes, &self.ssl_key_base64, &self.ssl_key)?.map(PrivateKey),
             cert_allowed_cn: self.cert_allowed_cn.clone().unwrap_or_default(),
             verify_identity: self.ssl_verify_identity.unwrap_or(false),
+            skip_verify: self.ssl_skip_verify.unwrap_or(false),
         };
         if tls.cert_pem.is_some() != tls.key_pem.is_some() {
             return Err(problem(section, "`ssl-cert` and `ssl-key` must be given together"));
         }
-        let any = tls.ca_pem.is_some() || tls.cert_pem.is_some();
+        if tls.skip_verify && (tls.ca_pem.is_some() || tls.verify_identity || !tls.cert_allowed_cn.is_empty()) {
+            let text = "`ssl-skip-verify` contradicts `ssl-ca`, `ssl-verify-identity` and `cert-allowed-cn`";
+            return Err(problem(section, text));
+        }
+        let any = tls.ca_pem.is_some() || tls.cert_pem.is_some() || tls.verify_identity || tls.skip_verify;
         Ok(any.then_some(tls))
     }
 }
@@ -208,6 +217,7 @@ mod tests {
     fn what_cannot_connect_is_refused() {
         for yaml in [
             "{port: 1}",
+            "{host: h, security: {ssl-ca-bytes: a, ssl-skip-verify: true}}",
             "{host: h, security: {ssl-ca: /a/b}}",
             "{host: h, security: {ssl-ca-base64: '!'}}",
             "{host: h, security: {ssl-cert-bytes: a}}",
