@@ -105,6 +105,9 @@ pub enum InitialMembership {
     Existing(BTreeMap<MasterName, Vec<String>>),
 }
 
+/// The address of a master that is started without flags. Workers and dmctl use it if they are given no other.
+pub const LOCAL_ADDR: &str = "127.0.0.1:8261";
+
 /// Long flags, for [`normalize_args`](crate::program::flags::normalize_args).
 pub const LONG_FLAGS: &[&str] = &[
     "config",
@@ -233,7 +236,10 @@ impl Config {
             text: name,
             expected: "a name of at most 255 bytes",
         })?;
-        let master_addr = set(self.master_addr).ok_or(Error::Missing { key: "master-addr" })?;
+        // A member of a larger cluster must not advertise a loopback address by accident.
+        let is_alone = self.join.is_none() && self.initial_cluster.is_none() && self.advertise_addr.is_none();
+        let local = is_alone.then(|| LOCAL_ADDR.to_owned());
+        let master_addr = set(self.master_addr).or(local).ok_or(Error::Missing { key: "master-addr" })?;
         let bare = master_addr.split_once("://").map_or(master_addr.as_str(), |(_, rest)| rest).to_owned();
         if address::split(&bare).is_none() {
             return Err(Error::MasterAddr { key: "master-addr", text: master_addr });

@@ -61,6 +61,9 @@ pub struct ResolvedWorker {
     pub secret_key_path: Option<String>,
 }
 
+/// The address of a worker that is started without flags.
+const LOCAL_ADDR: &str = "127.0.0.1:8262";
+
 /// Long flags, for [`normalize_args`](crate::program::flags::normalize_args).
 pub const LONG_FLAGS: &[&str] = &[
     "config",
@@ -149,7 +152,9 @@ impl Config {
         let set = |text: Option<String>| text.filter(|text| !text.is_empty());
         let bare = |text: String| text.split_once("://").map_or(text.clone(), |(_, rest)| rest.to_owned());
         let tls = self.tls.finish()?;
-        let worker_addr = bare(set(self.worker_addr).ok_or(Error::Missing { key: "worker-addr" })?);
+        // Only a worker of a local cluster has default addresses.
+        let local = self.join.is_none().then(|| LOCAL_ADDR.to_owned());
+        let worker_addr = bare(set(self.worker_addr).or(local).ok_or(Error::Missing { key: "worker-addr" })?);
         if address::split(&worker_addr).is_none() {
             return Err(Error::WorkerAddr { key: "worker-addr", text: worker_addr });
         }
@@ -158,7 +163,8 @@ impl Config {
             Some((host, _)) if address::is_concrete(host) => {}
             Some(_) | None => return Err(Error::WorkerAddr { key: "advertise-addr", text: advertise_addr }),
         }
-        let join_text = set(self.join).ok_or(Error::Missing { key: "join" })?;
+        let local = advertise_addr.starts_with("127.0.0.1:").then(|| super::master::LOCAL_ADDR.to_owned());
+        let join_text = set(self.join).or(local).ok_or(Error::Missing { key: "join" })?;
         let join: Option<Vec<String>> = address::list(&join_text).map(address::client_address).collect();
         let join =
             join.filter(|addresses| !addresses.is_empty()).ok_or(Error::WorkerAddr { key: "join", text: join_text })?;

@@ -81,7 +81,7 @@ fn profiles_and_openapi_are_read() {
 #[test]
 fn every_bad_value_has_its_code() {
     for (text, number) in [
-        ("", 60014),
+        ("join = 'h:1'", 60014),
         ("master-addr = ", 38013),
         ("master-addr = 1", 38013),
         ("master-addr = 'h'", 38035),

@@ -55,7 +55,7 @@ fn relay_keepalive_ttl_is_a_warning() {
 #[test]
 fn every_bad_value_has_its_code() {
     for (text, number) in [
-        ("", 60014),
+        ("join = 'h:1'", 60014),
         ("worker-addr = 'h:1'", 60014),
         ("x", 40003),
         ("worker-adr = 'h:1'", 40004),
