@@ -23,6 +23,7 @@ use std::process::ExitCode;
 use app::CtlInvocation;
 
 fn main() -> ExitCode {
+    dm_runtime::version::set_commit(option_env!("DM_GIT_COMMIT"));
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {

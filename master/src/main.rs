@@ -13,6 +13,8 @@ use dm_runtime::{Shutdown, telemetry};
 use tracing::{error, info, warn};
 
 fn main() -> ExitCode {
+    dm_runtime::version::set_commit(option_env!("DM_GIT_COMMIT"));
+    dm_runtime::shutdown::exit_with_parent();
     let asked = match flags::parse(std::env::args().collect()) {
         Ok(MasterInvocation::Print(text)) => {
             print!("{text}");

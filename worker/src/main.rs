@@ -9,6 +9,8 @@ use dm_worker::{
 };
 
 fn main() -> ExitCode {
+    dm_runtime::version::set_commit(option_env!("DM_GIT_COMMIT"));
+    dm_runtime::shutdown::exit_with_parent();
     let (file, flags) = match flags::parse(std::env::args().collect()) {
         WorkerInvocation::Run { file, flags } => (file, *flags),
         WorkerInvocation::Print(text) => {

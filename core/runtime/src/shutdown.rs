@@ -12,6 +12,22 @@ use tracing::{info, warn};
 /// Longest drain. An operator's tools wait ten seconds before SIGKILL.
 pub const DRAIN_LIMIT: Duration = Duration::from_secs(8);
 
+/// Set by a parent process that holds the other end of its child's standard input.
+pub const EXIT_WITH_PARENT_ENV: &str = "DM_EXIT_WITH_PARENT";
+
+/// If [`EXIT_WITH_PARENT_ENV`] is set, exits without a drain as soon as standard input is closed. The kernel closes the
+/// pipe however the parent dies, SIGKILL included.
+pub fn exit_with_parent() {
+    if std::env::var_os(EXIT_WITH_PARENT_ENV).is_some() {
+        std::thread::spawn(|| {
+            let _closed = io::copy(&mut io::stdin(), &mut io::sink());
+            warn!("the parent process has exited");
+            // `exit` would run RocksDB's static destructors while its threads are still working.
+            let _never_returns = nix::sys::signal::raise(nix::sys::signal::Signal::SIGKILL);
+        });
+    }
+}
+
 /// Cheap to clone; all clones are the same shutdown.
 #[derive(Debug, Clone, Default)]
 pub struct Shutdown {
