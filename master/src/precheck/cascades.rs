@@ -15,24 +15,24 @@ use dm_translate::Translator;
 
 use super::gather::{Both, SourceTable};
 
-const MERGED: &str = "it has foreign keys with CASCADE or SET NULL, and its target table gets rows of several tables. The source does not log \
-    what these keys change, and the shards' parents may have the same keys, so such changes are LOST. Mark each shard's rows with \
-    `extract-table`, `extract-schema` and `extract-source` in its route, or change the children in the application";
-const NO_PARENT: &str = "it has a foreign key with CASCADE or SET NULL to a table that is not replicated. The source does not log what \
-    this key changes, so such changes are LOST. Add the parent table to `block-allow-list`";
-const NO_INDEX: &str = "its target table has no index on the columns of a foreign key with CASCADE or SET NULL, so each change of a parent \
-    reads the whole table. Add the index in the target";
-const STRICTER: &str = "a column of its foreign key with CASCADE or SET NULL has another collation in the target. Changes of rows that \
-    spell their parent's key differently ('a' for 'A') are LOST. If there are such rows, give them their parent's spelling, or create the \
-    target table with a collation that compares as the source's does";
-const NO_COLLATED_INDEX: &str = "a column of its foreign key with CASCADE or SET NULL has a binary collation in the target. Children are \
-    found with the collation that is nearest to the source's, so each change of a parent reads the whole table. If it is large, create it \
-    and its parent in the target yourself, with that collation";
-const PADDED: &str = "a CHAR column of its foreign key with CASCADE or SET NULL refers to a VARCHAR column, with a NO PAD collation. \
-    The source then overlooks children whose value is shorter than the CHAR. The task changes them, so the tables will DIFFER. \
-    Make the child's column a VARCHAR in the source";
-const REPLAY: &str = "its foreign keys with CASCADE or SET NULL cannot be applied twice. If the target has newer rows than the position at \
-    which the task begins, and a parent's key was used again in between, WRONG rows change. Begin exactly where the target's rows are from";
+const MERGED: &str = "changes by CASCADE or SET NULL foreign keys are LOST in a merged table: the source does not log them, and \
+    parent keys may repeat across shards. Identify each shard's rows with `extract-table`, `extract-schema` and `extract-source` in \
+    the route, or change the child rows in the application";
+const NO_PARENT: &str = "a CASCADE or SET NULL foreign key references a table that is not replicated, so its cascaded changes are LOST. \
+    Add the parent table to `block-allow-list`";
+const NO_INDEX: &str = "the target table has no index on the columns of a CASCADE or SET NULL foreign key, so each change of a parent \
+    row scans the whole table. Add the index in the target";
+const STRICTER: &str = "a column of a CASCADE or SET NULL foreign key has a stricter collation in the target. Cascaded changes are LOST \
+    for child rows that spell the parent's key differently ('a' for 'A'). Correct such rows in the source, or create the target table \
+    with an equivalent collation";
+const NO_COLLATED_INDEX: &str = "a column of a CASCADE or SET NULL foreign key has a binary collation in the target. DM looks up child \
+    rows with the collation closest to the source's, so each change of a parent row scans the whole table. If the table is large, \
+    create it and its parent in the target with that collation";
+const PADDED: &str = "a CHAR column of a CASCADE or SET NULL foreign key references a VARCHAR column with a NO PAD collation. The source \
+    skips child rows whose value is shorter than the column and DM does not, so the tables will DIFFER. Change the child column to \
+    VARCHAR in the source";
+const REPLAY: &str = "CASCADE and SET NULL foreign keys are not safe to replay. If the target is ahead of the task's start position and \
+    a parent key was reused in between, the WRONG rows change. Start at the exact binlog position of the target's data";
 
 /// One source of a task.
 struct CascadeSource<'a> {

@@ -17,7 +17,7 @@ use dm_mysql::{
     Connector, Error, Purpose, ServerFacts, capabilities, ddl_jobs, facts,
     fence::FenceTarget,
     privileges::{Grants, grants},
-    schema, xa,
+    probe, schema, xa,
 };
 use dm_translate::Capabilities;
 use tokio::time::timeout;
@@ -53,6 +53,8 @@ pub struct Both {
 pub struct GatheredSource {
     pub facts: ServerFacts,
     pub grants: Grants,
+    /// The user as GRANT names it: `'app'@'%'`.
+    pub account: String,
     /// The tables that the task includes, and where they go. A route that is not valid is an error text.
     pub tables: Vec<SourceTable>,
     /// The binlog files, oldest first. They are read only when the task starts at a certain one.
@@ -82,6 +84,8 @@ pub struct SourceTable {
 pub struct GatheredTarget {
     pub facts: ServerFacts,
     pub grants: Grants,
+    /// The user as GRANT names it: `'app'@'%'`.
+    pub account: String,
     /// TiDB: the tables about DDL jobs that the user may not read.
     pub denied: ddl_jobs::Denied,
     /// Target tables that exist.
@@ -126,6 +130,7 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
     let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
     let facts = facts(&mut conn).await?;
     let grants = grants(&mut conn).await?;
+    let account = probe::account(&mut conn).await?;
     let capabilities = capabilities::of_source(&mut conn, &facts).await?;
     let (mut tables, mut schemas) = (Vec::new(), Vec::new());
     // these were compiled before, when the subtask was resolved
@@ -165,7 +170,7 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
     };
     // if the connection does not close, the server ends it
     let _ = conn.disconnect().await;
-    Ok(GatheredSource { facts, grants, tables, binlogs, schemas, capabilities, prepared })
+    Ok(GatheredSource { facts, grants, account, tables, binlogs, schemas, capabilities, prepared })
 }
 
 async fn look_at_target(
@@ -176,6 +181,7 @@ async fn look_at_target(
     let mut conn = Connector::new(&subtask.target, Purpose::Check).connect().await?;
     let facts = facts(&mut conn).await?;
     let grants = grants(&mut conn).await?;
+    let account = probe::account(&mut conn).await?;
     let denied = if facts.is_tidb { ddl_jobs::denied(&mut conn).await? } else { ddl_jobs::Denied::default() };
     let fold = |name: &TableName| match facts.lower_case_table_names {
         0 => name.clone(),
@@ -204,7 +210,7 @@ async fn look_at_target(
     let schemas = schema::schemas(&mut conn).await?;
     let capabilities = capabilities::of_target(&mut conn, &facts).await?;
     let _ = conn.disconnect().await;
-    Ok(GatheredTarget { facts, grants, denied, tables, triggers, schemas, capabilities })
+    Ok(GatheredTarget { facts, grants, account, denied, tables, triggers, schemas, capabilities })
 }
 
 fn table_def(create: &str, facts: &ServerFacts) -> Result<Table, String> {

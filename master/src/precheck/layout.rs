@@ -88,7 +88,7 @@ fn times_in_utc(routed: &RoutedTableDef<'_>) -> Option<Finding> {
     let names: Vec<String> = routed.target?.columns.iter().filter(depends).map(|it| format!("`{}`", it.name)).collect();
     (!names.is_empty()).then(|| {
         Finding::warn(format!(
-            "the target table of {} gets times in UTC, whatever `timezone` says, in {}",
+            "the target table of {} gets times in UTC, regardless of `timezone`, in {}",
             routed.name,
             names.join(", ")
         ))
@@ -98,8 +98,8 @@ fn times_in_utc(routed: &RoutedTableDef<'_>) -> Option<Finding> {
 fn extracted_columns(routed: &RoutedTableDef<'_>) -> Vec<Finding> {
     let finding = |(column, _): &(String, String)| {
         let problem = match (routed.table_def.column(column), routed.target.and_then(|target| target.column(column))) {
-            (Some(_), _) => "the source's table has it already",
-            (None, None) => "the target table must exist and have it",
+            (Some(_), _) => "the source table already has such a column",
+            (None, None) => "the target table must exist with this column; create it first",
             (None, Some(_)) => return None,
         };
         Some(Finding::fail(format!("the route of {} extracts column `{column}`: {problem}", routed.name)))
@@ -116,7 +116,7 @@ fn differences(task: &TaskConfig, at: &TableName, shards: &[RoutedTableDef<'_>])
     };
     let (first, others) = shards.split_first()?;
     let wanted = shape(first.table_def);
-    let text = format!("shards of {at} have other columns or unique keys than {}", first.name);
+    let text = format!("shards of {at} differ in columns or unique keys from {}", first.name);
     let unlike = naming(&text, others.iter().filter(|it| shape(it.table_def) != wanted));
     if task.shard_mode.is_none() {
         return unlike;
@@ -131,10 +131,10 @@ fn differences(task: &TaskConfig, at: &TableName, shards: &[RoutedTableDef<'_>])
                         .is_some_and(|(_, it)| it.nullable != own.nullable || it.charset != own.charset)
                 })
             };
-            let text = format!("shards of {at} take fewer values than the others");
+            let text = format!("shards of {at} have stricter nullability or character sets than the others");
             let unlike = unlike.or_else(|| naming(&text, shards.iter().filter(is_stricter)))?;
             format!(
-                "{}. Make them alike, or give the target this table: {}",
+                "{}. Align their definitions, or create this table in the target: {}",
                 unlike.short_error,
                 joined.to_create_sql(at)
             )
@@ -156,7 +156,7 @@ fn counters(at: &TableName, shards: &[RoutedTableDef<'_>]) -> Option<Finding> {
     let extracted: Vec<_> = shards.iter().map(|it| it.table.extracted.as_slice()).collect();
     (!keys_separate(first.target.unwrap_or(first.table_def), &extracted)).then(|| {
         Finding::warn(format!(
-            "shards of {at} count `{}` by AUTO_INCREMENT: make sure that their keys differ",
+            "shards of {at} generate `{}` by AUTO_INCREMENT. Make sure that their values cannot collide",
             counter.name
         ))
     })

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::{
     collisions,
     gather::{Both, GatheredSource, LIMIT},
-    key_ranges,
+    key_ranges, notices,
     verdict::{Check, CheckState, Finding},
 };
 
@@ -64,7 +64,8 @@ pub async fn of_task(
             Ok(Err(error)) => vec![Finding::warn(format!("not checked: {}", Chain(&error)))],
             Err(_) => vec![Finding::warn("not checked: the server does not answer")],
         };
-        checks.push(Check::new(name, desc, findings, "", extra));
+        let is_notice = [notices::OBJECTS, notices::RETENTION].contains(&name);
+        checks.push(Check { is_notice, ..Check::new(name, desc, findings, "", extra) });
     }
     checks
 }
@@ -93,6 +94,12 @@ fn of_source<'a>(subtask: &'a SubtaskConfig, source: &'a GatheredSource) -> impl
             let desc = "check whether `where` fits every table";
             probes.push(("table_schema", "dump condition check", desc, condition(subtask, source, text).boxed()));
         }
+    }
+    let desc = "check whether the source has views, triggers, stored routines or events";
+    probes.push(("table_schema", notices::OBJECTS, desc, notices::objects(subtask, source).boxed()));
+    if subtask.mode.has_sync() && source.facts.log_bin {
+        let desc = "check whether the source keeps its binlogs for at least a day";
+        probes.push(("binlog_enable", notices::RETENTION, desc, notices::retention(subtask, source).boxed()));
     }
     probes.into_iter()
 }
@@ -152,7 +159,7 @@ async fn connections(server: &DbConfig, n_needed: u64, too_few: CheckState) -> F
         return Ok(Vec::new());
     }
     let text =
-        format!("the task asks for up to {n_needed} connections; max_connections is {limit}, and {n_used} are in use");
+        format!("the task opens up to {n_needed} connections; max_connections is {limit}, and {n_used} are in use");
     Ok(vec![Finding::new(if n_needed > limit { too_few } else { CheckState::Warn }, text)])
 }
 

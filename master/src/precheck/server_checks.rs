@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dm_config::{SubtaskConfig, TaskConfig, db::DbConfig, task::Meta};
-use dm_model::Flavor;
+use dm_model::{Flavor, name::quote_identifier};
 use dm_mysql::{
     ServerFacts,
     privileges::{Grants, PrivilegeNeed},
@@ -28,7 +28,7 @@ pub fn of_source(
     is_ignored: &dyn Fn(&str) -> bool,
 ) -> Vec<Check> {
     let extra = address(&subtask.from);
-    let GatheredSource { facts, grants, tables, binlogs, prepared, .. } = match &seen.source {
+    let GatheredSource { facts, grants, account, tables, binlogs, prepared, .. } = match &seen.source {
         Ok(source) => source,
         Err(error) => return vec![cannot_connect("source", error, extra)],
     };
@@ -58,7 +58,7 @@ pub fn of_source(
                 "mysql_binlog_enable",
                 "check whether mysql binlog is enabled",
                 binlog_enable(facts),
-                "Please set log_bin.",
+                "Add `log_bin` to the [mysqld] section of the source's option file, and restart the source.",
             ),
         );
         add(
@@ -67,7 +67,7 @@ pub fn of_source(
                 "mysql_binlog_format",
                 "check whether mysql binlog_format is ROW",
                 binlog_format(facts),
-                "Please execute `set global binlog_format='ROW'`.",
+                "Open sessions keep the old value until they reconnect. On the source, update the option file and run: SET GLOBAL binlog_format = 'ROW';",
             ),
         );
         add(
@@ -76,7 +76,7 @@ pub fn of_source(
                 "mysql_binlog_row_image",
                 "check whether mysql binlog_row_image is FULL",
                 row_image(facts),
-                "Please execute `set global binlog_row_image='FULL'`.",
+                "Open sessions keep the old value until they reconnect. On the source, update the option file and run: SET GLOBAL binlog_row_image = 'FULL';",
             ),
         );
     }
@@ -86,7 +86,7 @@ pub fn of_source(
             check(
                 "source db dump privilege checker",
                 "check dump privileges of source DB",
-                dump_privileges(facts.flavor, grants, &schemas),
+                dump_privileges(facts.flavor, grants, account, &schemas),
                 GRANT,
             ),
         );
@@ -97,7 +97,7 @@ pub fn of_source(
             check(
                 "source db replication privilege checker",
                 "check replication privileges of source DB",
-                privileges(grants, PrivilegeNeed::Replication, &[]),
+                privileges(grants, account, PrivilegeNeed::Replication, &[]),
                 GRANT,
             ),
         );
@@ -126,7 +126,7 @@ pub fn of_source(
             "gtid_mode",
             "check whether the source has GTIDs",
             vec![Finding::fail("enable-gtid is set, but the source has no GTIDs")],
-            "Please set gtid_mode on the server, or enable-gtid to false.",
+            "Set `gtid_mode=ON` on the source, or `enable-gtid: false` in the source file.",
         ));
     }
     checks
@@ -175,22 +175,25 @@ fn target_privileges(target: &GatheredTarget, meta_schema: &str, has_foreign_key
         format!("lack of {name} global (*.*) privilege")
     };
     let own = target.grants.missing(PrivilegeNeed::Meta, &[meta_schema]);
+    let account = &target.account;
+    let fix = grant("target", &own.join(", "), &format!("{}.*", quote_identifier(meta_schema)), account);
     let mut findings: Vec<Finding> = own
         .iter()
         .map(|privilege| Finding::fail(format!("{}, nor is it granted on `{meta_schema}`", lacking(privilege))))
+        .map(|finding| finding.with_instruction(&fix))
         .collect();
     let denied = |table: &str, effect: &str| {
-        format!("lack of Select privilege on {table}, so {effect}: GRANT SELECT ON {table} TO the task's user")
+        format!("lack of Select privilege on {table}, so {effect}: GRANT SELECT ON {table} TO {account}")
     };
     findings.extend(target.denied.jobs.iter().map(|table| Finding::fail(denied(table, "no DDL can be replicated"))));
     let unnamed = "query-status cannot name a transaction that blocks a DDL";
     findings.extend(target.denied.blockers.iter().map(|table| Finding::warn(denied(table, unnamed))));
     let setters = ["SESSION_VARIABLES_ADMIN", "SYSTEM_VARIABLES_ADMIN", "SUPER"];
     if target.facts.generates_primary_keys && !setters.iter().any(|it| target.grants.has_globally(it)) {
-        findings.push(Finding::warn(
+        findings.push(Finding::warn(format!(
             "sql_generate_invisible_primary_key is ON, so tables without a primary key get an extra column or are \
-             refused: GRANT SESSION_VARIABLES_ADMIN ON *.* TO the task's user",
-        ));
+             refused: GRANT SESSION_VARIABLES_ADMIN ON *.* TO {account}",
+        )));
     }
     let needs_references = has_foreign_keys && target.facts.flavor == Flavor::MySql;
     let needs = [
@@ -201,12 +204,15 @@ fn target_privileges(target: &GatheredTarget, meta_schema: &str, has_foreign_key
     ];
     let missing =
         needs.into_iter().filter(|(_, needed)| *needed).flat_map(|(need, _)| target.grants.missing(need, &[]));
-    findings.extend(missing.filter(|one| !own.contains(one)).map(|one| Finding::warn(lacking(&one))));
+    let missing: Vec<String> = missing.collect();
+    let fix = grant("target", &missing.join(", "), "*.*", account);
+    let others = missing.iter().filter(|one| !own.contains(one));
+    findings.extend(others.map(|one| Finding::warn(lacking(one)).with_instruction(&fix)));
     findings
 }
 
 pub(super) fn cannot_connect(side: &str, error: &Unseen, extra: String) -> Check {
-    let text = format!("[code=26002] cannot look at the {side} database: {error}");
+    let text = format!("[code=26002] cannot query the {side} database: {error}");
     Check::failed("connection", "check whether the database answers", text, extra)
 }
 
@@ -257,27 +263,38 @@ fn meta_position(meta: &Meta, binlogs: &[String]) -> Vec<Finding> {
 }
 
 /// Privileges without which a copy still works. The warning says what each is good for.
-fn dump_privileges(flavor: Flavor, grants: &Grants, schemas: &[&str]) -> Vec<Finding> {
-    let mut findings = privileges(grants, PrivilegeNeed::Dump { with_lock: false }, schemas);
+fn dump_privileges(flavor: Flavor, grants: &Grants, account: &str, schemas: &[&str]) -> Vec<Finding> {
+    let mut findings = privileges(grants, account, PrivilegeNeed::Dump { with_lock: false }, schemas);
     let mut warn = |need, without: &str| {
         let missing = grants.missing(need, &[]);
         if !missing.is_empty() {
-            findings.push(Finding::warn(format!("lack of privileges: {}; {without}", missing.join(", "))));
+            findings.push(
+                Finding::warn(format!("lack of privileges: {}; {without}", missing.join(", ")))
+                    .with_instruction(grant("source", &missing.join(", "), "*.*", account)),
+            );
         }
     };
-    warn(PrivilegeNeed::Resume, "a table whose copy is interrupted may have to be copied again from its beginning");
+    warn(PrivilegeNeed::Resume, "without it, an interrupted table copy may restart from the first row");
     if flavor == Flavor::MariaDb {
-        warn(PrivilegeNeed::Release, "a DDL on a table that was copied waits for the end of the whole copy");
+        warn(PrivilegeNeed::Release, "without it, DDL on a source table is blocked until the full copy ends");
     }
     findings
 }
 
-fn privileges(grants: &Grants, need: PrivilegeNeed, schemas: &[&str]) -> Vec<Finding> {
+fn privileges(grants: &Grants, account: &str, need: PrivilegeNeed, schemas: &[&str]) -> Vec<Finding> {
     let missing = grants.missing(need, schemas);
     if missing.is_empty() {
         return Vec::new();
     }
-    vec![Finding::fail(format!("lack of privileges: {}", missing.join(", ")))]
+    let missing = missing.join(", ");
+    vec![
+        Finding::fail(format!("lack of privileges: {missing}"))
+            .with_instruction(grant("source", &missing, "*.*", account)),
+    ]
+}
+
+fn grant(server: &str, privileges: &str, object: &str, account: &str) -> String {
+    format!("On the {server}, run: GRANT {privileges} ON {object} TO {account};")
 }
 
 #[cfg(test)]
@@ -369,7 +386,7 @@ mod tests {
     #[test]
     fn what_a_copy_can_do_without_is_warned_of() {
         let severities = |flavor, grants: &str| -> Vec<CheckState> {
-            let findings = dump_privileges(flavor, &Grants::parse(&[grants]), &["s"]);
+            let findings = dump_privileges(flavor, &Grants::parse(&[grants]), "u", &["s"]);
             findings.iter().map(|finding| finding.severity).collect()
         };
         assert_eq!(severities(Flavor::MySql, "GRANT SELECT, PROCESS ON *.* TO `u`@`%`"), []);
@@ -382,8 +399,8 @@ mod tests {
     #[test]
     fn missing_privileges_are_named() {
         let grants = Grants::parse(&["GRANT SELECT, REPLICATION SLAVE ON *.* TO `u`@`%`"]);
-        assert_eq!(privileges(&grants, PrivilegeNeed::Dump { with_lock: false }, &[]), []);
-        let findings = privileges(&grants, PrivilegeNeed::Replication, &[]);
+        assert_eq!(privileges(&grants, "u", PrivilegeNeed::Dump { with_lock: false }, &[]), []);
+        let findings = privileges(&grants, "u", PrivilegeNeed::Replication, &[]);
         assert_eq!(findings[0].short_error, "lack of privileges: REPLICATION CLIENT");
     }
 }

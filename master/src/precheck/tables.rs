@@ -55,7 +55,7 @@ pub fn of_task(
                 .push(Finding::warn("`block-allow-list` matches no table of the source: nothing would be migrated"));
         }
         let extra = format!("source {}", subtask.id.source);
-        checks.push(Check::new(TABLE_DEF, STRUCTURE_DESC, findings, "Please see the findings.", extra));
+        checks.push(Check::new(TABLE_DEF, STRUCTURE_DESC, findings, "", extra));
     }
     checks
 }
@@ -65,7 +65,7 @@ pub fn of_task(
 struct Problems(BTreeMap<(CheckState, String), Vec<String>>);
 
 impl Problems {
-    /// `problem` follows the names of the tables in the message.
+    /// `problem` must read correctly for one table and for several.
     fn add(&mut self, severity: CheckState, table: impl ToString, problem: impl Into<String>) {
         self.0.entry((severity, problem.into())).or_default().push(table.to_string());
     }
@@ -74,7 +74,7 @@ impl Problems {
     fn findings(self) -> Vec<Finding> {
         let text = |problem: String, tables: Vec<String>| match tables.as_slice() {
             [table] => format!("table {table}: {problem}"),
-            tables => format!("{} tables: {problem}: {}", tables.len(), tables.join(", ")),
+            tables => format!("{problem} ({} tables: {})", tables.len(), tables.join(", ")),
         };
         let finding = |((severity, problem), tables)| Finding::new(severity, text(problem, tables));
         self.0.into_iter().rev().map(finding).collect()
@@ -89,7 +89,7 @@ fn triggers(target: &GatheredTarget) -> Option<Finding> {
     let named = |(table, triggers): (&TableName, &Vec<String>)| format!("{table}: {}", triggers.join(", "));
     let all: Vec<String> = target.triggers.iter().map(named).collect();
     Some(Finding::fail(format!(
-        "target tables have triggers, which would fire again on every row: {}. Keep their text \
+        "target tables have triggers, which would fire again on every row: {}. Save their definitions \
          (SHOW CREATE TRIGGER) and drop them; recreate them when the application moves to the target",
         all.join("; ")
     )))
@@ -120,15 +120,15 @@ impl Parents {
 }
 
 fn foreign_keys(table: &Table, parents: Parents) -> Option<String> {
-    const ACTS: &str = "it has foreign keys with ON DELETE or ON UPDATE CASCADE or SET NULL";
+    const ACTS: &str = "foreign keys use ON DELETE or ON UPDATE CASCADE or SET NULL";
     let acts = table.foreign_keys.iter().any(ForeignKey::changes_rows);
     Some(match parents {
         _ if table.foreign_keys.is_empty() => return None,
         Parents::LoggedAndChecked if acts => format!(
-            "{ACTS}: the source's binlog has what they change, before the change of the parent, which a target that checks \
-             foreign keys refuses; take `foreign_key_checks` out of the `session` of `target-database`"
+            "{ACTS}. The source logs cascaded changes before the parent's change, and a target that checks foreign keys \
+             rejects that order. Remove `foreign_key_checks` from `target-database.session`"
         ),
-        Parents::Replicated | Parents::Logged => "it has foreign keys, which are not checked at the target".to_owned(),
+        Parents::Replicated | Parents::Logged => "foreign keys are not checked in the target: DM writes with foreign_key_checks=0 and replicates cascades itself. No action is needed".to_owned(),
         Parents::InOrder | Parents::LoggedAndChecked => return None,
     })
 }
@@ -137,15 +137,17 @@ fn table_def(problems: &mut Problems, source: &SourceTable, target: &GatheredTar
     let name = &source.name;
     let table = match &source.table_def {
         Ok(table) => table,
-        Err(error) => return problems.add(CheckState::Fail, name, format!("its definition cannot be read: {error}")),
+        Err(error) => {
+            return problems.add(CheckState::Fail, name, format!("the table definition cannot be parsed: {error}"));
+        }
     };
     if table.is_system_versioned() {
-        let text = "it is system-versioned, and such tables cannot be migrated: leave it out with `ignore-tables` of \
+        let text = "system-versioned tables cannot be migrated. Exclude them with `ignore-tables` in \
                     `block-allow-list`";
         return problems.add(CheckState::Fail, name, text);
     }
     if table.identity().is_none() {
-        let text = "it has no primary key and no unique key without NULL columns, so its rows are changed one by one";
+        let text = "no primary key or NOT NULL unique key, so each replicated UPDATE or DELETE may scan the target table. Add a primary key if the table is large";
         problems.add(CheckState::Warn, name, text);
     }
     if let Some(text) = foreign_keys(table, parents) {
@@ -167,7 +169,7 @@ fn table_def(problems: &mut Problems, source: &SourceTable, target: &GatheredTar
             problems.add(
                 CheckState::Fail,
                 format!("{at} of the target"),
-                format!("its definition cannot be read: {error}"),
+                format!("the table definition cannot be parsed: {error}"),
             );
         }
         Some(Ok(existing)) => against_target(problems, table, at, existing, target),
@@ -182,16 +184,14 @@ fn primary_key(setting: &str, source: &Table, existing: Option<&Table>) -> Optio
     if table.primary_key().is_some() || takes_unique_key && table.identity().is_some() {
         return None;
     }
-    let lack = format!("no primary key, which the target demands by `{setting}`");
+    let lack = format!("no primary key, which `{setting}` requires in the target");
     // Only Group Replication refuses rows. The other settings refuse DDL.
     Some(match (existing, setting) {
-        (None, _) => {
-            (CheckState::Fail, format!("it has {lack}: give it one in the source, or switch that off in the target"))
-        }
+        (None, _) => (CheckState::Fail, format!("{lack}. Add one in the source, or disable the setting")),
         (Some(_), "group_replication_group_name") => {
-            (CheckState::Fail, format!("its target table has {lack}: give that table one"))
+            (CheckState::Fail, format!("the target table has {lack}. Add one there"))
         }
-        (Some(_), _) => (CheckState::Warn, format!("its target table has {lack}: an ALTER of it may be refused")),
+        (Some(_), _) => (CheckState::Warn, format!("the target table has {lack}, so ALTER TABLE may fail")),
     })
 }
 
@@ -200,7 +200,9 @@ fn against_target(problems: &mut Problems, table: &Table, at: &TableName, existi
     let mut warn = |problem: String| problems.add(CheckState::Warn, &at, problem);
     let engine = existing.engine.as_deref().unwrap_or("InnoDB");
     if !target.facts.is_tidb && !TRANSACTIONAL.iter().any(|known| known.eq_ignore_ascii_case(engine)) {
-        warn(format!("its engine {engine} has no transactions, so delivery is at-least-once there"));
+        warn(format!(
+            "the {engine} engine has no transactions, so DM will not write to it. Convert the table to InnoDB"
+        ));
     }
     let has = |table: &Table, column: &str| table.columns.iter().any(|one| one.name.eq_ignore_ascii_case(column));
     for column in table.columns.iter().filter(|column| !has(existing, &column.name)) {
@@ -212,7 +214,7 @@ fn against_target(problems: &mut Problems, table: &Table, at: &TableName, existi
         }
     }
     if table.identity().is_some() && existing.identity().is_none() {
-        warn("it has no primary or unique key".to_owned());
+        warn("no primary or unique key, although the source table has one".to_owned());
     }
 }
 
@@ -303,7 +305,7 @@ mod tests {
         for acts in ["ON DELETE CASCADE", "ON UPDATE SET NULL"] {
             assert!(!reported(acts, Parents::Replicated).unwrap().contains("LOST"));
             assert_eq!(reported(acts, Parents::InOrder), None);
-            assert!(reported(acts, Parents::LoggedAndChecked).unwrap().contains("take `foreign_key_checks` out"));
+            assert!(reported(acts, Parents::LoggedAndChecked).unwrap().contains("Remove `foreign_key_checks`"));
             assert!(!reported(acts, Parents::Logged).unwrap().contains("LOST"));
         }
         assert!(reported("ON DELETE RESTRICT", Parents::Replicated).unwrap().contains("not checked"));
@@ -314,11 +316,11 @@ mod tests {
     fn all_tables_of_one_problem_come_in_one_finding() {
         let mut problems = Problems::default();
         for table in ["a.x", "a.y", "b.z"] {
-            problems.add(CheckState::Warn, table, "it has no key");
+            problems.add(CheckState::Warn, table, "no key");
         }
         problems.add(CheckState::Fail, "a.y", "it cannot be read");
         let texts: Vec<String> = problems.findings().into_iter().map(|finding| finding.short_error).collect();
-        assert_eq!(texts, ["table a.y: it cannot be read", "3 tables: it has no key: a.x, a.y, b.z"]);
+        assert_eq!(texts, ["table a.y: it cannot be read", "no key (3 tables: a.x, a.y, b.z)"]);
     }
 
     #[test]

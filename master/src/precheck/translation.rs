@@ -31,7 +31,7 @@ pub(super) fn refusals(trials: &Trials) -> Vec<Finding> {
     }
     findings.extend(trials.failure.as_ref().map(|error| {
         Finding::warn(format!(
-            "the tables were not tried in the target, whose user needs CREATE and DROP on `dm_precheck_%`.* for that: {}",
+            "CREATE TABLE was not tried in the target; this check needs CREATE and DROP on `dm_precheck_%`.*: {}",
             Chain(error)
         ))
     }));

@@ -41,6 +41,11 @@ impl Finding {
         Self::new(CheckState::Fail, text)
     }
 
+    /// Adds the next step for the user. A statement to paste comes last, after `run: `.
+    pub fn with_instruction(self, instruction: impl Into<String>) -> Self {
+        Self { instruction: instruction.into(), ..self }
+    }
+
     pub fn new(severity: CheckState, text: impl Into<String>) -> Self {
         Self {
             severity,
@@ -60,6 +65,8 @@ pub struct Check {
     pub findings: Vec<Finding>,
     pub instruction: &'static str,
     pub extra: String,
+    /// Its warnings do not count against [`FindingLimits`]; only a limit of 0 hides them.
+    pub is_notice: bool,
 }
 
 impl Check {
@@ -70,7 +77,7 @@ impl Check {
         instruction: &'static str,
         extra: String,
     ) -> Self {
-        Self { name, desc, findings, instruction, extra }
+        Self { name, desc, findings, instruction, extra, is_notice: false }
     }
 
     pub fn failed(name: &'static str, desc: &'static str, text: impl Into<String>, extra: impl Into<String>) -> Self {
@@ -186,7 +193,9 @@ impl PrecheckResult {
                     CheckState::Fail => &mut errors_left,
                     CheckState::Warn | CheckState::Success => &mut warnings_left,
                 };
-                if *left > 0 {
+                if check.is_notice && self.limits.warnings > 0 {
+                    errors.push(finding);
+                } else if *left > 0 {
                     *left -= 1;
                     errors.push(finding);
                 }

@@ -24,7 +24,7 @@ async fn the_precheck_finds_shards_that_do_not_fit() -> Result<()> {
     let counter = "(id INT AUTO_INCREMENT PRIMARY KEY) SELECT 1 AS id";
     for (one, other, told) in [
         ("(id INT PRIMARY KEY, v INT)", "(id INT PRIMARY KEY, v DATE)", "cannot be merged"),
-        ("(id INT PRIMARY KEY)", "(id INT PRIMARY KEY, v DATE)", "give the target this table"),
+        ("(id INT PRIMARY KEY)", "(id INT PRIMARY KEY, v DATE)", "create this table in the target"),
         (counter, counter, "rows with the same `id`"),
     ] {
         bench.at_source(&[&format!("CREATE TABLE s1.odd {one}"), &format!("CREATE TABLE s2.odd {other}")]).await?;

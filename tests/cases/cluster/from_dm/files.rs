@@ -99,7 +99,7 @@ async fn keys_without_effect() -> Result<()> {
     bench.make_rows("keys_in", 1).await?;
     let table = "CREATE TABLE keys_in.t (id INT PRIMARY KEY, v VARCHAR(64), fine TIMESTAMP DEFAULT NOW(), arrived DATETIME DEFAULT NOW())";
     bench.at_target(&["CREATE DATABASE keys_in", table]).await?;
-    says(&bench.start_task("keys", "all", &["keys"], "keys_in").await?, &["whatever `timezone` says, in `arrived`"])?;
+    says(&bench.start_task("keys", "all", &["keys"], "keys_in").await?, &["regardless of `timezone`, in `arrived`"])?;
     bench.wait_stage("keys", "Running", "Sync").await?;
     dmctl.ok(&["stop-task", "keys"]).await?;
     dmctl.ok(&["operate-source", "stop", "keys"]).await.map(drop)

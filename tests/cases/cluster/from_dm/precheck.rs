@@ -32,14 +32,14 @@ async fn precheck_items() -> Result<()> {
     };
     let mut failures = Vec::new();
     for (item, task, text, passes) in [
-        ("schema_of_shard_tables", merged(""), "other columns or unique keys", true),
+        ("schema_of_shard_tables", merged(""), "differ in columns or unique keys", true),
         ("auto_increment_ID", merged(""), "by AUTO_INCREMENT", true),
         ("primary_key", plain.clone(), "without a primary key: `pre`.`u`", true),
         ("online_ddl", plain.clone(), "ghost table: `pre`.`_s1_gho`", true),
         ("conn_number", plain.replace("threads: 2", "threads: 900"), "up to 902 connections", false),
         ("conn_number", plain.replace("worker-count: 2", "worker-count: 900"), "loader_conn_number_checker", true),
-        ("table_schema", extracting("shard"), "must exist and have it", false),
-        ("table_schema", extracting("v"), "has it already", false),
+        ("table_schema", extracting("shard"), "must exist with this column", false),
+        ("table_schema", extracting("v"), "already has such a column", false),
         ("table_schema", plain.replace("threads: 2", "where: id > 1"), "does not fit `pre`.`u`", false),
         ("meta_position", from("binlog-pos: 5"), "no event begins at 5", false),
         ("meta_position", from("binlog-pos: 999999999"), "no event begins", false),
