@@ -1,26 +1,66 @@
-//! The gRPC service on a worker's own port. It only shows the configuration: all orders come through the session.
+//! The gRPC service on a worker's own port. It only shows the configuration and refused rows: all orders come
+//! through the session.
 
 use dm_config::worker::ResolvedWorker;
+use dm_model::SourceId;
 use dm_proto::pb::{
-    GetCfgRequest, GetCfgResponse,
+    self, GetCfgRequest, GetCfgResponse, ShowRefusedRowsRequest, ShowRefusedRowsResponse,
     worker_server::{Worker, WorkerServer},
 };
+use jiff::Timestamp;
 use tonic::{Request, Response, Status, service::Routes};
 
-pub(crate) fn routes(config: &ResolvedWorker) -> axum::Router {
-    Routes::new(WorkerServer::new(ConfigService { config: config.clone() })).into_axum_router()
+use crate::status::{
+    Board,
+    refused_row::{ColumnLiteral, RefusedRow},
+};
+
+pub(crate) fn routes(config: &ResolvedWorker, board: Board) -> axum::Router {
+    Routes::new(WorkerServer::new(WorkerService { config: config.clone(), board })).into_axum_router()
 }
 
-struct ConfigService {
+struct WorkerService {
     config: ResolvedWorker,
+    board: Board,
 }
 
 #[tonic::async_trait]
-impl Worker for ConfigService {
+impl Worker for WorkerService {
     async fn get_cfg(&self, request: Request<GetCfgRequest>) -> Result<Response<GetCfgResponse>, Status> {
         if request.get_ref().name != self.config.name.as_str() {
             return Err(Status::not_found(format!("this address belongs to {}", self.config.name)));
         }
         Ok(Response::new(GetCfgResponse { result: true, msg: String::new(), cfg: self.config.to_toml() }))
+    }
+
+    async fn show_refused_rows(
+        &self,
+        request: Request<ShowRefusedRowsRequest>,
+    ) -> Result<Response<ShowRefusedRowsResponse>, Status> {
+        let ShowRefusedRowsRequest { task, sources } = request.into_inner();
+        let mut rows = Vec::new();
+        for (id, cell) in self.board.cells() {
+            if id.task.as_str() == task && sources.iter().any(|source| source == id.source.as_str()) {
+                let view = cell.read();
+                let is_unresolved = |row: &RefusedRow| view.pause.is_some() || view.unit_view.is_detached(&row.source);
+                let unresolved = cell.refused_rows().to_vec().into_iter().filter(is_unresolved);
+                rows.extend(unresolved.map(|row| message(&id.source, row)));
+            }
+        }
+        Ok(Response::new(ShowRefusedRowsResponse { result: true, msg: String::new(), rows }))
+    }
+}
+
+fn message(source: &SourceId, row: RefusedRow) -> pb::RefusedRow {
+    let value = |ColumnLiteral { column, literal }| pb::RefusedValue { column, value: literal };
+    pb::RefusedRow {
+        source: source.to_string(),
+        source_table: row.source.to_string(),
+        target_table: row.target.to_string(),
+        operation: row.operation.to_owned(),
+        time: Timestamp::from_second(row.time.0 / 1_000).map(|time| time.to_string()).unwrap_or_default(),
+        error: row.error,
+        key: row.key.into_iter().map(value).collect(),
+        values: row.values.into_iter().map(value).collect(),
     }
 }

@@ -113,7 +113,8 @@ async fn run(config: ResolvedWorker, tls: Option<Tls>, secret_key: Option<Secret
         session.acted(),
         locks,
     );
-    let routes = crate::api::routes(&config).merge(serve::status_routes(metrics)).fallback(serve::no_such_path);
+    let routes =
+        crate::api::routes(&config, board.clone()).merge(serve::status_routes(metrics)).fallback(serve::no_such_path);
     let http = tasks.spawn("http", serve::serve_with(listener, routes, tls, shutdown.clone()));
     let drained = CancellationToken::new();
     let asking = tasks

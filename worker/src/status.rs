@@ -4,6 +4,7 @@
 //! never asks a busy or hanging worker. Values that must grow while nothing happens (the lag, the age of a pause) are
 //! stored as points in time and computed when they are read ([`wire`]). So they also grow when a unit hangs.
 
+pub mod refused_row;
 pub mod view;
 mod wire;
 
@@ -16,6 +17,7 @@ use dm_model::{Epoch, SubtaskId, UnixMillis};
 use dm_proto::{pb, session};
 use tokio::sync::Notify;
 
+use self::refused_row::RefusedRows;
 pub use self::view::{
     DetachedState, DetachedTable, LoadView, Pause, ProgressView, StatusView, SyncView, TableView, UnitView,
 };
@@ -26,6 +28,7 @@ use crate::{assignment::Former, counters::SubtaskMetrics};
 pub struct StatusCell {
     view: Arc<Mutex<StatusView>>,
     metrics: Arc<SubtaskMetrics>,
+    refused_rows: RefusedRows,
     urgent: Arc<Notify>,
 }
 
@@ -45,6 +48,11 @@ impl StatusCell {
     pub fn announce(&self, change: impl FnOnce(&mut StatusView)) {
         self.update(change);
         self.urgent.notify_one();
+    }
+
+    /// The rows that `show-refused-row` prints.
+    pub fn refused_rows(&self) -> &RefusedRows {
+        &self.refused_rows
     }
 
     /// What is counted for `/metrics`.
@@ -91,8 +99,12 @@ impl Board {
         if let Some(former) = former {
             view.inherit(former, now);
         }
-        let cell =
-            StatusCell { view: Arc::new(Mutex::new(view)), metrics: Arc::default(), urgent: Arc::clone(&self.urgent) };
+        let cell = StatusCell {
+            view: Arc::new(Mutex::new(view)),
+            metrics: Arc::default(),
+            refused_rows: RefusedRows::default(),
+            urgent: Arc::clone(&self.urgent),
+        };
         cells.insert(id, cell.clone());
         drop(cells);
         self.urgent.notify_one();

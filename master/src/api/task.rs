@@ -4,6 +4,7 @@
 //! gets an epoch that belongs to nobody, and then the silent worker cannot write any more. If a target is gone for
 //! good, that is impossible. `stop-task --force` removes its subtasks nevertheless, and says so.
 
+pub(crate) mod refused_rows;
 mod start_position;
 pub(crate) mod start_task;
 mod unfinished_copy;

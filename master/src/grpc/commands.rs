@@ -18,7 +18,7 @@ use crate::{
         locks::{self, unlock},
         member::{self, leader},
         placement, source, status, table,
-        task::{self, start_task, update_task},
+        task::{self, refused_rows, start_task, update_task},
     },
     authorization::{Role, Rpc},
     error::Error,
@@ -63,6 +63,7 @@ commands! {
     ListMember     Reader   read  list_member(ListMemberRequest) -> ListMemberResponse                = member::list;
     ListConfigs    Operator write list_configs(ListConfigsRequest) -> ListConfigsResponse             = config::list;
     HandleError    Operator write handle_error(HandleErrorRequest) -> HandleErrorResponse             = binlog::handle;
+    ShowRefusedRows Operator write show_refused_rows(ShowRefusedRowsRequest) -> ShowRefusedRowsResponse = refused_rows::show;
     OperateSchema  Operator write operate_schema(OperateSchemaRequest) -> OperateSchemaResponse       = binlog_schema::operate;
     TransferLeader Operator write transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse    = leader::transfer;
     DrainWorker    Operator write drain_worker(DrainWorkerRequest) -> DrainWorkerResponse             = placement::drain;

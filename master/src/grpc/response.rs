@@ -126,6 +126,7 @@ plain_responses! {
     OperateSourceRequest => OperateSourceResponse,
     QueryStatusListRequest => QueryStatusListResponse,
     ShowDdlLocksRequest => ShowDdlLocksResponse,
+    ShowRefusedRowsRequest => ShowRefusedRowsResponse,
     UnlockDdlLockRequest => UnlockDdlLockResponse,
     UpdateTaskRequest => UpdateTaskResponse,
 }

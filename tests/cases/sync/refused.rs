@@ -110,7 +110,7 @@ async fn a_refused_row_is_reported_by_its_position(bench: Bench) -> Result<()> {
     let report = run.failure().await?.report;
     let shown = report.to_string();
     ensure!(!shown.contains("secret") && !shown.contains("31337"), "{shown}");
-    for part in ["[code=10006", "1062", "by_v", "INSERT INTO `app`.`t`", "transactions", "mysqlbinlog"] {
+    for part in ["[code=10006", "1062", "by_v", "INSERT INTO `app`.`t`", "transactions", "show-refused-row"] {
         ensure!(shown.contains(part), "{part} is missing: {shown}");
     }
     for position in [&before, &after] {

@@ -131,6 +131,13 @@ pub enum UnitView {
     Sync(SyncView),
 }
 
+impl UnitView {
+    /// Whether this source table is outside the main stream, for example because it is suspended.
+    pub fn is_detached(&self, table: &TableName) -> bool {
+        matches!(self, Self::Sync(sync) if sync.detached.iter().any(|it| it.table == *table))
+    }
+}
+
 /// What the leader stores a copy of.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ProgressView {

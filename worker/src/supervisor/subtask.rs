@@ -149,6 +149,9 @@ impl SubtaskRunner {
     /// Runs the units once, from the takeover to their end.
     async fn attempt(&mut self) -> NextState {
         let assignment = self.desired.borrow_and_update().clone();
+        // This run tries the refused rows again, except those of suspended tables.
+        let unit_view = self.cell.read().unit_view;
+        self.cell.refused_rows().retain(|table| unit_view.is_detached(table));
         self.cell.announce(|view| {
             // the units report `Running` after the takeover; before it, the target may turn out to belong to another
             // owner

@@ -1,6 +1,7 @@
 //! What all units need to know of the target: how rows are written under the fence, which tables can hold them, and
 //! what is stored beside the progress rows.
 
+pub(super) mod refused_insert;
 pub mod triggers;
 pub mod writer;
 

@@ -194,6 +194,24 @@ impl Applier {
         self.transact(Fence::Update(update), row_version, update.row_version, statements).await
     }
 
+    /// Executes the statements under the fence as [`execute`](Self::execute) does, and always rolls them back.
+    ///
+    /// # Errors
+    /// The outcome that `execute` would have returned before COMMIT.
+    pub async fn rehearse(&mut self, update: &FenceUpdate, statements: &[SqlWrite]) -> Result<(), ApplierOutcome> {
+        self.open().await?;
+        let attempt = self.attempt_at(update.row_version + self.ahead, checksum(statements));
+        let guard = row::touch_sql(&self.target, self.row(), attempt.row_version, attempt.batch_crc);
+        self.send_in_modes(&attempt, &guard, statements).await?;
+        self.roll_back().await;
+        Ok(())
+    }
+
+    fn attempt_at(&self, row_version: u64, batch_crc: u32) -> Attempt {
+        let (cluster_id, epoch) = (self.target.cluster_id.clone(), self.target.epoch);
+        Attempt { applier: self.applier, cluster_id, epoch, row_version, batch_crc }
+    }
+
     /// How long the parts of the last transaction took, in their order. A second call returns nothing.
     pub fn take_spent(&mut self) -> Vec<(TimedPart, Duration)> {
         std::mem::take(&mut self.spent)
@@ -254,13 +272,7 @@ impl Applier {
             return outcome;
         }
         let batch_crc = checksum(statements);
-        let attempt = Attempt {
-            applier: self.applier,
-            cluster_id: self.target.cluster_id.clone(),
-            epoch: self.target.epoch,
-            row_version,
-            batch_crc,
-        };
+        let attempt = self.attempt_at(row_version, batch_crc);
         let guard = match fence {
             Fence::Update(update) => row::update_sql(&self.target, update, row_version, batch_crc),
             Fence::Touch => row::touch_sql(&self.target, self.row(), row_version, batch_crc),

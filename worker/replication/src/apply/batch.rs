@@ -96,14 +96,14 @@ impl Batch {
             .collect()
     }
 
-    /// The source table whose change produced `sql`, one of the [single statements](Self::single_statements).
-    pub fn source_of(&self, sql: &[u8]) -> Option<&TableName> {
+    /// The change that produced `sql`, one of the [single statements](Self::single_statements).
+    pub fn change_of(&self, sql: &[u8]) -> Option<&RowChange> {
         self.runs.iter().find_map(|run| {
             let mode = WriteMode { safe: run.mode.safe, ..WriteMode::SINGLE };
             let is_it = |change: &&RowChange| {
                 Run { mode, changes: vec![(*change).clone()] }.statements(mode).iter().any(|it| it.sql == sql)
             };
-            run.changes.iter().find(is_it).map(RowChange::source)
+            run.changes.iter().find(is_it)
         })
     }
 

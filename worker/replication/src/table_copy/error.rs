@@ -39,7 +39,10 @@ impl Coded for Error {
                  Then run `table copy` for each shard.",
             ),
             Self::NotEmpty { .. } => (60711, "`table copy` deletes these rows and copies the table."),
-            Self::Rows { .. } => (Self::ROWS, "Remove the cause, then run `table copy` again."),
+            Self::Rows { .. } => (
+                Self::ROWS,
+                "Remove the cause, then run `table copy` again. `show-refused-row` prints a row that the target has refused.",
+            ),
             Self::TableDef { .. } => {
                 (60713, "Change the target table by hand, or drop it. Then run `table copy` again.")
             }

@@ -12,7 +12,7 @@ use std::{
 };
 
 use dm_fence::{ChunkRow, ChunkState};
-use dm_model::TableName;
+use dm_model::{TableName, error::Report};
 use dm_mysql::{
     error_number,
     fence::{Applier, FenceTarget, SqlWrite, chunk as checkpoint},
@@ -34,10 +34,14 @@ use super::{
     read_view,
     source::{MAX_KEY_BYTES, values},
 };
+use crate::status::refused_row::RefusedRows;
 use crate::unit::{
     end::{EarlyEnd, Stop, UnitEnd},
     table_snapshot::RowBatch,
-    target::writer::{WriteRefusal, Writer},
+    target::{
+        refused_insert,
+        writer::{WriteRefusal, Writer},
+    },
 };
 
 /// A transaction is full at so many bytes of statements …
@@ -78,6 +82,7 @@ pub(super) struct CopyRound {
     /// Tables whose definition has changed since the plan.
     pub(super) changed: Mutex<BTreeSet<TableName>>,
     pub(super) ledger: Arc<Mutex<Ledger>>,
+    pub(super) refused_rows: RefusedRows,
 }
 
 /// How a pair of connections ended.
@@ -360,7 +365,7 @@ async fn write_chunk(
                 continue;
             }
         };
-        let Some(batch) = batch else { return WriteEnd::Cut };
+        let Some(mut batch) = batch else { return WriteEnd::Cut };
         let mut row = job.row.clone();
         row.n_rows += batch.n_rows;
         row.n_bytes += batch.n_bytes;
@@ -369,7 +374,7 @@ async fn write_chunk(
         row.snapshot = Some(round.snapshot_position.location.clone());
         row.server.clone_from(&round.snapshot_position.server);
         crate::fail_point::pass(if batch.is_last { "chunk-checkpoint" } else { "chunk" });
-        let written = write_batch(round, copy, &job, &mut row, batch.statements, &mut fallback, writer);
+        let written = write_batch(round, copy, &job, &mut row, &mut batch.statements, &mut fallback, writer);
         if let Err(refusal) = Box::pin(written).await {
             return WriteEnd::Left(match refusal {
                 WriteRefusal::EarlyEnd(EarlyEnd::End(UnitEnd::Drained)) => return WriteEnd::Drained,
@@ -379,7 +384,7 @@ async fn write_chunk(
                     if error_number::is_too_large(number) && batch.n_rows > 1 && round.n_shrinks < MAX_SHRINKS {
                         return WriteEnd::TooLarge(error);
                     }
-                    error.into()
+                    refused(round, copy, &batch.statements, writer, error).await
                 }
             });
         }
@@ -403,7 +408,7 @@ async fn write_batch(
     copy: &Copy,
     job: &ChunkJob,
     row: &mut ChunkRow,
-    mut statements: Vec<SqlWrite>,
+    statements: &mut Vec<SqlWrite>,
     fallback: &mut Option<Verb>,
     writer: &mut Writer,
 ) -> Result<(), WriteRefusal> {
@@ -412,7 +417,7 @@ async fn write_batch(
     };
     let n_inserts = statements.len();
     statements.extend(checkpoints(row));
-    let message = match writer.write(&statements).await {
+    let message = match writer.write(statements).await {
         Err(WriteRefusal::Data { number, message }) if error_number::is_duplicate_key(number) => message,
         written => return written.map(drop),
     };
@@ -424,20 +429,24 @@ async fn write_batch(
             () = round.stop.requested() => return Err(WriteRefusal::EarlyEnd(EarlyEnd::End(UnitEnd::Drained))),
         },
     };
-    if matches!(verb, Err(Error::Collision { .. })) {
-        // Otherwise the next run would take the other row for an outdated one from an earlier snapshot position.
-        writer.write(&checkpoints(&ChunkRow { has_collided: true, ..job.row.clone() })).await?;
-    }
-    let verb = *fallback.insert(verb.map_err(|error| WriteRefusal::EarlyEnd(error.into()))?);
+    let verb = match verb {
+        Ok(verb) => *fallback.insert(verb),
+        Err(error @ Error::Collision { .. }) => {
+            // Otherwise the next run would take the other row for an outdated one from an earlier snapshot position.
+            writer.write(&checkpoints(&ChunkRow { has_collided: true, ..job.row.clone() })).await?;
+            return Err(WriteRefusal::EarlyEnd(refused(round, copy, statements, writer, error).await));
+        }
+        Err(error) => return Err(WriteRefusal::EarlyEnd(error.into())),
+    };
     statements.truncate(n_inserts);
     let (old, new) = (copy.insert(Verb::Insert), copy.insert(verb));
-    for statement in &mut statements {
+    for statement in statements.iter_mut() {
         statement.sql.splice(..old.len(), new.iter().copied());
     }
     // One duplicate is certain and is committed with the rows. Only the answer, which may be lost, has their number.
     row.n_duplicates += 1;
     statements.extend(checkpoints(row));
-    let affected = writer.write(&statements).await?;
+    let affected = writer.write(statements).await?;
     // REPLACE counts each row that it deletes on top; INSERT IGNORE leaves out each row that it skips.
     let n_sent = row.n_rows - job.row.n_rows;
     let n_duplicates = affected.get(..n_inserts).map_or(0, |counts| counts.iter().sum::<u64>().abs_diff(n_sent));
@@ -446,4 +455,20 @@ async fn write_batch(
         writer.write(&[checkpoint::put(&round.target, row)]).await?;
     }
     Ok(())
+}
+
+/// Ends the copy with `error`, and keeps the row of `statements` that caused it for `show-refused-row`.
+async fn refused(
+    round: &CopyRound,
+    copy: &Copy,
+    statements: &[SqlWrite],
+    writer: &mut Writer,
+    error: Error,
+) -> EarlyEnd {
+    let mut report = Report::of(&error, error.retry());
+    if let Some(row) = refused_insert::find(writer, copy.mapping(), statements).await {
+        round.refused_rows.record(row);
+        report.workaround = refused_insert::with_hint(&report.workaround, &round.target.subtask.task);
+    }
+    report.into()
 }

@@ -9,7 +9,7 @@ mod divergence;
 mod left_ddl;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -46,13 +46,15 @@ use tracing::{debug, info, warn};
 use self::divergence::Diverged;
 pub(super) use self::{divergence::DivergenceLog, left_ddl::LeftDdl};
 use super::{config::BUG, ddl_log::DdlLog, running_ddls::DdlStatuses, table_defs};
+use crate::{
+    status::refused_row::{RefusedRow, RefusedRows},
+    unit::target::{refused_insert::with_hint, writer::cause_of},
+};
 
 /// The maximum number of attempts for one transaction. With the pauses below that takes about two minutes. Then the
 /// subtask pauses, and the supervisor tries again with its own backoff.
 const TRIES: u32 = 70;
 const DUPLICATE_KEY: u16 = 1062;
-const WHERE_IS_THE_ROW: &str = "Values of rows are never in messages: the refused row is in the source's binlog between the two locations, which \
-     `mysqlbinlog -vv` (`mariadb-binlog -vv`) shows with --start-position and --stop-position.";
 const REFUSED: &str = "RawCause has what the target said: fix that there, then `resume-task`.";
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(20), Duration::from_secs(2));
 
@@ -130,6 +132,7 @@ pub(super) struct Shared {
     /// Receives the appliers that are killed while they wait for a DDL.
     pub(super) left_ddls: mpsc::UnboundedSender<LeftDdl>,
     pub(super) ddl_log: Arc<DdlLog>,
+    pub(super) refused_rows: RefusedRows,
 }
 
 /// An applier's task.
@@ -255,7 +258,7 @@ impl ApplierTask {
             }
             done => done,
         };
-        done.map_err(|not| not.into_end_of(&batch))?;
+        done.map_err(|not| not.into_end_of(&batch, &self.shared))?;
         Ok(ApplierAnswer::Committed(batch.id))
     }
 
@@ -475,30 +478,30 @@ impl From<ApplierEnd> for NotCommitted {
 }
 
 impl NotCommitted {
-    /// Names the source table if a row is the cause.
-    fn into_end_of(self, batch: &Batch) -> ApplierEnd {
-        let cause = match &self {
-            Self::Refused { outcome: ApplierOutcome::Data { number: DUPLICATE_KEY, .. }, sql } => {
-                batch.source_of(sql).map(|table| (table, RefusalKind::DuplicateKey))
-            }
-            Self::Refused { sql, .. } => batch.source_of(sql).map(|table| (table, RefusalKind::Row)),
-            Self::End(_) => None,
+    /// If a row is the cause, names its source table and keeps the row for `show-refused-row`.
+    fn into_end_of(self, batch: &Batch, shared: &Shared) -> ApplierEnd {
+        let Self::Refused { outcome: outcome @ ApplierOutcome::Data { number, error, .. }, sql } = &self else {
+            return self.into_end(Some(batch.id));
         };
-        match (self.into_end(Some(batch.id)), cause) {
-            (ApplierEnd::Failed { report, .. }, Some((table, kind))) => {
-                ApplierEnd::Refused { batch: batch.id, report, table: table.clone(), kind }
-            }
-            (end, _) => end,
+        let Some(change) = batch.change_of(sql) else { return self.into_end(Some(batch.id)) };
+        let (mut report, table) = (report_of(outcome), change.source().clone());
+        // An error at COMMIT does not identify a statement.
+        if batch.n_rows == 1 || !matches!(error, dm_mysql::Error::Query { .. }) {
+            shared.refused_rows.record(RefusedRow::of_change(change, cause_of(&report)));
+            report.message = format!("the target refused a row of {table}: {}", report.message);
+            report.workaround = with_hint(&report.workaround, &shared.target.subtask.task);
+        } else {
+            let tables: BTreeSet<String> = batch.changes().map(|change| change.source().to_string()).collect();
+            let tables = Vec::from_iter(tables).join(", ");
+            report.message = format!("the target refused a transaction with rows of {tables}: {}", report.message);
         }
+        let kind = if *number == DUPLICATE_KEY { RefusalKind::DuplicateKey } else { RefusalKind::Row };
+        ApplierEnd::Refused { batch: batch.id, report, table, kind }
     }
 
     fn into_end(self, batch: Option<BatchId>) -> ApplierEnd {
         match self {
-            Self::Refused { outcome, .. } => {
-                let mut report = report_of(&outcome);
-                report.workaround = format!("{} {WHERE_IS_THE_ROW}", report.workaround);
-                ApplierEnd::Failed { batch, report }
-            }
+            Self::Refused { outcome, .. } => ApplierEnd::Failed { batch, report: report_of(&outcome) },
             Self::End(end) => end,
         }
     }

@@ -131,6 +131,7 @@ impl Driver {
             kill: stop.kill.clone(),
             left_ddls,
             ddl_log,
+            refused_rows: ownership.context.cell.refused_rows().clone(),
         });
         let appliers = ApplierPool::new(stream, &start.rows, shared);
         let lookups = Lookups::new(Arc::clone(&ownership), source.clone(), Arc::new(config.clone()));

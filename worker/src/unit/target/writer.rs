@@ -24,7 +24,7 @@ pub const ROWS_REFUSED: Code = Code::new(
     Class::LoadUnit,
     Scope::Downstream,
     Level::High,
-    "Message has what the target said: fix that there, then `resume-task`.",
+    "Fix the cause that the target reports, then `resume-task`.",
 );
 
 /// How often a transaction is tried. With the pauses that takes about half a minute.
@@ -76,6 +76,16 @@ impl Writer {
     /// and the commit was found.
     pub async fn write(&mut self, statements: &[SqlWrite]) -> Result<Vec<u64>, WriteRefusal> {
         self.transact(None, statements).await
+    }
+
+    /// Executes the statements and rolls them back. Returns the index of the one that the target refuses, and its error.
+    pub async fn first_refused(&mut self, statements: &[SqlWrite]) -> Option<(usize, String)> {
+        let outcome = self.applier.rehearse(&self.row.touch(), statements).await.err()?;
+        let ApplierOutcome::Data { statement, .. } = outcome else {
+            self.is_doubtful = true;
+            return None;
+        };
+        outcome.report().map(|report| (statement, cause_of(&report)))
     }
 
     /// Stores where replication begins, together with what has to be true from then on.
@@ -222,6 +232,11 @@ impl WriteRefusal {
             }
         }
     }
+}
+
+/// The server's error, or DM's own message if the statement never reached the server.
+pub(crate) fn cause_of(report: &Report) -> String {
+    if report.raw_cause.is_empty() { &report.message } else { &report.raw_cause }.clone()
 }
 
 /// The server's error message. Row values were removed when the error was constructed.

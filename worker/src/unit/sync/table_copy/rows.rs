@@ -25,7 +25,7 @@ use super::{CopyJob, TableCopyPlan, failed};
 use crate::unit::{
     end::EarlyEnd,
     table_snapshot::{RowBatch, RowRequest, TableSnapshot},
-    target::writer::WriteRefusal,
+    target::{refused_insert, writer::WriteRefusal},
 };
 
 const ROWS_PER_DELETE: u64 = 10_000;
@@ -80,6 +80,7 @@ impl CopyJob {
         self.write(&self.put_table_def(plan, point)).await?;
         let (batches, received) = mpsc::channel(1);
         let copy = self.compile(plan, &now, &there)?;
+        let mapping = copy.mapping().clone();
         let request = RowRequest {
             copy,
             verb: if plan.method == Method::Repair { Verb::Replace } else { Verb::Insert },
@@ -87,7 +88,7 @@ impl CopyJob {
             n_shrinks: self.order.n_refusals,
             batches,
         };
-        let (read, written) = tokio::join!(snapshot.read(request), self.write_rows(plan, received));
+        let (read, written) = tokio::join!(snapshot.read(request), self.write_rows(plan, &mapping, received));
         written.and_then(|n_rows| read.map(|()| n_rows))
     }
 
@@ -99,7 +100,12 @@ impl CopyJob {
         Ok(Copy::with_mapping(&spec, mapping.map_err(refused).map_err(failed)?))
     }
 
-    async fn write_rows(&self, plan: &TableCopyPlan, mut batches: mpsc::Receiver<RowBatch>) -> Result<u64, EarlyEnd> {
+    async fn write_rows(
+        &self,
+        plan: &TableCopyPlan,
+        mapping: &Mapping,
+        mut batches: mpsc::Receiver<RowBatch>,
+    ) -> Result<u64, EarlyEnd> {
         let (table, n_expected) = (&plan.due.row.table, plan.source.as_ref().map_or(0, |(entry, _)| entry.rows));
         let mut n_copied = 0;
         loop {
@@ -117,7 +123,14 @@ impl CopyJob {
                 }
             }
             statements.extend(inserts);
-            self.try_write(&statements).await.map_err(|refusal| of_rows(plan, refusal))?;
+            if let Err(refusal) = self.try_write(&statements).await {
+                if matches!(refusal, WriteRefusal::Data { .. })
+                    && let Some(row) = refused_insert::find(&mut *self.writer.lock().await, mapping, &statements).await
+                {
+                    self.ownership.context.cell.refused_rows().record(row);
+                }
+                return Err(of_rows(plan, refusal));
+            }
             n_copied += n_rows;
         }
     }
