@@ -12,7 +12,10 @@ use dm_config::{
 };
 use dm_runtime::tls::{self, Tls};
 
-use crate::{args::CtlCommand, out};
+use crate::{
+    args::{CtlCommand, Output},
+    help, out,
+};
 
 /// What every command gets.
 #[derive(Debug, Clone, Default)]
@@ -20,6 +23,7 @@ pub(crate) struct Globals {
     pub(crate) master_addrs: Vec<String>,
     pub(crate) rpc_timeout: Duration,
     pub(crate) strict_exit: bool,
+    pub(crate) output: Output,
     /// Values of the global `-s`.
     pub(crate) sources: Vec<String>,
     pub(crate) tls: Option<Tls>,
@@ -40,33 +44,34 @@ pub(crate) enum CtlInvocation {
 }
 
 #[derive(Debug, Parser)]
-#[command(name = "dmctl", about = "DM control", disable_version_flag = true, subcommand_required = false)]
+#[command(name = "dmctl", disable_version_flag = true, subcommand_required = false)]
+#[command(about = "Migrates MySQL and MariaDB databases into TiDB, MySQL or MariaDB, and controls a DM cluster")]
 struct App {
-    /// master API server addresses, comma separated; the first that answers is asked [env: DM_MASTER_ADDR]
+    /// Addresses of dm-master (host:port), comma separated [env: DM_MASTER_ADDR]
     #[arg(long, value_delimiter = ',', global = true)]
     master_addr: Vec<String>,
-    /// longest wait for an answer [default: 10m]
+    /// Timeout of a request to dm-master [default: 10m]
     #[arg(long, global = true)]
     rpc_timeout: Option<String>,
-    /// path to config file
+    /// TOML file with master-addr, rpc-timeout and the ssl-* options
     #[arg(long, global = true)]
     config: Option<String>,
-    /// path of file that contains list of trusted SSL CAs for connection
+    /// CA certificates (PEM) for TLS to dm-master
     #[arg(long, global = true)]
     ssl_ca: Option<String>,
-    /// path of file that contains X509 certificate in PEM format for connection
+    /// Client certificate (PEM) for TLS to dm-master
     #[arg(long, global = true)]
     ssl_cert: Option<String>,
-    /// path of file that contains X509 key in PEM format for connection
+    /// Private key (PEM) of the client certificate
     #[arg(long, global = true)]
     ssl_key: Option<String>,
-    /// sources to act on; may be repeated or comma separated
+    /// Act only on these source IDs, comma separated
     #[arg(short = 's', long = "source", value_delimiter = ',', global = true)]
     source: Vec<String>,
-    /// exit with 1 when the answer says `"result": false`
+    /// Exit with 1 if dm-master refuses the command (`"result": false`)
     #[arg(long, global = true)]
     strict_exit: bool,
-    /// prints version and exit
+    /// Print the version
     #[arg(short = 'V', long = "version")]
     version: bool,
     #[command(subcommand)]
@@ -75,7 +80,11 @@ struct App {
 
 /// All commands and options.
 pub(crate) fn definition() -> clap::Command {
-    App::command()
+    help::grouped(App::command().mut_args(global_heading).mut_subcommands(Output::add_to))
+}
+
+fn global_heading(option: clap::Arg) -> clap::Arg {
+    option.help_heading("Global options")
 }
 
 /// Long options of all commands, and of these the switches, which take no value.
@@ -98,7 +107,7 @@ fn long_options(command: &clap::Command) -> (BTreeSet<String>, BTreeSet<String>)
 
 /// DM's spellings in those of an ordinary parser: long options with one dash, and `--switch=true` or `--switch=false`.
 fn normalize(words: Vec<String>) -> Vec<String> {
-    let (all, switches) = long_options(&App::command());
+    let (all, switches) = long_options(&definition());
     let known: Vec<&str> = all.iter().map(String::as_str).chain(LONG_FLAGS.iter().copied()).collect();
     let mut only_values = false;
     let switched = |word: String| {
@@ -129,7 +138,8 @@ pub(crate) fn parse_line(globals: &Globals, words: Vec<String>) -> CtlInvocation
 
 fn parse_words(words: Vec<String>, inherited: &Globals, environment: Option<String>) -> CtlInvocation {
     let words = std::iter::once("dmctl".to_owned()).chain(words).collect();
-    let matches = App::command().try_get_matches_from(normalize(words));
+    let matches = definition().try_get_matches_from(normalize(words));
+    let output = matches.as_ref().map(Output::of).unwrap_or_default();
     let app = match matches.and_then(|matches| App::from_arg_matches(&matches)) {
         Ok(app) => app,
         Err(error) => return refused(&error),
@@ -138,7 +148,7 @@ fn parse_words(words: Vec<String>, inherited: &Globals, environment: Option<Stri
         return CtlInvocation::Print(dm_runtime::version::text());
     }
     let globals = match globals(&app, inherited, environment) {
-        Ok(globals) => globals,
+        Ok(globals) => Globals { output, ..globals },
         Err(text) => return CtlInvocation::Refused(format!("Error: {text}\n")),
     };
     match app.command {
@@ -161,6 +171,7 @@ fn globals(app: &App, inherited: &Globals, environment: Option<String>) -> Resul
     let sources = app.source.clone();
     let strict_exit = inherited.strict_exit || app.strict_exit;
     if matches!(&app.command, Some(CtlCommand::OperateSource(args)) if args.print_sample_config)
+        || matches!(&app.command, Some(CtlCommand::StartTask(args)) if args.print_sample_config)
         || matches!(&app.command, Some(CtlCommand::Completion { .. } | CtlCommand::Man { .. } | CtlCommand::Other(_)))
     {
         // needs no master
@@ -184,6 +195,7 @@ fn globals(app: &App, inherited: &Globals, environment: Option<String>) -> Resul
         master_addrs: resolved.master_addr,
         rpc_timeout: resolved.rpc_timeout,
         strict_exit,
+        output: Output::default(),
         sources,
         tls: resolved.tls.map(load).transpose()?,
         connection,

@@ -2,45 +2,67 @@
 
 use std::{io::IsTerminal, path::PathBuf, time::Duration};
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{ArgMatches, Args, Command, Subcommand, ValueEnum};
 use dm_config::duration::GoDuration;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CtlCommand {
-    /// Starts a task as defined in the configuration file
+    /// Runs the precheck and starts a task, or continues it from its checkpoint
+    #[command(after_help = "Examples:\n  \
+        dmctl start-task --print-sample-config > task.yaml\n  \
+        dmctl start-task task.yaml")]
     StartTask(StartTask),
-    /// Stops a specified task or all tasks bound to a source
+    /// Removes a task from the cluster; its data and checkpoint stay in the target
+    #[command(after_help = "Examples:\n  dmctl stop-task shop")]
     StopTask(StopTask),
-    /// Pauses a specified running task or all running tasks bound to a source
+    /// Pauses a task, or all tasks of a source
+    #[command(after_help = "Examples:\n  dmctl pause-task shop\n  dmctl pause-task -s mysql-01")]
     PauseTask(TaskArgs),
-    /// Resumes a specified paused task or all paused tasks bound to a source
+    /// Resumes a task that was paused by an error or by pause-task
+    #[command(after_help = "Examples:\n  dmctl resume-task shop")]
     ResumeTask(TaskArgs),
-    /// Checks the configuration file of the task
+    /// Shows the key and values of a row that the target has refused
+    #[command(after_help = "Examples:\n  dmctl show-refused-row shop")]
+    ShowRefusedRow {
+        /// Task name, or the path of its task file
+        task: String,
+    },
+    /// Runs the precheck of a task file without starting the task
+    #[command(after_help = "Examples:\n  dmctl check-task task.yaml")]
     CheckTask(CheckTask),
     /// `config task update` as DM 1.0 spelled it
     #[command(hide = true)]
     UpdateTask(UpdateTaskArgs),
-    /// Queries task status
+    /// Shows the progress, replication lag and errors of tasks
+    #[command(after_help = "Examples:\n  dmctl query-status\n  dmctl query-status shop --watch")]
     QueryStatus(QueryStatus),
-    /// `create`/`update`/`stop`/`show` upstream MySQL/MariaDB source
+    /// Creates, updates, removes or lists sources
+    #[command(after_help = "Examples:\n  \
+        dmctl operate-source --print-sample-config > source.yaml\n  \
+        dmctl operate-source create source.yaml\n  \
+        dmctl operate-source show\n  \
+        dmctl operate-source stop mysql-01")]
     OperateSource(OperateSource),
-    /// Lists member information
+    /// Lists the masters and workers
+    #[command(after_help = "Examples:\n  dmctl list-member\n  dmctl list-member --why")]
     ListMember(ListMember),
-    /// Offlines member which has been closed
+    /// Removes a stopped master or worker from the cluster
+    #[command(after_help = "Examples:\n  dmctl offline-member --worker --name worker-2")]
     OfflineMember(OfflineMember),
-    /// Manages config operations
+    /// Shows, updates, exports or imports configurations
     #[command(subcommand)]
     Config(Config),
-    /// Manages or shows binlog operations
+    /// Skips or replaces a DDL statement of the binlog
     #[command(subcommand)]
     Binlog(BinlogSubcommand),
-    /// Shows or changes the table definitions by which the binlog is decoded
+    /// Shows or changes the table definitions used to decode the binlog
     #[command(subcommand)]
     BinlogSchema(BinlogSchema),
     /// `binlog-schema` as DM 2.0 spelled it
     #[command(hide = true)]
     OperateSchema(OperateSchema),
-    /// Lists the DDLs of merged tables that wait, or ends such a wait
+    /// Lists or resolves the shard DDL locks of merged tables
+    #[command(after_help = "Examples:\n  dmctl shard-ddl-lock shop")]
     ShardDdlLock(ShardDdlLock),
     /// `shard-ddl-lock` as DM 2.0 spelled it
     #[command(hide = true)]
@@ -48,41 +70,65 @@ pub(crate) enum CtlCommand {
     /// `shard-ddl-lock unlock` as DM 2.0 spelled it
     #[command(hide = true)]
     UnlockDdlLock(UnlockArgs),
-    /// Suspends, resumes or copies one table while the others go on
+    /// Suspends, resumes or copies one table while the others replicate
     #[command(subcommand)]
     Table(TableSubcommand),
-    /// Encrypts plaintext to ciphertext
+    /// Encrypts a password for a source or task file
+    #[command(after_help = "Examples:\n  dmctl encrypt\n  dmctl encrypt < password.txt")]
     Encrypt {
-        /// Default: one line of standard input, which keeps it out of the process list and the shell's history
+        /// The password; omit it to type it, which keeps it out of the shell history
         plaintext: Option<String>,
     },
-    /// `evict`/`cancel-evict` the leader
+    /// Excludes a master from leadership, or admits it again
     #[command(subcommand)]
     OperateLeader(OperateLeader),
-    /// Empties a worker, one source after the other, and keeps it empty until `--cancel`
+    /// Moves all sources off a worker, and assigns it no new ones
+    #[command(after_help = "Examples:\n  dmctl drain-worker worker-2\n  dmctl drain-worker worker-2 --cancel")]
     DrainWorker {
+        /// Name of the worker, as in list-member
         name: String,
-        /// it may get sources again
+        /// Allow sources on the worker again
         #[arg(long)]
         cancel: bool,
     },
-    /// Moves a source to another worker, which goes on where the old one has ended
-    TransferSource { source_id: String, worker: String },
-    /// Evens out the workers' loads: `on` and `off` for all time to come, `now` at once
+    /// Moves a source and its subtasks to another worker
+    #[command(after_help = "Examples:\n  dmctl transfer-source mysql-01 worker-2")]
+    TransferSource {
+        /// ID of the source
+        source_id: String,
+        /// Name of the worker that takes over
+        worker: String,
+    },
+    /// Distributes the sources evenly across the workers
+    #[command(after_help = "Examples:\n  dmctl rebalance now")]
     Rebalance {
-        /// on, off or now
+        /// `on` or `off` switches automatic rebalancing; `now` rebalances once
         operation: String,
     },
-    /// Makes another master the leader and prints how long writes stood still
-    TransferLeader { name: String },
-    /// Writes everything the masters agree on into one file, for `dm-master restore`
+    /// Makes another master the leader
+    #[command(after_help = "Examples:\n  dmctl transfer-leader master-2")]
+    TransferLeader {
+        /// Name of the master, as in list-member
+        name: String,
+    },
+    /// Saves the cluster's metadata to a file for `dm-master restore`
+    #[command(after_help = "Examples:\n  dmctl backup --output dm.backup")]
     Backup(BackupArgs),
-    /// Checks that the application can move to the target, prepares the target and pauses the task
+    /// Verifies and prepares the target for the application, and pauses the task
+    #[command(after_help = "Examples:\n  dmctl cutover shop --dry-run\n  dmctl cutover shop")]
     Cutover(Cutover),
-    /// Prints the script that completes commands and options in a shell
-    Completion { shell: clap_complete::Shell },
-    /// Writes a man page for each command into a folder
-    Man { folder: PathBuf },
+    /// Prints a shell completion script
+    #[command(after_help = "Examples:\n  dmctl completion bash > /etc/bash_completion.d/dmctl")]
+    Completion {
+        /// The shell that will load the script
+        shell: clap_complete::Shell,
+    },
+    /// Writes a man page for each command
+    #[command(after_help = "Examples:\n  dmctl man /usr/local/share/man/man1")]
+    Man {
+        /// Directory for the pages; it is created if necessary
+        folder: PathBuf,
+    },
     /// `binlog skip|replace|revert` as DM 2.0 spelled it
     #[command(hide = true)]
     HandleError(HandleError),
@@ -98,41 +144,51 @@ pub(crate) enum CtlCommand {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum OperateLeader {
-    /// A master gives up leading and does not stand for election until `cancel-evict`
+    /// Makes a master step down and stay out of leader elections
+    #[command(after_help = "Examples:\n  dmctl operate-leader evict master-1")]
     Evict {
-        /// which master; the one that is asked when it is left out
+        /// Name of the master [default: the one that receives the request]
         name: Option<String>,
     },
-    /// It may lead again
-    CancelEvict { name: Option<String> },
+    /// Allows an evicted master to become the leader again
+    #[command(after_help = "Examples:\n  dmctl operate-leader cancel-evict master-1")]
+    CancelEvict {
+        /// Name of the master [default: the one that receives the request]
+        name: Option<String>,
+    },
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct StartTask {
-    /// whether to remove task's meta data
+    /// Delete the task's checkpoint in the target and start from the beginning
     #[arg(long)]
     pub(crate) remove_meta: bool,
-    /// the binlog time to start at, e.g. '2021-10-21 00:01:00'
-    #[arg(long, default_value = "")]
+    /// Replicate from the first binlog event at or after this time, e.g. '2021-10-21 00:01:00'
+    #[arg(long, default_value = "", hide_default_value = true)]
     pub(crate) start_time: String,
-    /// start above rows that another cluster left in the target's meta schema
+    /// Continue from a checkpoint that another DM cluster has written; stop the task there first
     #[arg(long)]
     pub(crate) take_over: bool,
-    /// for a task of DM: repeat the changes after its checkpoint also in merged tables and in tables without a key
+    /// When taking over from the original DM: replay events after its checkpoint even in merged and keyless tables
     #[arg(long)]
     pub(crate) accept_replay: bool,
-    /// for a task that DM has not got past its load: delete all rows of its target tables, and copy them again
+    /// When taking over an unfinished load of the original DM: empty the target tables and copy them again
     #[arg(long)]
     pub(crate) discard_load: bool,
-    pub(crate) config_file: String,
+    /// Print a commented task file
+    #[arg(short = 'p', long)]
+    pub(crate) print_sample_config: bool,
+    /// Path of the task file
+    #[arg(required_unless_present = "print_sample_config")]
+    pub(crate) config_file: Option<String>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct TaskArgs {
-    /// how many tasks of one source are operated on at a time
+    /// Without a task name: number of tasks to process concurrently
     #[arg(long, default_value_t = 5)]
     pub(crate) batch_size: usize,
-    /// task name or task file; without it all tasks of the one source given by -s
+    /// Task name, or the path of its task file [default: all tasks of the source in -s]
     pub(crate) task: Option<String>,
 }
 
@@ -140,64 +196,63 @@ pub(crate) struct TaskArgs {
 pub(crate) struct StopTask {
     #[command(flatten)]
     pub(crate) which: TaskArgs,
-    /// removes the task although its target cannot be asked whether anybody still writes there: for a target that is gone for good
+    /// Remove the task even if the target is unreachable, so that its writers cannot be fenced
     #[arg(long)]
     pub(crate) force: bool,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct CheckTask {
-    /// max count of errors to display
+    /// Maximum number of errors to show
     #[arg(short = 'e', long = "error", default_value_t = 10)]
     pub(crate) errors: i64,
-    /// max count of warns to display
+    /// Maximum number of warnings to show
     #[arg(short = 'w', long = "warn", default_value_t = 10)]
     pub(crate) warns: i64,
-    #[command(flatten)]
-    pub(crate) output: Output,
-    /// for a task of DM: repeat the changes after its checkpoint also in merged tables and in tables without a key
+    /// When taking over from the original DM: replay events after its checkpoint even in merged and keyless tables
     #[arg(long)]
     pub(crate) accept_replay: bool,
-    /// for a task that DM has not got past its load: delete all rows of its target tables, and copy them again
+    /// When taking over an unfinished load of the original DM: empty the target tables and copy them again
     #[arg(long)]
     pub(crate) discard_load: bool,
-    #[arg(long, default_value = "")]
+    /// Replicate from the first binlog event at or after this time, e.g. '2021-10-21 00:01:00'
+    #[arg(long, default_value = "", hide_default_value = true)]
     pub(crate) start_time: String,
+    /// Path of the task file
     pub(crate) config_file: String,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct UpdateTaskArgs {
-    /// tells what would change, and changes nothing
+    /// Show what would change, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
+    /// Path of the task file
     pub(crate) config_file: String,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct QueryStatus {
-    /// task name or task file
+    /// Task name, or the path of its task file [default: all tasks]
     pub(crate) task: Option<String>,
-    /// whether to print the detailed task information, which is always JSON
+    /// Print all details, as JSON
     #[arg(long)]
     pub(crate) more: bool,
-    /// asks again every second, until Ctrl-C
+    /// Refresh every second until Ctrl-C
     #[arg(short = 'w', long)]
     pub(crate) watch: bool,
-    #[command(flatten)]
-    pub(crate) output: Output,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct OperateSource {
-    /// create, update, stop or show
+    /// `create`, `update`, `stop` (remove from the cluster) or `show`
     pub(crate) operation: Option<String>,
-    /// source files, or source ids for stop; show takes files and -s
+    /// Paths of source files; `stop` also accepts source IDs
     pub(crate) arguments: Vec<String>,
-    /// specify bound worker for created source
-    #[arg(short = 'w', long, default_value = "")]
+    /// With `create`: bind the source to this worker
+    #[arg(short = 'w', long, default_value = "", hide_default_value = true)]
     pub(crate) worker: String,
-    /// print sample config file of source
+    /// Print a commented source file
     #[arg(short = 'p', long)]
     pub(crate) print_sample_config: bool,
 }
@@ -211,53 +266,58 @@ impl OperateSource {
 
 #[derive(Debug, Args)]
 pub(crate) struct ListMember {
-    /// only to list leader information
+    /// List the leader only
     #[arg(short = 'l', long)]
     pub(crate) leader: bool,
-    /// only to list master information
+    /// List the masters only
     #[arg(short = 'm', long)]
     pub(crate) master: bool,
-    /// only to list worker information
+    /// List the workers only
     #[arg(short = 'w', long)]
     pub(crate) worker: bool,
-    /// names to list; may be repeated or comma separated
+    /// List only the members with these names, comma separated
     #[arg(short = 'n', long, value_delimiter = ',')]
     pub(crate) name: Vec<String>,
-    /// where sources are, and why
+    /// Explain why each source is bound to its worker
     #[arg(long)]
     pub(crate) why: bool,
-    #[command(flatten)]
-    pub(crate) output: Output,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct OfflineMember {
-    /// to offline a master
+    /// The member is a master
     #[arg(short = 'm', long)]
     pub(crate) master: bool,
-    /// to offline a worker
+    /// The member is a worker
     #[arg(short = 'w', long)]
     pub(crate) worker: bool,
-    /// specify member name for choosing
+    /// Name of the member, as in list-member
     #[arg(short = 'n', long)]
     pub(crate) name: String,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Config {
-    /// Shows the task configuration
+    /// Shows or updates the configuration of a task
+    #[command(after_help = "Examples:\n  dmctl config task shop\n  dmctl config task update task.yaml --dry-run")]
     Task(ConfigArgs),
-    /// Shows the source configuration
+    /// Shows or updates the configuration of a source
+    #[command(after_help = "Examples:\n  dmctl config source mysql-01\n  dmctl config source update source.yaml")]
     Source(ConfigArgs),
-    /// Shows the settings that a master runs with
+    /// Shows the effective settings of a master
+    #[command(after_help = "Examples:\n  dmctl config master master-1")]
     Master(ConfigArgs),
-    /// Shows the settings that a worker runs with
+    /// Shows the effective settings of a worker
+    #[command(after_help = "Examples:\n  dmctl config worker worker-1")]
     Worker(ConfigArgs),
     /// Shows a task template of the OpenAPI
+    #[command(after_help = "Examples:\n  dmctl config task-template shop")]
     TaskTemplate(ConfigArgs),
-    /// Writes the configurations of all sources and tasks into a directory
+    /// Writes all source and task files, with their passwords, to a directory
+    #[command(after_help = "Examples:\n  dmctl config export --path configs")]
     Export(ConfigFolder),
     /// Creates the sources and starts the tasks of an exported directory
+    #[command(after_help = "Examples:\n  dmctl config import --path configs")]
     Import(ConfigFolder),
     #[command(external_subcommand)]
     Other(Vec<String>),
@@ -265,79 +325,107 @@ pub(crate) enum Config {
 
 #[derive(Debug, Args)]
 pub(crate) struct ConfigFolder {
-    /// the directory
+    /// Directory with the subdirectories `sources` and `tasks`
     #[arg(short = 'p', long, short_alias = 'd', alias = "dir", default_value = "configs")]
     pub(crate) path: PathBuf,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct ConfigArgs {
-    /// whose configuration; `update` with a file changes it instead of showing it
+    /// Name of the task, source or member; or `update`, to change a task or source
     pub(crate) name: Option<String>,
-    /// the file of `update`
+    /// With `update`: path of the new task or source file
     pub(crate) file: Option<String>,
-    /// with `update`: tells what would change, and changes nothing
+    /// With `task update`: show what would change, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// write the config file to this path
+    /// Write the configuration to this file instead of printing it
     #[arg(short = 'p', long)]
     pub(crate) path: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BinlogSubcommand {
-    /// Skips the current error event or a specific binlog position (binlog-pos) event
+    /// Skips the DDL statement that failed, or the one at --binlog-pos
+    #[command(after_help = "Examples:\n  \
+        dmctl binlog skip shop\n  \
+        dmctl binlog skip shop -s mysql-01 --binlog-pos mysql-bin.000003:1234")]
     Skip(BinlogArgs),
-    /// Replaces the current error event or a specific binlog position (binlog-pos) with some ddls
+    /// Executes other statements instead of the DDL statement
+    #[command(after_help = "Examples:\n  dmctl binlog replace shop 'ALTER TABLE shop.orders ADD note TEXT'")]
     Replace(BinlogArgs),
-    /// Reverts the current binlog operation or a specific binlog position (binlog-pos) operation
+    /// Cancels a pending skip, replace or inject
+    #[command(after_help = "Examples:\n  dmctl binlog revert shop --binlog-pos mysql-bin.000003:1234")]
     Revert(BinlogArgs),
-    /// Injects the current error event or a specific binlog position (binlog-pos) with some ddls
+    /// Executes additional statements before the DDL statement
+    #[command(after_help = "Examples:\n  dmctl binlog inject shop 'ALTER TABLE shop.orders DROP INDEX by_note'")]
     Inject(BinlogArgs),
-    /// Lists error handle command at binlog position (binlog-pos) or after binlog position (binlog-pos)
+    /// Lists the pending operations, or those from --binlog-pos on
+    #[command(after_help = "Examples:\n  dmctl binlog list shop")]
     List(BinlogArgs),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct BinlogArgs {
-    /// position of the event, e.g. mysql-bin.000003:1234
-    #[arg(short = 'b', long, default_value = "")]
+    /// Binlog position of the statement, as file:offset [default: that of the current error]
+    #[arg(short = 'b', long, default_value = "", hide_default_value = true)]
     pub(crate) binlog_pos: String,
+    /// Task name, or the path of its task file
     pub(crate) task: String,
-    /// statements, separated by `;`; quotes around them may be left out
+    /// For replace and inject: DDL statements with qualified table names, separated by `;`
     pub(crate) sqls: Vec<String>,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BinlogSchema {
-    /// Shows a table's definition; without a table or a database, the names that have one
-    List { task: String, database: Option<String>, table: Option<String> },
-    /// Sets the definition of a table's next rows; the task must be paused
-    Update {
+    /// Shows a stored table definition, or lists the databases or tables that have one
+    #[command(after_help = "Examples:\n  dmctl binlog-schema list shop shop orders -s mysql-01")]
+    List {
+        /// Task name, or the path of its task file
         task: String,
+        /// Name of the database in the source
+        database: Option<String>,
+        /// Name of the table in the source
+        table: Option<String>,
+    },
+    /// Sets the definition for a table's next row events; the task must be paused
+    #[command(after_help = "Examples:\n  dmctl binlog-schema update shop shop orders -s mysql-01 --from-source")]
+    Update {
+        /// Task name, or the path of its task file
+        task: String,
+        /// Name of the database in the source
         database: String,
+        /// Name of the table in the source
         table: String,
         #[command(flatten)]
         table_def: NewTableDef,
     },
-    /// Forgets a table's definition, so that it is read from the source; the task must be paused
-    Delete { task: String, database: String, table: String },
+    /// Deletes a stored definition, so that it is read from the source; the task must be paused
+    #[command(after_help = "Examples:\n  dmctl binlog-schema delete shop shop orders -s mysql-01")]
+    Delete {
+        /// Task name, or the path of its task file
+        task: String,
+        /// Name of the database in the source
+        database: String,
+        /// Name of the table in the source
+        table: String,
+    },
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct NewTableDef {
-    /// a file with a CREATE TABLE statement
+    /// Path of a file with the CREATE TABLE statement
     pub(crate) file: Option<String>,
-    /// take the definition that the source's table has now
+    /// Use the current definition of the source table
     #[arg(long)]
     pub(crate) from_source: bool,
-    /// take the definition that the target's table has now
+    /// Use the current definition of the target table
     #[arg(long)]
     pub(crate) from_target: bool,
-    /// has no effect: the table definition is always stored
+    /// Accepted for compatibility: the definition is always stored
     #[arg(long = "flush")]
     _flush: bool,
-    /// has no effect: the shard-DDL lock always learns the definition
+    /// Accepted for compatibility: the shard DDL lock is always updated
     #[arg(long = "sync")]
     _sync: bool,
 }
@@ -346,9 +434,12 @@ pub(crate) struct NewTableDef {
 pub(crate) struct OperateSchema {
     /// get, set or remove
     pub(crate) operation: String,
+    /// Task name, or the path of its task file
     pub(crate) task: String,
+    /// Name of the database in the source
     #[arg(short = 'd', long)]
     pub(crate) database: String,
+    /// Name of the table in the source
     #[arg(short = 't', long)]
     pub(crate) table: String,
     #[command(flatten)]
@@ -357,13 +448,14 @@ pub(crate) struct OperateSchema {
 
 #[derive(Debug, Args)]
 pub(crate) struct HandleError {
-    /// position of the event, e.g. mysql-bin.000003:1234
-    #[arg(short = 'b', long, default_value = "")]
+    /// Binlog position of the statement, as file:offset [default: that of the current error]
+    #[arg(short = 'b', long, default_value = "", hide_default_value = true)]
     pub(crate) binlog_pos: String,
+    /// Task name, or the path of its task file
     pub(crate) task: String,
     /// skip, replace or revert
     pub(crate) operation: String,
-    /// statements, each may hold several separated by `;`
+    /// For replace and inject: DDL statements with qualified table names, separated by `;`
     pub(crate) sqls: Vec<String>,
 }
 
@@ -393,81 +485,83 @@ pub(crate) struct ShardDdlLock {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LockCommand {
-    /// Ends the wait of a lock; try it with --dry-run first
+    /// Resolves a lock manually; try it with --dry-run first
+    #[command(after_help = "Examples:\n  dmctl shard-ddl-lock unlock 'shop-`shop`.`orders`' --action exec --dry-run")]
     Unlock(UnlockArgs),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct ShowLocks {
-    /// task name or task file
+    /// Task name, or the path of its task file [default: all tasks]
     pub(crate) task: Option<String>,
-    #[command(flatten)]
-    pub(crate) output: Output,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct UnlockArgs {
-    /// as `shard-ddl-lock` prints it, in single quotes
+    /// ID of the lock as shard-ddl-lock prints it, in single quotes
     pub(crate) lock_id: String,
-    /// what happens to the DDL [default: exec in the pessimistic mode, else skip for a named shard]
+    /// What to do with the DDL [default: exec in pessimistic mode, otherwise skip for a named shard]
     #[arg(short = 'a', long)]
     pub(crate) action: Option<UnlockAction>,
-    /// with -s and -t: the database of one shard
+    /// With -s and -t: the database of one shard
     #[arg(short = 'd', long)]
     pub(crate) database: Option<String>,
-    /// with -s and -d: the table of one shard
+    /// With -s and -d: the table of one shard
     #[arg(short = 't', long)]
     pub(crate) table: Option<String>,
-    /// the source (-s) or the shard (-s, -d, -t) will not come; nobody waits for it any more
+    /// Stop waiting for a source (-s) or shard (-s, -d, -t) that will never run the DDL
     #[arg(long)]
     pub(crate) gone: bool,
-    /// lets all shards go on; nothing is executed, and no shard is marked `NeedsCopy`
+    /// Release all shards without executing the DDL or marking any shard `NeedsCopy`
     #[arg(short = 'f', long)]
     pub(crate) force_remove: bool,
-    /// allows the target to drop columns or rows as a result, also those of other shards
+    /// Allow dropping columns or rows in the target, including those of other shards
     #[arg(long)]
     pub(crate) drop_data: bool,
-    /// refuses unless a shard of this source has come; the lock itself chooses who executes
+    /// Refuse unless a shard of this source has reached the DDL
     #[arg(short = 'o', long)]
     pub(crate) owner: Option<String>,
-    /// tells what would happen, and changes nothing
+    /// Show what would change, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(crate) enum UnlockAction {
-    /// change the target now; shards whose rows would not fit are marked `NeedsCopy`
+    /// Alter the target now; shards whose rows no longer fit are marked `NeedsCopy`
     Exec,
-    /// execute nothing, because you have changed the target by hand
+    /// Execute nothing, because you have altered the target manually
     Skip,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TableSubcommand {
-    /// Stops the replication of a table
+    /// Stops replicating a table
+    #[command(after_help = "Examples:\n  dmctl table suspend shop shop.orders")]
     Suspend(TableArgs),
-    /// Lets a suspended table catch up from where it has stopped
+    /// Lets a suspended table catch up from its binlog position
+    #[command(after_help = "Examples:\n  dmctl table resume shop shop.orders")]
     Resume(TableArgs),
-    /// Copies a table again, and then replicates it
+    /// Replaces a table's rows in the target by a new copy, then replicates it
+    #[command(after_help = "Examples:\n  dmctl table copy shop shop.orders --dry-run")]
     Copy(TableArgs),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct TableArgs {
-    /// task name or task file
+    /// Task name, or the path of its task file
     pub(crate) task: String,
-    /// its name in the source; without -s, on every source that has it
+    /// Name of the table in the source; without -s, on every source that has it
     #[arg(value_name = "SCHEMA.TABLE")]
     pub(crate) table: String,
-    /// tells what would happen, and changes nothing
+    /// Show what would change, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct BackupArgs {
-    /// where the backup goes; a file that is there is replaced
+    /// Path of the backup file; an existing file is replaced
     #[arg(short = 'o', long)]
     pub(crate) output: PathBuf,
 }
@@ -498,10 +592,10 @@ pub(crate) struct Cutover {
     pub(crate) output: Output,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Output {
-    /// how the answer is printed [default: table on a terminal, else json]
-    #[arg(long = "output", env = "DMCTL_OUTPUT")]
+    /// Output format [default: table on a terminal, otherwise json]
+    #[arg(long = "output", env = "DMCTL_OUTPUT", hide_env_values = true)]
     format: Option<OutputFormat>,
 }
 
@@ -512,6 +606,32 @@ enum OutputFormat {
 }
 
 impl Output {
+    /// The commands that never print JSON.
+    const TEXT_ONLY: [&str; 4] = ["migrate", "encrypt", "completion", "man"];
+
+    /// Adds the option to a command and its subcommands. It cannot be global, because `backup --output` names a file;
+    /// such a command gets it as `--format`.
+    pub(crate) fn add_to(command: Command) -> Command {
+        let has_it = command.get_arguments().any(|it| it.get_id() == "format");
+        if has_it || Self::TEXT_ONLY.contains(&command.get_name()) {
+            return command;
+        }
+        let command = command.mut_subcommands(Self::add_to);
+        if command.is_subcommand_required_set() {
+            return command;
+        }
+        let is_taken = command.get_arguments().any(|it| it.get_long() == Some("output"));
+        Self::augment_args(command).mut_arg("format", |option| if is_taken { option.long("format") } else { option })
+    }
+
+    /// The option's value in the innermost command.
+    pub(crate) fn of(matches: &ArgMatches) -> Self {
+        match matches.subcommand() {
+            Some((_, inner)) => Self::of(inner),
+            None => Self { format: matches.try_get_one("format").ok().flatten().copied() },
+        }
+    }
+
     pub(crate) fn is_table(&self) -> bool {
         self.format.map_or_else(|| std::io::stdout().is_terminal(), |format| format == OutputFormat::Table)
     }

@@ -12,6 +12,7 @@ mod member;
 mod operate_source;
 mod placement;
 mod query_status;
+mod refused_row;
 mod shard_ddl_lock;
 mod table;
 mod task;
@@ -26,6 +27,7 @@ use crate::{
     args::CtlCommand,
     client, json, out, precheck,
     suggestion::did_you_mean,
+    view,
 };
 
 /// The output of a command.
@@ -47,6 +49,11 @@ impl CommandOutput {
         Self { text: precheck::unfold(self.text, report), ..self }
     }
 
+    /// Replaces DM's output by the text of `view` on a terminal, and with `--output table`.
+    fn or_view(self, globals: &Globals, view: impl FnOnce() -> String) -> Self {
+        if globals.output.is_table() { Self { text: view(), ..self } } else { self }
+    }
+
     fn text(text: impl Into<String>) -> Self {
         Self { ok: true, text: text.into() }
     }
@@ -66,6 +73,7 @@ pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<Comman
         CtlCommand::StopTask(args) => task::operate_task::run(globals, TaskOp::Delete, args.which, args.force).await,
         CtlCommand::PauseTask(args) => task::operate_task::run(globals, TaskOp::Pause, args, false).await,
         CtlCommand::ResumeTask(args) => task::operate_task::run(globals, TaskOp::Resume, args, false).await,
+        CtlCommand::ShowRefusedRow { task } => refused_row::run(globals, &task).await,
         CtlCommand::CheckTask(args) => task::check_task::run(globals, args).await,
         CtlCommand::UpdateTask(args) => task::update_task::run(globals, args).await,
         CtlCommand::QueryStatus(args) => query_status::run(globals, args).await,
@@ -95,6 +103,12 @@ pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<Comman
         CtlCommand::TransferLeader { name } => member::transfer_leader::run(globals, name).await,
         CtlCommand::Other(words) => refuse(&words),
     }
+}
+
+/// Prints why a command could not be executed.
+pub(crate) fn complain(globals: &Globals, error: &anyhow::Error) {
+    let text = format!("{error:#}");
+    out::complain(&format!("Error: {}\n", if globals.output.is_table() { view::error::render(&text) } else { text }));
 }
 
 fn refuse(words: &[String]) -> Result<CommandOutput> {

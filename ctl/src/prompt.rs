@@ -96,7 +96,7 @@ async fn one(globals: &Globals, line: &str) -> bool {
                 answer.ok || !globals.strict_exit
             }
             Err(error) => {
-                out::complain(&format!("Error: {error:#}\n"));
+                commands::complain(&globals, &error);
                 false
             }
         },

@@ -1,8 +1,12 @@
 //! Answers as tables and text for people. Scripts get JSON, so the layout here may change at any time.
 
+pub(crate) mod binlog;
 pub(crate) mod cutover;
+pub(crate) mod error;
 mod layout;
 pub(crate) mod locks;
 pub(crate) mod members;
+pub(crate) mod outcome;
 pub(crate) mod precheck;
+pub(crate) mod refused_rows;
 pub(crate) mod status;

@@ -13,10 +13,11 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use dm_proto::pb::{BackupChunk, BackupInfo, BackupRequest, BackupResponse};
+use indicatif::HumanBytes;
 use sha2::{Digest, Sha256};
 
 use super::{CommandOutput, connect, rpc};
-use crate::{app::Globals, args::BackupArgs};
+use crate::{app::Globals, args::BackupArgs, view::outcome};
 
 pub(super) async fn run(globals: &Globals, args: BackupArgs) -> Result<CommandOutput> {
     let mut chunks = rpc(connect(globals).await?.backup(BackupRequest {}).await)?;
@@ -28,9 +29,16 @@ pub(super) async fn run(globals: &Globals, args: BackupArgs) -> Result<CommandOu
     }
     let info = info.context("backup broke off before it began")?;
     part.finish(&info)?;
+    let done = format!(
+        "Backup written to {} ({}, revision {}). It contains database passwords.",
+        args.output.display(),
+        HumanBytes(info.size),
+        info.revision
+    );
     let response =
         BackupResponse { result: true, msg: String::new(), file: args.output.display().to_string(), info: Some(info) };
-    CommandOutput::json(&response, "pb.BackupResponse", true)
+    let json = CommandOutput::json(&response, "pb.BackupResponse", true)?;
+    Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, &done)))
 }
 
 /// A file under its temporary name. Dropping it removes the file.

@@ -13,6 +13,7 @@ use crate::{
     args::{BinlogArgs, BinlogSubcommand, HandleError},
     files,
     refusal::refusal,
+    view::{binlog, outcome},
 };
 
 pub(super) async fn run(globals: &Globals, command: BinlogSubcommand) -> Result<CommandOutput> {
@@ -41,7 +42,15 @@ pub(super) async fn run(globals: &Globals, command: BinlogSubcommand) -> Result<
         sqls,
     };
     let response = rpc(connect(globals).await?.handle_error(request).await)?;
-    CommandOutput::json(&response, "pb.HandleErrorResponse", response.result)
+    let done = |text: &str| outcome::per_source(response.result, &response.msg, &response.sources, text);
+    let json = CommandOutput::json(&response, "pb.HandleErrorResponse", response.result)?;
+    Ok(json.or_view(globals, || match op {
+        ErrorOp::List => {
+            binlog::listing(response.result, &response.msg, &response.sources, "pending binlog operations")
+        }
+        ErrorOp::Revert => done("Pending binlog operations cancelled."),
+        _ => done(&format!("{} registered. It takes effect when the task reaches the statement.", op.as_str_name())),
+    }))
 }
 
 pub(super) async fn handle_error(globals: &Globals, args: HandleError) -> Result<CommandOutput> {

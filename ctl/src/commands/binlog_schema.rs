@@ -8,6 +8,7 @@ use crate::{
     app::Globals,
     args::{BinlogSchema, OperateSchema},
     files,
+    view::{binlog, outcome},
 };
 
 pub(super) async fn run(globals: &Globals, command: BinlogSchema) -> Result<CommandOutput> {
@@ -29,7 +30,15 @@ pub(super) async fn run(globals: &Globals, command: BinlogSchema) -> Result<Comm
     };
     let request = OperateSchemaRequest { op: op.into(), task: files::task_name(&task)?, database, table, ..request };
     let response = rpc(connect(globals).await?.operate_schema(request).await)?;
-    CommandOutput::json(&response, "pb.OperateSchemaResponse", response.result)
+    let done = |text: &str| outcome::per_source(response.result, &response.msg, &response.sources, text);
+    let json = CommandOutput::json(&response, "pb.OperateSchemaResponse", response.result)?;
+    Ok(json.or_view(globals, || match op {
+        SchemaOp::SetSchema => done("Table definition updated. Continue with `resume-task`."),
+        SchemaOp::RemoveSchema => done("Stored table definition deleted. Continue with `resume-task`."),
+        SchemaOp::GetSchema | SchemaOp::InvalidSchemaOp => {
+            binlog::listing(response.result, &response.msg, &response.sources, "stored table definitions")
+        }
+    }))
 }
 
 pub(super) async fn operate_schema(globals: &Globals, args: OperateSchema) -> Result<CommandOutput> {

@@ -8,6 +8,7 @@ use crate::{
     app::{self, Globals},
     args::{Config, ConfigArgs, GetTaskConfig, OperateSource, UpdateTaskArgs},
     suggestion::did_you_mean,
+    view::outcome,
 };
 
 pub(super) async fn run(globals: &Globals, command: Config) -> Result<CommandOutput> {
@@ -59,12 +60,15 @@ async fn show(globals: &Globals, kind: CfgType, args: ConfigArgs) -> Result<Comm
     if kind == CfgType::TaskType && !response.result {
         suggest_task(&mut client, &name).await;
     }
+    let mut view = outcome::document(response.result, &response.msg, &response.cfg);
     if let Some(path) = args.path.filter(|_| response.result) {
         std::fs::write(&path, &response.cfg).with_context(|| format!("can't write file {path}"))?;
         response.msg = format!("write config to file {path} succeed");
         response.cfg.clear();
+        view = format!("Configuration written to {path}.");
     }
-    CommandOutput::json(&response, "pb.GetCfgResponse", response.result)
+    let json = CommandOutput::json(&response, "pb.GetCfgResponse", response.result)?;
+    Ok(json.or_view(globals, || view))
 }
 
 fn noun(kind: CfgType) -> &'static str {

@@ -35,7 +35,8 @@ pub(super) async fn export(globals: &Globals, root: &Path) -> Result<CommandOutp
             written.with_context(|| format!("can't write file {}", path.display()))?;
         }
     }
-    Ok(CommandOutput::text(format!("export configs to directory `{}` succeed", root.display())))
+    Ok(CommandOutput::text(format!("export configs to directory `{}` succeed", root.display()))
+        .or_view(globals, || format!("Sources and tasks exported to {}. The files contain passwords.", root.display())))
 }
 
 pub(super) async fn import(globals: &Globals, root: &Path) -> Result<CommandOutput> {
@@ -53,20 +54,21 @@ pub(super) async fn import(globals: &Globals, root: &Path) -> Result<CommandOutp
         out::line(&format!("{path}: {}", if response.result { "created" } else { "exists already" }));
     }
     for (path, task) in tasks {
-        let response = start_task::start(&client, &path, StartTaskRequest { task, ..Default::default() }).await?;
+        let response =
+            start_task::start(&client, &path, StartTaskRequest { task: task.clone(), ..Default::default() }).await?;
         if response.msg.starts_with(TASK_EXISTS) {
             out::line(&format!("{path}: exists already"));
             continue;
         }
-        let answer = CommandOutput::json(&response, "pb.StartTaskResponse", response.result)?
-            .with_report(&response.check_result);
+        let answer = start_task::output(globals, &task, &response)?;
         out::line(&format!("{path}: {}", answer.text));
         ensure!(answer.ok, "fail to create tasks: {path}");
     }
     if root.join("relay_workers.json").exists() {
         out::line("relay_workers.json is not imported: workers read the binlog from the source.");
     }
-    Ok(CommandOutput::text(format!("import configs from directory `{}` succeed", root.display())))
+    Ok(CommandOutput::text(format!("import configs from directory `{}` succeed", root.display()))
+        .or_view(globals, || format!("Sources and tasks imported from {}.", root.display())))
 }
 
 /// Path and text of each file, by name. A missing folder has none.

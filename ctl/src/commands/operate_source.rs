@@ -1,10 +1,10 @@
 //! `operate-source create|update|stop|show`, and the sample of a source file.
 
 use anyhow::{Result, bail};
-use dm_proto::pb::{OperateSourceRequest, SourceOp};
+use dm_proto::pb::{OperateSourceRequest, OperateSourceResponse, SourceOp};
 
 use super::{CommandOutput, connect, rpc};
-use crate::{app::Globals, args::OperateSource, files};
+use crate::{app::Globals, args::OperateSource, files, view::outcome};
 
 pub(super) async fn run(globals: &Globals, args: OperateSource) -> Result<CommandOutput> {
     if args.print_sample_config {
@@ -60,5 +60,17 @@ pub(super) async fn run(globals: &Globals, args: OperateSource) -> Result<Comman
         other => bail!("invalid operate '{other}' on worker"),
     }
     let response = rpc(connect(globals).await?.operate_source(request).await)?;
-    CommandOutput::json(&response, "pb.OperateSourceResponse", response.result)
+    let json = CommandOutput::json(&response, "pb.OperateSourceResponse", response.result)?;
+    Ok(json.or_view(globals, || view(&operation, &response)))
+}
+
+fn view(operation: &str, response: &OperateSourceResponse) -> String {
+    let verb = match operation {
+        "create" => "created",
+        "update" => "updated",
+        "stop" => "removed from the cluster",
+        _ => return outcome::sources(response),
+    };
+    let done: Vec<String> = response.sources.iter().map(|it| format!("Source {} {verb}.", it.source)).collect();
+    outcome::per_source(response.result, &response.msg, &response.sources, &done.join("\n"))
 }

@@ -4,25 +4,34 @@ use anyhow::{Result, bail};
 use dm_proto::pb::{DrainWorkerRequest, RebalanceOp, RebalanceRequest, TransferSourceRequest};
 
 use super::{CommandOutput, connect, rpc};
-use crate::app::Globals;
+use crate::{app::Globals, view::outcome};
 
 pub(super) async fn drain(globals: &Globals, name: String, cancel: bool) -> Result<CommandOutput> {
-    let response = rpc(connect(globals).await?.drain_worker(DrainWorkerRequest { name, cancel }).await)?;
-    CommandOutput::json(&response, "pb.DrainWorkerResponse", response.result)
+    let response = rpc(connect(globals).await?.drain_worker(DrainWorkerRequest { name: name.clone(), cancel }).await)?;
+    let done = match response.sources.join(", ").as_str() {
+        _ if cancel => format!("Worker {name} accepts sources again."),
+        "" => format!("Worker {name} is drained, and gets no sources until `drain-worker {name} --cancel`."),
+        sources => format!("Worker {name} is draining, and still has {sources}. Follow it with: dmctl list-member"),
+    };
+    let json = CommandOutput::json(&response, "pb.DrainWorkerResponse", response.result)?;
+    Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, &done)))
 }
 
 pub(super) async fn transfer(globals: &Globals, source: String, worker: String) -> Result<CommandOutput> {
+    let done = format!("Source {source} transferred to worker {worker}.");
     let response = rpc(connect(globals).await?.transfer_source(TransferSourceRequest { source, worker }).await)?;
-    CommandOutput::json(&response, "pb.TransferSourceResponse", response.result)
+    let json = CommandOutput::json(&response, "pb.TransferSourceResponse", response.result)?;
+    Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, &done)))
 }
 
 pub(super) async fn rebalance(globals: &Globals, operation: &str) -> Result<CommandOutput> {
-    let op = match operation {
-        "on" => RebalanceOp::RebalanceOn,
-        "off" => RebalanceOp::RebalanceOff,
-        "now" => RebalanceOp::RebalanceNow,
+    let (op, done) = match operation {
+        "on" => (RebalanceOp::RebalanceOn, "Automatic rebalancing is on."),
+        "off" => (RebalanceOp::RebalanceOff, "Automatic rebalancing is off."),
+        "now" => (RebalanceOp::RebalanceNow, "Rebalancing requested. Follow it with: dmctl list-member --why"),
         other => bail!("rebalance: `{other}` is none of on, off, now"),
     };
     let response = rpc(connect(globals).await?.rebalance(RebalanceRequest { op: op.into() }).await)?;
-    CommandOutput::json(&response, "pb.RebalanceResponse", response.result)
+    let json = CommandOutput::json(&response, "pb.RebalanceResponse", response.result)?;
+    Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, done)))
 }

@@ -42,7 +42,7 @@ async fn once(globals: &Globals, args: &QueryStatus, name: &str) -> Result<Comma
     let request = QueryStatusListRequest { name: name.to_owned(), sources: globals.sources.clone() };
     let mut master = connect(globals).await?;
     let response = rpc(master.query_status(request).await)?;
-    if args.output.is_table() && !args.more {
+    if globals.output.is_table() && !args.more {
         let mut text = view::status::render(&response);
         if !response.result {
             text += &suggestions(

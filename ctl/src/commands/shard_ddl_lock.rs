@@ -7,7 +7,8 @@ use super::{CommandOutput, connect, rpc};
 use crate::{
     app::Globals,
     args::{LockCommand, ShardDdlLock, ShowLocks, UnlockAction, UnlockArgs},
-    files, view,
+    files,
+    view::{self, outcome},
 };
 
 pub(super) async fn run(globals: &Globals, args: ShardDdlLock) -> Result<CommandOutput> {
@@ -21,10 +22,8 @@ pub(super) async fn show(globals: &Globals, args: ShowLocks) -> Result<CommandOu
     let task = files::task_name(&args.task.unwrap_or_default())?;
     let request = ShowDdlLocksRequest { task, sources: globals.sources.clone() };
     let response = rpc(connect(globals).await?.show_ddl_locks(request).await)?;
-    if args.output.is_table() {
-        return Ok(CommandOutput { ok: response.result, text: view::locks::render(&response) });
-    }
-    CommandOutput::json(&response, "pb.ShowDDLLocksResponse", response.result)
+    let json = CommandOutput::json(&response, "pb.ShowDDLLocksResponse", response.result)?;
+    Ok(json.or_view(globals, || view::locks::render(&response)))
 }
 
 pub(super) async fn unlock(globals: &Globals, args: UnlockArgs) -> Result<CommandOutput> {
@@ -46,5 +45,8 @@ pub(super) async fn unlock(globals: &Globals, args: UnlockArgs) -> Result<Comman
         dry_run: args.dry_run,
     };
     let response = rpc(connect(globals).await?.unlock_ddl_lock(request).await)?;
-    CommandOutput::json(&response, "pb.UnlockDDLLockResponse", response.result)
+    let done =
+        if args.dry_run { outcome::DRY_RUN } else { "Unlock applied. Check the result with: dmctl shard-ddl-lock" };
+    let json = CommandOutput::json(&response, "pb.UnlockDDLLockResponse", response.result)?;
+    Ok(json.or_view(globals, || outcome::with_changes(response.result, &response.msg, &response.changes, done)))
 }

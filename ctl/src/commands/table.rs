@@ -4,7 +4,7 @@ use anyhow::Result;
 use dm_proto::pb::{OperateTableRequest, TableOp};
 
 use super::{CommandOutput, connect, rpc};
-use crate::{app::Globals, args::TableSubcommand, files};
+use crate::{app::Globals, args::TableSubcommand, files, view::outcome};
 
 pub(super) async fn run(globals: &Globals, command: TableSubcommand) -> Result<CommandOutput> {
     let (op, args) = match command {
@@ -20,5 +20,8 @@ pub(super) async fn run(globals: &Globals, command: TableSubcommand) -> Result<C
         dry_run: args.dry_run,
     };
     let response = rpc(connect(globals).await?.operate_table(request).await)?;
-    CommandOutput::json(&response, "pb.OperateTableResponse", response.result)
+    let done =
+        if args.dry_run { outcome::DRY_RUN } else { "Table command accepted. Follow it with: dmctl query-status" };
+    let json = CommandOutput::json(&response, "pb.OperateTableResponse", response.result)?;
+    Ok(json.or_view(globals, || outcome::per_source(response.result, &response.msg, &response.sources, done)))
 }

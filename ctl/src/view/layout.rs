@@ -25,9 +25,24 @@ pub(super) fn list(title: &str, items: impl IntoIterator<Item = impl AsRef<str>>
     if items.is_empty() { String::new() } else { format!("{}\n  - {}", bold(title), items.join("\n  - ")) }
 }
 
-/// The parts that are not empty, with empty lines between them.
+/// The parts that are not empty, with empty lines between them. Control characters are escaped, because names and
+/// messages from a server must not control the terminal.
 pub(super) fn page(parts: impl IntoIterator<Item = String>) -> String {
-    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n\n")
+    let text = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n\n");
+    escape_controls(&text, &["\n", "\t", "\x1b[0m", "\x1b[1m", "\x1b[31m", "\x1b[32m", "\x1b[33m"])
+}
+
+/// Escapes each control character that does not begin one of the `allowed` sequences.
+pub(super) fn escape_controls(text: &str, allowed: &[&str]) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for (at, character) in text.char_indices() {
+        if character.is_control() && !allowed.iter().any(|sequence| text[at..].starts_with(sequence)) {
+            escaped.extend(character.escape_default());
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
 }
 
 pub(super) fn good(text: impl Display) -> String {

@@ -2,12 +2,18 @@
 
 use dm_proto::pb::{DdlLock, MissingSource, ShowDdlLocksResponse};
 
-use super::layout::{list, notable, page, table};
+use super::{
+    error,
+    layout::{list, notable, page, table},
+};
 
 /// The JSON has all names.
 const MAX_NAMES: usize = 8;
 
 pub(crate) fn render(response: &ShowDdlLocksResponse) -> String {
+    if !response.result {
+        return error::failure(&response.msg);
+    }
     let rows = table(["LOCK", "MODE", "KIND", "ARRIVED", "SINCE"], response.locks.iter().map(row));
     page([rows].into_iter().chain(response.locks.iter().map(details)).chain([response.msg.clone()]))
 }

@@ -2,9 +2,15 @@
 
 use dm_proto::pb::{ListMemberResponse, WorkerInfo, members::Member};
 
-use super::layout::{bad, good, notable, page, table};
+use super::{
+    error,
+    layout::{bad, good, notable, page, table},
+};
 
 pub(crate) fn render(response: &ListMemberResponse) -> String {
+    if !response.result {
+        return error::failure(&response.msg);
+    }
     let parts = response.members.iter().filter_map(|members| members.member.clone()).map(|member| match member {
         Member::Leader(leader) => page([table(["LEADER", "ADDRESS"], [[leader.name, leader.addr]]), leader.msg]),
         Member::Master(all) => {

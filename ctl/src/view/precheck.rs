@@ -1,44 +1,77 @@
-//! The answer of `check-task`. As in DM, the findings are JSON inside its message; any other message is shown as it is.
+//! The report of the precheck. As in DM, the findings arrive as JSON inside a message.
 
 use dm_proto::pb::CheckTaskResponse;
 use serde_json::{Deserializer, Value};
 
-use super::layout::{bad, good, list, notable, page, table};
+use super::{
+    error,
+    layout::{bad, good, list, notable, page},
+};
+use crate::precheck::HEADER;
 
+/// The answer of `check-task`.
 pub(crate) fn render(response: &CheckTaskResponse) -> String {
-    let verdict = |text: &str| if response.result { good(text) } else { bad(text) };
-    let (_, detail) = response.msg.split_once("\tdetail: ").unwrap_or_default();
-    let mut values = Deserializer::from_str(detail).into_iter::<Value>();
-    let Some(Ok(report)) = values.next() else {
-        return verdict(if response.msg.is_empty() { "All checks are switched off." } else { response.msg.trim() });
+    match response.msg.as_str() {
+        "" => "The precheck is disabled by `ignore-checking-items`.".to_owned(),
+        msg if response.result || is_report(msg) => findings(msg),
+        msg => error::failure(msg),
+    }
+}
+
+pub(super) fn is_report(msg: &str) -> bool {
+    msg.contains(HEADER)
+}
+
+/// The warnings and errors of a report, each with its fix, and then the verdict. Any other text stays as it is.
+pub(crate) fn findings(report: &str) -> String {
+    // What a start would take over from DM stands before the report.
+    if let Some(before) = report.trim_end().strip_suffix("pre-check is passed.") {
+        return page([before.trim().to_owned(), good("Precheck passed.")]);
+    }
+    let (before, rest) = report.split_once(HEADER).unwrap_or_default();
+    let (_, detail) = rest.split_once("\tdetail: ").unwrap_or_default();
+    let Some(Ok(detail)) = Deserializer::from_str(detail).into_iter::<Value>().next() else {
+        return error::render(report);
     };
-    let (mut rows, mut instructions) = (Vec::new(), Vec::new());
-    for check in report["results"].as_array().into_iter().flatten() {
-        for finding in check["errors"].as_array().into_iter().flatten() {
-            let severity = if finding["severity"] == "fail" { bad("fail") } else { notable("warn") };
-            let texts = [&finding["short_error"], &finding["self"], &finding["other"], &check["extra"]];
-            let name = check["name"].as_str().unwrap_or_default();
-            rows.push([
-                severity,
-                name.to_owned(),
-                texts.into_iter().filter_map(Value::as_str).collect::<Vec<_>>().join("; "),
-            ]);
-            let instruction = finding["instruction"].as_str().or(check["instruction"].as_str());
-            instructions.extend(instruction.map(|text| format!("{name}: {text}")));
+    let with = |severity| items(&detail["results"]).iter().flat_map(move |check| of_check(check, severity));
+    page([
+        before.split("[code=26005").next().unwrap_or_default().trim().to_owned(),
+        list(&notable("Warnings"), with("warn")),
+        list(&bad("Errors"), with("fail")),
+        verdict(&detail),
+    ])
+}
+
+/// One text for each finding. Consecutive findings with the same fix show it once.
+fn of_check(check: &Value, severity: &str) -> Vec<String> {
+    let server = check["extra"].as_str().map(|extra| extra.trim_start_matches("address of db instance - "));
+    let findings: Vec<&Value> = items(&check["errors"]).iter().filter(|it| it["severity"] == severity).collect();
+    let mut texts = Vec::new();
+    for group in findings.chunk_by(|a, b| a["instruction"] == b["instruction"]) {
+        texts.extend(group.iter().map(|finding| {
+            let parts = ["short_error", "self", "other"].into_iter().filter_map(|key| finding[key].as_str());
+            server.into_iter().chain(parts).collect::<Vec<_>>().join(": ")
+        }));
+        if let (Some(last), Some(fix)) =
+            (texts.last_mut(), group[0]["instruction"].as_str().or(check["instruction"].as_str()))
+        {
+            *last = format!("{last}\n{}", fix.replacen(" run: ", " run:\n  ", 1));
         }
     }
-    instructions.dedup();
-    let summary = &report["summary"];
-    // What a start would take over from DM stands before the report.
-    let (from_dm, _) = response.msg.split_once(crate::precheck::HEADER).filter(|_| response.result).unwrap_or_default();
-    page([
-        from_dm.trim().to_owned(),
-        table(["RESULT", "CHECK", "FINDING"], rows),
-        list("What to do", instructions),
-        detail[values.byte_offset()..].trim_start_matches(',').trim().to_owned(),
-        verdict(&format!(
-            "{} checks: {} failed, {} with warnings.",
-            summary["total"], summary["failed"], summary["warning"]
-        )),
-    ])
+    texts
+}
+
+fn verdict(detail: &Value) -> String {
+    let [total, n_failed, n_warned] =
+        ["total", "failed", "warning"].map(|key| detail["summary"][key].as_u64().unwrap_or(0));
+    let is_cut = (items(&detail["results"]).len() as u64) < n_failed + n_warned;
+    let more = if is_cut { " `check-task --warn 100 --error 100` shows more findings." } else { "" };
+    match n_failed {
+        0 => good(format!("Precheck passed, with warnings in {n_warned} of {total} checks.{more}")),
+        _ => bad(format!("Precheck failed in {n_failed} of {total} checks.{more}")),
+    }
+}
+
+fn items(list: &Value) -> &[Value] {
+    list.as_array().map(Vec::as_slice).unwrap_or_default()
 }

@@ -7,9 +7,15 @@ use dm_proto::pb::{
 };
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 
-use super::layout::{bad, good, list, notable, page, table};
+use super::{
+    error,
+    layout::{bad, good, list, notable, page, table},
+};
 
 pub(crate) fn render(response: &QueryStatusListResponse) -> String {
+    if !response.result {
+        return error::failure(&response.msg);
+    }
     if response.sources.is_empty() && response.msg.is_empty() {
         return "There are no sources yet; `operate-source create` adds one.".to_owned();
     }
@@ -35,7 +41,7 @@ pub(crate) fn render(response: &QueryStatusListResponse) -> String {
 }
 
 fn row(source: &SourceStatus, subtask: &SubTaskStatus) -> [String; 7] {
-    let name = subtask.stage().as_str_name();
+    let name = subtask.stage().as_str_name().replace("InvalidStage", "");
     let stage = match subtask.stage() {
         _ if subtask.result.as_ref().is_some_and(|result| !result.errors.is_empty()) => bad(name),
         Stage::Running | Stage::Finished => good(name),
@@ -65,12 +71,8 @@ fn row(source: &SourceStatus, subtask: &SubTaskStatus) -> [String; 7] {
 }
 
 fn errors_of(whose: &str, result: Option<&ProcessResult>) -> Vec<String> {
-    let errors = result.into_iter().flat_map(|result| &result.errors).map(|error| {
-        let first = format!("{whose}: {} ({})", bad(&error.message), error.err_code);
-        let lines = [first.as_str(), &error.raw_cause, &error.workaround];
-        lines.into_iter().filter(|line| !line.is_empty()).collect::<Vec<_>>().join("\n")
-    });
-    errors.collect()
+    let errors = result.into_iter().flat_map(|result| &result.errors);
+    errors.map(|it| format!("{whose}: {}", error::of_parts(it))).collect()
 }
 
 fn detached_tables(sync: &SyncStatus) -> impl Iterator<Item = String> {
@@ -96,12 +98,14 @@ fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
     if let Some(Status::Sync(sync)) = &subtask.status {
         notes.extend((!sync.blocked_on.is_empty()).then(|| format!("waits for {}", sync.blocked_on)));
         let n_pending = sync.pending_table_commands;
-        notes.extend((n_pending > 0).then(|| format!("table commands that are not carried out yet: {n_pending}")));
+        notes.extend((n_pending > 0).then(|| format!("pending table commands: {n_pending}")));
         let runs = |ddl: &&String| sync.unresolved_groups.iter().all(|group| !group.dd_ls.contains(ddl));
         notes.extend(sync.blocking_dd_ls.iter().filter(runs).map(|ddl| format!("DDL under way: {ddl}")));
         notes.extend(sync.prepared_transactions.iter().map(|xid| format!("prepared XA transaction {xid}")));
         notes.extend(
-            (sync.diverged_rows > 0).then(|| bad(format!("{} rows differed in the target", count(sync.diverged_rows)))),
+            (sync.diverged_rows > 0).then(|| {
+                bad(format!("rows that were missing or different in the target: {}", count(sync.diverged_rows)))
+            }),
         );
     }
     notes
@@ -161,8 +165,8 @@ mod tests {
             shop  mysql-01  w1      Paused  Sync  10m  3.00 MiB left, 12,000 rows/s, at (bin.000001, 4)
 
             Errors
-              - shop on mysql-01: it broke (7)
-                Repair it."#]]
+              - shop on mysql-01: it broke (error 7)
+                Fix: Repair it."#]]
         .assert_eq(&console::strip_ansi_codes(&render(&QueryStatusListResponse { sources, ..Default::default() })));
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dm_config::{SubtaskConfig, db::DbConfig, task::extra_args::ExtraArgs};
 use dm_ddl::table::{Column, Table};
-use dm_model::{BinlogPosition, GtidSet, TableName, error::Chain};
+use dm_model::{BinlogPosition, GtidSet, TableName, error::Report};
 use dm_mysql::{Connector, Purpose, binlog_gap::BinlogSettings, inspector::Inspector, probe, schema};
 use futures::{FutureExt, future::BoxFuture};
 use tokio::time::timeout;
@@ -61,8 +61,11 @@ pub async fn of_task(
     for ((_, name, desc, check), extra) in probes {
         let findings = match timeout(LIMIT, check).await {
             Ok(Ok(findings)) => findings,
-            Ok(Err(error)) => vec![Finding::warn(format!("not checked: {}", Chain(&error)))],
-            Err(_) => vec![Finding::warn("not checked: the server does not answer")],
+            Ok(Err(error)) => {
+                let Report { message, raw_cause, .. } = Report::of(&error, error.retry());
+                vec![Finding::warn(format!("not checked ({name}): {message}. {raw_cause}"))]
+            }
+            Err(_) => vec![Finding::warn(format!("not checked ({name}): the server does not answer"))],
         };
         let is_notice = [notices::OBJECTS, notices::RETENTION].contains(&name);
         checks.push(Check { is_notice, ..Check::new(name, desc, findings, "", extra) });

@@ -168,7 +168,7 @@ async fn shards_chunks_and_filters(env: &Environment) -> Result<()> {
                     filters: {f: {schema-pattern: shop, table-pattern: log, events: [delete], action: Ignore}}";
     env.migrate("shop", &["maria", "mysql"], "route-rules: [r], filter-rules: [f]", sections).await?;
     let findings = env.shown("check-task given.yaml").await?;
-    ensure!(findings.starts_with("RESULT") && findings.contains("keyless"), "{findings}");
+    ensure!(findings.starts_with("Warnings") && findings.contains("keyless"), "{findings}");
 
     env.maria.execute(&["DELETE FROM shop.log WHERE id = 1"]).await?;
     let report = env.cutover("shop", &[60545]).await?;

@@ -20,8 +20,6 @@ pub(crate) async fn run(globals: &Globals, args: ListMember) -> Result<CommandOu
         why: args.why,
     };
     let response = rpc(connect(globals).await?.list_member(request).await)?;
-    if args.output.is_table() {
-        return Ok(CommandOutput { ok: response.result, text: view::members::render(&response) });
-    }
-    CommandOutput::json(&response, "pb.ListMemberResponse", response.result)
+    let json = CommandOutput::json(&response, "pb.ListMemberResponse", response.result)?;
+    Ok(json.or_view(globals, || view::members::render(&response)))
 }

@@ -8,6 +8,7 @@ use crate::{
     args::OfflineMember,
     commands::{CommandOutput, connect, rpc},
     out,
+    view::outcome,
 };
 
 pub(crate) async fn run(globals: &Globals, args: OfflineMember) -> Result<CommandOutput> {
@@ -17,12 +18,15 @@ pub(crate) async fn run(globals: &Globals, args: OfflineMember) -> Result<Comman
         (true, true) => bail!("should give only one of --master and --worker"),
         (false, false) => bail!("should give one of --master and --worker"),
     };
+    let done = format!("Removed {kind} {} from the cluster.", args.name);
     let request = OfflineMemberRequest { r#type: kind.to_owned(), name: args.name };
     let response = rpc(connect(globals).await?.offline_member(request).await)?;
     let answer = CommandOutput::json(&response, "pb.OfflineMemberResponse", response.result)?;
     if !answer.ok {
-        out::line(&answer.text);
+        if !globals.output.is_table() {
+            out::line(&answer.text);
+        }
         bail!("offline member failed: {}", response.msg);
     }
-    Ok(answer)
+    Ok(answer.or_view(globals, || outcome::plain(response.result, &response.msg, &done)))
 }

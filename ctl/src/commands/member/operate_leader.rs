@@ -9,14 +9,19 @@ use crate::{
     app::Globals,
     args::OperateLeader,
     commands::{CommandOutput, connect, rpc},
+    view::outcome,
 };
 
 pub(crate) async fn run(globals: &Globals, command: OperateLeader) -> Result<CommandOutput> {
-    let (op, name) = match command {
-        OperateLeader::Evict { name } => (LeaderOp::EvictLeaderOp, name),
-        OperateLeader::CancelEvict { name } => (LeaderOp::CancelEvictLeaderOp, name),
+    let (op, name, effect) = match command {
+        OperateLeader::Evict { name } => {
+            (LeaderOp::EvictLeaderOp, name, "is excluded from leadership until `operate-leader cancel-evict`")
+        }
+        OperateLeader::CancelEvict { name } => (LeaderOp::CancelEvictLeaderOp, name, "may become the leader again"),
     };
+    let done = name.as_ref().map_or_else(|| format!("The master {effect}."), |name| format!("Master {name} {effect}."));
     let request = OperateLeaderRequest { op: op.into(), name: name.unwrap_or_default() };
     let response = rpc(connect(globals).await?.operate_leader(request).await)?;
-    CommandOutput::json(&response, "pb.OperateLeaderResponse", response.result)
+    let json = CommandOutput::json(&response, "pb.OperateLeaderResponse", response.result)?;
+    Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, &done)))
 }

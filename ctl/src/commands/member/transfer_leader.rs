@@ -6,9 +6,15 @@ use dm_proto::pb::TransferLeaderRequest;
 use crate::{
     app::Globals,
     commands::{CommandOutput, connect, rpc},
+    view::outcome,
 };
 
 pub(crate) async fn run(globals: &Globals, name: String) -> Result<CommandOutput> {
     let response = rpc(connect(globals).await?.transfer_leader(TransferLeaderRequest { name }).await)?;
-    CommandOutput::json(&response, "pb.TransferLeaderResponse", response.result)
+    let done = format!(
+        "Master {} is the leader (before: {}). Metadata writes paused for {:.0} ms.",
+        response.new_leader, response.old_leader, response.write_gap_ms
+    );
+    let json = CommandOutput::json(&response, "pb.TransferLeaderResponse", response.result)?;
+    Ok(json.or_view(globals, || outcome::plain(response.result, &response.msg, &done)))
 }

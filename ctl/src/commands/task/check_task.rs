@@ -28,7 +28,7 @@ pub(crate) async fn run(globals: &Globals, args: CheckTask) -> Result<CommandOut
     };
     let mut master = connect(globals).await?;
     let response = rpc(with_progress(master.clone(), &args.config_file, master.check_task(request)).await)?;
-    if args.output.is_table() {
+    if globals.output.is_table() {
         return Ok(CommandOutput { ok: response.result, text: view::precheck::render(&response) });
     }
     Ok(CommandOutput::json(&response, "pb.CheckTaskResponse", response.result)?.with_report(&response.msg))

@@ -15,6 +15,7 @@ use crate::{
     args::TaskArgs,
     commands::{CommandOutput, connect, rpc, suggest_task},
     files,
+    view::{error, outcome},
 };
 
 pub(crate) async fn run(globals: &Globals, op: TaskOp, args: TaskArgs, force: bool) -> Result<CommandOutput> {
@@ -27,13 +28,24 @@ pub(crate) async fn run(globals: &Globals, op: TaskOp, args: TaskArgs, force: bo
             if response.msg.contains("not exist") {
                 suggest_task(&mut client, &name).await;
             }
-            CommandOutput::json(&response, "pb.OperateTaskResponse", response.result)
+            let json = CommandOutput::json(&response, "pb.OperateTaskResponse", response.result)?;
+            Ok(json.or_view(globals, || view(op, &name, &response)))
         }
         None => match globals.sources.as_slice() {
-            [source] => of_source(&mut client, op, source, args.batch_size.max(1), force).await,
+            [source] => of_source(globals, &mut client, op, source, args.batch_size.max(1), force).await,
             _ => bail!("can only give one source by -s/--source when no task name is specified"),
         },
     }
+}
+
+fn view(op: TaskOp, task: &str, response: &OperateTaskResponse) -> String {
+    let sources = response.sources.iter().map(|it| it.source.as_str()).collect::<Vec<_>>().join(", ");
+    let done = match op {
+        TaskOp::Pause => format!("Task {task} paused on {sources}. Continue it with: dmctl resume-task {task}"),
+        TaskOp::Resume => format!("Task {task} resumed on {sources}."),
+        _ => format!("Task {task} stopped on {sources}. Its data and checkpoint stay in the target."),
+    };
+    outcome::per_source(response.result, &response.msg, &response.sources, &done)
 }
 
 async fn operate(client: &mut MasterClient<Channel>, request: OperateTaskRequest) -> Result<OperateTaskResponse> {
@@ -81,6 +93,7 @@ impl From<CommonWorkerResponse> for OneSource {
 }
 
 async fn of_source(
+    globals: &Globals,
     client: &mut MasterClient<Channel>,
     op: TaskOp,
     source: &str,
@@ -90,7 +103,8 @@ async fn of_source(
     let request = QueryStatusListRequest { name: String::new(), sources: vec![source.to_owned()] };
     let status = rpc(client.query_status(request).await)?;
     if !status.result {
-        return OfSource { result: false, msg: status.msg, tasks: Vec::new() }.answer();
+        let json = OfSource { result: false, msg: status.msg.clone(), tasks: Vec::new() }.answer()?;
+        return Ok(json.or_view(globals, || error::failure(&status.msg)));
     }
     let names: BTreeSet<String> = status
         .sources
@@ -100,7 +114,7 @@ async fn of_source(
         .filter(|name| !name.is_empty())
         .collect();
     let names: Vec<String> = names.into_iter().collect();
-    let mut tasks = Vec::with_capacity(names.len());
+    let (mut tasks, mut views) = (Vec::new(), Vec::new());
     for batch in names.chunks(batch_size) {
         let mut running = Vec::with_capacity(batch.len());
         for name in batch {
@@ -114,6 +128,7 @@ async fn of_source(
         for one in running {
             let (task, answer) = one.await?;
             let answer = answer?;
+            views.push(view(op, &task, &answer));
             tasks.push(OneTask {
                 task,
                 op: op.as_str_name(),
@@ -124,5 +139,8 @@ async fn of_source(
         }
     }
     let result = tasks.iter().all(|task| task.result);
-    OfSource { result, msg: String::new(), tasks }.answer()
+    let json = OfSource { result, msg: String::new(), tasks }.answer()?;
+    Ok(json.or_view(globals, || {
+        if views.is_empty() { format!("Source {source} has no tasks.") } else { views.join("\n") }
+    }))
 }

@@ -1,6 +1,7 @@
 //! `start-task`.
 
 use anyhow::Result;
+use dm_config::TaskConfig;
 use dm_proto::pb::{StartTaskRequest, StartTaskResponse, master_client::MasterClient};
 use tonic::transport::Channel;
 
@@ -10,13 +11,18 @@ use crate::{
     args::StartTask,
     commands::{CommandOutput, connect, rpc},
     files, out,
+    view::outcome,
 };
 
 const PLAN_NOT_SHOWN: &str = "[code=60665:";
+const SAMPLE: &str = include_str!("sample.yaml");
 
 pub(crate) async fn run(globals: &Globals, args: StartTask) -> Result<CommandOutput> {
+    let Some(file) = args.config_file.filter(|_| !args.print_sample_config) else {
+        return Ok(CommandOutput::text(SAMPLE.trim_end()));
+    };
     let request = StartTaskRequest {
-        task: files::read_task(&args.config_file)?,
+        task: files::read_task(&file)?,
         sources: globals.sources.clone(),
         remove_meta: args.remove_meta,
         start_time: args.start_time,
@@ -25,8 +31,17 @@ pub(crate) async fn run(globals: &Globals, args: StartTask) -> Result<CommandOut
         take_over: args.take_over,
         shown_plan: None,
     };
-    let response = start(&connect(globals).await?, &args.config_file, request).await?;
-    Ok(CommandOutput::json(&response, "pb.StartTaskResponse", response.result)?.with_report(&response.check_result))
+    let response = start(&connect(globals).await?, &file, request.clone()).await?;
+    output(globals, &request.task, &response)
+}
+
+/// `task_text` is the content of the task file.
+pub(crate) fn output(globals: &Globals, task_text: &str, response: &StartTaskResponse) -> Result<CommandOutput> {
+    let json =
+        CommandOutput::json(response, "pb.StartTaskResponse", response.result)?.with_report(&response.check_result);
+    // The master refuses a file that does not parse, and then no name is printed.
+    let name = || TaskConfig::parse(task_text).map(|(task, _)| task.name.to_string()).unwrap_or_default();
+    Ok(json.or_view(globals, || outcome::started(&name(), response)))
 }
 
 /// The plan for a takeover from DM is printed before the master may carry it out. It goes to standard error, because the answer
@@ -46,4 +61,19 @@ pub(crate) async fn start(
     }
     out::complain(&format!("Taking over from DM. Nothing is written yet.\n{}", response.check_result));
     ask(response.check_result).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sample_is_valid_with_and_without_its_optional_keys() {
+        // Explanations begin with a capital letter; the other comments are keys.
+        let complete = regex::Regex::new(r"(?m)^( *)# ([a-z ])").unwrap().replace_all(SAMPLE, "$1$2");
+        for (text, is_sharded) in [(SAMPLE, false), (&*complete, true)] {
+            let (task, warnings) = TaskConfig::parse(text).unwrap();
+            assert_eq!((task.shard_mode.is_some(), warnings), (is_sharded, Vec::new()));
+        }
+    }
 }

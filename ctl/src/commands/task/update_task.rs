@@ -8,10 +8,17 @@ use crate::{
     args::UpdateTaskArgs,
     commands::{CommandOutput, connect, rpc},
     files,
+    view::outcome,
 };
 
 pub(crate) async fn run(globals: &Globals, args: UpdateTaskArgs) -> Result<CommandOutput> {
     let request = UpdateTaskRequest { task: files::read_task(&args.config_file)?, dry_run: args.dry_run };
     let response = rpc(connect(globals).await?.update_task(request).await)?;
-    CommandOutput::json(&response, "pb.UpdateTaskResponse", response.result)
+    let done = match (args.dry_run, response.changes.is_empty()) {
+        (true, _) => outcome::DRY_RUN,
+        (false, true) => "The task is up to date.",
+        (false, false) => "Task updated.",
+    };
+    let json = CommandOutput::json(&response, "pb.UpdateTaskResponse", response.result)?;
+    Ok(json.or_view(globals, || outcome::with_changes(response.result, &response.msg, &response.changes, done)))
 }

@@ -1,0 +1,15 @@
+//! `show-refused-row`: prints the values that errors and logs leave out.
+
+use anyhow::Result;
+use dm_proto::pb::ShowRefusedRowsRequest;
+
+use super::{CommandOutput, connect, rpc};
+use crate::{app::Globals, files, view};
+
+pub(super) async fn run(globals: &Globals, task: &str) -> Result<CommandOutput> {
+    let task = files::task_name(task)?;
+    let request = ShowRefusedRowsRequest { task: task.clone(), sources: globals.sources.clone() };
+    let response = rpc(connect(globals).await?.show_refused_rows(request).await)?;
+    let json = CommandOutput::json(&response, "pb.ShowRefusedRowsResponse", response.result)?;
+    Ok(json.or_view(globals, || view::refused_rows::render(&task, &response)))
+}
