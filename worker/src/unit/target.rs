@@ -4,6 +4,7 @@
 //! A *progress row* in the target records what one applier (writing connection) has committed. Without it, those
 //! transactions could be applied twice.
 
+pub(super) mod refused_insert;
 pub mod triggers;
 pub mod writer;
 
