@@ -6,6 +6,11 @@ export DM_CACHE := $(CACHE)
 export CARGO_TARGET_DIR ?= $(CACHE)/target
 # .ci/rocksdb puts the finished library there. Without this variable cargo compiles RocksDB itself, which takes half an hour of CPU time.
 export ROCKSDB_LIB_DIR ?= $(CACHE)/rocksdb/lib
+# For --version. Only the programs' main.rs read it, so a new commit recompiles no library. Without git it is "unknown".
+ifndef DM_GIT_COMMIT
+DM_GIT_COMMIT := $(shell test -e .git && git describe --always --dirty --abbrev=40 --exclude='*' 2>/dev/null)
+endif
+export DM_GIT_COMMIT
 BIN := $(CARGO_TARGET_DIR)/debug
 
 .PHONY: monitoring package package-test
@@ -116,6 +121,19 @@ bench-dm: setup
 bench-ha: setup
 	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dmctl -p dm-bench
 	@$(CACHE)/target-release/release/dm-bench-ha $(BENCH_ARGS)
+
+# Installs optimised programs into PREFIX/bin. RocksDB is copied from the cache into PREFIX/lib/dm instead of being compiled.
+.PHONY: install uninstall
+PREFIX ?= $(shell test -w /usr/local/bin -a -w /usr/local/lib && echo /usr/local || echo "$$HOME/.local")
+INSTALLED = $(DESTDIR)$(patsubst ~/%,$(HOME)/%,$(PREFIX))
+install:
+	@mkdir -p "$(INSTALLED)/bin" "$(INSTALLED)/lib/dm"
+	@.ci/setup install
+	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dmctl
+	@deploy/install.sh $(CACHE)/target-release/release "$(INSTALLED)"
+
+uninstall:
+	rm -rf $(foreach file,bin/dm-master bin/dm-worker bin/dmctl lib/dm,"$(INSTALLED)/$(file)")
 
 # The programs for production. RocksDB is compiled into dm-master, so each program is one file that runs on any machine whose C library
 # is as new as this one's.
