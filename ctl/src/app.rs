@@ -4,10 +4,10 @@ use std::{collections::BTreeSet, time::Duration};
 
 use clap::{ArgAction, CommandFactory, FromArgMatches, Parser};
 use dm_config::{
-    Error,
     ctl::{Config as Connection, LONG_FLAGS, MASTER_ADDR_ENV},
     duration::GoDuration,
     flags::normalize_args,
+    master::LOCAL_ADDR,
     server_tls::{RawTls, TlsPaths},
 };
 use dm_runtime::tls::{self, Tls};
@@ -31,6 +31,13 @@ pub(crate) struct Globals {
     connection: Connection,
 }
 
+impl Globals {
+    /// Whether a flag, the environment or a file names the masters. Otherwise dmctl uses the local cluster.
+    pub(crate) fn names_master(&self) -> bool {
+        self.connection.master_addr.is_some()
+    }
+}
+
 /// The meaning of a command line.
 #[derive(Debug)]
 pub(crate) enum CtlInvocation {
@@ -47,7 +54,7 @@ pub(crate) enum CtlInvocation {
 #[command(name = "dmctl", disable_version_flag = true, subcommand_required = false)]
 #[command(about = "Migrates MySQL and MariaDB databases into TiDB, MySQL or MariaDB, and controls a DM cluster")]
 struct App {
-    /// Addresses of dm-master (host:port), comma separated [env: DM_MASTER_ADDR]
+    /// Addresses of dm-master (host:port), comma separated [env: DM_MASTER_ADDR] [default: 127.0.0.1:8261]
     #[arg(long, value_delimiter = ',', global = true)]
     master_addr: Vec<String>,
     /// Timeout of a request to dm-master [default: 10m]
@@ -184,13 +191,9 @@ fn globals(app: &App, inherited: &Globals, environment: Option<String>) -> Resul
     let master_addr = environment.filter(|addrs| !addrs.is_empty());
     connection.merge(Connection { master_addr, ..Connection::default() });
     connection.merge(options(app)?);
-    let resolved = connection.clone().finish().map_err(|error| match error {
-        Error::Missing { .. } => format!(
-            "--master-addr not provided, this parameter is required when interacting with the dm-master, \
-             you can also use environment variable '{MASTER_ADDR_ENV}' to specify the value"
-        ),
-        other => other.to_string(),
-    })?;
+    let mut with_default = Connection { master_addr: Some(LOCAL_ADDR.to_owned()), ..Connection::default() };
+    with_default.merge(connection.clone());
+    let resolved = with_default.finish().map_err(|error| error.to_string())?;
     Ok(Globals {
         master_addrs: resolved.master_addr,
         rpc_timeout: resolved.rpc_timeout,
@@ -300,9 +303,7 @@ mod tests {
     fn a_sample_is_printed_without_a_master() {
         let parse = |text| parse_words(words(text), &Globals::default(), None);
         assert!(matches!(parse("operate-source -p"), CtlInvocation::Once(..)));
-        assert!(
-            matches!(parse("operate-source show"), CtlInvocation::Refused(text) if text.starts_with("Error: --master-addr"))
-        );
+        assert_eq!(asked(parse("operate-source show")).master_addrs, [LOCAL_ADDR]);
     }
 
     fn asked(parsed: CtlInvocation) -> Globals {

@@ -1,5 +1,7 @@
 //! The commands and their arguments, as DM names them. The comments are what `--help` prints.
 
+pub(crate) mod migrate;
+
 use std::{io::IsTerminal, path::PathBuf, time::Duration};
 
 use clap::{ArgMatches, Args, Command, Subcommand, ValueEnum};
@@ -138,6 +140,11 @@ pub(crate) enum CtlCommand {
     /// `config task` as DM 2.0 spelled it
     #[command(hide = true)]
     GetTaskConfig(GetTaskConfig),
+    /// Copies and replicates databases, given only their URLs
+    ///
+    /// Without --master-addr it runs a dm-master and a dm-worker of its own, which other dmctl commands on this machine
+    /// use by default. After an interruption, the same command resumes the migration.
+    Migrate(migrate::MigrateArgs),
     #[command(external_subcommand)]
     Other(Vec<String>),
 }

@@ -9,6 +9,7 @@ mod cutover;
 mod encrypt;
 mod manual;
 mod member;
+mod migrate;
 mod operate_source;
 mod placement;
 mod query_status;
@@ -101,6 +102,7 @@ pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<Comman
         CtlCommand::TransferSource { source_id, worker } => placement::transfer(globals, source_id, worker).await,
         CtlCommand::Rebalance { operation } => placement::rebalance(globals, &operation).await,
         CtlCommand::TransferLeader { name } => member::transfer_leader::run(globals, name).await,
+        CtlCommand::Migrate(args) => migrate::run(globals, args).await,
         CtlCommand::Other(words) => refuse(&words),
     }
 }
@@ -130,7 +132,15 @@ async fn suggest_task(client: &mut MasterClient<Channel>, typed: &str) {
 }
 
 async fn connect(globals: &Globals) -> Result<MasterClient<Channel>> {
-    client::connect(&globals.master_addrs, globals.tls.clone(), globals.rpc_timeout).await
+    let connected = client::connect(&globals.master_addrs, globals.tls.clone(), globals.rpc_timeout).await;
+    if connected.is_err() && !globals.names_master() {
+        bail!(
+            "--master-addr not provided, and no dm-master answers at {}\n\
+             Name a cluster with --master-addr or DM_MASTER_ADDR, or start one with `dmctl migrate` or `dm-master`.",
+            globals.master_addrs.join(",")
+        );
+    }
+    connected
 }
 
 /// The useful part of a gRPC status.

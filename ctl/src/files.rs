@@ -49,7 +49,8 @@ pub(crate) fn read(path: &str) -> Result<String> {
     std::fs::read_to_string(path).with_context(|| format!("error in get file content: can't read file {path}"))
 }
 
-fn inline_tls(text: &str) -> Result<String> {
+/// As [`read_config`], for a text that is in memory.
+pub(crate) fn inline_tls(text: &str) -> Result<String> {
     let mut contents = Vec::new();
     for file in tls_files::find(text) {
         let bytes = std::fs::read(&file.path).with_context(|| format!("can't read {} file {}", file.key, file.path))?;

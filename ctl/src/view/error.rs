@@ -19,7 +19,7 @@ pub(crate) fn failure(text: &str) -> String {
     format!("{} {}", bad("Error:"), render(&text))
 }
 
-pub(super) fn of_parts(error: &ProcessError) -> String {
+pub(crate) fn of_parts(error: &ProcessError) -> String {
     let (position, statement, message) = split_event(&error.message).unwrap_or(("", "", &error.message));
     let details = [
         ("Cause", error.raw_cause.as_str()),

@@ -35,6 +35,7 @@ pub const LAWS: &[Law] = &[
     law("dm-fence", Pure, &["dm-model"]),
     law("dm-shard", Pure, &["dm-model", "dm-ddl"]),
     law("dm-validation", Pure, &["dm-model", "dm-ddl"]),
+    law("dm-migration", Pure, &["dm-model", "dm-rules", "dm-config"]),
     law("dm-proto", Io, &["dm-model"]),
     law(
         "dm-mysql",
@@ -120,7 +121,7 @@ pub const LAWS: &[Law] = &[
         ],
     ),
     law("dm-checker", Pure, &["dm-model", "dm-ddl", "dm-rules", "dm-fence"]),
-    law("dmctl", Io, &["dm-model", "dm-config", "dm-ddl", "dm-proto", "dm-runtime"]),
+    law("dmctl", Io, &["dm-model", "dm-config", "dm-ddl", "dm-migration", "dm-mysql", "dm-proto", "dm-runtime"]),
 ];
 
 /// May use anything; nobody may use them.

@@ -1,0 +1,163 @@
+//! Writes the commented source and task files of a migration. Values are written as JSON, which is valid YAML.
+
+use dm_config::{SourceConfig, TaskConfig, db::raw::Db};
+use serde_json::{Value, json};
+
+use crate::{
+    migration::{Migration, Source},
+    url::DatabaseUrl,
+};
+
+/// The database in the target that holds the checkpoints.
+pub const META_SCHEMA: &str = "dm_meta";
+
+const HEADER: &str = "# Created by dmctl migrate for: ";
+
+/// Whether the files are for a cluster or for a reader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Passwords {
+    Include,
+    Omit,
+}
+
+/// The texts of the files. TLS files appear as paths.
+#[derive(Clone)]
+pub struct Files {
+    /// In the order of [`Migration::sources`].
+    pub sources: Vec<String>,
+    pub task: String,
+}
+
+impl Migration {
+    /// The files that `operate-source create` and `start-task` take.
+    pub fn files(&self, passwords: Passwords) -> Files {
+        let with_header = |body: String| format!("{HEADER}{}\n\n{body}", self.arguments);
+        Files {
+            sources: self.sources.iter().map(|it| with_header(source(it, passwords))).collect(),
+            task: with_header(task(self, passwords)),
+        }
+    }
+}
+
+/// The arguments from which a file was created; `None` if a person has written it.
+pub fn arguments_of(file: &str) -> Option<&str> {
+    file.lines().find_map(|line| line.strip_prefix(HEADER))
+}
+
+/// A `stored` source or task file with the user, password and TLS settings of `fresh`. Whatever else the user has edited
+/// is kept. `None` if the login is the same.
+pub fn with_login_of(stored: &str, fresh: &str) -> Option<String> {
+    let ((key, old), (_, new)) = (connection_of(stored)?, connection_of(fresh)?);
+    let updated = Db { user: new.user, password: new.password, security: new.security, ..old.clone() };
+    if updated == old {
+        return None;
+    }
+    let mut lines = stored.split_inclusive('\n');
+    let before: String = lines.by_ref().take_while(|line| !line.starts_with(&format!("{key}:"))).collect();
+    let after: String = lines.skip_while(|line| line.starts_with([' ', '\n', '#'])).collect();
+    Some(format!("{before}{key}:\n{}\n{after}", mapping(&json!(updated), 1)))
+}
+
+fn connection_of(file: &str) -> Option<(&'static str, Db)> {
+    let of_source = SourceConfig::parse(file).map(|(source, _)| ("from", source.from));
+    of_source.ok().or_else(|| Some(("target-database", TaskConfig::parse(file).ok()?.0.target)))
+}
+
+fn source(source: &Source, passwords: Passwords) -> String {
+    format!(
+        "# The name by which tasks refer to this server.\n\
+         source-id: {id}\n\n\
+         # Replicate by GTID instead of by binlog position. dmctl migrate turns this on if the server has GTIDs.\n\
+         enable-gtid: {gtid}\n\n\
+         from:\n{from}",
+        id = json!(source.id),
+        gtid = source.enable_gtid,
+        from = connection(&source.url, passwords),
+    )
+}
+
+fn task(migration: &Migration, passwords: Passwords) -> String {
+    let mut text = format!(
+        "name: {name}\n\n\
+         # `all` copies the tables and then replicates the binlog; `full` only copies.\n\
+         task-mode: {mode}\n\n\
+         # The database in the target that holds the checkpoints.\n\
+         meta-schema: {META_SCHEMA}\n\n",
+        name = json!(migration.name),
+        mode = if migration.copy_only { "full" } else { "all" },
+    );
+    if !migration.selection.merges.is_empty() {
+        text += "# Shards may be altered one after the other; a shard waits only if its rows no longer fit.\n\
+                 shard-mode: optimistic\n\n";
+    }
+    let (mut lists, mut routes) = (Section::new("tables"), Section::new("route"));
+    text += &format!("target-database:\n{}\n", connection(&migration.target, passwords));
+    text += "# The sources, each with the names of its rules below.\nmysql-instances:\n";
+    for source in &migration.sources {
+        let list = lists.add(json!(source.block_allow_list));
+        text += &format!("  - source-id: {}\n    block-allow-list: {list}\n", json!(source.id));
+        let names: Vec<String> = source.routes.iter().map(|route| routes.add(json!(route))).collect();
+        if !names.is_empty() {
+            text += &format!("    route-rules: [{}]\n", names.join(", "));
+        }
+    }
+    text + &lists.render("block-allow-list", "The tables to migrate. System databases are never migrated.")
+        + &routes.render("routes", "Their names in the target. Tables with the same target are merged.")
+}
+
+fn connection(url: &DatabaseUrl, passwords: Passwords) -> String {
+    let mut text = mapping(&json!({"host": url.host, "port": url.port, "user": url.user}), 1);
+    text += &match passwords {
+        Passwords::Include => mapping(&json!({"password": url.password.clone().unwrap_or_default()}), 1),
+        Passwords::Omit => {
+            "  # Fill in, as plain text or as the output of `dmctl encrypt`.\n  password: \"\"\n".to_owned()
+        }
+    };
+    if !url.security.is_empty() {
+        text += &mapping(&json!({"security": url.security.iter().cloned().collect::<Value>()}), 1);
+    }
+    text
+}
+
+/// An object as a YAML block mapping.
+fn mapping(object: &Value, depth: usize) -> String {
+    let indent = "  ".repeat(depth);
+    let entry = |(key, value): (&String, &Value)| match value {
+        Value::Object(inner) if !inner.is_empty() => format!("{indent}{key}:\n{}", mapping(value, depth + 1)),
+        Value::Array(items) if items.first().is_some_and(Value::is_object) => {
+            let item = |item| format!("{indent}  - {}", mapping(item, depth + 2).trim_start());
+            format!("{indent}{key}:\n{}", items.iter().map(item).collect::<String>())
+        }
+        _ => format!("{indent}{key}: {value}\n"),
+    };
+    object.as_object().into_iter().flatten().map(entry).collect()
+}
+
+/// Named rules of one kind. Sources with equal rules share them.
+struct Section {
+    prefix: &'static str,
+    rules: Vec<(String, Value)>,
+}
+
+impl Section {
+    fn new(prefix: &'static str) -> Self {
+        Self { prefix, rules: Vec::new() }
+    }
+
+    /// Returns the rule's name.
+    fn add(&mut self, rule: Value) -> String {
+        if let Some((name, _)) = self.rules.iter().find(|(_, known)| *known == rule) {
+            return name.clone();
+        }
+        let name = format!("{}-{}", self.prefix, self.rules.len() + 1);
+        self.rules.push((name.clone(), rule));
+        name
+    }
+
+    fn render(self, key: &str, comment: &str) -> String {
+        if self.rules.is_empty() {
+            return String::new();
+        }
+        format!("\n# {comment}\n{key}:\n{}", mapping(&self.rules.into_iter().collect(), 1))
+    }
+}

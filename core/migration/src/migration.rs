@@ -1,0 +1,196 @@
+//! A user's request, and the checked migration that it describes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_model::{SourceId, TableName, error::Report};
+use dm_rules::{
+    CaseSensitivity,
+    block_allow::{self, BlockAllowList},
+    route::{self, Router},
+};
+
+use crate::{
+    code::{BAD_OPTION, BAD_URL, NO_TABLES, NOT_MERGED, refusal},
+    selection::{Merge, Selection, TableGlob, is_name, wildcard},
+    url::DatabaseUrl,
+};
+
+/// Leaves room for `-999` in a source ID.
+const MAX_NAME_BYTES: usize = SourceId::MAX_BYTES - 4;
+
+/// What the user has typed. It has no `Debug`, because the URLs may contain passwords.
+#[derive(Clone, Default)]
+pub struct Request {
+    /// The sources, then the target.
+    pub urls: Vec<String>,
+    /// The task's name; by default that of the database in the target.
+    pub name: Option<String>,
+    /// Patterns of the form `[database.]table`.
+    pub tables: Vec<String>,
+    /// Patterns like `tables`, over which they take precedence.
+    pub exclude: Vec<String>,
+    /// Rules of the form `pattern=database.table`.
+    pub merge: Vec<String>,
+    pub copy_only: bool,
+}
+
+/// A valid request. The caller may fill in passwords and [`Source::enable_gtid`] before it asks for the files.
+#[derive(Debug, Clone)]
+pub struct Migration {
+    /// The task's name. It is safe as a file name and as a word in a shell.
+    pub name: String,
+    /// At least one.
+    pub sources: Vec<Source>,
+    pub target: DatabaseUrl,
+    pub copy_only: bool,
+    /// One line that identifies what is migrated to where. Logins and TLS are not part of it.
+    pub(crate) arguments: String,
+    pub(crate) selection: Selection,
+}
+
+/// One source URL with its rules.
+#[derive(Debug, Clone)]
+pub struct Source {
+    /// The task's name and the URL's position: `shop-1`.
+    pub id: String,
+    pub url: DatabaseUrl,
+    pub enable_gtid: bool,
+    pub(crate) block_allow_list: block_allow::Rule,
+    pub(crate) routes: Vec<route::Rule>,
+    allowed: BlockAllowList,
+    router: Router,
+}
+
+impl Migration {
+    /// Checks everything that needs no server.
+    ///
+    /// # Errors
+    /// [`BAD_URL`] or [`BAD_OPTION`].
+    pub fn new(request: &Request) -> Result<Self, Report> {
+        let mut urls = parse_urls(&request.urls)?;
+        let arguments = arguments(&urls, request);
+        let target = urls.pop().filter(|_| !urls.is_empty());
+        let target = target.ok_or_else(|| refusal(BAD_URL, "a source URL and a target URL are required"))?;
+        if !target.database.as_deref().is_none_or(is_name) {
+            return Err(refusal(BAD_URL, "the target URL has a wildcard in its database"));
+        }
+        let globs = |texts: &[String]| texts.iter().map(|text| TableGlob::parse(text)).collect::<Result<_, _>>();
+        let merges = request.merge.iter().map(|text| Merge::parse(text)).collect::<Result<_, _>>()?;
+        let selection = Selection { tables: globs(&request.tables)?, exclude: globs(&request.exclude)?, merges };
+        let merged = selection.merges.first().map(|merge| &merge.database);
+        let database = target.database.as_ref().or(merged).or(urls.iter().find_map(|url| url.database.as_ref()));
+        let name = safe_name(request.name.as_ref().or(database).map_or("", String::as_str));
+        if request.name.as_ref().is_some_and(|given| *given != name) {
+            let rule =
+                format!("--name must be at most {MAX_NAME_BYTES} letters and digits, with `_` or `-` between them");
+            return Err(refusal(BAD_OPTION, rule).with_workaround(format!("Use --name {name}.")));
+        }
+        let source = |(number, url)| Source::new(format!("{name}-{number}"), url, &selection, &target);
+        let sources = (1_usize..).zip(urls).map(source).collect::<Result<_, _>>()?;
+        Ok(Self { name, sources, target, copy_only: request.copy_only, arguments, selection })
+    }
+
+    /// The target tables, given the selected tables of each source in the order of `sources`.
+    ///
+    /// # Errors
+    /// Two merge rules match one table.
+    pub fn target_tables(&self, selected: &[Vec<TableName>]) -> Result<BTreeSet<TableName>, Report> {
+        Ok(self.by_target(selected)?.into_keys().collect())
+    }
+
+    /// Checks, before a new copy, that the options mean what the user intended. `selected` is as in
+    /// [`target_tables`](Self::target_tables).
+    ///
+    /// # Errors
+    /// [`NO_TABLES`] or [`NOT_MERGED`].
+    pub fn check_selection(&self, selected: &[Vec<TableName>]) -> Result<(), Report> {
+        let shards = || self.selection.merges.iter().map(|merge| &merge.shards);
+        let is_unused = |glob: &&TableGlob| !selected.iter().flatten().any(|table| glob.matches(table));
+        if let Some(glob) = self.selection.tables.iter().chain(shards()).find(is_unused) {
+            return Err(refusal(NO_TABLES, format!("no table to migrate matches `{}`", glob.text)));
+        }
+        if let Some((source, _)) = self.sources.iter().zip(selected).find(|(_, tables)| tables.is_empty()) {
+            return Err(refusal(NO_TABLES, format!("{} has no table to migrate", location(&source.url))));
+        }
+        for (target, tables) in self.by_target(selected)? {
+            if tables.len() > 1 && !tables.iter().all(|table| shards().any(|glob| glob.matches(table))) {
+                let fix =
+                    format!("If they are shards, add --merge '*.*={}.*'. Otherwise use --exclude.", target.schema);
+                let text = format!("{} source tables would be written to {target}", tables.len());
+                return Err(refusal(NOT_MERGED, text).with_workaround(fix));
+            }
+        }
+        Ok(())
+    }
+
+    fn by_target<'a>(&self, selected: &'a [Vec<TableName>]) -> Result<BTreeMap<TableName, Vec<&'a TableName>>, Report> {
+        let mut by_target: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (source, tables) in self.sources.iter().zip(selected) {
+            for table in tables {
+                let routed = source.router.route_table(table, &source.id).map_err(bad_rule)?;
+                by_target.entry(routed.table).or_default().push(table);
+            }
+        }
+        Ok(by_target)
+    }
+}
+
+impl Source {
+    fn new(id: String, url: DatabaseUrl, selection: &Selection, target: &DatabaseUrl) -> Result<Self, Report> {
+        let database = url.database.as_deref();
+        database.map(wildcard).transpose()?;
+        let block_allow_list = selection.block_allow_list(database);
+        let routes = selection.routes(database, target.database.as_deref());
+        let allowed = BlockAllowList::compile(&block_allow_list, CaseSensitivity::Insensitive).map_err(bad_rule)?;
+        let router = Router::compile(&routes, CaseSensitivity::Insensitive).map_err(bad_rule)?;
+        Ok(Self { id, url, enable_gtid: false, block_allow_list, routes, allowed, router })
+    }
+
+    /// Whether this table of the source is migrated.
+    pub fn selects(&self, table: &TableName) -> bool {
+        self.allowed.allows_table(table)
+    }
+
+    /// The URL's database, unless it is a pattern.
+    pub fn database_name(&self) -> Option<&str> {
+        self.url.database.as_deref().filter(|name| is_name(name))
+    }
+}
+
+fn bad_rule(error: dm_rules::Error) -> Report {
+    refusal(BAD_OPTION, error.to_string())
+}
+
+fn parse_urls(texts: &[String]) -> Result<Vec<DatabaseUrl>, Report> {
+    let which = |number: usize| match texts.len() {
+        n_urls if number == n_urls => "the target URL".to_owned(),
+        2 => "the source URL".to_owned(),
+        _ => format!("source URL {number}"),
+    };
+    let parse = |(number, text): (usize, &String)| {
+        DatabaseUrl::parse(text).map_err(|problem| refusal(BAD_URL, format!("{} {problem}", which(number))))
+    };
+    (1..).zip(texts).map(parse).collect()
+}
+
+fn safe_name(text: &str) -> String {
+    let safe = text.chars().filter(|c| c.is_ascii_alphanumeric() || "_-".contains(*c));
+    match safe.take(MAX_NAME_BYTES).collect::<String>().trim_matches(['_', '-']) {
+        "" => "migration".to_owned(),
+        name => name.to_owned(),
+    }
+}
+
+fn location(url: &DatabaseUrl) -> String {
+    url.database.as_ref().map_or_else(|| url.address(), |database| format!("{}/{database}", url.address()))
+}
+
+fn arguments(urls: &[DatabaseUrl], request: &Request) -> String {
+    let mut words: Vec<String> = urls.iter().map(location).collect();
+    for (flag, values) in [("tables", &request.tables), ("exclude", &request.exclude), ("merge", &request.merge)] {
+        words.extend(values.iter().map(|value| format!("--{flag} {}", value.trim())).collect::<BTreeSet<_>>());
+    }
+    words.extend(request.copy_only.then(|| "--copy-only".to_owned()));
+    // It becomes a YAML comment, which a line break would end.
+    words.join(" ").escape_debug().to_string()
+}

@@ -1,0 +1,134 @@
+//! `--tables`, `--exclude` and `--merge`, and the block-allow list and routes that they mean for one source.
+
+use dm_model::{TableName, error::Report};
+use dm_rules::{
+    CaseSensitivity,
+    block_allow::{self, TablePattern},
+    pattern::Wildcard,
+    route,
+};
+
+use crate::code::{BAD_OPTION, refusal};
+
+const ANY: &str = "*";
+
+/// `database.table`, or `table` in any database; both parts may have wildcards.
+#[derive(Debug, Clone)]
+pub(crate) struct TableGlob {
+    pub(crate) text: String,
+    pattern: TablePattern,
+    database: Wildcard,
+    table: Wildcard,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Merge {
+    pub(crate) shards: TableGlob,
+    pub(crate) database: String,
+    /// Empty if the tables keep their names.
+    table: String,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Selection {
+    pub(crate) tables: Vec<TableGlob>,
+    pub(crate) exclude: Vec<TableGlob>,
+    pub(crate) merges: Vec<Merge>,
+}
+
+impl TableGlob {
+    pub(crate) fn parse(text: &str) -> Result<Self, Report> {
+        let text = text.trim();
+        let (database, table) = text.split_once('.').unwrap_or((ANY, text));
+        Ok(Self {
+            text: text.to_owned(),
+            pattern: TablePattern { db_name: database.to_owned(), tbl_name: table.to_owned() },
+            database: wildcard(database)?,
+            table: wildcard(table)?,
+        })
+    }
+
+    pub(crate) fn matches(&self, name: &TableName) -> bool {
+        self.database.matches(&name.schema) && self.table.matches(&name.table)
+    }
+}
+
+impl Merge {
+    pub(crate) fn parse(text: &str) -> Result<Self, Report> {
+        let invalid = || refusal(BAD_OPTION, format!("--merge `{text}` is not PATTERN=DATABASE.TABLE"));
+        let (shards, target) = text.split_once('=').ok_or_else(invalid)?;
+        let (database, table) = target.trim().split_once('.').ok_or_else(invalid)?;
+        if !is_name(database) || !(is_name(table) || table == ANY) {
+            return Err(invalid());
+        }
+        Ok(Self { shards: TableGlob::parse(shards)?, database: database.to_owned(), table: table.replace(ANY, "") })
+    }
+
+    fn route(&self) -> route::Rule {
+        let TablePattern { db_name, tbl_name } = &self.shards.pattern;
+        let whole = database_route(db_name, &self.database);
+        if tbl_name == ANY && self.table.is_empty() {
+            return whole;
+        }
+        route::Rule { table_pattern: tbl_name.clone(), target_table: self.table.clone(), ..whole }
+    }
+}
+
+impl Selection {
+    /// `database` is that of the source's URL.
+    pub(crate) fn block_allow_list(&self, database: Option<&str>) -> block_allow::Rule {
+        let patterns = |globs: &[TableGlob]| globs.iter().map(|glob| glob.pattern.clone()).collect();
+        let do_tables: Vec<TablePattern> = if self.selects_only_shards(database) {
+            self.merges.iter().map(|merge| merge.shards.pattern.clone()).collect()
+        } else {
+            patterns(&self.tables)
+        };
+        let mut do_dbs: Vec<String> = match database {
+            Some(database) => vec![database.to_owned()],
+            None => do_tables.iter().map(|pattern| pattern.db_name.clone()).collect(),
+        };
+        do_dbs.dedup();
+        block_allow::Rule { do_dbs, do_tables, except_tables: patterns(&self.exclude), ..Default::default() }
+    }
+
+    /// `database` and `target` are the databases of the source's and the target's URL.
+    pub(crate) fn routes(&self, database: Option<&str>, target: Option<&str>) -> Vec<route::Rule> {
+        let mut routes: Vec<_> = self.merges.iter().map(Merge::route).collect();
+        let whole = match target {
+            Some(target) => Some(database_route(database.unwrap_or(ANY), target)),
+            None => self.common_route().filter(|_| self.selects_only_shards(database)),
+        };
+        if let Some(whole) = whole {
+            // Two matching database routes are an error, even if they agree.
+            routes.retain(|route| !route.table_pattern.is_empty() || route.target_schema != whole.target_schema);
+            routes.push(whole);
+        }
+        routes
+    }
+
+    fn selects_only_shards(&self, database: Option<&str>) -> bool {
+        database.is_none() && self.tables.is_empty()
+    }
+
+    /// The database route on which all merges agree. It keeps the shards' databases from appearing, empty, in the target.
+    fn common_route(&self) -> Option<route::Rule> {
+        let mut all = self.merges.iter().map(|merge| database_route(&merge.shards.pattern.db_name, &merge.database));
+        all.next().filter(|first| all.all(|other| other == *first))
+    }
+}
+
+fn database_route(pattern: &str, target: &str) -> route::Rule {
+    route::Rule { schema_pattern: pattern.to_owned(), target_schema: target.to_owned(), ..Default::default() }
+}
+
+pub(crate) fn wildcard(text: &str) -> Result<Wildcard, Report> {
+    if text.starts_with('~') {
+        return Err(refusal(BAD_OPTION, format!("`{text}` is a regular expression, which needs a task file")));
+    }
+    Wildcard::compile(text, CaseSensitivity::Insensitive).map_err(|error| refusal(BAD_OPTION, error.to_string()))
+}
+
+/// Whether the text names exactly one database or table.
+pub(crate) fn is_name(text: &str) -> bool {
+    !text.is_empty() && !text.contains(['*', '?', '['])
+}

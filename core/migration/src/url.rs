@@ -1,0 +1,102 @@
+//! `mysql://user:password@host:port/database?ssl-mode=…`, after "Connecting to the Server Using URI-Like Strings" in the
+//! MySQL manual.
+//!
+//! Unlike in RFC 3986, the login ends at the last `@`, so that a pasted password may contain `@`, `/`, `?` and `#`.
+//! Errors quote no part of the URL: in a malformed one, any part may be the password.
+
+use dm_config::{SourceConfig, db::Password};
+use percent_encoding::percent_decode_str;
+
+const TLS_FILES: [&str; 3] = ["ssl-ca", "ssl-cert", "ssl-key"];
+
+/// A server and the login to it. `Debug` hides the password.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DatabaseUrl {
+    pub user: String,
+    /// `None` if the URL has none; `user:@host` is an empty password.
+    pub password: Option<Password>,
+    /// Without the brackets of an IPv6 address.
+    pub host: String,
+    pub port: u16,
+    /// A name, or in a source URL a wildcard pattern.
+    pub database: Option<String>,
+    pub(crate) security: Security,
+}
+
+/// The keys and values of `security` in a source or task file.
+type Security = Vec<(&'static str, serde_json::Value)>;
+
+impl DatabaseUrl {
+    /// The error continues the sentence "the URL …".
+    pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
+        let rest = ["mysql://", "mariadb://", "tidb://"].iter().find_map(|scheme| text.strip_prefix(scheme));
+        let (login, rest) = rest.ok_or("does not begin with mysql://")?.rsplit_once('@').ok_or("has no user@host")?;
+        let (user, password) = login.split_once(':').map_or((login, None), |(user, password)| (user, Some(password)));
+        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (address, database) = rest.split_once('/').unwrap_or((rest, ""));
+        let (host, port) = host_and_port(address)?;
+        if user.is_empty() {
+            return Err("has no user");
+        }
+        Ok(Self {
+            user: decode(user)?,
+            password: password.map(decode).transpose()?.map(Password),
+            host: host.to_owned(),
+            port,
+            database: Some(decode(database.trim_end_matches('/'))?).filter(|name| !name.is_empty()),
+            security: security(query)?,
+        })
+    }
+
+    /// `host:port`.
+    pub fn address(&self) -> String {
+        let Self { host, port, .. } = self;
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    }
+}
+
+fn decode(text: &str) -> Result<String, &'static str> {
+    percent_decode_str(text).decode_utf8().map(Into::into).map_err(|_| "has a `%` that must be written as %25")
+}
+
+fn host_and_port(address: &str) -> Result<(&str, u16), &'static str> {
+    let (host, port) = match address.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+        Some(parts) => parts,
+        None => address.split_at(address.find(':').unwrap_or(address.len())),
+    };
+    if host.is_empty() || !host.chars().all(|c| c.is_alphanumeric() || "-._:".contains(c)) {
+        return Err("has no valid host");
+    }
+    if port.is_empty() {
+        return Ok((host, SourceConfig::DEFAULT_PORT));
+    }
+    let port = port.strip_prefix(':').and_then(|port| port.parse().ok()).filter(|port| *port > 0);
+    Ok((host, port.ok_or("has a port that is not a number from 1 to 65535")?))
+}
+
+fn security(query: &str) -> Result<Security, &'static str> {
+    let (mut security, mut mode) = (Security::new(), None);
+    for parameter in query.split_terminator('&') {
+        let pair = parameter.split_once('=').filter(|(_, value)| !value.is_empty());
+        let (key, value) = pair.ok_or("has a parameter without a value")?;
+        match TLS_FILES.into_iter().find(|known| *known == key) {
+            Some(key) if security.iter().any(|(given, _)| *given == key) => return Err("repeats a parameter"),
+            Some(key) => security.push((key, decode(value)?.into())),
+            None if key == "ssl-mode" => mode = Some(value.to_uppercase().replace('-', "_")),
+            None => return Err("has a parameter other than ssl-mode, ssl-ca, ssl-cert and ssl-key"),
+        }
+    }
+    let [has_ca, has_cert, has_key] = TLS_FILES.map(|file| security.iter().any(|(key, _)| *key == file));
+    if has_cert != has_key {
+        return Err("needs ssl-cert and ssl-key together");
+    }
+    match mode.as_deref() {
+        Some("DISABLED") if !security.is_empty() => return Err("has TLS files and ssl-mode=DISABLED"),
+        Some("VERIFY_CA") if !has_ca => return Err("needs ssl-ca for ssl-mode=VERIFY_CA"),
+        Some("REQUIRED") if !has_ca => security.push(("ssl-skip-verify", true.into())),
+        Some("VERIFY_IDENTITY") => security.push(("ssl-verify-identity", true.into())),
+        None | Some("DISABLED" | "REQUIRED" | "VERIFY_CA") => {}
+        Some(_) => return Err("has an ssl-mode other than DISABLED, REQUIRED, VERIFY_CA and VERIFY_IDENTITY"),
+    }
+    Ok(security)
+}

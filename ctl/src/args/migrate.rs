@@ -1,0 +1,57 @@
+//! The arguments of `migrate`. The comments are what `--help` prints.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+const EXAMPLES: &str = "Examples:
+  dmctl migrate mysql://app@db1:3306/shop mysql://root@tidb:4000
+  # Copy two tables into a database with another name, and exit
+  dmctl migrate mysql://app@db1/shop mysql://root@db2/archive --tables orders,items --copy-only
+  # Merge the shards of two servers into one table
+  dmctl migrate mysql://app@db1 mysql://app@db2 mysql://root@tidb:4000 --merge 'shop_*.orders_*=shop.orders'
+  # Connect to the source with TLS
+  dmctl migrate 'mysql://app@db1/shop?ssl-mode=VERIFY_CA&ssl-ca=ca.pem' mysql://root@tidb:4000
+  # Move an interrupted migration to a cluster
+  dmctl migrate mysql://app@db1:3306/shop mysql://root@tidb:4000 --master-addr dm1:8261 --take-over";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES, override_usage = "dmctl migrate [OPTIONS] <SOURCE_URL>... <TARGET_URL>")]
+pub(crate) struct MigrateArgs {
+    /// The sources, then the target: `mysql://user[:password]@host[:port][/database]`
+    ///
+    /// A missing password comes from DM_SOURCE_PASSWORD or DM_TARGET_PASSWORD, or else from a prompt. For TLS, append
+    /// `?ssl-mode=` with REQUIRED, VERIFY_CA or VERIFY_IDENTITY, and `&ssl-ca=`, `&ssl-cert=`, `&ssl-key=` with files.
+    #[arg(value_name = "URL", required = true)]
+    pub(crate) urls: Vec<String>,
+    /// Migrate only these tables: `table` or `database.table`, comma-separated; a name may end in `*`
+    #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
+    pub(crate) tables: Vec<String>,
+    /// Leave out these tables, even if --tables or --merge matches them
+    #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
+    pub(crate) exclude: Vec<String>,
+    /// Merge shards: `PATTERN=database.table`, or `PATTERN=database.*` to keep the table names; may be repeated
+    #[arg(long, value_name = "RULE")]
+    pub(crate) merge: Vec<String>,
+    /// Exit after the copy instead of replicating
+    #[arg(long)]
+    pub(crate) copy_only: bool,
+    /// The name of the task [default: the name of the database]
+    #[arg(long)]
+    pub(crate) name: Option<String>,
+    /// Print the source and task files without passwords, or write them into DIR, and exit
+    #[arg(long, value_name = "DIR", require_equals = true)]
+    pub(crate) print_config: Option<Option<PathBuf>>,
+    /// Continue from the checkpoint that another cluster or a stopped task has left in the target
+    #[arg(long, conflicts_with = "start_over")]
+    pub(crate) take_over: bool,
+    /// Discard the checkpoint and copy again; the target tables must be empty or dropped
+    #[arg(long)]
+    pub(crate) start_over: bool,
+    /// Where the local cluster keeps its state and logs [default: ~/.local/state/dm/migrate/NAME]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) state_dir: Option<PathBuf>,
+    /// The port of the local dm-master; the dm-worker takes the next one
+    #[arg(long, default_value_t = 8261, value_parser = clap::value_parser!(u16).range(1..65535))]
+    pub(crate) port: u16,
+}

@@ -1,0 +1,195 @@
+//! `migrate`: from database URLs to a running task, in a cluster of its own or in an existing one.
+//!
+//! `dm-migration` writes the files and decides how to start; these modules do the I/O. The command keeps no progress of
+//! its own, so it may be killed at any point. It writes to no database before the preflight checks have passed.
+
+mod local_cluster;
+mod login;
+mod preflight;
+mod print_config;
+mod progress;
+mod screen;
+mod submit;
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, anyhow, bail, ensure};
+use dm_config::master::LOCAL_ADDR;
+use dm_migration::{
+    Migration, Request,
+    start::{self, History, Intent, Start},
+};
+use dm_model::error::Report;
+use dm_proto::pb::QueryStatusListRequest;
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    time::{sleep, timeout},
+};
+
+use self::{
+    local_cluster::LocalCluster,
+    progress::{Phase, Progress},
+    screen::{Screen, labelled, printable},
+    submit::Master,
+};
+use super::{CommandOutput, connect, rpc};
+use crate::{app::Globals, args::migrate::MigrateArgs};
+
+/// Workers report twice a second.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A master that takes longer to answer `query-status` is replaced by another one.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) async fn run(globals: &Globals, args: MigrateArgs) -> Result<CommandOutput> {
+    Box::pin(migrate(globals, args)).await.map(CommandOutput::text).map_err(|error| match error.downcast::<Report>() {
+        Ok(it) => anyhow!(printable(&format!("{} (error {})\nFix: {}", it.message, it.code, it.workaround))),
+        Err(error) => error,
+    })
+}
+
+/// Returns the last line of the output.
+async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
+    let MigrateArgs { urls, name, tables, exclude, merge, copy_only, .. } = args;
+    let mut migration = Migration::new(&Request { urls, name, tables, exclude, merge, copy_only })?;
+    if let Some(directory) = &args.print_config {
+        return print_config::run(&migration, directory.as_deref());
+    }
+    let intent = match (args.start_over, args.take_over) {
+        (true, _) => Intent::StartOver,
+        (false, true) => Intent::TakeOver,
+        (false, false) => Intent::Resume,
+    };
+    let (mut globals, mut local) = (globals.clone(), None);
+    if !globals.names_master() {
+        ensure!(globals.tls.is_none(), "--ssl-ca needs --master-addr; for a database, append ?ssl-ca=FILE to its URL");
+        let cluster = local.insert(LocalCluster::reserve(&migration.name, args.state_dir, args.port).await?);
+        globals.master_addrs = vec![cluster.master_addr()];
+    }
+    let servers = login::connect(&mut migration).await?;
+    let screen = Screen::new();
+    let has_checkpoint = preflight::run(&migration, servers, intent, &screen).await?;
+    Session { migration, globals, local, screen }.run(intent, has_checkpoint).await
+}
+
+/// A migration that has passed the preflight checks, and the cluster that runs it.
+struct Session {
+    migration: Migration,
+    globals: Globals,
+    local: Option<LocalCluster>,
+    screen: Screen,
+}
+
+impl Session {
+    async fn run(mut self, intent: Intent, has_checkpoint: bool) -> Result<String> {
+        // SIGHUP keeps its disposition, so that `nohup` works.
+        let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        let work = async {
+            let (master, start) = self.start(intent, has_checkpoint).await?;
+            self.watch(master, start).await
+        };
+        let outcome = tokio::select! {
+            biased;
+            _ = interrupt.recv() => None,
+            _ = terminate.recv() => None,
+            outcome = work => Some(outcome),
+        };
+        if let Some(local) = &mut self.local {
+            self.screen.activity("Stopping");
+            tokio::select! {
+                biased;
+                _ = interrupt.recv() => {}
+                () = local.stop() => {}
+            }
+        }
+        outcome.unwrap_or_else(|| {
+            let next = match self.local {
+                Some(_) => "The same command resumes the migration.",
+                None => "A started task keeps running in the cluster. The same command shows it again.",
+            };
+            ensure!(!self.migration.copy_only, "interrupted before the copy was complete\n{next}");
+            Ok(labelled("Interrupted", next))
+        })
+    }
+
+    async fn start(&mut self, intent: Intent, has_checkpoint: bool) -> Result<(Master, Start)> {
+        self.screen.activity("Starting");
+        let mut master = match &mut self.local {
+            Some(local) => local.start_master(&self.globals).await?,
+            None => connect(&self.globals).await?,
+        };
+        let stored = submit::stored_files(&mut master).await?;
+        let task = stored.tasks.get(&self.migration.name).map(String::as_str);
+        let history = History { task, has_checkpoint, is_own_cluster: self.local.is_some() };
+        let start = start::decide(&self.migration, intent, history)?;
+        if start != Start::Resume {
+            submit::remove(&mut master, &self.migration, &stored).await?;
+        }
+        // Only now, because a worker would at once run the task that was refused or removed above.
+        if let Some(local) = &mut self.local {
+            local.start_worker(&mut master).await?;
+        }
+        if start != Start::Resume {
+            self.screen.activity("Checking");
+            submit::create(&mut master, &self.migration, start, &self.screen).await?;
+        } else if self.local.is_some() {
+            submit::update_logins(&mut master, &self.migration, &stored).await?;
+        }
+        self.announce(start);
+        Ok((master, start))
+    }
+
+    fn announce(&self, start: Start) {
+        let label = match start {
+            Start::Copy | Start::CopyAgain => "Started",
+            Start::Resume | Start::TakeOver => "Resumed",
+        };
+        let place = match &self.local {
+            Some(local) => format!(
+                "with state and logs in {}\nCtrl-C pauses the migration. The same command resumes it.",
+                local.directory().display()
+            ),
+            None => {
+                format!("in the cluster at {}\nIt keeps running after Ctrl-C.", self.globals.master_addrs.join(","))
+            }
+        };
+        self.screen.print(label, &format!("task {}, {place}", self.migration.name));
+    }
+
+    /// Shows the task until it is finished or stopped. An error of a replicating task does not end this: the commands
+    /// that fix it need the cluster.
+    async fn watch(&mut self, mut master: Master, start: Start) -> Result<String> {
+        let name = self.migration.name.clone();
+        let dmctl = match self.globals.master_addrs.join(",").as_str() {
+            LOCAL_ADDR => "dmctl".to_owned(),
+            addrs => format!("dmctl --master-addr {addrs}"),
+        };
+        let (began, mut progress) = (Instant::now(), Progress::new(&name, dmctl, start));
+        loop {
+            self.local.as_mut().map(LocalCluster::check).transpose()?;
+            let request = QueryStatusListRequest { name: name.clone(), sources: Vec::new() };
+            match timeout(STATUS_TIMEOUT, master.query_status(request)).await.map(rpc) {
+                Ok(Ok(status)) if status.result => {
+                    let update = progress.update(&status, began.elapsed());
+                    update.news.iter().for_each(|(label, text)| self.screen.print(label, text));
+                    match update.phase {
+                        Phase::Finished => return Ok(labelled(update.phase.label(), &update.text)),
+                        Phase::Failed if self.migration.copy_only && self.local.is_some() => {
+                            bail!("the copy has failed\nRemove the cause. The same command then resumes the copy.")
+                        }
+                        Phase::Failed if self.migration.copy_only => bail!("the copy is paused {}", update.text),
+                        phase => self.screen.status(phase.label(), &update.text, &update.bars),
+                    }
+                }
+                Ok(Ok(_)) if submit::stored_files(&mut master).await.is_ok_and(|it| !it.tasks.contains_key(&name)) => {
+                    ensure!(!self.migration.copy_only, "task {name} was stopped before the copy was complete");
+                    return Ok(labelled("Stopped", &format!("task {name} was removed by stop-task")));
+                }
+                Ok(_) | Err(_) => {
+                    self.screen.status("Waiting", "for a dm-master", &[]);
+                    master = connect(&self.globals).await.unwrap_or(master);
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}

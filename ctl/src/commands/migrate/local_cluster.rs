@@ -1,0 +1,201 @@
+//! One dm-master and one dm-worker on loopback, as children of dmctl.
+//!
+//! They exit when their standard input is closed, so they never outlive dmctl. They get passwords only over gRPC. The
+//! lock on the state directory is released by the kernel, so nothing is stale after a crash or a reboot.
+
+use std::{
+    env,
+    fs::{self, DirBuilder, File, TryLockError},
+    net::{Ipv4Addr, TcpListener},
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+    process::Stdio,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, Result, bail};
+use dm_migration::code::{LOCAL_CLUSTER, PORT_IN_USE, STATE_IN_USE, refusal};
+use dm_proto::pb::{ListMemberRequest, members::Member};
+use dm_runtime::shutdown::{DRAIN_LIMIT, EXIT_WITH_PARENT_ENV};
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+use tokio::{
+    process::{Child, ChildStdin, Command},
+    time::{sleep, timeout},
+};
+
+use super::{
+    login::{SOURCE_PASSWORD_ENV, TARGET_PASSWORD_ENV},
+    submit::{self, Master},
+};
+use crate::{app::Globals, commands::connect};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(40);
+/// Includes the expiry of a killed worker's session.
+const START_TIMEOUT: Duration = Duration::from_secs(90);
+/// The children of a dmctl that was just killed need a moment to release their ports.
+const PORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Holds the name of the task that the directory belongs to.
+const OWNER_FILE: &str = "task-name";
+
+pub(super) struct LocalCluster {
+    task: String,
+    directory: PathBuf,
+    port: u16,
+    /// In the order of their start.
+    children: Vec<Program>,
+    _lock: File,
+}
+
+struct Program {
+    name: &'static str,
+    child: Child,
+    log: PathBuf,
+    /// Kept apart from `child`, whose `wait` would close it.
+    _stdin: Option<ChildStdin>,
+}
+
+impl LocalCluster {
+    /// Locks the state directory and checks the ports. Starts nothing.
+    pub(super) async fn reserve(task: &str, directory: Option<PathBuf>, port: u16) -> Result<Self> {
+        let directory = directory.or_else(|| Some(state_home()?.join("dm/migrate").join(task)));
+        let directory = directory.context("there is no home directory; use --state-dir")?;
+        let lock = lock(&directory, task)?;
+        let deadline = Instant::now() + PORT_TIMEOUT;
+        for port in [port, port + 1] {
+            while let Err(error) = TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
+                if Instant::now() > deadline {
+                    bail!(refusal(PORT_IN_USE, format!("cannot listen on 127.0.0.1:{port}: {}", error.kind())));
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+        Ok(Self { task: task.to_owned(), directory, port, children: Vec::new(), _lock: lock })
+    }
+
+    pub(super) fn master_addr(&self) -> String {
+        format!("127.0.0.1:{}", self.port)
+    }
+
+    pub(super) fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// Returns when the master accepts requests.
+    pub(super) async fn start_master(&mut self, globals: &Globals) -> Result<Master> {
+        fs::write(self.directory.join(OWNER_FILE), &self.task).context("write to the state directory")?;
+        let (name, addr) = (format!("migrate-{}", self.task), self.master_addr());
+        // It has no peers, so any port will do for Raft.
+        let flags = ["--name", &name, "--master-addr", &addr, "--peer-urls=127.0.0.1:0", "--data-dir=master"];
+        self.spawn("dm-master", &flags)?;
+        self.wait_until(async || {
+            let mut master = connect(globals).await.ok()?;
+            // Another migration may have taken the port since it was checked.
+            let is_ours = |member: &Member| matches!(member, Member::Leader(leader) if leader.name == name);
+            let is_ready =
+                members(&mut master).await.iter().any(is_ours) && submit::stored_files(&mut master).await.is_ok();
+            is_ready.then_some(master)
+        })
+        .await
+    }
+
+    /// Returns when the worker has a session.
+    pub(super) async fn start_worker(&mut self, master: &mut Master) -> Result<()> {
+        let addr = format!("127.0.0.1:{}", self.port + 1);
+        self.spawn("dm-worker", &["--worker-addr", &addr, "--join", &self.master_addr()])?;
+        let is_online = |member: &Member| matches!(member, Member::Worker(list) if list.workers.iter().any(|it| it.addr == addr && it.stage != "offline"));
+        self.wait_until(async || members(master).await.iter().any(is_online).then_some(())).await
+    }
+
+    /// Fails if a child has exited.
+    pub(super) fn check(&mut self) -> Result<()> {
+        for Program { name, child, log, .. } in &mut self.children {
+            if let Some(status) = child.try_wait()? {
+                let fix = format!("See {}. The same command resumes the migration.", log.display());
+                bail!(refusal(LOCAL_CLUSTER, format!("{name} has ended with {status}")).with_workaround(fix));
+            }
+        }
+        Ok(())
+    }
+
+    /// Stops the worker first, so that it can close its session. Cancel-safe: a child is killed when it is dropped.
+    pub(super) async fn stop(&mut self) {
+        while let Some(mut program) = self.children.pop() {
+            if let Some(pid) = program.child.id().and_then(|pid| i32::try_from(pid).ok())
+                && kill(Pid::from_raw(pid), Signal::SIGTERM).is_ok()
+            {
+                let _exited = timeout(DRAIN_LIMIT, program.child.wait()).await;
+            }
+        }
+    }
+
+    fn spawn(&mut self, name: &'static str, flags: &[&str]) -> Result<()> {
+        let (path, log) = (env::current_exe()?.with_file_name(name), self.directory.join(format!("{name}.log")));
+        let file = File::options().create(true).append(true).open(&log).context("open the log file")?;
+        let environment = env::vars_os().filter(|(key, _)| {
+            ![SOURCE_PASSWORD_ENV, TARGET_PASSWORD_ENV].iter().any(|it| key.to_string_lossy().starts_with(it))
+        });
+        let mut child = Command::new(&path)
+            .args(flags)
+            .current_dir(&self.directory)
+            .env_clear()
+            .envs(environment)
+            .env(EXIT_WITH_PARENT_ENV, "1")
+            .stdin(Stdio::piped())
+            .stdout(file.try_clone()?)
+            .stderr(file)
+            // Ctrl-C must reach only dmctl, which stops the children in order.
+            .process_group(0)
+            .kill_on_drop(true)
+            .spawn()
+            .map_err(|error| refusal(LOCAL_CLUSTER, format!("cannot start {}: {error}", path.display())))?;
+        self.children.push(Program { name, _stdin: child.stdin.take(), child, log });
+        Ok(())
+    }
+
+    async fn wait_until<T>(&mut self, mut ready: impl AsyncFnMut() -> Option<T>) -> Result<T> {
+        let late = refusal(LOCAL_CLUSTER, format!("the cluster in {} did not start in time", self.directory.display()));
+        let poll = async {
+            loop {
+                self.check()?;
+                if let Some(value) = ready().await {
+                    return Ok(value);
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        timeout(START_TIMEOUT, poll).await.map_err(|_| late)?
+    }
+}
+
+/// As in the XDG Base Directory Specification.
+fn state_home() -> Option<PathBuf> {
+    let named = env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    named.or_else(|| Some(env::home_dir()?.join(".local/state")))
+}
+
+fn lock(directory: &Path, task: &str) -> Result<File> {
+    let shown = directory.display();
+    let unusable = |error: std::io::Error| {
+        refusal(LOCAL_CLUSTER, format!("cannot use {shown}: {error}")).with_workaround("Choose another --state-dir.")
+    };
+    DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(unusable)?;
+    let file = File::options().create(true).append(true).open(directory.join("lock")).map_err(unusable)?;
+    file.try_lock().map_err(|error| match error {
+        TryLockError::WouldBlock => refusal(STATE_IN_USE, format!("another dmctl migrate is running in {shown}")),
+        TryLockError::Error(error) => unusable(error),
+    })?;
+    let owner = fs::read_to_string(directory.join(OWNER_FILE)).unwrap_or_default();
+    if !owner.is_empty() && owner != task {
+        bail!(refusal(STATE_IN_USE, format!("{shown} belongs to task {owner}")));
+    }
+    Ok(file)
+}
+
+/// Empty if the master does not answer.
+async fn members(master: &mut Master) -> Vec<Member> {
+    let response = master.list_member(ListMemberRequest { leader: true, worker: true, ..Default::default() }).await;
+    response.into_iter().flat_map(|it| it.into_inner().members).filter_map(|it| it.member).collect()
+}

@@ -1,0 +1,294 @@
+//! Turns successive answers of `query-status` into one status for all sources, and into news that is printed once. Pure.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
+
+use dm_migration::start::Start;
+use dm_proto::pb::{LoadStatus, QueryStatusListResponse, Stage, SubTaskStatus, SyncStatus, sub_task_status::Status};
+use indicatif::{FormattedDuration, HumanBytes};
+
+use super::screen::{Bar, counted, printable};
+use crate::view;
+
+/// The copy rate is the average over this many answers.
+const RATE_SAMPLES: usize = 20;
+const MAX_TABLE_BARS: usize = 6;
+
+/// What a subtask does. A task is in the first phase that one of its subtasks is in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Phase {
+    /// Paused by an error that needs an operator.
+    Failed,
+    Retrying,
+    Paused,
+    Copying,
+    Waiting,
+    Replicating,
+    Finished,
+}
+
+/// A label and its text.
+type Line = (&'static str, String);
+
+#[derive(Debug)]
+pub(super) struct Update {
+    pub(super) news: Vec<Line>,
+    pub(super) phase: Phase,
+    pub(super) text: String,
+    pub(super) bars: Vec<Bar>,
+}
+
+#[derive(Default)]
+pub(super) struct Progress {
+    task: String,
+    /// The beginning of a command that reaches this cluster.
+    dmctl: String,
+    /// The last copy status of each source, so that the totals do not shrink when one of them finishes.
+    copies: BTreeMap<String, LoadStatus>,
+    /// Times and the rows copied by then.
+    samples: VecDeque<(Duration, i64)>,
+    /// The problems of the previous answer.
+    problems: Vec<Line>,
+    is_copying: bool,
+    was_in_sync: bool,
+}
+
+impl Phase {
+    fn of(subtask: &SubTaskStatus) -> Self {
+        let has_error = subtask.result.as_ref().is_some_and(|result| !result.errors.is_empty());
+        match (subtask.stage(), &subtask.status) {
+            _ if has_error && subtask.resumes_in_seconds < 0 => Self::Failed,
+            _ if has_error => Self::Retrying,
+            (Stage::Finished, _) => Self::Finished,
+            (Stage::Paused, _) if subtask.result.is_some() => Self::Paused,
+            (Stage::Running, Some(Status::Load(_))) => Self::Copying,
+            (Stage::Running, Some(Status::Sync(_))) => Self::Replicating,
+            _ => Self::Waiting,
+        }
+    }
+
+    pub(super) fn label(self) -> &'static str {
+        match self {
+            Self::Failed | Self::Paused => "Paused",
+            Self::Retrying => "Retrying",
+            Self::Copying => "Copy",
+            Self::Waiting => "Waiting",
+            Self::Replicating => "Replicating",
+            Self::Finished => "Copied",
+        }
+    }
+}
+
+impl Progress {
+    pub(super) fn new(task: &str, dmctl: String, start: Start) -> Self {
+        let is_copying = matches!(start, Start::Copy | Start::CopyAgain);
+        Self { task: task.to_owned(), dmctl, is_copying, ..Self::default() }
+    }
+
+    /// `elapsed` counts from the start or resumption of the task.
+    pub(super) fn update(&mut self, status: &QueryStatusListResponse, elapsed: Duration) -> Update {
+        let (mut phases, mut syncs, mut problems) = (Vec::new(), Vec::new(), Vec::new());
+        for one in &status.sources {
+            let source = one.source_status.as_ref().map_or("", |it| it.source.as_str());
+            for subtask in &one.sub_task_status {
+                phases.push(Phase::of(subtask));
+                let named = |(label, text): Line| (label, printable(&format!("{source}: {text}")));
+                problems.extend(problems_of(subtask).into_iter().map(named));
+                match &subtask.status {
+                    Some(Status::Load(load)) => drop(self.copies.insert(source.to_owned(), load.clone())),
+                    Some(Status::Sync(sync)) => {
+                        self.copies.entry(source.to_owned()).and_modify(complete);
+                        syncs.push(sync);
+                    }
+                    _ => {}
+                }
+            }
+        }
+        let phase = phases.into_iter().min().unwrap_or(Phase::Waiting);
+        let mut news: Vec<Line> = problems.iter().filter(|it| !self.problems.contains(it)).cloned().collect();
+        self.problems = problems;
+        self.is_copying |= phase == Phase::Copying;
+        if phase == Phase::Replicating {
+            news.extend(self.milestones(&syncs, elapsed));
+        }
+        let text = match phase {
+            Phase::Failed => format!("by an error. When it is fixed: {}", self.command("resume-task")),
+            Phase::Retrying => format!("automatically. To retry now: {}", self.command("resume-task")),
+            Phase::Paused => format!("by cutover or pause-task. To end the migration: {}", self.command("stop-task")),
+            Phase::Copying => self.copy_text(elapsed),
+            Phase::Waiting => "for the dm-worker".to_owned(),
+            Phase::Replicating => replication_text(&syncs),
+            Phase::Finished if self.is_copying => copied(elapsed),
+            Phase::Finished => "all tables; no rows were left to copy".to_owned(),
+        };
+        Update { news, phase, text, bars: if phase == Phase::Copying { self.bars() } else { Vec::new() } }
+    }
+
+    fn milestones(&mut self, syncs: &[&SyncStatus], elapsed: Duration) -> Vec<Line> {
+        let mut lines = Vec::from_iter(std::mem::take(&mut self.is_copying).then(|| ("Copied", copied(elapsed))));
+        // A busy source is never `synced`.
+        let is_current = |it: &&SyncStatus| it.synced || (it.seconds_behind_master == 0 && it.total_rows > 0);
+        if !self.was_in_sync && self.problems.is_empty() && syncs.iter().all(is_current) {
+            self.was_in_sync = true;
+            let next = "To switch over, stop writing to the source, and run in a second terminal:";
+            lines.push(("In sync", format!("{next}\n{}", self.command("cutover"))));
+        }
+        lines
+    }
+
+    fn command(&self, name: &str) -> String {
+        format!("{} {name} {}", self.dmctl, self.task)
+    }
+
+    fn sum(&self, field: fn(&LoadStatus) -> i64) -> i64 {
+        self.copies.values().map(field).fold(0, i64::saturating_add)
+    }
+
+    fn percent(&self) -> usize {
+        percent(self.sum(|it| it.finished_rows), self.sum(|it| it.estimate_total_rows))
+    }
+
+    fn copy_text(&mut self, elapsed: Duration) -> String {
+        // Until a resumed copy has read its plan, it does not report the rows of earlier runs.
+        if self.copies.values().any(|it| it.total_tables == 0 && it.eta_seconds < 0) {
+            self.samples.clear();
+            return "creating tables and taking a snapshot".to_owned();
+        }
+        let n_rows = self.sum(|it| it.finished_rows);
+        let mut parts = vec![format!("{}%", self.percent()), counted(n_rows, "row")];
+        if let Some((then, n_before)) = self.samples.back().filter(|(then, _)| *then < elapsed) {
+            let rate = (n_rows - n_before) as f64 / (elapsed - *then).as_secs_f64();
+            parts.push(format!("{}/s", counted(rate as u64, "row")));
+        }
+        self.samples.push_front((elapsed, n_rows));
+        self.samples.truncate(RATE_SAMPLES);
+        let left = longest(self.copies.values().map(|it| it.eta_seconds)).filter(|seconds| *seconds > 0);
+        parts.extend(left.map(|seconds| format!("{} left", duration(seconds))));
+        parts.join(", ")
+    }
+
+    fn bars(&self) -> Vec<Bar> {
+        let name =
+            format!("{} of {}", self.sum(|it| it.completed_tables), counted(self.sum(|it| it.total_tables), "table"));
+        let tables = self.copies.values().flat_map(|load| &load.tables);
+        let running = tables.filter(|it| it.finished_rows > 0 && it.finished_chunks < it.total_chunks).map(|it| Bar {
+            name: printable(&it.table.replace('`', "")),
+            percent: percent(it.finished_rows, it.estimate_total_rows),
+        });
+        std::iter::once(Bar { name, percent: self.percent() }).chain(running.take(MAX_TABLE_BARS)).collect()
+    }
+}
+
+fn complete(load: &mut LoadStatus) {
+    (load.estimate_total_rows, load.completed_tables, load.eta_seconds) = (load.finished_rows, load.total_tables, 0);
+    load.tables.clear();
+}
+
+/// The total is an estimate, so an unfinished copy stays below 100.
+fn percent(done: i64, total: i64) -> usize {
+    usize::try_from(done.saturating_mul(100) / total.max(1)).unwrap_or(0).min(99)
+}
+
+fn copied(elapsed: Duration) -> String {
+    format!("all tables in {}", duration(elapsed.as_secs_f64().ceil().max(1.0) as u64))
+}
+
+fn duration(seconds: u64) -> String {
+    if seconds < 120 { format!("{seconds} s") } else { FormattedDuration(Duration::from_secs(seconds)).to_string() }
+}
+
+/// `None` if a value is unknown, which the status reports as -1.
+fn longest(mut seconds: impl Iterator<Item = i64>) -> Option<u64> {
+    seconds.try_fold(0, |longest, one| Some(u64::try_from(one).ok()?.max(longest)))
+}
+
+fn replication_text(syncs: &[&SyncStatus]) -> String {
+    let sum = |field: fn(&SyncStatus) -> i64| syncs.iter().map(|it| field(it).max(0).unsigned_abs()).sum::<u64>();
+    let lag = longest(syncs.iter().map(|it| it.seconds_behind_master));
+    let mut parts = vec![
+        format!("lag {}", lag.map_or_else(|| "unknown".to_owned(), duration)),
+        format!("{}/s", counted(sum(|it| it.recent_rps), "row")),
+    ];
+    if lag > Some(1) {
+        parts.push(format!("{} of binlog left", HumanBytes(sum(|it| it.remaining_bytes))));
+    }
+    for (count, noun) in [
+        (sum(|it| it.detached_table_count), "detached table"),
+        (sum(|it| it.diverged_rows), "diverged row"),
+        (sum(|it| i64::from(!it.blocking_dd_ls.is_empty())), "pending DDL statement"),
+    ] {
+        parts.extend((count > 0).then(|| counted(count, noun)));
+    }
+    parts.join(", ")
+}
+
+/// The texts contain no counters, which would make them news in every answer.
+fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
+    let mut lines = Vec::new();
+    for it in subtask.result.iter().flat_map(|result| &result.errors) {
+        lines.push(("Error", view::error::of_parts(it)));
+    }
+    if subtask.copy_blocked_on.is_some() {
+        lines.push(("Warning", "other sessions delay the snapshot; query-status names them".to_owned()));
+    }
+    for it in &subtask.duplicate_rows {
+        lines.push(("Warning", format!("the copy of {} has replaced rows with duplicate keys", it.table)));
+    }
+    if let Some(Status::Sync(sync)) = &subtask.status {
+        for it in &sync.detached_tables {
+            lines.push(("Detached", format!("{} is {}\n{}", it.table, it.state().as_str_name(), it.command)));
+        }
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_proto::pb::{ProcessError, ProcessResult, QueryStatusResponse, SourceStatus};
+
+    use super::*;
+
+    fn running(status: Status) -> SubTaskStatus {
+        SubTaskStatus { stage: Stage::Running.into(), status: Some(status), ..Default::default() }
+    }
+
+    fn copying(finished_rows: i64, eta_seconds: i64) -> SubTaskStatus {
+        let load = LoadStatus { estimate_total_rows: 1_000, total_tables: 1, ..Default::default() };
+        running(Status::Load(LoadStatus { finished_rows, eta_seconds, ..load }))
+    }
+
+    fn lagging(seconds: i64) -> SubTaskStatus {
+        running(Status::Sync(SyncStatus { seconds_behind_master: seconds, synced: seconds == 0, ..Default::default() }))
+    }
+
+    #[test]
+    fn two_sources_share_one_status_and_news_comes_once() {
+        let result = Some(ProcessResult { errors: vec![ProcessError::default()], ..Default::default() });
+        let failed = SubTaskStatus { result, resumes_in_seconds: -1, ..lagging(0) };
+        let paused = "by an error. When it is fixed: dmctl resume-task shop";
+        let steps = [
+            ([copying(0, -1), copying(0, -1)], "", "0%, 0 rows"),
+            ([copying(1_000, 1), copying(200, 150)], "", "60%, 1,200 rows, 1,200 rows/s, 00:02:30 left"),
+            ([lagging(0), copying(600, 4)], "", "80%, 1,600 rows, 800 rows/s, 4 s left"),
+            ([lagging(0), lagging(-1)], "Copied", "lag unknown, 0 rows/s"),
+            ([lagging(0), lagging(0)], "In sync", "lag 0 s, 0 rows/s"),
+            ([lagging(0), failed.clone()], "Error", paused),
+            ([lagging(0), failed], "", paused),
+            ([lagging(0), lagging(0)], "", "lag 0 s, 0 rows/s"),
+        ];
+        let mut progress = Progress::new("shop", "dmctl".to_owned(), Start::Copy);
+        for (second, (subtasks, news, text)) in (0..).zip(steps) {
+            let sources = subtasks.into_iter().zip(["a", "b"]).map(|(subtask, source)| QueryStatusResponse {
+                source_status: Some(SourceStatus { source: source.to_owned(), ..Default::default() }),
+                sub_task_status: vec![subtask],
+                ..Default::default()
+            });
+            let status = QueryStatusListResponse { sources: sources.collect(), ..Default::default() };
+            let update = progress.update(&status, Duration::from_secs(second));
+            let labels: String = update.news.iter().map(|(label, _)| *label).collect();
+            assert_eq!((labels.as_str(), update.text.as_str()), (news, text));
+        }
+    }
+}

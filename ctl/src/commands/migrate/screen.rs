@@ -1,0 +1,78 @@
+//! Labelled lines, and below them a status that a terminal redraws and a pipe gets every few seconds.
+
+use std::time::{Duration, Instant};
+
+use console::{Term, style, truncate_str};
+use indicatif::{HumanCount, ProgressBar, ProgressDrawTarget, ProgressStyle};
+
+use crate::out;
+
+const LABEL_WIDTH: usize = 13;
+const BAR_WIDTH: usize = 24;
+const PIPE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A progress bar below the status line.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Bar {
+    pub(super) name: String,
+    pub(super) percent: usize,
+}
+
+/// Dropping it erases the status.
+pub(super) struct Screen {
+    live: ProgressBar,
+    /// The label and time of the last status that went into a pipe.
+    last_status: Option<(&'static str, Instant)>,
+}
+
+impl Screen {
+    pub(super) fn new() -> Self {
+        let template = ProgressStyle::with_template("{msg}").expect("invariant: the template is valid");
+        let live = ProgressBar::with_draw_target(None, ProgressDrawTarget::stdout()).with_style(template);
+        Self { live, last_status: None }
+    }
+
+    /// Prints lines that stay. Text from a server must have passed through [`printable`].
+    pub(super) fn print(&self, label: &str, text: &str) {
+        self.live.suspend(|| out::line(&labelled(label, text)));
+    }
+
+    /// Names a short step, on a terminal only.
+    pub(super) fn activity(&self, label: &str) {
+        self.live.set_message(labelled(label, "..."));
+    }
+
+    pub(super) fn status(&mut self, label: &'static str, text: &str, bars: &[Bar]) {
+        if !self.live.is_hidden() {
+            let width = usize::from(Term::stdout().size().1).saturating_sub(LABEL_WIDTH + 1);
+            let bars = bars.iter().map(|bar| truncate_str(&draw(bar), width, "").into_owned());
+            let lines: Vec<String> = std::iter::once(text.to_owned()).chain(bars).collect();
+            self.live.set_message(labelled(label, &lines.join("\n")));
+        } else if self.last_status.is_none_or(|(last, at)| last != label || at.elapsed() >= PIPE_INTERVAL) {
+            self.last_status = Some((label, Instant::now()));
+            self.print(label, text);
+        }
+    }
+}
+
+fn draw(Bar { name, percent }: &Bar) -> String {
+    let n_full = (percent * BAR_WIDTH / 100).min(BAR_WIDTH);
+    format!("{}{} {percent:>3}%  {name}", "█".repeat(n_full), "░".repeat(BAR_WIDTH - n_full))
+}
+
+/// The label in a column of its own.
+pub(super) fn labelled(label: &str, text: &str) -> String {
+    let lines: Vec<&str> = text.lines().filter(|line| !line.trim().is_empty()).collect();
+    format!("{:LABEL_WIDTH$}{}", style(label).bold(), lines.join(&format!("\n{:LABEL_WIDTH$}", "")))
+}
+
+/// Disarms terminal escape sequences.
+pub(super) fn printable(text: &str) -> String {
+    text.replace(|c: char| c.is_control() && c != '\n', " ")
+}
+
+/// `1 table`, `1,200 tables`.
+pub(super) fn counted(count: impl TryInto<u64>, noun: &str) -> String {
+    let count = count.try_into().unwrap_or(0);
+    format!("{} {noun}{}", HumanCount(count), if count == 1 { "" } else { "s" })
+}

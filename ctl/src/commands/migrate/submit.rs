@@ -1,0 +1,100 @@
+//! Creates, updates and removes a migration's sources and task, with the requests that other commands use.
+
+use anyhow::{Result, bail, ensure};
+use dm_migration::{
+    Migration, Passwords,
+    files::{arguments_of, with_login_of},
+    start::Start,
+};
+use dm_proto::pb::{
+    ListConfigsRequest, ListConfigsResponse, OperateSourceRequest, OperateTaskRequest, SourceOp, StartTaskRequest,
+    TaskOp, UpdateTaskRequest, master_client::MasterClient,
+};
+use tonic::transport::Channel;
+
+use super::screen::{Screen, printable};
+use crate::{commands::rpc, files::inline_tls, view};
+
+pub(super) type Master = MasterClient<Channel>;
+
+pub(super) async fn stored_files(master: &mut Master) -> Result<ListConfigsResponse> {
+    let response = rpc(master.list_configs(ListConfigsRequest {}).await)?;
+    accepted(response.result, &response.msg)?;
+    Ok(response)
+}
+
+/// Removes the task and the sources of an earlier run. A source that a person has created is left alone.
+pub(super) async fn remove(master: &mut Master, migration: &Migration, stored: &ListConfigsResponse) -> Result<()> {
+    if stored.tasks.contains_key(&migration.name) {
+        // The old target may be gone. Otherwise, the new task's takeover fences the old owner.
+        let (op, name) = (TaskOp::Delete.into(), migration.name.clone());
+        let response =
+            rpc(master.operate_task(OperateTaskRequest { op, name, sources: Vec::new(), force: true }).await)?;
+        accepted(response.result, &response.msg)?;
+    }
+    let is_ours = |id: &String| stored.sources.get(id).is_some_and(|file| arguments_of(file).is_some());
+    let source_id = migration.sources.iter().map(|source| source.id.clone()).filter(is_ours).collect();
+    let request = OperateSourceRequest { op: SourceOp::StopSource.into(), source_id, ..Default::default() };
+    let response = rpc(master.operate_source(request).await)?;
+    accepted(response.result, &response.msg)
+}
+
+/// Creates the sources and starts the task, which runs the precheck. A refusal leaves nothing in the cluster.
+pub(super) async fn create(master: &mut Master, migration: &Migration, start: Start, screen: &Screen) -> Result<()> {
+    let files = migration.files(Passwords::Include);
+    let sources: Vec<String> = files.sources.iter().map(|file| inline_tls(file)).collect::<Result<_>>()?;
+    let request = StartTaskRequest {
+        task: inline_tls(&files.task)?,
+        remove_meta: start == Start::CopyAgain,
+        take_over: start != Start::Copy,
+        // Never adopts a checkpoint of the original DM: `start-task` shows that plan first.
+        shown_plan: Some(String::new()),
+        ..StartTaskRequest::default()
+    };
+    operate_sources(master, SourceOp::StartSource, sources.clone()).await?;
+    let response = rpc(master.start_task(request).await)?;
+    if !response.check_result.is_empty() {
+        screen.print("Checks", &view::precheck::findings(&response.check_result));
+    }
+    if !response.result {
+        // If this fails, the next attempt removes them.
+        let _left = operate_sources(master, SourceOp::StopSource, sources).await;
+        accepted(response.msg.is_empty(), &response.msg)?;
+        bail!("the precheck has failed, and nothing was copied\nFix the problems above, then run the same command.");
+    }
+    if !response.msg.is_empty() {
+        screen.print("Note", &printable(&response.msg));
+    }
+    Ok(())
+}
+
+/// Passes on users, passwords and certificates that have changed since the last run.
+pub(super) async fn update_logins(
+    master: &mut Master,
+    migration: &Migration,
+    stored: &ListConfigsResponse,
+) -> Result<()> {
+    let files = migration.files(Passwords::Include);
+    let updated = |stored: Option<&String>, fresh: &str| inline_tls(fresh).map(|fresh| with_login_of(stored?, &fresh));
+    for (source, fresh) in migration.sources.iter().zip(&files.sources) {
+        if let Some(file) = updated(stored.sources.get(&source.id), fresh)? {
+            operate_sources(master, SourceOp::UpdateSource, vec![file]).await?;
+        }
+    }
+    if let Some(task) = updated(stored.tasks.get(&migration.name), &files.task)? {
+        let response = rpc(master.update_task(UpdateTaskRequest { task, dry_run: false }).await)?;
+        accepted(response.result, &response.msg)?;
+    }
+    Ok(())
+}
+
+async fn operate_sources(master: &mut Master, op: SourceOp, config: Vec<String>) -> Result<()> {
+    let request = OperateSourceRequest { op: op.into(), config, ..OperateSourceRequest::default() };
+    let response = rpc(master.operate_source(request).await)?;
+    accepted(response.result, &response.msg)
+}
+
+fn accepted(result: bool, msg: &str) -> Result<()> {
+    ensure!(result, "{}", view::error::render(msg));
+    Ok(())
+}

@@ -1,0 +1,14 @@
+//! `dmctl migrate`, `make install` and the cluster without flags, with real servers and processes.
+
+#[path = "migrate/fixture.rs"]
+mod fixture;
+#[path = "migrate/install.rs"]
+mod install;
+#[path = "migrate/interruptions.rs"]
+mod interruptions;
+#[path = "migrate/options.rs"]
+mod options;
+#[path = "migrate/passwords.rs"]
+mod passwords;
+#[path = "migrate/refusals.rs"]
+mod refusals;
