@@ -13,7 +13,7 @@ use super::{
 };
 
 pub(crate) fn render(response: &QueryStatusListResponse) -> String {
-    if !response.result {
+    if !response.result && response.sources.is_empty() {
         return error::failure(&response.msg);
     }
     if response.sources.is_empty() && response.msg.is_empty() {

@@ -1,6 +1,6 @@
 # A task migrates databases from one or more sources into one target.
 # Edit this file, check it with `dmctl check-task task.yaml`, and run `dmctl start-task task.yaml`.
-# Every key is described in docs/reference/task-file.md.
+# The reference of the task file in the manual describes every key.
 
 # The name that other commands use, as in `dmctl query-status shop`.
 name: shop
