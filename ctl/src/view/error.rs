@@ -21,10 +21,13 @@ pub(crate) fn failure(text: &str) -> String {
 
 pub(super) fn of_parts(error: &ProcessError) -> String {
     let (position, statement, message) = split_event(&error.message).unwrap_or(("", "", &error.message));
+    // The full copy has the server's error in its message.
+    let embedded = message.strip_suffix('\'').and_then(|it| it.split_once(": Server error: `"));
+    let (message, cause) = embedded.unwrap_or((message, &error.raw_cause));
     let details = [
-        ("Cause", error.raw_cause.as_str()),
+        ("Cause", cause),
         ("Source statement", statement),
-        ("Binlog position", position),
+        ("From binlog position", position),
         ("Fix", &error.workaround),
     ];
     let details = details.iter().filter(|(_, text)| !text.is_empty()).map(|(label, text)| format!("{label}: {text}"));

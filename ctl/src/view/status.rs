@@ -79,7 +79,8 @@ fn detached_tables(sync: &SyncStatus) -> impl Iterator<Item = String> {
     let shown = sync.detached_tables.iter().map(|detached| {
         let first =
             format!("{} is {} since {}", detached.table, notable(detached.state().as_str_name()), detached.since);
-        let lines = [&first].into_iter().chain(&detached.dd_ls).chain([&detached.reason, &detached.command]);
+        let reason = error::render(&detached.reason);
+        let lines = [&first].into_iter().chain(&detached.dd_ls).chain([&reason, &detached.command]);
         lines.filter(|line| !line.is_empty()).cloned().collect::<Vec<_>>().join("\n")
     });
     let n_more = usize::try_from(sync.detached_table_count).unwrap_or(0).saturating_sub(sync.detached_tables.len());
