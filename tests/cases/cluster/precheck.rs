@@ -68,6 +68,6 @@ async fn system_versioned_tables_are_named_before_the_start() -> Result<()> {
     let file = bench.file("task.yaml", &bench.task("t", "all", &["one"], "app"))?;
     let answer = bench.dmctl().json(&["check-task", &file]).await?;
     let text = answer["msg"].as_str().unwrap_or_default();
-    ensure!(answer["result"] == false && text.contains("`t`: it is system-versioned"), "{answer:#}");
+    ensure!(answer["result"] == false && text.contains("`t`: system-versioned"), "{answer:#}");
     Ok(())
 }
