@@ -3,5 +3,6 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    dm_runtime::version::set_commit(option_env!("DM_GIT_COMMIT"));
     dmctl::main()
 }

@@ -19,7 +19,7 @@ pub(crate) fn failure(text: &str) -> String {
     format!("{} {}", bad("Error:"), render(&text))
 }
 
-pub(super) fn of_parts(error: &ProcessError) -> String {
+pub(crate) fn of_parts(error: &ProcessError) -> String {
     let (position, statement, message) = split_event(&error.message).unwrap_or(("", "", &error.message));
     // The full copy has the server's error in its message.
     let embedded = message.strip_suffix('\'').and_then(|it| it.split_once(": Server error: `"));
