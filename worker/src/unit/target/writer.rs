@@ -2,6 +2,10 @@
 //!
 //! Decides what each outcome means. A transaction that was not committed is tried again; all other failures are
 //! returned. (Replication has several transactions in flight and uses its own appliers.)
+//!
+//! The *fence* is an UPDATE of this connection's (*applier's*) *progress row* at the start of each transaction. It
+//! increments the row's version, and fails once another *owner* (worker) has taken over. An *intent* is a row written
+//! to the target before a DDL runs, from which a restarted worker determines whether it ran.
 
 use std::time::Duration;
 
@@ -24,7 +28,7 @@ pub const ROWS_REFUSED: Code = Code::new(
     Class::LoadUnit,
     Scope::Downstream,
     Level::High,
-    "Message has what the target said: fix that there, then `resume-task`.",
+    "Fix the cause that the target reports, then `resume-task`.",
 );
 
 /// How often a transaction is tried. With the pauses that takes about half a minute.
@@ -76,6 +80,16 @@ impl Writer {
     /// and the commit was found.
     pub async fn write(&mut self, statements: &[SqlWrite]) -> Result<Vec<u64>, WriteRefusal> {
         self.transact(None, statements).await
+    }
+
+    /// Executes the statements and rolls them back. Returns the index of the one that the target refuses, and its error.
+    pub async fn first_refused(&mut self, statements: &[SqlWrite]) -> Option<(usize, String)> {
+        let outcome = self.applier.rehearse(&self.row.touch(), statements).await.err()?;
+        let ApplierOutcome::Data { statement, .. } = outcome else {
+            self.is_doubtful = true;
+            return None;
+        };
+        outcome.report().map(|report| (statement, cause_of(&report)))
     }
 
     /// Stores where replication begins, together with what has to be true from then on.
@@ -222,6 +236,11 @@ impl WriteRefusal {
             }
         }
     }
+}
+
+/// The server's error, or DM's own message if the statement never reached the server.
+pub(crate) fn cause_of(report: &Report) -> String {
+    if report.raw_cause.is_empty() { &report.message } else { &report.raw_cause }.clone()
 }
 
 /// The server's error message. Row values were removed when the error was constructed.

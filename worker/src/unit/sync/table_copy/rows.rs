@@ -1,6 +1,9 @@
-//! Prepares one table's target, and writes the snapshot's rows.
+//! Prepares one table's target for a table copy, and writes the snapshot's rows.
 //!
-//! Rows are written by a plain INSERT, so a key that another shard has is an error and never a lost row. Only a repair uses REPLACE.
+//! The target is the table's `Own`, or merged from shards whose rows are `Marked` by a column or `Unmarked`. `Refill`
+//! first deletes the table's old rows. `Overwrite` deletes each row by key just before inserting it. `Insert` records
+//! the keys of each INSERT as a *batch*, so that an interrupted copy can be undone. These methods use a plain INSERT,
+//! so a duplicate key is an error. `now` is the source's definition, and `there` the target's.
 
 use dm_ddl::table::Table;
 use dm_fence::{ReadPoint, TableProgress};
@@ -25,7 +28,7 @@ use super::{CopyJob, TableCopyPlan, failed};
 use crate::unit::{
     end::EarlyEnd,
     table_snapshot::{RowBatch, RowRequest, TableSnapshot},
-    target::writer::WriteRefusal,
+    target::{refused_insert, writer::WriteRefusal},
 };
 
 const ROWS_PER_DELETE: u64 = 10_000;
@@ -80,6 +83,7 @@ impl CopyJob {
         self.write(&self.put_table_def(plan, point)).await?;
         let (batches, received) = mpsc::channel(1);
         let copy = self.compile(plan, &now, &there)?;
+        let mapping = copy.mapping().clone();
         let request = RowRequest {
             copy,
             verb: if plan.method == Method::Repair { Verb::Replace } else { Verb::Insert },
@@ -87,7 +91,7 @@ impl CopyJob {
             n_shrinks: self.order.n_refusals,
             batches,
         };
-        let (read, written) = tokio::join!(snapshot.read(request), self.write_rows(plan, received));
+        let (read, written) = tokio::join!(snapshot.read(request), self.write_rows(plan, &mapping, received));
         written.and_then(|n_rows| read.map(|()| n_rows))
     }
 
@@ -99,7 +103,12 @@ impl CopyJob {
         Ok(Copy::with_mapping(&spec, mapping.map_err(refused).map_err(failed)?))
     }
 
-    async fn write_rows(&self, plan: &TableCopyPlan, mut batches: mpsc::Receiver<RowBatch>) -> Result<u64, EarlyEnd> {
+    async fn write_rows(
+        &self,
+        plan: &TableCopyPlan,
+        mapping: &Mapping,
+        mut batches: mpsc::Receiver<RowBatch>,
+    ) -> Result<u64, EarlyEnd> {
         let (table, n_expected) = (&plan.due.row.table, plan.source.as_ref().map_or(0, |(entry, _)| entry.rows));
         let mut n_copied = 0;
         loop {
@@ -117,7 +126,14 @@ impl CopyJob {
                 }
             }
             statements.extend(inserts);
-            self.try_write(&statements).await.map_err(|refusal| of_rows(plan, refusal))?;
+            if let Err(refusal) = self.try_write(&statements).await {
+                if matches!(refusal, WriteRefusal::Data { .. })
+                    && let Some(row) = refused_insert::find(&mut *self.writer.lock().await, mapping, &statements).await
+                {
+                    self.ownership.context.cell.refused_rows().record(row);
+                }
+                return Err(of_rows(plan, refusal));
+            }
             n_copied += n_rows;
         }
     }
@@ -155,6 +171,8 @@ impl CopyJob {
         Ok(())
     }
 
+    /// Alters the target table to match the source's definition. If the target rejects that during a `Refill`, a table
+    /// without columns or indexes of its own is dropped, to be created again.
     async fn fit(&self, plan: &TableCopyPlan, now: &Table, there: &Table) -> Result<(), EarlyEnd> {
         let (fit, target) = (Fit::new(&self.config, &plan.due, now), &plan.due.target.table);
         // TiDB refuses many combinations of clauses.
