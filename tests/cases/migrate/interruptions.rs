@@ -72,8 +72,10 @@ async fn a_second_attempt_never_resumes_into_a_dropped_database() -> Result<()> 
     shop.migrate("SRC/shop DST --tables users")?.prints("In sync").await?.stop(Signal::SIGINT).await?;
     shop.refuses(LINE, "exists with other arguments")?;
     shop.refuses("SRC/shop DST --start-over", "already have rows")?;
-    shop.target.execute(&["DROP DATABASE shop"]).await?;
-    shop.refuses("SRC/shop DST --tables users", "--start-over")?;
+    for sql in ["TRUNCATE shop.users", "DROP DATABASE shop"] {
+        shop.target.execute(&[sql]).await?;
+        shop.refuses("SRC/shop DST --tables users", "--start-over")?;
+    }
     shop.migrate("SRC/shop DST --start-over")?.prints("In sync").await?.stop(Signal::SIGKILL).await?;
     shop.same("users").await?;
 

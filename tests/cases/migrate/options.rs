@@ -83,7 +83,7 @@ async fn copy_only_copies_the_selected_tables_and_exits() -> Result<()> {
     shop.refuses(line, "the copy has failed")?;
     shop.target.execute(&["ALTER TABLE old.users MODIFY name VARCHAR(20)"]).await?;
     for _ in 0..2 {
-        shop.migrate(line)?.exits(0, "Copied")?;
+        ensure!(shop.migrate(line)?.exits(0, "Copied")?.contains("1 of 3 tables"));
     }
     ensure!(contents::tables(&shop.target, "old").await? == ["users"]);
     contents::same_rows((&shop.source, "shop"), (&shop.target, "old"), "users").await

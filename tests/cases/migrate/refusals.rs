@@ -36,12 +36,12 @@ async fn bad_input_writes_nothing() -> Result<()> {
     Ok(())
 }
 
-async fn printed_statements_fix(kind: ServerKind) -> Result<()> {
-    let shop = Shop::start_with(kind, kind, ServerOptions::default()).await?;
+async fn printed_statements_fix(kind: ServerKind, lacking: &str) -> Result<()> {
+    let shop = Shop::start_with(kind, kind, ServerOptions::default().with_gtid(false)).await?;
     shop.source.execute_as_root(&["CREATE USER app", "SET GLOBAL binlog_format = MIXED"]).await?;
     shop.target.execute_as_root(&["CREATE USER app"]).await?;
     let line = "mysql://app@SRC/shop mysql://app@DST";
-    for (server, problem) in [(&shop.source, "MIXED, not ROW"), (&shop.source, "lacks"), (&shop.target, "lacks")] {
+    for (server, problem) in [(&shop.source, "MIXED, not ROW"), (&shop.source, lacking), (&shop.target, "lacks")] {
         let output = shop.refuses(line, problem)?;
         server.execute_as_root(&output.lines().filter(|line| line.ends_with(';')).collect::<Vec<_>>()).await?;
     }
@@ -52,12 +52,12 @@ async fn printed_statements_fix(kind: ServerKind) -> Result<()> {
 
 #[tokio::test]
 async fn printed_statements_fix_mariadb() -> Result<()> {
-    printed_statements_fix(ServerKind::MariaDb).await
+    printed_statements_fix(ServerKind::MariaDb, "lacks SELECT, REPLICATION SLAVE").await
 }
 
 #[tokio::test]
 async fn printed_statements_fix_mysql() -> Result<()> {
-    printed_statements_fix(ServerKind::MySql).await
+    printed_statements_fix(ServerKind::MySql, "CLIENT, RELOAD on the source").await
 }
 
 #[tokio::test]

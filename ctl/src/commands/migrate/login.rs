@@ -12,7 +12,10 @@ use dm_migration::{
     DatabaseUrl, Migration, Passwords,
     code::{LOGIN_REFUSED, UNREACHABLE, refusal},
 };
-use dm_model::error::{Report, Retry};
+use dm_model::{
+    TableName,
+    error::{Report, Retry},
+};
 use dm_mysql::{
     Connector, Purpose,
     inspector::Inspector,
@@ -89,6 +92,10 @@ impl Server {
         Ok(values)
     }
 
+    pub(super) async fn has_rows(&mut self, table: &TableName) -> Result<bool, Report> {
+        Ok(!self.column(&format!("SELECT 1 FROM {table} LIMIT 1")).await?.is_empty())
+    }
+
     /// The base tables that the user can see.
     pub(super) async fn tables(&mut self) -> Result<Vec<TableEntry>, Report> {
         let entries = self.inspector.tables().await.map_err(|error| self.failed(&error))?;
@@ -108,5 +115,6 @@ impl Server {
 
 fn cause(error: &dm_mysql::Error) -> String {
     let report = Report::of(error, Retry::Never);
-    if report.raw_cause.is_empty() { report.message } else { report.raw_cause }
+    let text = if report.raw_cause.is_empty() { report.message } else { report.raw_cause };
+    text.split(" (os error").next().unwrap_or_default().to_owned()
 }

@@ -16,6 +16,7 @@ use dm_mysql::{
     Product, ServerFacts,
     fence::tables::{CHUNK, PROGRESS},
     privileges::PrivilegeNeed,
+    schema::TableEntry,
     text::literal,
 };
 use indicatif::HumanBytes;
@@ -32,10 +33,10 @@ pub(super) async fn run(migration: &Migration, servers: Servers, intent: Intent,
     let Servers { mut sources, mut target } = servers;
     let mut selected: Vec<Vec<TableName>> = Vec::new();
     for (source, server) in migration.sources.iter().zip(&mut sources) {
-        let tables: Vec<_> = server.tables().await?.into_iter().filter(|it| source.selects(&it.name)).collect();
-        let size = HumanBytes(tables.iter().map(|table| table.data_bytes).fold(0, u64::saturating_add));
+        let (tables, others): (Vec<_>, Vec<_>) =
+            server.tables().await?.into_iter().partition(|it| source.selects(&it.name));
         let (product, address) = (product(server.inspector.facts()), source.url.address());
-        screen.print("Source", &format!("{product} at {address}, {}, about {size}", counted(tables.len(), "table")));
+        screen.print("Source", &format!("{product} at {address}, {}", amount(&tables, &others)));
         selected.push(tables.into_iter().map(|table| table.name).collect());
     }
     screen.print("Target", &format!("{} at {}", product(target.inspector.facts()), migration.target.address()));
@@ -69,6 +70,15 @@ fn product(facts: &ServerFacts) -> String {
         Product::MariaDb => format!("MariaDB {major}.{minor}.{patch}"),
         Product::TiDb => format!("TiDB {}", printable(facts.version.rsplit("TiDB-").next().unwrap_or_default())),
     }
+}
+
+/// `2 of 5 tables, about 3 GiB`, where the total covers the databases of the selected tables.
+fn amount(selected: &[TableEntry], others: &[TableEntry]) -> String {
+    let databases = databases(selected.iter().map(|table| &table.name));
+    let n_left_out = others.iter().filter(|table| databases.contains(&table.name.schema.as_str())).count();
+    let part = if n_left_out > 0 { format!("{} of ", selected.len()) } else { String::new() };
+    let size = HumanBytes(selected.iter().map(|table| table.data_bytes).fold(0, u64::saturating_add));
+    format!("{part}{}, about {size}", counted(selected.len() + n_left_out, "table"))
 }
 
 fn databases<'a>(tables: impl IntoIterator<Item = &'a TableName>) -> Vec<&'a str> {
@@ -125,8 +135,14 @@ async fn check_source_privileges(source: &mut Server, migration: &Migration, dat
         [] => vec!["SELECT ON *.*".to_owned()],
         _ => databases.iter().map(|name| format!("SELECT ON {}.*", quote_identifier(name))).collect(),
     };
-    if !migration.copy_only {
-        missing.extend(grants.missing(PrivilegeNeed::Replication, &[]));
+    // A copy reads the binlog position, but not the binlog.
+    let replication = grants.missing(PrivilegeNeed::Replication, &[]).into_iter();
+    missing.extend(replication.filter(|privilege| !migration.copy_only || privilege != "REPLICATION SLAVE"));
+    // Without GTIDs, a consistent snapshot needs a lock.
+    let can_lock = ["RELOAD", "FLUSH_TABLES"].iter().any(|privilege| grants.has_globally(privilege))
+        || databases.iter().all(|database| grants.has_on_schema("LOCK TABLES", database));
+    if !can_lock && !source.inspector.facts().has_gtid() {
+        missing.push("RELOAD".to_owned());
     }
     needed.push("RELOAD, PROCESS, REPLICATION SLAVE, REPLICATION CLIENT ON *.*".to_owned());
     require(source, &missing, &needed).await
@@ -179,9 +195,7 @@ impl<'a> Target<'a> {
         const MAX_NAMES: usize = 5;
         let mut filled = Vec::new();
         for table in wanted {
-            if self.existing.contains(&folded(&self.server, table))
-                && !self.server.column(&format!("SELECT 1 FROM {table} LIMIT 1")).await?.is_empty()
-            {
+            if self.existing.contains(&folded(&self.server, table)) && self.server.has_rows(table).await? {
                 filled.push(table.to_string());
             }
         }
@@ -193,17 +207,21 @@ impl<'a> Target<'a> {
         Err(refusal(TARGET_HAS_ROWS, format!("tables of {} already have rows: {names}", self.server.title)))
     }
 
-    /// Notices a target database that was dropped for a second attempt. Single tables may be missing legitimately: the
+    /// Notices a target that was dropped or emptied for a second attempt. Single tables may be missing legitimately: the
     /// source may have created or renamed them since.
     async fn check_copy_exists(&mut self, wanted: &BTreeSet<TableName>) -> Result<()> {
-        let databases: BTreeSet<String> = wanted.iter().map(|table| folded(&self.server, table).schema).collect();
-        if wanted.is_empty()
-            || self.existing.iter().any(|table| databases.contains(&table.schema))
-            || self.meta(CHUNK, "source", "state <> 'planned'").await?.is_empty()
-        {
+        let wanted: BTreeSet<TableName> = wanted.iter().map(|table| folded(&self.server, table)).collect();
+        for table in wanted.intersection(&self.existing) {
+            if self.server.has_rows(table).await? {
+                return Ok(());
+            }
+        }
+        let copied = if wanted.is_disjoint(&self.existing) { "state <> 'planned'" } else { "row_count > 0" };
+        if wanted.is_empty() || self.meta(CHUNK, "source", copied).await?.is_empty() {
             return Ok(());
         }
-        let text = format!("{} has a checkpoint of task {}, but none of its tables", self.server.title, self.task);
+        let text =
+            format!("{} has a checkpoint of task {}, but its tables are empty or gone", self.server.title, self.task);
         Err(refusal(STALE_CHECKPOINT, text))
     }
 

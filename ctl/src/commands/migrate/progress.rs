@@ -97,7 +97,11 @@ impl Progress {
                 let named = |(label, text): Line| (label, printable(&format!("{source}: {text}")));
                 problems.extend(problems_of(subtask).into_iter().map(named));
                 match &subtask.status {
-                    Some(Status::Load(load)) => drop(self.copies.insert(source.to_owned(), load.clone())),
+                    Some(Status::Load(load)) => {
+                        if self.copies.insert(source.to_owned(), load.clone()).is_none() {
+                            self.samples.clear();
+                        }
+                    }
                     Some(Status::Sync(sync)) => {
                         self.copies.entry(source.to_owned()).and_modify(complete);
                         syncs.push(sync);
@@ -121,7 +125,9 @@ impl Progress {
             Phase::Waiting => "for the dm-worker".to_owned(),
             Phase::Replicating => replication_text(&syncs),
             Phase::Finished if self.is_copying => copied(elapsed),
-            Phase::Finished => "all tables; no rows were left to copy".to_owned(),
+            Phase::Finished => {
+                "all tables of the earlier run. For a new copy, drop them and add --start-over.".to_owned()
+            }
         };
         Update { news, phase, text, bars: if phase == Phase::Copying { self.bars() } else { Vec::new() } }
     }
@@ -158,14 +164,17 @@ impl Progress {
         }
         let n_rows = self.sum(|it| it.finished_rows);
         let mut parts = vec![format!("{}%", self.percent()), counted(n_rows, "row")];
+        let mut left = longest(self.copies.values().map(|it| it.eta_seconds));
         if let Some((then, n_before)) = self.samples.back().filter(|(then, _)| *then < elapsed) {
             let rate = (n_rows - n_before) as f64 / (elapsed - *then).as_secs_f64();
             parts.push(format!("{}/s", counted(rate as u64, "row")));
+            // A worker's estimate accounts for the size of rows, but takes some seconds to appear.
+            let n_left = (self.sum(|it| it.estimate_total_rows) - n_rows) as f64;
+            left = left.or((rate > 0.0).then(|| (n_left / rate).ceil() as u64));
         }
         self.samples.push_front((elapsed, n_rows));
         self.samples.truncate(RATE_SAMPLES);
-        let left = longest(self.copies.values().map(|it| it.eta_seconds)).filter(|seconds| *seconds > 0);
-        parts.extend(left.map(|seconds| format!("{} left", duration(seconds))));
+        parts.extend(left.filter(|seconds| *seconds > 0).map(|seconds| format!("{} left", duration(seconds))));
         parts.join(", ")
     }
 
@@ -271,7 +280,7 @@ mod tests {
         let steps = [
             ([copying(0, -1), copying(0, -1)], "", "0%, 0 rows"),
             ([copying(1_000, 1), copying(200, 150)], "", "60%, 1,200 rows, 1,200 rows/s, 00:02:30 left"),
-            ([lagging(0), copying(600, 4)], "", "80%, 1,600 rows, 800 rows/s, 4 s left"),
+            ([lagging(0), copying(600, -1)], "", "80%, 1,600 rows, 800 rows/s, 1 s left"),
             ([lagging(0), lagging(-1)], "Copied", "lag unknown, 0 rows/s"),
             ([lagging(0), lagging(0)], "In sync", "lag 0 s, 0 rows/s"),
             ([lagging(0), failed.clone()], "Error", paused),

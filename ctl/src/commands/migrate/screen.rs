@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use console::{Term, style, truncate_str};
+use console::{Term, measure_text_width, style, truncate_str};
 use indicatif::{HumanCount, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::out;
@@ -34,7 +34,9 @@ impl Screen {
 
     /// Prints lines that stay. Text from a server must have passed through [`printable`].
     pub(super) fn print(&self, label: &str, text: &str) {
-        self.live.suspend(|| out::line(&labelled(label, text)));
+        let width = if self.live.is_hidden() { usize::MAX } else { text_width() };
+        let lines: Vec<String> = text.lines().map(|line| wrap(line, width)).collect();
+        self.live.suspend(|| out::line(&labelled(label, &lines.join("\n"))));
     }
 
     /// Names a short step, on a terminal only.
@@ -44,8 +46,7 @@ impl Screen {
 
     pub(super) fn status(&mut self, label: &'static str, text: &str, bars: &[Bar]) {
         if !self.live.is_hidden() {
-            let width = usize::from(Term::stdout().size().1).saturating_sub(LABEL_WIDTH + 1);
-            let bars = bars.iter().map(|bar| truncate_str(&draw(bar), width, "").into_owned());
+            let bars = bars.iter().map(|bar| truncate_str(&draw(bar), text_width(), "").into_owned());
             let lines: Vec<String> = std::iter::once(text.to_owned()).chain(bars).collect();
             self.live.set_message(labelled(label, &lines.join("\n")));
         } else if self.last_status.is_none_or(|(last, at)| last != label || at.elapsed() >= PIPE_INTERVAL) {
@@ -53,6 +54,29 @@ impl Screen {
             self.print(label, text);
         }
     }
+}
+
+fn text_width() -> usize {
+    usize::from(Term::stdout().size().1).saturating_sub(LABEL_WIDTH + 1)
+}
+
+/// Breaks a line between words, with a hanging indent. Commands stay in one piece, so that they can be pasted.
+fn wrap(line: &str, width: usize) -> String {
+    let text = line.trim_start_matches([' ', '-']);
+    if text.starts_with("dmctl ") || text.contains(": dmctl ") || text.ends_with(';') {
+        return line.to_owned();
+    }
+    let indent = line.len() - text.len();
+    let (mut wrapped, mut column) = (line[..indent].to_owned(), indent);
+    for word in text.split_inclusive(' ') {
+        if column > indent && column + measure_text_width(word) > width {
+            wrapped = format!("{}\n{:indent$}", wrapped.trim_end(), "");
+            column = indent;
+        }
+        wrapped += word;
+        column += measure_text_width(word);
+    }
+    wrapped
 }
 
 fn draw(Bar { name, percent }: &Bar) -> String {
@@ -75,4 +99,15 @@ pub(super) fn printable(text: &str) -> String {
 pub(super) fn counted(count: impl TryInto<u64>, noun: &str) -> String {
     let count = count.try_into().unwrap_or(0);
     format!("{} {noun}{}", HumanCount(count), if count == 1 { "" } else { "s" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn prose_is_wrapped_and_commands_are_not() {
+        assert_eq!(wrap("  - one two three", 12), "  - one two\n    three");
+        assert_eq!(wrap("  dmctl cutover shop", 12), "  dmctl cutover shop");
+    }
 }
