@@ -103,8 +103,9 @@ impl Run {
 
     pub(crate) async fn prints(self, text: &str) -> Result<Self> {
         let look = || async {
+            let has_exited = proc_file(self.0.pid().try_into()?, "status").contains("(zombie)");
             let output = self.output();
-            wait::always(!output.contains("Error: "), || output.clone())?;
+            wait::always(!has_exited, || format!("dmctl has exited:\n{output}"))?;
             ensure!(output.contains(text), "{output}");
             Ok(Some(()))
         };
