@@ -15,12 +15,16 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Rule {
+    /// Patterns of the databases to migrate. Default: all.
     #[serde(deserialize_with = "crate::null::as_default", skip_serializing_if = "Vec::is_empty")]
     pub do_dbs: Vec<String>,
+    /// Patterns of the databases to exclude, if `do-dbs` is empty. Default: none.
     #[serde(deserialize_with = "crate::null::as_default", skip_serializing_if = "Vec::is_empty")]
     pub ignore_dbs: Vec<String>,
+    /// The tables to migrate, within the selected databases. Default: all.
     #[serde(deserialize_with = "crate::null::as_default", skip_serializing_if = "Vec::is_empty")]
     pub do_tables: Vec<TablePattern>,
+    /// The tables to exclude, unless `do-tables` matches them.
     #[serde(deserialize_with = "crate::null::as_default", skip_serializing_if = "Vec::is_empty")]
     pub ignore_tables: Vec<TablePattern>,
 }
@@ -29,7 +33,9 @@ pub struct Rule {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct TablePattern {
+    /// A pattern for the database name. Required.
     pub db_name: String,
+    /// A pattern for the table name. Required.
     pub tbl_name: String,
 }
 

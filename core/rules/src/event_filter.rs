@@ -18,17 +18,20 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Rule {
+    /// A wildcard pattern for the source database. Required.
     #[serde(deserialize_with = "crate::null::as_default")]
     pub schema_pattern: String,
-    /// Empty: the rule is about the schema and all its tables.
+    /// A wildcard pattern for the source table. Default: the database and all its tables.
     #[serde(deserialize_with = "crate::null::as_default", skip_serializing_if = "String::is_empty")]
     pub table_pattern: String,
+    /// Event types, such as `insert`, `update`, `delete`, `truncate table`, `drop table`, `drop database` or
+    /// `drop column`; or the groups `all`, `all dml`, `all ddl` and `incompatible ddl changes`. Default: none.
     #[serde(deserialize_with = "crate::null::as_default", skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<String>,
-    /// Regular expressions; one match is enough.
+    /// Regular expressions for the statement's text; one match is enough. Default: none.
     #[serde(deserialize_with = "crate::null::as_default", skip_serializing_if = "Vec::is_empty")]
     pub sql_pattern: Vec<String>,
-    /// `Do`, `Ignore` or `Error`, in exactly this case.
+    /// `Ignore` skips matching events, `Do` skips all others, and `Error` pauses the subtask. Case-sensitive. Required.
     #[serde(deserialize_with = "crate::null::as_default")]
     pub action: String,
 }

@@ -19,19 +19,26 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Rule {
+    /// A pattern for the source database. Required.
     #[serde(deserialize_with = "crate::null::as_default")]
     pub schema_pattern: String,
+    /// A pattern for the source table. Rules with this key take precedence over those without. Default: the database
+    /// and all its tables.
     #[serde(deserialize_with = "crate::null::as_default", skip_serializing_if = "String::is_empty")]
     pub table_pattern: String,
+    /// The database in the target. Required.
     #[serde(deserialize_with = "crate::null::as_default")]
     pub target_schema: String,
-    /// Empty: the table keeps its name.
+    /// The table in the target. Default: the source table's name.
     #[serde(deserialize_with = "crate::null::as_default", skip_serializing_if = "String::is_empty")]
     pub target_table: String,
+    /// Fills a target column from the source table's name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub extract_table: Option<ExtractTable>,
+    /// Fills a target column from the source database's name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub extract_schema: Option<ExtractSchema>,
+    /// Fills a target column from the source ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub extract_source: Option<ExtractSource>,
 }
@@ -40,7 +47,9 @@ pub struct Rule {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct ExtractTable {
+    /// A regular expression for the table name. Its capture groups form the value. Required.
     pub table_regexp: String,
+    /// The column to fill. It must exist in the target table. Required.
     pub target_column: String,
 }
 
@@ -48,7 +57,9 @@ pub struct ExtractTable {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct ExtractSchema {
+    /// A regular expression for the database name. Its capture groups form the value. Required.
     pub schema_regexp: String,
+    /// The column to fill. It must exist in the target table. Required.
     pub target_column: String,
 }
 
@@ -56,7 +67,9 @@ pub struct ExtractSchema {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct ExtractSource {
+    /// A regular expression for the source ID. Its capture groups form the value. Required.
     pub source_regexp: String,
+    /// The column to fill. It must exist in the target table. Required.
     pub target_column: String,
 }
 

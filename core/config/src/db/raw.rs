@@ -15,16 +15,23 @@ use crate::{Error, SecretKey, secret, timezone::TimeZone};
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Db {
+    /// The server's host name or IP address. Required.
     pub host: Option<String>,
+    /// The server's TCP port. Default: 3306 for a source, 4000 for a target.
     pub port: Option<u16>,
+    /// The account's user name. Default: `root`.
     pub user: Option<String>,
+    /// Plain text, or the output of `dmctl encrypt`. Default: empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
-    /// Deprecated: the server reports its packet size itself.
+    /// Ignored: the server reports its packet size itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_allowed_packet: Option<i64>,
+    /// Session variables for each connection. `time_zone`, `sql_mode` and `autocommit` cannot be overridden. Default:
+    /// none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session: Option<BTreeMap<String, Option<String>>>,
+    /// TLS for this connection. Default: no TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub security: Option<Security>,
 }
@@ -43,28 +50,37 @@ impl fmt::Debug for Db {
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Security {
+    /// The path, on dmctl's machine, of the CA certificate that verifies the server. Default: the public CAs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ssl_ca: Option<String>,
+    /// The path of the client certificate. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ssl_cert: Option<String>,
+    /// The path of the client certificate's private key. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ssl_key: Option<String>,
+    /// The server's certificate must have one of these common or alternative names. Default: any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cert_allowed_cn: Option<Vec<String>>,
-    /// Not a key of DM: the server's certificate must be valid for `host`, as with `VERIFY_IDENTITY` of MySQL's
-    /// clients.
+    /// The server's certificate must be valid for `host`, as with MySQL's `VERIFY_IDENTITY`. Default: `false`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ssl_verify_identity: Option<bool>,
+    /// `ssl-ca` as PEM text or a list of byte values. Overrides the other forms. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ssl_ca_bytes: Option<Bytes>,
+    /// `ssl-cert` as PEM text or a list of byte values. Overrides the other forms. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ssl_cert_bytes: Option<Bytes>,
+    /// `ssl-key` as PEM text or a list of byte values. Overrides the other forms. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ssl_key_bytes: Option<Bytes>,
+    /// The contents of `ssl-ca` in Base64. Overrides the path. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ssl_ca_base64: Option<String>,
+    /// The contents of `ssl-cert` in Base64. Overrides the path. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ssl_cert_base64: Option<String>,
+    /// The contents of `ssl-key` in Base64. Overrides the path. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ssl_key_base64: Option<String>,
 }

@@ -20,7 +20,10 @@ use crate::{Error, Warning, duration::GoDuration};
 pub struct Config {
     #[serde(flatten)]
     pub tls: RawTls,
+    /// Comma-separated addresses of masters, tried in order. `DM_MASTER_ADDR` overrides the file. Default:
+    /// 127.0.0.1:8261.
     pub master_addr: Option<String>,
+    /// The time limit for a request. Default: `10m`.
     pub rpc_timeout: Option<GoDuration>,
 }
 

@@ -8,9 +8,13 @@ use crate::Error;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct RawLog {
+    /// `trace`, `debug`, `info`, `warn` or `error`. Default: `info`.
     pub log_level: Option<String>,
+    /// The path of the log file. Default: standard error.
     pub log_file: Option<String>,
+    /// `text` or `json`. Default: `text`.
     pub log_format: Option<String>,
+    /// When to start a new log file: `hour`, `day` or `never`. Default: `day`.
     pub log_rotate: Option<String>,
 }
 

@@ -26,34 +26,55 @@ pub struct Config {
     pub log: RawLog,
     #[serde(flatten)]
     pub tls: RawTls,
+    /// The master's name, unique in the cluster. Default: dm-master-HOSTNAME.
     pub name: Option<String>,
+    /// The listen address for dmctl, workers and metrics. Must be set with `join`, `initial-cluster` or
+    /// `advertise-addr`. Default: `127.0.0.1:8261`.
     pub master_addr: Option<String>,
+    /// The address at which dmctl and workers reach this master. Default: the value of `master-addr`.
     pub advertise_addr: Option<String>,
+    /// The listen URL for Raft traffic. Default: `http://127.0.0.1:8291`.
     pub peer_urls: Option<String>,
+    /// The URL at which other masters reach this one. Default: the value of `peer-urls`.
     pub advertise_peer_urls: Option<String>,
+    /// The directory of the Raft log and snapshots. It contains database passwords. Default: default.NAME.
     pub data_dir: Option<String>,
+    /// All masters of a new cluster, as `m1=http://host1:8291,m2=…`. Default: this master alone.
     pub initial_cluster: Option<String>,
+    /// `new` founds the cluster; `existing` joins the running masters of `initial-cluster`. Default: `new`.
     pub initial_cluster_state: Option<String>,
+    /// Comma-separated client addresses of a running cluster to join. Excludes `initial-cluster`. Default: none.
     pub join: Option<String>,
+    /// Ignored: each worker holds one stream to the leader.
     pub rpc_timeout: Option<GoDuration>,
+    /// Ignored: each worker holds one stream to the leader.
     pub rpc_rate_limit: Option<f64>,
+    /// Ignored: each worker holds one stream to the leader.
     pub rpc_rate_burst: Option<u32>,
+    /// Ignored: there is no HTTP API.
     pub openapi: Option<bool>,
+    /// Ignored: experimental settings of the original DM.
     pub experimental: Option<Experimental>,
+    /// Ignored: clusters of DM 1.0 are not upgraded.
     pub v1_sources_path: Option<String>,
+    /// A file with the key for encrypted passwords: 64 hexadecimal digits, the same on all masters. Default: none.
     pub secret_key_path: Option<String>,
+    /// Raft timing.
     pub raft: Option<Raft>,
 }
 
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct Experimental {
+    /// Ignored: there is no HTTP API.
     pub openapi: Option<bool>,
 }
 
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct Raft {
+    /// Election timeouts: `lan` for one data centre, `wan` for several, `fast` for one rack with fast disks. Default:
+    /// `lan`.
     pub profile: Option<String>,
 }
 

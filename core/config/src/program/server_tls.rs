@@ -8,9 +8,13 @@ use crate::Error;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct RawTls {
+    /// The path of the cluster's CA certificate. Mutual TLS needs all three `ssl-*` keys. Default: no TLS.
     pub ssl_ca: Option<String>,
+    /// The path of this program's certificate. Default: none.
     pub ssl_cert: Option<String>,
+    /// The path of this program's private key. Default: none.
     pub ssl_key: Option<String>,
+    /// Common names of the client certificates that a master or worker accepts. Default: any.
     pub cert_allowed_cn: Option<Vec<String>>,
 }
 

@@ -23,17 +23,25 @@ pub struct Config {
     pub log: RawLog,
     #[serde(flatten)]
     pub tls: RawTls,
+    /// The worker's name, unique in the cluster. Default: the value of `advertise-addr`.
     pub name: Option<String>,
+    /// The listen address for status and metrics. Must be set with `join`. Default: `127.0.0.1:8262`.
     pub worker_addr: Option<String>,
+    /// The address at which masters reach this worker. Default: the value of `worker-addr`.
     pub advertise_addr: Option<String>,
+    /// Comma-separated client addresses of the masters. Must be set unless the worker's address is on 127.0.0.1.
+    /// Default: `127.0.0.1:8261`.
     pub join: Option<String>,
-    /// Seconds.
+    /// Seconds without a heartbeat after which the leader reassigns this worker's sources. Default: `5`.
     pub keepalive_ttl: Option<u64>,
-    /// A duration, or a number of seconds.
+    /// Stops all subtasks after this long without contact to a leader. A bare number means seconds. Default: never.
     #[serde(deserialize_with = "seconds_or_duration")]
     pub self_fence_after: Option<GoDuration>,
+    /// Ignored: there is no relay log.
     pub relay_dir: Option<String>,
+    /// Ignored: row values are never logged.
     pub redact_info_log: Option<bool>,
+    /// A copy of the masters' key for encrypted passwords. Needed only in a cluster without TLS. Default: none.
     pub secret_key_path: Option<String>,
 }
 

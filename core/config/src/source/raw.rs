@@ -8,42 +8,70 @@ use crate::{db::raw::Db, duration::GoDuration};
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Source {
+    /// The source's name in the cluster, at most 32 bytes. Required.
     pub source_id: Option<String>,
+    /// Ignored: use `pause-task` or `stop-task`.
     pub enable: Option<bool>,
+    /// Tracks progress by GTID, which allows a failover of the source. MySQL needs `gtid_mode=ON`. Default: `false`.
     pub enable_gtid: Option<bool>,
+    /// `mysql` or `mariadb`. Default: detected.
     pub flavor: Option<String>,
+    /// Ignored: there is no relay log.
     pub enable_relay: Option<bool>,
+    /// Ignored: there is no relay log.
     pub relay_binlog_name: Option<String>,
+    /// Ignored: there is no relay log.
     pub relay_binlog_gtid: Option<String>,
+    /// Ignored: there is no relay log.
     pub relay_dir: Option<String>,
+    /// The connection to the source. Required.
     pub from: Option<Db>,
+    /// Ignored: there is no relay log.
     pub purge: Option<Purge>,
+    /// How subtasks resume after transient errors.
     pub checker: Option<Checker>,
+    /// The server ID with which the worker reads the binlog. 0 chooses a random one. Default: `0`.
     pub server_id: Option<u32>,
+    /// Whether rules match this source's database and table names case-sensitively. Default: `false`.
     pub case_sensitive: Option<bool>,
+    /// Binlog event filters for all tasks of this source.
     pub filters: Option<Vec<event_filter::Rule>>,
+    /// Ignored: deprecated in the original DM.
     pub meta_dir: Option<IgnoredAny>,
+    /// Ignored: deprecated in the original DM.
     pub charset: Option<IgnoredAny>,
+    /// Ignored: deprecated in the original DM.
     pub auto_fix_gtid: Option<IgnoredAny>,
+    /// Ignored: deprecated in the original DM.
     pub tracer: Option<IgnoredAny>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Purge {
+    /// Ignored: there is no relay log.
     pub interval: Option<i64>,
+    /// Ignored: there is no relay log.
     pub expires: Option<i64>,
+    /// Ignored: there is no relay log.
     pub remain_space: Option<i64>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Checker {
+    /// Resumes a subtask automatically after a transient error. Default: `true`.
     pub check_enable: Option<bool>,
+    /// After this long without an error, the delay shrinks by one step. Default: `5m`.
     pub backoff_rollback: Option<GoDuration>,
+    /// The longest delay before a retry. Default: `5m`.
     pub backoff_max: Option<GoDuration>,
+    /// Ignored: a worker notices an error immediately.
     pub check_interval: Option<GoDuration>,
+    /// The delay before the first retry. Default: `1s`.
     pub backoff_min: Option<GoDuration>,
+    /// Randomises the delay. Default: `true`.
     pub backoff_jitter: Option<bool>,
+    /// Multiplies the delay after each failure; at least 1. Default: `2`.
     pub backoff_factor: Option<f64>,
 }

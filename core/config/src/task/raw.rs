@@ -14,89 +14,160 @@ pub type Named<T> = BTreeMap<String, Option<T>>;
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Task {
+    /// The task's name, unique in the cluster. Required.
     pub name: Option<String>,
+    /// `all` copies and then replicates, `full` only copies, `incremental` only replicates. Required.
     pub task_mode: Option<String>,
+    /// How DDL on merged shards is coordinated: `optimistic` or `pessimistic`. If unset, such DDL pauses the subtask.
+    /// Default: none.
     pub shard_mode: Option<String>,
+    /// The older spelling of `shard-mode: pessimistic`. Default: `false`.
     pub is_sharding: Option<bool>,
+    /// In optimistic mode, a DDL that has to wait also needs `shard-ddl-lock unlock`. Default: `false`.
     pub strict_optimistic_shard_mode: Option<bool>,
+    /// When the target rejects a row, `stop` pauses the subtask, and `suspend` only its table. Default: `stop`.
     pub on_refused_row: Option<String>,
+    /// When the target rejects a DDL, `stop` pauses the subtask, and `suspend` only its table. Default: `stop`.
     pub on_refused_ddl: Option<String>,
+    /// Precheck items to skip, such as `auto_increment_ID`, or `all`. The error for an unknown item lists the valid
+    /// ones. Default: none.
     pub ignore_checking_items: Option<Vec<String>>,
+    /// The database in the target that holds the checkpoints. Default: `dm_meta`.
     pub meta_schema: Option<String>,
+    /// The time zone of expression filters: an IANA name, or an offset such as `+08:00`. Rows are always transferred in
+    /// UTC. Default: none.
     pub timezone: Option<String>,
+    /// Whether rules match database and table names case-sensitively. The source file can enable this, too. Default:
+    /// `false`.
     pub case_sensitive: Option<bool>,
+    /// If the target lacks a collation, `loose` substitutes another, and `strict` reports an error. Default: `loose`.
     #[serde(rename = "collation_compatible")]
     pub collation_compatible: Option<String>,
+    /// The connection to the target. Required.
     pub target_database: Option<Db>,
+    /// The sources of the task, each with the rules that apply to it. Required.
     pub mysql_instances: Option<Vec<Option<Instance>>>,
+    /// Replicates a gh-ost or pt-online-schema-change run as one ALTER TABLE, without its helper tables. Default:
+    /// `true`.
     pub online_ddl: Option<bool>,
+    /// Deprecated. `gh-ost` and `pt` both mean `online-ddl: true`. Default: none.
     pub online_ddl_scheme: Option<String>,
+    /// Regular expressions for ghost tables. The one capture group is the real table's name. Default:
+    /// `["^_(.+)_(?:new|gho)$"]`.
     pub shadow_table_rules: Option<Vec<String>>,
+    /// Regular expressions for the other helper tables, with the same capture group. Default: `_NAME_ghc`, `_NAME_del`,
+    /// `_NAME_old`, `_NAME_old_DATE_TIME`.
     pub trash_table_rules: Option<Vec<String>>,
+    /// Named rules that rename or merge tables.
     pub routes: Option<Named<route::Rule>>,
+    /// Named binlog event filters.
     pub filters: Option<Named<event_filter::Rule>>,
+    /// Named filters that skip row changes by their values. They do not apply to the full copy.
     pub expression_filter: Option<Named<ExpressionFilter>>,
+    /// Named lists that select databases and tables.
     pub block_allow_list: Option<Named<block_allow::Rule>>,
+    /// The deprecated name of `block-allow-list`.
     pub black_white_list: Option<Named<block_allow::Rule>>,
+    /// Rejected unless empty. Use the `extract-*` keys of a route. Default: none.
     pub column_mappings: Option<BTreeMap<String, IgnoredAny>>,
+    /// Named settings for reading the source during the full copy.
     pub mydumpers: Option<Named<Dump>>,
+    /// Named settings for writing the target during the full copy.
     pub loaders: Option<Named<Load>>,
+    /// Named settings for replication.
     pub syncers: Option<Named<Sync>>,
+    /// Named settings for continuous validation.
     pub validators: Option<Named<Validate>>,
+    /// Ignored: the full copy writes no files.
     pub clean_dump_file: Option<bool>,
+    /// Ignored: experimental settings of the original DM.
     pub experimental: Option<Experimental>,
+    /// Ignored: lag is measured without a heartbeat table.
     pub enable_heartbeat: Option<IgnoredAny>,
+    /// Ignored: lag is measured without a heartbeat table.
     pub heartbeat_update_interval: Option<IgnoredAny>,
+    /// Ignored: lag is measured without a heartbeat table.
     pub heartbeat_report_interval: Option<IgnoredAny>,
+    /// Ignored: the binlog records each statement's `sql_mode`.
     pub ansi_quotes: Option<IgnoredAny>,
+    /// Ignored: use `start-task --remove-meta`.
     pub remove_meta: Option<IgnoredAny>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Experimental {
+    /// Ignored: the checkpoint is committed with every transaction.
     pub async_checkpoint_flush: Option<bool>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Instance {
+    /// The `source-id` of a source file. Required.
     pub source_id: Option<String>,
+    /// Where an incremental task starts if it has no checkpoint. Default: the end of the binlog.
     pub meta: Option<Meta>,
+    /// Names of entries in `routes`. Default: none.
     pub route_rules: Option<Vec<String>>,
+    /// Names of entries in `filters`. Default: none.
     pub filter_rules: Option<Vec<String>>,
+    /// Names of entries in `expression-filter`. Default: none.
     pub expression_filters: Option<Vec<String>>,
+    /// Rejected unless empty, like `column-mappings`. Default: none.
     pub column_mapping_rules: Option<Vec<String>>,
+    /// The name of an entry in `block-allow-list`. Default: all tables outside the system databases.
     pub block_allow_list: Option<String>,
+    /// The deprecated name of `block-allow-list`. Default: none.
     pub black_white_list: Option<String>,
+    /// The name of an entry in `mydumpers`. Default: none.
     pub mydumper_config_name: Option<String>,
+    /// Inline alternative to `mydumper-config-name`.
     pub mydumper: Option<Dump>,
+    /// Overrides `threads` for this source. Default: none.
     pub mydumper_thread: Option<u32>,
+    /// The name of an entry in `loaders`. Default: none.
     pub loader_config_name: Option<String>,
+    /// Inline alternative to `loader-config-name`.
     pub loader: Option<Load>,
+    /// Overrides `pool-size` for this source. Default: none.
     pub loader_thread: Option<u32>,
+    /// The name of an entry in `syncers`. Default: none.
     pub syncer_config_name: Option<String>,
+    /// Inline alternative to `syncer-config-name`.
     pub syncer: Option<Sync>,
+    /// Overrides the syncer's `worker-count` for this source. Default: none.
     pub syncer_thread: Option<u32>,
+    /// The name of an entry in `validators`. Default: none.
     pub validator_config_name: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Meta {
+    /// The binlog file, such as `mysql-bin.000003`. Default: none.
     pub binlog_name: Option<String>,
+    /// The offset of a transaction in that file. Default: the start of the file.
     pub binlog_pos: Option<u64>,
+    /// The GTID set that the target already has, for a source with `enable-gtid`. Default: none.
     pub binlog_gtid: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct ExpressionFilter {
+    /// The exact name of the source database. Required.
     pub schema: Option<String>,
+    /// The exact name of the source table. Required.
     pub table: Option<String>,
+    /// Skips an INSERT whose row satisfies this SQL condition. Default: none.
     pub insert_value_expr: Option<String>,
+    /// Skips an UPDATE whose old row satisfies this condition. Default: none.
     pub update_old_value_expr: Option<String>,
+    /// Skips an UPDATE whose new row satisfies this condition. If both update keys are set, both must hold. Default:
+    /// none.
     pub update_new_value_expr: Option<String>,
+    /// Skips a DELETE whose row satisfies this condition. Default: none.
     pub delete_value_expr: Option<String>,
 }
 
@@ -104,14 +175,24 @@ pub struct ExpressionFilter {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Dump {
+    /// Ignored: the worker reads the source itself.
     pub mydumper_path: Option<String>,
+    /// Chunks that are copied in parallel. Capped by `pool-size`, by the syncer's `worker-count`, and at 8. Default:
+    /// `4`.
     pub threads: Option<u32>,
+    /// The approximate size limit of a chunk, in MiB unless a unit is given. Default: `64`.
     pub chunk_filesize: Option<String>,
+    /// Lowers the size of one INSERT, in bytes. 0 means the built-in limit. Default: `0`.
     pub statement_size: Option<u64>,
+    /// The approximate row limit of a chunk. Default: `200000`.
     pub rows: Option<u64>,
+    /// An SQL condition that selects the rows to copy, in every table. It does not apply to replication. Default: none.
     #[serde(rename = "where")]
     pub condition: Option<String>,
+    /// Ignored: the full copy always uses UTC.
     pub skip_tz_utc: Option<bool>,
+    /// Dumpling flags. `--consistency` (`auto`, `flush`, `lock`, `none`), `--no-locks`, `--threads`, `--rows` and
+    /// `--where` take effect. Default: none.
     pub extra_args: Option<String>,
 }
 
@@ -119,18 +200,32 @@ pub struct Dump {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Load {
+    /// The upper limit for connections that write the full copy. Default: `16`.
     pub pool_size: Option<u32>,
+    /// Ignored: the full copy writes no files.
     pub dir: Option<String>,
+    /// Ignored: there is no physical import.
     pub sorting_dir_physical: Option<String>,
+    /// Only `logical` (also spelled `sql` or `loader`) is supported. Default: `logical`.
     pub import_mode: Option<String>,
+    /// What a duplicate key causes: `error`, `replace`, `ignore`, or `auto`, which replaces rows from before the task
+    /// and stops if two copied rows collide. Default: `auto`.
     pub on_duplicate_logical: Option<String>,
+    /// The older name of `on-duplicate-logical`. Default: `auto`.
     pub on_duplicate: Option<String>,
+    /// Ignored: there is no physical import.
     pub on_duplicate_physical: Option<String>,
+    /// Ignored: there is no physical import.
     pub disk_quota_physical: Option<String>,
+    /// Ignored: there is no physical import.
     pub checksum_physical: Option<String>,
+    /// Ignored: there is no physical import.
     pub analyze: Option<String>,
+    /// Ignored: there is no physical import.
     pub range_concurrency: Option<u32>,
+    /// Ignored: there is no physical import.
     pub compress_kv_pairs: Option<String>,
+    /// Ignored: there is no physical import.
     pub pd_addr: Option<String>,
 }
 
@@ -138,21 +233,34 @@ pub struct Load {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Sync {
+    /// Connections that apply changes in parallel, at most 64. Default: `16`.
     pub worker_count: Option<u32>,
+    /// Row changes to combine in one target transaction. Batches grow beyond this under a backlog. Default: `100`.
     pub batch: Option<u32>,
+    /// Ignored: a memory limit bounds the read-ahead.
     pub queue_size: Option<u32>,
+    /// Seconds between updates of the checkpoint copy that allows a rollback to the original DM. Default: `30`.
     pub checkpoint_flush_interval: Option<u32>,
+    /// Ignored: changes are always combined where the result is the same.
     pub compact: Option<bool>,
-    /// DM's `config export` writes the second spelling.
+    /// Ignored, like `compact`. DM's `config export` spells it `multipleRows`, which is accepted, too.
     #[serde(alias = "multipleRows")]
     pub multiple_rows: Option<bool>,
+    /// Writes INSERT as REPLACE, and UPDATE as DELETE and REPLACE. This hides duplicate keys. Default: `false`.
     pub safe_mode: Option<bool>,
+    /// How long an incremental task uses safe mode after each start or resume. Default: `0s`.
     pub safe_mode_duration: Option<String>,
+    /// Ignored: set it in the source file.
     pub enable_gtid: Option<IgnoredAny>,
+    /// Ignored: deprecated in the original DM.
     pub meta_file: Option<IgnoredAny>,
+    /// Ignored: deprecated in the original DM.
     pub max_retry: Option<IgnoredAny>,
+    /// Ignored: deprecated in the original DM.
     pub auto_fix_gtid: Option<IgnoredAny>,
+    /// Ignored: deprecated in the original DM.
     pub disable_detect: Option<IgnoredAny>,
+    /// Ignored: deprecated in the original DM.
     pub enable_ansi_quotes: Option<IgnoredAny>,
 }
 
@@ -160,13 +268,22 @@ pub struct Sync {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Validate {
+    /// Only `none` is supported; `fast` and `full` are rejected. Default: `none`.
     pub mode: Option<String>,
+    /// Ignored: there is no continuous validation.
     pub worker_count: Option<u32>,
+    /// Ignored: there is no continuous validation.
     pub validate_interval: Option<String>,
+    /// Ignored: there is no continuous validation.
     pub check_interval: Option<String>,
+    /// Ignored: there is no continuous validation.
     pub row_error_delay: Option<String>,
+    /// Ignored: there is no continuous validation.
     pub meta_flush_interval: Option<String>,
+    /// Ignored: there is no continuous validation.
     pub batch_query_size: Option<u32>,
+    /// Ignored: there is no continuous validation.
     pub max_pending_row_size: Option<String>,
+    /// Ignored: there is no continuous validation.
     pub max_pending_row_count: Option<u32>,
 }
