@@ -127,17 +127,21 @@ impl MasterMetrics {
                 m.worker_state.clone(),
             );
             // The encoder adds `_total`, which DM's name does not have. Dashboards work with both.
-            registry.register("master_start_leader_counter", "times this master began to lead", m.start_leader.clone());
+            registry.register("master_start_leader_counter", "times this master became leader", m.start_leader.clone());
             registry.register(
                 "master_worker_event_error",
-                "errors in handling what workers say",
+                "errors in handling messages from workers",
                 m.worker_event_error.clone(),
             );
             registry.register("master_ddl_state_number", "shard-DDL locks", m.ddl_state.clone());
-            registry.register("master_shard_ddl_error", "refused reports about shards", m.shard_ddl_error.clone());
-            registry.register("session_expired", "sessions that were given up", m.session_expired.clone());
-            registry.register("session_rejected", "sessions that were refused", m.session_rejected.clone());
-            registry.register("session_live", "sessions that are alive", m.sessions.clone());
+            registry.register(
+                "master_shard_ddl_error",
+                "shard reports that were too large for the Raft log",
+                m.shard_ddl_error.clone(),
+            );
+            registry.register("session_expired", "expired worker sessions", m.session_expired.clone());
+            registry.register("session_rejected", "rejected worker sessions", m.session_rejected.clone());
+            registry.register("session_live", "live worker sessions", m.sessions.clone());
             registry.register(
                 "session_reports_ignored",
                 "reports with an epoch that is not the current one, or of another session",
@@ -148,9 +152,9 @@ impl MasterMetrics {
                 "placements, moves and expiries that were carried out",
                 m.placements.clone(),
             );
-            registry.register("master_workers_draining", "workers that are emptied", m.workers_draining.clone());
+            registry.register("master_workers_draining", "workers that are being drained", m.workers_draining.clone());
             registry.register("master_sources_unplaced", "sources without a worker", m.sources_unplaced.clone());
-            registry.register("epoch", "present epoch of a subtask", m.epoch.clone());
+            registry.register("epoch", "current epoch (fencing token) of a subtask", m.epoch.clone());
             registry.register(
                 "failover_seconds",
                 "from the last heartbeat of a worker to new owners of its sources",
@@ -161,14 +165,14 @@ impl MasterMetrics {
                 "time without a leader before this master was elected",
                 m.leader_gap_seconds.0.clone(),
             );
-            registry.register("cluster_version", "what every master understands", m.cluster_version.clone());
+            registry.register("cluster_version", "highest version that all masters support", m.cluster_version.clone());
             registry.register(
                 "access_denied",
                 "requests that the caller was not authorized for",
                 m.access_denied.clone(),
             );
             registry.register("raft_is_leader", "1 on the leader", m.raft_is_leader.clone());
-            registry.register("raft_term", "present term", m.raft_term.clone());
+            registry.register("raft_term", "current Raft term", m.raft_term.clone());
             registry.register("raft_last_log_index", "last entry in the log", m.raft_last_log.clone());
             registry.register("raft_committed_index", "last committed entry", m.raft_committed.clone());
             registry.register("raft_applied_index", "last applied entry", m.raft_applied.clone());

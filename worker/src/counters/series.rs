@@ -96,7 +96,7 @@ const fn of_tools(series: Series) -> Series {
 }
 
 pub(crate) const TAKEOVERS: Series =
-    counted("fence_takeovers_total", "times the target was taken over", SeriesKind::Counter, TSW, PLAIN);
+    counted("fence_takeovers_total", "takeovers of the target by this worker", SeriesKind::Counter, TSW, PLAIN);
 pub(crate) const TAKEOVER_SECONDS: Series = counted(
     "fence_takeover_seconds",
     "time to take the target over, waiting for earlier owners included",
@@ -106,14 +106,14 @@ pub(crate) const TAKEOVER_SECONDS: Series = counted(
 );
 pub(crate) const SESSIONS_KILLED: Series = counted(
     "fence_sessions_killed_total",
-    "connections of earlier owners that a takeover ended",
+    "connections of earlier owners that a takeover killed",
     SeriesKind::Counter,
     TSW,
     PLAIN,
 );
 pub(crate) const LOST_COMMITS: Series = counted(
     "fence_lost_commits_total",
-    "COMMITs that were not answered, by what was found",
+    "unanswered COMMITs, by outcome: committed, not_committed or unresolved",
     SeriesKind::Counter,
     &["task", "source_id", "worker", "outcome"],
     &[&["committed"], &["not_committed"], &["unresolved"]],
@@ -135,7 +135,7 @@ pub(crate) const COUNTED: &[Series] = &[
         &["task", "source_id", "resumable_err"],
         EXITS,
     ),
-    counted("syncer_read_binlog_duration", "time until the source's next event is here", TIMES, TS, PLAIN),
+    counted("syncer_read_binlog_duration", "time spent waiting for the next binlog event", TIMES, TS, PLAIN),
     counted("syncer_binlog_event_size", "bytes of a binlog event", SIZES, TWS, PLAIN),
     counted(
         "syncer_binlog_transform_cost",
@@ -154,21 +154,21 @@ pub(crate) const COUNTED: &[Series] = &[
     counted("syncer_conflict_detect_duration", "not measured separately: part of dispatch", TIMES, TS, PLAIN),
     counted(
         "syncer_add_job_duration",
-        "time that rows wait for an applier",
+        "always empty: appliers have no queues",
         TIMES,
         &["type", "task", "queueNo", "source_id"],
         &[&["dml", "q_0"]],
     ),
     counted(
         "syncer_dispatch_binlog_duration",
-        "time from an event's bytes to rows in order",
+        "time to decode and schedule a binlog event",
         TIMES,
         &["type", "task", "source_id"],
         &[&["rows"], &["query"]],
     ),
     counted(
         "syncer_skip_binlog_duration",
-        "time for events that rules leave out",
+        "time spent on filtered events",
         SeriesKind::Histogram(Buckets::Exponential(0.000_000_5, 2.0, 25)),
         &["type", "task", "source_id"],
         &[&["rows"], &["query"]],
@@ -178,7 +178,7 @@ pub(crate) const COUNTED: &[Series] = &[
     counted("syncer_ideal_qps", "rows per second if all appliers were busy", SeriesKind::Gauge, TWS, PLAIN),
     counted(
         "syncer_queue_size",
-        "transactions that an applier has taken and not answered",
+        "1 while the applier executes a transaction",
         SeriesKind::Gauge,
         &["task", "queue_id", "source_id"],
         &[&["q_0"]],
@@ -194,14 +194,14 @@ pub(crate) const COUNTED: &[Series] = &[
     counted("syncer_query_duration_time", "duration of a table definition lookup", TIMES, TWS, PLAIN),
     counted(
         "syncer_stmt_duration_time",
-        "time of a part of a target transaction",
+        "duration of the statements, COMMIT or ROLLBACK of a target transaction",
         TIMES,
         &["type", "task"],
         &[&["begin"], &["stmt"], &["commit"], &["rollback"]],
     ),
     counted(
         "syncer_exit_with_error_count",
-        "runs of replication that an error has ended",
+        "times that replication stopped with an error",
         SeriesKind::Counter,
         &["task", "source_id", "resumable_err"],
         EXITS,
@@ -216,14 +216,14 @@ pub(crate) const COUNTED: &[Series] = &[
     counted("syncer_finished_transaction_total", "target transactions committed", SeriesKind::Counter, TWS, PLAIN),
     counted(
         "syncer_replication_transaction_batch",
-        "what is in a target transaction",
+        "rows or statements per target transaction",
         BATCHES,
         &["worker", "task", "source_id", "queueNo", "type"],
         &[&["q_0", "statements"], &["q_0", "rows"]],
     ),
     counted(
         "syncer_flush_checkpoints_time_interval",
-        "seconds between two writes of the progress",
+        "seconds between two checkpoint commits",
         BATCHES,
         &["worker", "task", "source_id"],
         PLAIN,
@@ -235,7 +235,7 @@ pub(crate) const COUNTED: &[Series] = &[
     counted("syncer_finished_rows_total", "row changes committed", SeriesKind::Counter, TSW, PLAIN),
     counted(
         "syncer_diverged_rows_total",
-        "rows that the target did not have as the source's changes expected them",
+        "missing or surplus target rows that UPDATE and DELETE revealed",
         SeriesKind::Counter,
         TSW,
         PLAIN,

@@ -126,7 +126,7 @@ pub(super) const READ: &[ReadSeries] = &[
         // no sample while the lag is not known: 0 would look like good news
         |view, now| lag_seconds(view, now).map_or_else(Vec::new, one),
     ),
-    view("syncer_remaining_time", "seconds until the source is caught up with, -1 when not known", TSW, |view, _| {
+    view("syncer_remaining_time", "estimated seconds to catch up, -1 when not known", TSW, |view, _| {
         one(view.sync().map_or(-1.0, |sync| sync.remaining_seconds.map_or(-1.0, |seconds| seconds as f64)))
     }),
     view("syncer_shard_lock_resolving", "1 while waiting for a shard DDL", TS, |view, _| {
@@ -144,13 +144,13 @@ pub(super) const READ: &[ReadSeries] = &[
     // ours
     view(
         "syncer_detached_tables",
-        "tables that are not replicated with the others",
+        "tables that are detached from the main stream",
         &["task", "source_id", "state"],
         |view, _| by_state(|state| view.detached(state).count() as f64),
     ),
     view(
         "syncer_detached_seconds",
-        "how long the oldest of these tables is detached",
+        "longest time for which a table has been detached",
         &["task", "source_id", "state"],
         |view, now| {
             by_state(|state| view.detached(state).map(|table| now.0 - table.since.0).fold(0, i64::max) as f64 / 1_000.0)
