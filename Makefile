@@ -50,6 +50,16 @@ verify: setup deny
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps
 	$(MAKE) test
 
+# The manual as a web site, in target/book.
+.PHONY: docs reference
+docs:
+	@.ci/mdbook build
+
+# Regenerates docs/reference from the code; `make test` fails while a page is stale.
+reference: setup
+	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test manual
+	UPDATE_EXPECT=1 cargo test --locked --workspace --test manual reference_
+
 # Licences, duplicates, origins and known weaknesses of the crates that we depend on: deny.toml.
 deny:
 	@.ci/deny

@@ -44,7 +44,7 @@ impl Page {
 }
 
 /// The anchor that GitHub gives to a heading: small letters, no punctuation, hyphens for spaces.
-fn anchor(heading: &str) -> String {
+pub fn anchor(heading: &str) -> String {
     heading
         .to_lowercase()
         .chars()
@@ -114,7 +114,7 @@ fn find<'a>(pages: &'a [Page], citing: &Path, name: &str) -> Option<&'a Page> {
 }
 
 /// The path without `..`.
-fn normal(path: &Path) -> PathBuf {
+pub fn normal(path: &Path) -> PathBuf {
     let mut parts = Vec::new();
     for part in path.components() {
         match part.as_os_str().to_str() {

@@ -125,7 +125,7 @@ pub const LAWS: &[Law] = &[
 
 /// May use anything; nobody may use them.
 pub const OUTSIDE: &[&str] =
-    &["dm-faulty", "dm-model-check", "dm-sim", "dm-tests", "dm-tidy", "dm-bench", "dm-demo", "dm-drill"];
+    &["dm-faulty", "dm-model-check", "dm-sim", "dm-tests", "dm-tidy", "dm-manual", "dm-bench", "dm-demo", "dm-drill"];
 
 /// What a pure crate may not stand on, and why.
 pub const IMPURE: &[(&str, &str)] = &[

@@ -55,7 +55,9 @@ fn modules_do_not_use_each_other_in_circles() {
 fn cited_pages_and_rules_exist() {
     let pages = tree::files(&root(), &["md"]).unwrap();
     let citing = tree::files(&root(), &["md", "rs", "toml", "proto", "yaml", "sh"]).unwrap();
-    let citing: Vec<_> = citing.into_iter().filter(|source| !source.path.starts_with("tests/tidy")).collect();
+    // The unit tests of the checkers cite pages that do not exist.
+    let is_checker = |path: &Path| path.starts_with("tests/tidy") || path.ends_with("tests/manual/src/book.rs");
+    let citing: Vec<_> = citing.into_iter().filter(|source| !is_checker(&source.path)).collect();
     let found = citations::violations(&pages, &citing);
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }

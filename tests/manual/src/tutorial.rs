@@ -1,0 +1,64 @@
+//! Turns a tutorial into a shell script, and runs it in network and process namespaces of its own.
+//!
+//! Every `sh` block must succeed. An HTML comment on the line before a block changes how it runs:
+//!
+//! - `<!-- test: terminal -->`: in the background, as in the reader's second terminal;
+//! - `<!-- test: until TEXT -->`: repeatedly, until it prints `TEXT`;
+//! - `<!-- test: output -->`: repeatedly, until it prints exactly the next code block.
+//!
+//! `<!-- test: ctrl-c -->` interrupts the second terminal, and `<!-- test: run COMMAND -->` runs a hidden command.
+
+use std::{fs, path::Path, process::Command};
+
+use anyhow::{Context, Result, bail, ensure};
+
+/// Runs `page` in the empty directory `home`, with `programs` on the PATH, and returns the transcript.
+/// No process survives the call.
+///
+/// # Errors
+/// A command fails or never prints the expected output, or namespaces are not permitted.
+pub fn run(page: &Path, programs: &Path, home: &Path) -> Result<String> {
+    let script = include_str!("tutorial.sh").to_owned() + &script(&fs::read_to_string(page)?)?;
+    let output = Command::new("unshare")
+        .args(["--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc", "bash", "-c", &script])
+        .current_dir(page.with_file_name("../.."))
+        .env_clear()
+        .envs(std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH"))
+        .env("PATH", format!("{}:{}:/usr/sbin", programs.display(), std::env::var("PATH")?))
+        .envs([("HOME", home), ("TMPDIR", home)])
+        .output()
+        .context("run unshare")?;
+    let transcript = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    ensure!(output.status.success(), "{} failed:\n{transcript}", page.display());
+    Ok(transcript)
+}
+
+fn script(page: &str) -> Result<String> {
+    let parts: Vec<&str> = page.split("```").collect();
+    let mut steps = Vec::new();
+    for (idx, prose) in parts.iter().enumerate().step_by(2) {
+        let mut runner = "once".to_owned();
+        for directive in prose.lines().filter_map(|line| line.strip_prefix("<!-- test: ")?.strip_suffix(" -->")) {
+            match directive.split_once(' ').unwrap_or((directive, "")) {
+                ("ctrl-c", "") => steps.push("interrupt".to_owned()),
+                ("run", command) => steps.push(format!("once {}", quote(command))),
+                ("terminal", "") => runner = "terminal".to_owned(),
+                ("until", text) => runner = format!("poll contains {}", quote(text)),
+                ("output", "") => {
+                    let expected = parts.get(idx + 3).and_then(|block| block.strip_prefix("text\n"));
+                    runner = format!("poll equals {}", quote(expected.context("find the expected output")?));
+                }
+                _ => bail!("unknown directive `{directive}`"),
+            }
+        }
+        if let Some(commands) = parts.get(idx + 1).and_then(|block| block.strip_prefix("sh\n")) {
+            steps.push(format!("{runner} {}", quote(commands)));
+        }
+    }
+    ensure!(!steps.is_empty(), "the page has no commands");
+    Ok(steps.join("\n"))
+}
+
+fn quote(text: &str) -> String {
+    format!("'{}'", text.trim_end().replace('\'', r"'\''"))
+}
