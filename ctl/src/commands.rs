@@ -9,9 +9,11 @@ mod cutover;
 mod encrypt;
 mod manual;
 mod member;
+mod migrate;
 mod operate_source;
 mod placement;
 mod query_status;
+mod refused_row;
 mod shard_ddl_lock;
 mod table;
 mod task;
@@ -26,6 +28,7 @@ use crate::{
     args::CtlCommand,
     client, json, out, precheck,
     suggestion::did_you_mean,
+    view,
 };
 
 /// The output of a command.
@@ -47,6 +50,11 @@ impl CommandOutput {
         Self { text: precheck::unfold(self.text, report), ..self }
     }
 
+    /// Replaces DM's output by the text of `view` on a terminal, and with `--output table`.
+    fn or_view(self, globals: &Globals, view: impl FnOnce() -> String) -> Self {
+        if globals.output.is_table() { Self { text: view(), ..self } } else { self }
+    }
+
     fn text(text: impl Into<String>) -> Self {
         Self { ok: true, text: text.into() }
     }
@@ -66,6 +74,7 @@ pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<Comman
         CtlCommand::StopTask(args) => task::operate_task::run(globals, TaskOp::Delete, args.which, args.force).await,
         CtlCommand::PauseTask(args) => task::operate_task::run(globals, TaskOp::Pause, args, false).await,
         CtlCommand::ResumeTask(args) => task::operate_task::run(globals, TaskOp::Resume, args, false).await,
+        CtlCommand::ShowRefusedRow { task } => refused_row::run(globals, &task).await,
         CtlCommand::CheckTask(args) => task::check_task::run(globals, args).await,
         CtlCommand::UpdateTask(args) => task::update_task::run(globals, args).await,
         CtlCommand::QueryStatus(args) => query_status::run(globals, args).await,
@@ -93,8 +102,15 @@ pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<Comman
         CtlCommand::TransferSource { source_id, worker } => placement::transfer(globals, source_id, worker).await,
         CtlCommand::Rebalance { operation } => placement::rebalance(globals, &operation).await,
         CtlCommand::TransferLeader { name } => member::transfer_leader::run(globals, name).await,
+        CtlCommand::Migrate(args) => migrate::run(globals, args).await,
         CtlCommand::Other(words) => refuse(&words),
     }
+}
+
+/// Prints why a command could not be executed.
+pub(crate) fn complain(globals: &Globals, error: &anyhow::Error) {
+    let text = format!("{error:#}");
+    out::complain(&format!("Error: {}\n", if globals.output.is_table() { view::error::render(&text) } else { text }));
 }
 
 fn refuse(words: &[String]) -> Result<CommandOutput> {
@@ -116,7 +132,15 @@ async fn suggest_task(client: &mut MasterClient<Channel>, typed: &str) {
 }
 
 async fn connect(globals: &Globals) -> Result<MasterClient<Channel>> {
-    client::connect(&globals.master_addrs, globals.tls.clone(), globals.rpc_timeout).await
+    let connected = client::connect(&globals.master_addrs, globals.tls.clone(), globals.rpc_timeout).await;
+    if connected.is_err() && !globals.names_master() {
+        bail!(
+            "--master-addr not provided, and no dm-master answers at {}\n\
+             Name a cluster with --master-addr or DM_MASTER_ADDR, or start one with `dmctl migrate` or `dm-master`.",
+            globals.master_addrs.join(",")
+        );
+    }
+    connected
 }
 
 /// The useful part of a gRPC status.

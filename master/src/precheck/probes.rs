@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dm_config::{SubtaskConfig, db::DbConfig, task::extra_args::ExtraArgs};
 use dm_ddl::table::{Column, Table};
-use dm_model::{BinlogPosition, GtidSet, TableName, error::Chain};
+use dm_model::{BinlogPosition, GtidSet, TableName, error::Report};
 use dm_mysql::{Connector, Purpose, binlog_gap::BinlogSettings, inspector::Inspector, probe, schema};
 use futures::{FutureExt, future::BoxFuture};
 use tokio::time::timeout;
@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::{
     collisions,
     gather::{Both, GatheredSource, LIMIT},
-    key_ranges,
+    key_ranges, notices,
     verdict::{Check, CheckState, Finding},
 };
 
@@ -61,10 +61,14 @@ pub async fn of_task(
     for ((_, name, desc, check), extra) in probes {
         let findings = match timeout(LIMIT, check).await {
             Ok(Ok(findings)) => findings,
-            Ok(Err(error)) => vec![Finding::warn(format!("not checked: {}", Chain(&error)))],
-            Err(_) => vec![Finding::warn("not checked: the server does not answer")],
+            Ok(Err(error)) => {
+                let Report { message, raw_cause, .. } = Report::of(&error, error.retry());
+                vec![Finding::warn(format!("not checked ({name}): {message}. {raw_cause}"))]
+            }
+            Err(_) => vec![Finding::warn(format!("not checked ({name}): the server does not answer"))],
         };
-        checks.push(Check::new(name, desc, findings, "", extra));
+        let is_notice = [notices::OBJECTS, notices::RETENTION].contains(&name);
+        checks.push(Check { is_notice, ..Check::new(name, desc, findings, "", extra) });
     }
     checks
 }
@@ -93,6 +97,12 @@ fn of_source<'a>(subtask: &'a SubtaskConfig, source: &'a GatheredSource) -> impl
             let desc = "check whether `where` fits every table";
             probes.push(("table_schema", "dump condition check", desc, condition(subtask, source, text).boxed()));
         }
+    }
+    let desc = "check whether the source has views, triggers, stored routines or events";
+    probes.push(("table_schema", notices::OBJECTS, desc, notices::objects(subtask, source).boxed()));
+    if subtask.mode.has_sync() && source.facts.log_bin {
+        let desc = "check whether the source keeps its binlogs for at least a day";
+        probes.push(("binlog_enable", notices::RETENTION, desc, notices::retention(subtask, source).boxed()));
     }
     probes.into_iter()
 }
@@ -152,7 +162,7 @@ async fn connections(server: &DbConfig, n_needed: u64, too_few: CheckState) -> F
         return Ok(Vec::new());
     }
     let text =
-        format!("the task asks for up to {n_needed} connections; max_connections is {limit}, and {n_used} are in use");
+        format!("the task opens up to {n_needed} connections; max_connections is {limit}, and {n_used} are in use");
     Ok(vec![Finding::new(if n_needed > limit { too_few } else { CheckState::Warn }, text)])
 }
 

@@ -4,6 +4,10 @@
 //! UPDATE has changed exactly one row (rule 2). After an error before COMMIT the transaction is rolled back, or its
 //! connection dropped (rule 5). An error at COMMIT is resolved by [`resolve_commit`] (rule 3). Only this
 //! connection writes the applier's progress row.
+//!
+//! The *progress row* records what this applier has committed. The *fence* is an UPDATE of it that requires the
+//! expected `row_version` and our *epoch*, which a new worker raises in its *takeover*. A *probe* is the write that
+//! settles an unanswered COMMIT. The rule numbers refer to exactly-once.md.
 
 pub(super) mod ddl_waiting;
 pub mod open;
@@ -61,7 +65,7 @@ pub struct Applier {
     pub(super) n_opened: u64,
     /// Earlier connections of this applier that may still be alive on the server.
     pub(super) stale: Vec<RegisteredSession>,
-    /// How far the row's row_version is ahead of the owner's count, because of probes, DDL intents and DDLs.
+    /// How far the stored `row_version` is ahead of the caller's count, because of probes, DDL intents and DDLs.
     pub(super) ahead: u64,
     pub(super) max_packet_bytes: usize,
     pub(super) answer_timeout: Duration,
@@ -194,6 +198,24 @@ impl Applier {
         self.transact(Fence::Update(update), row_version, update.row_version, statements).await
     }
 
+    /// Executes the statements under the fence as [`execute`](Self::execute) does, and always rolls them back.
+    ///
+    /// # Errors
+    /// The outcome that `execute` would have returned before COMMIT.
+    pub async fn rehearse(&mut self, update: &FenceUpdate, statements: &[SqlWrite]) -> Result<(), ApplierOutcome> {
+        self.open().await?;
+        let attempt = self.attempt_at(update.row_version + self.ahead, checksum(statements));
+        let guard = row::touch_sql(&self.target, self.row(), attempt.row_version, attempt.batch_crc);
+        self.send_in_modes(&attempt, &guard, statements).await?;
+        self.roll_back().await;
+        Ok(())
+    }
+
+    fn attempt_at(&self, row_version: u64, batch_crc: u32) -> Attempt {
+        let (cluster_id, epoch) = (self.target.cluster_id.clone(), self.target.epoch);
+        Attempt { applier: self.applier, cluster_id, epoch, row_version, batch_crc }
+    }
+
     /// How long the parts of the last transaction took, in their order. A second call returns nothing.
     pub fn take_spent(&mut self) -> Vec<(TimedPart, Duration)> {
         std::mem::take(&mut self.spent)
@@ -241,7 +263,7 @@ impl Applier {
         }
     }
 
-    /// Runs a transaction. `row_version` is the row's current one, `owner_seq` the one that its owner expects.
+    /// Runs a transaction. `row_version` is the stored one, `owner_row_version` the one that the caller has counted.
     pub(super) async fn transact(
         &mut self,
         fence: Fence<'_>,
@@ -254,13 +276,7 @@ impl Applier {
             return outcome;
         }
         let batch_crc = checksum(statements);
-        let attempt = Attempt {
-            applier: self.applier,
-            cluster_id: self.target.cluster_id.clone(),
-            epoch: self.target.epoch,
-            row_version,
-            batch_crc,
-        };
+        let attempt = self.attempt_at(row_version, batch_crc);
         let guard = match fence {
             Fence::Update(update) => row::update_sql(&self.target, update, row_version, batch_crc),
             Fence::Touch => row::touch_sql(&self.target, self.row(), row_version, batch_crc),
@@ -318,6 +334,7 @@ impl Applier {
         if takes_hints || settings().all(|setting| setting.is_none()) {
             return self.send(attempt, guard, statements).await;
         }
+        // Insert the SETs, and record where each original statement ends up, to map results and errors back.
         let (mut all, mut positions) = (Vec::new(), Vec::new());
         for (at, setting) in settings().enumerate() {
             all.extend(setting.map(SqlWrite::new));
