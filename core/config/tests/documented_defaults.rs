@@ -69,7 +69,9 @@ fn of_the_programs() {
     }
     let pages = Vec::from_iter(SETTINGS.split("\n## dm"));
     check(pages[1], &json!({}), |file| format!("{:?}", read::<master::Config>(file).finish("host").unwrap()));
-    check(pages[2], &json!({}), |file| format!("{:?}", read::<worker::Config>(file).finish().unwrap()));
+    // `join` needs an explicit `worker-addr`.
+    let local = json!({"worker-addr": worker::Config::default().finish().unwrap().worker_addr});
+    check(pages[2], &local, |file| format!("{:?}", read::<worker::Config>(file).finish().unwrap()));
     check(pages[3], &json!({"master-addr": "a:1"}), |file| {
         format!("{:?}", read::<ctl::Config>(file).finish().unwrap())
     });
