@@ -16,6 +16,8 @@ use crate::{markdown, tokens};
 #[derive(Default)]
 struct Entry {
     causes: Vec<String>,
+    /// These serve as causes if none is written down.
+    messages: Vec<String>,
     fixes: Vec<String>,
 }
 
@@ -34,6 +36,9 @@ pub fn render(sources: &[Source], causes: &[Source]) -> Result<String> {
         if let Some(fix) = fields.next() {
             entry.fixes = vec![fix];
         }
+    }
+    for entry in entries.values_mut().filter(|entry| entry.causes.is_empty()) {
+        entry.causes.append(&mut entry.messages);
     }
     let incomplete = entries.iter().filter(|(_, entry)| entry.causes.is_empty() || entry.fixes.is_empty());
     let incomplete: Vec<_> = incomplete.map(|(code, _)| code).collect();
@@ -61,7 +66,7 @@ fn declared(sources: &[Source]) -> Result<BTreeMap<String, Entry>> {
             let entry = entries.entry(number.to_owned()).or_default();
             let fix = texts.pop().filter(|fix| !fix.is_empty() && !entry.fixes.contains(fix));
             entry.fixes.extend(fix);
-            entry.causes.extend(texts.pop());
+            entry.messages.extend(texts.pop());
         }
     }
     Ok(entries)
