@@ -15,7 +15,16 @@ pub fn render(programs: &Path) -> Result<String> {
     let mut text = String::new();
     for command in of_dmctl(programs)?.iter().map(String::as_str).chain(OF_SERVERS) {
         let words: Vec<&str> = command.split(' ').chain(["--help"]).collect();
-        let help = Vec::from_iter(run(programs, &words)?.lines().map(str::trim_end)).join("\n");
+        let mut help = String::new();
+        let mut is_repeated = false;
+        for line in run(programs, &words)?.lines().map(str::trim_end) {
+            if line.starts_with(char::is_alphabetic) {
+                is_repeated = line.eq_ignore_ascii_case("Global options:") && command != "dmctl";
+            }
+            if !is_repeated {
+                help.extend([line, "\n"]);
+            }
+        }
         text += &format!("\n## {command}\n\n```text\n{}\n```\n", help.trim_end());
     }
     Ok(text)
