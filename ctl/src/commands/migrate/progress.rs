@@ -98,9 +98,11 @@ impl Progress {
                 problems.extend(problems_of(subtask).into_iter().map(named));
                 match &subtask.status {
                     Some(Status::Load(load)) => {
-                        if self.copies.insert(source.to_owned(), load.clone()).is_none() {
+                        // The rows that a source has copied in earlier runs must not count towards the rate.
+                        if !self.copies.contains_key(source) {
                             self.samples.clear();
                         }
+                        self.copies.insert(source.to_owned(), load.clone());
                     }
                     Some(Status::Sync(sync)) => {
                         self.copies.entry(source.to_owned()).and_modify(complete);
