@@ -40,15 +40,16 @@ impl Pair {
         Ok(pair)
     }
 
-    /// The text of a task that copies and replicates the schema with the same name.
+    /// The text of a task that copies and replicates the schema with the same name. It does not validate, because cases
+    /// count the rows that the copy reads.
     pub(crate) fn task_yaml(&self, schema: &str, dump: &str) -> String {
         let port = self.target_port.unwrap_or_else(|| self.target.port());
         let instance = if self.instance.is_empty() { String::new() } else { format!(", {}", self.instance) };
         let head = config_text::task_head(schema, "all", &config_text::database(port));
         format!(
-            "{head}mysql-instances:\n  - {{source-id: one, block-allow-list: ba, mydumper-config-name: d{instance}}}\n\
+            "{head}mysql-instances:\n  - {{source-id: one, block-allow-list: ba, mydumper-config-name: d, validator-config-name: v{instance}}}\n\
              block-allow-list: {{ba: {{do-dbs: [{schema}]}}}}\n\
-             mydumpers: {{d: {{{dump}}}}}\n{}",
+             validators: {{v: {{mode: none}}}}\nmydumpers: {{d: {{{dump}}}}}\n{}",
             self.lines,
         )
     }

@@ -60,7 +60,8 @@ async fn two_million_rows_are_read_once_and_a_bit_although_the_worker_is_killed(
     };
     let source_yaml = config_text::source("one", &config_text::database(source.port()), true);
     let task_yaml = format!(
-        "{}mysql-instances:\n  - {{source-id: one, block-allow-list: ba, mydumper-config-name: d}}\n\
+        "{}mysql-instances:\n  - {{source-id: one, block-allow-list: ba, mydumper-config-name: d, validator-config-name: v}}\n\
+         validators: {{v: {{mode: none}}}}\n\
          block-allow-list: {{ba: {{do-dbs: [half]}}}}\nmydumpers: {{d: {{threads: 4}}}}\n",
         config_text::task_head("half", "all", &config_text::database(target.port()))
     );

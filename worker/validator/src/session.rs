@@ -5,6 +5,7 @@
 
 mod events;
 mod jobs;
+mod schedule;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -13,32 +14,24 @@ use std::{
 };
 
 use dm_model::{Location, TableName};
-use dm_mysql::validation::{Selection, ValidationStore, configured_mode};
-use dm_runtime::clock;
+use dm_mysql::validation::{ValidationStore, configured_mode};
 use dm_validation::{
-    ledger::{Ledger, MAX_DIFFERENCES},
-    record::{Budget, DifferenceState, Mode, Settings, Status, StoredDifference, TableState},
+    ledger::Ledger,
+    record::{Budget, Mode, Settings, Status, TableState},
 };
 use tokio::time::{Instant, sleep_until};
-use tracing::info;
 
 use self::jobs::{JobKind, Jobs};
 use crate::{
-    catalog::Catalog,
-    compare::MAX_KEYS,
     context::Context,
     error::Result,
-    follower,
     handle::Inbox,
-    scan,
-    servers::Servers,
-    subtask::{OWN, Replication, Subtask},
+    subtask::{Replication, Subtask},
 };
 
 /// How often settings are read and results saved, normally and while somebody waits for them.
 const STEP: Duration = Duration::from_millis(500);
 const URGENT_STEP: Duration = Duration::from_millis(100);
-const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 pub(crate) struct Session<'a> {
     subtask: Arc<Subtask>,
@@ -128,12 +121,7 @@ impl<'a> Session<'a> {
         }
         if self.has_work() {
             self.claim().await?;
-            self.start_follower().await?;
-            self.turn_round().await?;
-            self.list().await?;
-            self.fill_queue();
-            self.start_scans().await?;
-            self.start_recheck().await?;
+            self.start_jobs().await?;
         }
         self.context.close_idle_connections();
         self.save().await
@@ -192,149 +180,6 @@ impl<'a> Session<'a> {
         let has_scans =
             || finished_round < round.max(min_round).max(1) || self.ledger.due(Some(round)).next().is_some();
         self.follows() || self.rechecks() || !self.inbox.waiting.is_empty() || (self.runs_rounds() && has_scans())
-    }
-
-    async fn start_follower(&mut self) -> Result<()> {
-        if !self.follows() || self.jobs.has(&JobKind::Follower) {
-            return Ok(());
-        }
-        let (uuid, mut start) = self.source_end().await?;
-        match &self.status.validated {
-            Some(validated) if uuid == self.status.source_uuid => start.clone_from(validated),
-            Some(_) | None => {
-                // No round will cover replication's backlog.
-                if self.status.mode == Mode::Fast && self.status.source_uuid.is_empty() {
-                    start.clone_from(&self.inbox.progress.borrow().applied.location);
-                }
-                info!(location = %start, "validation of changes begins, and earlier results are discarded");
-                self.reset(|_| true);
-                (self.status.validated, self.status.source_uuid, self.is_listed) = (Some(start.clone()), uuid, false);
-            }
-        }
-        self.list().await?;
-        self.jobs.spawn(JobKind::Follower, |job| follower::run(job, start));
-        Ok(())
-    }
-
-    /// Ends the round if it is complete, or begins one if that is due.
-    async fn turn_round(&mut self) -> Result<()> {
-        let Status { round, finished_round, min_round, mode, .. } = self.status;
-        let has_rested = self.round_ended_at.elapsed() >= self.subtask.config.validate.validate_interval;
-        let repeats = finished_round == round && mode == Mode::Full && has_rested && !self.is_urgent;
-        if self.runs_rounds() && (round < min_round.max(1) || repeats) {
-            let end = self.source_end().await;
-            // A source that is only copied needs neither a binlog nor the privilege to read it.
-            let (uuid, end) = if self.subtask.is_replicating() { Some(end?) } else { end.ok() }.unzip();
-            if !mode.follows_changes() {
-                (self.status.validated, self.status.source_uuid) = (end.clone(), uuid.unwrap_or_default());
-            }
-            self.round_start = end.filter(|_| self.ledger.tables().all(|table| table.cursor.is_none()));
-            (self.status.round, self.is_listed) = (min_round.max(round + 1), false);
-        } else if finished_round < round && self.is_listed && self.is_round_complete() {
-            (self.status.finished_round, self.round_ended_at) = (round, Instant::now());
-            if finished_round == 0 {
-                info!(n_differences = self.status.differences.n_open, "first validation round finished");
-            }
-            self.skip_scanned_changes();
-        }
-        Ok(())
-    }
-
-    /// Detached tables do not keep the others from their next round.
-    fn is_round_complete(&self) -> bool {
-        let (progress, repeats) = (self.inbox.progress.borrow(), self.status.mode == Mode::Full);
-        self.ledger.tables().all(|it| it.round >= self.status.round || (repeats && progress.is_detached(&it.source)))
-    }
-
-    /// A follower that is a whole round behind skips what the round has compared.
-    fn skip_scanned_changes(&mut self) {
-        let (Some(start), Some(validated)) = (self.round_start.take(), &self.status.validated) else { return };
-        // Within one binlog file, reading on is cheap.
-        if validated.position < start.position && validated.position.file != start.position.file {
-            self.status.validated = Some(start);
-            self.jobs.retain(|kind| *kind != JobKind::Follower);
-        }
-    }
-
-    async fn source_end(&mut self) -> Result<(String, Location)> {
-        let mut sources = self.context.new_sources();
-        let source = sources.get(OWN).await?;
-        Ok((source.facts().server_uuid.clone(), source.binlog_end().await?))
-    }
-
-    async fn list(&mut self) -> Result<()> {
-        if self.is_listed {
-            return Ok(());
-        }
-        let mut servers = Servers::connect(self.context.new_sources()).await?;
-        let (catalog, former) = (Arc::new(Catalog::list(&self.subtask, &mut servers).await?), self.context.catalog());
-        self.reset(|name| match (former.tables.get(name), catalog.tables.get(name)) {
-            (Some(old), Some(new)) => {
-                (old.leads_group() || new.leads_group() || !new.is_merged()) && old.group != new.group
-            }
-            (_, new) => new.is_none(),
-        });
-        let routes = catalog.tables.iter().map(|(name, entry)| (name.clone(), entry.shard.target.clone())).collect();
-        for table in self.ledger.set_tables(routes) {
-            let selection = Selection { table: Some(&table), ..Selection::default() };
-            self.store.resolve(self.subtask.epoch, selection, "the task no longer has this table").await?;
-            self.store.remove_table(self.subtask.epoch, &table).await?;
-        }
-        for (table, replies) in std::mem::take(&mut self.inbox.waiting) {
-            match catalog.find(&table) {
-                Some(entry) => self.inbox.waiting.entry(entry.shard.name.clone()).or_default().extend(replies),
-                None => replies.into_iter().for_each(|reply| drop(reply.send(None))),
-            }
-        }
-        self.status.n_estimated_rows = catalog.tables.values().map(|entry| entry.n_rows).sum();
-        (self.context.shared().catalog, self.is_listed) = (catalog, true);
-        Ok(())
-    }
-
-    fn fill_queue(&mut self) {
-        self.deferred.retain(|_, (until, _)| *until > Instant::now());
-        self.queue = self.inbox.waiting.keys().cloned().collect();
-        if self.runs_rounds() {
-            let round = Some(self.status.round).filter(|_| !self.is_urgent || !self.subtask.is_replicating());
-            self.queue.extend(self.ledger.due(round).cloned());
-        }
-    }
-
-    async fn start_scans(&mut self) -> Result<()> {
-        let (catalog, parallelism) = (self.context.catalog(), self.subtask.parallelism());
-        // Requests have places of their own, so that they do not wait for large tables.
-        while let Some(next) = self.queue.front()
-            && self.jobs.n_scans() < parallelism * (1 + usize::from(self.inbox.waiting.contains_key(next)))
-            && let Some(table) = self.queue.pop_front()
-        {
-            let must_wait = self.deferred.contains_key(&table) || self.inbox.progress.borrow().is_detached(&table);
-            let is_ready = !must_wait && self.jobs.round_of_scan(&table).is_none();
-            let Some(entry) = catalog.tables.get(&table).filter(|_| is_ready).cloned() else { continue };
-            let open = self
-                .open_differences(Selection { table: Some(&table), ..Selection::default() }, 2 * MAX_DIFFERENCES)
-                .await?;
-            let cursor = self.ledger.begin_scan(&table, clock::wall());
-            self.jobs
-                .spawn(JobKind::Scan { table, round: self.status.round }, |job| scan::run(job, entry, cursor, open));
-        }
-        Ok(())
-    }
-
-    async fn start_recheck(&mut self) -> Result<()> {
-        let (at, after_id) = self.rechecked;
-        if self.rechecks() && at.elapsed() > RECHECK_INTERVAL && !self.jobs.has(&JobKind::Recheck) {
-            let open = self.open_differences(Selection { after_id, ..Selection::default() }, MAX_KEYS).await?;
-            self.rechecked = (Instant::now(), open.get(MAX_KEYS - 1).map_or(0, |last| last.id));
-            self.jobs.spawn(JobKind::Recheck, |job| scan::recheck(job, open));
-        }
-        Ok(())
-    }
-
-    async fn open_differences(&mut self, selection: Selection<'_>, limit: usize) -> Result<Vec<StoredDifference>> {
-        if self.status.differences.n_open == 0 {
-            return Ok(Vec::new());
-        }
-        Ok(self.store.differences(Selection { states: Some(&DifferenceState::OPEN), ..selection }, limit).await?)
     }
 
     /// Discards the results and the running scans of some tables.
