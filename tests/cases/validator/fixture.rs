@@ -18,7 +18,10 @@ use mysql_async::prelude::Queryable;
 pub(crate) const FULL: &str = "mode: full, budget: 100%, validate-interval: 1h";
 
 pub(crate) async fn pair(source: impl Into<Version>, target: impl Into<Version>, validator: &str) -> Result<Pair> {
-    let mut pair = Pair::start(source, target, true).await?;
+    validating(Pair::start(source, target, true).await?, validator).await
+}
+
+pub(crate) async fn validating(mut pair: Pair, validator: &str) -> Result<Pair> {
     (pair.mode, pair.instance) = ("all", "validator-config-name: v".to_owned());
     pair.sections = format!("validators: {{v: {{{validator}}}}}\n");
     pair.on_source(&["CREATE DATABASE app COLLATE utf8mb4_general_ci"]).await?;
@@ -64,7 +67,7 @@ pub(crate) async fn while_writing(
     .map(drop)
 }
 
-pub(crate) struct Records(SubtaskConfig);
+pub(crate) struct Records(pub(crate) SubtaskConfig);
 
 impl Records {
     pub(crate) fn new(task_yaml: &str, source_yaml: &str) -> Result<Self> {

@@ -1,8 +1,9 @@
-//! Takeovers, purged binlogs and DDL.
+//! Takeovers, failovers, purged binlogs and DDL.
 
 use anyhow::{Result, ensure};
 use dm_model::Epoch;
 use dm_mysql::validation::Setting;
+use dm_tests::{Server, ServerKind, ServerOptions};
 use dm_validation::record::Status;
 
 use crate::fixture::{FULL, Records, mariadb_pair, script};
@@ -70,4 +71,48 @@ async fn tables_may_vanish_appear_and_change_their_key() -> Result<()> {
         ])
         .await?;
     run.drain().await
+}
+
+#[tokio::test]
+async fn after_a_failover_the_rows_of_the_new_source_are_compared() -> Result<()> {
+    let mut pair = mariadb_pair(FULL).await?;
+    let replica = Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(3)).await?;
+    let follow = format!(
+        "CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {}, MASTER_USER = 'dm', MASTER_PASSWORD = 'dm', \
+         MASTER_USE_GTID = slave_pos",
+        pair.source.port()
+    );
+    replica.execute_as_root(&[&follow, "START SLAVE"]).await?;
+    pair.source.execute_as_root(&["FLUSH BINARY LOGS"]).await?;
+    script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY, n INT); INSERT INTO t VALUES (1, 0), (2, 0)").await?;
+    let (run, records) = (pair.begin().await?, Records::of(&pair)?);
+    records.validated(&pair.source).await?;
+    run.drain().await?;
+
+    let catch_up = format!("DO MASTER_GTID_WAIT('{}', 120)", pair.source.text("SELECT @@gtid_binlog_pos").await?);
+    replica
+        .execute_as_root(&[&catch_up, "STOP SLAVE", "SET sql_log_bin = 0", "DELETE FROM app.t WHERE id = 1"])
+        .await?;
+    pair.source = replica;
+    script(&pair.source, "UPDATE t SET n = 1").await?;
+    let run = pair.begin().await?;
+    records.validated(&pair.source).await?;
+    records.expect(&["t Extra id=1"]).await?;
+    run.drain().await
+}
+
+#[tokio::test]
+async fn an_idle_subtask_can_be_compared_without_a_worker() -> Result<()> {
+    let mut pair = mariadb_pair("mode: none").await?;
+    pair.mode = "full";
+    script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t VALUES (1), (2)").await?;
+    pair.spawn().await?.end().await?;
+    ensure!(pair.target.number("SELECT COUNT(*) FROM dm_meta.dm_validation").await? == 0);
+    let records = Records::of(&pair)?;
+    for expected in [&["t Missing id=1"][..], &["t Missing id=1", "t Missing id=2"]] {
+        script(&pair.target, "DELETE FROM t ORDER BY id LIMIT 1").await?;
+        Box::pin(dm_validator::compare_idle(records.0.clone(), Vec::new())).await.map_err(anyhow::Error::msg)?;
+        records.expect(expected).await?;
+    }
+    Ok(())
 }

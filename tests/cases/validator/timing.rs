@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, Version, pair::Pair};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{FULL, Records, mariadb_pair, pair, script, while_writing};
+use crate::fixture::{FULL, Records, mariadb_pair, pair, script, validating, while_writing};
 
 const TYPES: [(&str, &str); 20] = [
     ("BIGINT UNSIGNED", "18446744073709551615"),
@@ -73,6 +73,12 @@ async fn hot_rows_are_reported_only_when_damaged_in_mysql() -> Result<()> {
     let pair = pair(ServerKind::MySql, ServerKind::MySql, FULL).await?;
     pair.source.execute_as_root(&["SET GLOBAL binlog_transaction_compression = ON"]).await?;
     hot_rows_of_all_types(pair).await
+}
+
+#[tokio::test]
+async fn hot_rows_are_reported_only_when_damaged_from_mysql_without_gtids() -> Result<()> {
+    hot_rows_of_all_types(validating(Pair::start(ServerKind::MySql, ServerKind::MariaDb, false).await?, FULL).await?)
+        .await
 }
 
 #[tokio::test]

@@ -97,7 +97,8 @@ impl<'a> Session<'a> {
         loop {
             self.step().await?;
             let is_replicating = self.subtask.is_replicating();
-            if !is_replicating && !(self.runs_rounds() && self.ledger.due(Some(self.status.round)).next().is_some()) {
+            let is_done = || !self.runs_rounds() || self.ledger.due(Some(self.status.round)).next().is_none();
+            if !is_replicating && is_done() {
                 return Ok(());
             }
             let next_step = Instant::now() + if self.is_urgent || !is_replicating { URGENT_STEP } else { STEP };
