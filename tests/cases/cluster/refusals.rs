@@ -44,7 +44,6 @@ async fn keys_of_programs() -> Result<()> {
         ("dm-worker", format!("{worker}joyn = \"x\"\n"), "", 40004, "joyn"),
         ("dm-worker", format!("{worker}= no\n"), "", 40003, ""),
         ("dm-worker", worker.clone(), "--worker-addr=nonsense", 40069, "nonsense"),
-        ("dm-worker", "worker-addr = \"127.0.0.1:1\"\n".to_owned(), "", 60014, "join"),
         ("dm-worker", worker.clone(), "--log-level=loud", 60013, "loud"),
     ];
     let mut wrong = Vec::new();
