@@ -316,12 +316,11 @@ fn contention(error: mysql_async::Error, doing: &'static str) -> Result<Takeover
 /// For sessions on a server that cannot be reached: waits until their timeouts have ended them, and keeps our own
 /// session alive.
 async fn wait_out(conn: &mut Conn) {
+    let mut is_connected = true;
     for _ in 0..=session_setup::APPLIER_WAIT_TIMEOUT {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        if conn.ping().await.is_err() {
-            // An error will show in the next step.
-            return;
-        }
+        // A lost connection must not shorten the wait. The next step reports it.
+        is_connected = is_connected && conn.ping().await.is_ok();
     }
 }
 
