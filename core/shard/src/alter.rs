@@ -1,6 +1,8 @@
 //! Generates the ALTER TABLE that turns one definition of a merged table into another, and computes the definition that
 //! given statements produce. The lock needs this when no shard's own DDL fits the target: of `ADD a INT, DROP b`, only
 //! the ADD may run while other shards still write `b`.
+//!
+//! The lock decides when the DDL of a shard (a source table) changes the target table into which the shards are merged.
 
 use dm_ddl::table::{IndexKind, Table, print};
 use dm_ddl::tracker::Tracker;

@@ -3,6 +3,9 @@
 //! A cohort (the shards that wait at the same change) either passes, which returns a new draft, or meets a
 //! [`CohortObstacle`], which changes nothing. An element is a column or an index, and a rollout tracks an element in
 //! which the shards differ. A switch is a DDL, such as `RENAME COLUMN`, at which all shards must wait.
+//!
+//! The record is the lock's persistent state: the target's table definition and its history. Writers are the shards
+//! whose rows the target has to accept.
 
 mod joining;
 mod pass;

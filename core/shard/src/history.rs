@@ -2,6 +2,9 @@
 //!
 //! The history is stored in the target with every decision, before any shard is notified, so it survives the loss of
 //! the leader's state.
+//!
+//! The lock decides when the DDL of a shard (a source table) changes the target table into which the shards are merged.
+//! A rollout tracks a column or index in which the shards differ.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,6 @@
 //! What an operator sees of a lock, and what they can ask for.
+//!
+//! The lock decides when the DDL of a shard (a source table) changes the target table into which the shards are merged.
 
 use std::fmt;
 

@@ -2,6 +2,9 @@
 //!
 //! Both messages are states, not events, so each may be lost, repeated or late. A worker reports only what is committed
 //! in the target. It commits everything that an answer demands before it builds its next report.
+//!
+//! The lock decides when the DDL of a shard (a source table) changes the target table into which the shards are merged.
+//! The leader is the master that holds the locks, and a member is a shard.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,8 @@
 //!
 //! The target must fit both the definition that a shard has announced through its DDL and the one that it actually has.
 //! So a DDL that an event filter has hidden never drops or narrows anything in the target.
+//!
+//! Writers are the shards whose rows the target has to accept.
 
 use std::collections::{BTreeMap, BTreeSet};
 

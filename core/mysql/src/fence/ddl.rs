@@ -8,6 +8,13 @@
 //!
 //! [`DdlRun`] orders the steps, [`packet`](self::packet) sends the statement, and [`running_ddl`](super::running_ddl)
 //! detects whether it still runs. The caller waits for the table's earlier transactions, and holds back later ones.
+//!
+//! The *owner* of the progress row is the caller, which counts its `row_version`; the *next owner* is the worker that
+//! takes over. To *note* is to write or delete an intent in a separate fenced transaction. A *row step* is a piece that
+//! copies or deletes rows; unlike DDL, it commits atomically with marking its intent done. An applier is *left behind*
+//! when the caller stops using it during a DDL; `left_answers` keeps the server's responses to such appliers. An
+//! intent's `job_floor` is TiDB's highest DDL job id before the statement was sent (0 on other servers); only later
+//! jobs are searched for the statement.
 
 pub mod activity;
 mod packet;

@@ -1,6 +1,11 @@
 //! The additional rule of the pessimistic mode: a DDL waits until every other shard either waits at some DDL or has
 //! already applied this one. Requiring the same DDL would deadlock if one shard runs `ADD a INT` and then `ADD b INT`,
 //! and another runs them in the opposite order.
+//!
+//! The lock decides when the DDL of a shard (a source table) changes the target table into which the shards are merged.
+//! A `Draft` is a working copy of the lock's state, on which the next change of the target is planned. A cohort is the
+//! set of shards that wait at the same change. A switch is a DDL, such as `RENAME COLUMN`, at which all shards must
+//! wait. It is exempt from this rule.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,6 +14,8 @@ use crate::cohort::Cohort;
 use crate::operator::Shard;
 
 impl<'a> Draft<'a> {
+    /// Fails with the name of a shard that the cohort must wait for. `waiting` holds the shards that wait at any DDL. A
+    /// switch is exempt, and so is a change that other shards have passed ahead of one of the cohort's shards.
     pub(crate) fn check_turn(&self, cohort: &Cohort<'_>, waiting: &BTreeSet<&Shard>) -> Result<(), CohortObstacle> {
         let summary = cohort.summary();
         if cohort.ddl().is_switch() || cohort.waiters().any(|it| self.release_for(&summary, &it.ticket.shard).is_some())
@@ -35,6 +42,8 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// The shards that have yet to reach the cohort's DDL: those that lack its change and are not in `waiting`, and
+    /// those whose definition is unknown. Empty if the DDL changes no column or index.
     pub(super) fn on_their_way(
         &self,
         cohort: &Cohort<'_>,
@@ -49,6 +58,8 @@ impl<'a> Draft<'a> {
         known.chain(self.undefined.iter().copied().filter(move |_| is_change))
     }
 
+    /// The index in `released` of the first occurrence of a change that other shards have passed and `shard` has not.
+    /// `summary` describes the change regardless of how its DDL is spelled.
     fn release_for(&self, summary: &str, shard: &Shard) -> Option<usize> {
         self.record.history.released.iter().position(|(it, shards)| it == summary && !shards.contains(shard))
     }

@@ -2,6 +2,9 @@
 //!
 //! A shard's original statements are preferred to a generated ALTER TABLE, because they contain details that table
 //! definitions do not keep, such as the digits of `FLOAT(7,2)`.
+//!
+//! A `Draft` is a working copy of the lock's state, on which the next change of the target is planned. A cohort is the
+//! set of shards that wait at the same change.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,7 @@
 //! Handles an execution (the DDL on a merged table) that the target has refused: which `binlog skip|replace|inject`
 //! commands apply to it, and when it is abandoned.
+//!
+//! A `Group` is the lock of one merged table, and its members are the shards.
 
 use dm_model::{BinlogPosition, SourceId};
 

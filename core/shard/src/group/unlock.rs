@@ -1,6 +1,9 @@
 //! Implements `shard-ddl-lock unlock`. Each action returns sentences that describe its consequences to the operator,
 //! and changes nothing if it fails. A cohort is the set of shards that wait at the same change; a contraction, such as
 //! `DROP COLUMN`, normally waits for the last shard.
+//!
+//! A `Group` is the lock of one merged table, and its members are the shards. An execution is a set of statements that
+//! one worker runs on the merged table.
 
 use std::collections::BTreeSet;
 

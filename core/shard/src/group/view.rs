@@ -1,4 +1,7 @@
 //! Describes a lock for `dmctl shard-ddl-lock`: which shards wait, for what, and which unlock resolves the wait.
+//!
+//! A `Group` is the lock of one merged table, and its members are the shards. A cohort is the set of shards that wait
+//! at the same change.
 
 use std::collections::BTreeSet;
 

@@ -8,6 +8,9 @@
 //! cases, so DM need not record which one ran.
 //! `before` and `after` are the source's table definitions around the statement. A `run` is a range of token indexes in
 //! the statement.
+//!
+//! A `Piece` is one parsed, normalised statement. Its `sibling` method parses other SQL under the same session
+//! settings.
 
 use std::collections::BTreeSet;
 
@@ -37,6 +40,8 @@ pub(super) struct Corrected {
     pub(super) undoing: Vec<String>,
     /// Clauses that each run as a statement after the ALTER or its steps, with their
     /// [`n_fallbacks`](crate::Step::n_fallbacks).
+    /// That is the number of following clauses that run only if TiDB rejects this one. It is 0 without a fallback, 1 to
+    /// rename a spare index that cannot be dropped, and 2 to replace a spare index that cannot be renamed (ADD, DROP).
     pub(super) later: Vec<(String, u32)>,
 }
 
@@ -56,6 +61,7 @@ impl<'a> Corrector<'a> {
         Self { ddl, translated, editor: Editor::new(translated), out, warnings }
     }
 
+    /// Applies all corrections, and parses the edited ALTER again.
     pub(super) fn corrected(mut self, keys: &ImplicitKeys) -> Result<Corrected, Refusal> {
         self.cover_foreign_keys();
         self.out.later.extend(keys.corrections(self.ddl.after).into_iter().map(|clause| (clause, 0)));
@@ -162,10 +168,12 @@ impl<'a> Corrector<'a> {
             let Some((old, new)) = self.ddl.kept_columns().find(|(_, new)| new.name.eq_ignore_ascii_case(name)) else {
                 continue;
             };
+            // Whether an existing index blocks a collation change that rewrites no values.
             let is_held = self.ddl.gets_other_collation(old, new)
                 && !self.ddl.rewrites_values(old, new)
                 && before.indexes.iter().any(|key| has(key, &old.name) && self.ddl.is_in_the_way(key, before, after))
                 && !new_keys(self.translated).any(|(_, key)| has(key, name));
+            // The column's old collation, which it keeps during the ALTER.
             let own = self.ddl.collation_before(old).filter(|_| is_held && new.data_type.has_charset());
             let own = own.map(|own| {
                 self.ddl
@@ -187,6 +195,7 @@ impl<'a> Corrector<'a> {
             for key in keys {
                 self.out.later.push((extra_clause(self.ddl, self.warnings, &format!("ADD {}", print::index(key)))?, 0));
             }
+            // The deferred MODIFY has the new collation from `write_collations`. The ALTER gets the old one.
             self.editor.restore(def.type_run.end - 1);
             write_collation(&mut self.editor, def, &def.column.data_type, &own);
         }

@@ -5,6 +5,9 @@
 //!
 //! A *piece* is a single operation of the later DDL. `known` holds the evidence, including the current definition,
 //! `now`.
+//!
+//! `Since` says what happened to a table after a binlog position. `Since::Changed` holds the pieces that may have
+//! changed its columns or re-created it.
 
 use dm_binlog::table_map::ColumnType;
 use dm_ddl::{
@@ -23,6 +26,7 @@ impl Since {
     /// map or does not replay to the current definition.
     pub(super) fn undone(&self, known: TableFacts<'_>) -> Option<Table> {
         let Self::Changed(pieces, _) = self else { return None };
+        // Give up if later DDL defines a column that inherits a default charset that the source no longer shows.
         let mut table = known.now.filter(|_| !known.needs_older_default())?.clone();
         for piece in pieces.iter().rev() {
             undo(&mut table, piece, known)?;
@@ -33,6 +37,7 @@ impl Since {
                 column.data_type = of_width(*width)?;
             }
         }
+        // `Evidence::Older`: replaying the pieces on `table` produces the current definition.
         let is_right = known.fits(&table) && self.evaluate(&table, known) == Evidence::Older;
         is_right.then_some(table)
     }
@@ -67,6 +72,8 @@ fn undo(table: &mut Table, piece: &Piece, known: TableFacts<'_>) -> Option<()> {
             {
                 renamed.push((old, &def.column.name));
             }
+            // These are accepted but not reverted. `Hint` (ALGORITHM, LOCK) and `Inert` (FORCE, ORDER BY and the like)
+            // have no effect on the table definition.
             Change::SetDefault { .. }
             | Change::DropIndex { .. }
             | Change::DropForeignKey { .. }

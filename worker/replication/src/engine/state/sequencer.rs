@@ -7,6 +7,9 @@
 //! The *committer* schedules transactions in the target; to *hand over* is to queue one for it. A large transaction is
 //! *cut* into *slices*, each with its own number and commit. *Postponed* rows wait for a running DDL on their target
 //! table. `uses` lists the tables and schemas by which a transaction is ordered against others.
+//!
+//! `detached` tracks the tables that the main binlog reader does not apply, because they are suspended, catching up or
+//! being copied. `cursor` holds the reader's position, the numbering and the rows of the open transaction.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -45,6 +48,7 @@ pub(in crate::engine) struct Sequencer {
 }
 
 impl Sequencer {
+    /// `prepared`: the XA transactions that are prepared but undecided at the starting position.
     pub(in crate::engine) fn new(config: &Config, cursor: &Cursor, prepared: PreparedTransactions) -> Self {
         Self {
             flavor: config.flavor,
@@ -60,10 +64,12 @@ impl Sequencer {
         }
     }
 
+    /// Counts of the transactions read, and of those found to be committed already.
     pub(in crate::engine) fn counters(&self) -> &Counters {
         &self.counters
     }
 
+    /// Removes and returns everything that is queued for the committer, oldest first.
     pub(in crate::engine) fn take_reads(&mut self) -> VecDeque<Read> {
         std::mem::take(&mut self.queue)
     }
@@ -184,6 +190,9 @@ impl Sequencer {
         self.hand_over(cursor, Numbered { number, boundary, src_ts, work });
     }
 
+    /// Queues the rows of a transaction or slice with its XA change, unless `number` was already handed over. If some
+    /// rows are postponed, a placeholder is queued and the whole transaction waits in `pending`. `boundary` is `None`
+    /// for a slice that does not end its transaction.
     fn hand_over_rows(
         &mut self,
         cursor: &mut Cursor,
@@ -287,14 +296,17 @@ impl Sequencer {
         self.queue.push_back(Read::Transaction(numbered));
     }
 
+    /// The prepared, undecided XA transactions, as of the last transaction that was queued.
     pub(in crate::engine) fn prepared(&self) -> &PreparedTransactions {
         &self.prepared
     }
 
+    /// Removes the reasons for safe mode whose deadline is before `now`.
     pub(in crate::engine) fn on_time(&mut self, now: UnixMillis) {
         self.safe_mode.on_time(now);
     }
 
+    /// Whether any reason for safe mode (idempotent writes) still holds.
     pub(in crate::engine) fn is_in_safe_mode(&self) -> bool {
         self.safe_mode.is_on()
     }
