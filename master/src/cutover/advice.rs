@@ -1,11 +1,15 @@
 //! What the operator does after a cutover, and how the application can go back to the source.
 
 use dm_model::Location;
+use dm_mysql::inspector::Inspector;
 use dm_proto::pb;
 use dm_validation::cutover::rollback_plan::RollbackPlan;
 
 use super::{inventory::Inventory, job::CutoverJob};
 use crate::error::Error;
+
+/// `ER_SPECIFIC_ACCESS_DENIED_ERROR`
+const LACKS_PRIVILEGE: u16 = 1227;
 
 pub(super) fn next_steps(job: &CutoverJob, inventory: &Inventory) -> Vec<String> {
     let mut steps = vec!["Create the application's users and grants in the target: they are not migrated.".to_owned()];
@@ -15,6 +19,10 @@ pub(super) fn next_steps(job: &CutoverJob, inventory: &Inventory) -> Vec<String>
                 .to_owned(),
         );
     }
+    steps.push(
+        "Check the source for further triggers, events and routines, unless its user has TRIGGER, EVENT and EXECUTE."
+            .to_owned(),
+    );
     steps.push("Point the application to the target. Do not let it write to the source again.".to_owned());
     steps.push(format!("Run `dmctl stop-task {}`.", job.request.task));
     steps
@@ -41,7 +49,7 @@ pub(super) async fn rollback_plan(job: &CutoverJob, inventory: &Inventory) -> Re
              list only the migrated tables. It does not undo the task's routes.",
             commands.collect::<Vec<_>>().join(", ")
         )
-    } else if let Some(end) = target.binlog_end().await? {
+    } else if let Some(end) = readable_binlog_end(&mut target).await? {
         way.target_position = end.to_string();
         match task_file(job, inventory, &end).filter(|_| is_one_to_one) {
             Some(text) => {
@@ -56,7 +64,9 @@ pub(super) async fn rollback_plan(job: &CutoverJob, inventory: &Inventory) -> Re
         }
         .to_owned()
     } else {
-        "switch on the target's binlog and repeat the cutover. Without it, only a new full copy leads back.".to_owned()
+        "switch on the target's binlog, grant REPLICATION CLIENT there, and repeat the cutover. Without both, \
+         only a new full copy leads back."
+            .to_owned()
     };
     way.steps = vec![
         format!(
@@ -65,6 +75,14 @@ pub(super) async fn rollback_plan(job: &CutoverJob, inventory: &Inventory) -> Re
         format!("To be able to go back later: {later}"),
     ];
     Ok(way)
+}
+
+/// The position only serves a rollback, so a missing privilege must not fail the cutover.
+async fn readable_binlog_end(target: &mut Inspector) -> Result<Option<Location>, Error> {
+    match target.binlog_end().await {
+        Err(error) if error.number() == Some(LACKS_PRIVILEGE) => Ok(None),
+        end => Ok(end?),
+    }
 }
 
 fn task_file(job: &CutoverJob, inventory: &Inventory, start: &Location) -> Option<String> {

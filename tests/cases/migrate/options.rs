@@ -122,3 +122,15 @@ async fn each_ssl_mode_verifies_what_it_promises() -> Result<()> {
     let _run = shop.migrate(&line("REQUIRED"))?.prints("In sync").await?;
     shop.replicates().await
 }
+
+#[tokio::test]
+async fn the_cutover_needs_no_replication_privilege_in_the_target() -> Result<()> {
+    let shop = Shop::start().await?;
+    let grant = "GRANT CREATE, SELECT, INSERT, UPDATE, DELETE, ALTER, DROP, INDEX, REFERENCES, TRIGGER, PROCESS \
+                 ON *.* TO writer";
+    shop.target.execute_as_root(&["CREATE USER writer", grant]).await?;
+    let _run = shop.migrate("SRC/shop mysql://writer@DST")?.prints("In sync").await?;
+    let cutover = shop.dmctl().run(&["cutover", "shop", "--quiet-time", "1s"]).await?;
+    ensure!(cutover.code == Some(0) && cutover.stdout.contains("grant REPLICATION CLIENT"), "{cutover:?}");
+    Ok(())
+}
