@@ -49,7 +49,7 @@ pub const OTHER_ARGUMENTS: Code = code(
 /// The target has a checkpoint of this task, but the cluster does not have the task.
 pub const EARLIER_RUN: Code = code(
     60863,
-    "Stop the earlier run, then add --take-over to continue without a new copy. To copy again, drop the target tables and add --start-over.",
+    "Stop the earlier run, then add --take-over to continue without a new copy. To copy again, drop the target tables and add --start-over. For other tables or sources, use another --name.",
 );
 /// The checkpoint in the target belongs to other sources, or the copied tables are gone.
 pub const STALE_CHECKPOINT: Code =

@@ -31,6 +31,10 @@ impl DatabaseUrl {
     pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
         let rest = ["mysql://", "mariadb://", "tidb://"].iter().find_map(|scheme| text.strip_prefix(scheme));
         let (login, rest) = rest.ok_or("does not begin with mysql://")?.rsplit_once('@').ok_or("has no user@host")?;
+        // Otherwise the part of such a password after an `@` would be taken for the host, and printed.
+        if ["?password=", "&password="].iter().any(|parameter| login.contains(parameter)) {
+            return Err("has the password as a parameter, not as user:password@host");
+        }
         let (user, password) = login.split_once(':').map_or((login, None), |(user, password)| (user, Some(password)));
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (address, database) = rest.split_once('/').unwrap_or((rest, ""));

@@ -71,6 +71,7 @@ async fn a_second_attempt_never_resumes_into_a_dropped_database() -> Result<()> 
     let shop = Shop::start().await?;
     shop.migrate("SRC/shop DST --tables users")?.prints("In sync").await?.stop(Signal::SIGINT).await?;
     shop.refuses(LINE, "exists with other arguments")?;
+    shop.refuses("SRC/shop DST --take-over", "the target has no table `shop`.`log`")?;
     shop.refuses("SRC/shop DST --start-over", "already have rows")?;
     for sql in ["TRUNCATE shop.users", "DROP DATABASE shop"] {
         shop.target.execute(&[sql]).await?;

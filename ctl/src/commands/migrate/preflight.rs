@@ -58,6 +58,7 @@ pub(super) async fn run(migration: &Migration, servers: Servers, intent: Intent,
         target.check_copy_exists(&wanted).await?;
         if intent == Intent::TakeOver {
             target.check_same_sources(migration, &sources).await?;
+            target.check_same_tables(&wanted).await?;
         }
     }
     Ok(has_checkpoint)
@@ -223,6 +224,18 @@ impl<'a> Target<'a> {
         let text =
             format!("{} has a checkpoint of task {}, but its tables are empty or gone", self.server.title, self.task);
         Err(refusal(STALE_CHECKPOINT, text))
+    }
+
+    /// A finished copy is not repeated, so a table that the earlier run did not select would never get its rows.
+    async fn check_same_tables(&mut self, wanted: &BTreeSet<TableName>) -> Result<()> {
+        let is_copied = self.meta(CHUNK, "state", "TRUE").await? == ["done"];
+        let missing = wanted.iter().find(|table| !self.existing.contains(&folded(&self.server, table)));
+        let Some(table) = missing.filter(|_| is_copied) else { return Ok(()) };
+        let text = format!("task {} has finished its copy, but the target has no table {table}", self.task);
+        Err(refusal(STALE_CHECKPOINT, text).with_workaround(
+            "Select the same tables as the earlier run, and migrate others under another --name. If the source has \
+             created the table since, let the earlier run catch up first.",
+        ))
     }
 
     /// Source IDs follow the order of the URLs, so a checkpoint could otherwise be applied to the wrong binlog. The GTIDs
