@@ -1,5 +1,7 @@
 //! Creates, updates and removes a migration's sources and task, with the requests that other commands use.
 
+use std::time::Duration;
+
 use anyhow::{Result, bail, ensure};
 use dm_migration::{
     Migration, Passwords,
@@ -8,7 +10,7 @@ use dm_migration::{
 };
 use dm_proto::pb::{
     ListConfigsRequest, ListConfigsResponse, OperateSourceRequest, OperateTaskRequest, SourceOp, StartTaskRequest,
-    TaskOp, UpdateTaskRequest, master_client::MasterClient,
+    StartTaskResponse, TaskOp, UpdateTaskRequest, master_client::MasterClient,
 };
 use tonic::transport::Channel;
 
@@ -52,7 +54,7 @@ pub(super) async fn create(master: &mut Master, migration: &Migration, start: St
         ..StartTaskRequest::default()
     };
     operate_sources(master, SourceOp::StartSource, sources.clone()).await?;
-    let response = rpc(master.start_task(request).await)?;
+    let response = start_task(master, request).await?;
     if !response.check_result.is_empty() {
         screen.print("Checks", &view::precheck::findings(&response.check_result));
     }
@@ -66,6 +68,20 @@ pub(super) async fn create(master: &mut Master, migration: &Migration, start: St
         screen.print("Note", &printable(&response.msg));
     }
     Ok(())
+}
+
+/// A new cluster refuses a shard merge until its leader has raised the cluster version, shortly after the start.
+async fn start_task(master: &mut Master, request: StartTaskRequest) -> Result<StartTaskResponse> {
+    const CLUSTER_VERSION_TOO_LOW: &str = "[code=60418:";
+    const N_RETRIES: u32 = 20;
+    for _ in 0..N_RETRIES {
+        let response = rpc(master.start_task(request.clone()).await)?;
+        if !response.msg.starts_with(CLUSTER_VERSION_TOO_LOW) {
+            return Ok(response);
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+    rpc(master.start_task(request).await)
 }
 
 /// Passes on users, passwords and certificates that have changed since the last run.
