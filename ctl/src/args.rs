@@ -1,6 +1,7 @@
 //! The commands and their arguments, as DM names them. The comments are what `--help` prints.
 
 pub(crate) mod migrate;
+pub(crate) mod validation;
 
 use std::{io::IsTerminal, path::PathBuf, time::Duration};
 
@@ -75,6 +76,9 @@ pub(crate) enum CtlCommand {
     /// Suspends, resumes or copies one table while the others replicate
     #[command(subcommand)]
     Table(TableSubcommand),
+    /// Compares source and target while the task runs, and repairs rows that differ
+    #[command(subcommand)]
+    Validation(validation::ValidationSubcommand),
     /// Encrypts a password for a source or task file
     #[command(after_help = "Examples:\n  dmctl encrypt\n  dmctl encrypt < password.txt")]
     Encrypt {

@@ -17,6 +17,7 @@ mod refused_row;
 mod shard_ddl_lock;
 mod table;
 mod task;
+mod validation;
 
 use anyhow::{Context, Result, bail};
 use dm_proto::pb::{QueryStatusListRequest, TaskOp, master_client::MasterClient};
@@ -61,8 +62,7 @@ impl CommandOutput {
 }
 
 /// Commands of DM that this version does not have, and that have no replacement.
-const NOT_BUILT: [&str; 7] =
-    ["start-relay", "stop-relay", "pause-relay", "resume-relay", "purge-relay", "validation", "decrypt"];
+const NOT_BUILT: [&str; 6] = ["start-relay", "stop-relay", "pause-relay", "resume-relay", "purge-relay", "decrypt"];
 
 /// Executes a command.
 ///
@@ -89,6 +89,7 @@ pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<Comman
         CtlCommand::ShowDdlLocks(args) => shard_ddl_lock::show(globals, args).await,
         CtlCommand::UnlockDdlLock(args) => shard_ddl_lock::unlock(globals, args).await,
         CtlCommand::Table(command) => table::run(globals, command).await,
+        CtlCommand::Validation(command) => validation::run(globals, command).await,
         CtlCommand::HandleError(args) => binlog::handle_error(globals, args).await,
         CtlCommand::GetConfig(args) => config::get(globals, &args.kind, args.which).await,
         CtlCommand::GetTaskConfig(args) => config::get(globals, "task", args).await,

@@ -9,4 +9,6 @@ pub(crate) mod members;
 pub(crate) mod outcome;
 pub(crate) mod precheck;
 pub(crate) mod refused_rows;
+pub(crate) mod report;
 pub(crate) mod status;
+pub(crate) mod validation;

@@ -93,4 +93,22 @@ groups:
         expr: increase(dm_syncer_diverged_rows_total[10m]) > 0
         labels: {level: critical}
         annotations:
-          summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: the target had other rows than expected. Compare with `cutover --dry-run`."
+          summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: the target had other rows than expected. See `validation status`."
+      - alert: DM_validation_rows_differ
+        expr: dm_validator_validator_error_count > 0
+        for: 5m
+        labels: {level: critical}
+        annotations:
+          summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: {{ $value }} rows differ in the target. See `validation show-error`."
+      - alert: DM_validation_tables_differ
+        expr: dm_validator_tables{state="different"} > 0
+        for: 5m
+        labels: {level: critical}
+        annotations:
+          summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: {{ $value }} tables differ as a whole. See `validation status`."
+      - alert: DM_validation_failing
+        expr: dm_validator_failing > 0
+        for: 20m
+        labels: {level: warning}
+        annotations:
+          summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: validation keeps failing. See `validation status`."

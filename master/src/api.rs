@@ -17,6 +17,7 @@ pub(crate) mod source;
 pub(crate) mod status;
 pub(crate) mod table;
 pub(crate) mod task;
+pub(crate) mod validation;
 mod wait;
 
 use std::sync::Arc;

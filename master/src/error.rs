@@ -108,6 +108,12 @@ pub enum Error {
     BadOperation { op: String, expected: &'static str },
     #[error("`{text}` is not a valid {what}")]
     BadArgument { what: &'static str, text: String },
+    #[error("task {task} only copies, so it can neither validate continuously nor repair rows")]
+    CopyOnly { task: String },
+    #[error("the task has no difference with ID {id} to which the command applies")]
+    DifferenceUnknown { id: u64 },
+    #[error("the changes of source {source_id} are not being validated")]
+    ChangesNotValidated { source_id: SourceId },
     #[error("source config needs `enable-gtid` off, or GTIDs on the server: gtid_mode is {mode}")]
     GtidOff { mode: String },
     #[error("source {source_id} has `flavor: {given}`, but the server is {found}")]
@@ -256,6 +262,17 @@ impl Coded for Error {
             ),
             Self::BadOperation { .. } | Self::BadArgument { .. } => {
                 master(60303, Level::Medium, "Please correct the command.")
+            }
+            Self::CopyOnly { .. } => master(
+                60940,
+                Level::Medium,
+                "Read the result with `validation report`, or migrate with `task-mode: all`.",
+            ),
+            Self::DifferenceUnknown { .. } => {
+                master(60941, Level::Medium, "List the IDs and their states with `validation show-error --error all`.")
+            }
+            Self::ChangesNotValidated { .. } => {
+                master(60942, Level::Medium, "Run `validation start --mode full` first.")
             }
             Self::Unchangeable { .. } => master(60321, Level::Medium, "Please do as the message says."),
             Self::NotReplicating { .. } => Code::new(

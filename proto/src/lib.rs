@@ -11,6 +11,7 @@
 pub mod convert;
 mod pass_through;
 mod shared_texts;
+pub mod validation;
 
 /// dmctl and masters.
 pub mod pb {

@@ -58,5 +58,7 @@ mod stores;
 mod tasks;
 #[path = "cluster/tls.rs"]
 mod tls;
+#[path = "cluster/validation.rs"]
+mod validation;
 #[path = "cluster/writes.rs"]
 mod writes;

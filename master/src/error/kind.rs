@@ -39,7 +39,7 @@ impl Error {
             Self::Propose(_) | Self::LeadershipLost => ErrorKind::OutcomeUnknown,
             Self::Denied { .. } => ErrorKind::PermissionDenied,
             Self::SpaceFull { .. } => ErrorKind::ResourceExhausted,
-            Self::LockUnknown { .. } => ErrorKind::NotFound,
+            Self::LockUnknown { .. } | Self::DifferenceUnknown { .. } => ErrorKind::NotFound,
             Self::RequestTooLarge { .. }
             | Self::PasswordKey { .. }
             | Self::TableDef { .. }
@@ -57,6 +57,8 @@ impl Error {
             | Self::NotReplicating { .. }
             | Self::DmCheckpoint { .. }
             | Self::PlanNotShown
+            | Self::CopyOnly { .. }
+            | Self::ChangesNotValidated { .. }
             | Self::CopyRules { .. }
             | Self::WorkerKey { .. }
             | Self::OtherServer { .. }

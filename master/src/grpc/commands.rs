@@ -19,6 +19,7 @@ use crate::{
         member::{self, leader},
         placement, source, status, table,
         task::{self, refused_rows, start_task, update_task},
+        validation,
     },
     authorization::{Role, Rpc},
     error::Error,
@@ -72,6 +73,16 @@ commands! {
     ShowDDLLocks   Reader   read  show_ddl_locks(ShowDdlLocksRequest) -> ShowDdlLocksResponse         = locks::show;
     UnlockDDLLock  Operator write unlock_ddl_lock(UnlockDdlLockRequest) -> UnlockDdlLockResponse      = unlock::unlock;
     OperateTable   Operator write operate_table(OperateTableRequest) -> OperateTableResponse          = table::operate;
+
+    // differences, repairs and the report contain row values, so readers get only the status
+    StartValidation Operator write start_validation(StartValidationRequest) -> StartValidationResponse = validation::control::start;
+    StopValidation Operator write stop_validation(StopValidationRequest) -> StopValidationResponse = validation::control::stop;
+    UpdateValidation Operator write update_validation(UpdateValidationRequest) -> UpdateValidationResponse = validation::control::update;
+    GetValidationStatus Reader write get_validation_status(GetValidationStatusRequest) -> GetValidationStatusResponse = validation::status;
+    GetValidationError Operator write get_validation_error(GetValidationErrorRequest) -> GetValidationErrorResponse = validation::differences::show;
+    OperateValidationError Operator write operate_validation_error(OperateValidationErrorRequest) -> OperateValidationErrorResponse = validation::differences::operate;
+    RepairValidation Operator write repair_validation(RepairValidationRequest) -> RepairValidationResponse = validation::differences::repair;
+    ValidationReport Operator write validation_report(ValidationReportRequest) -> ValidationReportResponse = validation::report::create;
 
     // requests that are written by hand below, and those of other services
     @others {

@@ -113,6 +113,9 @@ plain_responses! {
     HandleErrorRequest => HandleErrorResponse,
     OperateSchemaRequest => OperateSchemaResponse,
     OperateTableRequest => OperateTableResponse,
+    StartValidationRequest => StartValidationResponse,
+    StopValidationRequest => StopValidationResponse,
+    UpdateValidationRequest => UpdateValidationResponse,
 }
 
 plain_responses! {
@@ -129,6 +132,11 @@ plain_responses! {
     ShowRefusedRowsRequest => ShowRefusedRowsResponse,
     UnlockDdlLockRequest => UnlockDdlLockResponse,
     UpdateTaskRequest => UpdateTaskResponse,
+    GetValidationStatusRequest => GetValidationStatusResponse,
+    GetValidationErrorRequest => GetValidationErrorResponse,
+    OperateValidationErrorRequest => OperateValidationErrorResponse,
+    RepairValidationRequest => RepairValidationResponse,
+    ValidationReportRequest => ValidationReportResponse,
 }
 
 impl DmRequest for pb::OperateTaskRequest {

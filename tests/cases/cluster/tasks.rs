@@ -107,7 +107,7 @@ async fn status_has_dms_shape() -> Result<()> {
     for key in ["name", "stage", "unit", "result", "unresolvedDDLLockID", "sync", "validation"] {
         ensure!(subtask.get(key).is_some(), "{key} in {subtask:#}");
     }
-    ensure!(subtask["result"].is_null() && subtask["validation"].is_null(), "{subtask:#}");
+    ensure!(subtask["result"].is_null(), "{subtask:#}");
     let sync = &subtask["sync"];
     for key in [
         "totalEvents",

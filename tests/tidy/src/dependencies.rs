@@ -36,7 +36,7 @@ pub const LAWS: &[Law] = &[
     law("dm-shard", Pure, &["dm-model", "dm-ddl"]),
     law("dm-validation", Pure, &["dm-model", "dm-ddl"]),
     law("dm-migration", Pure, &["dm-model", "dm-rules", "dm-config"]),
-    law("dm-proto", Io, &["dm-model"]),
+    law("dm-proto", Io, &["dm-model", "dm-validation"]),
     law(
         "dm-mysql",
         Io,

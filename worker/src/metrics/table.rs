@@ -4,7 +4,8 @@
 //! The first part is DM's (spec 15.1) and has to stay as it is: dashboards and alert rules read it. The second is ours. The
 //! third has the names of the tools that DM dumps and loads with.
 
-use dm_model::UnixMillis;
+use dm_model::{BinlogPosition, UnixMillis};
+use dm_validation::record::Status;
 
 use super::{lag_seconds, process::ProcessMetrics};
 use crate::{
@@ -76,7 +77,7 @@ fn nodes(master: f64, syncer: f64) -> Samples<f64> {
     vec![(vec!["master".to_owned()], master), (vec!["syncer".to_owned()], syncer)]
 }
 
-fn positions(view: &StatusView, of: fn(&dm_model::BinlogPosition) -> f64) -> Samples<f64> {
+fn positions(view: &StatusView, of: fn(&BinlogPosition) -> f64) -> Samples<f64> {
     match view.sync() {
         Some(sync) => nodes(of(&sync.source.position), of(&sync.synced.position)),
         None => nodes(0.0, of(&view.progress.location.position)),
@@ -84,12 +85,27 @@ fn positions(view: &StatusView, of: fn(&dm_model::BinlogPosition) -> f64) -> Sam
 }
 
 /// The number in a binlog file's name.
-fn file_number(position: &dm_model::BinlogPosition) -> f64 {
+fn file_number(position: &BinlogPosition) -> f64 {
     position.file.rsplit('.').next().and_then(|number| number.parse().ok()).unwrap_or(0.0)
 }
 
 fn of_sync(view: &StatusView, read: fn(&SyncView) -> f64) -> Samples<f64> {
     one(view.sync().map_or(0.0, read))
+}
+
+/// Nothing unless the subtask validates.
+fn of_validator(view: &StatusView, read: impl Fn(&Status) -> Samples<f64>) -> Samples<f64> {
+    view.validation.as_ref().map_or_else(Vec::new, read)
+}
+
+/// `read` gets the validator's position and replication's. Nothing unless the validator follows the binlog.
+fn of_validated(view: &StatusView, read: fn(&BinlogPosition, &BinlogPosition) -> f64) -> Samples<f64> {
+    of_validator(view, |status| match (&status.validated, view.sync()) {
+        (Some(validated), Some(sync)) if status.mode.follows_changes() => {
+            one(read(&validated.position, &sync.synced.position))
+        }
+        _ => Vec::new(),
+    })
 }
 
 pub(super) const READ: &[ReadSeries] = &[
@@ -141,7 +157,54 @@ pub(super) const READ: &[ReadSeries] = &[
             groups.map(|(target, tables)| (vec![target.to_string()], tables.len() as f64)).collect()
         },
     ),
+    view("validator_validator_error_count", "rows that differ and are neither ignored nor resolved", TS, |view, _| {
+        of_validator(view, |status| one(status.differences.n_open as f64))
+    }),
+    view("validator_validator_binlog_pos", "binlog offset up to which changes are validated", TS, |view, _| {
+        of_validated(view, |validated, _| validated.offset as f64)
+    }),
+    view("validator_validator_binlog_file", "number of the binlog file that is being validated", TS, |view, _| {
+        of_validated(view, |validated, _| file_number(validated))
+    }),
+    view(
+        "validator_validator_logpos_latency",
+        "applied bytes of the current binlog file that are not validated",
+        TS,
+        |view, _| {
+            of_validated(view, |validated, synced| {
+                synced.offset.saturating_sub(if validated.file == synced.file { validated.offset } else { 0 }) as f64
+            })
+        },
+    ),
+    view(
+        "validator_validator_logfile_latency",
+        "binlog files by which validation is behind replication",
+        TS,
+        |view, _| of_validated(view, |validated, synced| (file_number(synced) - file_number(validated)).max(0.0)),
+    ),
     // ours
+    view(
+        "validator_tables",
+        "source tables by the state of their comparison",
+        &["task", "source_id", "state"],
+        |view, _| {
+            of_validator(view, |status| {
+                let tables = status.tables.unwrap_or_default();
+                states([
+                    (&["pending"], tables.n_pending),
+                    (&["compared"], tables.n_compared),
+                    (&["different"], tables.n_different),
+                    (&["not_compared"], tables.n_not_compared),
+                ])
+            })
+        },
+    ),
+    view("validator_round_rows", "rows that the current round of validation has compared", TS, |view, _| {
+        of_validator(view, |status| one(status.n_round_rows as f64))
+    }),
+    view("validator_failing", "1 while validation is retrying after an error", TS, |view, _| {
+        of_validator(view, |status| one(f64::from(u8::from(status.error.is_some()))))
+    }),
     view(
         "syncer_detached_tables",
         "tables that are detached from the main stream",

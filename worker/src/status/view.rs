@@ -185,6 +185,8 @@ pub struct StatusView {
     pub n_bytes_read: u64,
     /// Rows that were not in the target as the source's changes expected them, over all runs on this worker.
     pub n_rows_diverged: u64,
+    /// The validator's last status. It stays while the subtask is paused.
+    pub validation: Option<dm_validation::record::Status>,
 }
 
 impl StatusView {
@@ -209,6 +211,7 @@ impl StatusView {
             n_rows_synced: 0,
             n_bytes_read: 0,
             n_rows_diverged: 0,
+            validation: None,
         }
     }
 

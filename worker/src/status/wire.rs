@@ -64,7 +64,7 @@ fn status(id: &SubtaskId, view: &StatusView, now: UnixMillis) -> pb::SubTaskStat
             .next()
             .map(|target| lock_id(&id.task, target))
             .unwrap_or_default(),
-        validation: None,
+        validation: view.validation.as_ref().map(|it| dm_proto::validation::status(id, it, view.stage)),
         delivery: "exactly-once".to_owned(),
         resumes_in_seconds,
         // the leader fills it in: it knows when the report came

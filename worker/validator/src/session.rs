@@ -117,7 +117,7 @@ impl<'a> Session<'a> {
         let settings = self.store.settings().await?;
         self.apply(&settings);
         self.note_detachments();
-        if self.status.mode != Mode::None || self.status.tables.is_some() {
+        if self.status.is_in_use() {
             self.status.differences = self.store.difference_counts().await?;
         }
         if self.has_work() {
@@ -145,6 +145,7 @@ impl<'a> Session<'a> {
         }
         (self.status.mode, self.status.budget, self.status.is_stopped) =
             (mode, budget, settings.is_stopped && !self.is_urgent);
+        self.status.cutover.clone_from(&settings.cutover);
         let share = if mode == Mode::Full { budget.half() } else { budget };
         self.context.scan_pace.set_budget(share);
         self.context.change_pace.set_budget(share);

@@ -39,12 +39,7 @@ impl ValidationStore {
     pub async fn difference_counts(&mut self) -> Result<DifferenceCounts> {
         let mut counts = DifferenceCounts::default();
         for (state, count) in self.select::<(String, u64)>("state, COUNT(*)", DIFFERENCE, "GROUP BY state").await? {
-            match parse_state(state)? {
-                DifferenceState::Open | DifferenceState::RepairRequested => counts.n_open += count,
-                DifferenceState::Ignored => counts.n_ignored += count,
-                DifferenceState::Resolved => counts.n_resolved += count,
-                DifferenceState::Repaired => counts.n_repaired += count,
-            }
+            counts.count(parse_state(state)?, count);
         }
         Ok(counts)
     }

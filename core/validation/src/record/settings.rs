@@ -89,6 +89,6 @@ pub struct Settings {
     /// A cutover is waiting: the validator runs in [`Mode::Full`] without a budget, whatever the other settings are,
     /// and does not scan tables that already have a result.
     pub is_urgent: bool,
-    /// Set by `validation update`. The validator does not use it.
+    /// Set by `validation update`. The validator only shows it in its status.
     pub cutover: Option<Location>,
 }

@@ -3,7 +3,7 @@
 use dm_model::{Location, TableName, UnixMillis, error::Report};
 use serde::{Deserialize, Serialize};
 
-use super::{Budget, Mode, RowKey};
+use super::{Budget, DifferenceState, Mode, RowKey};
 
 /// The state of one subtask's validator.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,6 +13,7 @@ pub struct Status {
     pub mode: Mode,
     pub budget: Budget,
     pub is_stopped: bool,
+    pub cutover: Option<Location>,
     /// The newest [`Settings::min_round`](super::Settings::min_round) that `tables` takes into account.
     pub min_round: u64,
     /// The current or last round; 0 before the first.
@@ -116,6 +117,11 @@ pub enum Gap {
 }
 
 impl Status {
+    /// Whether the subtask validates, or has results of an earlier validation.
+    pub fn is_in_use(&self) -> bool {
+        self.mode != Mode::None || self.tables.is_some()
+    }
+
     /// What is missing for a proof up to `end`, or up to `validated` if no end is given. Ignores differences.
     pub fn gap(&self, end: Option<&Location>) -> Option<Gap> {
         let has_reached = |end| self.validated.as_ref().is_some_and(|validated| validated.has_reached(end));
@@ -132,6 +138,18 @@ impl Status {
             return Verdict::Different;
         }
         self.gap(end).map_or(Verdict::Valid, Verdict::Incomplete)
+    }
+}
+
+impl DifferenceCounts {
+    /// Adds `n_rows` differences that are in `state`.
+    pub fn count(&mut self, state: DifferenceState, n_rows: u64) {
+        match state {
+            DifferenceState::Open | DifferenceState::RepairRequested => self.n_open += n_rows,
+            DifferenceState::Ignored => self.n_ignored += n_rows,
+            DifferenceState::Resolved => self.n_resolved += n_rows,
+            DifferenceState::Repaired => self.n_repaired += n_rows,
+        }
     }
 }
 

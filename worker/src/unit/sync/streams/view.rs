@@ -67,6 +67,7 @@ impl Streams {
         running_ddls.extend(self.running.handles().flat_map(|handle| handle.waits.running_ddls.clone()));
         self.long_ddls.show(&mut running_ddls);
         let awaited_ddl = explain_stall(&main.waits);
+        let validation = self.ownership.validator.status();
         let (cell, totals) = (&self.ownership.context.cell, &mut self.totals);
         cell.update(|view| {
             status::show(view, &status, &source, clock::wall(), clock::monotonic_ms(), totals, cell.metrics());
@@ -79,6 +80,9 @@ impl Streams {
                 (sync.running_ddls, sync.detached) = (running_ddls, detached);
             }
             view.consumed_operators = used;
+            if validation.is_in_use() {
+                view.validation = Some(validation);
+            }
         });
     }
 }

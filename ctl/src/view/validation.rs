@@ -1,0 +1,154 @@
+//! The answers of `validation status`, `show-error` and `repair`, and the summary that other commands show.
+
+use dm_proto::{
+    pb::{self, ValidationComparison, ValidationStatus},
+    validation::{DIFFERENT, VALID},
+};
+use indicatif::HumanCount;
+
+use super::{
+    error,
+    layout::{bad, good, list, notable, page, table},
+    outcome::DRY_RUN,
+};
+
+/// For example `17 of 17 tables, no differences`.
+pub(crate) fn summary(validators: &[ValidationStatus]) -> String {
+    let sum = |field: fn(&ValidationComparison) -> u64| -> u64 {
+        validators.iter().filter_map(|it| it.comparison.as_ref()).map(field).sum()
+    };
+    let n_tables = sum(|it| it.total_tables);
+    let n_done = n_tables.saturating_sub(sum(|it| it.pending_tables + it.not_compared_tables));
+    let mut parts = vec![format!("{n_done} of {n_tables} tables")];
+    for (count, one, many) in [
+        (sum(|it| it.open_differences), "row differs", "rows differ"),
+        (sum(|it| it.different_tables), "table differs as a whole", "tables differ as a whole"),
+        (sum(|it| it.not_compared_tables), "table cannot be compared", "tables cannot be compared"),
+        (sum(|it| it.ignored_differences), "difference ignored", "differences ignored"),
+    ] {
+        parts.extend((count > 0).then(|| format!("{} {}", HumanCount(count), if count == 1 { one } else { many })));
+    }
+    if parts.len() == 1 {
+        if n_tables == 0 {
+            return "no table compared".to_owned();
+        }
+        parts.push(if n_done == n_tables { "no differences" } else { "no differences so far" }.to_owned());
+    }
+    parts.join(", ")
+}
+
+/// Whether the verdict of a subtask is `verdict`.
+pub(crate) fn has_verdict(validator: &ValidationStatus, verdict: &str) -> bool {
+    validator.comparison.as_ref().is_some_and(|it| it.verdict == verdict)
+}
+
+/// The summary of one subtask, and what needs attention.
+pub(super) fn notes(validator: &ValidationStatus) -> Vec<String> {
+    let mut text = format!("validation: {}", summary(std::slice::from_ref(validator)));
+    if has_verdict(validator, DIFFERENT) {
+        text = bad(format!("{text}. Run: dmctl validation report {}", validator.task));
+    }
+    let mut notes = vec![text];
+    let waiting = validator.comparison.iter().filter(|it| !it.waiting.is_empty());
+    notes.extend(waiting.map(|it| format!("validation waits for {}", it.waiting)));
+    let cutover = [&validator.cutover_binlog_pos, &validator.cutover_binlog_gtid];
+    notes.extend(cutover.iter().filter(|it| !it.is_empty()).map(|it| format!("validation has not reached {it}")));
+    notes.extend(validator.result.iter().flat_map(|it| &it.errors).map(error::of_parts));
+    notes
+}
+
+pub(crate) fn status(response: &pb::GetValidationStatusResponse) -> String {
+    if !response.result {
+        return error::failure(&response.msg);
+    }
+    let sources = response.validators.iter().map(|it| {
+        let scan = it.comparison.clone().unwrap_or_default();
+        [
+            it.source.clone(),
+            it.mode.clone(),
+            it.stage().as_str_name().to_owned(),
+            format!("{}%", scan.budget_percent),
+            scan.round.to_string(),
+            format!("{} of about {}", HumanCount(scan.rows), HumanCount(scan.estimate_total_rows.max(scan.rows))),
+            it.validator_binlog.clone(),
+            coloured(&scan.verdict, &scan.verdict),
+        ]
+    });
+    let tables = response.table_statuses.iter().map(|it| {
+        [it.source.as_str(), it.src_table.as_str(), it.stage().as_str_name(), it.message.as_str()].map(str::to_owned)
+    });
+    let remarks = response
+        .validators
+        .iter()
+        .flat_map(|it| notes(it).into_iter().map(move |note| format!("{}: {note}", it.source)));
+    page([
+        table(["SOURCE", "TABLE", "STAGE", "NOTE"], tables),
+        table(["SOURCE", "MODE", "STAGE", "BUDGET", "ROUND", "ROWS", "POSITION", "VERDICT"], sources),
+        list("Summary", remarks),
+    ])
+}
+
+pub(crate) fn differences(task: &str, response: &pb::GetValidationErrorResponse) -> String {
+    if !response.result {
+        return error::failure(&response.msg);
+    }
+    if response.error.is_empty() {
+        return page([format!(
+            "No such differences are recorded. For the verdict, run: dmctl validation status {task}"
+        )]);
+    }
+    let items = response.error.iter().map(|it| {
+        let pb::ValidationError { id, source, src_table, key, src_data, dst_data, .. } = it;
+        let (finding, state) = (finding(it), state(it));
+        format!("ID {id}: {src_table} on {source}, {key}: {finding}; {state}\nSource: {src_data}\nTarget: {dst_data}")
+    });
+    let next = format!("To preview the repairs, run: dmctl validation repair {task} --all --dry-run");
+    let is_open = response.error.iter().any(|it| it.status() == pb::ValidateErrorState::NewErr);
+    page([list("Differences", items), response.msg.clone()].into_iter().chain(is_open.then_some(next)))
+}
+
+pub(crate) fn repairs(request: &pb::RepairValidationRequest, response: &pb::RepairValidationResponse) -> String {
+    if !response.result {
+        return error::failure(&response.msg);
+    }
+    let task = &request.task_name;
+    let rows = response
+        .repairs
+        .iter()
+        .map(|it| [&it.id, &it.table, &it.key, &it.action, &it.columns.join(", ")].map(String::clone));
+    let copies = response.table_copies.iter().map(|it| {
+        let quoted = shlex::try_quote(&it.table).unwrap_or_default();
+        format!("{}: {}\ndmctl table copy {task} {quoted} -s {}", it.table, it.reason, it.source)
+    });
+    let outcome = if response.repairs.is_empty() {
+        "There are no single rows to repair.".to_owned()
+    } else if request.dry_run {
+        DRY_RUN.to_owned()
+    } else {
+        format!("Repairs requested. They run while the task replicates. Check with: dmctl validation show-error {task}")
+    };
+    page([
+        table(["ID", "TARGET TABLE", "KEY", "ACTION", "COLUMNS"], rows),
+        response.msg.clone(),
+        outcome,
+        list("Tables that need a new copy", copies),
+    ])
+}
+
+pub(super) fn finding(difference: &pb::ValidationError) -> String {
+    let pb::ValidationError { kind, columns, .. } = difference;
+    if columns.is_empty() { format!("{kind} in the target") } else { format!("differs in {}", columns.join(", ")) }
+}
+
+pub(super) fn state(difference: &pb::ValidationError) -> String {
+    let pb::ValidationError { state, message, .. } = difference;
+    if message.is_empty() { state.clone() } else { format!("{state} ({message})") }
+}
+
+pub(super) fn coloured(verdict: &str, text: &str) -> String {
+    match verdict {
+        VALID => good(text),
+        DIFFERENT => bad(text),
+        _ => notable(text),
+    }
+}

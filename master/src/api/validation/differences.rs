@@ -1,0 +1,140 @@
+//! The commands about single differences: `show-error`, `ignore-error`, `resolve-error`, `clear-error` and `repair`.
+
+use std::collections::BTreeSet;
+
+use dm_model::SourceId;
+use dm_mysql::validation::Selection;
+use dm_proto::pb::{self, ValidateErrorState, ValidationErrOp};
+use dm_validation::record::{DifferenceKind, DifferenceState, StoredDifference, TableState};
+use tracing::info;
+
+use super::{
+    listing::{Listing, describe, dm_state_of, row_text},
+    records::Records,
+};
+use crate::{api::ApiError, context::Context, error::Error, leader_state::LeaderState};
+
+/// The note of a difference that `resolve-error` has closed.
+pub(super) const DECLARED_RESOLVED: &str = "by an operator, without a comparison";
+
+/// The states in which the rows differed at their last comparison.
+const UNRESOLVED: &[DifferenceState] =
+    &[DifferenceState::Open, DifferenceState::RepairRequested, DifferenceState::Ignored];
+
+pub(crate) async fn show(
+    context: &Context,
+    leading: &LeaderState,
+    request: pb::GetValidationErrorRequest,
+) -> Result<pb::GetValidationErrorResponse, ApiError> {
+    let mut states = DifferenceState::ALL.to_vec();
+    states.retain(|state| [ValidateErrorState::InvalidErr, dm_state_of(*state)].contains(&request.err_state()));
+    let mut listing = Listing::<pb::ValidationError>::default();
+    for mut records in Records::of_task(context, leading, &request.task_name, &request.sources).await? {
+        let mut selection = Selection { states: Some(&states), ..Selection::default() };
+        while let Some(page) = records.next_page(&mut selection).await? {
+            for it in &page {
+                let (src_data, dst_data) = (row_text(&it.difference.source_row), row_text(&it.difference.target_row));
+                listing.push(pb::ValidationError { src_data, dst_data, ..describe(&records.config.id.source, it) });
+            }
+        }
+    }
+    Ok(pb::GetValidationErrorResponse { result: true, msg: listing.note(), error: listing.items })
+}
+
+pub(crate) async fn operate(
+    context: &Context,
+    leading: &LeaderState,
+    request: pb::OperateValidationErrorRequest,
+) -> Result<pb::OperateValidationErrorResponse, ApiError> {
+    let op = request.op().as_str_name();
+    let mark = match request.op() {
+        ValidationErrOp::IgnoreErrOp => Some((DifferenceState::Ignored, "by an operator")),
+        ValidationErrOp::ResolveErrOp => Some((DifferenceState::Resolved, DECLARED_RESOLVED)),
+        ValidationErrOp::ClearErrOp => None,
+        ValidationErrOp::InvalidErrOp => {
+            return Err(Error::BadOperation { op: op.to_owned(), expected: "ignore, resolve, clear" }.into());
+        }
+    };
+    let ids = (!request.is_all_error).then_some(std::slice::from_ref(&request.err_id));
+    let named = Selection { ids, ..Selection::default() };
+    let unresolved = Selection { states: Some(UNRESOLVED), ..named };
+    let mut all = Records::of_task(context, leading, &request.task_name, &request.sources).await?;
+    check_ids(&mut all, named).await?;
+    let mut msg = "";
+    for Records { store, config, .. } in &mut all {
+        let n_rows = if let Some((state, note)) = mark {
+            store.mark(unresolved, state, note).await?
+        } else {
+            // Deleting the evidence must not produce the verdict `valid`.
+            if !store.differences(unresolved, 1).await?.is_empty() {
+                store.request_round().await?;
+                msg = "Unresolved differences were deleted, so the verdict is incomplete until the next round ends.";
+            }
+            store.clear(named).await?
+        };
+        info!(subtask = %config.id, op, n_rows, "differences changed by an operator");
+    }
+    Ok(pb::OperateValidationErrorResponse { result: true, msg: msg.to_owned() })
+}
+
+/// Marks open differences for repair. The workers repair them later, from the source's current rows.
+pub(crate) async fn repair(
+    context: &Context,
+    leading: &LeaderState,
+    request: pb::RepairValidationRequest,
+) -> Result<pb::RepairValidationResponse, ApiError> {
+    let ids = (!request.all).then_some(request.ids.as_slice());
+    let open = Selection { ids, states: Some(&DifferenceState::OPEN), ..Selection::default() };
+    let mut all = Records::of_task(context, leading, &request.task_name, &request.sources).await?;
+    check_ids(&mut all, open).await?;
+    let (mut listing, mut table_copies) = (Listing::<pb::RowRepair>::default(), Vec::new());
+    for records in &mut all {
+        records.check_replicates()?;
+        let (source, mut needs_copy, mut selection) = (records.config.id.source.clone(), BTreeSet::new(), open);
+        for table in records.tables().await? {
+            if let TableState::Different(reason) = table.state {
+                table_copies.push(pb::SuggestedCopy {
+                    source: source.to_string(),
+                    table: table.source.to_string(),
+                    reason,
+                });
+                needs_copy.insert(table.source);
+            }
+        }
+        while let Some(mut page) = records.next_page(&mut selection).await? {
+            page.retain(|it| !request.all || !needs_copy.contains(&it.difference.source));
+            page.iter().for_each(|it| listing.push(planned(&source, it)));
+            if !request.dry_run && !page.is_empty() {
+                let ids: Vec<u64> = page.iter().map(|it| it.id).collect();
+                let listed = Selection { ids: Some(&ids), states: open.states, ..Selection::default() };
+                let n_rows = records.store.mark(listed, DifferenceState::RepairRequested, "by an operator").await?;
+                info!(subtask = %records.config.id, n_rows, "repair requested");
+            }
+        }
+    }
+    Ok(pb::RepairValidationResponse { result: true, msg: listing.note(), repairs: listing.items, table_copies })
+}
+
+fn planned(source: &SourceId, stored: &StoredDifference) -> pb::RowRepair {
+    let pb::ValidationError { id, source, dst_table, key, columns, .. } = describe(source, stored);
+    let (action, columns) = match stored.difference.kind {
+        DifferenceKind::Missing => {
+            ("INSERT", stored.difference.source_row.iter().map(|it| it.column.clone()).collect())
+        }
+        DifferenceKind::Extra => ("DELETE", Vec::new()),
+        DifferenceKind::Changed => ("UPDATE", columns),
+    };
+    pb::RowRepair { id, source, table: dst_table, key, action: action.to_owned(), columns }
+}
+
+/// Fails unless each ID of `selection` selects a difference in some subtask.
+async fn check_ids(all: &mut [Records], selection: Selection<'_>) -> Result<(), ApiError> {
+    let Some(ids) = selection.ids else { return Ok(()) };
+    let mut unknown: BTreeSet<u64> = ids.iter().copied().collect();
+    for records in all {
+        for found in records.store.differences(selection, ids.len()).await? {
+            unknown.remove(&found.id);
+        }
+    }
+    unknown.first().map_or(Ok(()), |&id| Err(Error::DifferenceUnknown { id }.into()))
+}

@@ -1,0 +1,120 @@
+//! The validation records of one subtask, with the settings applied that its validator has not seen yet.
+
+use dm_config::SubtaskConfig;
+use dm_model::{Stage, TaskName, error::Scope};
+use dm_mysql::validation::{Selection, ValidationStore, configured_mode};
+use dm_proto::pb;
+use dm_validation::record::{Budget, Mode, Settings, Status, StoredDifference, TableState, TableStatus};
+
+use crate::{
+    api::{ApiError, status::of_subtask, task::select},
+    context::Context,
+    error::Error,
+    leader::fence::config_of,
+    leader_state::LeaderState,
+};
+
+/// Differences per query.
+const PAGE: usize = 1_000;
+
+pub(super) struct Records {
+    pub(super) config: SubtaskConfig,
+    pub(super) store: ValidationStore,
+    pub(super) status: Status,
+    /// The subtask's stage.
+    pub(super) stage: Stage,
+}
+
+impl Records {
+    /// Connects for the given sources of a task, or for all of them.
+    pub(super) async fn of_task(
+        context: &Context,
+        leading: &LeaderState,
+        task: &str,
+        sources: &[String],
+    ) -> Result<Vec<Self>, ApiError> {
+        let task = TaskName::parse(task).map_err(|_| ApiError::task_not_found(task))?;
+        let state = leading.read().await?;
+        let mut all = Vec::new();
+        for id in select(&state, &task, sources)? {
+            let shown = state.subtask(&id).map(|it| of_subtask(&state, it, leading.statuses.latest(&id)).stage());
+            let stage = shown.and_then(dm_proto::convert::stage_of).unwrap_or(Stage::New);
+            let config = config_of(context, &state, &id)?;
+            let opened = Box::pin(Self::open(config, stage)).await;
+            all.push(opened.map_err(|error| Error::of_database(Scope::Downstream, error))?);
+        }
+        Ok(all)
+    }
+
+    async fn open(config: SubtaskConfig, stage: Stage) -> Result<Self, dm_mysql::Error> {
+        let mut store = ValidationStore::connect(&config).await?;
+        let mut settings = store.settings().await?;
+        let mode = settings.mode.unwrap_or(configured_mode(&config));
+        settings.mode = Some(if mode.follows_changes() && !config.mode.has_sync() { Mode::Once } else { mode });
+        settings.budget = settings.budget.or(Budget::from_percent(config.validate.budget_percent));
+        let status = with_settings(store.status().await?, settings);
+        Ok(Self { config, store, status, stage })
+    }
+
+    pub(super) fn to_message(&self) -> pb::ValidationStatus {
+        dm_proto::validation::status(&self.config.id, &self.status, self.stage)
+    }
+
+    pub(super) fn check_replicates(&self) -> Result<(), Error> {
+        if self.config.mode.has_sync() {
+            Ok(())
+        } else {
+            Err(Error::CopyOnly { task: self.config.id.task.to_string() })
+        }
+    }
+
+    pub(super) async fn tables(&mut self) -> Result<Vec<TableStatus>, ApiError> {
+        let mut tables = self.store.tables().await?;
+        if self.status.tables.is_none() {
+            tables.iter_mut().for_each(|table| table.state = TableState::Pending);
+        }
+        Ok(tables)
+    }
+
+    /// The next selected differences, or `None` after the last. Advances `selection`.
+    pub(super) async fn next_page(
+        &mut self,
+        selection: &mut Selection<'_>,
+    ) -> Result<Option<Vec<StoredDifference>>, ApiError> {
+        let page = self.store.differences(*selection, PAGE).await?;
+        let Some(last) = page.last() else { return Ok(None) };
+        selection.after_id = last.id;
+        Ok(Some(page))
+    }
+}
+
+/// A command must show at once, also in a paused task. Results that the validator will discard count for nothing.
+fn with_settings(mut status: Status, settings: Settings) -> Status {
+    let mode = if settings.is_urgent { Mode::Full } else { settings.mode.unwrap_or_default() };
+    if settings.min_round > status.min_round || (mode.follows_changes() && !status.mode.follows_changes()) {
+        (status.tables, status.validated, status.n_round_rows) = (None, None, 0);
+    }
+    Status {
+        mode,
+        budget: if settings.is_urgent { Budget::UNLIMITED } else { settings.budget.unwrap_or_default() },
+        is_stopped: settings.is_stopped && !settings.is_urgent,
+        cutover: settings.cutover,
+        ..status
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_validation::record::{TableCounts, Verdict};
+
+    use super::*;
+
+    #[test]
+    fn a_result_that_will_be_discarded_is_not_valid() {
+        let status = Status { mode: Mode::Once, tables: Some(TableCounts::default()), ..Status::default() };
+        for (mode, min_round, is_valid) in [(Mode::Once, 0, true), (Mode::Once, 2, false), (Mode::Full, 0, false)] {
+            let settings = Settings { mode: Some(mode), min_round, ..Settings::default() };
+            assert_eq!(with_settings(status.clone(), settings).verdict(None) == Verdict::Valid, is_valid);
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! `validation report`: collects the results of all sources of a task. dmctl renders them.
+//!
+//! The records are read while validation continues, so the verdict is the worst that any of them supports.
+
+use std::collections::BTreeMap;
+
+use dm_model::{Stage, TableName};
+use dm_mysql::validation::Selection;
+use dm_proto::{pb, validation::verdict_text};
+use dm_runtime::clock;
+use dm_validation::record::{DifferenceCounts, DifferenceState, Gap, Mode, TableState, TableStatus, Verdict};
+
+use super::{
+    differences::DECLARED_RESOLVED,
+    listing::{Listing, describe, time_text},
+    records::Records,
+};
+use crate::{api::ApiError, context::Context, leader_state::LeaderState};
+
+const GENERAL_CAVEATS: [&str; 2] = [
+    "Changes after a table's last scan that are not in the source's binlog: writes to the target by others, unlogged \
+     writes to the source, and foreign-key cascades. The same holds for rows that a shard's DDL has left in a merged table.",
+    "Tables that the task excludes, indexes, views, triggers, routines, events and users.",
+];
+
+pub(crate) async fn create(
+    context: &Context,
+    leading: &LeaderState,
+    request: pb::ValidationReportRequest,
+) -> Result<pb::ValidationReportResponse, ApiError> {
+    let mut report = pb::ValidationReportResponse::default();
+    let (mut listing, mut verdict) = (Listing::<pb::ValidationError>::default(), Verdict::Valid);
+    for mut records in Records::of_task(context, leading, &request.task_name, &[]).await? {
+        verdict = verdict.max(add_subtask(&mut report, &mut listing, &mut records).await?);
+    }
+    report.caveats.extend(GENERAL_CAVEATS.map(str::to_owned));
+    Ok(pb::ValidationReportResponse {
+        result: true,
+        msg: listing.note(),
+        task: request.task_name,
+        verdict: verdict_text(verdict).to_owned(),
+        created_at: time_text(clock::wall()),
+        differences: listing.items,
+        ..report
+    })
+}
+
+async fn add_subtask(
+    report: &mut pb::ValidationReportResponse,
+    listing: &mut Listing<pb::ValidationError>,
+    records: &mut Records,
+) -> Result<Verdict, ApiError> {
+    let tables = records.tables().await?;
+    let mut counts = BTreeMap::<TableName, DifferenceCounts>::new();
+    let (mut selection, mut n_accepted) = (Selection::default(), 0);
+    while let Some(page) = records.next_page(&mut selection).await? {
+        for it in page {
+            listing.push(describe(&records.config.id.source, &it));
+            n_accepted += u64::from(it.state == DifferenceState::Ignored || it.note == DECLARED_RESOLVED);
+            counts.entry(it.difference.source).or_default().count(it.state, 1);
+        }
+    }
+    let pb::ValidationStatus { source, mode, validator_binlog, validator_binlog_gtid, .. } = records.to_message();
+    report.caveats.extend(caveats(records, n_accepted).iter().map(|text| format!("{source}: {text}.")));
+    let (from, target) = (&records.config.from, &records.config.target);
+    let address = format!("{}:{}", from.host, from.port);
+    report.target = format!("{}:{}", target.host, target.port);
+    let source = pb::ReportedSource { source, address, mode, validator_binlog, validator_binlog_gtid };
+    let mut verdict = records.status.verdict(None);
+    for table in &tables {
+        let counts = counts.get(&table.source).copied().unwrap_or_default();
+        verdict = verdict.max(judge(&table.state, counts).0);
+        report.tables.push(reported(&source, table, counts));
+    }
+    report.sources.push(source);
+    Ok(verdict)
+}
+
+fn caveats(records: &Records, n_accepted: u64) -> Vec<String> {
+    let status = &records.status;
+    let scope = match status.mode {
+        Mode::None => "validation is switched off",
+        Mode::Once => "mode once does not compare the changes after a table's scan",
+        Mode::Fast => "mode fast compares only rows that have changed",
+        Mode::Full if status.is_stopped || records.stage != Stage::Running => {
+            "changes after its position; validation is not running"
+        }
+        Mode::Full => "changes after its position",
+    };
+    let mut caveats = vec![scope.to_owned()];
+    caveats.extend(status.error.iter().map(|error| format!("validation is failing: {}", error.message)));
+    if n_accepted > 0 {
+        caveats.push(format!("differences that an operator has ignored or declared resolved: {n_accepted}"));
+    }
+    caveats
+}
+
+/// A table's verdict, and its state in the report.
+fn judge(state: &TableState, counts: DifferenceCounts) -> (Verdict, &'static str) {
+    match state {
+        _ if counts.n_open > 0 => (Verdict::Different, "different"),
+        TableState::Different(_) => (Verdict::Different, "different"),
+        TableState::Pending => (Verdict::Incomplete(Gap::TablesPending), "pending"),
+        TableState::NotCompared(_) => (Verdict::Incomplete(Gap::TablesNotCompared), "not compared"),
+        TableState::Compared if counts.n_ignored > 0 => (Verdict::Valid, "accepted"),
+        TableState::Compared => (Verdict::Valid, "equal"),
+    }
+}
+
+fn reported(source: &pb::ReportedSource, table: &TableStatus, counts: DifferenceCounts) -> pb::ReportedTable {
+    let mut row = pb::ReportedTable {
+        source: source.source.clone(),
+        src_table: table.source.to_string(),
+        dst_table: table.target.to_string(),
+        state: judge(&table.state, counts).1.to_owned(),
+        open: counts.n_open,
+        ignored: counts.n_ignored,
+        resolved: counts.n_resolved,
+        repaired: counts.n_repaired,
+        notes: table.notes.clone(),
+        ..pb::ReportedTable::default()
+    };
+    match &table.state {
+        TableState::Compared => {
+            (row.rows, row.position) = (table.n_rows, source.validator_binlog.clone());
+            row.compared_at = table.compared_at.map(time_text).unwrap_or_default();
+        }
+        TableState::Different(reason) | TableState::NotCompared(reason) => row.notes.insert(0, reason.clone()),
+        TableState::Pending => {}
+    }
+    row
+}
