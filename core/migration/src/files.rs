@@ -96,11 +96,14 @@ fn task(migration: &Migration, passwords: Passwords) -> String {
     for source in &migration.sources {
         let list = lists.add(json!(source.block_allow_list));
         text += &format!("  - source-id: {}\n    block-allow-list: {list}\n", json!(source.id));
+        text += "    validator-config-name: validator\n";
         let names: Vec<String> = source.routes.iter().map(|route| routes.add(json!(route))).collect();
         if !names.is_empty() {
             text += &format!("    route-rules: [{}]\n", names.join(", "));
         }
     }
+    text += "\n# `full` compares all rows and every later change, `once` only the copy, `none` nothing.\n";
+    text += &format!("validators:\n  validator:\n    mode: {}\n", if migration.copy_only { "once" } else { "full" });
     text + &lists.render("block-allow-list", "The tables to migrate. System databases are never migrated.")
         + &routes.render("routes", "Their names in the target. Tables with the same target are merged.")
 }

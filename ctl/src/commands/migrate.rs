@@ -10,6 +10,7 @@ mod print_config;
 mod progress;
 mod screen;
 mod submit;
+mod validated;
 
 use std::time::{Duration, Instant};
 
@@ -172,7 +173,10 @@ impl Session {
                     let update = progress.update(&status, began.elapsed());
                     update.news.iter().for_each(|(label, text)| self.screen.print(label, text));
                     match update.phase {
-                        Phase::Finished => return Ok(labelled(update.phase.label(), &update.text)),
+                        Phase::Finished => {
+                            self.screen.print(update.phase.label(), &update.text);
+                            return validated::of_copy(&mut master, &name).await;
+                        }
                         Phase::Failed if self.migration.copy_only && self.local.is_some() => {
                             bail!("the copy has failed\nRemove the cause. The same command then resumes the copy.")
                         }

@@ -21,6 +21,7 @@ async fn from_urls_to_cutover(target: impl Into<Version>) -> Result<()> {
     ];
     shop.source.execute(&objects).await?;
     let run = shop.migrate("SRC/shop DST")?.prints("In sync").await?.prints("Replicating  lag 0 s").await?;
+    let run = run.prints("Validated    3 of 3 tables, no differences").await?;
     ensure!(
         ["3 tables", "user_names", "audit", "Copied"].iter().all(|it| run.output().contains(it)),
         "{}",

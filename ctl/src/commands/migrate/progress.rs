@@ -9,7 +9,10 @@ use dm_migration::start::Start;
 use dm_proto::pb::{LoadStatus, QueryStatusListResponse, Stage, SubTaskStatus, SyncStatus, sub_task_status::Status};
 use indicatif::{FormattedDuration, HumanBytes};
 
-use super::screen::{Bar, counted, printable};
+use super::{
+    screen::{Bar, counted, printable},
+    validated::Validated,
+};
 use crate::view;
 
 /// The copy rate is the average over this many answers.
@@ -53,6 +56,7 @@ pub(super) struct Progress {
     problems: Vec<Line>,
     is_copying: bool,
     was_in_sync: bool,
+    validated: Validated,
 }
 
 impl Phase {
@@ -118,6 +122,8 @@ impl Progress {
         self.is_copying |= phase == Phase::Copying;
         if phase == Phase::Replicating {
             news.extend(self.milestones(&syncs, elapsed));
+            let report = self.command("validation report");
+            news.extend(self.validated.news(status, &report));
         }
         let text = match phase {
             Phase::Failed => format!("by an error. When it is fixed: {}", self.command("resume-task")),

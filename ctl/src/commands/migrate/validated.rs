@@ -1,0 +1,65 @@
+//! The line with the result of validation. Its label is `Validated` only if the verdict is `valid`.
+
+use anyhow::{Result, ensure};
+use dm_proto::{
+    pb::{GetValidationStatusRequest, QueryStatusListResponse, ValidationReportRequest, ValidationStatus},
+    validation::{DIFFERENT, VALID},
+};
+
+use super::{screen::labelled, submit::Master};
+use crate::{
+    commands::rpc,
+    out,
+    view::{
+        self,
+        validation::{has_verdict, summary},
+    },
+};
+
+/// Remembers the last result, so that only a change is printed.
+#[derive(Default)]
+pub(super) struct Validated {
+    label: &'static str,
+}
+
+impl Validated {
+    /// A label and its text. `report` is the command that shows the details.
+    pub(super) fn news(&mut self, status: &QueryStatusListResponse, report: &str) -> Option<(&'static str, String)> {
+        let subtasks = status.sources.iter().flat_map(|source| &source.sub_task_status);
+        let validators = subtasks.map(|it| it.validation.clone()).collect::<Option<Vec<_>>>()?;
+        let mut comparisons = validators.iter().flat_map(|it| &it.comparison);
+        let details = || format!("{}\n{report}", summary(&validators));
+        let (label, text) = if is_valid(&validators) {
+            ("Validated", summary(&validators))
+        } else if validators.iter().any(|it| has_verdict(it, DIFFERENT)) {
+            ("Different", details())
+        } else if comparisons.all(|it| it.finished_round > 0 && it.pending_tables == 0) {
+            ("Incomplete", details())
+        } else {
+            return None;
+        };
+        (std::mem::replace(&mut self.label, label) != label).then_some((label, text))
+    }
+}
+
+/// The last line of a migration that only copies. Any problem comes with the report, because the cluster is about to stop.
+///
+/// # Errors
+/// The target differs from the source, or the result cannot be read.
+pub(super) async fn of_copy(master: &mut Master, task: &str) -> Result<String> {
+    let request = GetValidationStatusRequest { task_name: task.to_owned(), ..Default::default() };
+    let status = rpc(master.get_validation_status(request).await)?;
+    ensure!(status.result, "{}", view::error::render(&status.msg));
+    let text = summary(&status.validators);
+    if is_valid(&status.validators) {
+        return Ok(labelled("Validated", &text));
+    }
+    let report = rpc(master.validation_report(ValidationReportRequest { task_name: task.to_owned() }).await)?;
+    out::line(&view::report::text(&report));
+    ensure!(report.verdict != DIFFERENT, "the copy is complete, but differs from the source");
+    Ok(labelled("Incomplete", &text))
+}
+
+fn is_valid(validators: &[ValidationStatus]) -> bool {
+    validators.iter().all(|it| has_verdict(it, VALID))
+}
