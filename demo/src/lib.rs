@@ -5,7 +5,6 @@
 //! demo fails and keeps its logs.
 
 pub mod appliers;
-pub mod comparison;
 pub mod console;
 pub mod copy;
 pub mod environment;
@@ -14,6 +13,7 @@ pub mod monitoring;
 pub mod report;
 pub mod rollout;
 pub mod shop;
+pub mod validation;
 pub mod writer;
 
 use std::time::Duration;
@@ -71,9 +71,9 @@ pub async fn run(env: &mut Environment, options: &Options, console: &Console) ->
         Err(error) => return Err(env.with_complaints(error).await),
     };
 
-    console.status("reading every row of the sources and the target");
-    let found = comparison::run(env).await?;
-    console.line(format!("Compared {} rows, column by column.", HumanCount(found.n_sources)));
+    console.status("DM validates every row of the sources and the target");
+    let found = validation::run(env).await?;
+    console.line(format!("Compared {} rows, column by column.", HumanCount(found.n_rows)));
 
     if let Some(prometheus) = prometheus {
         console.step("Run the queries of all dashboards and alerts in Prometheus");

@@ -2,10 +2,10 @@
 
 use std::{fmt, time::Duration};
 
-use dm_tests::{binlog_text::ProofResult, rows::Differences};
+use dm_tests::binlog_text::ProofResult;
 use indicatif::HumanCount;
 
-use super::{faults::Outages, writer::Counts};
+use super::{faults::Outages, validation::Validation, writer::Counts};
 
 /// The outcome of a demo that ran to its end.
 #[derive(Debug, Default)]
@@ -13,7 +13,7 @@ pub struct Report {
     /// What the application wrote during the migration.
     pub written: Counts,
     pub outages: Outages,
-    pub found: Differences,
+    pub found: Validation,
     /// `None` without `--proof`.
     pub proof: Option<ProofResult>,
 }
@@ -25,9 +25,11 @@ impl Report {
     }
 
     fn failure(&self) -> Option<&'static str> {
-        if !self.found.is_equal() {
-            Some("the target differs from the sources")
-        } else if self.found.n_sources == 0 {
+        if self.found.n_differences > 0 {
+            Some("validation has found rows that differ")
+        } else if !self.found.is_valid {
+            Some("validation has not proven the target equal to the sources")
+        } else if self.found.n_rows == 0 {
             Some("there were no rows to compare")
         } else if self.proof.as_ref().is_some_and(|proof| !proof.is_proven()) {
             Some("the rows are equal, but the binlogs do not prove that every change was applied once")
@@ -40,15 +42,11 @@ impl Report {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { written, outages, found, proof } = self;
-        let [n_changed, n_rows, n_missing, n_doubled, n_different] =
-            [written.n_rows, found.n_sources, found.n_missing, found.n_doubled, found.n_different].map(HumanCount);
+        writeln!(f, "{}", found.text)?;
+        let n_changed = HumanCount(written.n_rows);
         let [leader, worker] = [&outages.leader, &outages.worker].map(Duration::as_secs_f64);
         writeln!(f, "DM merged 8 shards while the application made {n_changed} row changes and 3 schema changes.")?;
         writeln!(f, "It replaced a killed leader in {leader:.2} s and a killed worker in {worker:.2} s.")?;
-        writeln!(f, "Of {n_rows} rows, {n_missing} are missing, {n_doubled} duplicated and {n_different} different.")?;
-        for sample in &found.samples {
-            writeln!(f, "  {}", sample.replace('\n', "\n  "))?;
-        }
         match proof {
             Some(proof) if proof.is_proven() => {
                 writeln!(f, "The binlogs prove that every change was applied once and in order.")?;
@@ -69,15 +67,14 @@ mod tests {
 
     #[test]
     fn only_an_equal_comparison_of_something_passes() {
-        let equal = Differences { n_sources: 5, n_target: 5, ..Differences::default() };
+        let equal = || Validation { is_valid: true, n_rows: 5, ..Validation::default() };
         for (found, proof, verdict) in [
-            (equal.clone(), None, "PASSED"),
-            (equal.clone(), Some(ProofResult { n_fenced: 1, ..ProofResult::default() }), "PASSED"),
-            (equal.clone(), Some(ProofResult::default()), "FAILED"),
-            (Differences::default(), None, "FAILED"),
-            (Differences { n_missing: 1, ..equal.clone() }, None, "FAILED"),
-            (Differences { n_different: 1, ..equal.clone() }, None, "FAILED"),
-            (Differences { n_doubled: 1, ..equal }, None, "FAILED"),
+            (equal(), None, "PASSED"),
+            (equal(), Some(ProofResult { n_fenced: 1, ..ProofResult::default() }), "PASSED"),
+            (equal(), Some(ProofResult::default()), "FAILED"),
+            (Validation { n_rows: 0, ..equal() }, None, "FAILED"),
+            (Validation { is_valid: false, ..equal() }, None, "FAILED"),
+            (Validation { n_differences: 1, ..equal() }, None, "FAILED"),
         ] {
             let report = Report { found, proof, ..Report::default() };
             assert_eq!(report.is_success(), verdict == "PASSED", "{report}");

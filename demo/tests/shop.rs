@@ -3,11 +3,15 @@
 
 use std::time::Duration;
 
+use anyhow::{Context, Result};
 use dm_demo::{
-    comparison,
     environment::Environment,
     shop::{self, SHARD_STRIDE, SHOPS},
     writer::Writer,
+};
+use dm_tests::rows::{
+    Differences,
+    read::{self, TableAt},
 };
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
 
@@ -41,6 +45,22 @@ fn value_literal(value: &Value) -> String {
     }
 }
 
+/// Uses the test kit's comparison, on which the fault-injection tests rely.
+async fn compare(env: &Environment) -> Result<Differences> {
+    let target = |table| TableAt::new(env.target().root_opts(), "shop", table);
+    let (mut orders, mut events) = (Vec::new(), Vec::new());
+    for shop in &SHOPS {
+        let opts = env.source(shop)?.root_opts();
+        orders.extend(shop.shards.map(|shard| TableAt::new(opts.clone(), shop.schema, format!("orders_{shard}"))));
+        if shop.has_events {
+            events.push(TableAt::new(opts, shop.schema, "events"));
+        }
+    }
+    let mut found = read::keyed(&orders, &target("orders"), "id").await.context("compare orders")?;
+    found.add(read::keyless(&events, &target("events")).await.context("compare events")?);
+    Ok(found)
+}
+
 #[tokio::test]
 async fn an_exact_copy_is_equal_and_every_difference_is_found() {
     let env = Environment::start(dm_tests::Version::MARIADB_10_11).await.unwrap();
@@ -70,7 +90,7 @@ async fn an_exact_copy_is_equal_and_every_difference_is_found() {
         }
     }
     shop::wait_markers(&env, Duration::from_secs(1)).await.unwrap();
-    let found = comparison::run(&env).await.unwrap();
+    let found = compare(&env).await.unwrap();
     assert!(found.is_equal(), "{found:#?}");
     assert_eq!(found.n_sources, found.n_target);
     assert!(found.n_sources > n_rows / 2, "{found:?}");
@@ -88,7 +108,7 @@ async fn an_exact_copy_is_equal_and_every_difference_is_found() {
     ] {
         target.query_drop(sql).await.unwrap();
     }
-    let found = comparison::run(&env).await.unwrap();
+    let found = compare(&env).await.unwrap();
     assert_eq!((found.n_missing, found.n_different, found.n_doubled), (3, 2, 2), "{found:#?}");
     assert_eq!(found.n_lost(), 5);
     target.disconnect().await.unwrap();

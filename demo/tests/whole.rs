@@ -27,7 +27,7 @@ fn passes(args: &[&str]) -> String {
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
     assert_eq!(said.contains("unoptimised"), cfg!(debug_assertions), "{said}");
-    for text in ["kill -9 master", "The new leader has the lock", "kill -9 worker", " 0 are missing, 0 duplicated"] {
+    for text in ["kill -9 master", "The new leader has the lock", "kill -9 worker", "VALID: No difference is open"] {
         assert!(said.contains(text), "{text}: {said}");
     }
     assert!(said.lines().last().unwrap().starts_with("PASSED"), "{said}");
