@@ -53,6 +53,8 @@ mod online_ddl;
 mod other_sources;
 #[path = "sync/refused.rs"]
 mod refused;
+#[path = "sync/repair.rs"]
+mod repair;
 #[path = "sync/resume.rs"]
 mod resume;
 #[path = "sync/routed_histories.rs"]

@@ -24,6 +24,7 @@ use crate::alter::AlterPlanner;
 use crate::alter::added_columns::with_final_columns;
 use crate::alter::correction::needs_keys_added_again;
 use crate::capabilities::{Product, Servers};
+use crate::check::computed;
 use crate::check::conversion::ConvertedColumns;
 use crate::check::doubt::{Doubt, StopsIf};
 use crate::check::duplicates::Duplicates;
@@ -61,6 +62,8 @@ pub struct Step {
     pub if_unsupported: Option<Unsupported>,
     /// The number of following steps that form this step's fallback. They run only if the target rejects this step.
     pub n_fallbacks: u32,
+    /// Whether this is a check whose failure may be ignored if the table is compared and repaired afterwards.
+    pub is_repairable: bool,
 }
 
 /// Translates between two servers.
@@ -186,6 +189,13 @@ impl Translator {
         Numbering::new(self.source_ddl(piece, before, after.as_ref().map(|(table, _)| table))).new_numbers()
     }
 
+    /// Whether existing rows may get different values than in the source, apart from AUTO_INCREMENT values.
+    pub fn computes_values(&self, piece: &Piece, before: Option<&Table>) -> bool {
+        let after = before.and_then(|_| piece.table_def_after(before, None));
+        matches!(piece.statement().body, Body::AlterTable(_))
+            && computed::may_differ(self.source_ddl(piece, before, after.as_ref().map(|(table, _)| table)))
+    }
+
     fn source_ddl<'a>(
         &'a self,
         piece: &'a Piece,
@@ -269,6 +279,7 @@ impl Translator {
         let (mut warnings, mut doubts) = (BTreeSet::new(), Vec::new());
         let planned =
             AlterPlanner::new(ddl, &keys, &mut warnings, &mut doubts).alter_table(subject.target, temporary_renames);
+        let has_other_doubts = !doubts.is_empty();
         let doubts: Vec<Doubt> = ValueCheck::new(ddl).doubt().into_iter().chain(doubts).collect();
         let (texts, last_doubt) = match planned {
             Ok(texts) => (texts, converted.conversion_check()),
@@ -279,6 +290,7 @@ impl Translator {
             Err(Refusal::Unsupported(reason)) => return Err(Refusal::Unsupported(converting.offer(reason))),
             Err(other) => return Err(other),
         };
+        let is_repairable = !has_other_doubts && last_doubt.is_none() && computed::is_repairable(ddl);
         let step = |(text, n_fallbacks): &(String, u32)| {
             piece.sibling(text).map(|piece| Step { n_fallbacks: *n_fallbacks, ..Step::of(piece) })
         };
@@ -293,7 +305,7 @@ impl Translator {
         let mut steps = Vec::new();
         let mut check = |stops_if: StopsIf, reason| {
             let query = piece.sibling(&stops_if.query(subject.target.unwrap_or(&table)))?;
-            steps.push(Step { if_unsupported: Some(reason), ..Step::of(query) });
+            steps.push(Step { if_unsupported: Some(reason), is_repairable, ..Step::of(query) });
             Ok::<(), Refusal>(())
         };
         for Doubt { reason, stops_if } in doubts {
@@ -327,6 +339,6 @@ impl Translation {
 
 impl Step {
     fn of(piece: Piece) -> Self {
-        Self { piece, if_unsupported: None, n_fallbacks: 0 }
+        Self { piece, if_unsupported: None, n_fallbacks: 0, is_repairable: false }
     }
 }

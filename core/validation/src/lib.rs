@@ -14,6 +14,7 @@ mod normal_form;
 mod plan;
 pub mod reader;
 pub mod record;
+pub mod repair;
 pub mod row;
 pub mod rule;
 mod scan;

@@ -157,7 +157,8 @@ impl Reader {
         self.side.extracted_value(&field.name).map(|value| field.normalize(value.as_bytes()))
     }
 
-    fn select(&self, condition: &str) -> String {
+    /// A query for the rows that match an SQL condition.
+    pub fn select(&self, condition: &str) -> String {
         let list = join(self.fields.iter().map(|field| field.expression.clone()), ", ");
         format!("SELECT {list} FROM {} WHERE {condition}", self.side.name)
     }

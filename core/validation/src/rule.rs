@@ -49,7 +49,7 @@ pub struct Observation {
     pub source: Found,
     pub target: Found,
     /// The window or a second read shows that the source's row has changed.
-    has_changed: bool,
+    pub(crate) has_changed: bool,
     /// A change in the window accounts for the target's row.
     is_explained: bool,
 }

@@ -135,6 +135,7 @@ async fn a_doubtful_value_stops_a_task_into_tidb() -> Result<()> {
     stop_and_go_on(Version::TIDB, "STRICT_TRANS_TABLES").await
 }
 
+/// A table without a key cannot be repaired automatically.
 async fn stop_and_go_on(target: Version, sql_mode: &str) -> Result<()> {
     let mut pair = Pair::start(Version::MARIADB_10_11, target, true).await?;
     let run = pair.begin().await?;
@@ -143,7 +144,7 @@ async fn stop_and_go_on(target: Version, sql_mode: &str) -> Result<()> {
     for (table, fraction) in [("whole", 0), ("accepted", 1), ("copied", 7)] {
         pair.on_source(&[
             &format!("SET sql_mode = '{sql_mode}'"),
-            &format!("CREATE TABLE app.{table} (id INT PRIMARY KEY, c DATETIME(6))"),
+            &format!("CREATE TABLE app.{table} (id INT, c DATETIME(6))"),
             &format!("INSERT INTO app.{table} VALUES (1, '2021-02-03 04:05:06.{fraction}'), (2, NULL)"),
             &alter(table),
         ])

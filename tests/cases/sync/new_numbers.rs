@@ -47,10 +47,10 @@ async fn other_numbers_are_replaced_by_the_sources(bench: Bench) -> Result<()> {
     script(source, &ddls).await?;
     let repair = async {
         let run = bench.begin().await?;
-        until_reason(&run, "p", "has numbered its rows").await?;
+        until_reason(&run, "p", "has computed values").await?;
         run.abort().await;
         let run = bench.begin().await?;
-        until_reason(&run, "u", "has numbered its rows").await?;
+        until_reason(&run, "u", "has computed values").await?;
         run.until("all tables are checked", |view| view.detached.is_empty()).await.map(|()| run)
     };
     let writes = "INSERT INTO u VALUES (0, #); DELETE FROM u WHERE id = # - 3";

@@ -80,6 +80,7 @@ pub const LAWS: &[Law] = &[
         "dm-validator",
         Io,
         &[
+            "dm-snapshot",
             "dm-model",
             "dm-rules",
             "dm-config",

@@ -29,7 +29,7 @@ impl Unchecked {
         self.committed = committed;
     }
 
-    /// Returns the tables in which this DDL leaves unverified AUTO_INCREMENT values. `renumbers`: whether a piece
+    /// Returns the tables in which this DDL leaves unverified values. `renumbers`: whether a piece
     /// generates new values.
     pub(crate) fn follow(
         &mut self,

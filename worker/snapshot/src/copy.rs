@@ -128,6 +128,30 @@ impl Copy {
         Ok(())
     }
 
+    /// The expressions that [`select`](Self::select) reads, and their number.
+    pub fn select_list(&self) -> (&str, usize) {
+        (&self.select_list, self.n_selected)
+    }
+
+    /// An UPDATE, without its WHERE clause, that assigns all values of a result row.
+    ///
+    /// # Errors
+    /// The row does not match the select list, or a value is invalid for its column.
+    pub fn update(&self, values: &[Option<&[u8]>]) -> Result<Vec<u8>, Error> {
+        if values.len() != self.n_selected {
+            return Err(Error::Answer { n_values: values.len(), n_columns: self.n_selected });
+        }
+        let mut sql = format!("{} {} SET", self.mapping.verb("UPDATE"), self.mapping.target()).into_bytes();
+        for (at, (column, name)) in self.columns.iter().zip(self.mapping.columns()).enumerate() {
+            write_to(&mut sql, format_args!("{}{name}=", if at == 0 { ' ' } else { ',' }));
+            let start = sql.len();
+            write_column(column, values.get(at).copied().flatten(), &mut sql)?;
+            let literal = start..sql.len();
+            self.mapping.guard_literal(&mut sql, at, literal);
+        }
+        Ok(sql)
+    }
+
     /// Extends the WHERE condition in `sql`, initially empty, so that it also matches this row in the target. Does
     /// nothing if the target has no NOT NULL unique key.
     pub fn add_to_condition(&self, values: &[Option<&[u8]>], sql: &mut Vec<u8>) -> Result<(), Error> {

@@ -135,6 +135,17 @@ impl Entry {
         servers: &mut Servers,
     ) -> Result<Planned> {
         let shards = if scope == Scope::AllShards { self.group.to_vec() } else { vec![self.shard.clone()] };
+        self.plan_of(scope, shards, subtask, servers).await
+    }
+
+    /// As [`plan`](Self::plan), for the given shards.
+    pub(crate) async fn plan_of(
+        self: &Arc<Self>,
+        scope: Scope,
+        shards: Vec<Shard>,
+        subtask: &Subtask,
+        servers: &mut Servers,
+    ) -> Result<Planned> {
         let mut sources = Vec::new();
         for Shard { source_idx, name, extracted, .. } in &shards {
             match definition(servers.sources.get(*source_idx).await?, name).await?.ok_or(Error::Stale)? {

@@ -1,13 +1,13 @@
 //! Compares rows by key: at a glance, which can only show that they are equal, or by the steps of the rule.
 
-mod window;
+pub(crate) mod window;
 
 use std::collections::BTreeMap;
 
 use dm_mysql::validation::ValidationStore;
 use dm_runtime::clock;
 use dm_validation::{
-    record::{Difference, DifferenceKind, TableState},
+    record::{DifferenceKind, TableState},
     row::{Found, Key},
     rule::{Observation, Outcome, STEPS, Step, Unlogged},
     table_plan::Scope,
@@ -56,7 +56,8 @@ pub(crate) async fn judge(
     if differences.is_empty() {
         return Ok(outcomes);
     }
-    Box::pin(verify_premises(lane, comparison, &differences)).await?;
+    let needs_all_shards = differences.iter().any(|it| it.kind == DifferenceKind::Extra);
+    Box::pin(verify_premises(lane, comparison, needs_all_shards)).await?;
     if count_detachments(lane, comparison).await? != n_detachments {
         return Err(Error::Stale);
     }
@@ -120,7 +121,7 @@ async fn observe(
     Ok((all, unlogged))
 }
 
-async fn read_source(
+pub(crate) async fn read_source(
     lane: &mut Lane<'_>,
     comparison: &Comparison,
     keys: &[Key],
@@ -135,14 +136,14 @@ async fn read_source(
     Ok(found)
 }
 
-fn record(all: &mut Observations, mut found: BTreeMap<Key, Found>, set: impl Fn(&mut Observation, Found)) {
+pub(crate) fn record(all: &mut Observations, mut found: BTreeMap<Key, Found>, set: impl Fn(&mut Observation, Found)) {
     for (key, seen) in all {
         set(seen, found.remove(key).unwrap_or_default());
     }
 }
 
 /// How often the subtask's own shards have left the main stream. Fails if any shard is detached now.
-async fn count_detachments(lane: &mut Lane<'_>, comparison: &Comparison) -> Result<u64> {
+pub(crate) async fn count_detachments(lane: &mut Lane<'_>, comparison: &Comparison) -> Result<u64> {
     let (context, mut count) = (lane.context, 0);
     for source_idx in comparison.source_idxs() {
         let mut detached = Vec::new();
@@ -165,12 +166,19 @@ async fn count_detachments(lane: &mut Lane<'_>, comparison: &Comparison) -> Resu
 }
 
 /// Fails if the servers, the table definitions or the shards are no longer those that the comparison assumed.
-async fn verify_premises(lane: &mut Lane<'_>, comparison: &Comparison, differences: &[Difference]) -> Result<()> {
+pub(crate) async fn verify_premises(
+    lane: &mut Lane<'_>,
+    comparison: &Comparison,
+    needs_all_shards: bool,
+) -> Result<()> {
     let (subtask, Comparison { entry, plan, .. }) = (&lane.context.subtask, comparison);
     lane.servers.sources = lane.context.new_sources();
-    let mut is_current = entry.plan(plan.scope, subtask, &mut lane.servers).await?.is_ok_and(|it| it.plan == *plan);
+    let mut is_current = entry
+        .plan_of(plan.scope, comparison.shards.clone(), subtask, &mut lane.servers)
+        .await?
+        .is_ok_and(|it| it.plan == *plan);
     let may_be_merged = plan.scope != Scope::Table || !subtask.peers.is_empty() || !subtask.config.routes.is_empty();
-    if may_be_merged && differences.iter().any(|it| it.kind == DifferenceKind::Extra) {
+    if may_be_merged && needs_all_shards {
         let catalog = Catalog::list(subtask, &mut lane.servers).await?;
         is_current &= catalog.find(comparison.name()).is_some_and(|it| it.group == entry.group);
     }

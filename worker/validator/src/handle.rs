@@ -6,6 +6,8 @@ use dm_model::{Location, TableName};
 use dm_validation::record::{Status, TableState};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::hold::RepairTarget;
+
 /// What replication has committed in the target.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Applied {
@@ -28,6 +30,7 @@ pub struct Handle {
 pub struct Inbox {
     pub(crate) progress: watch::Receiver<Progress>,
     seen_detachments: BTreeMap<TableName, u64>,
+    seen_divergences: BTreeMap<TableName, u64>,
     /// Requests that are not answered yet. They outlive a session.
     pub(crate) waiting: BTreeMap<TableName, Vec<oneshot::Sender<Option<TableState>>>>,
     pub(crate) requests: mpsc::UnboundedReceiver<Request>,
@@ -37,6 +40,9 @@ pub struct Inbox {
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     pub(crate) applied: Applied,
+    pub(crate) repair_target: Option<RepairTarget>,
+    /// How often replication has found each table diverged.
+    divergences: BTreeMap<TableName, u64>,
     /// How often each table has been detached, so that a short absence is not missed.
     detachments: BTreeMap<TableName, u64>,
 }
@@ -59,7 +65,14 @@ impl Handle {
         let (progress_tx, progress) = watch::channel(Progress::default());
         let (requests_tx, requests) = mpsc::unbounded_channel();
         let (status, status_rx) = watch::channel(Status::default());
-        let inbox = Inbox { progress, seen_detachments: BTreeMap::new(), waiting: BTreeMap::new(), requests, status };
+        let inbox = Inbox {
+            progress,
+            seen_detachments: BTreeMap::new(),
+            seen_divergences: BTreeMap::new(),
+            waiting: BTreeMap::new(),
+            requests,
+            status,
+        };
         (Self { progress: progress_tx, requests: requests_tx, status: status_rx }, inbox)
     }
 
@@ -82,12 +95,33 @@ impl Handle {
         answer
     }
 
+    /// Has a source table compared because replication did not find one of its rows. Unlike [`compare`](Self::compare),
+    /// it never restarts a requested scan, so it may be called for every transaction. It is not durable either.
+    pub fn suspect(&self, table: TableName) {
+        self.progress.send_modify(|progress| *progress.divergences.entry(table).or_default() += 1);
+    }
+
+    /// Requested repairs wait until this has been called.
+    pub fn offer_repairs(&self, target: RepairTarget) {
+        self.progress.send_modify(|progress| progress.repair_target = Some(target));
+    }
+
     pub fn status(&self) -> Status {
         self.status.borrow().clone()
     }
 }
 
 impl Inbox {
+    /// The tables that have diverged since their last requested scan began. Empty until earlier requests are answered.
+    pub(crate) fn take_suspects(&mut self) -> Vec<TableName> {
+        if !self.waiting.is_empty() {
+            return Vec::new();
+        }
+        let seen = std::mem::replace(&mut self.seen_divergences, self.progress.borrow().divergences.clone());
+        let new = self.seen_divergences.iter().filter(|(table, count)| seen.get(*table) != Some(*count));
+        new.map(|(table, _)| table.clone()).collect()
+    }
+
     pub(crate) async fn replication_started(&mut self) {
         // Without a handle, the validator is about to be dropped.
         let _ = self.progress.wait_for(|progress| !progress.applied.location.is_empty()).await;

@@ -4,7 +4,7 @@
 //! connections and binlog stream, and writes only its meta tables. No failure here reaches replication.
 //!
 //! A `session` owns the results and starts jobs: a `scan` per table, and the `follower` of changed rows. Both pass keys
-//! to `compare`.
+//! to `compare`. A `repair` has replication write its rows during a `hold`.
 
 mod binlog;
 mod catalog;
@@ -13,8 +13,10 @@ mod context;
 mod error;
 mod follower;
 mod handle;
+mod hold;
 mod job;
 mod pace;
+mod repair;
 mod scan;
 mod servers;
 mod session;
@@ -31,6 +33,7 @@ use tracing::warn;
 use self::{error::Error, session::Session};
 pub use self::{
     handle::{Applied, Handle, Inbox},
+    hold::{HoldRequest, RepairTarget, RepairWrite},
     subtask::{Replication, Subtask},
 };
 

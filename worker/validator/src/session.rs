@@ -19,13 +19,16 @@ use dm_validation::{
     ledger::Ledger,
     record::{Budget, Mode, Settings, Status, TableState},
 };
-use tokio::time::{Instant, sleep_until};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep_until},
+};
 
 use self::jobs::{JobKind, Jobs};
 use crate::{
     context::Context,
     error::Result,
-    handle::Inbox,
+    handle::{Inbox, Request},
     subtask::{Replication, Subtask},
 };
 
@@ -117,6 +120,11 @@ impl<'a> Session<'a> {
         let settings = self.store.settings().await?;
         self.apply(&settings);
         self.note_detachments();
+        if !self.status.is_stopped {
+            for table in self.inbox.take_suspects() {
+                self.on_request(Request { table, reply: oneshot::channel().0 });
+            }
+        }
         if self.status.mode != Mode::None || self.status.tables.is_some() {
             self.status.differences = self.store.difference_counts().await?;
         }
@@ -159,7 +167,7 @@ impl<'a> Session<'a> {
             JobKind::Scan { table, .. } => {
                 runs_rounds && (!(self.is_urgent && follows) || self.ledger.is_pending(table))
             }
-            JobKind::Recheck => true,
+            JobKind::Recheck | JobKind::Repair => true,
         });
         self.queue.clear();
     }
@@ -180,7 +188,10 @@ impl<'a> Session<'a> {
         let Status { round, min_round, finished_round, .. } = self.status;
         let has_scans =
             || finished_round < round.max(min_round).max(1) || self.ledger.due(Some(round)).next().is_some();
-        self.follows() || self.rechecks() || !self.inbox.waiting.is_empty() || (self.runs_rounds() && has_scans())
+        self.follows()
+            || self.status.differences.n_open > 0
+            || !self.inbox.waiting.is_empty()
+            || (self.runs_rounds() && has_scans())
     }
 
     /// Discards the results and the running scans of some tables.

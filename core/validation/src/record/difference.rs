@@ -92,6 +92,16 @@ impl DifferenceState {
 }
 
 impl RowKey {
+    /// As [`condition`](Self::condition), but letter case, accents and trailing spaces count.
+    pub fn exact_condition(&self, table: &Table) -> Option<String> {
+        let exact = self.0.iter().filter_map(|cell| {
+            let (column, text) = (table.column(&cell.column)?.1, std::str::from_utf8(cell.value.as_deref()?).ok()?);
+            let (name, bytes) = (quote_identifier(&column.name), hex::encode_upper(text));
+            column.data_type.has_charset().then(|| format!(" AND HEX(CONVERT({name} USING utf8mb4)) = '{bytes}'"))
+        });
+        Some(std::iter::once(self.condition(table)?).chain(exact).collect())
+    }
+
     /// A WHERE condition for the row in a source or target table, under that table's collations. Columns that the
     /// table lacks, such as extracted ones, are left out. `None` if none remains, or a value has no literal (JSON,
     /// geometry).

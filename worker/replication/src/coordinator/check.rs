@@ -20,8 +20,6 @@ use crate::{
     table_stream::TableState,
 };
 
-/// How many comparisons must find a difference. One is not enough, because replication lag also causes differences.
-const N_DIFFERENCES: u32 = 2;
 const PAUSES: Pauses = Pauses::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// The caller's next action for table checks.
@@ -64,7 +62,6 @@ pub(super) struct Check {
     ddl: SequenceNumber,
     since: Option<UnixMillis>,
     last: Option<(Version, CheckResult)>,
-    n_differences: u32,
     wait: Wait,
     pauses: Pauses,
 }
@@ -82,7 +79,7 @@ enum Wait {
 
 impl Check {
     fn new(ddl: SequenceNumber) -> Self {
-        Self { ddl, since: None, last: None, n_differences: 0, wait: Wait::Answer(None), pauses: PAUSES }
+        Self { ddl, since: None, last: None, wait: Wait::Answer(None), pauses: PAUSES }
     }
 
     fn is_due(
@@ -157,7 +154,7 @@ impl Coordinator {
             }
             match check.last.as_ref().map(|(_, result)| result) {
                 Some(CheckResult::Equal | CheckResult::NotInSource) => return Some(CheckStep::End(table, check.ddl)),
-                Some(CheckResult::Different) if check.n_differences >= N_DIFFERENCES => {
+                Some(CheckResult::Different) => {
                     let state = match self.fk_group(std::slice::from_ref(&table)).len() {
                         0 | 1 => TableState::Copy { can_resume: true, is_added: false, is_repair: true },
                         _ => unrepaired(
@@ -184,7 +181,6 @@ impl Coordinator {
             if matches!(result, CheckResult::Failed(_)) { check.pauses.after_failure() } else { Duration::ZERO };
         let pause_ms = i64::try_from(pause.as_millis()).unwrap_or_default();
         check.wait = Wait::Pause(now, UnixMillis(now.0.saturating_add(pause_ms)));
-        check.n_differences += u32::from(result == CheckResult::Different);
         check.last = Some((comparison.version, result));
     }
 

@@ -17,7 +17,7 @@ pub enum Error {
     #[error("{target} cannot be given the definition of {table}: {why}")]
     TableDef { table: TableName, target: TableName, why: String },
     #[error(
-        "{table} has got a new AUTO_INCREMENT column, and its rows may have other numbers in the target than in the source. \
+        "{table} was altered, and its rows may have different values in the target than in the source. \
          The task cannot repair that automatically: {why}"
     )]
     NoRepair { table: TableName, why: String },

@@ -283,8 +283,13 @@ impl ApplierTask {
         statements.extend(written.into_iter().map(cascade::statement));
         let affected = self.try_to_commit(Some(batch.id), batch.progress.clone(), &statements).await?;
         let n_rows = divergence::n_rows(&expected, affected.get(n_before..).unwrap_or_default());
-        self.spent.diverged =
-            (n_rows > 0).then(|| Diverged { n_rows, start: batch.start.clone(), end: batch.end.clone() });
+        let tables = batch.runs.iter().flat_map(|run| &run.changes).map(|it| it.mapping().source().clone());
+        self.spent.diverged = (n_rows > 0).then(|| Diverged {
+            n_rows,
+            tables: tables.collect(),
+            start: batch.start.clone(),
+            end: batch.end.clone(),
+        });
         Ok(())
     }
 

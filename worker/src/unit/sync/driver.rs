@@ -256,6 +256,7 @@ impl Driver {
         let applier = from.applier;
         self.meter.answered(applier, &from.answer, &from.spent);
         if let Some(diverged) = &from.spent.diverged {
+            diverged.tables.iter().for_each(|table| self.ownership.validator.suspect(table.clone()));
             self.divergence_log.report(diverged, std::time::Instant::now());
             self.ownership.context.cell.update(|view| view.n_rows_diverged += diverged.n_rows);
         }

@@ -17,6 +17,7 @@ mod copy;
 mod lock;
 mod long_ddls;
 mod members;
+mod repair;
 mod running;
 mod suspended_tables;
 mod suspension;
@@ -38,7 +39,10 @@ use dm_replication::{
 };
 use dm_runtime::{Tasks, clock};
 use dm_snapshot::overlap_filter::Copied;
-use tokio::{sync::watch, time::sleep};
+use tokio::{
+    sync::{mpsc, watch},
+    time::sleep,
+};
 
 use self::{
     catch_up::Round,
@@ -84,6 +88,7 @@ pub(super) struct Streams {
     snapshots: &'static dyn Snapshots,
     copy: Option<RunningCopy>,
     check: Option<RunningCheck>,
+    holds: mpsc::Receiver<dm_validator::HoldRequest>,
     /// What the main stream begins with, unless something has changed since.
     first: Option<StoredStream>,
     running: RunningStreams,
@@ -147,6 +152,7 @@ impl Streams {
         tasks.spawn("source-end", log_end::follow(source.connector.clone(), source.facts.clone(), end_tx));
         Ok(Self {
             stop: stop.clone(),
+            holds: repair::offer(&ownership, &config),
             core: Coordinator::new(Arc::clone(&config), stored, merged),
             config,
             source: SourceContext { copied: begin.copied, children: begin.children, system_zone: begin.source_zone },
@@ -235,6 +241,7 @@ impl Streams {
         }
         Box::pin(self.steer_checks()).await?;
         Box::pin(self.steer_copy()).await?;
+        Box::pin(repair::serve(self)).await?;
         self.clean_up().await?;
         if self.config.merges.is_sharded {
             self.lock.ask(&self.core, &self.ownership);

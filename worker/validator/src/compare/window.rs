@@ -18,7 +18,7 @@ use crate::{
 
 /// Where it begins in each source.
 #[derive(Default)]
-pub(super) struct Window(Vec<(usize, BinlogPosition)>);
+pub(crate) struct Window(Vec<(usize, BinlogPosition)>);
 
 /// A table whose changes can cascade to a compared one.
 struct Ancestor {
@@ -27,7 +27,7 @@ struct Ancestor {
 }
 
 impl Window {
-    pub(super) async fn open(lane: &mut Lane<'_>, comparison: &Comparison) -> Result<Self> {
+    pub(crate) async fn open(lane: &mut Lane<'_>, comparison: &Comparison) -> Result<Self> {
         let mut starts = Vec::new();
         if lane.context.subtask.is_replicating() {
             for source_idx in comparison.source_idxs() {
@@ -37,7 +37,7 @@ impl Window {
         Ok(Self(starts))
     }
 
-    pub(super) async fn read(
+    pub(crate) async fn read(
         &self,
         lane: &mut Lane<'_>,
         comparison: &Comparison,

@@ -20,6 +20,7 @@ pub(super) enum JobKind {
     Follower,
     Scan { table: TableName, round: u64 },
     Recheck,
+    Repair,
 }
 
 pub(super) struct Jobs {
@@ -65,7 +66,7 @@ impl Jobs {
     pub(super) fn round_of_scan(&self, name: &TableName) -> Option<u64> {
         self.running.values().find_map(|(kind, _)| match kind {
             JobKind::Scan { table, round } => (table == name).then_some(*round),
-            JobKind::Follower | JobKind::Recheck => None,
+            JobKind::Follower | JobKind::Recheck | JobKind::Repair => None,
         })
     }
 

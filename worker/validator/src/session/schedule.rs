@@ -13,7 +13,9 @@ use tokio::time::Instant;
 use tracing::info;
 
 use super::{JobKind, Session};
-use crate::{catalog::Catalog, compare::MAX_KEYS, error::Result, follower, scan, servers::Servers, subtask::OWN};
+use crate::{
+    catalog::Catalog, compare::MAX_KEYS, error::Result, follower, repair, scan, servers::Servers, subtask::OWN,
+};
 
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -25,7 +27,22 @@ impl Session<'_> {
         self.list().await?;
         self.fill_queue();
         self.start_scans().await?;
+        self.start_repair().await?;
         self.start_recheck().await
+    }
+
+    async fn start_repair(&mut self) -> Result<()> {
+        if self.status.differences.n_open > 0 && !self.jobs.has(&JobKind::Repair) {
+            let selection = Selection { states: Some(repair::REQUESTED), ..Selection::default() };
+            let requested = self.store.differences(selection, 2 * MAX_DIFFERENCES).await?;
+            if !requested.is_empty() {
+                // A repair must know all current shards.
+                self.is_listed = false;
+                self.list().await?;
+                self.jobs.spawn(JobKind::Repair, |job| repair::run(job, requested));
+            }
+        }
+        Ok(())
     }
 
     async fn start_follower(&mut self) -> Result<()> {

@@ -61,15 +61,14 @@ impl Bench {
 }
 
 #[test]
-fn only_two_differences_lead_to_a_repair() {
+fn only_a_difference_leads_to_a_repair() {
     use CheckResult::{Different, Equal, NotInSource};
     let end = CheckStep::End(table(), SequenceNumber(1));
     for (results, expected) in [
         (vec![Equal], end.clone()),
         (vec![NotInSource], end.clone()),
-        (vec![Different, Equal], end.clone()),
         (vec![failed(Retry::Backoff), failed(Retry::Backoff), Equal], end),
-        (vec![Different, Different], repair()),
+        (vec![Different], repair()),
     ] {
         let mut bench = Bench::new();
         results.iter().for_each(|result| bench.compare(result.clone()));
@@ -97,11 +96,9 @@ fn a_ddl_makes_earlier_results_void() {
         [(CheckResult::Equal, false), (CheckResult::Equal, true), (CheckResult::Different, false)]
     {
         let mut bench = Bench::new();
-        bench.compare(CheckResult::Different);
         let Some(CheckStep::Compare(comparison)) = bench.next() else { panic!("no comparison is due") };
         bench.commit_ddl(2, needs_check);
         bench.core.compared(&comparison, result, UnixMillis(bench.now));
-        bench.compare(CheckResult::Different);
         assert!(matches!(bench.next(), Some(CheckStep::Compare(_))));
     }
 }

@@ -2,9 +2,12 @@
 //! because another client has removed it. Such rows are always counted. Logging is rate-limited, and shows binlog
 //! positions but never values. Replication continues.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
-use dm_model::BinlogPosition;
+use dm_model::{BinlogPosition, TableName};
 use dm_row::sqlgen::Affected;
 use tracing::warn;
 
@@ -15,6 +18,8 @@ const PERIOD: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Diverged {
     pub(crate) n_rows: u64,
+    /// The source tables of the batch. At least one of them has diverged.
+    pub(crate) tables: BTreeSet<TableName>,
     /// The binlog position at which the batch's source transactions begin.
     pub(super) start: BinlogPosition,
     pub(super) end: BinlogPosition,

@@ -1,6 +1,5 @@
-//! Compares a table with its source after an ALTER TABLE has added an AUTO_INCREMENT column, because the target may
-//! have numbered the existing rows in a different order. One table is compared at a time, by checksum, while
-//! replication continues.
+//! Has the validator compare a table after an ALTER TABLE that may have given its rows different values in the target.
+//! One table is compared at a time, while replication continues.
 
 use std::sync::Arc;
 
@@ -9,21 +8,24 @@ use dm_model::{
     TableName,
     error::{Report, Retry},
 };
-use dm_mysql::{fence::table_check, inspector::Inspector};
+use dm_mysql::{
+    fence::table_check,
+    validation::{Selection, ValidationStore},
+};
 use dm_replication::{
     coordinator::{CheckResult, CheckStep, Comparison, SourceAnswer},
     engine::Input,
     table_stream::{TableState, TableStream},
 };
 use dm_runtime::clock;
-use dm_validation::{Checksums, ComparisonPlan, ComparisonSide, Scan};
+use dm_validation::record::{self, DifferenceState};
 use tokio::task::JoinSet;
 use tracing::{Instrument, info, warn};
 
-use super::{BUG, Streams, table_defs::TableDefReader};
+use super::{BUG, Streams};
 use crate::unit::{end::EarlyEnd, ownership::Ownership};
 
-/// Dropping it cancels the comparison.
+/// Dropping it discards the result.
 pub(super) struct RunningCheck {
     comparison: Comparison,
     task: JoinSet<Result<CheckResult, Report>>,
@@ -63,7 +65,7 @@ impl Streams {
             }
             Some(CheckStep::Suspend(table, state)) => {
                 let error = if let TableState::Refused(report) = &state { Some(report.to_string()) } else { None };
-                warn!(%table, repairs = error.is_none(), error, "the table may have different AUTO_INCREMENT values from its source");
+                warn!(%table, repairs = error.is_none(), error, "the table may have different values from its source");
                 self.begin_control().await?;
                 // A table that has reached a DDL in between keeps its reason, and is compared again later.
                 let change = |row: &mut TableStream| {
@@ -92,35 +94,24 @@ impl Streams {
     }
 }
 
-async fn compare(
-    ownership: Arc<Ownership>,
-    Comparison { table, target, .. }: Comparison,
-) -> Result<CheckResult, Report> {
-    let Some(in_source) = TableDefReader::new(ownership.source.connector.clone()).read(&table).await? else {
-        return Ok(CheckResult::NotInSource);
-    };
-    let in_target = TableDefReader::new(ownership.target.connector().clone()).read(&target).await?;
-    let side = |name, table_def, is_tidb| ComparisonSide { name, table_def, extracted: Vec::new(), is_tidb };
-    let sides =
-        in_target.map(|it| ([side(table, in_source, false)], side(target, it, ownership.takeover.facts.is_tidb)));
-    let Some(plan) = sides.and_then(|(sources, target)| ComparisonPlan::new(&sources, &target)) else {
-        return Ok(CheckResult::Different);
-    };
-    let config = &ownership.config;
-    let both = tokio::try_join!(
-        checksums(&config.from, &plan.sources),
-        checksums(&config.target, std::slice::from_ref(&plan.target))
-    );
-    let (of_source, of_target) = both.map_err(|error| Report::of(&error, error.retry()))?;
-    Ok(if plan.verdict(of_source, of_target).proves_difference() { CheckResult::Different } else { CheckResult::Equal })
-}
-
-async fn checksums(server: &dm_config::db::DbConfig, scans: &[Scan]) -> dm_mysql::Result<Checksums> {
-    let (mut inspector, mut checksums) = (Inspector::connect(server).await?, Checksums::default());
-    for scan in scans {
-        inspector.scan(scan, &mut checksums, || {}).await?;
+async fn compare(ownership: Arc<Ownership>, Comparison { table, .. }: Comparison) -> Result<CheckResult, Report> {
+    let state = ownership.validator.compare(table.clone()).await;
+    match state.map_err(|_| Report::new(BUG, Retry::Backoff, "the validator ended unexpectedly"))? {
+        None => return Ok(CheckResult::NotInSource),
+        Some(record::TableState::Compared) => {}
+        // A table that is not proven equal needs a repair or an operator.
+        Some(_) => return Ok(CheckResult::Different),
     }
-    Ok(checksums)
+    let failed = |error: dm_mysql::Error| Report::of(&error, error.retry());
+    let mut store = ValidationStore::connect(&ownership.config).await.map_err(failed)?;
+    // The validator has the source's spelling of the name.
+    let tables = store.tables().await.map_err(failed)?;
+    let names = || tables.iter().map(|it| &it.source);
+    let folded = table.to_string().to_lowercase();
+    let name = names().find(|it| **it == table).or_else(|| names().find(|it| it.to_string().to_lowercase() == folded));
+    let open = Selection { table: name.or(Some(&table)), states: Some(&DifferenceState::OPEN), ..Selection::default() };
+    let is_equal = store.differences(open, 1).await.map_err(failed)?.is_empty();
+    Ok(if is_equal { CheckResult::Equal } else { CheckResult::Different })
 }
 
 fn log_result(table: &TableName, result: &CheckResult) {
@@ -130,5 +121,5 @@ fn log_result(table: &TableName, result: &CheckResult) {
         CheckResult::NotInSource => ("not-in-source", None),
         CheckResult::Failed(report) => ("failed", Some(report.to_string())),
     };
-    info!(%table, result, error, "a table with a new AUTO_INCREMENT column was compared with its source");
+    info!(%table, result, error, "an altered table was compared with its source");
 }

@@ -59,9 +59,14 @@ impl Control {
     }
 
     async fn transact(&mut self, statements: &[SqlWrite]) -> Result<(), EarlyEnd> {
-        let writer = self.writer.as_mut().ok_or_else(|| without_rows(StreamId::CONTROL))?;
+        self.try_write(statements).await.map_err(WriteRefusal::into_early_end)
+    }
+
+    /// As [`write`](Self::write), for rows that the target may refuse.
+    pub(super) async fn try_write(&mut self, statements: &[SqlWrite]) -> Result<(), WriteRefusal> {
+        let writer = self.writer.as_mut().ok_or_else(|| WriteRefusal::EarlyEnd(without_rows(StreamId::CONTROL)))?;
         self.used_at = Instant::now();
-        Box::pin(writer.write(statements)).await.map(drop).map_err(WriteRefusal::into_early_end)
+        Box::pin(writer.write(statements)).await.map(drop)
     }
 
     /// A connection for queries.

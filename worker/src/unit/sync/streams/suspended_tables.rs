@@ -80,7 +80,7 @@ impl SuspendedTables<'_> {
                 table: table.clone(),
                 target: self.core.target_of(table).unwrap_or_else(|| table.clone()),
                 state: DetachedState::CatchingUp,
-                reason: format!("the target has numbered its rows for a new AUTO_INCREMENT column; {next}"),
+                reason: format!("the target has computed values for an ALTER TABLE; {next}"),
                 since: since.unwrap_or_else(clock::wall),
                 position: main.reached.location.position.clone(),
                 ddls: Vec::new(),

@@ -28,6 +28,9 @@ impl DdlExecutor<'_> {
         let is_executed = event.instead.is_none() && !plan.parts.is_empty();
         let renumbers = |piece: &Piece| {
             let Some(table) = piece.target().filter(|_| is_executed) else { return false };
+            if config.compares_after(piece, table_defs.table(&table)) {
+                return true;
+            }
             config.translator.new_numbers(piece, table_defs.table(&table)).is_some_and(|numbers| {
                 let may_have_other_rows = config.filters_rows_of(&table) || !config.event_filter.is_empty();
                 // An online schema change tool numbers the rows while it copies them.

@@ -8,13 +8,15 @@
 use dm_ddl::{Piece, alter::Change};
 use dm_model::TableName;
 use dm_schema::ddl_findings::Doubt;
-use dm_translate::{Step, Subject};
+use dm_translate::{Step, Subject, VALUE_FOUND};
 
 use super::{DdlPlanner, rules::ignorable};
 use crate::engine::{Error, read::Part};
 
 /// The server errors for DROP CONSTRAINT of a constraint that does not exist.
 const NO_CONSTRAINT: &[u16] = &[1091, 3940];
+/// A check has found a doubtful value, or its column was renamed already.
+const REPAIRABLE: &[u16] = &[VALUE_FOUND, 1054];
 
 impl DdlPlanner<'_> {
     pub(super) fn refuse_guess(&self, table: &TableName) -> Result<(), Error> {
@@ -42,6 +44,7 @@ impl DdlPlanner<'_> {
             return Err(Error::DdlUndecided { table: table.clone(), why });
         }
         let translation = self.config.translator.translate(piece, subject)?;
+        let is_compared = self.config.compares_after(piece, subject.before);
         let name = table.map_or_else(|| piece.database().unwrap_or_default().to_owned(), |table| table.to_string());
         warnings.extend(translation.warnings.iter().map(|warning| format!("{name}: {warning}")));
         let part = |step: Step| {
@@ -53,7 +56,8 @@ impl DdlPlanner<'_> {
             };
             if step.piece.statement().queried_table().is_some() {
                 // If the column was renamed already, the check of its values fails as the ALTER does.
-                part.ignorable = ignorable(piece);
+                // A repairable check keeps its step, because stored intents identify steps by number.
+                part.ignorable = if step.is_repairable && is_compared { REPAIRABLE } else { ignorable(piece) };
             }
             if matches!(step.piece.clauses(), [only] if may_find_no_constraint(piece, &only.change)) {
                 part.ignorable = NO_CONSTRAINT;

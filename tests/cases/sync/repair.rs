@@ -1,0 +1,90 @@
+//! Differences that a DDL or another client has caused end repaired or reported, and replication continues.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use dm_tests::{Server, wait::until};
+
+use crate::{
+    fixture::Bench,
+    on_pairs,
+    table_copy::{script, while_writing},
+};
+
+const DIFFERENCES: &str = "dm_meta.dm_validation_difference";
+const CREATE: &str = "CREATE TABLE t (id INT PRIMARY KEY, a INT UNIQUE, d DATETIME(2), c CHAR(4), e ENUM('x', 'y')); \
+    INSERT INTO t VALUES (-1, 1, '2021-02-03 04:05:06.70', 'a', 'x'), (-2, 2, NULL, 'b', 'y'), (-3, 3, NULL, 'c', 'y')";
+
+async fn until_differences(target: &Server, condition: &str, n_rows: u64) -> Result<()> {
+    let sql = &format!("SELECT COUNT(*) >= {n_rows} FROM {DIFFERENCES} WHERE {condition}");
+    until(condition, Duration::from_secs(120), || async move { Ok((target.number(sql).await? == 1).then_some(())) })
+        .await
+}
+
+async fn ends_equal(bench: Bench, in_target: &str, in_source: &str) -> Result<()> {
+    let run = bench.begin().await?;
+    bench.source.execute(&["CREATE DATABASE app"]).await?;
+    script(&bench.source, CREATE).await?;
+    bench.settle(&run).await?;
+    script(&bench.target, in_target).await?;
+    script(&bench.source, in_source).await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
+
+async fn random_defaults(bench: Bench) -> Result<()> {
+    ends_equal(bench, "DO 0", "ALTER TABLE t ADD u UUID DEFAULT UUID()").await
+}
+
+async fn truncated_fractions(bench: Bench) -> Result<()> {
+    ends_equal(bench, "DO 0", "SET sql_mode = 'TIME_TRUNCATE_FRACTIONAL'; ALTER TABLE t MODIFY d DATETIME").await
+}
+
+async fn division_precision(bench: Bench) -> Result<()> {
+    let alter = "SET div_precision_increment = 20; ALTER TABLE t ADD q DECIMAL(30, 20) DEFAULT (a / 3)";
+    ends_equal(bench, "DO 0", alter).await
+}
+
+async fn reordered_members(bench: Bench) -> Result<()> {
+    let writes =
+        "INSERT INTO t (id, e) VALUES (1, 'x'); UPDATE t SET e = 'y' WHERE id = -1; ALTER TABLE t MODIFY e CHAR(1)";
+    ends_equal(bench, "ALTER TABLE t MODIFY e ENUM('y', 'x')", writes).await
+}
+
+async fn padded_generated_column(bench: Bench) -> Result<()> {
+    let run = bench.begin().await?;
+    bench.source.execute(&["CREATE DATABASE app"]).await?;
+    script(&bench.source, CREATE).await?;
+    let alter = "SET sql_mode = 'PAD_CHAR_TO_FULL_LENGTH'; ALTER TABLE t ADD n INT AS (LENGTH(c)) STORED";
+    script(&bench.source, alter).await?;
+    bench.settle(&run).await?;
+    until_differences(&bench.target, "state = 'open'", 3).await?;
+    run.drain().await
+}
+
+/// The row that replication misses triggers the comparison. The missing row needs the extra row's unique value.
+async fn unlogged_writes_are_repaired_across_a_restart(bench: Bench) -> Result<()> {
+    let (run, source, target) = (bench.begin().await?, &bench.source, &bench.target);
+    source.execute(&["CREATE DATABASE app"]).await?;
+    script(source, CREATE).await?;
+    let writes = "SET sql_log_bin = 0; UPDATE t SET c = 'A' WHERE id = -1; UPDATE t SET id = -4 WHERE id = -2; \
+        INSERT INTO t (id) VALUES (-5); SET sql_log_bin = 1; DELETE FROM t WHERE id = -5";
+    script(source, writes).await?;
+    until_differences(target, "state = 'open'", 3).await?;
+    let repair = async {
+        script(target, &format!("UPDATE {DIFFERENCES} SET state = 'repair-requested'")).await?;
+        run.abort().await;
+        let run = bench.begin().await?;
+        until_differences(target, "state = 'repaired'", 3).await.map(|()| run)
+    };
+    let run = while_writing(source, "INSERT INTO t (id) VALUES (#)", Box::pin(repair)).await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
+
+on_pairs!(random_defaults: mariadb_to_mariadb = (MariaDb, MariaDb, false));
+on_pairs!(truncated_fractions: mysql_to_mysql = (MySql, MySql, true));
+on_pairs!(division_precision: mariadb_to_mariadb = (MariaDb, MariaDb, false));
+on_pairs!(reordered_members: mariadb_to_mariadb = (MariaDb, MariaDb, false));
+on_pairs!(padded_generated_column: mysql_to_mysql = (MySql, MySql, true));
+on_pairs!(unlogged_writes_are_repaired_across_a_restart: mariadb_to_mariadb = (MariaDb, MariaDb, false));

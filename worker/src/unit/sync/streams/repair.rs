@@ -1,0 +1,53 @@
+//! Commits the validator's repairs under the fence while the main stream's reader is paused.
+//!
+//! Transactions in flight continue: the validator has verified that none of them changes a repaired row. Catch-up
+//! streams never pass the main stream, and no table copy starts while this step runs.
+
+use std::time::Duration;
+
+use dm_fence::SequenceNumber;
+use dm_replication::engine::{Config, Input};
+use dm_translate::Feature;
+use dm_validator::{HoldRequest, RepairTarget, RepairWrite};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, timeout_at},
+};
+
+use super::Streams;
+use crate::unit::{end::EarlyEnd, ownership::Ownership, target::writer::WriteRefusal};
+
+/// No repair begins after replication has been paused for this long.
+const LONGEST_HOLD: Duration = Duration::from_secs(5);
+
+pub(super) fn offer(ownership: &Ownership, config: &Config) -> mpsc::Receiver<HoldRequest> {
+    let (holds, requests) = mpsc::channel(1);
+    let ends_in_2038 = config.translator.servers.target_lacks(Feature::LateTimestamp);
+    ownership.validator.offer_repairs(RepairTarget { holds, dialect: config.dialect, ends_in_2038 });
+    requests
+}
+
+/// After an error the reader stays paused, because the outcome of a write may be unknown.
+pub(super) async fn serve(streams: &mut Streams) -> Result<(), EarlyEnd> {
+    let Ok(request) = streams.holds.try_recv() else { return Ok(()) };
+    // The first call stops the main stream. The validator then asks again.
+    streams.begin_control().await?;
+    let Some(held) = streams.running.main().map(|main| main.read_until(SequenceNumber(0))) else { return Ok(()) };
+    let deadline = Instant::now() + LONGEST_HOLD;
+    if let Ok(Ok(_)) = timeout_at(deadline, held).await {
+        streams.note_all();
+        let (writes_tx, mut writes) = mpsc::channel(1);
+        // If the validator has given up, this closes the channel.
+        drop(request.send(writes_tx));
+        while let Ok(Some(RepairWrite { statements, reply })) = timeout_at(deadline, writes.recv()).await {
+            let refusal = match streams.control.try_write(&statements).await {
+                Ok(()) => None,
+                Err(WriteRefusal::Data { number, .. }) => Some(number),
+                Err(WriteRefusal::EarlyEnd(end)) => return Err(end),
+            };
+            let _ = reply.send(refusal);
+        }
+    }
+    streams.running.feed_main(Input::ReadUntil(None));
+    Ok(())
+}
