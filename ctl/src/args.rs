@@ -117,7 +117,9 @@ pub(crate) enum CtlCommand {
     #[command(after_help = "Examples:\n  dmctl backup --output dm.backup")]
     Backup(BackupArgs),
     /// Verifies and prepares the target for the application, and pauses the task
-    #[command(after_help = "Examples:\n  dmctl cutover shop --dry-run\n  dmctl cutover shop")]
+    #[command(
+        after_help = "Examples:\n  dmctl cutover shop --dry-run\n  dmctl cutover shop --set-read-only --create-objects --reverse"
+    )]
     Cutover(Cutover),
     /// Prints a shell completion script
     #[command(after_help = "Examples:\n  dmctl completion bash > /etc/bash_completion.d/dmctl")]
@@ -577,24 +579,36 @@ pub(crate) struct BackupArgs {
 pub(crate) struct Cutover {
     /// task name or task file
     pub(crate) task: String,
-    /// runs all checks and changes nothing; the application may go on writing
+    /// reports whether the task is ready, and writes the scripts; the application may go on writing
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// goes on although some tables were not compared
+    /// goes on although some tables were not compared, or some objects cannot be created
     #[arg(long)]
     pub(crate) accept_incomplete: bool,
     /// target tables that are not compared, e.g. 'shop.log_*'; may be repeated or comma separated
     #[arg(long, value_delimiter = ',', value_name = "SCHEMA.TABLE")]
     pub(crate) skip: Vec<String>,
-    /// how long nobody must have written to the source's tables
+    /// how long nobody must have written to a source that is not read-only
     #[arg(long, default_value = "5s", value_parser = duration)]
     pub(crate) quiet_time: Duration,
-    /// longest wait for the writes to end, and for the target to catch up [default: 10m, in a dry run 10s]
+    /// longest wait for the writes to end, and for the target to catch up [default: 10m, in a dry run 2s]
     #[arg(long, value_parser = duration)]
     pub(crate) timeout: Option<Duration>,
-    /// how many tables are compared at a time
-    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=64))]
-    pub(crate) threads: u32,
+    /// makes the sources read-only and the target writable; undone if the cutover fails or is interrupted
+    #[arg(long)]
+    pub(crate) set_read_only: bool,
+    /// compares all rows again first, instead of relying on the last round of validation
+    #[arg(long)]
+    pub(crate) recompare: bool,
+    /// creates views, routines, triggers and events in the target, and stops the task
+    #[arg(long)]
+    pub(crate) create_objects: bool,
+    /// replaces the task by one in the other direction; drops the source's triggers and disables its events
+    #[arg(long)]
+    pub(crate) reverse: bool,
+    /// directory for the scripts that create objects and accounts
+    #[arg(long, default_value = ".", value_name = "DIR")]
+    pub(crate) script_dir: PathBuf,
     #[command(flatten)]
     pub(crate) output: Output,
 }

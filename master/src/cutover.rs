@@ -1,17 +1,21 @@
 //! `dmctl cutover`: proves that the target can take over from the sources, and prepares it.
 //!
-//! A cutover runs on the master that was asked and stores nothing, so it can be interrupted and repeated at any time.
-//! It changes something only after all checks have passed: it raises counters in the target and pauses the task.
-//! `dm-validation` has the rules; docs/operations/cutover.md explains the steps.
+//! A cutover runs on the master that was asked. Everything that depends on the size of the data happens before the
+//! sources become read-only. Changes are recorded in an undo log, which runs after a failure or when the client has
+//! gone. Only waits and reads are interrupted, so no change is in flight then. See docs/operations/cutover.md.
 
 mod advice;
-mod comparison;
 mod counters;
 mod duplicates;
+mod handover;
 mod inventory;
 mod job;
 mod lag;
+mod objects;
 mod obstacle;
+mod proof;
+mod reverse;
+mod undo;
 mod watch;
 
 use std::time::Duration;
@@ -19,97 +23,140 @@ use std::time::Duration;
 use dm_proto::pb::{CutoverReport, TableResult};
 use tokio::time::{Instant, sleep};
 
-pub(crate) use self::job::{CutoverJob, LeaderApi};
-use self::{inventory::Inventory, obstacle::Obstacle, watch::Watch};
-use crate::error::Error;
+pub(crate) use self::job::{Command, CutoverJob, LeaderApi};
+use self::{
+    inventory::Inventory,
+    objects::Objects,
+    obstacle::{Failure, Obstacle, require_none},
+    proof::Proof,
+    undo::UndoLog,
+    watch::Watch,
+};
 
-/// The pause between two questions for the task's status.
-const POLL: Duration = Duration::from_millis(250);
+/// The pause between two requests for a status.
+const POLL: Duration = Duration::from_millis(100);
 
-/// Runs all steps. The report has what was found until the first step that failed.
+/// Runs all steps. The report has what was found until the first step that failed. Must not be cancelled.
 pub(crate) async fn run(job: &CutoverJob, leader: &impl LeaderApi) -> CutoverReport {
     let mut report = CutoverReport { dry_run: job.request.dry_run, ..CutoverReport::default() };
-    report.obstacles = match Box::pin(steps(job, leader, &mut report)).await {
-        Ok(obstacles) => obstacles.iter().map(Obstacle::to_message).collect(),
-        Err(error) => vec![obstacle::message(&error)],
+    let mut undo = UndoLog::default();
+    let outcome = tokio::select! {
+        biased;
+        never = Box::pin(proof::keep_urgent(job)) => match never {},
+        outcome = Box::pin(steps(job, leader, &mut undo, &mut report)) => outcome,
     };
+    if let Err(Failure(obstacles)) = outcome {
+        report.obstacles = obstacles;
+        report.obstacles.extend(undo.run(job, leader).await.iter().map(Obstacle::to_message));
+        report.created_objects.clear();
+    }
     report.result = report.obstacles.is_empty();
     report.msg = match (report.result, report.dry_run) {
+        (true, false) if job.stops_task() => "the target is ready for the application, and the task is stopped",
         (true, false) => "the target is ready for the application, and the task is paused",
-        (true, true) => "a cutover would succeed now; nothing was changed",
+        (true, true) => "the task is ready for a cutover; nothing was changed",
         (false, false) => "the cutover is not complete: do not move the application",
-        (false, true) => "a cutover would not succeed now; nothing was changed",
+        (false, true) => "the task is not ready for a cutover; nothing was changed",
     }
     .to_owned();
     tracing::info!(task = job.request.task, is_ready = report.result, is_dry_run = report.dry_run, "cutover ended");
     report
 }
 
-async fn steps(job: &CutoverJob, leader: &impl LeaderApi, report: &mut CutoverReport) -> Result<Vec<Obstacle>, Error> {
-    let is_dry_run = job.request.dry_run;
-    let mut watch = Watch::begin(job).await?;
-    let mut obstacles = wait_for_quiet(job, &mut watch).await?;
-    if is_dry_run || obstacles.is_empty() {
-        obstacles.extend(wait_for_target(job, leader, &watch).await);
+async fn steps(
+    job: &CutoverJob,
+    leader: &impl LeaderApi,
+    undo: &mut UndoLog,
+    report: &mut CutoverReport,
+) -> Result<(), Failure> {
+    let proof = job.interruptible(Box::pin(prepare(job, leader, report))).await?;
+    if job.request.dry_run {
+        return Ok(());
     }
-    report.sources = watch.positions();
-    report.warnings = watch.warnings();
-    if !is_dry_run && !obstacles.is_empty() {
-        return Ok(obstacles);
+    let began = Instant::now();
+    if job.request.set_read_only {
+        handover::set_read_only(job, undo).await?;
     }
-
-    let inventory = Inventory::read(job).await?;
-    report.warnings.extend(inventory.warnings());
-    report.warnings.extend(duplicates::warnings(job).await?);
-    let begun = Instant::now();
-    let compared = comparison::compare_all(job, &inventory).await?;
-    report.comparison_seconds = begun.elapsed().as_secs();
-    if obstacles.is_empty() {
-        obstacles = confirm(job, leader, &mut watch).await?;
+    let (inventory, objects) = job.interruptible(Box::pin(verify(job, leader, &proof, report))).await?;
+    Box::pin(handover::run(job, leader, &inventory, &objects, undo, report)).await?;
+    if job.request.set_read_only {
+        report.read_only_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
     }
-    let unsettled = (!obstacles.is_empty()).then_some("the source or the target was still changing");
-    report.tables = compared.into_iter().map(|table| table.into_message(unsettled)).collect();
-    obstacles.extend(of_tables(job, report));
-    report.missing_objects = inventory.missing_objects.clone();
-    if is_dry_run {
-        report.counters = counters::statements(job, &inventory).await?;
-    }
-    if is_dry_run || !obstacles.is_empty() {
-        return Ok(obstacles);
-    }
-
-    counters::raise(job, &inventory, &mut report.counters).await?;
-    let obstacles = confirm(job, leader, &mut watch).await?;
-    if !obstacles.is_empty() {
-        return Ok(obstacles);
-    }
-    report.sources = watch.positions();
-    // Before the pause, so that an error leaves the task running. It has no more rows to write.
-    let rollback_plan = advice::rollback_plan(job, &inventory).await?;
-    if job.sources.iter().any(job::JobSource::is_replicated) {
-        job.say("pausing the task");
-        if let Err(reason) = leader.pause(&job.request.task).await {
-            return Ok(vec![Obstacle::NotPaused { reason }]);
-        }
-    }
-    report.next_steps = advice::next_steps(job, &inventory);
-    report.rollback_plan = Some(rollback_plan);
-    Ok(Vec::new())
+    Ok(())
 }
 
-/// Waits until nobody has written to the task's tables for the quiet time. A dry run looks only once.
-async fn wait_for_quiet(job: &CutoverJob, watch: &mut Watch<'_>) -> Result<Vec<Obstacle>, Error> {
-    job.say(format!("checking that nobody writes to the source for {:?}", job.quiet_time()));
+/// Everything that can be checked while the application writes. A dry run does no more than this.
+async fn prepare(job: &CutoverJob, leader: &impl LeaderApi, report: &mut CutoverReport) -> Result<Proof, Failure> {
+    let watch = Watch::begin(job).await?;
+    report.sources = watch.positions();
+    let mut obstacles = wait_for_target(job, leader, &watch).await;
+    let inventory = Inventory::read(job).await?;
+    let objects = Objects::read(job, &inventory).await?;
+    objects.send_scripts(job).await;
+    report.warnings = [inventory.warnings(), objects.warnings(), duplicates::warnings(job).await?].concat();
+    report.warnings.extend(objects.send_account_script(job).await);
+    report.missing_objects.clone_from(&inventory.missing_objects);
+    obstacles.extend(reverse::obstacle(job, &inventory, &objects).await?);
+    obstacles.extend(objects.obstacles(job));
+    if job.request.dry_run {
+        report.counters = counters::statements(job, &inventory).await?;
+    }
+    require_none(&obstacles)?;
+    let proof = Proof::begin(job, leader).await?;
+    // An idle subtask can be compared only after the writes have ended.
+    if job.request.dry_run || !proof.has_idle_subtask() {
+        proof.wait(job, &watch).await?;
+        report.tables = proof::tables(job, &inventory).await?;
+        require_none(&of_tables(job, report))?;
+    }
+    if job.request.set_read_only && !job.request.dry_run {
+        // Changes have piled up during the scans.
+        require_none(&wait_for_target(job, leader, &Watch::begin(job).await?).await)?;
+    }
+    Ok(proof)
+}
+
+/// Proves that the writes have ended and that the target has them all, and raises the counters.
+async fn verify(
+    job: &CutoverJob,
+    leader: &impl LeaderApi,
+    proof: &Proof,
+    report: &mut CutoverReport,
+) -> Result<(Inventory, Objects), Failure> {
+    let mut watch = Watch::begin(job).await?;
+    wait_for_quiet(job, &mut watch).await?;
+    require_none(&wait_for_target(job, leader, &watch).await)?;
+    let inventory = Inventory::read(job).await?;
+    let objects = Objects::read(job, &inventory).await?;
+    objects.send_scripts(job).await;
+    require_none(&objects.obstacles(job))?;
+    require_none(reverse::obstacle(job, &inventory, &objects).await?.as_slice())?;
+    proof.wait(job, &watch).await?;
+    report.tables = proof::tables(job, &inventory).await?;
+    require_none(&of_tables(job, report))?;
+    counters::raise(job, &inventory, &mut report.counters).await?;
+    require_none(&watch.look().await?)?;
+    require_none(&wait_for_target(job, leader, &watch).await)?;
+    report.sources = watch.positions();
+    report.warnings.extend(watch.warnings());
+    Ok((inventory, objects))
+}
+
+/// Waits until nobody writes to the task's tables. The quiet time ends as soon as all sources are read-only.
+async fn wait_for_quiet(job: &CutoverJob, watch: &mut Watch<'_>) -> Result<(), Failure> {
+    job.say("checking that nobody writes to the source");
     let begun = Instant::now();
     loop {
-        sleep(job.quiet_time()).await;
+        let quiet_at = Instant::now() + job.quiet_time();
+        while Instant::now() < quiet_at && !job.are_sources_read_only().await? {
+            sleep(POLL).await;
+        }
         let obstacles = watch.look().await?;
         match obstacles.first() {
-            Some(first) if !job.request.dry_run && begun.elapsed() < job.timeout() => {
-                job.say(format!("waiting: {first}"))
-            }
-            Some(_) | None => return Ok(obstacles),
+            Some(first) if begun.elapsed() < job.timeout() => job.say(format!("waiting: {first}")),
+            Some(_) | None => return require_none(&obstacles),
         }
+        sleep(POLL).await;
     }
 }
 
@@ -130,12 +177,6 @@ async fn wait_for_target(job: &CutoverJob, leader: &impl LeaderApi, watch: &Watc
         }
         sleep(POLL).await;
     }
-}
-
-/// Checks that nothing was written since the last look, and that replication has not stopped at anything.
-async fn confirm(job: &CutoverJob, leader: &impl LeaderApi, watch: &mut Watch<'_>) -> Result<Vec<Obstacle>, Error> {
-    let obstacles = watch.look().await?;
-    Ok(if obstacles.is_empty() { wait_for_target(job, leader, watch).await } else { obstacles })
 }
 
 fn of_tables(job: &CutoverJob, report: &CutoverReport) -> Vec<Obstacle> {

@@ -5,6 +5,7 @@
 
 mod activity;
 mod checksums;
+mod definitions;
 mod objects;
 
 use std::time::Duration;

@@ -21,6 +21,7 @@ use dm_migration::{
 };
 use dm_model::error::Report;
 use dm_proto::pb::QueryStatusListRequest;
+use dm_validation::cutover::rollback_plan::{self, reverse_name};
 use tokio::{
     signal::unix::{SignalKind, signal},
     time::{sleep, timeout},
@@ -120,7 +121,11 @@ impl Session {
         let stored = submit::stored_files(&mut master).await?;
         let task = stored.tasks.get(&self.migration.name).map(String::as_str);
         let history = History { task, has_checkpoint, is_own_cluster: self.local.is_some() };
-        let start = start::decide(&self.migration, intent, history)?;
+        // After `cutover --reverse`, starting the original task again would send changes round in a circle.
+        let is_reversed = [self.migration.name.clone(), reverse_name(&self.migration.name)]
+            .iter()
+            .any(|name| stored.tasks.get(name).is_some_and(|file| file.starts_with(rollback_plan::HEADER)));
+        let start = if is_reversed { Start::Resume } else { start::decide(&self.migration, intent, history)? };
         if start != Start::Resume {
             submit::remove(&mut master, &self.migration, &stored).await?;
         }
@@ -131,7 +136,7 @@ impl Session {
         if start != Start::Resume {
             self.screen.activity("Checking");
             submit::create(&mut master, &self.migration, start, &self.screen).await?;
-        } else if self.local.is_some() {
+        } else if self.local.is_some() && !is_reversed {
             submit::update_logins(&mut master, &self.migration, &stored).await?;
         }
         self.announce(start);
@@ -158,12 +163,12 @@ impl Session {
     /// Shows the task until it is finished or stopped. An error of a replicating task does not end this: the commands
     /// that fix it need the cluster.
     async fn watch(&mut self, mut master: Master, start: Start) -> Result<String> {
-        let name = self.migration.name.clone();
+        let mut name = self.migration.name.clone();
         let dmctl = match self.globals.master_addrs.join(",").as_str() {
             LOCAL_ADDR => "dmctl".to_owned(),
             addrs => format!("dmctl --master-addr {addrs}"),
         };
-        let (began, mut progress) = (Instant::now(), Progress::new(&name, dmctl, start));
+        let (began, mut progress) = (Instant::now(), Progress::new(&name, dmctl.clone(), start));
         loop {
             self.local.as_mut().map(LocalCluster::check).transpose()?;
             let request = QueryStatusListRequest { name: name.clone(), sources: Vec::new() };
@@ -181,6 +186,12 @@ impl Session {
                     }
                 }
                 Ok(Ok(_)) if submit::stored_files(&mut master).await.is_ok_and(|it| !it.tasks.contains_key(&name)) => {
+                    if submit::stored_files(&mut master).await?.tasks.contains_key(&reverse_name(&name)) {
+                        name = reverse_name(&name);
+                        self.screen.print("Reversed", &format!("task {name} replicates in the other direction"));
+                        progress = Progress::new(&name, dmctl.clone(), Start::Resume);
+                        continue;
+                    }
                     ensure!(!self.migration.copy_only, "task {name} was stopped before the copy was complete");
                     return Ok(labelled("Stopped", &format!("task {name} was removed by stop-task")));
                 }

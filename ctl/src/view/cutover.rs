@@ -9,12 +9,14 @@ pub(crate) fn render(report: &CutoverReport) -> String {
     let rollback_plan = report.rollback_plan.clone().unwrap_or_default();
     let sources = report.sources.iter().map(|it| format!("source {}: {} {}", it.source, it.binlog, it.binlog_gtid));
     let target = Some(&rollback_plan.target_position).filter(|it| !it.is_empty()).map(|it| format!("target: {it}"));
-    let duration = format!("The comparison took {} s.", report.comparison_seconds);
+    let duration = format!("Ready {} ms after the source became read-only.", report.read_only_ms);
     page([
-        table(["TABLE", "RESULT", "SOURCE ROWS", "TARGET ROWS", "NOTE"], report.tables.iter().map(row)),
-        if report.tables.is_empty() { String::new() } else { duration },
+        table(["TABLE", "RESULT", "ROWS SCANNED", "NOTE"], report.tables.iter().map(row)),
+        if report.read_only_ms == 0 { String::new() } else { duration },
         list("Positions", sources.chain(target)),
         list(if report.dry_run { "Counters to raise" } else { "Counters raised" }, &report.counters),
+        list("Scripts", &report.scripts),
+        list("Created objects", &report.created_objects),
         list("Missing objects", &report.missing_objects),
         list("Warnings", report.warnings.iter().map(notable)),
         list("Next steps", &report.next_steps),
@@ -28,7 +30,7 @@ pub(crate) fn render(report: &CutoverReport) -> String {
     ])
 }
 
-fn row(table: &ComparedTable) -> [String; 5] {
+fn row(table: &ComparedTable) -> [String; 4] {
     let result = match table.result() {
         TableResult::Equal => good("equal"),
         TableResult::Different => bad("different"),
@@ -37,14 +39,8 @@ fn row(table: &ComparedTable) -> [String; 5] {
     let notes = [
         (!table.msg.is_empty()).then(|| table.msg.clone()),
         (table.source_tables.len() > 1).then(|| format!("{} shards", table.source_tables.len())),
-        (!table.ignored_columns.is_empty()).then(|| format!("ignored columns: {}", table.ignored_columns.join(", "))),
+        (!table.notes.is_empty()).then(|| table.notes.join("; ")),
     ];
     let notes = notes.into_iter().flatten().collect::<Vec<_>>().join("; ");
-    [
-        table.table.clone(),
-        result,
-        HumanCount(table.source_rows).to_string(),
-        HumanCount(table.target_rows).to_string(),
-        notes,
-    ]
+    [table.table.clone(), result, HumanCount(table.source_rows).to_string(), notes]
 }

@@ -3,32 +3,28 @@
 use dm_model::Location;
 use dm_proto::pb;
 use dm_validation::cutover::rollback_plan::RollbackPlan;
+use serde_json::{Value, json};
 
 use super::{inventory::Inventory, job::CutoverJob};
 use crate::error::Error;
 
-pub(super) fn next_steps(job: &CutoverJob, inventory: &Inventory) -> Vec<String> {
-    let mut steps = vec!["Create the application's users and grants in the target: they are not migrated.".to_owned()];
-    if !inventory.missing_objects.is_empty() {
-        steps.push(
-            "Create the missing objects in the target, or make sure that the application does not need them."
-                .to_owned(),
-        );
-    }
-    steps.push("Point the application to the target. Do not let it write to the source again.".to_owned());
-    steps.push(format!("Run `dmctl stop-task {}`.", job.request.task));
-    steps
+pub(super) fn next_steps(job: &CutoverJob, report: &pb::CutoverReport) -> Vec<String> {
+    let steps = [
+        Some("Review the accounts script, and run it in the target.".to_owned()),
+        (!report.missing_objects.is_empty()).then(|| {
+            "Create the missing objects with the objects script. Do not resume the task after that.".to_owned()
+        }),
+        Some("Point the application to the target. Do not let it write to the source again.".to_owned()),
+        (!job.stops_task()).then(|| format!("Run `dmctl stop-task {}`.", job.request.task)),
+    ];
+    steps.into_iter().flatten().collect()
 }
 
 pub(super) async fn rollback_plan(job: &CutoverJob, inventory: &Inventory) -> Result<pb::CutoverRollbackPlan, Error> {
     let task = &job.request.task;
     let mut way = pb::CutoverRollbackPlan::default();
     let mut target = job.connect_target().await?;
-    let is_one_to_one = job.sources.len() == 1
-        && inventory
-            .tables
-            .values()
-            .all(|table| matches!(table.shards.as_slice(), [shard] if shard.extracted.is_empty()));
+    let only_source = job.sources.first().filter(|_| job.sources.len() == 1 && inventory.is_one_to_one());
     let later = if target.facts().is_tidb {
         let (timestamp, life_time) = target.tidb_timestamp().await?.unwrap_or_default();
         way.target_position = format!("TSO {timestamp}");
@@ -43,9 +39,10 @@ pub(super) async fn rollback_plan(job: &CutoverJob, inventory: &Inventory) -> Re
         )
     } else if let Some(end) = target.binlog_end().await? {
         way.target_position = end.to_string();
-        match task_file(job, inventory, &end).filter(|_| is_one_to_one) {
-            Some(text) => {
-                way.task_file = text;
+        match only_source.map(|source| &source.config.from) {
+            Some(from) => {
+                let login = json!({"host": from.host, "port": from.port, "user": "<user>", "password": "<password>"});
+                way.task_file = task_file(job, inventory, &end, login, "<source-id>");
                 "stop the task, add the target as a source (`operate-source create`), and start the task file below. \
                  The former source must let that task's user write, and its tables must have no triggers."
             }
@@ -58,21 +55,25 @@ pub(super) async fn rollback_plan(job: &CutoverJob, inventory: &Inventory) -> Re
     } else {
         "switch on the target's binlog and repeat the cutover. Without it, only a new full copy leads back.".to_owned()
     };
+    let resume = if job.stops_task() { String::new() } else { format!(", and run `dmctl resume-task {task}`") };
     way.steps = vec![
-        format!(
-            "Until the first write to the target: let the application use the source again, and run `dmctl resume-task {task}`."
-        ),
+        format!("Until the first write to the target: let the application use the source again{resume}."),
         format!("To be able to go back later: {later}"),
     ];
     Ok(way)
 }
 
-fn task_file(job: &CutoverJob, inventory: &Inventory, start: &Location) -> Option<String> {
-    let source = &job.sources.first()?.config.from;
+pub(super) fn task_file(
+    job: &CutoverJob,
+    inventory: &Inventory,
+    start: &Location,
+    database: Value,
+    source_id: &str,
+) -> String {
     let way = RollbackPlan {
         task: &job.request.task,
-        host: &source.host,
-        port: source.port,
+        database,
+        source_id,
         start,
         tables: inventory
             .tables
@@ -81,5 +82,5 @@ fn task_file(job: &CutoverJob, inventory: &Inventory, start: &Location) -> Optio
             .collect(),
         foreign_tables: &inventory.foreign_tables,
     };
-    Some(way.task_file())
+    way.task_file()
 }

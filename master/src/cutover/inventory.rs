@@ -63,6 +63,11 @@ impl Inventory {
         Ok(inventory)
     }
 
+    /// Whether routes can lead every target table back to its source table.
+    pub(super) fn is_one_to_one(&self) -> bool {
+        self.tables.values().all(|table| matches!(table.shards.as_slice(), [shard] if shard.extracted.is_empty()))
+    }
+
     pub(super) fn warnings(&self) -> Vec<String> {
         let line = |what: &str, tables: &[TableName]| {
             let names: Vec<String> = tables.iter().map(ToString::to_string).collect();
@@ -117,7 +122,7 @@ impl Inventory {
         Ok(())
     }
 
-    fn key(&self, name: &TableName) -> TableName {
+    pub(super) fn key(&self, name: &TableName) -> TableName {
         if self.ignores_case {
             TableName::new(name.schema.to_lowercase(), name.table.to_lowercase())
         } else {

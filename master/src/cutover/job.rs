@@ -10,12 +10,11 @@ use dm_rules::{
     CaseSensitivity,
     online_ddl::{OnlineDdl, TableKind},
     pattern::Wildcard,
-    row_omission::{RowOmission, RowRules},
 };
-use dm_runtime::Tasks;
 use dm_validation::cutover::writes;
 use tokio::sync::mpsc;
 
+use super::obstacle::{Failure, Obstacle};
 use crate::{context::Context, error::Error, leader::fence::config_of};
 
 /// How often a long step says how far it is.
@@ -26,14 +25,25 @@ const MIN_QUIET_TIME: Duration = Duration::from_millis(200);
 /// What a cutover asks of the leader, whichever master that is at the moment.
 pub(crate) trait LeaderApi: Sync {
     fn status(&self, task: &str) -> impl Future<Output = pb::QueryStatusListResponse> + Send;
-    fn pause(&self, task: &str) -> impl Future<Output = Result<(), String>> + Send;
+    fn has_task(&self, task: &str) -> impl Future<Output = Result<bool, String>> + Send;
+    fn execute(&self, command: Command) -> impl Future<Output = Result<(), String>> + Send;
+}
+
+/// A change of the cluster. `Start` and `CreateSource` hold a file with passwords, the others a name.
+pub(crate) enum Command {
+    Pause(String),
+    Resume(String),
+    Stop(String),
+    /// Discards the checkpoint of an earlier task of the same name.
+    Start(String),
+    CreateSource(String),
+    RemoveSource(String),
 }
 
 pub(crate) struct CutoverJob {
     pub(super) request: pb::CutoverRequest,
     pub(super) sources: Vec<JobSource>,
     pub(super) target: DbConfig,
-    pub(super) tasks: Tasks,
     skipped: Vec<Wildcard>,
     progress: mpsc::Sender<pb::CutoverEvent>,
 }
@@ -62,12 +72,50 @@ impl CutoverJob {
                 .map_err(|_| Error::BadArgument { what: "--skip", text: text.clone() })
         });
         let skipped = skipped.collect::<Result<_, _>>()?;
-        Ok(Some(Self { request, sources, target, tasks: context.tasks.clone(), skipped, progress }))
+        Ok(Some(Self { request, sources, target, skipped, progress }))
     }
 
     /// Tells the operator what happens. A client that does not read misses lines.
     pub(super) fn say(&self, line: impl Into<String>) {
-        let _full = self.progress.try_send(pb::CutoverEvent { progress: line.into(), report: None });
+        let _full = self.progress.try_send(pb::CutoverEvent { progress: line.into(), ..Default::default() });
+    }
+
+    /// Passes a script to the client, which writes it to a file.
+    pub(super) async fn send_script(&self, name: &str, text: String) {
+        let script = Some(pb::CutoverScript { name: name.to_owned(), text });
+        let _gone = self.progress.send(pb::CutoverEvent { script, ..Default::default() }).await;
+    }
+
+    /// Drops `work` when the client goes away.
+    pub(super) async fn interruptible<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+        tokio::select! {
+            biased;
+            () = self.progress.closed() => Err(Obstacle::Interrupted.into()),
+            outcome = work => outcome,
+        }
+    }
+
+    pub(super) fn require_client(&self) -> Result<(), Obstacle> {
+        if self.progress.is_closed() { Err(Obstacle::Interrupted) } else { Ok(()) }
+    }
+
+    /// A plain dry run only reads what validation has stored.
+    pub(super) fn may_compare(&self) -> bool {
+        !self.request.dry_run || self.request.recompare
+    }
+
+    /// The task must never be resumed once the target has triggers or a reverse task.
+    pub(super) fn stops_task(&self) -> bool {
+        self.request.create_objects || self.request.reverse
+    }
+
+    pub(super) async fn are_sources_read_only(&self) -> Result<bool, Error> {
+        for source in &self.sources {
+            if !source.connect().await?.facts().read_only {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     pub(super) fn quiet_time(&self) -> Duration {
@@ -105,26 +153,6 @@ impl JobSource {
 
     pub(super) fn kind(&self, table: &TableName) -> TableKind {
         self.online_ddl.as_ref().map_or(TableKind::Real, |patterns| patterns.kind(&table.table))
-    }
-
-    /// Why the task makes the rows of the table's target differ on purpose, if it does.
-    pub(super) fn row_filter(&self, table: &TableName) -> Option<&'static str> {
-        let is_named = |schema: &str, name: &str| {
-            schema.eq_ignore_ascii_case(&table.schema) && name.eq_ignore_ascii_case(&table.table)
-        };
-        let dump = &self.config.dump;
-        let rules = RowRules {
-            table,
-            event_filter: &self.rules.event_filter,
-            has_expression_filter: self.config.expression_filters.iter().any(|it| is_named(&it.schema, &it.table)),
-            has_copy_condition: !dump.condition.is_empty() || dump.extra_args.contains("--where"),
-        };
-        match rules.omission()? {
-            RowOmission::EventFilter => Some("an event filter drops changes of rows"),
-            RowOmission::ExpressionFilter => Some("an expression filter drops changes of rows"),
-            RowOmission::CopyCondition => Some("the full copy had a `where` condition"),
-            RowOmission::RefusedEvent => None,
-        }
     }
 
     pub(super) async fn connect(&self) -> Result<Inspector, Error> {

@@ -10,9 +10,7 @@ use super::{job::JobSource, obstacle::Obstacle};
 /// `None`: the target has every transaction up to `end`, or the task only copies and is finished.
 pub(super) fn of(source: &JobSource, end: &Location, task: &pb::QueryStatusListResponse) -> Option<Obstacle> {
     let id = source.id().clone();
-    let is_ours =
-        |one: &&pb::QueryStatusResponse| one.source_status.as_ref().is_some_and(|it| it.source == id.as_str());
-    let Some(subtask) = task.sources.iter().find(is_ours).and_then(|one| one.sub_task_status.first()) else {
+    let Some(subtask) = subtask(source, task) else {
         return Some(Obstacle::Behind { id, missing: format!("its status is not known ({})", task.msg) });
     };
     let missing = match &subtask.status {
@@ -30,6 +28,21 @@ pub(super) fn of(source: &JobSource, end: &Location, task: &pb::QueryStatusListR
     };
     let needs_operator = subtask.stage() == pb::Stage::Paused && subtask.resumes_in_seconds <= 0;
     Some(if needs_operator { Obstacle::Paused { id, missing } } else { Obstacle::Behind { id, missing } })
+}
+
+/// Whether the subtask is finished, or paused until somebody resumes it.
+pub(super) fn is_idle(source: &JobSource, task: &pb::QueryStatusListResponse) -> bool {
+    subtask(source, task)
+        .is_some_and(|it| matches!(it.stage(), pb::Stage::Finished | pb::Stage::Paused) && it.resumes_in_seconds <= 0)
+}
+
+fn subtask<'a>(source: &JobSource, task: &'a pb::QueryStatusListResponse) -> Option<&'a pb::SubTaskStatus> {
+    let id = source.id().as_str();
+    task.sources
+        .iter()
+        .find(|one| one.source_status.as_ref().is_some_and(|it| it.source == id))?
+        .sub_task_status
+        .first()
 }
 
 /// `gtids`: the set at `end`, if the subtask replicates by GTID.

@@ -27,8 +27,33 @@ pub(super) enum Obstacle {
     OtherBinlog { id: SourceId },
     #[error("source {id} is a replica and may lack changes: {lag}")]
     Replica { id: SourceId, lag: ReplicaLag },
-    #[error("cannot pause the task: {reason}")]
+    #[error("cannot pause or stop the task: {reason}")]
     NotPaused { reason: String },
+    #[error("source {id} is not validated: {missing}")]
+    NotValidated { id: SourceId, missing: String },
+    #[error("cannot change `read_only` on {server}: {reason}")]
+    NotSwitched { server: String, reason: String },
+    #[error("cannot create all objects in the target: {reason}")]
+    NotCreated { reason: String },
+    #[error("cannot start the reverse task: {reason}")]
+    NotReversed { reason: String },
+    #[error("cannot undo the cutover with {action}: {reason}")]
+    NotUndone { action: String, reason: String },
+    #[error("the cutover was interrupted")]
+    Interrupted,
+}
+
+/// What has ended a cutover: at least one obstacle or error.
+pub(super) struct Failure(pub(super) Vec<pb::CutoverObstacle>);
+
+impl<E: Coded + 'static> From<E> for Failure {
+    fn from(error: E) -> Self {
+        Self(vec![message(&error)])
+    }
+}
+
+pub(super) fn require_none(obstacles: &[Obstacle]) -> Result<(), Failure> {
+    if obstacles.is_empty() { Ok(()) } else { Err(Failure(obstacles.iter().map(Obstacle::to_message).collect())) }
 }
 
 impl Coded for Obstacle {
@@ -40,7 +65,7 @@ impl Coded for Obstacle {
             Self::Paused { .. } => (60543, "Correct any error that `query-status` shows, and run `resume-task`."),
             Self::Different { .. } => (
                 60544,
-                "Correct the rows in the target. If a table differs on purpose, add `--skip schema.table --accept-incomplete`.",
+                "Run `dmctl validation repair`. If a table differs on purpose, add `--skip schema.table --accept-incomplete`.",
             ),
             Self::Incomplete { .. } => {
                 (60545, "Remove the reasons, or check these tables yourself and add `--accept-incomplete`.")
@@ -55,6 +80,18 @@ impl Coded for Obstacle {
                 "Start the source's replication and let it catch up. If the source was promoted, run RESET REPLICA ALL there.",
             ),
             Self::NotPaused { .. } => (60548, "Look at `query-status`, and repeat the command."),
+            Self::NotValidated { .. } => {
+                (60960, "Run `dmctl validation start --mode full`, and wait for its first round.")
+            }
+            Self::NotSwitched { .. } => {
+                (60961, "Grant the privilege for SET GLOBAL read_only, or set the variable yourself.")
+            }
+            Self::NotCreated { .. } => {
+                (60962, "Create missing definers, or add `--accept-incomplete` and adapt the objects script.")
+            }
+            Self::NotReversed { .. } => (60963, "Remove the cause, or cut over without `--reverse`."),
+            Self::NotUndone { .. } => (60964, "Run that step yourself, and then `resume-task` if the task is paused."),
+            Self::Interrupted => (60965, "Repeat the command."),
         };
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }
@@ -66,7 +103,7 @@ impl Obstacle {
     }
 }
 
-pub(super) fn message(error: &(impl Coded + 'static)) -> pb::CutoverObstacle {
+fn message(error: &(impl Coded + 'static)) -> pb::CutoverObstacle {
     let code = error.code();
     pb::CutoverObstacle { code: code.number, msg: Chain(error).to_string(), workaround: code.workaround.to_owned() }
 }

@@ -1,5 +1,5 @@
-//! `cutover`: sends lines of progress and then one report. The work is part of the stream, so it ends when the client
-//! goes away.
+//! `cutover`: sends lines of progress and then one report. The work is a task of its own, so that it can undo its
+//! changes when the client goes away.
 
 use dm_proto::pb::{self, master_server::Master};
 use futures::{StreamExt, stream};
@@ -10,7 +10,7 @@ use tonic::{Extensions, Request, Response, Status, metadata::MetadataMap};
 use super::ApiService;
 use crate::{
     api::ApiError,
-    cutover::{self, CutoverJob, LeaderApi},
+    cutover::{self, Command, CutoverJob, LeaderApi},
 };
 
 /// Lines of progress that wait for a slow client.
@@ -26,12 +26,12 @@ pub(super) async fn run(
     let unknown = ApiError::task_not_found(&request.task);
     let (tx, rx) = mpsc::channel(QUEUE);
     let job = CutoverJob::new(&service.context, request, tx.clone()).await?.ok_or(unknown)?;
-    let work = async move {
+    let tasks = service.context.tasks.clone();
+    tasks.spawn("cutover", async move {
         let report = cutover::run(&job, &AsCaller { service, caller }).await;
-        let _gone = tx.send(pb::CutoverEvent { progress: String::new(), report: Some(report) }).await;
-        stream::empty()
-    };
-    Ok(Response::new(stream::select(ReceiverStream::new(rx), stream::once(work).flatten()).map(Ok).boxed()))
+        let _gone = tx.send(pb::CutoverEvent { report: Some(report), ..Default::default() }).await;
+    });
+    Ok(Response::new(ReceiverStream::new(rx).map(Ok).boxed()))
 }
 
 /// Asks this master with the privileges of the operator. It forwards to the leader as for any request.
@@ -44,6 +44,18 @@ impl AsCaller {
     fn request<T>(&self, message: T) -> Request<T> {
         Request::from_parts(MetadataMap::new(), self.caller.clone(), message)
     }
+
+    async fn operate_task(&self, op: pb::TaskOp, name: String) -> Result<(), String> {
+        let request = pb::OperateTaskRequest { op: op.into(), name, ..Default::default() };
+        let response = body(self.service.operate_task(self.request(request)).await)?;
+        outcome(response.result, response.msg, response.sources)
+    }
+
+    async fn operate_source(&self, op: pb::SourceOp, request: pb::OperateSourceRequest) -> Result<(), String> {
+        let request = pb::OperateSourceRequest { op: op.into(), ..request };
+        let response = body(self.service.operate_source(self.request(request)).await)?;
+        outcome(response.result, response.msg, response.sources)
+    }
 }
 
 impl LeaderApi for AsCaller {
@@ -55,15 +67,41 @@ impl LeaderApi for AsCaller {
         }
     }
 
-    async fn pause(&self, task: &str) -> Result<(), String> {
-        let request =
-            pb::OperateTaskRequest { op: pb::TaskOp::Pause.into(), name: task.to_owned(), ..Default::default() };
-        let response = self.service.operate_task(self.request(request)).await;
-        let response = response.map_err(|status| status.message().to_owned())?.into_inner();
-        match response.sources.into_iter().find(|source| !source.result) {
-            Some(refused) => Err(refused.msg),
-            None if response.result => Ok(()),
-            None => Err(response.msg),
+    async fn has_task(&self, task: &str) -> Result<bool, String> {
+        let response = body(self.service.list_configs(self.request(pb::ListConfigsRequest {})).await)?;
+        if response.result { Ok(response.tasks.contains_key(task)) } else { Err(response.msg) }
+    }
+
+    async fn execute(&self, command: Command) -> Result<(), String> {
+        match command {
+            Command::Pause(task) => self.operate_task(pb::TaskOp::Pause, task).await,
+            Command::Resume(task) => self.operate_task(pb::TaskOp::Resume, task).await,
+            Command::Stop(task) => self.operate_task(pb::TaskOp::Delete, task).await,
+            Command::Start(task) => {
+                let request = pb::StartTaskRequest { task, remove_meta: true, ..Default::default() };
+                let response = body(self.service.start_task(self.request(request)).await)?;
+                outcome(response.result, format!("{} {}", response.msg, response.check_result), response.sources)
+            }
+            Command::CreateSource(file) => {
+                let request = pb::OperateSourceRequest { config: vec![file], ..Default::default() };
+                self.operate_source(pb::SourceOp::StartSource, request).await
+            }
+            Command::RemoveSource(id) => {
+                let request = pb::OperateSourceRequest { source_id: vec![id], ..Default::default() };
+                self.operate_source(pb::SourceOp::StopSource, request).await
+            }
         }
+    }
+}
+
+fn body<T>(response: Result<Response<T>, Status>) -> Result<T, String> {
+    response.map(Response::into_inner).map_err(|status| status.message().to_owned())
+}
+
+fn outcome(result: bool, msg: String, sources: Vec<pb::CommonWorkerResponse>) -> Result<(), String> {
+    match sources.into_iter().find(|source| !source.result) {
+        Some(refused) => Err(refused.msg),
+        None if result => Ok(()),
+        None => Err(msg),
     }
 }

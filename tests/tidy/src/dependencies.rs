@@ -95,6 +95,7 @@ pub const LAWS: &[Law] = &[
         "dm-master",
         Io,
         &[
+            "dm-validator",
             "dm-model",
             "dm-rules",
             "dm-config",
@@ -137,7 +138,11 @@ pub const LAWS: &[Law] = &[
         ],
     ),
     law("dm-checker", Pure, &["dm-model", "dm-ddl", "dm-rules", "dm-fence"]),
-    law("dmctl", Io, &["dm-model", "dm-config", "dm-ddl", "dm-migration", "dm-mysql", "dm-proto", "dm-runtime"]),
+    law(
+        "dmctl",
+        Io,
+        &["dm-validation", "dm-model", "dm-config", "dm-ddl", "dm-migration", "dm-mysql", "dm-proto", "dm-runtime"],
+    ),
 ];
 
 /// May use anything; nobody may use them.

@@ -1,0 +1,143 @@
+//! Reads the definitions of views, stored programs and accounts, and creates objects from untrusted text (ADR 46).
+
+use dm_model::{Flavor, TableName, name::quote_identifier};
+use dm_validation::cutover::{
+    account::Account,
+    object::{Definition, Kind, Object},
+};
+use mysql_async::Row;
+
+use super::{Inspector, limited};
+use crate::{Error, Result, SingleStatement};
+
+const SYNTAX_ERROR: u16 = 1064;
+const NOT_PREPARABLE: u16 = 1295;
+/// Errors for a missing privilege on a database, table, column or the server.
+const DENIED: [u16; 4] = [1044, 1142, 1143, 1227];
+
+/// Each query returns database, name, definer, a trigger's table, and whether the object is active.
+const LISTS: [(Kind, &str); 5] = [
+    (
+        Kind::Function,
+        "routine_schema, routine_name, definer, NULL, 0 FROM information_schema.routines WHERE routine_type = 'FUNCTION'",
+    ),
+    (
+        Kind::Procedure,
+        "routine_schema, routine_name, definer, NULL, 0 FROM information_schema.routines WHERE routine_type = 'PROCEDURE'",
+    ),
+    (Kind::View, "table_schema, table_name, definer, NULL, 0 FROM information_schema.views"),
+    (
+        Kind::Trigger,
+        "trigger_schema, trigger_name, definer, event_object_table, 1 FROM information_schema.triggers ORDER BY action_order",
+    ),
+    (Kind::Event, "event_schema, event_name, definer, NULL, status = 'ENABLED' FROM information_schema.events"),
+];
+
+type Listed = (String, String, Option<String>, Option<String>, bool);
+
+impl Inspector {
+    /// The views and stored programs that the user may see. Triggers are in firing order.
+    ///
+    /// # Errors
+    /// The server does not answer.
+    pub async fn stored_objects(&mut self) -> Result<Vec<Object>> {
+        let mut objects = Vec::new();
+        for (kind, list) in LISTS {
+            for (schema, name, definer, table, is_active) in self.query::<Listed>(&format!("SELECT {list}")).await? {
+                let table = table.map(|table| TableName::new(schema.as_str(), table));
+                let definer = definer.unwrap_or_default();
+                objects.push(Object { kind, name: TableName::new(schema, name), table, definer, is_active });
+            }
+        }
+        Ok(objects)
+    }
+
+    /// SHOW CREATE. The definition is empty if the user may not read it.
+    ///
+    /// # Errors
+    /// The object was dropped, or the server does not answer.
+    pub async fn definition(&mut self, object: &Object) -> Result<Definition> {
+        let sql = format!("SHOW CREATE {} {}", object.kind.keyword(), object.name);
+        let row = unless_denied(self.query::<Row>(&sql).await)?.unwrap_or_default().pop();
+        let text = |idx: usize| row.as_ref().and_then(|it| it.get_opt::<String, _>(idx)?.ok()).unwrap_or_default();
+        Ok(match object.kind {
+            Kind::View => Definition { sql: text(1), ..Definition::default() },
+            Kind::Event => Definition { sql: text(3), sql_mode: text(1), time_zone: Some(text(2)) },
+            Kind::Function | Kind::Procedure | Kind::Trigger => {
+                Definition { sql: text(2), sql_mode: text(1), time_zone: None }
+            }
+        })
+    }
+
+    /// Creates an object as exactly one statement. Changes the session's database, `sql_mode` and time zone.
+    ///
+    /// # Errors
+    /// The server refuses the definition, or finds a second statement in it.
+    pub async fn create_object(&mut self, database: &str, definition: &Definition) -> Result<()> {
+        let mut setup = definition.statements(database);
+        let sql = setup.pop().unwrap_or_default();
+        for statement in &setup {
+            self.execute(statement).await?;
+        }
+        match self.execute_prepared(&sql).await {
+            // MySQL cannot prepare stored programs, but parses them first. The second attempt verifies that: it must
+            // notice an appended statement, so it would have noticed one in the text.
+            Err(error) if error.number() == Some(NOT_PREPARABLE) => {
+                match self.execute_prepared(&format!("{sql}\n;DO 0")).await {
+                    Err(probe) if probe.number() == Some(SYNTAX_ERROR) => self.execute(&sql).await,
+                    Ok(()) | Err(_) => Err(error),
+                }
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// User and host of every account. `None`: the user may not read them.
+    ///
+    /// # Errors
+    /// The server does not answer.
+    pub async fn account_names(&mut self) -> Result<Option<Vec<(String, String)>>> {
+        unless_denied(self.query("SELECT user, host FROM mysql.user ORDER BY user, host").await)
+    }
+
+    /// The definition and grants of an account.
+    ///
+    /// # Errors
+    /// The user lacks SELECT on the `mysql` database, or the server has no SHOW CREATE USER.
+    pub async fn account(&mut self, user: &str, host: &str) -> Result<Account> {
+        let mut name = quote_identifier(user);
+        let create_sql = if self.facts.flavor == Flavor::MariaDb && host.is_empty() {
+            format!("CREATE ROLE IF NOT EXISTS {name}")
+        } else {
+            name = format!("{name}@{}", quote_identifier(host));
+            if self.facts.flavor == Flavor::MySql && self.facts.version_number >= (8, 0, 17) {
+                self.execute("SET print_identified_with_as_hex = ON").await?;
+            }
+            self.query::<String>(&format!("SHOW CREATE USER {name}")).await?.concat()
+        };
+        let grants = self.query(&format!("SHOW GRANTS FOR {name}")).await?;
+        Ok(Account { name, create_sql, grants })
+    }
+
+    /// `read_only` and, where it exists, `super_read_only`, in this order, each with whether it is on.
+    ///
+    /// # Errors
+    /// The server does not answer.
+    pub async fn read_only_variables(&mut self) -> Result<Vec<(&'static str, bool)>> {
+        let rows: Vec<(String, String)> = self.query("SHOW GLOBAL VARIABLES LIKE '%read_only'").await?;
+        let find = |name: &'static str| rows.iter().find(|row| row.0 == name).map(|row| (name, row.1 != "OFF"));
+        Ok(["read_only", "super_read_only"].into_iter().filter_map(find).collect())
+    }
+
+    async fn execute_prepared(&mut self, sql: &str) -> Result<()> {
+        let statement = SingleStatement::new(sql);
+        limited(async { statement.execute(&mut self.conn).await.map(drop).map_err(Error::execute(sql)) }).await
+    }
+}
+
+fn unless_denied<T>(answer: Result<T>) -> Result<Option<T>> {
+    match answer {
+        Err(error) if error.number().is_some_and(|number| DENIED.contains(&number)) => Ok(None),
+        answer => answer.map(Some),
+    }
+}

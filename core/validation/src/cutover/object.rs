@@ -1,0 +1,145 @@
+//! Plans the creation of views and stored programs in the target.
+//!
+//! A DEFINER clause is always kept: without it, code from the source would run with the privileges of DM's user.
+
+use std::collections::BTreeSet;
+
+use dm_ddl::{ParseContext, SqlMode};
+use dm_model::{Flavor, TableName, name::quote_identifier};
+
+use super::{routes::Routes, script::Section};
+
+/// In the order of creation. Only views resolve names when they are created.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    Function,
+    Procedure,
+    View,
+    Trigger,
+    Event,
+}
+
+impl Kind {
+    /// The word in CREATE and DROP.
+    pub fn keyword(self) -> &'static str {
+        match self {
+            Self::Function => "FUNCTION",
+            Self::Procedure => "PROCEDURE",
+            Self::View => "VIEW",
+            Self::Trigger => "TRIGGER",
+            Self::Event => "EVENT",
+        }
+    }
+}
+
+/// A view or stored program, as `information_schema` lists it.
+#[derive(Debug, Clone)]
+pub struct Object {
+    pub kind: Kind,
+    pub name: TableName,
+    /// The table of a trigger.
+    pub table: Option<TableName>,
+    /// `user@host`.
+    pub definer: String,
+    /// Whether it runs without being called: a trigger, or an enabled event.
+    pub is_active: bool,
+}
+
+impl Object {
+    /// ALTER EVENT with `clause`. It names the definer, because the current user would otherwise become the definer.
+    pub fn alter_event(&self, clause: &str) -> String {
+        let (user, host) = self.definer.rsplit_once('@').unwrap_or((self.definer.as_str(), "%"));
+        format!("ALTER DEFINER = {}@{} EVENT {} {clause}", quote_identifier(user), quote_identifier(host), self.name)
+    }
+}
+
+/// The result of SHOW CREATE.
+#[derive(Debug, Clone, Default)]
+pub struct Definition {
+    /// Empty if the user may not read it.
+    pub sql: String,
+    pub sql_mode: String,
+    pub time_zone: Option<String>,
+}
+
+impl Definition {
+    /// The statements that create the object in `database`.
+    pub fn statements(&self, database: &str) -> Vec<String> {
+        let plain = |text: &str| text.replace(|c: char| !c.is_ascii_alphanumeric() && !"_,+-:/".contains(c), "");
+        // MySQL 8.0 refuses this mode, and it only affects GRANT.
+        let modes: Vec<&str> = self.sql_mode.split(',').filter(|mode| *mode != "NO_AUTO_CREATE_USER").collect();
+        let zone = plain(self.time_zone.as_deref().unwrap_or("+00:00"));
+        vec![
+            format!("USE {}", quote_identifier(database)),
+            format!("SET sql_mode = '{}', time_zone = '{zone}'", plain(&modes.join(","))),
+            self.sql.clone(),
+        ]
+    }
+}
+
+/// One object of a source, and how it is created in the target.
+#[derive(Debug, Clone)]
+pub struct Creation {
+    pub object: Object,
+    pub original: Definition,
+    /// Name and definition in the target.
+    pub name: TableName,
+    pub definition: Definition,
+    /// Why it cannot be created automatically.
+    pub refusal: Option<String>,
+    references: BTreeSet<TableName>,
+}
+
+impl Creation {
+    /// Applies `routes`. `flavor` is the source's.
+    pub fn new(object: Object, original: Definition, routes: &Routes, flavor: Flavor) -> Self {
+        // A trigger lives in the database of its table.
+        let home = routes.objects.get(object.table.as_ref().unwrap_or(&object.name)).unwrap_or(&object.name);
+        let name = match object.kind {
+            Kind::Trigger => TableName::new(home.schema.as_str(), object.name.table.as_str()),
+            Kind::Function | Kind::Procedure | Kind::View | Kind::Event => home.clone(),
+        };
+        let context =
+            ParseContext { sql_mode: SqlMode::parse(&original.sql_mode), flavor, version: None, tidb_comments: false };
+        let routed = routes.apply(&original.sql, &context, &object.name.schema, &name.schema);
+        let refusal = match &routed {
+            _ if original.sql.is_empty() => Some("the source's user may not read its definition".to_owned()),
+            Err(reason) => Some((*reason).to_owned()),
+            // A view's tables are always qualified.
+            Ok(_) if object.kind == Kind::View => None,
+            Ok(routed) => routed.ambiguous.first().map(|it| format!("`{it}` may be a renamed table or a column")),
+        };
+        let routed = routed.unwrap_or_default();
+        let definition = Definition { sql: routed.sql, ..original.clone() };
+        Self { object, original, name, definition, refusal, references: routed.references }
+    }
+
+    /// Kind and name in the target, as in DROP.
+    pub fn title(&self) -> String {
+        format!("{} {}", self.object.kind.keyword(), self.name)
+    }
+
+    /// Its part of the script.
+    pub fn to_section(&self) -> Section {
+        let statements = self.definition.statements(&self.name.schema);
+        Section { title: self.title(), statements, refusal: self.refusal.clone() }
+    }
+}
+
+/// Sorts by dependency, and refuses views that need a refused object. Triggers keep their order.
+pub fn in_dependency_order(mut waiting: Vec<Creation>) -> Vec<Creation> {
+    waiting.sort_by_key(|it| it.object.kind);
+    let needs = |view: &Creation, other: &Creation| {
+        view.object.kind == Kind::View && view.name != other.name && view.references.contains(&other.name)
+    };
+    let mut ordered: Vec<Creation> = Vec::new();
+    while !waiting.is_empty() {
+        let ready_idx = waiting.iter().position(|it| !waiting.iter().any(|other| needs(it, other)));
+        let mut next = waiting.remove(ready_idx.unwrap_or(0));
+        if let Some(refused) = ordered.iter().find(|other| other.refusal.is_some() && needs(&next, other)) {
+            next.refusal = Some(format!("it needs {}", refused.title()));
+        }
+        ordered.push(next);
+    }
+    ordered
+}

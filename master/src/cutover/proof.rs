@@ -1,0 +1,177 @@
+//! Takes the proof of equality from the validators, through their meta tables.
+
+use std::{collections::BTreeMap, convert::Infallible, time::Duration};
+
+use dm_model::{Location, error::Chain};
+use dm_mysql::validation::{Selection, Setting, ValidationStore};
+use dm_proto::pb::{self, TableResult};
+use dm_validation::record::{DifferenceState, Mode, Status, TableState};
+use tokio::time::{Instant, sleep};
+
+use super::{
+    POLL,
+    inventory::Inventory,
+    job::{CutoverJob, JobSource, LeaderApi, PROGRESS_INTERVAL},
+    lag,
+    obstacle::{Failure, Obstacle},
+    watch::Watch,
+};
+
+/// How long validators stay without a budget after the cutover has ended, and how often that is renewed.
+const URGENT_FOR: Duration = Duration::from_secs(10);
+const RENEWAL: Duration = Duration::from_secs(2);
+
+/// In the order of the job's sources.
+pub(super) struct Proof(Vec<Validator>);
+
+struct Validator {
+    min_round: u64,
+    /// The subtask is paused or finished, so no worker validates it.
+    is_idle: bool,
+}
+
+/// Keeps the validators in mode `full` without a budget, until the future is dropped.
+pub(super) async fn keep_urgent(job: &CutoverJob) -> Infallible {
+    loop {
+        for source in if job.may_compare() { job.sources.as_slice() } else { &[] } {
+            let renewal =
+                async { ValidationStore::connect(&source.config).await?.set(Setting::UrgentFor(URGENT_FOR)).await };
+            if let Err(error) = renewal.await {
+                tracing::warn!(error = %Chain(&error), "cannot lift the validation budget");
+            }
+        }
+        sleep(RENEWAL).await;
+    }
+}
+
+impl Proof {
+    pub(super) async fn begin(job: &CutoverJob, leader: &impl LeaderApi) -> Result<Self, Failure> {
+        let status = leader.status(&job.request.task).await;
+        let mut validators = Vec::new();
+        for source in &job.sources {
+            let mut store = ValidationStore::connect(&source.config).await?;
+            let min_round =
+                if job.request.recompare { store.request_round().await? } else { store.settings().await?.min_round };
+            validators.push(Validator { min_round, is_idle: lag::is_idle(source, &status) });
+        }
+        Ok(Self(validators))
+    }
+
+    pub(super) fn has_idle_subtask(&self) -> bool {
+        self.0.iter().any(|validator| validator.is_idle)
+    }
+
+    /// Waits until every table has a result that holds at the ends of `watch`.
+    pub(super) async fn wait(&self, job: &CutoverJob, watch: &Watch<'_>) -> Result<(), Failure> {
+        let ends: Vec<_> = watch.ends().collect();
+        for (validator, (source, end)) in self.0.iter().zip(ends) {
+            validator.wait(job, source, end).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Validator {
+    /// The timeout begins anew whenever a scan advances.
+    async fn wait(&self, job: &CutoverJob, source: &JobSource, end: &Location) -> Result<(), Failure> {
+        let mut store = ValidationStore::connect(&source.config).await?;
+        let (mut advanced_at, mut said_at, mut n_rows) = (Instant::now(), Instant::now(), 0);
+        let patience = if job.may_compare() { job.timeout().max(URGENT_FOR) } else { Duration::ZERO };
+        loop {
+            let status = store.status().await?;
+            let mut n_pending = status.tables.map_or(0, |tables| tables.n_pending);
+            if n_pending > 0 && !job.request.skip.is_empty() {
+                let tables = store.tables().await?;
+                let n_skipped =
+                    tables.iter().filter(|it| it.state == TableState::Pending && job.skips(&it.target)).count();
+                n_pending = n_pending.saturating_sub(n_skipped as u64);
+            }
+            let Some(missing) = self.missing(&status, n_pending, job.may_compare().then_some(end)) else {
+                return Ok(());
+            };
+            if self.is_idle && job.may_compare() {
+                return compare_idle(job, source).await;
+            }
+            if std::mem::replace(&mut n_rows, status.n_round_rows) != status.n_round_rows {
+                advanced_at = Instant::now();
+            }
+            let missing = status.error.map_or(missing, |error| error.message);
+            let obstacle = Obstacle::NotValidated { id: source.id().clone(), missing };
+            if advanced_at.elapsed() >= patience {
+                return Err(obstacle.into());
+            }
+            if said_at.elapsed() >= PROGRESS_INTERVAL {
+                job.say(format!("waiting: {obstacle}"));
+                said_at = Instant::now();
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    fn missing(&self, status: &Status, n_pending: u64, end: Option<&Location>) -> Option<String> {
+        if status.mode != Mode::Full || status.is_stopped {
+            return Some("validation is not running in mode `full`".to_owned());
+        }
+        if status.tables.is_none() || status.min_round < self.min_round {
+            return Some("the comparison has not begun".to_owned());
+        }
+        if n_pending > 0 {
+            return Some(format!(
+                "{n_pending} tables are pending, {} of about {} rows are compared",
+                status.n_round_rows, status.n_estimated_rows
+            ));
+        }
+        let end = end?;
+        let has_reached = status.validated.as_ref().is_some_and(|validated| validated.has_reached(end));
+        (!has_reached).then(|| format!("changes up to {end} are still to be compared"))
+    }
+}
+
+async fn compare_idle(job: &CutoverJob, source: &JobSource) -> Result<(), Failure> {
+    job.say(format!("source {} is not replicating: comparing all its rows", source.id()));
+    let peers = job.sources.iter().filter(|it| it.id() != source.id()).map(|it| it.config.clone()).collect();
+    let compared = Box::pin(dm_validator::compare_idle(source.config.clone(), peers)).await;
+    compared.map_err(|error| Obstacle::NotValidated { id: source.id().clone(), missing: error.message }.into())
+}
+
+/// The result of each target table, which is the worst of its shards'.
+pub(super) async fn tables(job: &CutoverJob, inventory: &Inventory) -> Result<Vec<pb::ComparedTable>, Failure> {
+    let mut results = BTreeMap::new();
+    for (source_idx, source) in job.sources.iter().enumerate() {
+        let mut store = ValidationStore::connect(&source.config).await?;
+        let has_differences = store.difference_counts().await?.n_open > 0;
+        for mut table in store.tables().await? {
+            let open =
+                Selection { table: Some(&table.source), states: Some(&DifferenceState::OPEN), ..Selection::default() };
+            if has_differences && !store.differences(open, 1).await?.is_empty() {
+                table.state = TableState::Different(format!("see `dmctl validation show-error {}`", job.request.task));
+            }
+            results.insert((source_idx, table.source.clone()), table);
+        }
+    }
+    let messages = inventory.tables.values().map(|table| {
+        let mut message = pb::ComparedTable { table: table.name.to_string(), ..pb::ComparedTable::default() };
+        message.set_result(TableResult::Equal);
+        for shard in &table.shards {
+            let status = results.get(&(shard.source_idx, shard.name.clone()));
+            message.source_tables.push(format!("{}: {}", job.sources[shard.source_idx].id(), shard.name));
+            message.source_rows += status.map_or(0, |it| it.n_rows);
+            message.notes.extend(status.into_iter().flat_map(|it| it.notes.clone()));
+            let (result, reason) = match status.map(|it| &it.state) {
+                _ if job.skips(&table.name) => (TableResult::NotCompared, "left out by --skip"),
+                Some(TableState::Compared) => continue,
+                Some(TableState::Different(reason)) => (TableResult::Different, reason.as_str()),
+                Some(TableState::NotCompared(reason)) => (TableResult::NotCompared, reason.as_str()),
+                Some(TableState::Pending) | None => (TableResult::NotCompared, "validation has no result yet"),
+            };
+            if message.result() != TableResult::Different {
+                message.set_result(result);
+                reason.clone_into(&mut message.msg);
+            }
+        }
+        message.notes.sort();
+        message.notes.dedup();
+        message
+    });
+    Ok(messages.collect())
+}
