@@ -1,5 +1,7 @@
 //! `dmctl cutover` from a MariaDB and a MySQL source into MariaDB and into TiDB.
 
+use std::os::unix::fs::PermissionsExt;
+
 use anyhow::{Context, Result, ensure};
 use dm_tests::{
     Server, ServerKind, ServerOptions, Version,
@@ -62,7 +64,7 @@ impl Environment {
     async fn cutover(&self, arguments: &str, obstacles: &[u64]) -> Result<Value> {
         let timeout = if arguments.contains("--timeout") { "" } else { "--timeout 80s" };
         let quiet_time = if arguments.contains("--quiet-time") { "" } else { "--quiet-time 200ms" };
-        let line = format!("cutover {quiet_time} {timeout} {arguments}");
+        let line = format!("cutover --recompare {quiet_time} {timeout} {arguments}");
         let output = self.cluster.dmctl().run(&line.split_whitespace().collect::<Vec<_>>()).await?;
         let report: Value = serde_json::from_str(&output.stdout).context(output.stderr)?;
         let codes: Vec<u64> = items(&report["obstacles"]).filter_map(|obstacle| obstacle["code"].as_u64()).collect();
@@ -173,14 +175,14 @@ async fn shards_chunks_and_filters(env: &Environment) -> Result<()> {
     env.maria.execute(&["DELETE FROM shop.log WHERE id = 1"]).await?;
     let report = env.cutover("shop", &[60545]).await?;
     ensure!(results(&report) == ["Equal", "NotCompared", "Equal", "Equal"], "{report}");
-    ensure!(report["tables"][2]["sourceRows"] == "10504" && report["tables"][3]["targetRows"] == "10500", "{report}");
+    ensure!(report["tables"][2]["sourceRows"] == "10504" && report["tables"][3]["sourceRows"] == "10500", "{report}");
 
     let damage =
         ["UPDATE shop.keyless SET v = 0", "UPDATE shop.orders SET shard = 2 WHERE id = 10000", "DROP TABLE shop.words"];
     env.target.execute(&damage).await?;
     let report = env.cutover("shop", &[60544, 60545]).await?;
     ensure!(results(&report) == ["Different", "NotCompared", "Different", "Different"], "{report}");
-    ensure!(report["tables"][2]["msg"].to_string().contains("`id` is 10000 to 10099"), "{report}");
+    ensure!(report["tables"][2]["msg"].to_string().contains("validation show-error"), "{report}");
     let report = env.cutover("shop --skip shop.* --accept-incomplete", &[]).await?;
     ensure!(report["rollbackPlan"]["taskFile"] == "", "{report}");
     env.stop("shop").await
@@ -215,39 +217,46 @@ async fn writes_and_lag_are_obstacles(env: &Environment, id: &str, source: &Serv
     }
     env.migrate(&task, &[id], "", "").await?;
     let write = format!("UPDATE {task}.t SET v = v + 1");
-    let report = under_writes(
-        source,
-        &write,
-        env.cutover(&format!("{task} --dry-run --quiet-time 2s --accept-incomplete"), &[60540]),
-    )
-    .await?;
+    under_writes(source, &write, env.cutover(&format!("{task} --dry-run"), &[])).await?;
+    let report =
+        under_writes(source, &write, env.cutover(&format!("{task} --quiet-time 2s --timeout 10s"), &[60540])).await?;
     ensure!(report["obstacles"].to_string().contains(&format!("rows of `{task}`.`t`")), "{report}");
 
     let mut open = source.session().await?;
     open.query_drop("BEGIN").await?;
     open.query_drop(&write).await?;
-    env.cutover(&format!("{task} --timeout 0s"), &[60541]).await?;
+    env.cutover(&format!("{task} --timeout 10s"), &[60541]).await?;
     env.cluster.dmctl().ok(&["pause-task", &task]).await?;
     open.query_drop("COMMIT").await?;
     env.cutover(&task, &[60543]).await?;
     env.cluster.dmctl().ok(&["resume-task", &task]).await?;
 
-    // The lock holds the comparison up. The write comes in a later file, behind many other events, and changes nothing in the end.
-    open.query_drop(format!("LOCK TABLES {task}.t WRITE")).await?;
+    // The lock holds up the raising of a counter, which is the last step before the final check for writes. The write
+    // comes in a later file, behind many other events, and changes nothing in the end.
+    source
+        .execute(&[
+            &format!("CREATE TABLE {task}.ids (id INT AUTO_INCREMENT PRIMARY KEY)"),
+            "BEGIN",
+            &format!("INSERT INTO {task}.ids VALUES (900)"),
+            "ROLLBACK",
+        ])
+        .await?;
+    env.cutover(&format!("{task} --dry-run"), &[]).await?;
+    let mut reader = env.target.session().await?;
+    reader.query_drop("BEGIN").await?;
+    reader.query_drop(format!("SELECT * FROM {task}.ids")).await?;
     let late_write = async {
-        let waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE 'Waiting for table%'";
-        wait::until("the comparison", SOON, || async { Ok((source.number(waiting).await? > 0).then_some(())) }).await?;
+        let waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE 'ALTER TABLE%'";
+        wait::until("the counter", SOON, || async { Ok((env.target.number(waiting).await? > 0).then_some(())) })
+            .await?;
         let compress = "/*!80020 SET binlog_transaction_compression = ON */";
         let others =
             [&["FLUSH BINARY LOGS", compress, "BEGIN"][..], &["UPDATE heartbeat.t SET v = v + 1"; 400], &["COMMIT"]];
         source.execute_as_root(&others.concat()).await?;
-        for sql in [compress, &write, &write.replace('+', "-"), "UNLOCK TABLES"] {
-            open.query_drop(sql).await?;
-        }
-        Ok(())
+        source.execute_as_root(&[compress, &write, &write.replace('+', "-")]).await?;
+        Ok(reader.query_drop("COMMIT").await?)
     };
-    let arguments = format!("{task} --accept-incomplete");
-    tokio::try_join!(env.cutover(&arguments, &[60540]), late_write)?;
+    tokio::try_join!(env.cutover(&task, &[60540]), late_write)?;
 
     under_writes(source, "UPDATE heartbeat.t SET v = v + 1", env.cutover(&task, &[])).await?;
     env.stop(&task).await
@@ -326,6 +335,106 @@ async fn the_application_moves_and_goes_back(env: &Environment) -> Result<()> {
     env.cutover("app-back", &[]).await?;
     ensure!(env.maria.number("SELECT COUNT(*) FROM app.t").await? == 4);
     Ok(())
+}
+
+/// The kinds of objects that Sakila has, and an event. The first view by name depends on the second.
+const LIBRARY: [&str; 11] = [
+    "CREATE DATABASE lib CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci",
+    "USE lib",
+    "CREATE TABLE book (id INT PRIMARY KEY)",
+    "CREATE TABLE audit (n INT AUTO_INCREMENT PRIMARY KEY, book_id INT)",
+    "CREATE TRIGGER log_book AFTER INSERT ON book FOR EACH ROW BEGIN INSERT INTO audit (book_id) VALUES (NEW.id); END",
+    "CREATE FUNCTION twice(n INT) RETURNS INT DETERMINISTIC RETURN 2 * n",
+    "CREATE PROCEDURE add_book(n INT) BEGIN DO ';'; INSERT INTO lib.book VALUES (n); END",
+    "CREATE VIEW z_ids AS SELECT id FROM book",
+    "CREATE VIEW a_count AS SELECT COUNT(*) AS n FROM z_ids",
+    "CREATE EVENT nightly ON SCHEDULE EVERY 1 DAY DO DO 1",
+    "CALL add_book(1)",
+];
+
+async fn migrate_library(env: &Environment, id: &str, source: &Server) -> Result<()> {
+    source.execute(&LIBRARY).await?;
+    env.migrate("lib", &[id], "route-rules: [r]", "routes: {r: {schema-pattern: lib, target-schema: moved}}").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn objects_move_from_mysql_and_back_and_there_again() -> Result<()> {
+    let env = &Environment::start(ServerKind::MariaDb.into(), 1).await?;
+    migrate_library(env, "mysql", &env.mysql).await?;
+    env.mysql.execute_as_root(&["CREATE USER reader IDENTIFIED BY 'x'", "GRANT SELECT ON lib.* TO reader"]).await?;
+    env.cutover("lib --reverse", &[60963]).await?;
+    let accounts = env.folder.path().join("lib-accounts.sql");
+    ensure!(std::fs::metadata(&accounts)?.permissions().mode() & 0o777 == 0o600);
+    ensure!(std::fs::read_to_string(&accounts)?.contains("\nGRANT SELECT ON `moved`.* TO `reader`"));
+
+    let there = ("lib", &env.target, "moved");
+    for (n_books, (task, server, db)) in (2..).zip([there, ("lib-back", &env.mysql, "lib"), there]) {
+        // The quiet time does not apply to a read-only source.
+        env.cutover(&format!("{task} --set-read-only --create-objects --reverse --quiet-time 1h"), &[]).await?;
+        ensure!(server.number("SELECT @@read_only").await? == 0);
+        server.execute(&[&format!("CALL {db}.add_book({n_books})")]).await?;
+        ensure!(server.number(&format!("SELECT {db}.twice(n) FROM {db}.a_count")).await? == 2 * n_books);
+        ensure!(server.number(&format!("SELECT COUNT(*) FROM {db}.audit")).await? == n_books);
+    }
+    env.cutover("lib-back --dry-run", &[]).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs TiDB"]
+async fn tidb_takes_only_the_views_of_mysql() -> Result<()> {
+    let env = &Environment::start(Version::TIDB, 1).await?;
+    migrate_library(env, "mysql", &env.mysql).await?;
+    env.cutover("lib --create-objects", &[60962; 4]).await?;
+    env.cutover("lib --create-objects --accept-incomplete", &[]).await?;
+    ensure!(env.target.number("SELECT n FROM moved.a_count").await? == 1);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_chain_that_ends_in_mysql_loses_nothing() -> Result<()> {
+    let env = &Environment::start(ServerKind::MariaDb.into(), 1).await?;
+    migrate_library(env, "maria", &env.maria).await?;
+    env.with_file(&["operate-source", "create"], &source_text("middle", &env.target)).await?;
+    let head = config_text::task_head("tail", "all", &config_text::database(env.mysql.port()));
+    let rest = "mysql-instances: [{source-id: middle, block-allow-list: b}]\nblock-allow-list: {b: {do-dbs: [moved]}}";
+    env.with_file(&["start-task"], &format!("{head}{rest}")).await?;
+    env.cutover("lib --create-objects --reverse", &[]).await?;
+    env.target.execute(&["CALL moved.add_book(2)"]).await?;
+    env.cutover("lib-back --create-objects --reverse", &[]).await?;
+    env.maria.execute(&["CALL lib.add_book(3)"]).await?;
+    env.cutover("lib --dry-run", &[]).await?;
+    env.cutover("tail --dry-run", &[]).await?;
+    ensure!(env.mysql.number("SELECT COUNT(*) FROM moved.audit").await? == 3);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mysql_is_writable_again_after_a_killed_dmctl_and_after_a_failure() -> Result<()> {
+    let env = &Environment::start(ServerKind::MariaDb.into(), 1).await?;
+    migrate_library(env, "mysql", &env.mysql).await?;
+    let read_only_is = |value| {
+        wait::until("read_only", SOON, move || async move {
+            Ok((env.mysql.number("SELECT @@read_only").await? == value).then_some(()))
+        })
+    };
+    // The reader holds up the raising of this counter.
+    env.mysql.execute(&["BEGIN", "INSERT INTO lib.audit VALUES (900, 0)", "ROLLBACK"]).await?;
+    let mut reader = env.target.session().await?;
+    reader.query_drop("BEGIN").await?;
+    reader.query_drop("SELECT * FROM moved.audit").await?;
+    // Dropping the future kills dmctl.
+    tokio::select! {
+        report = env.cutover("lib --set-read-only", &[]) => anyhow::bail!("the cutover did not wait: {report:?}"),
+        seen = read_only_is(1) => seen?,
+    }
+    read_only_is(0).await?;
+    reader.query_drop("COMMIT").await?;
+
+    env.target.execute(&["CREATE TABLE moved.a_count (n INT)"]).await?;
+    env.cutover("lib --set-read-only --create-objects", &[60962]).await?;
+    ensure!(env.target.number("SELECT moved.twice(1)").await.is_err());
+    env.mysql.execute(&["CALL lib.add_book(2)"]).await?;
+    env.cutover("lib --dry-run", &[]).await.map(drop)
 }
 
 /// MyISAM puts the row 9 where the deleted one was, so it gets the number 1 only in the source.
