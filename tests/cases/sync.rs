@@ -67,8 +67,6 @@ mod shard_speed;
 mod shards;
 #[path = "sync/source_locks.rs"]
 mod source_locks;
-#[path = "sync/source_proxy.rs"]
-mod source_proxy;
 #[path = "sync/start.rs"]
 mod start;
 #[path = "sync/statement_format.rs"]

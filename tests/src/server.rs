@@ -7,6 +7,8 @@
 pub mod lossy_proxy;
 pub mod options;
 pub mod process;
+pub mod replica;
+pub mod source_proxy;
 pub mod stand_in;
 pub mod tidb;
 pub mod version;

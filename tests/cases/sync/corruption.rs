@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use dm_tests::{ServerKind, ServerOptions, wait};
+use dm_tests::{
+    ServerKind, ServerOptions,
+    server::source_proxy::{Harm, Middleman},
+    wait,
+};
 use dm_worker::unit::UnitEnd;
 
-use crate::{
-    fixture::Bench,
-    on_pairs,
-    source_proxy::{Harm, Middleman},
-};
+use crate::{fixture::Bench, on_pairs};
 
 const TABLES: [&str; 3] = [
     "CREATE DATABASE app",

@@ -4,65 +4,18 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use dm_tests::{Server, ServerKind, ServerOptions, wait};
+pub(crate) use dm_tests::server::replica::{caught_up, promote};
+use dm_tests::{Server, ServerKind, ServerOptions, server::source_proxy::Middleman, wait};
 use dm_worker::{assignment::TableAction, status::DetachedState};
-use mysql_async::{Row, prelude::Queryable};
+use mysql_async::prelude::Queryable;
 
-use crate::{fixture::Bench, on_pairs, source_proxy::Middleman, suspended::command};
+use crate::{fixture::Bench, on_pairs, suspended::command};
 
 const TABLES: [&str; 3] =
     ["CREATE DATABASE app", "CREATE TABLE app.t (id INT PRIMARY KEY, v INT)", "CREATE TABLE app.bag (a INT, b INT)"];
 
 pub(crate) async fn replica_of(bench: &Bench) -> Result<Server> {
-    let kind = bench.source.kind();
-    let replica = Server::start(kind, ServerOptions::default().with_server_id(3)).await?;
-    let port = bench.source.port();
-    let follow = match kind {
-        ServerKind::MariaDb => format!(
-            "CHANGE MASTER TO MASTER_HOST='127.0.0.1', MASTER_PORT={port}, MASTER_USER='dm', MASTER_PASSWORD='dm', \
-             MASTER_USE_GTID=slave_pos, MASTER_CONNECT_RETRY=1"
-        ),
-        ServerKind::MySql => format!(
-            "CHANGE REPLICATION SOURCE TO SOURCE_HOST='127.0.0.1', SOURCE_PORT={port}, SOURCE_USER='dm', SOURCE_PASSWORD='dm', \
-             SOURCE_AUTO_POSITION=1, GET_SOURCE_PUBLIC_KEY=1, SOURCE_CONNECT_RETRY=1"
-        ),
-    };
-    // the statements that created the server's users are in its own binlog, where they would disturb the test
-    let clean = match kind {
-        ServerKind::MariaDb => "RESET MASTER",
-        ServerKind::MySql => "RESET BINARY LOGS AND GTIDS",
-    };
-    replica.execute(&[clean, &follow, "START REPLICA"]).await?;
-    Ok(replica)
-}
-
-async fn gtids(server: &Server) -> Result<String> {
-    let variable = match server.kind() {
-        ServerKind::MariaDb => "gtid_binlog_pos",
-        ServerKind::MySql => "gtid_executed",
-    };
-    let mut conn = server.session().await?;
-    let set: Option<String> = conn.query_first(format!("SELECT @@GLOBAL.{variable}")).await?;
-    conn.disconnect().await?;
-    Ok(set.unwrap_or_default())
-}
-
-pub(crate) async fn caught_up(source: &Server, replica: &Server) -> Result<()> {
-    let wanted = gtids(source).await?;
-    let done = wait::until("the replica catches up", Duration::from_secs(30), || async {
-        Ok((gtids(replica).await? == wanted).then_some(()))
-    })
-    .await;
-    if done.is_err() {
-        let mut conn = replica.session().await?;
-        let status: Option<Row> = conn.query_first("SHOW REPLICA STATUS").await?;
-        eprintln!("{wanted} against {}: {status:?}", gtids(replica).await?);
-    }
-    done
-}
-
-pub(crate) async fn promote(replica: &Server) -> Result<()> {
-    replica.execute(&["STOP REPLICA", "RESET REPLICA ALL"]).await
+    dm_tests::server::replica::start(&bench.source).await
 }
 
 /// Inserts the rows `from..to`, each in its own transaction, and as many into the table without a key.

@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use dm_tests::{ServerKind, ServerOptions, wait};
+use dm_tests::{ServerKind, ServerOptions, server::source_proxy::Middleman, wait};
 use mysql_async::prelude::Queryable;
 
 use crate::{
     failover::{caught_up, lenient_replica_of, promote, replica_of, write_as},
     fixture::Bench,
     on_pairs,
-    source_proxy::Middleman,
 };
 
 const LIMIT: Duration = Duration::from_secs(60);

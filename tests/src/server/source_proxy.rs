@@ -17,7 +17,7 @@ use tokio::{
 
 /// What happens to the first event that contains a certain text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Harm {
+pub enum Harm {
     /// One byte of the text is changed.
     Flip,
     /// The event and its packet are too short.
@@ -37,7 +37,7 @@ struct Plan {
 }
 
 #[derive(Debug)]
-pub(crate) struct Middleman {
+pub struct Middleman {
     port: u16,
     server: Arc<AtomicU16>,
     plan: Arc<Mutex<Option<Plan>>>,
@@ -46,7 +46,7 @@ pub(crate) struct Middleman {
 }
 
 impl Middleman {
-    pub(crate) async fn start(server_port: u16) -> Result<Self> {
+    pub async fn start(server_port: u16) -> Result<Self> {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await?;
         let port = listener.local_addr()?.port();
         let server = Arc::new(AtomicU16::new(server_port));
@@ -69,32 +69,32 @@ impl Middleman {
         Ok(Self { port, server, plan, cut, accepting })
     }
 
-    pub(crate) fn port(&self) -> u16 {
+    pub fn port(&self) -> u16 {
         self.port
     }
 
     /// Ends all connections. New ones go to this port.
-    pub(crate) fn switch(&self, server_port: u16) {
+    pub fn switch(&self, server_port: u16) {
         self.server.store(server_port, Ordering::Relaxed);
         self.cut.send_modify(|n| *n += 1);
     }
 
     /// Ends all connections.
-    pub(crate) fn cut(&self) {
+    pub fn cut(&self) {
         self.cut.send_modify(|n| *n += 1);
     }
 
     /// Damages the next event from the server that contains `text`.
-    pub(crate) fn harm(&self, text: &str, harm: Harm) {
+    pub fn harm(&self, text: &str, harm: Harm) {
         self.set(Some(Plan { text: text.as_bytes().to_vec(), harm, always: false }));
     }
 
     /// Like [`harm`](Self::harm), but damages every such event until [`spare`](Self::spare) is called.
-    pub(crate) fn harm_always(&self, text: &str, harm: Harm) {
+    pub fn harm_always(&self, text: &str, harm: Harm) {
         self.set(Some(Plan { text: text.as_bytes().to_vec(), harm, always: true }));
     }
 
-    pub(crate) fn spare(&self) {
+    pub fn spare(&self) {
         self.set(None);
     }
 
@@ -103,7 +103,7 @@ impl Middleman {
     }
 
     /// Returns true if no more damage is planned.
-    pub(crate) fn is_done(&self) -> bool {
+    pub fn is_done(&self) -> bool {
         self.plan.lock().expect("invariant: no holder panics").is_none()
     }
 }
