@@ -95,6 +95,14 @@ soak: setup
 	DM_SOAK=$(TIME) DM_HISTORY_SEED=$(HISTORY_SEED) cargo test --locked -p dm-tests --test differential after_random_histories -- --nocapture
 	DM_PAIRS=all cargo test --locked -p dm-tests --test servers what_one_version_takes -- --nocapture
 
+# Validation under random writes, DDL, killed workers and a source failover, for TIME seconds, on several pairs of servers side by
+# side. TIDB_SERVER adds TiDB. docs/proofs.md.
+.PHONY: soak-validation
+soak-validation: setup
+	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test validation
+	DM_SOAK=$(TIME) DM_SEED=$(SEED) cargo test --locked --workspace --test validation random:: -- \
+		--nocapture --test-threads 3 $(if $(TIDB_SERVER),--include-ignored)
+
 # The differential run on the schema history of a real application: the .sql files of FOLDER, with random rows between their statements.
 # PAIR='mysql-8.0 to tidb' chooses the servers. docs/proofs.md.
 .PHONY: application

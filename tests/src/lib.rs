@@ -7,6 +7,7 @@
 //! | TiDB as the target | `#[ignore = "needs TiDB"]` and [`Version::TIDB`] |
 //! | a task between two servers, without masters | [`Pair`], [`subtask`] |
 //! | masters, workers and dmctl | [`cluster`] |
+//! | a task in a cluster, and what its validator finds | [`validated_task`] |
 //! | source and task files | [`config_text`] |
 //! | clients that write in the background | [`writer`] |
 //! | what the target says about a task's progress | [`progress_rows`] |
@@ -36,6 +37,7 @@ pub mod rows;
 pub mod server;
 pub mod shard_state;
 pub mod subtask;
+pub mod validated_task;
 pub mod wait;
 pub mod writer;
 

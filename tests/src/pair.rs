@@ -101,6 +101,12 @@ impl Pair {
         }
     }
 
+    /// Replaces `instance` and `sections` with a validator that has these keys, as `mode: none`.
+    pub fn set_validator(&mut self, keys: &str) {
+        (self.instance, self.sections) =
+            ("validator-config-name: v".to_owned(), format!("validators: {{v: {{{keys}}}}}\n"));
+    }
+
     pub fn task_yaml(&self) -> String {
         let port = self.target_port.unwrap_or_else(|| self.target.port());
         let instance = if self.instance.is_empty() { String::new() } else { format!(", {}", self.instance) };
