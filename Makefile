@@ -120,10 +120,10 @@ large-binlog: setup
 fuzz: setup
 	@sh worker/binlog/fuzz/run.sh
 
-# Ratios measured side by side in one run; see docs/operations/bench.md. The worker is built as for production, in a folder of
-# its own, for which RocksDB is not needed.
+# Ratios measured side by side in one run; see docs/operations/bench.md. The programs are built as for production, except
+# that RocksDB is the library in the cache.
 bench: setup
-	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-bench --bin dm-bench
+	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dmctl -p dm-bench
 	@$(CACHE)/target-release/release/dm-bench $(filter-out mariadb,$(TARGET)) $(BENCH_ARGS)
 
 # The same migration by our programs and by the original DM, whose programs are in the folder REAL_DM. TIDB_SERVER or TIDB_ADDR names

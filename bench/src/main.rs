@@ -35,6 +35,9 @@ struct Flags {
     /// only make the data that later runs use
     #[arg(long)]
     prepare: bool,
+    /// rows of the smaller table of the part `validation` (a million); the larger has ten times as many
+    #[arg(long, value_parser = clap::value_parser!(u64).range(100..=10_000_000))]
+    validation_rows: Option<u64>,
     #[command(subcommand)]
     inner: Option<Inner>,
 }
@@ -77,6 +80,7 @@ fn main() -> ExitCode {
                     ours_only: flags.ours_only,
                     replica: flags.replica,
                     prepare: flags.prepare,
+                    n_validation_rows: flags.validation_rows,
                 };
                 ratios::run(&options, &mut std::io::stdout()).await
             }

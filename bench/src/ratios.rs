@@ -15,6 +15,7 @@ pub mod snapshot;
 pub mod statements;
 pub mod subtask;
 pub mod sync;
+pub mod validation;
 
 use std::{
     io::Write,
@@ -45,10 +46,12 @@ pub enum Part {
     Decode,
     /// Rows to SQL.
     Statements,
+    /// The cost of validation, and the downtime of a cutover.
+    Validation,
 }
 
 impl Part {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Sync1,
         Self::Sync2,
         Self::Hot1,
@@ -57,6 +60,7 @@ impl Part {
         Self::Snapshot,
         Self::Decode,
         Self::Statements,
+        Self::Validation,
     ];
 }
 
@@ -72,6 +76,7 @@ pub struct Options {
     pub ours_only: bool,
     pub replica: Option<String>,
     pub prepare: bool,
+    pub n_validation_rows: Option<u64>,
 }
 
 impl Options {
@@ -130,6 +135,7 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
             Part::Hot2 => sync::run(options, &data, sync::Load::Hot, 2, out, &mut verdicts).await?,
             Part::Cascades => cascades::run(options, out, &mut verdicts).await?,
             Part::Snapshot => snapshot::run(options, &data, out, &mut verdicts).await?,
+            Part::Validation => Box::pin(validation::run(options, out, &mut verdicts)).await?,
             Part::Decode => {
                 decode_file::run(options, &data, out, &mut verdicts)?;
                 writeln!(out, "recorded events: every value of every row, beside the library's own decoder")?;

@@ -307,11 +307,13 @@ fn source_yaml(id: &str, server: &Server) -> String {
 fn task_yaml(target: &Server) -> String {
     let instances: String = SOURCES
         .iter()
-        .map(|id| format!("  - source-id: \"{id}\"\n    block-allow-list: \"all\"\n    syncer-config-name: \"s\"\n"))
+        .map(|id| {
+            format!("  - {{source-id: {id}, block-allow-list: all, syncer-config-name: s, validator-config-name: v}}\n")
+        })
         .collect();
     let head = config_text::task_head(TASK, "all", &config_text::database(target.port()));
     format!(
         "{head}mysql-instances:\n{instances}block-allow-list:\n  all:\n    do-dbs: [\"ha\"]\n\
-         syncers:\n  s: {{worker-count: 2, batch: 100}}\n"
+         syncers:\n  s: {{worker-count: 2, batch: 100}}\nvalidators: {{v: {{mode: none}}}}\n"
     )
 }

@@ -39,6 +39,7 @@ async fn rate(deleter: Deleter, n_transactions: u32) -> Result<f64> {
     let server = |flush| (ServerKind::MariaDb, data::options(1, flush));
     let mut pair = Pair::start_both(server(0), server(1)).await?;
     (pair.mode, pair.syncer) = ("all", String::new());
+    pair.set_validator("mode: none");
     let child = |name: &str, parent: &str| {
         let key = match deleter {
             Deleter::ForeignKeys => format!("FOREIGN KEY (up) REFERENCES app.{parent} (id) ON DELETE CASCADE"),

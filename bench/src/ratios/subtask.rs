@@ -32,7 +32,8 @@ impl Subtask {
         let head = config_text::task_head("bench", mode, &config_text::database(target.port()));
         let task = format!(
             "{head}block-allow-list: {{only: {{do-dbs: [{SCHEMA}]}}}}\n\
-             mysql-instances:\n  - {{source-id: one, block-allow-list: only{instance}}}\n{sections}",
+             mysql-instances:\n  - {{source-id: one, block-allow-list: only, validator-config-name: v{instance}}}\n\
+             validators: {{v: {{mode: none}}}}\n{sections}",
         );
         let from = config_text::source("one", &config_text::database(source.port()), false);
         fs::write(folder.path().join("task.yaml"), task).context("write the task")?;

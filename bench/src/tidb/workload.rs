@@ -23,6 +23,7 @@ pub(super) async fn create(server: &Server, n_tables: u64, keys: &str) -> Result
 /// The next run of the pair is a new task.
 pub(super) async fn new_task(pair: &mut Pair, mode: &'static str) -> Result<()> {
     (pair.mode, pair.begins_at) = (mode, BeginsAt::End(tokio::sync::OnceCell::new()));
+    pair.set_validator("mode: none");
     for table in dm_tests::contents::tables(&pair.target, "dm_meta").await? {
         pair.on_target(&[&format!("DELETE FROM dm_meta.{table}")]).await?;
     }

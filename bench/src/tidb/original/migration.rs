@@ -179,7 +179,8 @@ impl Migration {
 fn task_file(target: &Server, tuning: &str) -> String {
     let head = config_text::task_head(TASK, "all", &config_text::database(target.port()));
     format!(
-        "{head}mysql-instances: [{{source-id: source, block-allow-list: bench, syncer-config-name: bench}}]\n\
+        "{head}mysql-instances: [{{source-id: source, block-allow-list: bench, syncer-config-name: bench, \
+         validator-config-name: v}}]\nvalidators: {{v: {{mode: none}}}}\n\
          block-allow-list: {{bench: {{do-dbs: [bench]}}}}\n\
          syncers: {{bench: {{worker-count: 16, batch: 100, safe-mode-duration: 1s, {tuning}}}}}\n"
     )
