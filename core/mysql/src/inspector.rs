@@ -4,7 +4,6 @@
 //! contain neither the query nor values. After an error the connection must not be used again.
 
 mod activity;
-mod checksums;
 mod definitions;
 mod objects;
 

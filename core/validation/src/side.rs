@@ -29,10 +29,6 @@ impl ComparisonSide {
         own.chain(self.extracted.iter().map(|(name, _)| name.as_str()))
     }
 
-    pub(crate) fn key_names(&self) -> impl Iterator<Item = &str> {
-        self.table_def.identity().into_iter().flatten().map(|at| self.table_def.columns[at].name.as_str())
-    }
-
     pub(crate) fn has(&self, name: &str) -> bool {
         self.column(name).is_some() || self.extracted_value(name).is_some()
     }
