@@ -2,6 +2,8 @@
 
 #[path = "validator/fixture.rs"]
 mod fixture;
+#[path = "validator/intended.rs"]
+mod intended;
 #[path = "validator/recovery.rs"]
 mod recovery;
 #[path = "validator/tables.rs"]

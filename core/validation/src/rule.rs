@@ -82,7 +82,10 @@ pub enum Outcome {
 impl Observation {
     /// Whether the rows agree, as far as the plan is concerned. This needs only `source` and `target`.
     pub fn matches(&self, plan: &TablePlan) -> bool {
-        self.source == self.target || !plan.covers([!self.source.is_absent(), !self.target.is_absent()])
+        let has_extra_copies = !plan.has_unique_key && self.target.n_rows > self.source.n_rows;
+        self.source == self.target
+            || (has_extra_copies && plan.ignores_extra_rows)
+            || !plan.covers([!self.source.is_absent(), !self.target.is_absent()])
     }
 
     pub fn on_reread(&mut self, found: &Found) {

@@ -101,6 +101,12 @@ impl Records {
         self.until("a round ends", |it| it.min_round >= round && it.finished_round >= round).await.map(drop)
     }
 
+    /// The source tables that have a note with this text.
+    pub(crate) async fn noted(&self, text: &str) -> Result<Vec<String>> {
+        let tables = self.store().await?.tables().await?.into_iter();
+        Ok(tables.filter(|it| it.notes.concat().contains(text)).map(|it| it.source.table).collect())
+    }
+
     /// Checks every difference that was ever stored, and every table that is not compared.
     pub(crate) async fn expect(&self, expected: &[&str]) -> Result<()> {
         let (mut store, mut lines) = (self.store().await?, Vec::new());

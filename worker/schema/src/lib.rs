@@ -35,4 +35,4 @@ pub mod table_map_check;
 pub mod tool_table;
 pub mod views;
 
-pub use self::stored::{ObsoleteVersions, StoredTableDef, is_schema};
+pub use self::stored::{KeptRows, ObsoleteVersions, StoredTableDef, is_schema};

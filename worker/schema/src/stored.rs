@@ -22,17 +22,44 @@ pub struct StoredTableDef {
     pub tool_table: Option<crate::tool_table::ToolTable>,
     /// The DDL also adds the table to `dm_table_check`. Never set in what is read from the target.
     pub needs_check: bool,
+    /// What the DDL adds to `dm_kept_rows`. Never set in what is read from the target.
+    pub kept_rows: Option<Box<KeptRows>>,
+}
+
+/// Why a target table may have rows that the source has removed. All names are the target's.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum KeptRows {
+    /// The DDL that removed them was not executed.
+    In(TableName),
+    /// `to` has received the rows of `from`, including any that were kept there.
+    Moved { from: TableName, to: TableName },
 }
 
 impl StoredTableDef {
     /// A `table_def` of `None` records that the table no longer exists.
     pub fn new(table: TableName, from_sequence_number: SequenceNumber, table_def: Option<Arc<Table>>) -> Self {
         let existence = if table_def.is_some() { Existence::Exists } else { Existence::Gone };
-        Self { table, from_sequence_number, existence, table_def, tool_table: None, needs_check: false }
+        Self {
+            table,
+            from_sequence_number,
+            existence,
+            table_def,
+            tool_table: None,
+            needs_check: false,
+            kept_rows: None,
+        }
     }
 
     pub fn without_table_def(table: TableName, from_sequence_number: SequenceNumber, existence: Existence) -> Self {
-        Self { table, from_sequence_number, existence, table_def: None, tool_table: None, needs_check: false }
+        Self {
+            table,
+            from_sequence_number,
+            existence,
+            table_def: None,
+            tool_table: None,
+            needs_check: false,
+            kept_rows: None,
+        }
     }
 
     /// Whether the row only comes from the initial table list, and so is no evidence that the table was replicated.

@@ -11,6 +11,7 @@ use dm_ddl::{
     table::{Table, parse_create},
 };
 use dm_model::TableName;
+use dm_mysql::fence::kept_rows;
 use dm_rules::{EventName, event_filter::FilterDecision, route::Reachability};
 use dm_validation::{
     ComparisonSide,
@@ -52,6 +53,8 @@ pub(crate) struct Shard {
     /// Why the task makes rows differ on purpose.
     omission: Option<&'static str>,
     keeps_deleted_rows: bool,
+    /// Whether its target is one of [`targets_with_kept_rows`].
+    pub(crate) has_kept_rows: bool,
 }
 
 /// A plan, and the shard behind each of its source readers.
@@ -68,12 +71,13 @@ impl Catalog {
     pub(crate) async fn list(subtask: &Subtask, servers: &mut Servers) -> Result<Self> {
         let ignores_case = servers.target.facts().lower_case_table_names != 0;
         let target_of = |shard: &Shard| if ignores_case { fold(&shard.target) } else { shard.target.clone() };
-        let own = list_shards(&subtask.config, OWN, servers.sources.get(OWN).await?).await?;
+        let kept = targets_with_kept_rows(subtask, &mut servers.target).await?;
+        let own = list_shards(&subtask.config, OWN, &kept, servers.sources.get(OWN).await?).await?;
         let mut shards: Vec<Shard> = own.iter().map(|(shard, ..)| shard.clone()).collect();
         for (peer, source_idx) in subtask.peers.iter().zip(1..) {
             let rules = peer.rules()?;
             if own.iter().any(|(it, ..)| rules.router.way_to(&it.target, &rules.block_allow) != Reachability::None) {
-                let listed = list_shards(peer, source_idx, servers.sources.get(source_idx).await?).await?;
+                let listed = list_shards(peer, source_idx, &kept, servers.sources.get(source_idx).await?).await?;
                 shards.extend(listed.into_iter().map(|(shard, ..)| shard));
             }
         }
@@ -122,6 +126,7 @@ impl Entry {
         let reasons = [
             (subtask.config.validate.ignores_extra_rows, "`extra-rows` is `ignore`"),
             (self.group.iter().any(|shard| shard.keeps_deleted_rows), "an event filter drops deletes"),
+            (self.shard.has_kept_rows, "the target has kept rows that a DDL removed from the source"),
             (self.has_unknown_shards, "the task is not started on all of its sources"),
         ];
         reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
@@ -199,6 +204,18 @@ pub(crate) async fn definition(
     }))
 }
 
+/// The target tables, in lower case, for which replication has left out a DDL that removes rows.
+pub(crate) async fn targets_with_kept_rows(subtask: &Subtask, target: &mut Connection) -> Result<BTreeSet<TableName>> {
+    let mut tables = BTreeSet::new();
+    let add = |row: &[Option<&[u8]>]| {
+        if let [Some(schema), Some(table)] = row {
+            tables.insert(fold(&TableName::new(String::from_utf8_lossy(schema), String::from_utf8_lossy(table))));
+        }
+    };
+    target.query(&kept_rows::query(&subtask.config), add).await?;
+    Ok(tables)
+}
+
 pub(crate) fn fold(name: &TableName) -> TableName {
     TableName::new(name.schema.to_lowercase(), name.table.to_lowercase())
 }
@@ -207,6 +224,7 @@ pub(crate) fn fold(name: &TableName) -> TableName {
 async fn list_shards(
     config: &SubtaskConfig,
     source_idx: usize,
+    kept: &BTreeSet<TableName>,
     source: &mut Connection,
 ) -> Result<Vec<(Shard, u64, u64)>> {
     let (listed, rules) = (source.tables().await?, config.rules()?);
@@ -218,6 +236,7 @@ async fn list_shards(
             source_idx,
             omission: omission(config, &rules, &table.name),
             keeps_deleted_rows: drops(&rules, &table.name, EventName::Delete),
+            has_kept_rows: kept.contains(&fold(&route.table)),
             name: table.name,
             target: route.table,
             extracted: route.extracted,

@@ -5,6 +5,7 @@ pub(crate) mod window;
 use std::collections::BTreeMap;
 
 use dm_mysql::validation::ValidationStore;
+use dm_rules::route::Reachability;
 use dm_runtime::clock;
 use dm_validation::{
     record::{DifferenceKind, TableState},
@@ -15,7 +16,7 @@ use dm_validation::{
 
 use self::window::Window;
 use crate::{
-    catalog::{Catalog, Comparison},
+    catalog::{Catalog, Comparison, fold, targets_with_kept_rows},
     context::Lane,
     error::{Error, Result},
     handle::covers,
@@ -57,6 +58,9 @@ pub(crate) async fn judge(
         return Ok(outcomes);
     }
     let needs_all_shards = differences.iter().any(|it| it.kind == DifferenceKind::Extra);
+    if needs_all_shards {
+        await_former_shards(lane, comparison).await?;
+    }
     Box::pin(verify_premises(lane, comparison, needs_all_shards)).await?;
     if count_detachments(lane, comparison).await? != n_detachments {
         return Err(Error::Stale);
@@ -165,6 +169,19 @@ pub(crate) async fn count_detachments(lane: &mut Lane<'_>, comparison: &Comparis
     Ok(count)
 }
 
+/// Another source may have dropped its last shard. The kept rows are only on record once it has replicated the DROP.
+async fn await_former_shards(lane: &mut Lane<'_>, comparison: &Comparison) -> Result<()> {
+    let context = lane.context;
+    for (peer, source_idx) in context.subtask.peers.iter().zip(1..) {
+        let rules = peer.rules()?;
+        let way = rules.router.way_to(&comparison.entry.shard.target, &rules.block_allow);
+        if way != Reachability::None && !comparison.source_idxs().contains(&source_idx) {
+            lane.await_replication(source_idx).await?;
+        }
+    }
+    Ok(())
+}
+
 /// Fails if the servers, the table definitions or the shards are no longer those that the comparison assumed.
 pub(crate) async fn verify_premises(
     lane: &mut Lane<'_>,
@@ -177,6 +194,8 @@ pub(crate) async fn verify_premises(
         .plan_of(plan.scope, comparison.shards.clone(), subtask, &mut lane.servers)
         .await?
         .is_ok_and(|it| it.plan == *plan);
+    let kept = targets_with_kept_rows(subtask, &mut lane.servers.target).await?;
+    is_current &= kept.contains(&fold(&entry.shard.target)) == entry.shard.has_kept_rows;
     let may_be_merged = plan.scope != Scope::Table || !subtask.peers.is_empty() || !subtask.config.routes.is_empty();
     if may_be_merged && needs_all_shards {
         let catalog = Catalog::list(subtask, &mut lane.servers).await?;

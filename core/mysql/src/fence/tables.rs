@@ -19,12 +19,13 @@ pub const TABLE_STREAM: &str = "dm_table_stream";
 pub const MERGED_TABLE: &str = "dm_merged_table";
 pub const TABLE_COPY: &str = "dm_table_copy";
 pub const TABLE_CHECK: &str = "dm_table_check";
+pub const KEPT_ROWS: &str = "dm_kept_rows";
 pub const VALIDATION: &str = "dm_validation";
 pub const VALIDATION_TABLE: &str = "dm_validation_table";
 pub const DIFFERENCE: &str = "dm_validation_difference";
 
 /// All of them.
-pub const ALL: [&str; 14] = [
+pub const ALL: [&str; 15] = [
     PROGRESS,
     SESSION,
     INTENT,
@@ -36,12 +37,13 @@ pub const ALL: [&str; 14] = [
     MERGED_TABLE,
     TABLE_COPY,
     TABLE_CHECK,
+    KEPT_ROWS,
     VALIDATION,
     VALIDATION_TABLE,
     DIFFERENCE,
 ];
 
-const COLUMNS: [(&str, &str); 14] = [
+const COLUMNS: [(&str, &str); 15] = [
     (
         PROGRESS,
         "task VARCHAR(128), source VARCHAR(64), stream INT UNSIGNED, applier INT,
@@ -136,6 +138,11 @@ const COLUMNS: [(&str, &str); 14] = [
         "task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(64), src_table VARCHAR(64),
   sequence_number BIGINT UNSIGNED NOT NULL,
   PRIMARY KEY (task, source, src_schema, src_table)",
+    ),
+    (
+        KEPT_ROWS,
+        "task VARCHAR(128), source VARCHAR(64), target_schema VARCHAR(64), target_table VARCHAR(64),
+  PRIMARY KEY (task, source, target_schema, target_table)",
     ),
     (
         VALIDATION,

@@ -19,12 +19,12 @@ use dm_model::{
 };
 use dm_mysql::{
     Connector, Purpose, consequences,
-    fence::{FenceTarget, SqlWrite, table_check, table_def, table_stream},
+    fence::{FenceTarget, SqlWrite, kept_rows, table_check, table_def, table_stream},
     schema,
 };
 use dm_replication::{engine::Input, table_stream::TableStream};
 use dm_schema::{
-    ObsoleteVersions, StoredTableDef,
+    KeptRows, ObsoleteVersions, StoredTableDef,
     history::{FinalName, LaterStatement},
 };
 use futures::future::BoxFuture;
@@ -201,6 +201,7 @@ pub(super) async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<St
                 table_def,
                 tool_table,
                 needs_check: false,
+                kept_rows: None,
             })
         })
         .collect()
@@ -240,6 +241,10 @@ pub(super) fn put(target: &FenceTarget, table_defs: &[StoredTableDef], obsolete:
         statements.push(table_def::put(target, &row));
         statements
             .extend(stored.needs_check.then(|| table_check::put(target, &stored.table, stored.from_sequence_number)));
+        statements.extend(stored.kept_rows.as_deref().map(|kept| match kept {
+            KeptRows::In(table) => kept_rows::put(target, table),
+            KeptRows::Moved { from, to } => kept_rows::inherit(target, to, from),
+        }));
     }
     statements.extend(obsolete.iter().map(|rows| table_def::prune(target, &rows.table, rows.before)));
     statements

@@ -9,6 +9,7 @@
 //! *suspended* table leaves this stream (binlog reader) and resumes later in another. The *shard-DDL lock* in the
 //! DM-master leader decides when a shard's DDL alters the merged target table.
 
+mod kept_rows;
 mod new_numbers;
 
 use std::{
@@ -125,6 +126,9 @@ impl DdlExecutor<'_> {
         let mut table_defs = self.follow(plan, online.living_on(), transaction, runs);
         table_defs.extend(self.online_ddl.follow_online_change(self.cursor, self.schemas, self.foreign_keys, online));
         self.add_checks(to_check, &mut table_defs);
+        if !self.schemas.table_defs.is_stored(transaction) && !self.cursor.numbering.was_committed(transaction) {
+            kept_rows::record(self.schemas, plan, online.living_on(), transaction, &mut table_defs);
+        }
         table_defs.retain(|entry| self.detached.applies(&entry.table, transaction));
         if !table_defs.is_empty() && self.cursor.numbering.was_committed_elsewhere(transaction) {
             // Its result is stored under another number.

@@ -1,0 +1,68 @@
+//! Finds the target tables that keep rows which a DDL removes from the source: because of an event filter, a `binlog
+//! skip`, or other shards in the same table. Validation must not take those rows for damage.
+
+use std::collections::BTreeMap;
+
+use dm_ddl::{EventKind, Piece, StatementKind};
+use dm_fence::{Existence, SequenceNumber};
+use dm_model::TableName;
+use dm_schema::{KeptRows, StoredTableDef, changed_tables::changed_tables};
+
+use crate::engine::{ddl::plan::DdlPlan, state::Schemas};
+
+/// Adds them to `stored`, the definitions after the DDL. `living_on`: tables that an online schema change only replaces.
+pub(super) fn record(
+    schemas: &Schemas,
+    plan: &DdlPlan,
+    living_on: &[TableName],
+    ddl: SequenceNumber,
+    stored: &mut Vec<StoredTableDef>,
+) {
+    for (table, kept) in find(schemas, plan, stored).into_iter().filter(|(table, _)| !living_on.contains(table)) {
+        let kept_rows = Some(Box::new(kept));
+        if let Some(entry) = stored.iter_mut().find(|entry| entry.table == table) {
+            entry.kept_rows = kept_rows;
+        } else if plan.followed.iter().all(empties) {
+            let entry = schemas.table_defs.entry(&table, ddl);
+            stored.push(StoredTableDef { existence: Existence::Exists, kept_rows, ..entry });
+        } else if plan.followed.iter().all(|piece| piece.kind() == StatementKind::DropTable) {
+            stored.push(StoredTableDef { kept_rows, ..schemas.table_defs.entry(&table, ddl) });
+        }
+    }
+}
+
+/// By source table.
+fn find(schemas: &Schemas, plan: &DdlPlan, stored: &[StoredTableDef]) -> BTreeMap<TableName, KeptRows> {
+    let mut found = BTreeMap::new();
+    for piece in &plan.followed {
+        let mut tables = changed_tables(piece);
+        if piece.kind() == StatementKind::DropDatabase {
+            tables.extend(stored.iter().filter(|it| it.existence == Existence::RowsLeft).map(|it| it.table.clone()));
+        } else if piece.kind() != StatementKind::DropTable && piece.renamed_to().is_none() && !empties(piece) {
+            continue;
+        }
+        for table in tables.iter().filter(|table| Some(*table) != piece.renamed_to().as_ref()) {
+            // RENAME and EXCHANGE PARTITION move the rows to their other table.
+            let receiver = changed_tables(piece).into_iter().find(|other| other != table);
+            let to = receiver.as_ref().and_then(|it| schemas.target_name(it));
+            let Some(mut from) = schemas.target_name(table).filter(|it| Some(it) != to.as_ref()) else { continue };
+            if !schemas.is_dropped(table, &plan.parts) && !plan.shards.contains_key(table) {
+                found.insert(table.clone(), KeptRows::In(from));
+            } else if let Some((receiver, to)) = receiver.zip(to) {
+                // A swap passes the rows through a temporary name.
+                if let (Some(KeptRows::Moved { from: origin, .. }), false) = (found.get(table), empties(piece)) {
+                    from = TableName::clone(origin);
+                }
+                found.insert(receiver, KeptRows::Moved { from, to });
+            }
+        }
+    }
+    found
+}
+
+/// Whether the piece removes rows from a table that continues to exist.
+fn empties(piece: &Piece) -> bool {
+    use EventKind::{DropTablePartition, ExchangePartition, TruncateTable, TruncateTablePartition};
+    let kind = piece.event_kind(None);
+    matches!(kind, Some(TruncateTable | TruncateTablePartition | DropTablePartition | ExchangePartition))
+}
