@@ -8,7 +8,7 @@ use std::{fs, time::Duration};
 use anyhow::{Context, Result, bail, ensure};
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
 use dm_mysql::validation::ValidationStore;
-use dm_validation::record::Status;
+use dm_validation::record::{Gap, Status};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::sync::Mutex;
@@ -89,7 +89,10 @@ impl ValidatedTask {
     pub async fn round(&self) -> Result<Status> {
         self.dmctl("validation start t --mode full --again").await?;
         let round = self.store.lock().await.settings().await?.min_round;
-        self.until("the end of a round", |it| it.min_round >= round && it.finished_round >= round).await
+        self.until("the end of a round", |it| {
+            it.min_round >= round && it.finished_round >= round && it.gap(None) != Some(Gap::TablesPending)
+        })
+        .await
     }
 
     /// What `validation show-error` lists, sorted: the target table, the key, and the columns or `missing` or `extra`.

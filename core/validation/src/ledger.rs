@@ -10,6 +10,8 @@ use crate::record::{RowKey, Status, TableCounts, TableState, TableStatus};
 
 /// With more differences than this, a table differs as a whole, and no further ones are stored.
 pub const MAX_DIFFERENCES: usize = 10_000;
+/// A table is stuck once so many of its scans in a row were interrupted.
+const MAX_INTERRUPTIONS: usize = 3;
 
 #[derive(Debug, Default)]
 pub struct Ledger {
@@ -19,6 +21,8 @@ pub struct Ledger {
     doubted: BTreeSet<TableName>,
     /// Differences since the table's last scan began.
     n_differences: BTreeMap<TableName, usize>,
+    /// Scans that were begun or resumed since one of the table last finished.
+    n_attempts: BTreeMap<TableName, usize>,
 }
 
 impl Ledger {
@@ -34,6 +38,11 @@ impl Ledger {
         self.tables.get(name).is_some_and(|table| table.state == TableState::Pending)
     }
 
+    /// Whether the table's scans keep being interrupted, as by frequent DDL. Other tables must not wait for it.
+    pub fn is_stuck(&self, name: &TableName) -> bool {
+        self.n_attempts.get(name).is_some_and(|n_attempts| *n_attempts > MAX_INTERRUPTIONS)
+    }
+
     /// Takes the current source tables with their targets. Returns the tables that no longer exist.
     pub fn set_tables(&mut self, routes: BTreeMap<TableName, TableName>) -> Vec<TableName> {
         let mut former = std::mem::take(&mut self.tables);
@@ -44,6 +53,7 @@ impl Ledger {
             });
             self.tables.insert(source, table);
         }
+        self.n_attempts.retain(|name, _| !former.contains_key(name));
         former.into_keys().collect()
     }
 
@@ -68,6 +78,7 @@ impl Ledger {
         self.doubted.remove(name);
         self.n_differences.remove(name);
         let table = self.tables.get_mut(name)?;
+        *self.n_attempts.entry(name.clone()).or_default() += 1;
         if table.cursor.is_none() {
             (table.n_rows_scanned, table.scan_began_at) = (0, Some(now));
         }
@@ -82,6 +93,7 @@ impl Ledger {
 
     /// Ends a scan that counts for `round`.
     pub fn finish(&mut self, name: &TableName, round: u64, state: TableState, notes: Vec<String>) {
+        self.n_attempts.remove(name);
         let is_doubted = self.doubted.remove(name) && state == TableState::Compared;
         self.change(name, |table| {
             table.state = if is_doubted { TableState::Pending } else { state };
@@ -99,11 +111,14 @@ impl Ledger {
         (*count > MAX_DIFFERENCES).then(|| TableState::Different(format!("more than {MAX_DIFFERENCES} rows differ")))
     }
 
-    /// The tables to scan: first those without a result, then, if `round` is given, those with an older one.
+    /// The tables to scan: first those without a result, then, if `round` is given, those with an older one. Stuck
+    /// tables come last.
     pub fn due(&self, round: Option<u64>) -> impl Iterator<Item = &TableName> {
         let pending = self.tables().filter(|it| it.state == TableState::Pending);
         let old = self.tables().filter(move |it| it.state != TableState::Pending && Some(it.round) < round);
-        pending.chain(old).map(|table| &table.source)
+        let mut due: Vec<_> = pending.chain(old).map(|table| &table.source).collect();
+        due.sort_by_key(|name| self.is_stuck(name));
+        due.into_iter()
     }
 
     pub fn take_unsaved(&mut self) -> Vec<TableStatus> {

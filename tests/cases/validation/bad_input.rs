@@ -41,6 +41,15 @@ async fn others_may_add_to_the_target_but_not_change_migrated_rows() -> Result<(
 
 #[tokio::test]
 async fn a_change_whose_binlog_is_purged_is_still_compared() -> Result<()> {
+    purge_before_validation("full").await
+}
+
+#[tokio::test]
+async fn a_change_whose_binlog_is_purged_is_still_compared_in_mode_fast() -> Result<()> {
+    purge_before_validation("fast").await
+}
+
+async fn purge_before_validation(mode: &str) -> Result<()> {
     let (pair, task) = running("validate-interval: 1h").await?;
     stop(&task).await?;
     pair.source.execute_as_root(&["UPDATE app.t SET n = 1 WHERE id = 1", "FLUSH BINARY LOGS"]).await?;
@@ -48,7 +57,7 @@ async fn a_change_whose_binlog_is_purged_is_still_compared() -> Result<()> {
     pair.source.purge_binlogs_to(&pair.source_end().await?.position.file).await?;
     wait::until("the change", LIMIT, || async { pair.same(&["app"]).await.map(Some) }).await?;
     script(&pair.target, "UPDATE t SET n = 0").await?;
-    task.dmctl("validation start t --mode full").await?;
+    task.dmctl(&format!("validation start t --mode {mode}")).await?;
     task.validated(&pair.source).await?;
     expect(&task, &["t id=1 n"]).await?;
     replicates(&pair).await

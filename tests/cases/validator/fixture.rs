@@ -98,7 +98,11 @@ impl Records {
 
     pub(crate) async fn round(&self) -> Result<()> {
         let round = self.store().await?.request_round().await?;
-        self.until("a round ends", |it| it.min_round >= round && it.finished_round >= round).await.map(drop)
+        self.until("a round ends", |it| {
+            it.min_round >= round && it.finished_round >= round && it.gap(None) != Some(Gap::TablesPending)
+        })
+        .await
+        .map(drop)
     }
 
     /// The source tables that have a note with this text.

@@ -5,8 +5,9 @@ use dm_model::Epoch;
 use dm_mysql::validation::Setting;
 use dm_tests::{Server, ServerKind, ServerOptions};
 use dm_validation::record::Status;
+use mysql_async::prelude::Queryable;
 
-use crate::fixture::{FULL, Records, mariadb_pair, script};
+use crate::fixture::{FULL, Records, mariadb_pair, script, while_writing};
 
 #[tokio::test]
 async fn a_new_owner_compares_the_pending_changes_and_scans_only_after_a_purge() -> Result<()> {
@@ -37,7 +38,7 @@ async fn a_new_owner_compares_the_pending_changes_and_scans_only_after_a_purge()
     store.claim(former).await?;
     store.save_status(former, &Status::default()).await?;
     store.resolve(former, Default::default(), "").await?;
-    ensure!(store.status().await?.round == 1);
+    ensure!(store.status().await?.round == 2);
     records.expect(&["t Changed id=1 n", "t Changed id=2 n"]).await
 }
 
@@ -115,4 +116,28 @@ async fn an_idle_subtask_can_be_compared_without_a_worker() -> Result<()> {
         records.expect(expected).await?;
     }
     Ok(())
+}
+
+#[tokio::test]
+async fn a_table_whose_scan_never_ends_does_not_block_the_rounds_of_others() -> Result<()> {
+    let mut pair = mariadb_pair("mode: full, budget: 100%, validate-interval: 1s").await?;
+    pair.instance += ", filter-rules: [f]";
+    pair.sections += "filters: {f: {schema-pattern: app, table-pattern: busy, events: [all ddl], action: Ignore}}";
+    script(&pair.source, "CREATE TABLE busy (id INT); CREATE TABLE t (id INT PRIMARY KEY) SELECT 1 id").await?;
+    let (run, records) = (pair.begin().await?, Records::of(&pair)?);
+    records.validated(&pair.source).await?;
+    let mut lock = pair.target.session().await?;
+    lock.query_drop("LOCK TABLES app.busy WRITE").await?;
+    let rounds = async {
+        let round = records.until("the DDL is noticed", |it| it.gap(None).is_some()).await?.round;
+        records.until("a later round ends", |it| it.finished_round > round).await?;
+        script(&pair.target, "DELETE FROM t").await?;
+        let status = records.until("the damage is found", |it| it.differences.n_open == 1).await?;
+        ensure!(status.tables.is_some_and(|it| it.n_pending == 1), "{status:?}");
+        Ok(())
+    };
+    while_writing(&pair.source, &run, "ALTER TABLE busy COMMENT '#'; DO SLEEP(1)", Box::pin(rounds)).await?;
+    lock.disconnect().await?;
+    records.validated(&pair.source).await?;
+    run.drain().await
 }

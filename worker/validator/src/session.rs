@@ -178,7 +178,8 @@ impl<'a> Session<'a> {
     }
 
     fn runs_rounds(&self) -> bool {
-        self.status.mode.has_rounds() && !self.status.is_stopped
+        let Status { mode, finished_round, recovery_round, is_stopped, .. } = self.status;
+        (mode.has_rounds() || (mode == Mode::Fast && finished_round < recovery_round)) && !is_stopped
     }
 
     fn rechecks(&self) -> bool {
@@ -241,6 +242,8 @@ impl<'a> Session<'a> {
         let progress = self.inbox.progress.borrow();
         let detached = self.ledger.due(None).find(|table| progress.is_detached(table));
         let deferred = || self.deferred.values().next().map(|(_, reason)| reason.clone());
-        detached.map(|table| format!("{table} to return to the main stream")).or_else(deferred)
+        let stuck = self.ledger.due(None).find(|table| self.ledger.is_stuck(table));
+        let stuck = stuck.map(|table| format!("an uninterrupted scan of {table}"));
+        detached.map(|table| format!("{table} to return to the main stream")).or_else(deferred).or(stuck)
     }
 }

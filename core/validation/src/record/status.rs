@@ -20,6 +20,8 @@ pub struct Status {
     pub round: u64,
     /// The last round that has ended.
     pub finished_round: u64,
+    /// The round that makes up for changes which could not be read from the binlog. It runs in [`Mode::Fast`] too.
+    pub recovery_round: u64,
     /// Rows read in `round`, and the source's estimate of all rows.
     pub n_round_rows: u64,
     pub n_estimated_rows: u64,

@@ -113,7 +113,7 @@ impl Session<'_> {
             (JobKind::Follower, _, error @ (Error::BinlogLost | Error::Decode(_))) => {
                 warn!(error = %Chain(&error), "changes cannot be validated, so all tables are compared again");
                 self.reset(|_| true);
-                self.status.validated = None;
+                (self.status.validated, self.status.recovery_round) = (None, self.status.round + 1);
             }
             // A source closes a stream that is not read for a while. The next step opens it again.
             (JobKind::Follower, _, Error::StreamClosed) | (JobKind::Recheck, Some(_), _) => {}

@@ -57,6 +57,10 @@ impl Session<'_> {
                 if self.status.mode == Mode::Fast && self.status.source_uuid.is_empty() {
                     start.clone_from(&self.inbox.progress.borrow().applied.location);
                 }
+                // The source has failed over.
+                if self.status.validated.is_some() {
+                    self.status.recovery_round = self.status.round + 1;
+                }
                 info!(location = %start, "validation of changes begins, and earlier results are discarded");
                 self.reset(|_| true);
                 (self.status.validated, self.status.source_uuid, self.is_listed) = (Some(start.clone()), uuid, false);
@@ -69,10 +73,10 @@ impl Session<'_> {
 
     /// Ends the round if it is complete, or begins one if that is due.
     async fn turn_round(&mut self) -> Result<()> {
-        let Status { round, finished_round, min_round, mode, .. } = self.status;
+        let Status { round, finished_round, min_round, recovery_round, mode, .. } = self.status;
         let has_rested = self.round_ended_at.elapsed() >= self.subtask.config.validate.validate_interval;
         let repeats = finished_round == round && mode == Mode::Full && has_rested && !self.is_urgent;
-        if self.runs_rounds() && (round < min_round.max(1) || repeats) {
+        if self.runs_rounds() && (round < min_round.max(recovery_round).max(1) || repeats) {
             let end = self.source_end().await;
             // A source that is only copied needs neither a binlog nor the privilege to read it.
             let (uuid, end) = if self.subtask.is_replicating() { Some(end?) } else { end.ok() }.unzip();
@@ -91,17 +95,19 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Detached tables do not keep the others from their next round.
+    /// Detached and stuck tables do not keep the others from their next round.
     fn is_round_complete(&self) -> bool {
         let (progress, repeats) = (self.inbox.progress.borrow(), self.status.mode == Mode::Full);
-        self.ledger.tables().all(|it| it.round >= self.status.round || (repeats && progress.is_detached(&it.source)))
+        let mut unfinished = self.ledger.tables().filter(|it| it.round < self.status.round).map(|it| &it.source);
+        unfinished.all(|table| repeats && (progress.is_detached(table) || self.ledger.is_stuck(table)))
     }
 
     /// A follower that is a whole round behind skips what the round has compared.
     fn skip_scanned_changes(&mut self) {
         let (Some(start), Some(validated)) = (self.round_start.take(), &self.status.validated) else { return };
+        let has_covered_all = self.ledger.tables().all(|table| table.round >= self.status.round);
         // Within one binlog file, reading on is cheap.
-        if validated.position < start.position && validated.position.file != start.position.file {
+        if has_covered_all && validated.position < start.position && validated.position.file != start.position.file {
             self.status.validated = Some(start);
             self.jobs.retain(|kind| *kind != JobKind::Follower);
         }
