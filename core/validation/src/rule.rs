@@ -6,7 +6,7 @@
 #[cfg(test)]
 mod model;
 
-use std::cmp::Ordering;
+use std::{cmp::Ordering, collections::BTreeSet};
 
 use dm_model::{TableName, UnixMillis};
 
@@ -52,6 +52,8 @@ pub struct Observation {
     pub(crate) has_changed: bool,
     /// A change in the window accounts for the target's row.
     is_explained: bool,
+    /// The fields to which a change in the window has given the target's value.
+    newer_fields: BTreeSet<usize>,
 }
 
 /// What in the window may have changed the table's rows without a usable row event. Later variants include earlier ones.
@@ -95,6 +97,9 @@ impl Observation {
     /// A change in the window has left this row under the key, or none.
     pub fn on_change(&mut self, plan: &TablePlan, after: Option<&[Logged]>) {
         self.has_changed = true;
+        let fields = after.unwrap_or_default().iter().zip(unpack(&self.target.sample)).enumerate();
+        let newer = fields.filter(|(_, (logged, it))| **logged != Logged::Unknown && logged.may_be(*it));
+        self.newer_fields.extend(newer.map(|(at, _)| at));
         self.is_explained |= match after {
             // One change does not determine the number of equal rows.
             _ if !plan.has_unique_key => true,
@@ -141,11 +146,21 @@ impl Observation {
             key: RowKey(plan.cells(key)),
             has_unique_key: plan.has_unique_key && self.source.n_rows.max(self.target.n_rows) == 1,
             is_merged: plan.scope != Scope::Table,
-            columns: self.columns(plan),
+            columns: self.damaged_columns(plan),
             source_row: plan.cells(&self.source.sample),
             target_row: plan.cells(&self.target.sample),
             found_at,
         }
+    }
+
+    /// The columns that differ, without those in which the target is merely newer, unless no other remains.
+    fn damaged_columns(&self, plan: &TablePlan) -> Vec<String> {
+        let (all, uncommitted) = (self.columns(plan), plan.cells(&self.uncommitted.sample));
+        let cells = plan.cells(&self.target.sample).into_iter().enumerate();
+        let unexplained =
+            cells.filter(|(at, cell)| !self.newer_fields.contains(at) && uncommitted.get(*at) != Some(cell));
+        let damaged: Vec<_> = unexplained.map(|(_, cell)| cell.column).filter(|name| all.contains(name)).collect();
+        if damaged.is_empty() { all } else { damaged }
     }
 
     /// The columns that differ; none if a side has no row.

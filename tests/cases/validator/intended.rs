@@ -1,7 +1,9 @@
 //! Differences that the task or an operator intends.
 
 use anyhow::{Result, ensure};
+use dm_mysql::validation::Selection;
 use dm_tests::Version;
+use dm_validation::record::DifferenceState;
 
 use crate::fixture::{FULL, Records, pair, script};
 
@@ -53,4 +55,35 @@ async fn rows_kept_after_a_ddl_are_not_extra_in_mysql_in_mode_once() -> Result<(
 #[ignore = "needs TiDB"]
 async fn rows_kept_after_a_ddl_are_not_extra_in_tidb() -> Result<()> {
     kept_rows(Version::TIDB, FULL).await
+}
+
+async fn new_damage_to_an_ignored_row(target: Version) -> Result<()> {
+    let pair = pair(Version::MARIADB_10_11, target, FULL).await?;
+    script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY) SELECT seq id, 0 a, 0 b FROM seq_1_to_3").await?;
+    let (run, records) = (pair.begin().await?, Records::of(&pair)?);
+    script(&pair.target, "UPDATE t SET a = 1").await?;
+    records.round().await?;
+    records.store().await?.mark(Selection::default(), DifferenceState::Ignored, "").await?;
+    script(&pair.target, "UPDATE t SET a = 2 WHERE id = 2; UPDATE t SET b = 1 WHERE id = 3").await?;
+    records.round().await?;
+    let expected = [
+        "t Changed id=1 a ignored",
+        "t Changed id=2 a",
+        "t Changed id=2 a ignored",
+        "t Changed id=3 a b",
+        "t Changed id=3 a ignored",
+    ];
+    records.expect(&expected).await?;
+    run.drain().await
+}
+
+#[tokio::test]
+async fn new_damage_to_an_ignored_row_is_reported() -> Result<()> {
+    new_damage_to_an_ignored_row(Version::MARIADB_10_11).await
+}
+
+#[tokio::test]
+#[ignore = "needs TiDB"]
+async fn new_damage_to_an_ignored_row_is_reported_in_tidb() -> Result<()> {
+    new_damage_to_an_ignored_row(Version::TIDB).await
 }

@@ -73,7 +73,7 @@ impl RecordScope {
 }
 
 impl Selection<'_> {
-    fn to_sql(self) -> String {
+    pub(super) fn to_sql(self) -> String {
         let one_of = |column: &str, values: Vec<String>| {
             if values.is_empty() { " AND FALSE".to_owned() } else { format!(" AND {column} IN ({})", values.join(",")) }
         };

@@ -1,10 +1,12 @@
 //! The writes of a validator. Each statement checks the epoch in the subtask's `dm_validation` row.
 
+use std::collections::BTreeMap;
+
 use dm_model::{Epoch, TableName};
 use dm_validation::record::{Difference, DifferenceState, Status, TableStatus};
 use sha2::{Digest, Sha256};
 
-use super::{Selection, ValidationStore, encode};
+use super::{Selection, ValidationStore, decode, encode};
 use crate::{
     Result,
     fence::tables::{DIFFERENCE, PROGRESS, VALIDATION, VALIDATION_TABLE},
@@ -60,19 +62,47 @@ impl ValidationStore {
     }
 
     /// Stores one difference per table and key. One that was resolved or repaired before it was found is reopened.
+    /// An ignored one is never changed.
     pub async fn report(&mut self, epoch: Epoch, differences: &[Difference]) -> Result<()> {
         const REOPENS: &str = "state IN ('resolved', 'repaired') AND changed_at <= VALUES(changed_at)";
         let row = |it: &Difference| {
-            let hash = hex::encode(&Sha256::digest(encode(&it.key))[..16]);
+            let hash = key_hash(it);
             let (name, detail) = (name_columns(&it.source), literal(&encode(it)));
             format!("{name}, '{hash}' c, 'open' d, {} e, '' f, {detail} g", it.found_at)
         };
         let update = format!(
-            "detail = VALUES(detail), note = IF({REOPENS}, CONCAT('found again after it was ', state), note), \
+            "detail = IF(state = 'ignored', detail, VALUES(detail)), \
+             note = IF({REOPENS}, CONCAT('found again after it was ', state), note), \
              changed_at = IF({REOPENS}, VALUES(changed_at), changed_at), state = IF({REOPENS}, 'open', state)"
         );
+        for of_table in differences.chunk_by(|a, b| a.source == b.source) {
+            self.archive_superseded(epoch, of_table).await?;
+        }
         let rows = differences.iter().map(row).collect();
         self.upsert(epoch, DIFFERENCE, "key_hash, state, changed_at, note, detail", rows, &update).await
+    }
+
+    /// Frees the keys of ignored differences whose rows have other damage now. Their records remain for the report.
+    /// `found` belongs to one table, and is not empty.
+    async fn archive_superseded(&mut self, epoch: Epoch, found: &[Difference]) -> Result<()> {
+        let by_hash: BTreeMap<String, &Difference> = found.iter().map(|it| (key_hash(it), it)).collect();
+        let hashes = by_hash.keys().map(|hash| literal(hash)).collect::<Vec<_>>().join(",");
+        let ignored = Selection {
+            table: Some(&found[0].source),
+            states: Some(&[DifferenceState::Ignored]),
+            ..Selection::default()
+        };
+        let rest = format!("{} AND key_hash IN ({hashes})", ignored.to_sql());
+        for (id, hash, detail) in
+            self.select::<(u64, String, String)>("id, key_hash, detail", DIFFERENCE, &rest).await?
+        {
+            let accepted: Difference = decode(DIFFERENCE, "detail", &detail)?;
+            if by_hash.get(&hash).is_some_and(|later| !accepted.includes(later)) {
+                let (table, is_owner) = (self.scope.table(DIFFERENCE), self.is_owner(epoch));
+                self.write(&format!("UPDATE {table} SET key_hash = '{id}' WHERE id = {id} AND {is_owner}")).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Resolves those of the selected differences that are open.
@@ -114,6 +144,10 @@ impl ValidationStore {
     fn is_owner(&self, epoch: Epoch) -> String {
         format!("(SELECT epoch FROM {} WHERE {}) = {epoch}", self.scope.table(VALIDATION), self.scope.condition())
     }
+}
+
+fn key_hash(difference: &Difference) -> String {
+    hex::encode(&Sha256::digest(encode(&difference.key))[..16])
 }
 
 fn name_columns(table: &TableName) -> String {

@@ -53,7 +53,7 @@ pub enum DifferenceState {
     Open,
     /// Open, and an operator has asked for its repair.
     RepairRequested,
-    /// An operator has accepted it. It stays ignored when it is found again.
+    /// An operator has accepted it. It stays ignored when it is found again; other damage to the row gets a new record.
     Ignored,
     /// A later comparison found the rows equal, or an operator says that they are.
     Resolved,
@@ -70,6 +70,18 @@ pub struct StoredDifference {
     pub changed_at: UnixMillis,
     pub note: String,
     pub difference: Difference,
+}
+
+impl Difference {
+    /// Whether accepting this difference also accepts `later`: the same row, with no other damage.
+    pub fn includes(&self, later: &Self) -> bool {
+        let is_known = |known: &[Cell], row: &[Cell]| {
+            row.iter().filter(|cell| later.columns.contains(&cell.column)).all(|cell| known.contains(cell))
+        };
+        (&self.source, &self.key, self.kind) == (&later.source, &later.key, later.kind)
+            && is_known(&self.source_row, &later.source_row)
+            && is_known(&self.target_row, &later.target_row)
+    }
 }
 
 impl DifferenceState {
