@@ -163,9 +163,23 @@ impl Reader {
         format!("SELECT {list} FROM {} WHERE {condition}", self.side.name)
     }
 
+    /// A server refuses to compare a column with a string that its charset cannot hold (errors 1267, 1270, 1271).
+    /// CONVERT substitutes `?`, which is harmless: a lookup may return too many rows, and a bound may be any value.
+    fn literal(&self, field: &Field, value: &[u8]) -> Option<String> {
+        let (literal, table) = (literal::of(self.data_type(field), value)?, &self.side.table_def);
+        let Some(at) = field.column_idx.filter(|_| !literal.is_ascii() && !self.side.is_tidb) else {
+            return Some(literal);
+        };
+        Some(match (table.column_charset(at), table.column_collation(at)) {
+            (None | Some("utf8mb4" | "binary"), _) => literal,
+            (Some(charset), None) => format!("CONVERT({literal} USING {charset})"),
+            (Some(charset), Some(collation)) => format!("CONVERT({literal} USING {charset}) COLLATE {collation}"),
+        })
+    }
+
     fn one_of(&self, field: &Field, values: BTreeSet<Option<&[u8]>>) -> String {
         let name = quote_identifier(&field.name);
-        let list = join(values.iter().filter_map(|value| literal::of(self.data_type(field), (*value)?)), ",");
+        let list = join(values.iter().filter_map(|value| self.literal(field, (*value)?)), ",");
         match (list.is_empty(), values.contains(&None)) {
             (true, _) => format!("{name} IS NULL"),
             (false, true) => format!("({name} IS NULL OR {name} IN ({list}))"),
@@ -178,7 +192,7 @@ impl Reader {
         let term = |cell: &Cell| {
             let field = self.fields.iter().find(|field| field.name == cell.column)?;
             let operand = field.column_idx.map_or_else(|| field.expression.clone(), |_| quote_identifier(&field.name));
-            Some((operand, literal::of(self.data_type(field), cell.value.as_deref()?)?))
+            Some((operand, self.literal(field, cell.value.as_deref()?)?))
         };
         let terms: Vec<_> = bound.and_then(|bound| bound.0.iter().map(term).collect()).unwrap_or_default();
         let alternatives = terms.iter().enumerate().map(|(at, (operand, value))| {

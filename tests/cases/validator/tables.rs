@@ -5,7 +5,7 @@ use dm_tests::{Server, ServerKind, ServerOptions, config_text, subtask::Subtask}
 use dm_validation::record::Verdict;
 use dm_worker::unit::UnitEnd;
 
-use crate::fixture::{FULL, Records, mariadb_pair, script, while_writing};
+use crate::fixture::{FULL, Records, mariadb_pair, pair, script, while_writing};
 
 #[tokio::test]
 async fn every_table_is_compared_or_listed_with_the_reason() -> Result<()> {
@@ -97,4 +97,29 @@ async fn a_row_of_a_merged_table_is_extra_only_if_no_source_has_it() -> Result<(
     two.validated(&second).await?;
     one.expect(&["log_1 Missing a=7", "t_1 Extra id=99"]).await?;
     two.expect(&["t_3 Changed id=13 n"]).await
+}
+
+async fn keys_beyond_the_charset(source: ServerKind) -> Result<()> {
+    let pair = pair(source, ServerKind::MariaDb, FULL).await?;
+    pair.on_target(&["CREATE DATABASE app"]).await?;
+    for (table, charset) in [("a", "latin1 COLLATE latin1_german1_ci"), ("b", "utf8mb3")] {
+        let create = |charset| format!("CREATE TABLE {table} (k VARCHAR(9) CHARSET {charset} PRIMARY KEY)");
+        script(&pair.source, &format!("{}; INSERT INTO {table} VALUES ('?'), ('é')", create(charset))).await?;
+        script(&pair.target, &create("utf8mb4")).await?;
+    }
+    let (run, records) = (pair.begin().await?, Records::of(&pair)?);
+    script(&pair.target, "UPDATE a SET k = '中' WHERE k = 'é'; UPDATE b SET k = '😀' WHERE k = 'é'").await?;
+    records.round().await?;
+    records.expect(&["a Extra k=中", "a Missing k=é", "b Extra k=😀", "b Missing k=é"]).await?;
+    run.drain().await
+}
+
+#[tokio::test]
+async fn a_key_that_the_source_cannot_store_is_extra() -> Result<()> {
+    keys_beyond_the_charset(ServerKind::MariaDb).await
+}
+
+#[tokio::test]
+async fn a_key_that_a_mysql_source_cannot_store_is_extra() -> Result<()> {
+    keys_beyond_the_charset(ServerKind::MySql).await
 }
