@@ -48,6 +48,7 @@ async fn hot_rows_of_all_types(pair: Pair) -> Result<()> {
             records.round().await?;
         }
         records.expect(&[]).await?;
+        ensure!(records.noted("cascades after the last scan").await? == ["c"]);
         // From now on the target rounds this value at every write.
         script(&pair.target, "ALTER TABLE t MODIFY c9 TIME").await?;
         records.round().await?;

@@ -138,6 +138,9 @@ fn notes(job: &Job, Comparison { entry, plan, .. }: &Comparison) -> Vec<String> 
     if let Some(reason) = entry.reason_for_extra_rows(subtask) {
         notes.push(format!("rows that only the target has are not reported, because {reason}"));
     }
+    if subtask.is_replicating() && plan.sources.iter().any(|reader| reader.side.table_def.has_cascades()) {
+        notes.push("changes by foreign-key cascades after the last scan are not compared".to_owned());
+    }
     if entry.is_merged() && !plan.has_unique_key {
         let (first, source) = (&entry.group[0].name, &subtask.source(entry.group[0].source_idx).id.source);
         notes.push(format!(
