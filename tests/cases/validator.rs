@@ -6,6 +6,8 @@ mod fixture;
 mod intended;
 #[path = "validator/recovery.rs"]
 mod recovery;
+#[path = "validator/scanner.rs"]
+mod scanner;
 #[path = "validator/tables.rs"]
 mod tables;
 #[path = "validator/timing.rs"]

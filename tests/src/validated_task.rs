@@ -46,7 +46,7 @@ impl ValidatedTask {
     /// Starts the task and waits for the end of its copy.
     pub async fn start(&self) -> Result<()> {
         self.dmctl("start-task task.yaml").await?;
-        wait::until("the end of the copy", LIMIT, || async {
+        wait::until_every(2 * POLL, "the end of the copy", LIMIT, || async {
             let answer = self.dmctl("query-status t").await?;
             let subtask = &answer["sources"][0]["subTaskStatus"][0];
             wait::always(subtask["stage"] != "Paused", || format!("{subtask:#}"))?;

@@ -45,12 +45,12 @@ async fn filled_pair(n_rows: u64) -> Result<Pair> {
     let target = (ServerKind::MariaDb, data::options(2, 2).with("--skip-log-bin").with("--skip-log-slave-updates"));
     let mut pair = Pair::start_both(source, target).await?;
     (pair.mode, pair.syncer) = ("all", String::new());
-    pair.set_validator("mode: none, budget: 100%");
+    pair.set_validator("mode: none");
     let fill = format!("INSERT INTO app.t SELECT seq, 0, HEX(seq) FROM app.seq_1_to_{n_rows}");
     let statements = [
         "CREATE DATABASE app",
         "CREATE TABLE app.t (id INT PRIMARY KEY, n INT NOT NULL, name VARCHAR(16))",
-        "SET sql_log_bin = 0",
+        "SET sql_log_bin = 0, unique_checks = 0, foreign_key_checks = 0",
         // Unlike `dm`, this user is subject to read_only.
         "GRANT SELECT, UPDATE ON app.* TO app@'127.0.0.1' IDENTIFIED BY 'app'",
         fill.as_str(),
@@ -73,6 +73,8 @@ async fn copy_and_compare(
     let copy = began.elapsed();
     // A new process has none of the copy's memory.
     let pid = task.kill_owner().await?;
+    task.dmctl("validation update t --budget 100%").await?;
+    task.until("the new owner to lift the budget", |it| it.budget.percent() == 100).await?;
     let began = Instant::now();
     let status = task.round().await?;
     let (comparison, peak_mb) = (began.elapsed(), process::peak_mb(pid));

@@ -6,6 +6,7 @@
 mod activity;
 mod definitions;
 mod objects;
+mod scanner;
 
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use mysql_async::{
     prelude::{FromRow, Queryable},
 };
 
+pub use self::scanner::Scanner;
 use crate::{
     Connector, Error, Purpose, Result, ServerFacts,
     catalog::schema::{self, TableEntry},
@@ -28,6 +30,7 @@ const SILENCE_LIMIT: Duration = Duration::from_secs(300);
 const ROWS_PER_TURN: u64 = 128;
 /// The warning that a function returned NULL, because its result is larger than `max_allowed_packet`.
 const RESULT_TOO_LARGE: u16 = 1301;
+const DOING: &str = "read rows";
 
 #[derive(Debug)]
 pub struct Inspector {
@@ -39,15 +42,9 @@ impl Inspector {
     pub async fn connect(config: &DbConfig) -> Result<Self> {
         let mut conn = Connector::new(config, Purpose::Check).connect().await?;
         let facts = limited(facts(&mut conn)).await?;
-        let time_limit = match facts.flavor {
-            dm_model::Flavor::MariaDb => "max_statement_time",
-            dm_model::Flavor::MySql => "max_execution_time",
-        };
         let mut inspector = Self { conn, facts };
-        inspector.execute("SET NAMES utf8mb4").await?;
-        inspector.execute(&format!("SET sql_select_limit = {}, lock_wait_timeout = 30", u64::MAX)).await?;
-        if inspector.facts.is_at_least(5, 7) {
-            inspector.execute(&format!("SET {time_limit} = 0")).await?;
+        for sql in session_setup(&inspector.facts) {
+            inspector.execute(&sql).await?;
         }
         Ok(inspector)
     }
@@ -71,7 +68,6 @@ impl Inspector {
 
     /// Passes each row of a query to `take`, as the server's text, and returns their number. Only one row is in memory.
     pub async fn read_rows(&mut self, sql: &str, mut take: impl FnMut(&[Option<&[u8]>])) -> Result<u64> {
-        const DOING: &str = "read rows";
         let conn = &mut self.conn;
         let mut result = limited(async move { conn.query_iter(sql).await.map_err(Error::transaction(DOING)) }).await?;
         let mut n_rows = 0_u64;
@@ -87,8 +83,7 @@ impl Inspector {
         if result.warnings() > 0 {
             let warnings: Vec<(Value, u16, Value)> = self.query("SHOW WARNINGS").await?;
             if warnings.iter().any(|(_, number, _)| *number == RESULT_TOO_LARGE) {
-                let source = mysql_async::Error::Other("a value is larger than `max_allowed_packet`".into());
-                return Err(Error::Query { doing: DOING, source });
+                return Err(too_large());
             }
         }
         Ok(n_rows)
@@ -98,6 +93,24 @@ impl Inspector {
         let rows = limited(async { self.conn.query(sql).await.map_err(Error::execute(sql)) }).await?;
         let unexpected = |_| Error::execute(sql)(mysql_async::Error::Other("the answer has unexpected columns".into()));
         rows.into_iter().map(|row| T::from_row_opt(row).map_err(unexpected)).collect()
+    }
+}
+
+fn session_setup(facts: &ServerFacts) -> Vec<String> {
+    let time_limit = match facts.flavor {
+        dm_model::Flavor::MariaDb => "max_statement_time",
+        dm_model::Flavor::MySql => "max_execution_time",
+    };
+    let mut statements =
+        vec!["SET NAMES utf8mb4".to_owned(), format!("SET sql_select_limit = {}, lock_wait_timeout = 30", u64::MAX)];
+    statements.extend(facts.is_at_least(5, 7).then(|| format!("SET {time_limit} = 0")));
+    statements
+}
+
+fn too_large() -> Error {
+    Error::Query {
+        doing: DOING,
+        source: mysql_async::Error::Other("a value is larger than `max_allowed_packet`".into()),
     }
 }
 

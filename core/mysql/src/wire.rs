@@ -1,5 +1,5 @@
-//! The parts of MySQL's client protocol that we need and the client library lacks: raw packets for the binlog stream,
-//! and more ways to log in.
+//! The parts of MySQL's client protocol that we need and the client library lacks: raw packets for the binlog stream
+//! and for table scans, and more ways to log in.
 
 pub(crate) mod handshake;
 pub(crate) mod packets;
@@ -14,6 +14,8 @@ use mysql_async::ServerError;
 pub(crate) const MAX_PACKET_BYTES: usize = 1 << 30;
 pub(crate) const OK: u8 = 0x00;
 pub(crate) const END: u8 = 0xfe;
+pub(crate) const NULL: u8 = 0xfb;
+pub(crate) const QUERY: u8 = 0x03;
 const ERROR: u8 = 0xff;
 
 /// The server's error; `None` when the packet is no error. Before the end of the handshake it has no SQL state.

@@ -30,7 +30,14 @@ pub(crate) async fn expect(task: &ValidatedTask, expected: &[&str]) -> Result<()
     let mut expected: Vec<String> = expected.iter().map(|line| format!("app.{line}")).collect();
     expected.sort();
     let (found, status) = (task.differences().await?, task.status().await?);
-    ensure!(found == expected, "found {found:#?}, expected {expected:#?}");
+    let without =
+        |all: &[String], others: &[String]| all.iter().filter(|it| !others.contains(it)).cloned().collect::<Vec<_>>();
+    ensure!(
+        found == expected,
+        "false alarms: {:?}, misses: {:?}",
+        without(&found, &expected),
+        without(&expected, &found)
+    );
     // A false alarm would be resolved within seconds.
     ensure!(status.differences.n_resolved + status.differences.n_repaired == 0, "{status:?}");
     ensure!(status.tables.is_some_and(|it| it.n_different + it.n_not_compared == 0), "{status:?}");

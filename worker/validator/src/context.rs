@@ -18,14 +18,12 @@ use crate::{
     error::{Error, Result},
     handle::Progress,
     pace::{Pace, Turn},
-    servers::{Servers, Sources},
+    servers::{IDLE_LIMIT, Servers, Sources},
     subtask::{OWN, Subtask},
 };
 
 /// With a budget, scans work for this long and then wait until replication has caught up.
 const MAX_LAG: Duration = Duration::from_secs(2);
-/// Connections that were unused for so long are closed.
-const IDLE_LIMIT: Duration = Duration::from_secs(5);
 /// A peer may be paused, so other tables get their turn after this time.
 const PEER_LIMIT: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(200);

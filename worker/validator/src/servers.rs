@@ -3,20 +3,31 @@
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
     sync::{Arc, OnceLock},
+    time::Duration,
 };
 
 use dm_config::db::DbConfig;
 use dm_model::{Location, TableName};
-use dm_mysql::{ServerFacts, inspector::Inspector, schema::TableEntry};
+use dm_mysql::{
+    ServerFacts,
+    inspector::{Inspector, Scanner},
+    schema::TableEntry,
+};
 use dm_validation::{
-    reader::Reader,
+    reader::{Chunk, Reader},
     row::{Key, Row},
 };
+use tokio::time::Instant;
 
 use crate::{
     error::{Error, Result},
     subtask::Subtask,
 };
+
+/// Connections that were unused for so long are not used again.
+pub(crate) const IDLE_LIMIT: Duration = Duration::from_secs(5);
+/// Keys may be such dates.
+const SET_SQL_MODE: &str = "SET sql_mode = 'ALLOW_INVALID_DATES'";
 
 /// A connection to the target, and those to the sources that have been needed. After an error, drop all of them.
 pub(crate) struct Servers {
@@ -33,6 +44,9 @@ pub(crate) struct Sources {
 
 pub(crate) struct Connection {
     inspector: Inspector,
+    /// A second connection for chunks, and when it was last used.
+    scanner: Option<(Scanner, Instant)>,
+    db: Box<DbConfig>,
     /// For errors.
     name: String,
     batch_size: usize,
@@ -42,6 +56,15 @@ pub(crate) struct Connection {
 pub(crate) enum Isolation {
     Committed,
     Uncommitted,
+}
+
+impl Isolation {
+    fn statement(self) -> &'static str {
+        match self {
+            Self::Committed => "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
+            Self::Uncommitted => "SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED",
+        }
+    }
 }
 
 impl Servers {
@@ -77,9 +100,14 @@ impl Sources {
 impl Connection {
     async fn open(subtask: &Subtask, db: &DbConfig, name: String) -> Result<Self> {
         let inspector = Box::pin(Inspector::connect(db)).await.map_err(|error| Error::of_server(&name, error))?;
-        let mut connection = Self { inspector, name, batch_size: subtask.config.validate.batch_query_size as usize };
-        // Keys may be such dates.
-        connection.execute("SET sql_mode = 'ALLOW_INVALID_DATES'").await?;
+        let mut connection = Self {
+            inspector,
+            scanner: None,
+            db: Box::new(db.clone()),
+            name,
+            batch_size: subtask.config.validate.batch_query_size as usize,
+        };
+        connection.execute(SET_SQL_MODE).await?;
         Ok(connection)
     }
 
@@ -88,11 +116,7 @@ impl Connection {
     }
 
     pub(crate) async fn set_isolation(&mut self, isolation: Isolation) -> Result<()> {
-        let level = match isolation {
-            Isolation::Committed => "COMMITTED",
-            Isolation::Uncommitted => "UNCOMMITTED",
-        };
-        self.execute(&format!("SET SESSION TRANSACTION ISOLATION LEVEL READ {level}")).await
+        self.execute(isolation.statement()).await
     }
 
     pub(crate) async fn tables(&mut self) -> Result<Vec<TableEntry>> {
@@ -123,6 +147,27 @@ impl Connection {
             take(&row);
         })
         .await
+    }
+
+    /// Passes the committed rows of a chunk to `take`.
+    pub(crate) async fn scan(&mut self, reader: &Reader, chunk: &Chunk, mut take: impl FnMut(&Row)) -> Result<()> {
+        let mut scanner = match self.scanner.take() {
+            Some((scanner, used_at)) if used_at.elapsed() < IDLE_LIMIT => scanner,
+            Some(_) | None => {
+                let settings = [SET_SQL_MODE, Isolation::Committed.statement()];
+                Box::pin(Scanner::connect(&self.db, self.facts(), &settings))
+                    .await
+                    .map_err(|error| self.error(error))?
+            }
+        };
+        let mut row = Row::default();
+        let convert = |values: &[Option<&[u8]>]| {
+            reader.read(values, &mut row);
+            take(&row);
+        };
+        scanner.read_rows(&reader.chunk_query(chunk), convert).await.map_err(|error| self.error(error))?;
+        self.scanner = Some((scanner, Instant::now()));
+        Ok(())
     }
 
     /// Passes the rows with exactly these distinct keys to `take`.

@@ -105,7 +105,9 @@ impl<'a> Session<'a> {
                 return Ok(());
             }
             let next_step = Instant::now() + if self.is_urgent || !is_replicating { URGENT_STEP } else { STEP };
-            loop {
+            // The result of the last scan is saved at once.
+            let was_scanning = self.jobs.n_scans() > 0;
+            while !was_scanning || self.jobs.n_scans() > 0 {
                 tokio::select! {
                     biased;
                     () = sleep_until(next_step) => break,

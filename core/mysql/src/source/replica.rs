@@ -18,7 +18,7 @@ use mysql_common::{
 use self::skip::{FIRST_OFFSET, Skip};
 use crate::{
     Connector, Error, Result,
-    wire::{END, OK, handshake, packets::PacketStream},
+    wire::{END, NULL, OK, QUERY, handshake, packets::PacketStream},
 };
 
 /// Where the stream shall begin.
@@ -134,6 +134,10 @@ impl Replica {
         Ok(Events { packets: self.packets, skip })
     }
 
+    pub(crate) fn into_packets(self) -> PacketStream {
+        self.packets
+    }
+
     async fn command(&mut self, command: u8, body: &[u8]) -> mysql_async::Result<()> {
         let mut packet = Vec::with_capacity(body.len() + 1);
         packet.push(command);
@@ -178,9 +182,6 @@ impl Events {
         }
     }
 }
-
-const NULL: u8 = 0xfb;
-const QUERY: u8 = 0x03;
 
 fn is_end(packet: &[u8]) -> bool {
     packet.first() == Some(&END) && packet.len() < 9

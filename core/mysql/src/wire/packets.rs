@@ -7,7 +7,7 @@ use std::{fmt, io, time::Duration};
 
 use mysql_async::DriverError;
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader},
+    io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader},
     time::timeout,
 };
 
@@ -96,6 +96,24 @@ impl PacketStream {
             Some(error) => Err(error),
             None => Ok(packet),
         }
+    }
+
+    /// The next packets, as far as they have arrived completely. Errors of the server are not detected.
+    pub(crate) fn buffered(&self) -> impl Iterator<Item = &[u8]> {
+        let (mut bytes, mut sequence) = (self.stream.buffer(), self.sequence);
+        std::iter::from_fn(move || {
+            let (&[low, middle, high, _], rest) =
+                bytes.split_first_chunk::<4>().filter(|(head, _)| head[3] == sequence)?;
+            let (packet, rest) = rest.split_at_checked(u32::from_le_bytes([low, middle, high, 0]) as usize)?;
+            (bytes, sequence) = (rest, sequence.wrapping_add(1));
+            Some(packet)
+        })
+    }
+
+    /// Discards the first `n_packets` of [`buffered`](Self::buffered), whose lengths add up to `n_bytes`.
+    pub(crate) fn consume(&mut self, n_packets: usize, n_bytes: usize) {
+        self.stream.consume(4 * n_packets + n_bytes);
+        self.sequence = self.sequence.wrapping_add(n_packets as u8);
     }
 
     pub(crate) async fn write(&mut self, packet: &[u8]) -> mysql_async::Result<()> {

@@ -83,7 +83,7 @@ async fn add_shards(sources: &mut Sources, comparison: &Comparison, rows: Rows<'
 
 async fn add(server: &mut Connection, reader: &Reader, rows: Rows<'_>, digest: &mut Digest) -> Result<()> {
     match rows {
-        Rows::Range(chunk) => server.read(reader, &reader.chunk_query(chunk), |row| digest.add(row)).await,
+        Rows::Range(chunk) => server.scan(reader, chunk, |row| digest.add(row)).await,
         Rows::Keys(keys) => server.look_up(reader, keys, |row| digest.add(row)).await,
     }
 }
