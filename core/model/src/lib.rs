@@ -13,6 +13,7 @@ pub mod location;
 pub mod name;
 pub mod position;
 mod progress_table;
+mod shell;
 pub mod stage;
 pub mod time;
 
@@ -23,5 +24,6 @@ pub use id::{ClusterId, Epoch, Incarnation, NodeId, Revision, SessionId};
 pub use location::Location;
 pub use name::{MasterName, SourceId, SubtaskId, TableName, TaskName, WorkerName};
 pub use position::BinlogPosition;
+pub use shell::shell_word;
 pub use stage::{Stage, UnitKind};
 pub use time::UnixMillis;

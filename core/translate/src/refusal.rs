@@ -8,6 +8,7 @@ use dm_ddl::Piece;
 use dm_ddl::alter::Change;
 use dm_ddl::table::Table;
 use dm_model::error::{Class, Code, Coded, Level, Report, Retry, Scope};
+use dm_model::shell_word;
 
 use crate::capabilities::Product;
 
@@ -149,8 +150,4 @@ impl Unsupported {
 /// The command that executes these statements in place of the refused one.
 pub(crate) fn replace_command(statements: &[String]) -> String {
     format!("dmctl binlog replace <task> {}", shell_word(&statements.join("; ")))
-}
-
-pub(crate) fn shell_word(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
 }

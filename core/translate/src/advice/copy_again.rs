@@ -10,9 +10,9 @@
 use dm_ddl::Piece;
 use dm_ddl::alter::{Change, PartitionChange};
 use dm_ddl::statement::TableRole;
-use dm_model::TableName;
+use dm_model::{TableName, shell_word};
 
-use crate::refusal::{replace_command, shell_word};
+use crate::refusal::replace_command;
 use crate::text::table_of;
 
 pub(crate) fn advice(alter: &Piece) -> String {

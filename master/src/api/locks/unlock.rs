@@ -2,7 +2,7 @@
 //!
 //! The answer comes when the decision is in the log. Workers act on it the next time they ask the lock.
 
-use dm_model::{SourceId, SubtaskId, TableName};
+use dm_model::{SourceId, SubtaskId, TableName, shell_word};
 use dm_proto::{
     convert::lock_id,
     pb::{UnlockDdlLockOp as Op, UnlockDdlLockRequest, UnlockDdlLockResponse},
@@ -106,22 +106,17 @@ fn decision(request: &UnlockDdlLockRequest, mode: Mode) -> Result<Unlock, &'stat
 /// The command line for a decision, quoted for a shell.
 pub(crate) fn command(id: &str, unlock: &Unlock) -> String {
     let naming = |Shard { source, table }: &Shard| {
-        format!(" -s {} -d {} -t {}", quoted(source.as_str()), quoted(&table.schema), quoted(&table.table))
+        format!(" -s {} -d {} -t {}", shell_word(source.as_str()), shell_word(&table.schema), shell_word(&table.table))
     };
     let (flag, whom) = match unlock {
         Unlock::Execute { member } => ("--action exec", member.as_ref().map(naming)),
         Unlock::Skip { member } => ("--action skip", member.as_ref().map(naming)),
         Unlock::TableGone(shard) => ("--gone", Some(naming(shard))),
-        Unlock::SourceGone(source) => ("--gone", Some(format!(" -s {}", quoted(source.as_str())))),
+        Unlock::SourceGone(source) => ("--gone", Some(format!(" -s {}", shell_word(source.as_str())))),
         Unlock::ForceRemove => ("--force-remove", None),
         Unlock::DroppingData(unlock) => return format!("{} --drop-data", command(id, unlock)),
     };
-    format!("dmctl shard-ddl-lock unlock {} {flag}{}", quoted(id), whom.unwrap_or_default())
-}
-
-fn quoted(word: &str) -> String {
-    let is_plain = word.chars().all(|it| it.is_ascii_alphanumeric() || "_-.".contains(it));
-    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+    format!("dmctl shard-ddl-lock unlock {} {flag}{}", shell_word(id), whom.unwrap_or_default())
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 //! `dm_table_stream`, with its state and progress. A *partner* is a table that it must resume with. `core` is the
 //! coordinator, which holds these rows.
 
-use dm_model::{TableName, error::Retry};
+use dm_model::{TableName, error::Retry, shell_word};
 use dm_replication::{
     coordinator::{Coordinator, CopyWait},
     engine::Status,
@@ -107,7 +107,8 @@ impl SuspendedTables<'_> {
 
     fn command(&self, verb: &str, table: &TableName) -> String {
         let id = &self.ownership.context.id;
-        format!("dmctl table {verb} {} {} -s {}", id.task, shell_argument(table), id.source)
+        let name = shell_word(&format!("{}.{}", table.schema, table.table));
+        format!("dmctl table {verb} {} {name} -s {}", id.task, id.source)
     }
 
     /// The state, the reason, and what an operator can type.
@@ -167,22 +168,5 @@ impl SuspendedTables<'_> {
                 (DetachedState::NeedsCopy, format!("{reason} It is copied when its definition fits."), again)
             }
         }
-    }
-}
-
-/// `schema.table` as one shell word. The source chooses the name, and an operator pastes the command into a shell.
-fn shell_argument(TableName { schema, table }: &TableName) -> String {
-    // Quoting fails only for NUL, which no identifier contains.
-    shlex::try_quote(&format!("{schema}.{table}")).map_or_else(|_| "''".to_owned(), String::from)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_table_name_cannot_run_a_shell_command() {
-        assert_eq!(shell_argument(&TableName::new("shop_1", "orders")), "shop_1.orders");
-        assert_eq!(shell_argument(&TableName::new("shop", "t; $(id)")), "'shop.t; $(id)'");
     }
 }
