@@ -26,6 +26,7 @@
 
 pub mod changed_tables;
 pub mod ddl_findings;
+mod extracted_columns;
 pub mod history;
 pub mod online_ddl;
 pub mod schema_versions;
@@ -35,4 +36,7 @@ pub mod table_map_check;
 pub mod tool_table;
 pub mod views;
 
-pub use self::stored::{ObsoleteVersions, StoredTableDef, is_schema};
+pub use self::{
+    extracted_columns::without_extracted_columns,
+    stored::{ObsoleteVersions, StoredTableDef, is_schema},
+};

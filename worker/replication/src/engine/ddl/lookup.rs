@@ -31,6 +31,7 @@ use dm_schema::{
         lineage::{inherits_charset, names_charset},
     },
     table_defs::FOREIGN_KEYS_CHANGED,
+    without_extracted_columns,
 };
 use dm_snapshot::overlap_filter::OverlapFilter;
 use dm_translate::{Product, Translator};
@@ -164,10 +165,8 @@ impl DdlLookup<'_> {
         if self.pending.is_postponed(self.cursor, &routed) {
             return Err(Blocked::Ddl(routed.target.clone()));
         }
-        let mut target = self.schemas.target_table_def(&routed.target)?.as_deref().cloned();
-        if let Some(target) = &mut target {
-            target.columns.retain(|it| !routed.extracted.iter().any(|(name, _)| name.eq_ignore_ascii_case(&it.name)));
-        }
+        let target =
+            self.schemas.target_table_def(&routed.target)?.map(|it| without_extracted_columns(&it, &routed.extracted));
         let answer = self.schemas.answer_from(self.cursor, table, self.cursor.stream.transaction_location())?;
         if let Some(blocked) = self.foreign_keys.renamed_parent(self.schemas, self.pending, table) {
             return Err(blocked);

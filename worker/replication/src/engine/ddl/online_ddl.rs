@@ -18,6 +18,7 @@ use dm_schema::{
     history::Since,
     online_ddl::{Rewriter, Rewritten, SwapTableDefs, Undo},
     tool_table::{Ghost, ToolTable},
+    without_extracted_columns,
 };
 use dm_snapshot::overlap_filter::OverlapFilter;
 
@@ -182,12 +183,8 @@ impl OnlineDdl {
             if pending.is_postponed(cursor, &routed) {
                 return Err(Blocked::Ddl(routed.target.clone()).into());
             }
-            target = schemas.target_table_def(&routed.target)?.as_deref().cloned();
-            if let Some(target) = &mut target {
-                target
-                    .columns
-                    .retain(|column| !routed.extracted.iter().any(|(name, _)| name.eq_ignore_ascii_case(&column.name)));
-            }
+            target =
+                schemas.target_table_def(&routed.target)?.map(|it| without_extracted_columns(&it, &routed.extracted));
         }
         let answer = schemas.answer_from(cursor, table, cursor.stream.span().end)?;
         let after = answer.now.clone().filter(|_| matches!(answer.since, Since::Unchanged));

@@ -12,7 +12,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use dm_fence::{Existence, Resume, SequenceNumber};
 use dm_model::TableName;
 use dm_replication::{engine::Config, name_case::Spelling, table_stream::TableStream, tables::table_list};
-use dm_schema::{StoredTableDef, table_defs::SourceTableDef};
+use dm_schema::{StoredTableDef, table_defs::SourceTableDef, without_extracted_columns};
 use dm_snapshot::overlap_filter::Copied;
 use tracing::warn;
 
@@ -68,12 +68,7 @@ pub(super) async fn learn(
     let (mut target, mut learned) = (TableDefReader::new(ownership.target.connector().clone()), Vec::new());
     for (now, table) in unknown {
         let Ok(routed) = config.router.route_table(&table, config.source.as_str()) else { continue };
-        let mut there = target.read(&routed.table).await?;
-        if let Some(there) = &mut there {
-            there
-                .columns
-                .retain(|column| !routed.extracted.iter().any(|(name, _)| name.eq_ignore_ascii_case(&column.name)));
-        }
+        let there = target.read(&routed.table).await?.map(|it| without_extracted_columns(&it, &routed.extracted));
         match SourceTableDef::new(&table, now, &later).table_def_without_rows(
             &table,
             there.as_ref(),
