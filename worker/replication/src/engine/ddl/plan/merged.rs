@@ -20,7 +20,7 @@ use dm_translate::{Subject, is_rebuild_table};
 
 use super::{
     DdlPlan, DdlPlanner, ShardChange,
-    rules::{effect, ignorable},
+    rules::{ignorable_unless_rebuild, table_part},
 };
 use crate::{
     engine::{Config, Error, ddl::existing::Presence, read::Part},
@@ -53,14 +53,14 @@ pub struct MergedStep {
 
 impl MergedStep {
     fn new(number: u32, piece: &Piece, route: &impl Fn(&TableName) -> TableName) -> Self {
+        let Part { sql, effect, zone_use, .. } = table_part(piece, route);
         Self {
             number,
-            sql: piece.rename(route) + if piece.kind() == StatementKind::Dml { "; COMMIT" } else { "" },
+            sql,
             table: piece.target().as_ref().map(route),
-            effect: effect(piece),
-            zone_use: piece.zone_use(),
-            // Ignore no errors for a rebuild table: one left over from an earlier rebuild would hold stale rows.
-            ignorable: if piece.target().is_some_and(|it| is_rebuild_table(&it)) { &[] } else { ignorable(piece) },
+            effect,
+            zone_use,
+            ignorable: ignorable_unless_rebuild(piece),
             n_fallbacks: 0,
             converts_charset: piece.converts_charset(),
         }

@@ -53,14 +53,10 @@ impl DdlPlanner<'_> {
 
     /// A piece that an operator gave: it is routed and otherwise unchanged.
     pub(super) fn given_part(&self, piece: &Piece) -> Result<Option<Part>, Error> {
-        if piece.target().is_some_and(|table| is_rebuild_table(&table)) {
-            // Ignore no errors: a table left over from an earlier rebuild would hold stale rows.
-            return Ok(Some(Part { ignorable: &[], ..self.routed(piece)? }));
-        }
-        if self.is_ignored(piece) {
+        if self.is_ignored(piece) && !is_on_rebuild_table(piece) {
             return Ok(None);
         }
-        self.routed(piece).map(Some)
+        Ok(Some(Part { ignorable: ignorable_unless_rebuild(piece), ..self.routed(piece)? }))
     }
 
     /// For a statement that cannot be parsed: only rules for all tables, by SQL pattern, can drop it.
@@ -146,32 +142,45 @@ impl DdlPlanner<'_> {
             let target = self.target_of(&table)?.filter(|_| !is_rebuild_table(&table)).unwrap_or_else(|| table.clone());
             names.insert(table, target);
         }
-        let changed = changed_tables(piece);
-        let to = |table: &TableName| names.get(table).unwrap_or(table).clone();
-        // DDL implicitly commits the transaction that the fence opened; DML needs an explicit COMMIT.
-        let commit = if piece.kind() == StatementKind::Dml { "; COMMIT" } else { "" };
-        Ok(Part {
-            sql: piece.rename(&to) + commit,
-            targets: changed
-                .iter()
-                .map(to)
-                .chain(piece.statement().written_table())
-                .chain(piece.statement().queried_table())
-                .collect(),
-            target_schemas: Vec::new(),
-            effect: effect(piece),
-            zone_use: piece.zone_use(),
-            ignorable: ignorable(piece),
-            if_unsupported: None,
-            n_fallbacks: 0,
-            converts_charset: false,
-        })
+        Ok(table_part(piece, &|table| names.get(table).unwrap_or(table).clone()))
     }
 
     /// The target of a table; `None` when it is not replicated.
     pub(super) fn target_of(&self, table: &TableName) -> Result<Option<TableName>, Error> {
         self.catalog.target_of(self.config, table)
     }
+}
+
+/// The statement that the target executes for a piece on tables. `route` maps each table name to the target's.
+pub(super) fn table_part(piece: &Piece, route: &impl Fn(&TableName) -> TableName) -> Part {
+    // The check of the worker's ownership opens a transaction. DDL commits it implicitly; DML needs a COMMIT.
+    let commit = if piece.kind() == StatementKind::Dml { "; COMMIT" } else { "" };
+    let statement = piece.statement();
+    Part {
+        sql: piece.rename(route) + commit,
+        targets: changed_tables(piece)
+            .iter()
+            .map(route)
+            .chain(statement.written_table())
+            .chain(statement.queried_table())
+            .collect(),
+        target_schemas: Vec::new(),
+        effect: effect(piece),
+        zone_use: piece.zone_use(),
+        ignorable: ignorable(piece),
+        if_unsupported: None,
+        n_fallbacks: 0,
+        converts_charset: false,
+    }
+}
+
+/// As [`ignorable`], but no error is ignored for a rebuild table: one left from an earlier rebuild holds stale rows.
+pub(super) fn ignorable_unless_rebuild(piece: &Piece) -> &'static [u16] {
+    if is_on_rebuild_table(piece) { &[] } else { ignorable(piece) }
+}
+
+fn is_on_rebuild_table(piece: &Piece) -> bool {
+    piece.target().is_some_and(|table| is_rebuild_table(&table))
 }
 
 fn is_dropped_by(verdict: FilterDecision<'_>) -> Result<bool, Error> {
@@ -183,7 +192,7 @@ fn is_dropped_by(verdict: FilterDecision<'_>) -> Result<bool, Error> {
 }
 
 /// How to recover if the piece's outcome is unknown: repeat it, or compare the table's identity or definition.
-pub(super) fn effect(piece: &Piece) -> DdlEffect {
+fn effect(piece: &Piece) -> DdlEffect {
     match piece.event_kind(None) {
         Some(EventKind::TruncateTable | EventKind::TruncateTablePartition) => DdlEffect::Repeatable,
         Some(EventKind::ExchangePartition) => DdlEffect::Identity,
