@@ -14,15 +14,14 @@ use dm_ddl::{Timestamps, table::SchemaDefaults};
 use dm_fence::{ProgressRow, Resume, SequenceNumber, Slicing, StreamId};
 use dm_model::{Flavor, GtidSet, Location, SourceId, TableName};
 use dm_row::{expression_filter::ExpressionFilters, literal::Dialect, sqlgen::WriteMode};
-use dm_rules::{
-    OtherSources, block_allow::BlockAllowList, event_filter::EventFilter, online_ddl::OnlineDdl, route::Router,
-};
+use dm_rules::{block_allow::BlockAllowList, event_filter::EventFilter, online_ddl::OnlineDdl, route::Router};
 use dm_schema::{StoredTableDef, history, views::Views};
 use dm_snapshot::{overlap_filter::Copied, timeline::SnapshotPosition};
 use dm_translate::Translator;
 
 use crate::{
     apply::safe_mode::SafeModeReason,
+    merges::Merges,
     source::{binlog_operator::Operator, xa::Xid},
     table_stream::TableStream,
 };
@@ -157,25 +156,6 @@ impl Default for Limits {
             report_ms: 1_000,
         }
     }
-}
-
-/// Which target tables have several source tables. The definition of such a target must match all of them, so a DDL on
-/// one shard needs the shard-DDL lock.
-#[derive(Debug, Clone, Default)]
-pub struct Merges {
-    /// Target tables fed by several tables of this source when the subtask started. DDL handling does not depend on
-    /// this set if `is_listed` is true and the task has no shard-DDL lock.
-    pub targets: BTreeSet<TableName>,
-    /// Replicated tables that the source had when the subtask started, and that had no stored table definition. Spelled
-    /// as in the binlog.
-    pub unseen: Vec<TableName>,
-    /// The stored definitions name every replicated table ([`table_list`](crate::tables::table_list)). So one of
-    /// `unseen` that they do not name is created later.
-    pub is_listed: bool,
-    /// The target tables that the task's other sources can be routed to.
-    pub others: OtherSources,
-    /// The task has a `shard-mode`. Without one, a DDL on a shard stops the run.
-    pub is_sharded: bool,
 }
 
 /// The state that takeover found, from which a run starts.

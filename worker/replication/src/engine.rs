@@ -50,7 +50,8 @@ use self::{
 use crate::name_case::Spelling;
 pub use crate::{
     apply::watermark::Reached,
-    config::{BeforeCopy, Config, Limits, Merges, SourceCharsets, Start, StreamRole},
+    config::{BeforeCopy, Config, Limits, SourceCharsets, Start, StreamRole},
+    merges::Merges,
     stop::{Error, EventSpan, RunError},
 };
 

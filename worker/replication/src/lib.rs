@@ -30,6 +30,7 @@ pub mod apply;
 pub mod config;
 pub mod coordinator;
 pub mod engine;
+pub mod merges;
 #[cfg(test)]
 mod mutants;
 pub mod name_case;

@@ -10,10 +10,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_ddl::table::Table;
-use dm_fence::SequenceNumber;
+use dm_fence::{SequenceNumber, StreamId};
 use dm_model::TableName;
 use dm_row::keys::ddl_key;
-use dm_rules::route::Reachability;
 use dm_shard::{
     Announcement, Execution, LockAnswer, Member, MemberState, MergedTable, ShardReport, TableDefId, Verdict,
 };
@@ -22,7 +21,6 @@ use super::Coordinator;
 use crate::{
     source::ddl_session::DdlSession,
     table_stream::{ShardDdl, TableState, TableStream},
-    tables::table_list,
 };
 
 /// The actions that the caller must take for an answer of the lock.
@@ -185,21 +183,27 @@ impl Coordinator {
         DdlSession { sql_mode: Some(execution.sql_mode), ..session }
     }
 
-    /// The targets with several source tables, for a catch-up stream without a shard-DDL lock. Its cascades must not
-    /// reach the rows of a table that the main stream has created meanwhile.
-    pub fn targets_of_several(&self) -> BTreeSet<TableName> {
-        let mut targets = table_list::merged_targets(&self.config, self.existing().map(|(table, _)| table));
-        targets.extend(self.config.merges.targets.iter().cloned());
-        targets
+    /// The merged targets with which a stream (binlog reader) starts. A catch-up stream's cascades must not reach the
+    /// rows of a shard that the main stream has created meanwhile.
+    pub fn merged_at_start_of(&self, stream: StreamId) -> BTreeSet<TableName> {
+        let merges = &self.config.merges;
+        if merges.is_sharded {
+            self.merged_targets()
+        } else if stream == StreamId::MAIN {
+            merges.targets.clone()
+        } else {
+            merges.merged_within_source(&self.routed_targets())
+        }
     }
 
-    /// Targets that have, or had, several source tables.
+    /// Targets that have, or had, several source tables, counting those of other sources.
     pub fn merged_targets(&self) -> BTreeSet<TableName> {
-        let (merges, mut seen) = (&self.config.merges, BTreeSet::new());
-        let targets = self.existing().filter_map(|(table, _)| self.target_of(table));
-        let shared = targets
-            .filter(|target| !seen.insert(target.clone()) || merges.others.way_to(target) == Reachability::Route);
-        shared.chain(self.versions.keys().chain(&merges.targets).cloned()).collect()
+        self.config.merges.merged_across_sources(&self.routed_targets(), self.versions.keys())
+    }
+
+    /// The target of each existing source table.
+    fn routed_targets(&self) -> Vec<TableName> {
+        self.existing().filter_map(|(table, _)| self.target_of(table)).collect()
     }
 }
 

@@ -254,12 +254,12 @@ impl Catalog {
     }
 
     /// Whether the shard-DDL lock knows the target as merged.
-    pub fn is_merged(&self, target: &TableName) -> bool {
+    pub(crate) fn is_known_to_lock(&self, target: &TableName) -> bool {
         self.merged.contains(target)
     }
 
-    /// See [`is_merged`](Self::is_merged).
-    pub(crate) fn merged(&self) -> impl Iterator<Item = &TableName> {
+    /// The targets that the shard-DDL lock knows as merged.
+    pub(crate) fn known_to_lock(&self) -> impl Iterator<Item = &TableName> {
         self.merged.iter()
     }
 

@@ -14,7 +14,7 @@ use dm_fence::Existence;
 use dm_model::{SourceId, TableName};
 use dm_rules::{OtherSources, other_sources::SourceRules, route::Reachability};
 
-use crate::config::Merges;
+use crate::merges::Merges;
 
 /// What a DDL changes in the target.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -23,6 +23,7 @@ use dm_snapshot::overlap_filter::Copied;
 pub use self::history::History;
 use crate::{
     config::Config,
+    merges::repeated_targets,
     name_case::Spelling,
     table_stream::TableStream,
     tables::catalog::{is_replicated, target_of},
@@ -171,8 +172,7 @@ pub fn newest(spelling: Spelling, stored: &[StoredTableDef]) -> BTreeMap<TableNa
 
 /// The target tables that more than one of these source tables is routed to.
 pub fn merged_targets<'a>(config: &Config, tables: impl IntoIterator<Item = &'a TableName>) -> BTreeSet<TableName> {
-    let mut seen = BTreeSet::new();
-    tables.into_iter().filter_map(|it| target_of(config, it)).filter(|target| !seen.insert(target.clone())).collect()
+    repeated_targets(&Vec::from_iter(tables.into_iter().filter_map(|it| target_of(config, it))))
 }
 
 /// The tables whose first definition has to be looked up: those of `now` that are there when replication begins.

@@ -33,6 +33,7 @@ use dm_mysql::{
 use dm_replication::{
     coordinator::FIRST_EXECUTION_NUMBER,
     engine::{Merges, Views},
+    merges::repeated_targets,
     name_case::Spelling,
     source::xa::Xid,
     table_check::TablesToCheck,
@@ -506,7 +507,7 @@ impl StartTables {
         let _ = conn.disconnect().await;
         let mut merges =
             Merges { others: ownership.others.clone(), is_sharded: ownership.config.is_sharded(), ..Merges::default() };
-        let (mut targets, mut replicated) = (BTreeSet::new(), Vec::new());
+        let (mut targets, mut replicated) = (Vec::new(), Vec::new());
         let is_replicated =
             |entry: &TableEntry| entry.is_table() && ownership.rules.block_allow.allows_table(&entry.name);
         let entries = entries?;
@@ -514,11 +515,11 @@ impl StartTables {
         for entry in entries.into_iter().filter(is_replicated) {
             let routed = ownership.rules.router.route_table(&entry.name, ownership.context.id.source.as_str());
             let routed = routed.map_err(|error| Failure::new(Report::of(&error as &dyn Coded, Retry::Never)))?;
-            if !targets.insert(routed.table.clone()) {
-                merges.targets.insert(routed.table);
-            }
+            targets.push(routed.table);
             replicated.push(entry.name);
         }
+        merges.targets = repeated_targets(&targets);
+        let targets = BTreeSet::from_iter(targets);
         Ok(Self { replicated, merges, targets, children: children?, source_zone: source_zone?, views })
     }
 }

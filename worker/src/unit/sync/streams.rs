@@ -270,11 +270,7 @@ impl Streams {
         self.send_checks();
         let mut config = Config { operators: self.commands.operators(), ..(*self.config).clone() };
         config.limits.n_appliers = config.limits.n_appliers.min(u16::try_from(rows.len()).unwrap_or(u16::MAX));
-        if config.merges.is_sharded {
-            config.merges.targets = self.core.merged_targets();
-        } else if role.stream != StreamId::MAIN {
-            config.merges.targets = self.core.targets_of_several();
-        }
+        config.merges.targets = self.core.merged_at_start_of(role.stream);
         let sent_ddls = intents.iter().filter(|it| it.state == IntentState::Sent).map(|it| it.transaction).collect();
         let begun = intents.iter().filter(|it| it.state != IntentState::Open);
         let begun_ddls = begun.map(|it| (it.transaction, it.gtid.clone())).collect();

@@ -233,6 +233,7 @@ impl<'a> CopyPlanner<'a> {
             let attempts = self.coordinator.copies.get(&row.table);
             order.n_failures = order.n_failures.max(attempts.map_or(0, |it| it.n_failures));
             order.n_refusals = order.n_refusals.max(attempts.map_or(0, |it| it.n_refusals.min(MAX_TRIES)));
+            let is_known_to_lock = self.coordinator.versions.contains_key(&target.table);
             order.tables.push(DueTable {
                 row: row.clone(),
                 stored: self.coordinator.table_defs.get(&row.table).and_then(|it| it.table_def.clone()),
@@ -241,8 +242,7 @@ impl<'a> CopyPlanner<'a> {
                 } else {
                     None
                 },
-                is_merged: self.coordinator.versions.contains_key(&target.table)
-                    || self.coordinator.config.merges.targets.contains(&target.table),
+                is_merged: self.coordinator.config.merges.is_known_merged(&target.table, is_known_to_lock),
                 target,
             });
         }

@@ -131,7 +131,8 @@ impl TableCensus<'_> {
     pub(super) fn existing(&self, is_wanted: impl Fn(&TableName) -> bool) -> Existing {
         let (number, mut existing) = (self.cursor.number(), Existing::default());
         let target_of = |table: &TableName| self.schemas.target_name(table).filter(&is_wanted);
-        existing.merged = self.merged_for_good().filter(&is_wanted).collect();
+        existing.merged = self.config.merges.permanently_merged(self.recorded_merges());
+        existing.merged.retain(&is_wanted);
         for routed in self.schemas.catalog.replicated().filter(|routed| is_wanted(&routed.target)) {
             existing.set(&routed.source, routed.target.clone(), Existence::Exists);
         }
@@ -166,14 +167,10 @@ impl TableCensus<'_> {
         existing
     }
 
-    /// The targets that stay merged even if only one shard is left: those merged by the full copy or known to the
-    /// shard-DDL lock. With `shard-mode`, or without a stored list of all source tables, so do those that had several
-    /// tables when the stream began.
-    fn merged_for_good(&self) -> impl Iterator<Item = TableName> {
-        let merges = &self.config.merges;
-        let at_start = merges.targets.iter().take_while(|_| merges.is_sharded || !merges.is_listed);
+    /// The targets that the full copy has merged, that the shard-DDL lock knows, or whose shards wait for that lock.
+    fn recorded_merges(&self) -> impl Iterator<Item = TableName> {
         let at_lock = self.detached.elsewhere().filter(|row| matches!(row.reason.state, TableState::AtShardDdl(_)));
-        let known = at_start.chain(self.schemas.catalog.merged()).chain(self.overlap.merged());
+        let known = self.schemas.catalog.known_to_lock().chain(self.overlap.merged());
         known.cloned().chain(at_lock.filter_map(|row| self.schemas.target_name(&row.table)))
     }
 }

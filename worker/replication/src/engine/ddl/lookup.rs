@@ -370,7 +370,7 @@ impl DdlLookup<'_> {
         let may_exist = !merges.is_listed
             || self.schemas.table_defs.without_table_def().any(|(name, it)| name == table && it == Existence::MayExist);
         let target = self.schemas.target_name(table);
-        if !may_exist || !target.is_some_and(|it| merges.is_sharded || merges.targets.contains(&it)) {
+        if !may_exist || !target.is_some_and(|it| merges.may_be_merged(&it)) {
             return Ok(false);
         }
         let Some(merged) = self.table_in_target(table)? else { return Ok(false) };
@@ -391,7 +391,7 @@ impl DdlLookup<'_> {
         let Ok(Some(target)) = self.schemas.target_of(table) else { return Ok(false) };
         // A DDL that still runs has removed the table here, or it would be known.
         let is_running = self.pending.changes_any(&self.schemas.catalog.uses(&target));
-        if is_running || self.config.merges.is_sharded || self.config.merges.targets.contains(&target) {
+        if is_running || self.config.merges.may_be_merged(&target) {
             return Ok(false);
         }
         Ok(self.table_in_target(table)?.is_some())

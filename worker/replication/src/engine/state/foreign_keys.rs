@@ -410,7 +410,7 @@ impl ForeignKeyResolver<'_> {
         }
         links.retain(|link| {
             let others = OtherWriters {
-                in_this_source: merges.targets.contains(&link.target)
+                in_this_source: merges.was_merged_at_start(&link.target)
                     || shards[&link.target].iter().any(|table| **table != link.child),
                 in_other_sources: self
                     .schemas

@@ -22,7 +22,7 @@ impl DdlAssigner<'_> {
         // The target of a shard keeps its name.
         let can_be_renamed = |parent: &&TableName| {
             let is_merged =
-                |target| self.config.merges.targets.contains(&target) || self.schemas.catalog.is_merged(&target);
+                |target| self.config.merges.is_known_merged(&target, self.schemas.catalog.is_known_to_lock(&target));
             !self.detached.has_table(parent) && !self.schemas.target_name(parent).is_some_and(is_merged)
         };
         let parents: Vec<&TableName> = named.loose_parents.iter().filter(can_be_renamed).collect();
