@@ -43,6 +43,8 @@ impl Alter<'_> {
         })
     }
 
+    /// Prints one clause for each column or index (*element*) that differs. `history` supplies the shards' own SQL
+    /// text.
     fn print(&self, history: &History) -> Vec<String> {
         let from = renamed(self.from, self.renames);
         let (mut dropped, mut clauses) = (Vec::new(), Vec::new());

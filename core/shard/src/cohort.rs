@@ -2,6 +2,9 @@
 //! same effect, such as `ADD c INT` and `ADD COLUMN c INTEGER`, so one decision covers them all.
 //!
 //! Each distinct SQL text and each distinct pair of table definitions is analyzed once, however many shards have it.
+//!
+//! A shard is one of several source tables that are merged into one target table. It stops replicating at a DDL until
+//! the lock lets it pass. A *joining* shard is new or being copied again, and has a definition but no DDL.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +19,7 @@ use crate::operator::{Shard, shortened};
 /// A waiting shard and the DDL that it has announced. Each table definition is paired with its hash.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Waiter<'a> {
+    /// Identifies the shard and its DDL.
     pub(crate) ticket: &'a Ticket,
     pub(crate) since: UnixMillis,
     pub(crate) statements: &'a [String],
@@ -95,6 +99,7 @@ impl<'a> Cohort<'a> {
 }
 
 impl ShardClass<'_> {
+    /// Classes with equal keys form a cohort. `cut` lists the columns whose values the DDL may have truncated.
     fn key(&self) -> (&'static str, Vec<String>) {
         let (ddl, (_, after)) = (&self.ddl, self.waiters[0].after);
         let Some((_, before)) = self.waiters[0].before else {

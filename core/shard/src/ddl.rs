@@ -1,6 +1,10 @@
 //! Analyzes which columns and indexes (elements) the DDL of a shard changes, and classifies the DDL. An expansion
 //! (`ADD COLUMN`) can run for the first shard, and a contraction (`DROP COLUMN`) only for the last. A switch
 //! (`RENAME COLUMN`) has to run while all shards wait at it.
+//!
+//! Shards are the source tables that are merged into one target table, which must accept the rows of all of them. Two
+//! definitions *join* if one column can hold the values of both, as BIGINT does for INT and BIGINT; the wider one
+//! *covers* the other. `Text` holds what only the SQL shows, such as renames.
 
 mod text;
 
@@ -109,6 +113,7 @@ impl AnalyzedDdl {
         rename.map_or_else(|| element.clone(), |(old, _)| ElementKey::column(old))
     }
 
+    /// Classifies the changes that belong to no column or index: constraints, the engine and partitions.
     fn read_table(&mut self, text: &Text, before: &Table, after: &Table, merged: &Table) {
         text.opaque.iter().for_each(|clause| self.add_opaque(clause.clone()));
         for name in
@@ -168,6 +173,8 @@ impl AnalyzedDdl {
         }
     }
 
+    /// Classifies ADD COLUMN. It is an expansion only if there is a *filler*: a constant value that the rows of the
+    /// other shards get until they add the column too.
     fn read_added(&mut self, element: &ElementKey, new: &Column, old: &Definition) {
         let filler = column::filler(new);
         let value = column::initial_value(new).unwrap_or_else(|| "no value".to_owned());

@@ -25,6 +25,9 @@ use crate::operator::{DdlKind, Shard};
 use crate::protocol::Record;
 use crate::rollout::{Rollout, Writers};
 
+/// The lock decides when the DDL of a shard (a source table) alters the table into which all shards are merged. For
+/// example, the first shard's `DROP COLUMN c` passes without a statement, and opens a rollout for `c`. The last shard's
+/// sets `run` to the ALTER, and `settle` removes the rollout.
 #[derive(Debug, Clone)]
 pub(crate) struct Draft<'a> {
     target: &'a TableName,
@@ -163,6 +166,8 @@ impl<'a> Draft<'a> {
         element.of(&self.record.table_def)
     }
 
+    /// The element's rollout, which is started if there is none. It records the definition that each shard has
+    /// *announced* through its DDL; shards that agree form a *party*.
     fn open(&mut self, element: &ElementKey) -> &mut Rollout {
         let rollouts = &mut self.record.history.rollouts;
         let at = rollouts.binary_search_by(|it| it.element.cmp(element)).unwrap_or_else(|at| {
@@ -176,6 +181,7 @@ impl<'a> Draft<'a> {
         self.record.history.rollouts.retain(|it| it.element != *element);
     }
 
+    /// Records that the cohort's shards have passed, and write with their new definitions from now on.
     fn admit(&mut self, cohort: &Cohort<'a>) {
         for waiter in cohort.waiters() {
             self.writers.insert(&waiter.ticket.shard, waiter.after);

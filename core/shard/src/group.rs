@@ -38,6 +38,9 @@ pub(crate) struct TaskSettings {
     pub(crate) gone: BTreeSet<SourceId>,
 }
 
+/// For example, a worker reports that `orders_1` waits at `ADD c INT`; a *ticket* identifies that wait. The answer has
+/// an execution with the ALTER for `orders`. When the worker reports its record as stored, the shard (*member*) gets
+/// the verdict `Skip` and resumes. A shard with the verdict `NeedsCopy` stops until it is copied again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Group {
     target: TableName,
@@ -95,6 +98,7 @@ impl Group {
         stored.is_some_and(|stored| self.learn(source, stored)) || is_changed
     }
 
+    /// Adds this group's execution and verdicts for `source` to the answer.
     pub(crate) fn answer(&self, task: &TaskSettings, source: &SourceId, answer: &mut LockAnswer) {
         let running = self.running.as_ref().filter(|it| it.source == *source && !task.gone.contains(source));
         answer.executions.extend(running.filter(|it| !self.is_abandoned(it)).map(|it| it.execution.clone()));
@@ -128,6 +132,8 @@ impl Group {
         self.members.is_empty() && self.version() == 0 && self.running.is_none()
     }
 
+    /// Adopts the record and the execution that a worker has stored, unless they are outdated. Returns whether anything
+    /// changed.
     fn learn(&mut self, source: &SourceId, stored: MergedTable) -> bool {
         let is_withdrawn =
             |it: &mut RunningExecution| it.source == *source && it.refusal.is_some() && stored.executing.is_none();

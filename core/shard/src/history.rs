@@ -33,7 +33,7 @@ pub struct History {
     pub(crate) kind: Option<DdlKind>,
 }
 
-/// Identifies an announcement.
+/// Identifies the DDL at which a shard waits. `number` is its sequence number, which counts the source's transactions.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Ticket {
     pub(crate) shard: Shard,

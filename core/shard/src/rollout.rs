@@ -18,6 +18,8 @@ use crate::operator::Shard;
 /// The shards whose rows the target has to accept, each with the hash of its definition and that definition.
 pub(crate) type Writers<'a> = BTreeMap<&'a Shard, (&'a str, &'a Table)>;
 
+/// For example, after shard 1 of two has run `MODIFY c INT` on a BIGINT, `base` is BIGINT, one variant is INT, and the
+/// target needs BIGINT. Once shard 2 has announced INT too, the target can be narrowed (*contracted*).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Rollout {
     pub(crate) element: ElementKey,
@@ -32,6 +34,7 @@ pub(crate) struct Rollout {
     pub(crate) shown: Option<(Vec<String>, Definition)>,
 }
 
+/// A definition of the element, and the shards whose DDL has announced it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Variant {
     definition: Definition,

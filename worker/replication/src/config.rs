@@ -3,6 +3,9 @@
 //!
 //! One engine serves one stream, that is, one reader of the binlog: the main stream, or a catch-up stream for tables
 //! that are behind (`StreamRole`).
+//!
+//! A *sequence number* counts source transactions. Each *applier* (target connection) has a *progress row* in the
+//! target with the number up to which all are committed, and the *committed-above set* of later ones.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -61,7 +64,8 @@ pub struct Config {
     pub safe_mode: Vec<SafeModeReason>,
     /// Changes that the original DM may have written before the task was moved to this cluster.
     pub replay: Option<Replay>,
-    /// Must equal the value in the progress rows (`Resume::slicing`); otherwise the driver changes them first.
+    /// The row count at which large transactions are cut into separately numbered slices. Must equal the value in the
+    /// progress rows (`Resume::slicing`); otherwise the driver changes them first.
     pub slicing: Slicing,
     pub limits: Limits,
     /// `None`: `online-ddl: false`, and ghost tables are treated like any other.
@@ -167,6 +171,7 @@ pub struct Start {
     pub rows: Vec<ProgressRow>,
     /// All of `dm_table_structure`, in any order.
     pub table_defs: Vec<StoredTableDef>,
+    /// The binlog positions at which the full copy read the tables; earlier changes are skipped.
     pub copied: Copied,
     /// The source's tables that have foreign keys now.
     pub children: Vec<TableName>,

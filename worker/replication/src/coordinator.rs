@@ -48,6 +48,11 @@ use crate::{
 };
 
 /// The committed assignment of tables to streams, and the in-memory state of their waits and retries.
+///
+/// For example, `dmctl table suspend` gives a table a row that records its committed transactions. After
+/// `table resume`, the row is `Ready` for a catch-up stream. Once that stream reaches the main stream, the table
+/// returns and its row is removed. A *sequence number* counts source transactions; a *watermark* is the number up to
+/// which a stream has committed all of them.
 #[derive(Debug)]
 pub struct Coordinator {
     config: Arc<Config>,
@@ -56,6 +61,8 @@ pub struct Coordinator {
     table_defs: BTreeMap<TableName, StoredTableDef>,
     /// Which tables existed at which sequence number. Shared with catch-up streams.
     history: Arc<History>,
+    /// For each target table that several shards feed: the stored state of its shard-DDL lock, with which the leader
+    /// decides when a shard's DDL alters that table.
     merged: BTreeMap<TableName, MergedTable>,
     /// Merged tables on which the statements ordered by the shard-DDL lock failed in this run. A failure from an
     /// earlier run is retried.

@@ -2,6 +2,9 @@
 //!
 //! The statement's writes and calls are followed through the source's triggers, views, routines and foreign keys. It is
 //! ignored only if every step is known and none reaches a replicated table.
+//!
+//! An *effect* is a write to a table or a call of a routine; its *consequences* are the effects that it causes in turn.
+//! For example, `INSERT INTO scratch.t …` stops replication if a trigger on that table updates a replicated one.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -46,8 +46,10 @@ pub struct CopyOrder {
     pub n_refusals: u32,
 }
 
+/// A table whose copy is about to start, for example after `dmctl table copy`.
 #[derive(Debug, Clone)]
 pub struct DueTable {
+    /// Its entry in the meta table `dm_table_stream`, with its state and progress.
     pub row: TableStream,
     pub target: RouteTarget,
     /// Its newest stored table definition.
@@ -61,9 +63,11 @@ pub struct DueTable {
 /// Whose rows a target table has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TargetKind {
+    /// Only this source table feeds the target.
     Own,
     /// A merged table in which extracted columns identify the shard's rows.
     Marked,
+    /// A merged table in which only their keys identify the shard's rows.
     Unmarked,
 }
 
@@ -142,6 +146,9 @@ impl DueTable {
         }
     }
 
+    /// Chooses the method from what the target holds of this table: exactly the rows replicated so far (`Replicated`),
+    /// the right keys with any values (`Keys`, `Replaying`), nothing (`None`), the rows of an interrupted copy
+    /// (`Inserted`, `Partial`), or rows that have missed changes (`Unknown`).
     pub fn method(&self, config: &Config, found: TableSurvey<'_>) -> Result<Method, Error> {
         use TargetRows as Rows;
         if self.row.is_to_repair() {

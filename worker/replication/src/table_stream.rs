@@ -18,6 +18,7 @@ use crate::source::ddl_session::DdlSession;
 pub struct TableStream {
     /// The source table.
     pub table: TableName,
+    /// The source transactions whose changes to this table are committed, and the binlog location to resume from.
     pub progress: TableProgress,
     pub reason: DetachReason,
 }
@@ -52,6 +53,9 @@ pub enum TargetRows {
     Unknown,
 }
 
+/// What a detached table is doing. For example, a shard (one of several source tables with the same target) is
+/// `AtShardDdl` from its ALTER until the leader's shard-DDL lock lets it pass, then `Ready`, then `Applied` by a
+/// catch-up stream that rereads the binlog, and finally `Applied` by the main stream again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TableState {
     /// This stream applies it. With the main stream, the table has returned and its row is removed soon.

@@ -3,6 +3,10 @@
 //! Every source transaction and DDL is counted before any filter. A source transaction with more than `slice_rows`
 //! rows, or more than `slice_bytes` of row images, becomes several slices with numbers of their own. They are cut at
 //! fixed sizes, so that the same stream is always numbered in the same way.
+//!
+//! The target records progress by these numbers. *Keys* are hashes of unique-key values, and `uses` lists target tables
+//! and schemas; transactions that conflict on either keep their order. A row is *postponed* while a DDL on its target
+//! table is running. `safe` changes are written idempotently, as REPLACE.
 
 pub(crate) mod postponed;
 pub(crate) mod postponed_row;

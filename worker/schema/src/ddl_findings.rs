@@ -7,6 +7,8 @@ use dm_ddl::{ForeignKeyFate, table::ForeignKey};
 use dm_fence::SequenceNumber;
 use dm_model::TableName;
 
+/// The results of the lookups for the DDL that is being read. They are reset for each DDL, and read when its statements
+/// for the target are planned.
 #[derive(Debug, Default)]
 pub struct DdlFindings {
     /// Set to the DDL's sequence number once all lookups are complete.
@@ -35,6 +37,7 @@ pub enum Doubt {
 /// What became of the foreign keys of the DDL, if the binlog does not name its table's engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UnnamedEngine {
+    /// Whether the source kept them, as InnoDB does, or ignored them, as MyISAM does.
     pub keys: ForeignKeyFate,
     /// The table still exists, but `keys` was inferred only from the source's default storage engine.
     pub is_guess: bool,

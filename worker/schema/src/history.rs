@@ -112,6 +112,10 @@ impl FinalName {
 }
 
 /// What happened to a table since some position in the binlog.
+///
+/// For example, a task starts at yesterday's position and reads a row of `t` with two columns. The source now has
+/// `t (a, b, c)`, and the binlog has a later `ALTER TABLE t ADD c INT`: that is `Changed`. Replaying the ALTER on the
+/// target's `t (a, b)` yields the current definition, so the row is decoded as `(a, b)`.
 #[derive(Debug)]
 pub enum Since {
     /// No later statement changed the table's columns.
@@ -200,6 +204,7 @@ enum Evidence {
     Replaced,
     /// The table is dropped before any statement changes the candidate's columns.
     Dropped,
+    /// The replay fails, or does not lead to the current definition.
     Unsure,
 }
 
@@ -254,6 +259,7 @@ impl Since {
         // Column names in the table map confirm a candidate, except for its charsets.
         let is_named = known.map().is_some_and(|map| map.metadata.names.is_some()) && self.keeps_charsets();
         let pieces = self.before_drop(known);
+        // `check_columns` fails if a piece may have hidden a column's former position or its ENUM or SET members.
         let is_determined = |now: &&Table| known.check_columns(now, pieces).is_ok();
         let of_now = now.filter(is_determined).map_or(Evidence::Unsure, |now| self.evaluate(now, known));
         // Without a table map, only the target can show what a column was before MODIFY or CHANGE.
@@ -272,6 +278,8 @@ impl Since {
         if let Some(undone) = self.undone(known).filter(|_| known.rows.is_none()) {
             return Ok(undone);
         }
+        // Next, try the target's definition. If a table created with LIKE has replaced this one, as in an online schema
+        // change, `as_its_copy_shows` takes the unchanged column types from it.
         let target = known.target_in_source_terms().and_then(|target| match target {
             Some(target) if is_named => Ok(Some(self.as_its_copy_shows(target, known))),
             Some(target) => self.if_older(self.as_its_copy_shows(target, known), known),
@@ -280,6 +288,8 @@ impl Since {
         if let Ok(Some(target)) = target {
             return Ok(target);
         }
+        // The current definition is still good enough if the rows are dropped later, or if the replay left it
+        // unchanged.
         let is_dropped = of_now == Evidence::Dropped && known.rows.is_some() && known.drops_rows();
         if let Some(now) = now.filter(|now| is_dropped || (is_same && has_plain_members(now))) {
             return Ok(now.clone());
@@ -304,6 +314,7 @@ impl Since {
         self.table_def(known).map(Some)
     }
 
+    /// The reason to report when no candidate is confirmed.
     fn why(&self, known: TableFacts<'_>) -> String {
         match (self, known.now) {
             (Self::Changed(_, sql), _) => format!("the source changed the table later ({})", shorten(sql)),

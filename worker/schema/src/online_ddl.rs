@@ -54,12 +54,16 @@ pub struct Rewritten {
     pub needs: Option<TableName>,
 }
 
+/// Rewrites one binlog statement, given as *pieces*: single operations, such as each pair of a RENAME TABLE. A tool
+/// table is tracked as `Ghost` (with its saved DDL), `Original` (the real table under a name such as `_t_del`), or
+/// `Replaced` (an original whose former name another table has taken).
 pub struct Rewriter<'a> {
     pub patterns: &'a OnlineDdl,
     pub block_allow: &'a BlockAllowList,
     /// Whether the full copy read the table after this statement.
     pub is_copied_later: &'a dyn Fn(&TableName) -> bool,
     pub table_defs: &'a TableDefs,
+    /// The definitions that the caller has fetched in response to `Rewritten::needs`.
     pub looked_up: &'a BTreeMap<TableName, SwapTableDefs>,
     pub undos: &'a [Undo],
     pub context: ParseContext,
@@ -80,6 +84,7 @@ impl Rewriter<'_> {
         Ok(self.result)
     }
 
+    /// Saves the DDL of a ghost. Only a DROP can reach the target: of the real table that was kept for a swap.
     fn on_tool_table(&mut self, table: &TableName, piece: &Piece) -> Result<(), dm_ddl::Error> {
         let statement = GhostDdl { sql: piece.text().to_owned(), sql_mode: self.context.sql_mode.0 };
         let is_ghost =
@@ -105,6 +110,8 @@ impl Rewriter<'_> {
         Ok(())
     }
 
+    /// Passes ordinary DDL through, but defers the DROP of a table that has a ghost: it may be the first half of a
+    /// swap.
     fn on_real_tables(&mut self, tables: &[TableName], piece: &Piece) -> Result<(), dm_ddl::Error> {
         if piece.kind() == StatementKind::DropDatabase {
             let gone = self.all().into_keys().filter(|name| Some(name.schema.as_str()) == piece.database());
@@ -125,6 +132,7 @@ impl Rewriter<'_> {
         Ok(())
     }
 
+    /// Handles a rename from or to the name of a tool table.
     fn rename(&mut self, from: &TableName, to: &TableName) -> Result<(), dm_ddl::Error> {
         if !self.is_tools(from) {
             if self.is_replicated(from) {
@@ -188,6 +196,7 @@ impl Rewriter<'_> {
         Ok(())
     }
 
+    /// Derives the ALTER from the definitions before and after the swap, if the ghost's DDL was not saved.
     fn derive(&mut self, real: &TableName) -> Result<Vec<Piece>, Problem> {
         let Some(table_defs) = self.looked_up.get(real) else {
             self.result.needs = Some(real.clone());
@@ -196,6 +205,7 @@ impl Rewriter<'_> {
         table_defs.pieces(real, self.table_defs.table(real), &self.context)
     }
 
+    /// The reverse ALTER for a tool that swaps the original table back.
     fn undo(&self, original: &TableName, real: &TableName) -> Result<Vec<Piece>, Problem> {
         let undo = self.undos.iter().find(|undo| undo.original == *original && undo.real == *real);
         let (undo, now) = undo.zip(self.table_defs.table(real)).ok_or(Problem::OldRows)?;

@@ -22,6 +22,9 @@ enum Presence {
 }
 
 /// An in-memory index of the rows of `dm_table_structure`.
+///
+/// Sequence numbers count source transactions, and an applier is a connection that commits them in the target. With
+/// versions at 0, 10, 20 and 30 and a watermark of 25, only version 10 is obsolete.
 #[derive(Debug, Default)]
 pub struct SchemaVersions {
     /// The stored versions of each table, except those of the full copy.
@@ -103,6 +106,7 @@ impl SchemaVersions {
         self.evaluate(&row.table);
     }
 
+    /// Updates whether the table is in `outdated`.
     fn evaluate(&mut self, table: &TableName) {
         if self.before(table, SequenceNumber(u64::MAX)).is_some() {
             self.outdated.insert(table.clone());

@@ -50,14 +50,17 @@ pub enum Knowledge {
 #[derive(Debug)]
 pub struct SourceTableDef {
     pub now: Option<Table>,
+    /// Whether later DDL has changed the table's columns.
     pub since: Since,
+    /// The foreign keys at the position, as far as the source shows them.
     pub foreign_keys: KeysThen,
     /// The statements since the position. Empty unless the target is needed to determine the foreign keys.
     pub later: Vec<LaterStatement>,
+    /// The table's later DDL, traced through renames.
     pub lineage: Lineage,
     /// A later statement that may have changed the default charset of the table's schema.
     pub change_of_schema: Option<String>,
-    /// See `views::is_removed_as_view`.
+    /// Whether the first later statement that removes this name treats it as a view; `None` if there is none.
     pub is_removed_as_view: Option<bool>,
 }
 
@@ -142,16 +145,22 @@ impl SourceTableDef {
     }
 }
 
+/// The definitions that one binlog reader knows. Each is valid from a *sequence number*, which counts source
+/// transactions. At a DDL, the reader calls `begin`, plans on a `trial`, and then calls `follow`. For an unknown table,
+/// it calls `ask`, receives the `answer`, and passes the derived definition to `learn`.
 #[derive(Debug)]
 pub struct TableDefs {
+    /// The known definitions, to which DDL is applied in memory.
     tracker: Tracker,
     /// Tables that exist or may exist, and whose definition is not known.
     without_table_def: BTreeMap<TableName, Existence>,
     /// Tables that no longer exist in the source, but whose rows remain in the target.
     with_rows_left: BTreeSet<TableName>,
+    /// The working tables of online schema change tools, such as gh-ost's `_t_gho`.
     tool_tables: BTreeMap<TableName, ToolTable>,
     answers: BTreeMap<TableName, Arc<SourceTableDef>>,
     asked: BTreeSet<TableName>,
+    /// What lookups have determined about the current DDL. A table in its `doubts` has no known definition afterwards.
     pub found: DdlFindings,
     /// Stored table definitions that begin at a transaction that is still to be read.
     later: BTreeMap<SequenceNumber, Vec<StoredTableDef>>,

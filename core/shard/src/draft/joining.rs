@@ -51,6 +51,9 @@ impl<'a> Draft<'a> {
         draft.record
     }
 
+    /// Admits a cohort, the joining shards with the same definition, or returns why it must wait. Each column or index
+    /// (*element*) in which it differs is widened to the *join*, the definition that accepts the rows of both, and gets
+    /// a *rollout* that tracks which shard has which definition.
     pub(super) fn join(&self, cohort: &Cohort<'a>, authority: DdlAuthority) -> Result<Self, CohortObstacle> {
         let (_, table) = cohort.first().after;
         let mut differences = self.differences(table);
@@ -104,6 +107,8 @@ impl<'a> Draft<'a> {
         differences.collect()
     }
 
+    /// Why the target cannot be expanded for `table`, if so. An unlock raises `authority`: `Operator` accepts doubtful
+    /// columns, and `ByHand` (the operator has altered the target) also conflicting ones.
     fn mismatch(
         &self,
         table: &Table,
@@ -128,6 +133,8 @@ impl<'a> Draft<'a> {
         Some(format!("the target can get {} only from the DDL of another shard", ElementKey::column(&unknown.name)))
     }
 
+    /// A shard whose definition the others have already replaced is `TooOld`, and needs a new copy. Any other is
+    /// `TooNew`, and waits for the others' DDL.
     fn reject_joiner(
         &self,
         cohort: &Cohort<'_>,

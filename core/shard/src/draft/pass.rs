@@ -20,11 +20,14 @@ use crate::operator::{Shard, shortened, some_of};
 use crate::rollout::{Party, shards_of};
 
 impl<'a> Draft<'a> {
+    /// Returns the state after the cohort's DDL, or why it must wait. `authority` is normally `Lock`; an unlock raises
+    /// it to `Operator` (run the DDL) or `ByHand` (the target was altered manually), which override checks.
     pub(crate) fn pass(&self, cohort: &Cohort<'a>, authority: DdlAuthority) -> Result<Self, CohortObstacle> {
         if cohort.is_joining() {
             return self.join(cohort, authority);
         }
         self.check_arrival(cohort, authority)?;
+        // Record the new definitions. A *class* is the part of the cohort with identical SQL and table definitions.
         let mut next = self.clone();
         let mut changed = Vec::new();
         let mut is_known = BTreeMap::new();
@@ -39,6 +42,7 @@ impl<'a> Draft<'a> {
             }
         }
         next.admit(cohort);
+        // Give each changed element of the target (`record.table_def`) the definition that all shards need.
         let from = next.record.table_def.clone();
         for &(change, after) in &changed {
             let needed = next.needed(cohort, change, authority)?;
@@ -105,6 +109,8 @@ impl<'a> Draft<'a> {
         Err(CohortObstacle { reason, cause: WaitCause::Shards(filled) })
     }
 
+    /// Blocks a DDL that needs an operator, and a switch that some shard has not reached. `writers` are the shards with
+    /// a known definition, and `undefined` the others.
     fn check_arrival(&self, cohort: &Cohort<'_>, authority: DdlAuthority) -> Result<(), CohortObstacle> {
         if authority == DdlAuthority::Lock
             && let Some(danger) = cohort.classes.iter().find_map(|class| class.ddl.danger.as_ref())
@@ -141,6 +147,8 @@ impl<'a> Draft<'a> {
         !after.is_absent() || !current.is_absent()
     }
 
+    /// Records the shards' new definition in the element's rollout. A shard that drops a column becomes `stale`: its
+    /// old values remain in the target.
     fn announce(&mut self, cohort: &Cohort<'_>, class: &ShardClass<'_>, change: &ElementChange) {
         let rollout = self.open(&change.element);
         rollout.may_contract |= change.contracts() || class.ddl.origin(&change.element) != change.element;
@@ -157,6 +165,8 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// The definition of the element that accepts the rows of every *party* (set of shards that agree on it). Fails if
+    /// there is none, or if the source may have truncated (`cut`) values and the target cannot be narrowed yet.
     fn needed(
         &mut self,
         cohort: &Cohort<'_>,
@@ -255,6 +265,7 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// Remembers the replaced definition, so that a new shard that still has it is recognized as outdated.
     fn complete_switch(&mut self, change: &ElementChange) {
         let ElementChange { element, before, after, .. } = change;
         if !element.covers(after, before) {

@@ -5,6 +5,9 @@
 //!
 //! A `Draft` is a working copy of the lock's state, on which the next change of the target is planned. A cohort is the
 //! set of shards that wait at the same change.
+//!
+//! A *switch*, such as `RENAME COLUMN`, runs while all shards wait at it. An *opaque* DDL has effects that definitions
+//! do not show. `follow` computes the definition that statements produce.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +20,8 @@ use crate::element::{Definition, ElementKey};
 use crate::operator::DdlKind;
 
 impl<'a> Draft<'a> {
-    /// The record has the new table definition already. It differs from `from` in the `changed` elements.
+    /// Sets `run` to the statements that lead from `from` to the planned definition, `record.table_def`. The two differ
+    /// in the `changed` columns and indexes. An `authority` above `Lock` means a sole shard or an operator's order.
     pub(super) fn choose_statements(
         &mut self,
         cohort: &Cohort<'a>,
@@ -44,6 +48,8 @@ impl<'a> Draft<'a> {
         if is_optional && original.as_ref().is_none_or(|(_, reached)| !has_order_of(reached, first.after.1)) {
             return Ok(());
         }
+        // In order of preference: a shard's statements that verifiably fit, a generated ALTER, and a shard's statements
+        // unverified.
         let (owner, (statements, sql_mode), reached) = if let Some((waiter, reached)) = original {
             (waiter, own(waiter), Some(reached))
         } else if !ddl.is_switch() {

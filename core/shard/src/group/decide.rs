@@ -28,6 +28,9 @@ enum GroupDecision {
 
 impl Group {
     /// Called after every change. A second call changes nothing.
+    ///
+    /// Nothing is decided while an execution is `running`, or a source is `silent` (has not reported its shards).
+    /// `gone` sources are no longer waited for, and `orders` are the pending effects of `shard-ddl-lock unlock`.
     pub(crate) fn decide(&mut self, task: &TaskSettings) {
         if task.silent.is_empty() && self.running.is_none() {
             self.assume_record(task);
@@ -136,6 +139,8 @@ impl Group {
         };
     }
 
+    /// Lets cohorts pass, joining shards first and then the oldest, until one needs statements in the target
+    /// (`draft.run`). If nothing can pass or run, returns why each cohort waits.
     fn next(&self, task: &TaskSettings) -> GroupDecision {
         let Some(mut draft) = self.draft(task) else { return GroupDecision::Wait(Vec::new(), None) };
         let cohorts = Cohort::all(&self.target, &draft.record.table_def, self.waiters(task));
@@ -176,6 +181,8 @@ impl Group {
         GroupDecision::Wait(verdicts.collect(), view.map(Box::new))
     }
 
+    /// Applies the task's `shard-mode` to one cohort. A *switch* is a DDL that all shards must reach, such as RENAME
+    /// COLUMN.
     fn try_cohort<'a>(
         &self,
         task: &TaskSettings,

@@ -1,5 +1,8 @@
 //! The shards (members) of a merged table, as their sources have reported them. Writers are the members whose rows the
 //! target has to accept; waiters are those that need a decision about a DDL or about joining.
+//!
+//! The shard-DDL lock (`Group`) stops a shard at its DDL until the merged table accepts its new rows. A new shard waits
+//! likewise to *join*. A *ticket* identifies one such wait, and a `TableDefId` is the hash of a table definition.
 
 use std::collections::BTreeMap;
 
@@ -28,6 +31,7 @@ pub(super) struct MemberEntry {
     pub(super) shard: Shard,
     pub(super) table_def: Option<TableDefId>,
     pub(super) state: MemberActivity,
+    /// Whether the target may contain rows of this shard.
     has_written: bool,
 }
 
@@ -43,6 +47,7 @@ pub(super) enum MemberActivity {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         positions: Vec<BinlogPosition>,
     },
+    /// The shard is not replicated until it is copied again, and no other shard waits for it.
     NeedsCopy,
 }
 

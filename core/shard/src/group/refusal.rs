@@ -2,6 +2,9 @@
 //! commands apply to it, and when it is abandoned.
 //!
 //! A `Group` is the lock of one merged table, and its members are the shards.
+//!
+//! The execution's *owner* is the shard whose statements ran. A shard has a *ticket* while it waits at a DDL, and a
+//! *dismissal* once it is ordered to stop until it is copied again.
 
 use dm_model::{BinlogPosition, SourceId};
 
@@ -11,7 +14,7 @@ use crate::error::Error;
 use crate::operator::Shard;
 
 impl Group {
-    /// See [`Locks::check_binlog_command`](crate::Locks::check_binlog_command).
+    /// Fails if a shard waits at this position and does not own a refused execution: the command would have no effect.
     pub(crate) fn check_binlog_command(&self, source: &SourceId, position: &BinlogPosition) -> Result<(), Error> {
         let is_there = |entry: &&MemberEntry| {
             entry.shard.source == *source

@@ -4,6 +4,9 @@
 //!
 //! A `Group` is the lock of one merged table, and its members are the shards. An execution is a set of statements that
 //! one worker runs on the merged table.
+//!
+//! A *draft* is a working copy of the lock's state, and a *rollout* tracks a column or index in which the shards
+//! differ. `orders` are carried out by later decisions, once the shards marked `NeedsCopy` have stopped replicating.
 
 use std::collections::BTreeSet;
 
@@ -18,6 +21,7 @@ use crate::rollout::shards_of;
 const NOTHING_RUNS: &str = "Nothing runs in the target. The lock assumes that you have changed the table as needed.";
 
 impl Group {
+    /// `--gone` for a table: the shard stops until it is copied again, and the others no longer wait for it.
     pub(crate) fn require_copy(&mut self, shard: &Shard) -> Result<Vec<String>, Error> {
         if self.entry(shard).ok_or_else(|| Error::UnknownShard(shard.clone()))?.state != MemberActivity::NeedsCopy {
             self.orders.require_copy.insert(shard.clone());
@@ -25,6 +29,7 @@ impl Group {
         Ok(vec![needs_new_copy(shard)])
     }
 
+    /// `--action exec`: retries a refused execution, or forces a waiting DDL or a pending contraction.
     pub(crate) fn execute(
         &mut self,
         task: &TaskSettings,
@@ -58,6 +63,7 @@ impl Group {
         Ok(self.orders.require_copy.iter().map(needs_new_copy).chain(effects).collect())
     }
 
+    /// `--action skip`: the waiting shards continue, and nothing runs in the target.
     pub(crate) fn skip(&mut self, task: &TaskSettings, member: Option<&Shard>) -> Result<Vec<String>, Error> {
         if self.running.is_none() && member.is_none() && self.waiters(task).is_empty() {
             return self.force_remove(task);
@@ -65,6 +71,7 @@ impl Group {
         self.pass_by_hand(task, member)
     }
 
+    /// `--force-remove`: skips for all shards, and cancels pending contractions.
     pub(crate) fn force_remove(&mut self, task: &TaskSettings) -> Result<Vec<String>, Error> {
         let mut sentences = self.pass_by_hand(task, None)?;
         for rollout in self.running.iter_mut().flat_map(|it| &mut it.execution.record.history.rollouts) {
@@ -74,6 +81,7 @@ impl Group {
         Ok(sentences)
     }
 
+    /// Starts an execution without statements, which only records that the shards have passed.
     fn pass_by_hand(&mut self, task: &TaskSettings, member: Option<&Shard>) -> Result<Vec<String>, Error> {
         self.check_unlock(task, member)?;
         let mut waiters = self.waiters(task);

@@ -2,6 +2,10 @@
 //!
 //! A `Group` is the lock of one merged table, and its members are the shards. A cohort is the set of shards that wait
 //! at the same change.
+//!
+//! An *expansion* (`ADD COLUMN`) can run for the first shard, a *contraction* (`DROP COLUMN`) for the last, and a
+//! *switch* (`RENAME COLUMN`) while all wait at it. An *execution* is the DDL that a worker runs on the merged table. A
+//! *draft* is a working copy of the lock's state, and a *rollout* tracks a column or index in which the shards differ.
 
 use std::collections::BTreeSet;
 
@@ -93,6 +97,7 @@ impl Group {
         Some(view)
     }
 
+    /// The view when no shard waits, but a contraction is pending or the shards still differ.
     fn view_of_rollouts(&self, mut draft: Draft<'_>) -> Option<LockView> {
         draft.contract(&BTreeSet::new());
         let Some(run) = &draft.run else {

@@ -21,7 +21,9 @@ pub enum ApplierWork {
     Opening,
     Free,
     Batch(SentBatch),
+    /// Writes only its progress row and metadata, without replicated rows.
     Idle { batch: BatchId },
+    /// Executes target statement number `piece` of a source DDL.
     Ddl { transaction: SequenceNumber, piece: u32 },
 }
 
@@ -53,6 +55,8 @@ struct Inherited {
     gtids: GtidSet,
 }
 
+/// The appliers of one binlog reader. The scheduler calls `start` when it sends work and `finish` when the commit is
+/// acknowledged. A `Reached` is a low watermark with its binlog location.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Appliers {
     appliers: Vec<ApplierState>,

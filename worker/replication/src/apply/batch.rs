@@ -3,6 +3,10 @@
 //! A batch is a group of source transactions that share one target transaction. A piece is one of the target statements
 //! that a source DDL becomes. A [`Progress`] describes only what the work adds to the applier's progress row, so a
 //! batch can be retried with the same progress and a newer row_version.
+//!
+//! The *progress row* in the target records which source transactions are committed. The *fence* is its UPDATE at the
+//! start of each target transaction, which fails once another worker has taken over. An *intent* is a row written
+//! before a DDL runs, from which the next worker determines whether it ran.
 
 mod pick;
 

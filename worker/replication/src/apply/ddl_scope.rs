@@ -3,6 +3,9 @@
 //! A DDL may run for hours, so only dependent work should wait for it. For example, `ALTER TABLE a ADD c INT` does not
 //! delay a DDL on an unrelated table `b`. The scope is derived from the target statements and the foreign keys of their
 //! tables, and is widened where these are unknown.
+//!
+//! Access works like a metadata lock: `Exclusive` waits for all earlier holders, and `Shared` for earlier exclusive
+//! ones. `After` waits as `Shared` does, but holds nothing that later DDLs wait for.
 
 use dm_ddl::{
     ParseContext, SqlMode, Statement, StatementKind,

@@ -90,6 +90,9 @@ impl TransactionEnd {
 
 /// The watermark in memory. The memory above it grows with the number of transactions that are not committed, not of
 /// those that are.
+///
+/// For example, with transactions 1, 2 and 4 committed, the watermark is 2; the commit of 3 advances it to 4. Each
+/// target connection (*applier*) stores this state in its *progress row*, atomically with the rows that it writes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Watermark {
     low_watermark: SequenceNumber,

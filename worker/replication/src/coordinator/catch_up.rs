@@ -25,6 +25,7 @@ use crate::{
 /// A catch-up stream that can begin.
 #[derive(Debug)]
 pub struct CatchUp {
+    /// The binlog location from which the stream reads, and the sequence number (transaction count) there.
     pub start: ReadPoint,
     pub rows: Vec<TableStream>,
     /// Apply everything readable in one batch, so that a duplicate-key INSERT and the later DELETE of its row cancel
@@ -159,6 +160,9 @@ impl CatchUpPlanner<'_> {
             }
     }
 
+    /// Whether the table itself could resume now: it waits only for a stream (`Ready`), for the other tables of its
+    /// next DDL (`AtMultiTableDdl`), or for a retry that is due (`DuplicateKey`). In the other states it already has a
+    /// stream, or waits for the lock, an operator or a copy.
     fn is_ready(&self, row: &TableStream, now: UnixMillis) -> bool {
         !row.reason.is_paused
             && self.coordinator.awaited_ddl(&row.table).is_none()

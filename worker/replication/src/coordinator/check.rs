@@ -4,6 +4,10 @@
 //! A DDL such as `ALTER TABLE t ADD id INT AUTO_INCREMENT PRIMARY KEY` may number existing rows differently in the
 //! target. A table that differs is repaired by a new copy, or suspended for an operator. Only the need for a check is
 //! persisted, so a new owner of the subtask compares again.
+//!
+//! The *main stream* is the subtask's regular binlog reader. A table is compared only while that stream applies it, not
+//! while it is *detached* (suspended, catching up or being copied). DDLs are identified by sequence number, which
+//! counts source transactions.
 
 use std::time::Duration;
 

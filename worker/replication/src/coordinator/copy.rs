@@ -54,6 +54,7 @@ pub enum CopyWait<'a> {
     TableDef(&'a str),
 }
 
+/// The retry state of one table's copy. `n_refusals` counts the failures in which the target rejected rows.
 #[derive(Debug)]
 pub(super) struct Attempts {
     membership: JoinState,
@@ -65,6 +66,8 @@ pub(super) struct Attempts {
     wait: (UnixMillis, UnixMillis),
 }
 
+/// A shard is `Out` until its copy reports the source's current definition to the lock. It is then `Joining`, until the
+/// lock answers that the merged table accepts such rows (`Joined`) or never will (`Rejected`).
 #[derive(Debug)]
 enum JoinState {
     Out,
@@ -98,6 +101,8 @@ impl Attempts {
 }
 
 impl TableStream {
+    /// Schedules a copy, as for `dmctl table copy`. `can_resume` records whether the table could still continue from
+    /// its binlog position instead.
     pub fn mark_for_copy(&mut self) {
         let can_resume = match self.reason.state {
             TableState::Copy { can_resume, .. } => can_resume,

@@ -95,6 +95,11 @@ impl Coordinator {
     }
 
     /// Processes the lock's answer. A repeated or outdated answer changes nothing.
+    ///
+    /// For example, `orders_1` is suspended at `ADD c INT` (state `AtShardDdl`). One answer orders the ALTER on
+    /// `orders`. Once the worker has reported it as done, the next has the verdict `Skip`, and the shard is `Ready` to
+    /// resume. Each execution carries a *record*, the lock's new versioned state, which the worker stores in the
+    /// target.
     pub fn on_answer(&mut self, answer: LockAnswer) -> LockChanges {
         let mut changes = LockChanges::default();
         for (target, version) in answer.versions {

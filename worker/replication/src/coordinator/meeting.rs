@@ -16,6 +16,9 @@ use crate::{
 impl Coordinator {
     /// The rows that give the stream's tables back to the main stream. `None` unless both streams stand at the same
     /// position, and nothing after it is committed.
+    ///
+    /// A table's `progress` is the set of its committed transactions. `resumed` lists what a stream had already
+    /// committed out of order before it was restarted.
     pub fn returned(&self, stream: StreamId, main: &ReaderPause, catch_up: &ReaderPause) -> Option<Vec<TableStream>> {
         let (here, there) = (&main.point, &catch_up.point);
         let gtids = here.location.gtid.as_ref().zip(there.location.gtid.as_ref());

@@ -2,6 +2,9 @@
 //!
 //! The driver executes commands in the order in which it polls them, and answers with an `Input`. Commands for
 //! different appliers (target connections) run in parallel.
+//!
+//! An applier's *progress row* in the target records which source transactions are committed; all up to the *watermark*
+//! are. An *intent* is a row written before a DDL runs, from which the next worker determines whether it ran.
 
 use dm_ddl::effects::Effect;
 use dm_fence::{Progress, SequenceNumber};

@@ -3,6 +3,9 @@
 //! The committer orders conflicting transactions, groups them into batches for the appliers (target connections), and
 //! tracks the watermark up to which all are committed. It does not interpret events, rules or table definitions. A
 //! transaction is *in flight* until an applier acknowledges its commit.
+//!
+//! Each applier stores the watermark, and the *committed-above set* of later commits, in its *progress row* in the
+//! target. A *piece* is one target statement of a source DDL. Rows are *postponed* while a DDL on their table runs.
 
 mod answers;
 mod dispatch;
@@ -38,6 +41,7 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct Committer {
     config: Arc<Config>,
+    /// Which transactions must wait for which, because they change the same key or table definition.
     graph: Graph,
     watermark: Watermark,
     transactions: BTreeMap<SequenceNumber, Transaction>,
@@ -58,6 +62,7 @@ pub(super) struct Committer {
     pub(super) keeps_history: bool,
     /// The tables that each applier is suspending.
     suspending: BTreeMap<u16, Vec<TableStream>>,
+    /// Committed table definitions and suspensions that `take_committed` has not returned yet.
     committed: Metadata,
     clock: Clock,
     counters: Counters,

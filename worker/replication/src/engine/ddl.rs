@@ -68,9 +68,11 @@ pub(super) struct DdlPipeline<'a> {
 impl DdlPipeline<'_> {
     /// Gives the DDL a sequence number of its own, and queues its work for the committer.
     pub(super) fn handle(&mut self, event: DdlEvent<'_>, src_ts: Option<UnixMillis>) -> Result<(), Interrupt> {
+        // Rows that precede the DDL in its transaction are committed separately, as a *slice*.
         if self.cursor.stream.is_open() && self.cursor.intake.has_rows() {
             self.sequencer.cut_slice(self.cursor, self.detached, self.schemas, src_ts)?;
         }
+        // Sequence numbers count transactions in binlog order. Fail if a source failover has changed that order.
         if self.cursor.stream.is_open() {
             self.detached.check_begun_ddls(self.cursor)?;
         } else {
@@ -82,10 +84,12 @@ impl DdlPipeline<'_> {
     }
 
     fn run_stages(&mut self, event: DdlEvent<'_>, src_ts: Option<UnixMillis>) -> Result<Work, Interrupt> {
+        // After a reconnect, the source may resend a DDL that the committer already has.
         if self.cursor.numbering.is_handed_over(self.cursor.number()) {
             return Ok(Work::Nothing);
         }
         self.schemas.take_stored_table_defs(self.cursor);
+        // A stream that only replays key changes for a table copy executes no DDL.
         if self.detached.before_copy().is_some() {
             return Ok(self.follow_before_copy(event, src_ts)?);
         }

@@ -1,5 +1,8 @@
 //! The messages from the engine's reader, which decodes and numbers transactions, to its committer, which schedules
 //! them for the target. A *slice* is a separately numbered part of a large source transaction.
+//!
+//! `uses` lists the target tables and schemas (*resources*) that a transaction needs, with shared or exclusive access.
+//! The committer orders transactions by them, much as metadata locks do.
 
 use dm_ddl::{StatementKind, ZoneUse};
 use dm_fence::{DdlEffect, SequenceNumber};
@@ -93,17 +96,19 @@ impl Ddl {
     }
 }
 
-/// A piece to execute.
+/// One of the statements that the target executes for a source DDL, with the target's table names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Part {
     pub(super) sql: String,
     pub(super) targets: Vec<TableName>,
     pub(super) target_schemas: Vec<String>,
+    /// How to determine after a crash whether the statement has run.
     pub(super) effect: DdlEffect,
     pub(super) zone_use: ZoneUse,
+    /// Server errors that mean that the statement already had its effect.
     pub(super) ignorable: &'static [u16],
     pub(super) if_unsupported: Option<dm_translate::Unsupported>,
-    /// As in [`Step`](dm_translate::Step).
+    /// The number of following statements that run only if the target rejects this one.
     pub(super) n_fallbacks: u32,
     pub(super) converts_charset: bool,
 }

@@ -66,22 +66,29 @@ pub(super) enum Turn {
 #[derive(Debug)]
 pub(super) struct Reader {
     pub(super) config: Arc<Config>,
+    /// The `binlog skip`, `replace` and `inject` commands, by position.
     operators: Operators,
+    /// Events that were received and not handled yet.
     backlog: Backlog,
     table_maps: TableMaps,
     pub(super) cursor: Cursor,
+    /// The tables that the main binlog reader does not apply, because they are suspended, catching up or being copied.
     pub(super) detached: DetachedTables,
     pub(super) schemas: Schemas,
+    /// Numbers finished transactions and queues them for the target.
     pub(super) sequencer: Sequencer,
     foreign_keys: ForeignKeys,
     online_ddl: OnlineDdl,
     pub(super) xa: XaState,
     row_filters: RowFilters,
+    /// Drops the changes that the full copy already includes.
     overlap: OverlapFilter,
+    /// Determines whether a statement-format event can have changed a replicated table.
     pub(super) tracer: Tracer,
     blocked_on: Option<Blocked>,
     last_ts: Option<UnixMillis>,
     counters: Counters,
+    /// Requests to the *driver*, the caller that does all I/O. Methods such as `source_table` receive the replies.
     questions: VecDeque<Command>,
 }
 
@@ -280,6 +287,7 @@ impl Reader {
         self.last_ts
     }
 
+    /// Whether the lookup or DDL for which the next event waits has finished.
     fn is_over(&self, blocked: &Blocked) -> bool {
         match blocked {
             Blocked::SourceTableDef(table) => !self.schemas.table_defs.is_asked(table),

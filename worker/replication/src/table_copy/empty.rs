@@ -2,6 +2,9 @@
 //!
 //! Only the first shard's copy sees the empty table. Later copies find rows there, and use this record to determine
 //! that none of those are their own shard's old rows.
+//!
+//! This supports the workaround for a merged table whose rows cannot be attributed to shards: the operator suspends all
+//! shards, empties the table, and runs `table copy` for each. A `TableStream` is the stored state of such a shard.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +18,7 @@ use crate::table_stream::{TableStream, TargetRows};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EmptyTarget {
     suspended: Vec<Suspension>,
-    /// By source.
+    /// By source: the number of the last batch of rows whose keys a copy has recorded in `dm_table_copy`.
     last_batches: BTreeMap<String, u64>,
 }
 

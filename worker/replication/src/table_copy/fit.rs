@@ -2,6 +2,9 @@
 //! the table was last replicated.
 //!
 //! Columns, indexes and types that a user has chosen stay, unless the source has changed the same ones.
+//!
+//! This is a three-way merge, used by `dmctl table copy`. If the source went from `(a, b)` to `(a, c)` and the target
+//! has `(a, b, note)`, then `b` is dropped, `c` is added and `note` stays.
 
 use dm_ddl::table::{Column, ForeignKey, Index, Table};
 use dm_model::TableName;
@@ -41,6 +44,7 @@ impl Fit {
             other.index(&one.name).is_some_and(|other| is_same(&alone(one), &alone(other)))
         };
         let has_key = |table: &Table, key: &ForeignKey| table.foreign_keys.contains(key);
+        // First remove what the source has dropped or replaced.
         let mut kept = there.clone();
         kept.columns.retain(|it| before.column(&it.name).is_none() || now.column(&it.name).is_some());
         kept.indexes.retain(|it| match now.index(&it.name) {
@@ -49,6 +53,7 @@ impl Fit {
         });
         kept.foreign_keys.retain(|it| !has_key(before, it) || has_key(now, it));
 
+        // Then add what it has added or changed.
         let (mut wanted, mut position) = (kept.clone(), 0);
         for at in 0..now.columns.len() {
             let column = written_out(now, at);

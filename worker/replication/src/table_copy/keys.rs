@@ -13,6 +13,9 @@ use dm_ddl::{
 use crate::table_stream::{TableState, TableStream, TargetRows};
 
 /// Puts the table into a state that requires a copy. A shard DDL at which it was waiting never runs in the target.
+///
+/// `row` is the table's stored state. Its `rows` records what the target then holds: nothing for a new shard, the
+/// replicated rows if the skipped DDL keeps their keys, and otherwise rows that cannot be identified.
 pub fn give_up_binlog(row: &mut TableStream, state: TableState) {
     let TableState::AtShardDdl(ddl) = std::mem::replace(&mut row.reason.state, state) else { return };
     let context =

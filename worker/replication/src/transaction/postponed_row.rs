@@ -22,9 +22,11 @@ pub(crate) struct PostponedRow {
     pub routed: Arc<Routed>,
     /// The source's table definition as of the row.
     pub table_def: Arc<Table>,
-    /// Which images the overlap filter keeps.
+    /// Whether the before image (and, below, the after image) is applied. The full copy may already include either
+    /// half.
     pub takes_old: bool,
     pub takes_new: bool,
+    /// The foreign-key cascades that the change causes.
     pub children: Option<Box<Children>>,
 }
 

@@ -17,12 +17,16 @@ use dm_ddl::{
 
 use super::{Since, TableFacts, changed_tables, drops, has_members, shorten, substitutes::type_behind};
 
+/// `Since::Changed` holds the later pieces that may have changed the table's columns. `known` is the evidence: the
+/// current definitions in the source (`now`) and the target, and the table map event of the rows being decoded
+/// (`rows`). A `Tracker` replays DDL on a definition in memory.
 impl Since {
     /// The later pieces that the target table may already include: all up to the last one whose result it resembles.
     pub(super) fn maybe_applied(&self, known: TableFacts<'_>) -> &[Piece] {
         let Some(target) = known.target.filter(|_| !known.drops_rows()) else { return &[] };
         let (pieces, target) = (self.before_drop(known), known.lineage.without_extra_columns(target));
         let mut start = known.lineage.with_default_then(&target).unwrap_or_else(|| target.clone());
+        // `written_out` makes the charset and collation explicit that a column inherits from its table.
         start.columns = (0..target.columns.len()).map(|idx| target.written_out(idx)).collect();
         // Whether the target may have been created from `table`. Columns that no later DDL redefines or drops (`kept`)
         // are compared by name only.

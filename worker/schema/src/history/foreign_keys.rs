@@ -22,6 +22,10 @@ use super::{LaterStatement, drops, lineage::Lineage};
 use crate::changed_tables::changed_tables;
 
 /// The foreign keys of a table at an earlier position.
+///
+/// The binlog omits the rows that `ON DELETE CASCADE` changes, so DM replays cascades itself, and needs the keys that
+/// were in force when a parent row changed. For example, a table that has `fk1` and `fk2` now, and got `fk2` from a
+/// later ALTER, yields `Known` with `fk1`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeysThen {
     Known(Vec<ForeignKey>),
@@ -50,6 +54,7 @@ struct DroppedName<'a> {
 }
 
 impl KeysThen {
+    /// Derives the keys of `table` from its current definition and `later`, the DDL logged since the position.
     pub fn of<'a>(table: &TableName, now: Option<&Table>, later: &'a [LaterStatement]) -> Self {
         let lineage = Lineage::of(table, now, later);
         let renamed = lineage.last.as_deref().filter(|_| lineage.pieces.iter().any(|it| it.renamed_to().is_some()));
@@ -266,6 +271,7 @@ pub fn may_drop_key(piece: &Piece) -> bool {
     dropped_names(piece).next().is_some()
 }
 
+/// The names in the piece's DROP FOREIGN KEY and DROP CONSTRAINT clauses that may be those of foreign keys.
 fn dropped_names(piece: &Piece) -> impl Iterator<Item = DroppedName<'_>> {
     // Recognizes the names that MySQL and MariaDB generate for CHECK constraints.
     let is_check = |name: &str| {

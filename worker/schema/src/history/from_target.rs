@@ -20,9 +20,14 @@ use dm_translate::Servers;
 
 use super::lineage::{ColumnFate, Lineage};
 
+/// A `Lineage` holds one table's pieces from the position on, and `last`. Its `fate` says whether the pieces keep,
+/// redefine or drop a column. These methods are used when replication meets a table whose definition is not stored, as
+/// in a task that starts at an earlier binlog position without a full copy.
 impl Lineage {
     /// `target` with the source's types and charsets; columns that were redefined later keep the target's type. Fails
     /// if the table's default charset is needed and cannot be determined.
+    ///
+    /// `drops_rows`: the target drops the table later, so a wrong default charset does no lasting harm.
     pub(super) fn in_source_terms(&self, target: &Table, servers: &Servers, drops_rows: bool) -> Result<Table, String> {
         let with_default = self.with_default_then(target);
         let mut table = with_default.clone().unwrap_or_else(|| target.clone());
@@ -48,7 +53,8 @@ impl Lineage {
         Ok(table)
     }
 
-    /// `table` with the default charset as of the position, if the current definition still reveals it.
+    /// `table` with the default charset as of the position, if the current definition still reveals it: either the
+    /// default is unchanged, or a column that later DDL defined has inherited it (`heir_of_default`).
     pub(super) fn with_default_then(&self, table: &Table) -> Option<Table> {
         let same = self.with_same_default().map(|last| (last.charset.clone(), last.collation.clone()));
         let (charset, collation) = same.or_else(|| self.heir_of_default().map(|it| (it.charset, it.collation)))?;
@@ -180,6 +186,7 @@ impl Lineage {
     }
 }
 
+/// Reverts an ALTER clause that adds or renames an index.
 fn undo_key(keys: &mut Vec<Index>, change: &Change) {
     match change {
         Change::AddConstraint(Constraint::Index(def)) => remove(keys, &def.index),
@@ -236,6 +243,7 @@ pub(super) fn only_charset(possible: &BTreeSet<String>) -> Option<&str> {
     possible.first().filter(|_| possible.len() == 1).map(String::as_str)
 }
 
+/// The error text for a table or column whose former charset is ambiguous.
 pub(super) fn unknown(what: &str, possible: &BTreeSet<String>) -> String {
     const N_NAMES: usize = 5;
     let mut names: Vec<&str> = possible.iter().map(String::as_str).collect();

@@ -25,6 +25,9 @@ const MAX_VARIANTS: usize = 256;
 impl Lineage {
     /// The variant whose replay comes closest to the current indexes; the first one in a tie. `None` if there is no
     /// evidence for any variant.
+    ///
+    /// For example, a table has `KEY fk (a)` for a foreign key, and the binlog continues with `ADD KEY ab (a, b)`. If
+    /// the source now has only `ab`, then `fk` was implicit.
     pub fn likeliest<'a>(&self, variants: &'a [Table]) -> Option<&'a Table> {
         let judged = variants.iter().filter_map(|variant| Some((self.n_wrong_keys(vec![variant.clone()])?, variant)));
         let possible: Vec<(usize, &Table)> = judged.collect();
@@ -98,6 +101,7 @@ pub fn lead_apart(variants: &[Table], piece: &Piece) -> bool {
     all.len() < variants.len() || all.iter().any(|table| n_other_keys(table, &all[0]) > 0)
 }
 
+/// The definition after the piece; `None` if the piece cannot be replayed on it.
 fn after(mut table: Table, piece: &Piece) -> Option<Table> {
     // Add a placeholder: the tracker gives up on a DROP of a missing foreign key, which does not affect indexes.
     for change in piece.alter_changes() {
@@ -111,6 +115,7 @@ fn after(mut table: Table, piece: &Piece) -> Option<Table> {
     tracker.table(&piece.renamed_to().unwrap_or(name)).cloned()
 }
 
+/// The number of indexes that only one of the tables has, compared by name, kind and columns.
 fn n_other_keys(one: &Table, other: &Table) -> usize {
     let traits = |key: &Index| format!("{} {:?} {:?}", key.name, key.kind, Vec::from_iter(columns(key))).to_lowercase();
     let [one, other]: [BTreeSet<String>; 2] = [one, other].map(|table| table.indexes.iter().map(traits).collect());

@@ -50,6 +50,8 @@ pub(super) enum ColumnFate {
 }
 
 impl Lineage {
+    /// Traces `table` through `later`, the DDL logged since the position. `now` is the table that the source currently
+    /// has under that name. Called when replication needs a definition that it has not stored.
     pub fn of(table: &TableName, now: Option<&Table>, later: &[LaterStatement]) -> Self {
         let (first_name, last_name) = (table.clone(), table.clone());
         let mut lineage = Self {
@@ -232,6 +234,7 @@ pub fn names_charset(options: &[TableOption]) -> bool {
     options.iter().any(|option| matches!(option, TableOption::Charset(_) | TableOption::Collation(_)))
 }
 
+/// Whether the clause may change the table's default charset. `NotModelled` is a clause with an unknown effect.
 pub(super) fn sets_default(change: &Change) -> bool {
     match change {
         Change::Options(options) => names_charset(options),

@@ -35,6 +35,9 @@ struct Unknown {
     charsets: BTreeSet<String>,
 }
 
+/// The last step in deriving a table's earlier columns, once their order is settled. `Since::Changed` holds the later
+/// pieces. `known` is the evidence: the source's and the target's current definitions, and the table map of the rows to
+/// decode (`rows`, which is `None` if the definition is needed for a DDL).
 impl Since {
     /// Restores the former signedness and charset of redefined columns. If they cannot be determined, the column is
     /// marked as a guess; when there are rows to decode, this is an error unless the values are dropped later.
@@ -65,7 +68,8 @@ impl Since {
         Ok(table)
     }
 
-    /// The target's table with the types and charsets that a copy of the source's table still shows.
+    /// The target's definition, corrected after an online schema change: the tool has replaced the source table with an
+    /// altered copy (CREATE TABLE … LIKE), whose untouched columns still show the original types and charsets.
     pub(super) fn as_its_copy_shows(&self, mut target: Table, known: TableFacts<'_>) -> Table {
         let mut in_copy = self.columns_in_copy(&target, known);
         let (Self::Changed(pieces, _), Some(now), false) = (self, known.now, in_copy.is_empty()) else { return target };

@@ -56,6 +56,9 @@ fn text_rank(data_type: &DataType) -> Option<usize> {
     TEXTS.iter().position(|text| text == data_type)
 }
 
+/// Used while deriving a table's definition at an earlier binlog position, to test whether the target table already
+/// includes DDL that was logged after it. `lineage` holds that DDL, and `lineage.kept` returns the source's definition
+/// of a column that it leaves unchanged.
 impl TableFacts<'_> {
     /// Whether column `there` of `target` may have been created from the source column `own`. Both must have explicit
     /// charsets.

@@ -22,6 +22,8 @@ pub struct SwapTableDefs {
 }
 
 impl SwapTableDefs {
+    /// The parsed ALTER that turns `before`, the tracked definition of `real`, into `after`: from `(a INT)` and
+    /// `(a INT, b INT)`, it adds `b`. A `Problem` leaves the decision to an operator.
     pub(super) fn pieces(
         &self,
         real: &TableName,

@@ -41,6 +41,7 @@ const VOLATILE: [&str; 24] = [
     "uuid_v7",
 ];
 
+/// Fails if `pieces`, the tool's DDL, could give the target different values. Called at the tool's final RENAME.
 pub(super) fn check(pieces: &[Piece]) -> Result<(), Problem> {
     let is_dropped = |column: &Column| {
         let mut all = pieces.iter().flat_map(changes);

@@ -55,6 +55,7 @@ impl<'a> CopyPlanner<'a> {
     /// The parents in the foreign-key group of a table whose definition is not stored.
     pub fn parents_of(&self, table: &TableName, table_def: &Table) -> Vec<TableName> {
         let routed = self.coordinator.config.router.route_table(table, self.coordinator.config.source.as_str());
+        // *Unmarked*: the target is merged, and no column filled by the route identifies this shard's rows.
         let is_unmarked =
             routed.is_ok_and(|it| it.extracted.is_empty() && self.coordinator.merged_targets().contains(&it.table));
         parents(
@@ -66,6 +67,9 @@ impl<'a> CopyPlanner<'a> {
     }
 
     /// The next action for table copies. `running`: the foreign-key group that is being copied.
+    ///
+    /// `Start` begins a copy, and `Mark` schedules further tables that must be copied with it. `GiveUp` cancels a copy
+    /// that has become pointless, and `Postpone` lets a table replicate on and be repaired later.
     pub fn copy_step(&self, running: Option<&[TableName]>, now: UnixMillis) -> Option<CopyStep> {
         let can_give_up =
             |table: &TableName| self.coordinator.rows.get(table).is_some_and(TableStream::can_give_up_copy);

@@ -2,6 +2,11 @@
 //!
 //! Work is a batch of source transactions, a *piece* (one target statement of a source DDL), or *idle progress* (a
 //! transaction that records progress without writing replicated rows).
+//!
+//! The `graph` holds the uncommitted transactions. One is *ready* when all that it conflicts with are committed; a
+//! *solo* one is a DDL. Each commit also writes the applier's *progress row*, with the *watermark* up to which
+//! everything is committed, and the `unsaved` source table definitions that the next worker (*owner*) would need after
+//! a crash.
 
 use dm_fence::SequenceNumber;
 use dm_model::UnixMillis;
@@ -31,6 +36,7 @@ impl Committer {
     /// A piece of a DDL is slow after this time.
     const SLOW_DDL_MS: i64 = 250;
 
+    /// Queues commands for all work that can start now. The engine calls it after handling an input.
     pub(in crate::engine) fn dispatch(&mut self, now: UnixMillis, idle: IdleProgress) {
         self.clock.dispatch_at = now;
         self.note_slow_pieces(now);

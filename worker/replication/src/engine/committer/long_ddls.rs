@@ -2,6 +2,10 @@
 //!
 //! For example, during `ALTER TABLE a FORCE`, a transaction that writes both `a` and `b` waits, and so do later changes
 //! to the same rows of `b`.
+//!
+//! A suspended table leaves this *stream* (binlog reader) and catches up later in another. An *applier* is a target
+//! connection. The `graph` links each uncommitted transaction to those that wait for it; a *resource* in it stands for
+//! a target table or schema, and a *solo* transaction is a DDL.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +35,8 @@ impl Committer {
     /// tables are suspended once the stream has read this multiple of its memory limit past the DDL.
     const MAX_READ_AGAIN: u64 = 2;
 
-    /// The DDLs of these appliers. `n_bytes_read`: as in [`Counters`](crate::engine::Counters).
+    /// Describes the DDLs that these appliers are running. `blocked`: what the reader waits for, if anything.
+    /// `n_bytes_read`: the bytes of binlog that it has read so far.
     pub(in crate::engine) fn long_ddls(
         &self,
         appliers: &[u16],
@@ -48,6 +53,7 @@ impl Committer {
             behind.has_rows || matches!(blocked, Some(Blocked::Ddl(t)) if behind.ddls.iter().any(|it| changes(it, t)))
         };
         let has_cause = all.iter().any(|(.., behind)| is_cause(behind)) || all.len() < self.appliers.n_with_ddls();
+        // If ready work finds no connection because long DDLs occupy them, one DDL is chosen to give up its own.
         let lacks_applier = all.len() == self.appliers.n_with_ddls()
             && ((self.graph.has_ready_solo() && !self.appliers.has_room_for_ddl())
                 || (self.graph.n_ready_rows() > 0 && self.appliers.are_all_with_ddls()));
@@ -76,6 +82,7 @@ impl Committer {
         Some((*transaction, self.ddls.get(transaction)?))
     }
 
+    /// Collects everything that waits for the DDL `first`.
     fn behind(&self, first: SequenceNumber) -> Behind<'_> {
         let mut behind = Behind::default();
         // Edges point forward, so a transaction comes after all that lead to it.
@@ -102,6 +109,7 @@ impl Committer {
         behind
     }
 
+    /// The tables to suspend: those of the running DDL and of the DDLs that depend on it.
     fn leaving(&self, running: &Ddl, behind: &Behind<'_>) -> Vec<TableName> {
         // Another stream keeps a table's position behind the DDL only if that names the table or its schema.
         let keeps_position = |_: &&TableName| !running.tables.is_empty();

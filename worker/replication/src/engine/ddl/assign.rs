@@ -51,6 +51,10 @@ pub(super) struct DdlAssigner<'a> {
 
 impl DdlAssigner<'_> {
     /// Assigns a DDL by the tables that it names.
+    ///
+    /// `number` is the DDL's sequence number, which counts source transactions; the DDL `is_committed` if an earlier
+    /// run has applied it. `detached.pass` delays this transaction until a pending suspension of the table is stored,
+    /// and the `check_` calls fail if a source failover has reordered the binlog.
     pub(super) fn by_tables(
         &mut self,
         named: &DdlObjects,
@@ -67,6 +71,7 @@ impl DdlAssigner<'_> {
         if named.adds_foreign_key {
             self.detached.note_foreign_key();
         }
+        // The usual case: no table is detached, so the main stream applies everything.
         if !self.detached.is_in_use() {
             return Ok(Assignment::ThisStream);
         }
@@ -151,7 +156,8 @@ impl DdlAssigner<'_> {
         Ok(targets.iter().flat_map(|target| existing.awaited(target, |it| named.includes(it))).collect())
     }
 
-    /// The tables that are suspended after this DDL.
+    /// The tables that are suspended after this DDL: the shards that must wait until their merged target table is
+    /// altered, and the tables that foreign keys connect with them.
     pub(super) fn leaving_tables(
         &mut self,
         named: &DdlObjects,

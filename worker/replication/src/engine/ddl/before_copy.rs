@@ -4,6 +4,9 @@
 //! That stream tracks table definitions but executes no DDL. A statement that may change the keys of its tables, such
 //! as `DROP DATABASE`, stops it. A *piece* is a single operation of a DDL statement: `DROP TABLE a, b` has two. The
 //! *main stream* replicates the other tables meanwhile.
+//!
+//! The replay is needed when a copy cannot simply delete the table's old rows, as in a target that shards share. It
+//! leaves exactly the snapshot's keys in the target, and the copy then overwrites those rows.
 
 use dm_ddl::{Piece, StatementKind};
 use dm_model::{TableName, UnixMillis};
@@ -62,6 +65,7 @@ impl DdlPipeline<'_> {
             }
         }
         if is_altered {
+            // Plan the DDL as if it were skipped, so that it changes only the tracked definitions.
             let plan = self.plan(&DdlEvent { before: &[], instead: Some(&Instead::Nothing), ..event })?;
             table_defs.extend(self.executor().follow(&plan, &[], number, Runs::AsInSource));
             table_defs.retain(|entry| self.detached.applies(&entry.table, number));

@@ -26,7 +26,8 @@ use crate::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Presence {
     Exists,
-    /// See [`Existence::MayExist`].
+    /// The first statement about the table has IF EXISTS or IF NOT EXISTS, so the binlog does not show whether it
+    /// exists.
     MayExist,
     /// Another stream has yet to apply its changes up to this position.
     Behind,
@@ -105,6 +106,9 @@ impl Existing {
 }
 
 /// Collects [`Existing`] from what this stream and the others know.
+///
+/// `cursor` is the reader's position and `schemas` its known tables. `detached` lists the tables that the main stream
+/// does not apply, because they are suspended, catching up or being copied. `overlap` describes the full copy.
 pub(super) struct TableCensus<'a> {
     pub(super) config: &'a Config,
     pub(super) cursor: &'a Cursor,

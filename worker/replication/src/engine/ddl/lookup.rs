@@ -46,13 +46,22 @@ use crate::{
 };
 
 /// The lookup stage. It leaves its results in [`Schemas`].
+///
+/// For example, a task without a full copy reads `ALTER TABLE t MODIFY c TEXT` before any row of `t`. To translate it,
+/// the definition of `t` before the ALTER must be derived first.
 pub(super) struct DdlLookup<'a> {
     pub(super) config: &'a Config,
+    /// The reader's position. Its `number` counts source transactions; one `was_committed` if an earlier run applied
+    /// it.
     pub(super) cursor: &'a Cursor,
+    /// Whether this is the main binlog reader (*stream*) or one for lagging tables, and which DDLs an earlier one
+    /// began.
     pub(super) detached: &'a DetachedTables,
+    /// Earlier DDLs that the target has not finished.
     pub(super) pending: &'a PendingWork,
     pub(super) foreign_keys: &'a ForeignKeys,
     pub(super) schemas: &'a mut Schemas,
+    /// Determines which changes the full copy already includes.
     pub(super) overlap: &'a mut OverlapFilter,
 }
 

@@ -35,6 +35,7 @@ use crate::{
 /// What a statement means for online schema changes.
 #[derive(Debug, Default)]
 pub(in crate::engine) struct OnlineChange {
+    /// The pieces as the source logged them.
     own: Vec<Piece>,
     rewritten: Rewritten,
 }
@@ -64,6 +65,10 @@ impl OnlineDdl {
     }
 
     /// Rewrites the statement without recording its effect, so the call can be repeated after a wait.
+    ///
+    /// `cursor` is the reader's position, `pending` holds the DDLs that the target has not finished, and `overlap`
+    /// determines whether the full copy already includes the statement. `event.instead` is set by `binlog skip` or
+    /// `replace`.
     pub(super) fn online_change(
         &self,
         cursor: &Cursor,
@@ -169,6 +174,8 @@ impl OnlineDdl {
         self.undos.retain(|undo| undo.real != *table && undo.original != *table);
     }
 
+    /// Fetches the definitions from which the tool's ALTER is derived if the task has not seen it: the source's after
+    /// the swap and, unless the earlier one is tracked, the target's.
     fn swap_table_defs(
         &self,
         cursor: &Cursor,

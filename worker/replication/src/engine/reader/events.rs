@@ -1,5 +1,9 @@
 //! Dispatches each binlog event by its type, and advances the binlog position. An unknown event type stops the run,
 //! unless the event is flagged as ignorable.
+//!
+//! `backlog` queues the received events; an *inner* event comes from a compressed or replayed XA transaction. `cursor`
+//! tracks the position and the open transaction, and `sequencer` numbers finished transactions and queues them for the
+//! target. A large transaction is cut into *slices*, which commit separately.
 
 use dm_binlog::{Body, Event, Header, event::MariaDbGtid, payload::PayloadRange};
 use dm_model::{UnixMillis, gtid::Gtid};
@@ -155,6 +159,7 @@ Flow::after(self.rows_handler().handle(rows, src_ts))
         }
     }
 
+    /// Begins a transaction at its GTID event.
     fn announce(&mut self, gtid: Option<Gtid>) -> Result<(), RunError> {
         self.begin_transaction(gtid.as_ref())?;
         self.cursor.stream.announce(gtid);

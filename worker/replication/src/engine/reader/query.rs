@@ -1,5 +1,9 @@
 //! Handles query events: transaction control (BEGIN, COMMIT, SAVEPOINT, XA), DDL, and statement-format DML. Such DML
 //! stops the run if it may change a replicated table. Other statements are skipped.
+//!
+//! `before` holds the statements of an operator's `binlog inject` for the event, and `instead` a `binlog skip` or
+//! `replace`. The `tracer` follows DML through triggers, views and routines. The `sequencer` numbers finished
+//! transactions and queues them for the target. After `Flow::Wait`, the event is handled again.
 
 use dm_binlog::{Header, event::Query};
 use dm_ddl::{Statement, StatementKind, Treatment};
@@ -30,6 +34,7 @@ impl Reader {
         if query.is_commit() {
             return self.end_if_begun(header);
         }
+        // The start or rollback of MariaDB's two-phase ALTER has no effect; only its commit is replicated.
         if self.cursor.stream.transaction().is_some_and(|transaction| transaction.deferred) {
             return self.skipped_statement(header);
         }

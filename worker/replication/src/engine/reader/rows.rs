@@ -73,6 +73,7 @@ struct Admitted {
 /// What all rows of an event need.
 struct RowsPlan {
     admitted: Admitted,
+    /// Maps rows to the target's columns now, or keeps them until a running DDL has changed the target table.
     way: RowConversion,
     filter: Option<Arc<RowFilter>>,
     parent: Option<Parent>,
@@ -92,6 +93,7 @@ struct SelectedRow<'a> {
     old: Option<&'a [Value<'a>]>,
     new: Option<&'a [Value<'a>]>,
     children: Option<Box<Children>>,
+    /// The change may already be in the target, so it is written idempotently (safe mode).
     safe: bool,
 }
 
@@ -100,12 +102,16 @@ pub(super) struct RowsHandler<'a> {
     pub(super) config: &'a Config,
     pub(super) table_maps: &'a mut TableMaps,
     pub(super) row_filters: &'a mut RowFilters,
+    /// The reader's position and open transaction. A large transaction is cut into *slices* by row count and size; each
+    /// transaction or slice has a *sequence number*, under which its commit is recorded.
     pub(super) cursor: &'a mut Cursor,
+    /// Which tables this *stream* (binlog reader) applies. Lagging tables are applied by another one.
     pub(super) detached: &'a mut DetachedTables,
     pub(super) schemas: &'a mut Schemas,
     pub(super) foreign_keys: &'a mut ForeignKeys,
     pub(super) online_ddl: &'a mut OnlineDdl,
     pub(super) sequencer: &'a mut Sequencer,
+    /// Drops the changes that the full copy already includes, by the binlog positions of its snapshots.
     pub(super) overlap: &'a mut OverlapFilter,
     pub(super) counters: &'a mut Counters,
 }

@@ -85,6 +85,7 @@ impl Cursor {
         self.stream.transaction().is_some_and(|transaction| transaction.xa)
     }
 
+    /// In a task that took over from the original DM: whether that has already applied the current change of `table`.
     pub(in crate::engine) fn written_by_dm(&self, config: &Config, table: &TableName) -> Written {
         let position = self.stream.change_position();
         config.replay.as_ref().map_or(Written::No, |replay| replay.of_rows(table, position.end, position.gtid))

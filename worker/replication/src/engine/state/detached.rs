@@ -28,6 +28,9 @@ use crate::{
 };
 
 /// The rows of `dm_table_stream` as of the transaction that is being read.
+///
+/// For example, the main stream suspends a shard at its ALTER, transaction 100, and skips its rows from then on. The
+/// row's `progress.since` is 101, the first transaction that a catch-up stream has to apply for it.
 #[derive(Debug)]
 pub(in crate::engine) struct DetachedTables {
     stream: StreamId,
@@ -113,6 +116,8 @@ impl DetachedTables {
         !self.rows.is_empty() || self.stream != StreamId::MAIN
     }
 
+    /// Who applies the table's changes in `transaction`: this stream, another one, or nobody because they are
+    /// committed.
     pub(in crate::engine) fn owner(&self, table: &TableName, transaction: SequenceNumber) -> Owner {
         Owner::of(self.rows.get(table), self.stream, transaction)
     }

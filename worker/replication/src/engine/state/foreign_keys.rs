@@ -137,6 +137,9 @@ impl ForeignKeys {
     }
 
     /// The table definition with the foreign keys that its table had at this position.
+    ///
+    /// They come from the answer if the later DDL can be undone, and otherwise, as after a later DROP FOREIGN KEY, from
+    /// the target table. Fails if cascades are replayed and the target was evidently created without the keys.
     pub(in crate::engine) fn with_foreign_keys(
         &self,
         cursor: &Cursor,
@@ -288,6 +291,8 @@ impl ForeignKeyResolver<'_> {
         Ok(())
     }
 
+    /// Derives the foreign keys of one possible child table. Returns `Wait` while a query or a DDL on its target is
+    /// outstanding; the event is then handled again.
     fn look_up(&mut self, table: &TableName) -> Result<(), Interrupt> {
         let Some(routed) = self.schemas.replicated(self.cursor, table)? else { return Ok(()) };
         let Knowledge::Answered(answer) = self.schemas.table_defs.knowledge(table) else {

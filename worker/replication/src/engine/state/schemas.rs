@@ -32,8 +32,10 @@ pub(in crate::engine) struct Schemas {
     config: Arc<Config>,
     pub(in crate::engine) catalog: Catalog,
     pub(in crate::engine) table_defs: TableDefs,
+    /// Whether other sources of the task write to a target table or schema.
     pub(in crate::engine) sharing: Sharing,
     pub(in crate::engine) views: Views,
+    /// Tables that must be compared with the source, because a DDL has generated values for their rows.
     pub(in crate::engine) unchecked: Unchecked,
     questions: VecDeque<Command>,
 }

@@ -18,6 +18,9 @@ impl DdlAssigner<'_> {
     /// A table that must reach this DDL first. `own` is a table of the DDL that this stream applies.
     ///
     /// Only one table is returned, because partners wait for each other, and two shards of one lock must not.
+    ///
+    /// The caller suspends the DDL's tables, with the returned one as their *partner*. `detached` knows which tables
+    /// this stream applies (`has_table`), and which lag behind the main stream, the subtask's regular binlog reader.
     pub(super) fn table_to_wait_for(&self, named: &DdlObjects, own: &TableName) -> Result<Option<TableName>, Blocked> {
         // The target of a shard keeps its name.
         let can_be_renamed = |parent: &&TableName| {

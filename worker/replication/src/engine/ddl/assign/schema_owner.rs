@@ -32,6 +32,10 @@ use crate::{
 
 impl DdlAssigner<'_> {
     /// Assigns the DDL of a schema, and removes from the plan what another stream executes.
+    ///
+    /// For example, the main stream reads `DROP DATABASE shop` while `shop.t` is still catching up. Executing it now
+    /// would remove the table that those rows need, so `shop` is suspended with `shop.t` as its partner. `plan.parts`
+    /// are the statements for the target; `plan.left_out` describes those omitted because the target is shared.
     pub(in crate::engine::ddl) fn by_schema(
         &mut self,
         named: &DdlObjects,

@@ -1,6 +1,9 @@
 //! Marks tables for comparison with the source after a DDL that generates values for existing rows, such as `ALTER
 //! TABLE t ADD id INT AUTO_INCREMENT PRIMARY KEY`. The binlog lacks those values, and the target may generate different
 //! ones (internals/table-copy.md, "New numbers").
+//!
+//! `plan.followed` holds the DDL's single operations (*pieces*), and `plan.parts` the statements that the target
+//! executes for them. `unchecked` carries pending comparisons through renames.
 
 use std::collections::BTreeSet;
 
@@ -40,6 +43,7 @@ impl DdlExecutor<'_> {
         self.schemas.unchecked.follow(&plan.followed, ddl, renumbers)
     }
 
+    /// Sets `needs_check` on the definitions that the DDL stores, so that the pending comparison survives a restart.
     pub(super) fn add_checks(&self, tables: BTreeSet<TableName>, stored: &mut Vec<StoredTableDef>) {
         for table in tables.into_iter().filter(|table| is_replicated(self.config, table)) {
             match stored.iter_mut().find(|entry| entry.table == table) {

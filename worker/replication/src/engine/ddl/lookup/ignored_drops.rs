@@ -14,6 +14,8 @@ use super::DdlLookup;
 use crate::engine::{Blocked, ddl::parse::DdlEvent};
 
 impl DdlLookup<'_> {
+    /// Called before `piece`, an ALTER such as `ALTER TABLE t DROP CONSTRAINT fk, ADD c INT`, is planned for the
+    /// target. Returns `Blocked` until the source has been queried, and is then called again.
     pub(super) fn learn_ignored_drops(
         &mut self,
         table: &TableName,

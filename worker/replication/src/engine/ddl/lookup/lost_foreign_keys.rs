@@ -16,6 +16,9 @@ use super::DdlLookup;
 use crate::{engine::Blocked, name_case::Spelling};
 
 impl DdlLookup<'_> {
+    /// Called before `piece`, an ALTER such as `ALTER TABLE t MODIFY c BIGINT, RENAME TO u`, is planned for the target.
+    /// Records the surviving keys, or a *doubt* that stops replication at the ALTER. Returns `Blocked` until the source
+    /// has been queried, and is then called again.
     pub(super) fn learn_lost_foreign_keys(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
         let Some(new_name) = piece.renamed_to().filter(|_| piece.may_lose_foreign_keys()) else { return Ok(()) };
         let at_risk = self.tables_at_risk(table, &new_name);

@@ -18,6 +18,7 @@ impl DdlLookup<'_> {
     /// Requests a lookup for each target object that the DDL changes and other sources may share. Returns the last one,
     /// for the caller to wait on. Parse and routing errors are left to the planner.
     pub(super) fn unknown_sharing(&mut self, event: &DdlEvent<'_>) -> Option<TargetObject> {
+        // An operator has skipped or replaced the statement.
         if event.instead.is_some() {
             return None;
         }
@@ -40,6 +41,7 @@ impl DdlLookup<'_> {
         unknown.into_iter().next_back()
     }
 
+    /// The target tables and schema that the piece changes. For DROP DATABASE, this includes the targets of its tables.
     fn changes(&self, piece: &Piece) -> Vec<TargetObject> {
         if let Some(schema) = piece.database() {
             let target = self.config.router.route_schema(schema).ok();

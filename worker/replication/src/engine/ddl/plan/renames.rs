@@ -17,6 +17,9 @@ use crate::engine::{Error, read::Part};
 
 impl DdlPlanner<'_> {
     /// The parts of one statement, as the target gets them.
+    ///
+    /// Fails for a swap that the original DM may have executed before this task took over from it (`must_not_repeat`):
+    /// a second run would swap the tables back.
     pub(super) fn with_renames_joined(&self, parts: Vec<Part>) -> Result<Vec<Part>, Error> {
         let joined = together(parts.clone());
         if joined.iter().any(|part| part.effect == DdlEffect::Identity) && self.must_not_repeat() {

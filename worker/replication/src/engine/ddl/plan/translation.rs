@@ -15,7 +15,8 @@ use crate::engine::{Error, read::Part};
 
 /// The server errors for DROP CONSTRAINT of a constraint that does not exist.
 const NO_CONSTRAINT: &[u16] = &[1091, 3940];
-/// A check has found a doubtful value, or its column was renamed already.
+/// Errors of a *check*, a query step that fails if the ALTER could compute different values in the target: it has found
+/// such a value, or its column was renamed already. They are ignored if the table is compared and repaired afterwards.
 const REPAIRABLE: &[u16] = &[VALUE_FOUND, 1054];
 
 impl DdlPlanner<'_> {

@@ -1,5 +1,9 @@
 //! Plans the foreign-key actions, such as `ON DELETE CASCADE`, of a deleted or updated parent row. The binlog lacks the
 //! changes to child rows, so DM replays them itself. See [`dm_row::cascade`].
+//!
+//! A *link* is a foreign key with its child's target table. A *walk* is the sequence of steps that follows the links
+//! from one parent row, such as `DELETE FROM items WHERE order_id = 7`. The *replay* is the part of the binlog that the
+//! original DM may have applied before this task took over from it.
 
 use std::sync::Arc;
 
@@ -24,7 +28,7 @@ use crate::{
 /// The table of a rows event to which foreign keys refer.
 pub(super) struct Parent {
     table: TableName,
-    /// The event's position among the snapshot positions.
+    /// The event's binlog position, relative to the snapshots from which the full copy read the tables.
     position: Rank,
     referred: Vec<Referred>,
 }
@@ -135,6 +139,8 @@ impl CascadePlanner<'_> {
         }
     }
 
+    /// When the full copy read the child table, relative to this event. Rows read `After` it already reflect the
+    /// cascade.
     fn copied(&self, link: &Link, position: Rank) -> CopyTime {
         if self.overlap.holds_all(&link.child, &link.target, position) {
             CopyTime::After
