@@ -1,4 +1,7 @@
 //! A chunk of the full copy as the target remembers it, written in the transaction of the chunk's rows.
+//!
+//! A *chunk* is a key range of a source table. Its stored state lets an interrupted copy continue. A *view* is the
+//! consistent snapshot from which it was read.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,9 @@
 //! Usually most transactions above a watermark are committed and only a few wait, for example for a long DDL. So the
 //! set is stored as runs of numbers: its size depends on how many transactions wait, not on how many are committed.
 //! Invalid bytes from a target are refused, never guessed.
+//!
+//! Transactions commit in parallel, and the *watermark* is the number up to which all are committed. With 1 to 4, 6, 7
+//! and 9 committed, it is 4 and the set is `6-7,9`. Both are stored in the target's *progress rows* (checkpoints).
 
 use std::{
     collections::BTreeMap,

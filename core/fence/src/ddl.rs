@@ -15,7 +15,12 @@
 
 use crate::intent::{Intent, IntentState, Observed, TableEvidence, as_row_step, classify_sent};
 
-/// What to execute next.
+/// The next action for a *piece*, one target statement of a source DDL. Normally these are `Announce`, `Execute` and
+/// `Complete`; `Look` follows a lost connection or a crash.
+///
+/// An *intent* is a row in the target that records the piece as `open`, `sent` or `done`. The *fence* is an UPDATE of
+/// the connection's *progress row* (checkpoint), which fails once another *owner* (worker) has taken over. A *user
+/// lock* is one taken with GET_LOCK.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DdlStep<'a> {
     /// Look at the table, then commit an `open` intent with a new uuid under the fence. → `Announced`; nothing where that fails.
@@ -34,7 +39,7 @@ pub enum DdlStep<'a> {
     Undecided,
 }
 
-/// What came back.
+/// The result of a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DdlAnswer {
     /// The intent is committed.

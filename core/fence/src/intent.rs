@@ -4,6 +4,10 @@
 //! The intent's state says whether the statement ever began. If it did and its answer is lost, the table is inspected,
 //! once no connection holds the intent's user lock. If neither the definition nor the table ids give an answer, the
 //! subtask stops: repeating a swap of tables, or omitting one, would lose data.
+//!
+//! The *owner* is the worker that runs the subtask, and a *piece* is one target statement of a source DDL. For example,
+//! after a crash during `ADD c INT`, the next owner finds the intent `sent`, and a changed definition proves that it
+//! ran.
 
 use dm_model::{BinlogPosition, Epoch, TableName};
 use serde::{Deserialize, Serialize};
@@ -72,12 +76,13 @@ impl IntentState {
 /// A row of `dm_ddl_intent`: one piece of a DDL, for one table.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Intent {
+    /// The DDL's sequence number, which counts source transactions. All up to the *watermark* are committed.
     pub transaction: SequenceNumber,
     pub piece: u32,
-    /// The stream that executes it.
+    /// The binlog reader that executes it: the main stream, or one for lagging tables.
     pub stream: StreamId,
     pub epoch: Epoch,
-    /// Of this try. Names the user lock that the executing connection holds.
+    /// Identifies this attempt, and names the user lock (GET_LOCK) that the executing connection holds.
     pub uuid: String,
     pub state: IntentState,
     pub statement: String,

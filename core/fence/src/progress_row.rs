@@ -3,6 +3,10 @@
 //! This module implements exactly-once.md rule 1: the committed-above set belongs to the row, an owner only adds to it,
 //! and a number is removed only when the watermark advances past it. [`ProgressRow::advance`] is the only way to get a
 //! [`FenceUpdate`].
+//!
+//! An *applier* is a target connection of a *stream* (binlog reader). Each of its transactions begins with the *fence*,
+//! an UPDATE of its row that matches only under the *epoch* of its *owner* (worker). Source transactions are numbered:
+//! with 1 to 4 and 6 committed, the *watermark* is 4 and the *committed-above set* holds 6.
 
 mod columns;
 
@@ -16,7 +20,7 @@ use crate::{
 
 pub use columns::ProgressColumns;
 
-/// What a transaction is.
+/// The unit that is applied atomically in the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Consistency {
     /// A source transaction (or a slice of a huge one) is applied as a whole.
@@ -42,8 +46,8 @@ impl Consistency {
     }
 }
 
-/// How source transactions become transactions. Stored with every progress row, because the same stream numbered in another way
-/// would skip the wrong transactions; a change needs an empty committed-above set.
+/// How source transactions are cut into separately numbered *slices*. Stored with every progress row, because a
+/// different numbering would skip the wrong transactions; a change needs an empty committed-above set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Slicing {
     pub consistency: Consistency,
@@ -223,7 +227,7 @@ impl ProgressRow {
         }
     }
 
-    /// The UPDATE that changes how transactions become transactions; needs an empty committed-above set (rule 10).
+    /// The UPDATE that changes how source transactions are sliced; needs an empty committed-above set (rule 10).
     pub fn reslice(&self, slicing: Slicing) -> Result<FenceUpdate, AdvanceError> {
         if slicing != self.slicing && !self.committed_above.is_empty() {
             return Err(AdvanceError::SlicingChanged { n_transactions: self.committed_above.len() });

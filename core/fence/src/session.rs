@@ -3,6 +3,9 @@
 //! A connection is registered, and the registration committed, before it writes anything: a connection that holds locks
 //! could not be killed if nobody knew its id. Ids are reused after a restart, so the server's start time is part of a
 //! registration.
+//!
+//! An *owner* is a worker that runs the subtask (one task on one source); each has a higher *epoch* than the last. A
+//! *session* here is a connection to the target. C1, C2k and C5 are steps of the new owner's takeover.
 
 use dm_model::Epoch;
 use serde::{Deserialize, Serialize};

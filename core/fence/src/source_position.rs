@@ -1,4 +1,8 @@
 //! Where the target stands in the source's history, and what a server needs to resume from there.
+//!
+//! The source's address may come to point to another server. With GTIDs, that server must have every transaction that
+//! the target has; a file and offset are valid only on the original server. `Resume` is the stored checkpoint: a
+//! location, and the transactions committed beyond it (`committed_above`).
 
 use dm_model::{Flavor, GtidSet};
 
@@ -24,6 +28,7 @@ pub enum Requirement<'a> {
 /// Progress that is stored beside the progress rows, by the numbers and offsets of one server.
 #[derive(Debug, Clone, Copy)]
 pub struct OtherProgress {
+    /// Some tables are suspended, catching up or being copied, and have positions of their own.
     pub has_detached_tables: bool,
     /// DM may have written changes after the location.
     pub has_replay: bool,

@@ -1,4 +1,7 @@
 //! Which reader of a source's binlog a progress row belongs to.
+//!
+//! A *progress row* is the checkpoint of one target connection. Updating it *fences* a transaction: the UPDATE fails
+//! once another worker has taken over. *Sequence numbers* count source transactions in binlog order.
 
 use std::fmt;
 

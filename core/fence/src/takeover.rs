@@ -19,7 +19,12 @@ use crate::{
     stream::StreamId,
 };
 
-/// What to execute next.
+/// The next action of the new *owner*, the worker that was given the subtask with a higher *epoch*. It kills the target
+/// connections (*sessions*) of older owners, locks all *progress rows* (one checkpoint per applier connection), and
+/// *claims* them by writing its epoch. Every transaction updates such a row under its own epoch, so older owners can no
+/// longer commit. It then waits for their sessions to end, and reads where to resume.
+///
+/// All source transactions up to the *watermark* are committed. An *intent* is a row that records a begun DDL.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum TakeoverStep {
     /// Roll back and drop the connection if there is one, connect, set the session's timeouts. → `Connected`.
@@ -54,7 +59,7 @@ pub enum TakeoverStep {
     Stopped(TakeoverError),
 }
 
-/// What came back.
+/// The result of a step.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum TakeoverAnswer {
     Connected(RegisteredSession),
@@ -120,6 +125,7 @@ pub struct Claim {
     pub from_foreign_cluster: bool,
 }
 
+/// The phases in order. The rollback and the two for blockers occur only if the rows cannot be locked or claimed.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum TakeoverPhase {
     Connecting,
@@ -140,6 +146,7 @@ enum TakeoverPhase {
     Stopped(TakeoverError),
 }
 
+/// What follows a rollback: killing the sessions that may hold the locks, locking again, or giving up.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum After {
     Blockers,

@@ -43,6 +43,8 @@ struct Definitions<'a> {
     attributes: Vec<Range<usize>>,
 }
 
+/// A `Piece` is a parsed statement on one table, and a `run` is a range of its tokens. For example, in a MyISAM table
+/// without an index on `p`, `FOREIGN KEY (p) REFERENCES parent (id)` is rewritten to `KEY (p)`.
 impl Piece {
     /// Whether the source may have lost foreign keys. MariaDB and MySQL 5.7 drop a table's foreign keys if one ALTER
     /// both copies and renames it, and child tables keep referencing the old name. The binlog does not record whether

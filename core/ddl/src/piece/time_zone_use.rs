@@ -23,6 +23,8 @@ pub enum ZoneUse {
 }
 
 impl Piece {
+    /// How this statement depends on the time zone, which decides the `time_zone` that the target's session needs. SQL
+    /// that is not fully parsed (`Head`, `NotModelled`) is assumed to depend on it.
     pub fn zone_use(&self) -> ZoneUse {
         match &self.statement.body {
             Body::AlterTable(alter) => {

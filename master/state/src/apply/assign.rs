@@ -2,6 +2,11 @@
 //!
 //! A source is placed on one session with all its subtasks. Every subtask that needs an owner gets the epoch of this
 //! entry. Subtasks of one entry share the number, which does no harm: epochs are compared only within a subtask.
+//!
+//! These are Raft commands. A *session* is a live worker process, and a *subtask* is one task on one source. Its
+//! *epoch* is a fencing token: once a newer one is written to the target, the former owner cannot commit. Until then,
+//! an owner that has not confirmed its stop is recorded as `unfenced`. To *drain* is to finish the transactions in
+//! flight and stop.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -54,9 +59,9 @@ pub struct Release {
     pub epoch: Epoch,
 }
 
-/// Takes subtasks from their owner with a new epoch that belongs to nobody. The leader shows that epoch to the target
-/// before it answers a stop or a pause for a worker that does not answer. A subtask that does not exist gets an epoch,
-/// too, which is not stored: `--remove-meta` shows it to the target before the task exists.
+/// Takes subtasks from their owner with a new epoch that belongs to nobody. The leader writes that epoch to the target
+/// before it confirms a stop or a pause for an unresponsive worker. A subtask that does not exist gets an epoch too,
+/// which is not stored: `--remove-meta` writes it to the target before the task exists.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FenceOff {
     pub subtasks: Vec<SubtaskId>,

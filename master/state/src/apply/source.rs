@@ -1,4 +1,7 @@
 //! Source configurations.
+//!
+//! These Raft commands implement `dmctl operate-source`. A *subtask* is one task on one source; a new *epoch* (fencing
+//! token) makes its worker restart it. A *revision* is a Raft log index.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! Sources, and where they are placed.
+//!
+//! A source is a MySQL or MariaDB server, and its *subtasks* are the tasks that read it. It is *placed* on a *session*,
+//! a live worker process. A *revision* is a Raft log index.
 
 use std::{fmt, sync::Arc};
 

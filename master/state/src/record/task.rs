@@ -1,4 +1,9 @@
 //! Tasks, their subtasks, progress and binlog operators.
+//!
+//! These records are part of the masters' replicated state. A *subtask* is one task on one source. Its *owner* is the
+//! worker that runs it under an *epoch*, a fencing token: once a newer one is in the target, older ones cannot commit.
+//! A *binlog operator* is a stored `binlog skip`, `replace` or `inject`. A *revision* is a Raft log index, and the
+//! *incarnation* counts restores from a backup.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 

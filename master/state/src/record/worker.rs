@@ -1,4 +1,6 @@
 //! Workers and their sessions.
+//!
+//! A *session* is the lease of one worker process with the DM-master leader, renewed by heartbeats.
 
 use dm_model::{Revision, SessionId, UnixMillis, WorkerName};
 use serde::{Deserialize, Serialize};

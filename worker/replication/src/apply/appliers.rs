@@ -22,9 +22,14 @@ pub enum ApplierWork {
     Free,
     Batch(SentBatch),
     /// Writes only its progress row and metadata, without replicated rows.
-    Idle { batch: BatchId },
+    Idle {
+        batch: BatchId,
+    },
     /// Executes target statement number `piece` of a source DDL.
-    Ddl { transaction: SequenceNumber, piece: u32 },
+    Ddl {
+        transaction: SequenceNumber,
+        piece: u32,
+    },
 }
 
 /// A batch that was sent to an applier and is not acknowledged yet.

@@ -62,6 +62,9 @@ pub(super) enum RoundEnd {
 }
 
 impl SnapshotRun<'_> {
+    /// The full copy calls this until it returns `Complete`. `ownership` holds the subtask's configuration and
+    /// connectors. An `EarlyEnd` stops the copy: on request (`Drained`), because another worker took over (`Fenced`),
+    /// or with an error.
     pub(super) async fn round(&mut self) -> Result<RoundEnd, EarlyEnd> {
         let opened = tokio::select! {
             biased;
@@ -192,6 +195,8 @@ impl SnapshotRun<'_> {
         PartiallyCopied { own: ledger.is_partially_copied(name), of_shards }
     }
 
+    /// Splits all tables into chunks or, if rows were copied already, revises which tables continue and which start
+    /// over.
     async fn plan(
         &mut self,
         tables: &BTreeMap<TableName, RoutedTable>,
@@ -239,7 +244,9 @@ impl SnapshotRun<'_> {
         Ok(TableCopy { copy, identity: routed.identity.clone(), verb: Verb::Insert })
     }
 
-    /// `targets`: for each source table that is left to copy, the definition of its target table.
+    /// Decides for each table what a duplicate key in the target leads to: it may come from an earlier snapshot of the
+    /// same row, or from another shard. `targets` has the target's definition for each source table that is left to
+    /// copy.
     fn duplicate_rules(
         &self,
         tables: &BTreeMap<TableName, RoutedTable>,
@@ -279,6 +286,7 @@ impl SnapshotRun<'_> {
         }
     }
 
+    /// Copies the remaining chunks in parallel, parent tables first.
     async fn copy(
         &mut self,
         view: ReadView,

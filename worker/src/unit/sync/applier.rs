@@ -266,6 +266,8 @@ impl ApplierTask {
         Ok(ApplierAnswer::Committed(batch.id))
     }
 
+    /// Commits the batch's rows (`written`) with its metadata, and counts the rows that the target did not have as
+    /// expected.
     async fn write(&mut self, batch: &Batch, written: Vec<Dml>) -> Result<(), NotCommitted> {
         let mut statements: Vec<SqlWrite> = table_defs::put(&self.shared.target, &batch.table_defs, &[]);
         statements.extend(batch.xa.iter().flat_map(|stored| self.put_events(stored)));
@@ -347,6 +349,9 @@ impl ApplierTask {
         })
     }
 
+    /// Executes one piece, or resumes it from an earlier owner's intent. The new table definitions (`also`) and the
+    /// progress (`update`) are committed together afterwards. `is_left` means that the binlog reader was stopped
+    /// meanwhile.
     async fn ddl(&mut self, command: &DdlCommand) -> Result<ApplierAnswer, ApplierEnd> {
         let piece = piece(command, &self.shared.source_zone);
         let also = table_defs::put(&self.shared.target, &command.table_defs, &command.obsolete);
@@ -421,6 +426,7 @@ impl ApplierTask {
         Ok(())
     }
 
+    /// Commits the progress and table definitions of a DDL for which no further statement runs.
     async fn skip(&mut self, skip: &SkipDdl) -> Result<ApplierAnswer, ApplierEnd> {
         log_translation(&skip.warnings);
         let piece = DdlPiece {

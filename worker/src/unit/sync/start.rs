@@ -136,6 +136,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
         return Err(Failure::new(no_appliers()).into());
     }
 
+    // Choose the location. `facts` are the subtask's notes in the target, such as the `--start-time` last used.
     let first = choose(ownership, copy.as_ref(), facts.start_time.as_deref()).await?;
     let leaves_copy = matches!(first, First::Reset { leaves_copy: true, .. });
     // After a reset, the stored XA transactions are discarded: their PREPARE may be read again.
@@ -170,6 +171,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
     if !ownership.config.enable_gtid {
         resume.location.gtid = None;
     }
+    // Check that the source's binlog was not reset since the position was stored.
     let is_as_stored =
         rows.iter().zip(&ownership.takeover.taken.rows).all(|(now, then)| now.row_version == then.row_version);
     let stored = facts.binlog_file.as_ref().filter(|_| is_as_stored);
@@ -193,6 +195,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
     {
         write_in_place(ownership, row, &[task_fact::put(target, &Fact::Appliers(n_appliers))]).await?;
     }
+    // The task's other sources read this list to determine which target tables they share with this one.
     merges.unseen = unseen_tables(ownership, &replicated, &table_defs);
     if let Some(row) = rows.first_mut().filter(|_| !ownership.others.rules().is_empty()) {
         write_in_place(ownership, row, &[task_fact::put(target, &Fact::UnseenTables(merges.unseen.clone()))]).await?;

@@ -264,6 +264,8 @@ impl Streams {
         Ok(())
     }
 
+    /// Starts a stream from its stored progress. `intents` record the DDLs that an earlier stream began, which this one
+    /// must resume instead of sending them again.
     fn open(&mut self, role: StreamRole, stored: StoredStream) {
         let StoredStream { resume, rows, table_defs, prepared, intents, to_check } = stored;
         self.core.add_checks(to_check);

@@ -123,6 +123,8 @@ impl CopyJob {
         Ok(CopyEnd::Complete)
     }
 
+    /// Takes a snapshot, finds its `point` in the numbered binlog, and copies the rows. The tables then resume
+    /// replication from that point.
     async fn copy(&self, plans: &[TableCopyPlan], fk_group: &[TableName]) -> Result<(), EarlyEnd> {
         let main = self.main_watermark().await?;
         self.notify("it takes a snapshot of the source".to_owned());

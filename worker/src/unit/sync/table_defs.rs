@@ -56,7 +56,8 @@ const UNREADABLE: Code = Code::new(
     "The definition has a form this version does not read: filter the table, or report the statement.",
 );
 
-/// The source's current definitions behind `effect`, and the binlog's statements from `from` on.
+/// For a statement-format event: reads the triggers, views and routines behind `effect` (a write or a call), and the
+/// binlog's statements from `from` on.
 pub(super) async fn consequences_of(
     reader: &mut TableDefReader,
     log: &mut LogAhead,

@@ -1,5 +1,8 @@
 //! Expands MariaDB-specific partition clauses into statements that are tracked and replicated like any other DDL. For
 //! example, `CONVERT TABLE x TO PARTITION p …` becomes ADD PARTITION, EXCHANGE PARTITION and DROP TABLE.
+//!
+//! `Split` holds the parsed statement and its qualified table names. A clause's `run` is its range of tokens, and its
+//! `guard` that of IF EXISTS. The parser reports CONVERT as `NotModelled`.
 
 use super::{Split, head};
 use crate::syntax::alter::{AlterClause, AlterTable, Change, PartitionChange};

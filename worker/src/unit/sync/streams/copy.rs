@@ -173,6 +173,8 @@ impl Streams {
         Ok(())
     }
 
+    /// Stores the outcome of an attempt. It may have stopped early because a shard's definition must first be accepted
+    /// for its merged table (`NeedsLock`), or because parent tables must be copied with it (`NeedsParents`).
     async fn on_copy_end(&mut self, ended: Result<CopyEnd, EarlyEnd>) -> Result<(), EarlyEnd> {
         let ended = match ended {
             Err(EarlyEnd::End(UnitEnd::Failed(failure))) => Err(failure.report),
@@ -226,6 +228,8 @@ impl Streams {
         Box::pin(self.close_copy(&fk_group)).await
     }
 
+    /// Blocks further commits of the copy, and reloads its tables' state. A table that was `Replaying` key changes from
+    /// the binlog keeps that progress: the target has its `Keys`, but other columns may be outdated.
     async fn close_copy(&mut self, fk_group: &[TableName]) -> Result<(), EarlyEnd> {
         self.control.write(&[stream::close(&self.ownership.target, StreamId::TABLE_COPY)]).await?;
         let mut suspended = table_defs::load_tables(&mut self.control.connect().await?, &self.ownership.target).await?;

@@ -166,6 +166,8 @@ impl Streams {
         }
     }
 
+    /// Acts on the leader's answer: releases the shards that may pass their DDL, stops those that need a new copy, and
+    /// starts the executions.
     async fn on_answer(&mut self, answer: LockAnswer) -> Result<(), EarlyEnd> {
         let mut changes = self.core.on_answer(answer);
         changes.changed.into_iter().for_each(|target| self.running.feed_all(&Input::MergedTarget(target)));
@@ -222,6 +224,9 @@ impl Streams {
         Ok(row)
     }
 
+    /// Translates an execution into target statements (*pieces*) and runs them in the background. *Intents*, the rows
+    /// written before each piece, show what an earlier attempt has done. A piece's *fallback* is the smaller statements
+    /// that run if the target rejects it.
     async fn execute(&mut self, execution: Execution) -> Result<(), EarlyEnd> {
         let operators = Operators::new(self.commands.operators());
         let operators = self.core.operators_for(&execution, &operators);

@@ -89,8 +89,8 @@ impl CopyJob {
         Ok(named.filter(|(name, _)| is_replicated(&self.config, name)).collect())
     }
 
-    /// Finds out whether a merged table was emptied while the shard was detached. Returns
-    /// [`TableCopyPlan::void_batch`].
+    /// Determines whether a merged table was emptied while the shard was detached, so that none of its old rows remain.
+    /// Returns the number of the last batch whose rows need not be deleted.
     async fn note_emptiness(
         &self,
         conn: &mut Conn,
