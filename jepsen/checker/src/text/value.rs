@@ -47,11 +47,11 @@ pub(crate) fn unquote(value: &[u8]) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(inner.len());
     let mut rest = inner;
     while let Some((first, after)) = rest.split_first() {
-        if let [b'\\', b'x', high, low_watermark, after @ ..] = rest
-            && let (Some(high), Some(low_watermark)) = (digit(*high), digit(*low_watermark))
+        if let [b'\\', b'x', high, low, after @ ..] = rest
+            && let (Some(high), Some(low)) = (digit(*high), digit(*low))
             && high < 2
         {
-            bytes.push(high << 4 | low_watermark);
+            bytes.push(high << 4 | low);
             rest = after;
             continue;
         }

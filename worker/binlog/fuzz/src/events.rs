@@ -16,8 +16,8 @@ pub fn run(bytes: &[u8]) {
     let flavor = if flavor & 1 == 0 { Flavor::MySql } else { Flavor::MariaDb };
     let mut decoder = Decoder::with_limits(flavor, LIMITS);
     let mut tables = Tables::new();
-    while let [event_type, flags, low_watermark, high, after @ ..] = rest {
-        let n_bytes = usize::from(u16::from_le_bytes([*low_watermark, *high])).min(after.len());
+    while let [event_type, flags, low, high, after @ ..] = rest {
+        let n_bytes = usize::from(u16::from_le_bytes([*low, *high])).min(after.len());
         let (body, after) = after.split_at(n_bytes);
         rest = after;
         let mut event = Vec::new();

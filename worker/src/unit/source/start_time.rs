@@ -44,15 +44,15 @@ pub async fn find(source: &Source, text: &str) -> Result<Location, Report> {
     };
     // the newest file that begins before the start time; of two files that begin within the same second, the first may
     // contain it, too
-    let (mut low_watermark, mut high) = (0, files.len());
-    while high - low_watermark > 1 {
-        let middle = usize::midpoint(low_watermark, high);
-        if first_time(source, &files[middle]).await? < wanted { low_watermark = middle } else { high = middle }
+    let (mut low, mut high) = (0, files.len());
+    while high - low > 1 {
+        let middle = usize::midpoint(low, high);
+        if first_time(source, &files[middle]).await? < wanted { low = middle } else { high = middle }
     }
-    if low_watermark == 0 && first_time(source, first).await? > wanted {
+    if low == 0 && first_time(source, first).await? > wanted {
         warn!(file = %first, "the start time is before the oldest binlog file, starting there");
     }
-    scan(source, &files[low_watermark], wanted).await
+    scan(source, &files[low], wanted).await
 }
 
 async fn resolve_time(source: &Source, text: &str) -> Result<UnixMillis, Report> {
