@@ -4,7 +4,6 @@ mod backup;
 mod binlog;
 mod binlog_schema;
 mod config;
-mod config_folder;
 mod cutover;
 mod encrypt;
 mod manual;
@@ -13,7 +12,6 @@ mod migrate;
 mod operate_source;
 mod placement;
 mod query_status;
-mod refused_row;
 mod shard_ddl_lock;
 mod table;
 mod task;
@@ -74,7 +72,7 @@ pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<Comman
         CtlCommand::StopTask(args) => task::operate_task::run(globals, TaskOp::Delete, args.which, args.force).await,
         CtlCommand::PauseTask(args) => task::operate_task::run(globals, TaskOp::Pause, args, false).await,
         CtlCommand::ResumeTask(args) => task::operate_task::run(globals, TaskOp::Resume, args, false).await,
-        CtlCommand::ShowRefusedRow { task } => refused_row::run(globals, &task).await,
+        CtlCommand::ShowRefusedRow { task } => task::refused_row::run(globals, &task).await,
         CtlCommand::CheckTask(args) => task::check_task::run(globals, args).await,
         CtlCommand::UpdateTask(args) => task::update_task::run(globals, args).await,
         CtlCommand::QueryStatus(args) => query_status::run(globals, args).await,

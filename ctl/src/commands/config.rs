@@ -1,9 +1,11 @@
 //! `config task|source|master|worker`: shows a configuration, passwords hidden.
 
+mod folder;
+
 use anyhow::{Context, Result, bail};
 use dm_proto::pb::{CfgType, GetCfgRequest};
 
-use super::{CommandOutput, config_folder, connect, operate_source, rpc, suggest_task, task::update_task};
+use super::{CommandOutput, connect, operate_source, rpc, suggest_task, task::update_task};
 use crate::{
     app::{self, Globals},
     args::{Config, ConfigArgs, GetTaskConfig, OperateSource, UpdateTaskArgs},
@@ -24,8 +26,8 @@ pub(super) async fn run(globals: &Globals, command: Config) -> Result<CommandOut
         Config::Source(args) => show(globals, CfgType::SourceType, args).await,
         Config::Master(args) => show(globals, CfgType::MasterType, args).await,
         Config::Worker(args) => show(globals, CfgType::WorkerType, args).await,
-        Config::Export(folder) => config_folder::export(globals, &folder.path).await,
-        Config::Import(folder) => config_folder::import(globals, &folder.path).await,
+        Config::Export(folder) => folder::export(globals, &folder.path).await,
+        Config::Import(folder) => folder::import(globals, &folder.path).await,
         Config::Other(words) => {
             let name = words.first().map_or("", String::as_str);
             let definition = app::definition();

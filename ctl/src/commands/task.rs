@@ -1,6 +1,7 @@
-//! Commands that check, start, update, pause, resume and stop a task.
+//! Commands that check, start, update, inspect, pause, resume and stop a task.
 
 pub(super) mod check_task;
 pub(super) mod operate_task;
+pub(super) mod refused_row;
 pub(super) mod start_task;
 pub(super) mod update_task;

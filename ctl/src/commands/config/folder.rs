@@ -12,8 +12,11 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use dm_proto::pb::{ListConfigsRequest, OperateSourceRequest, SourceOp, StartTaskRequest};
 
-use super::{CommandOutput, connect, rpc, task::start_task};
-use crate::{app::Globals, files, out};
+use crate::{
+    app::Globals,
+    commands::{CommandOutput, connect, rpc, task::start_task},
+    files, out,
+};
 
 const SOURCES: &str = "sources";
 const TASKS: &str = "tasks";

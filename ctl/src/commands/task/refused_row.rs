@@ -3,10 +3,13 @@
 use anyhow::Result;
 use dm_proto::pb::ShowRefusedRowsRequest;
 
-use super::{CommandOutput, connect, rpc};
-use crate::{app::Globals, files, view};
+use crate::{
+    app::Globals,
+    commands::{CommandOutput, connect, rpc},
+    files, view,
+};
 
-pub(super) async fn run(globals: &Globals, task: &str) -> Result<CommandOutput> {
+pub(crate) async fn run(globals: &Globals, task: &str) -> Result<CommandOutput> {
     let task = files::task_name(task)?;
     let request = ShowRefusedRowsRequest { task: task.clone(), sources: globals.sources.clone() };
     let response = rpc(connect(globals).await?.show_refused_rows(request).await)?;
