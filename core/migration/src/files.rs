@@ -103,7 +103,9 @@ fn task(migration: &Migration, passwords: Passwords) -> String {
         }
     }
     text += "\n# `full` compares all rows and every later change, `once` only the copy, `none` nothing.\n";
-    text += &format!("validators:\n  validator:\n    mode: {}\n", if migration.copy_only { "once" } else { "full" });
+    text += "validators:\n  validator:\n";
+    // The user waits for the comparison of a copy, and there is no replication that it could slow down.
+    text += if migration.copy_only { "    mode: once\n    budget: 100%\n" } else { "    mode: full\n" };
     text + &lists.render("block-allow-list", "The tables to migrate. System databases are never migrated.")
         + &routes.render("routes", "Their names in the target. Tables with the same target are merged.")
 }

@@ -74,7 +74,8 @@ pub(crate) fn status(response: &pb::GetValidationStatusResponse) -> String {
             coloured(&scan.verdict, &scan.verdict),
         ]
     });
-    let tables = response.table_statuses.iter().map(|it| {
+    // DM's stage of a table is `Running` also after its comparison, so only tables with a note are of interest.
+    let tables = response.table_statuses.iter().filter(|it| !it.message.is_empty()).map(|it| {
         [it.source.as_str(), it.src_table.as_str(), it.stage().as_str_name(), it.message.as_str()].map(str::to_owned)
     });
     let remarks = response
@@ -136,8 +137,15 @@ pub(crate) fn repairs(request: &pb::RepairValidationRequest, response: &pb::Repa
 }
 
 pub(super) fn finding(difference: &pb::ValidationError) -> String {
-    let pb::ValidationError { kind, columns, .. } = difference;
-    if columns.is_empty() { format!("{kind} in the target") } else { format!("differs in {}", columns.join(", ")) }
+    let pb::ValidationError { kind, columns, src_data, dst_data, .. } = difference;
+    if !columns.is_empty() {
+        format!("differs in {}", columns.join(", "))
+    } else if !src_data.is_empty() && src_data == dst_data {
+        // A table without a unique key has this row on both sides, but not equally often.
+        format!("a duplicate is {kind} in the target")
+    } else {
+        format!("{kind} in the target")
+    }
 }
 
 pub(super) fn state(difference: &pb::ValidationError) -> String {
