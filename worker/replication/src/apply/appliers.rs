@@ -21,8 +21,15 @@ pub enum ApplierWork {
     Opening,
     Free,
     Batch(SentBatch),
-    Idle { batch: BatchId },
-    Ddl { transaction: SequenceNumber, piece: u32 },
+    /// Writes only its progress row and metadata, without replicated rows.
+    Idle {
+        batch: BatchId,
+    },
+    /// Executes target statement number `piece` of a source DDL.
+    Ddl {
+        transaction: SequenceNumber,
+        piece: u32,
+    },
 }
 
 /// A batch that was sent to an applier and is not acknowledged yet.
@@ -53,6 +60,8 @@ struct Inherited {
     gtids: GtidSet,
 }
 
+/// The appliers of one binlog reader. The scheduler calls `start` when it sends work and `finish` when the commit is
+/// acknowledged. A `Reached` is a low watermark with its binlog location.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Appliers {
     appliers: Vec<ApplierState>,

@@ -18,6 +18,7 @@ use dm_schema::{
     history::Since,
     online_ddl::{Rewriter, Rewritten, SwapTableDefs, Undo},
     tool_table::{Ghost, ToolTable},
+    without_extracted_columns,
 };
 use dm_snapshot::overlap_filter::OverlapFilter;
 
@@ -34,6 +35,7 @@ use crate::{
 /// What a statement means for online schema changes.
 #[derive(Debug, Default)]
 pub(in crate::engine) struct OnlineChange {
+    /// The pieces as the source logged them.
     own: Vec<Piece>,
     rewritten: Rewritten,
 }
@@ -63,6 +65,10 @@ impl OnlineDdl {
     }
 
     /// Rewrites the statement without recording its effect, so the call can be repeated after a wait.
+    ///
+    /// `cursor` is the reader's position, `pending` holds the DDLs that the target has not finished, and `overlap`
+    /// determines whether the full copy already includes the statement. `event.instead` is set by `binlog skip` or
+    /// `replace`.
     pub(super) fn online_change(
         &self,
         cursor: &Cursor,
@@ -168,6 +174,8 @@ impl OnlineDdl {
         self.undos.retain(|undo| undo.real != *table && undo.original != *table);
     }
 
+    /// Fetches the definitions from which the tool's ALTER is derived if the task has not seen it: the source's after
+    /// the swap and, unless the earlier one is tracked, the target's.
     fn swap_table_defs(
         &self,
         cursor: &Cursor,
@@ -182,12 +190,8 @@ impl OnlineDdl {
             if pending.is_postponed(cursor, &routed) {
                 return Err(Blocked::Ddl(routed.target.clone()).into());
             }
-            target = schemas.target_table_def(&routed.target)?.as_deref().cloned();
-            if let Some(target) = &mut target {
-                target
-                    .columns
-                    .retain(|column| !routed.extracted.iter().any(|(name, _)| name.eq_ignore_ascii_case(&column.name)));
-            }
+            target =
+                schemas.target_table_def(&routed.target)?.map(|it| without_extracted_columns(&it, &routed.extracted));
         }
         let answer = schemas.answer_from(cursor, table, cursor.stream.span().end)?;
         let after = answer.now.clone().filter(|_| matches!(answer.since, Since::Unchanged));
