@@ -6,7 +6,7 @@
 use crate::TableName;
 
 /// Names of our own tables.
-const OURS: [&str; 14] = [
+const OURS: [&str; 15] = [
     "dm_applier_progress",
     "dm_fence_session",
     "dm_ddl_intent",
@@ -17,6 +17,7 @@ const OURS: [&str; 14] = [
     "dm_merged_table",
     "dm_table_copy",
     "dm_table_check",
+    "dm_kept_rows",
     "dm_prepared_transaction",
     "dm_validation",
     "dm_validation_table",
