@@ -128,3 +128,28 @@ async fn all_damage_is_reported_in_mysql() -> Result<()> {
 async fn all_damage_is_reported_from_mysql_in_tidb() -> Result<()> {
     all_damage_is_reported(Version::MYSQL_8_4, Version::TIDB, &[]).await
 }
+
+/// The TRUNCATE of a shard deletes its rows only where an extracted column marks them.
+#[tokio::test]
+async fn damage_is_reported_in_shards_with_extracted_and_renamed_columns() -> Result<()> {
+    let mut pair = pair(Version::MARIADB_10_11, Version::MARIADB_10_11, "validate-interval: 1h").await?;
+    pair.instance += ", route-rules: [m, u]";
+    pair.sections += "shard-mode: pessimistic
+routes:
+  u: {schema-pattern: app, table-pattern: 'u_*', target-schema: app, target-table: unmarked}
+  m: {schema-pattern: app, table-pattern: 'm_*', target-schema: app, target-table: marked,
+      extract-table: {table-regexp: 'm_(.)', target-column: shard}}";
+    for (table, id) in [("m_1", 1), ("m_2", 1), ("u_1", 1), ("u_2", 2)] {
+        script(&pair.source, &format!("CREATE TABLE {table} (id INT PRIMARY KEY, a INT) SELECT {id} id, 0 a")).await?;
+    }
+    let marked = "CREATE TABLE app.marked (id INT, a INT, shard VARCHAR(9), PRIMARY KEY (shard, id))";
+    pair.on_target(&["CREATE DATABASE app", marked]).await?;
+    let task = start(&pair, 1).await?;
+    let history = "ALTER TABLE m_1 CHANGE a b INT; UPDATE m_1 SET b = 1; ALTER TABLE m_2 CHANGE a b INT;
+                   TRUNCATE m_2; TRUNCATE u_2";
+    script(&pair.source, history).await?;
+    task.validated(&pair.source).await?;
+    script(&pair.target, "UPDATE marked SET b = 2; INSERT INTO marked VALUES (1, 0, '2')").await?;
+    task.round().await?;
+    expect(&task, &["marked shard=1, id=1 b", "marked shard=2, id=1 extra"]).await
+}

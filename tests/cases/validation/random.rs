@@ -47,6 +47,7 @@ async fn only_damage_is_reported(source: Version, target: Version) -> Result<()>
     run.pair.source.kill();
     address.switch(standby.port());
     run.pair.source = standby;
+    eprintln!("{source} to {target}: failover after {:.0?} and {} kills", began.elapsed(), run.n_kills);
     run.write_for(half).await.context("after the failover")?;
 
     let status = run.task.validated(&run.pair.source).await?;

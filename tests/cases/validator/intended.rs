@@ -41,7 +41,7 @@ async fn kept_rows(target: Version, validator: &str) -> Result<()> {
 }
 
 #[tokio::test]
-async fn rows_kept_after_a_ddl_are_not_extra() -> Result<()> {
+async fn rows_kept_after_a_ddl_are_not_extra_in_mariadb() -> Result<()> {
     kept_rows(Version::MARIADB_10_11, FULL).await
 }
 
