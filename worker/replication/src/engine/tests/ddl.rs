@@ -125,6 +125,7 @@ fn a_merged_target_is_created_and_never_dropped_and_other_ddl_stops() {
         applier 0 idle low_watermark 0 at 4, 0 definitions
         applier 0 ddl 1.0 `CREATE TABLE IF NOT EXISTS `s`.`t` (id INT NOT NULL, v INT, PRIMARY KEY (id))` done [1] definitions [`s`.`t`]
         left out: TRUNCATE of `s`.`t`: its rows stay in `s`.`t`, which other tables share
+        applier 0 skip ddl 2
         applier 0 idle low_watermark 2 at 221, 0 definitions
         stop [code=60021:class=sync-unit:scope=upstream:level=high], Message: startLocation: [position: (mysql-bin.000001, 259), gtid-set: 0-1-2], endLocation: [position: (mysql-bin.000001, 323), gtid-set: 0-1-3], origin SQL: [ALTER TABLE t ADD COLUMN w INT]: table `s`.`t` shares its target `s`.`t` with other tables, Workaround: change the target by hand so that it fits all source tables, then `binlog skip` this statement on each source. A task with `shard-mode` does this by itself
     "#]],
