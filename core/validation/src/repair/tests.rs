@@ -79,7 +79,7 @@ fn writes(steps: &[Step]) -> [u64; 2] {
 
 #[test]
 fn a_repair_writes_the_row_at_the_applied_position() {
-    assert!(matches!(writes(&STEPS), [1.., 0]));
+    assert!(matches!(writes(&STEPS), [(1..), 0]));
 }
 
 #[test]
