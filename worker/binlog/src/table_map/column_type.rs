@@ -121,7 +121,8 @@ impl ColumnType {
             245 => Self::Json { prefix: blob_prefix(metadata.u8(what)?)? },
             246 => {
                 let precision = checked(metadata.u8(what)?, 65)?;
-                let scale = checked(metadata.u8(what)?, 30.min(precision))?;
+                // MySQL allows a scale of 30, MariaDB of 38.
+                let scale = checked(metadata.u8(what)?, 38.min(precision))?;
                 Self::Decimal { precision, scale }
             }
             ENUM => {
@@ -172,4 +173,16 @@ const OUT_OF_RANGE: Error = Error::Corrupt { what: "the column metadata of a tab
 
 fn checked<T: PartialOrd>(value: T, max: T) -> Result<T, Error> {
     if value <= max { Ok(value) } else { Err(OUT_OF_RANGE) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_decimal_may_have_the_largest_scale_of_mariadb() {
+        let read = |scale| ColumnType::read(246, &mut Cursor::new(&[65, scale]));
+        assert!(matches!(read(38), Ok(Some(ColumnType::Decimal { precision: 65, scale: 38 }))));
+        assert!(read(39).is_err());
+    }
 }
