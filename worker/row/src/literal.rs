@@ -18,7 +18,7 @@ use dm_ddl::table::{Column, DataType, Table};
 
 use self::{
     charset::Charset,
-    text::{push_binary, push_quoted},
+    text::{push_binary, push_hex, push_quoted},
     timestamp_range::TimestampRange,
 };
 
@@ -166,6 +166,19 @@ impl LiteralPlan {
             LiteralKind::Timestamp { .. } => Self { kind: LiteralKind::Timestamp { range: TimestampRange::Any } },
             _ => plan,
         }
+    }
+
+    /// Like [`write`](Self::write), but a binary string is always hexadecimal, so that literals sort like their values.
+    ///
+    /// # Errors
+    /// The value is invalid for the column.
+    pub fn write_sortable(&self, value: &Value<'_>, out: &mut Vec<u8>) -> Result<(), Error> {
+        match (&self.kind, value) {
+            (LiteralKind::Binary { pad_to }, Value::Bytes(bytes)) => push_hex(out, bytes, *pad_to),
+            (LiteralKind::Binary { pad_to }, Value::OwnedBytes(bytes)) => push_hex(out, bytes, *pad_to),
+            _ => self.write(value, out)?,
+        }
+        Ok(())
     }
 
     /// Appends the literal of `value`.

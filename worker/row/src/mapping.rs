@@ -202,6 +202,11 @@ impl Mapping {
         }
     }
 
+    /// Restores strict mode for a statement that begins with [`verb`](Self::verb).
+    pub fn make_strict(&self, sql: &mut [u8]) {
+        self.strictness.make_strict(sql);
+    }
+
     /// Restores strict mode for the statement if the target might truncate any literal of the row.
     pub(crate) fn guard_row(&self, sql: &mut [u8], row: &LiteralRow) {
         if self.strictness != Strictness::Strict

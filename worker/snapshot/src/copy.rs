@@ -109,6 +109,16 @@ impl Copy {
         sql
     }
 
+    /// Gives a statement that was built with [`Verb::Insert`] another verb. If its rows have restored strict SQL mode,
+    /// it stays strict.
+    pub fn change_verb(&self, sql: &mut Vec<u8>, verb: Verb) {
+        let (old, mut new) = (self.insert(Verb::Insert), self.insert(verb));
+        if !sql.starts_with(&old) {
+            self.mapping.make_strict(&mut new);
+        }
+        sql.splice(..old.len(), new);
+    }
+
     /// Appends a row of [`select`](Self::select)'s result as `(…)` to a statement that begins with
     /// [`insert`](Self::insert). After an error, the end of `sql` is incomplete.
     pub fn row(&self, values: &[Option<&[u8]>], sql: &mut Vec<u8>) -> Result<(), Error> {

@@ -87,7 +87,7 @@ impl<P: Clone + Ord> TableFilter<P> {
                     let Some(row) = row else { return Ok(false) };
                     let mut key = LiteralRow::with_capacity(plans.len(), 24);
                     for (column, plan) in plans {
-                        key.push(|out| plan.write(row.get(*column).unwrap_or(&Value::Null), out))?;
+                        key.push(|out| plan.write_sortable(row.get(*column).unwrap_or(&Value::Null), out))?;
                     }
                     let below = |upper: &Option<Bound>| {
                         upper.as_ref().is_some_and(|upper| upper.compare(&key) == Ordering::Less)

@@ -43,13 +43,16 @@ fn holds(chunk: &Chunk, key: i128) -> bool {
 }
 
 fn copy(sql: &str) -> Copy {
-    let table_def = table(sql);
+    copy_into(sql, sql)
+}
+
+fn copy_into(source: &str, target: &str) -> Copy {
     let name = TableName::new("src", "t");
     Copy::build(&Spec {
         source: &name,
-        source_table_def: &table_def,
+        source_table_def: &table(source),
         target: &name,
-        target_table_def: &table_def,
+        target_table_def: &table(target),
         extracted: &[],
         dialect: Dialect::MySql,
         parent_keys: false,
@@ -199,6 +202,33 @@ fn collated_or_coupled_tables_fall_back_to_safe_mode() {
         assert_eq!(at(10), Applies { old: false, new: true, safe: false });
     }
     assert!(matches!(TableFilter::new(&table(BY_ID), true, vec![(None, 7)]), Some(TableFilter::Single(7))));
+}
+
+#[test]
+fn binary_keys_of_any_length_find_their_chunk() {
+    let sql = "CREATE TABLE t (a VARBINARY(32) PRIMARY KEY)";
+    let keys = || [0, b'\'', b'a', 0xff].into_iter().flat_map(|byte| [vec![byte; 16], vec![byte; 17]]);
+    for upper in keys() {
+        let bound = copy(sql).key_of(&[Some(&upper), Some(&upper)]).expect("row");
+        let filter = TableFilter::new(&table(sql), false, vec![(bound, 5), (None, 9)]).expect("chunks");
+        for key in keys() {
+            let applies = filter.applies(|read| 7 > *read, None, Some(&[Value::Bytes(&key)])).expect("row");
+            assert_eq!(applies.new, key <= upper, "{key:?} against {upper:?}");
+        }
+    }
+}
+
+#[test]
+fn a_statement_keeps_its_sql_mode_when_its_verb_changes() {
+    let copy = copy_into("CREATE TABLE t (e ENUM('a'), v INT)", "CREATE TABLE t (e ENUM('a'), v TINYINT)");
+    for (value, is_lenient) in [("1", true), ("1000", false)] {
+        let mut sql = copy.insert(Verb::Insert);
+        copy.row(&[Some(b"1"), Some(value.as_bytes())], &mut sql).expect("row");
+        copy.change_verb(&mut sql, Verb::Replace);
+        let sql = text(sql);
+        assert!(sql.starts_with("REPLACE "), "{sql}");
+        assert_eq!(sql.contains("sql_mode"), is_lenient, "{sql}");
+    }
 }
 
 #[test]

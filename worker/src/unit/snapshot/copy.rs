@@ -443,9 +443,8 @@ async fn write_batch(
         Err(error) => return Err(WriteRefusal::EarlyEnd(error.into())),
     };
     statements.truncate(n_inserts);
-    let (old, new) = (copy.insert(Verb::Insert), copy.insert(verb));
     for statement in statements.iter_mut() {
-        statement.sql.splice(..old.len(), new.iter().copied());
+        copy.change_verb(&mut statement.sql, verb);
     }
     // One duplicate is certain and is committed with the rows. Only the answer, which may be lost, has their number.
     row.n_duplicates += 1;
