@@ -59,7 +59,8 @@ pub fn start(options: &LogOptions) -> Result<(), Error> {
 /// Our own crates at the configured level; libraries only from warnings on.
 fn filter(level: &str) -> Result<EnvFilter, Error> {
     let level = match level.to_ascii_lowercase().as_str() {
-        "debug" => "debug",
+        // The trace output of libraries can contain passwords and rows.
+        "trace" | "debug" => "debug",
         "info" | "" => "info",
         "warn" | "warning" => "warn",
         "error" | "fatal" => "error",

@@ -178,7 +178,8 @@ impl Security {
             let text = "`ssl-skip-verify` contradicts `ssl-ca`, `ssl-verify-identity` and `cert-allowed-cn`";
             return Err(problem(section, text));
         }
-        let any = tls.ca_pem.is_some() || tls.cert_pem.is_some() || tls.verify_identity || tls.skip_verify;
+        let checks_name = tls.verify_identity || !tls.cert_allowed_cn.is_empty();
+        let any = tls.ca_pem.is_some() || tls.cert_pem.is_some() || checks_name || tls.skip_verify;
         Ok(any.then_some(tls))
     }
 }

@@ -8,7 +8,7 @@ use crate::Error;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct RawLog {
-    /// `trace`, `debug`, `info`, `warn` or `error`. Default: `info`.
+    /// `debug` (or `trace`), `info`, `warn` or `error`. Default: `info`.
     pub log_level: Option<String>,
     /// The path of the log file. Default: standard error.
     pub log_file: Option<String>,
