@@ -149,13 +149,13 @@ fn prepared_xa(names: Option<&[String]>) -> Option<Finding> {
 
 /// There is one target for the whole task, so it is checked once.
 pub fn of_target(subtasks: &[SubtaskConfig], seen: &[Both], is_ignored: &dyn Fn(&str) -> bool) -> Vec<Check> {
-    let (Some(subtask), Some(seen)) = (subtasks.first(), seen.first()) else { return Vec::new() };
+    let (Some(subtask), Some(first)) = (subtasks.first(), seen.first()) else { return Vec::new() };
     let extra = address(&subtask.target);
-    match &seen.target {
+    match &first.target {
         Err(error) => vec![cannot_connect("target", error, extra)],
         Ok(_) if is_ignored("target_privilege") => Vec::new(),
         Ok(target) => {
-            let has_foreign_keys = seen.source.as_ref().is_ok_and(|source| {
+            let has_foreign_keys = seen.iter().flat_map(|both| &both.source).any(|source| {
                 source.tables.iter().any(|one| one.table_def.as_ref().is_ok_and(|table| !table.foreign_keys.is_empty()))
             });
             let findings = target_privileges(target, &subtask.meta_schema, has_foreign_keys);
