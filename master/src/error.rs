@@ -233,8 +233,8 @@ impl Coded for Error {
             Self::ForwardedTwice => {
                 master(38043, Level::High, "Please repeat the request; the leader has just changed.")
             }
-            Self::Forward { .. } => master(60301, Level::High, "Please check the leader's `advertise-addr`."),
-            Self::RequestTooLarge { .. } => master(60302, Level::Medium, "Please split the task or the source file."),
+            Self::Forward { .. } => master(60306, Level::High, "Please check the leader's `advertise-addr`."),
+            Self::RequestTooLarge { .. } => master(60316, Level::Medium, "Please split the task or the source file."),
             Self::Denied { .. } => {
                 master(60315, Level::Medium, "Please use a certificate that is authorized for this command.")
             }

@@ -87,7 +87,7 @@ impl Coded for ProposeError {
     fn code(&self) -> Code {
         match self {
             Self::NotLeader { .. } | Self::Transferring { .. } => {
-                code(60110, Level::Low, "Repeat the request at the leader.")
+                code(60116, Level::Low, "Repeat the request at the leader.")
             }
             Self::NoQuorum => {
                 code(60111, Level::High, "Check that a majority of the dm-masters is running and reachable.")
