@@ -201,6 +201,10 @@ impl RunningMaster {
     }
 
     async fn stop(self, hand_over: bool) {
+        self.context.cutovers.interrupt.cancel();
+        if timeout(STOP_LIMIT, self.context.cutovers.tasks.finish()).await.is_err() {
+            warn!("a cutover was not undone in time");
+        }
         if hand_over {
             hand_leadership_over(&self.context).await;
         }

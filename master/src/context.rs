@@ -18,6 +18,7 @@ use dm_runtime::{
 };
 use dm_state::scheduler::Millis;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
 use self::task_lock::Latches;
@@ -54,10 +55,18 @@ pub struct Shared {
     /// What `config master` shows.
     pub config_text: String,
     pub prechecks: Prechecks,
+    pub(crate) cutovers: Cutovers,
     /// What this process knows as a leader; `None` while it does not lead.
     pub leading: watch::Sender<Option<Arc<LeaderState>>>,
     dialer: Dialer,
     channels: Mutex<HashMap<String, Channel>>,
+}
+
+/// The running cutovers. They undo their changes before the process ends.
+#[derive(Default)]
+pub(crate) struct Cutovers {
+    pub(crate) tasks: Tasks,
+    pub(crate) interrupt: CancellationToken,
 }
 
 impl Context {
@@ -90,6 +99,7 @@ impl Context {
                 knows_version,
                 config_text,
                 prechecks: Prechecks::default(),
+                cutovers: Cutovers::default(),
                 leading: watch::Sender::new(None),
                 dialer: Dialer::new(ChannelLimits::default(), tls),
                 channels: Mutex::new(HashMap::new()),

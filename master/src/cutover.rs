@@ -1,8 +1,9 @@
 //! `dmctl cutover`: proves that the target can take over from the sources, and prepares it.
 //!
 //! A cutover runs on the master that was asked. Everything that depends on the size of the data happens before the
-//! sources become read-only. Changes are recorded in an undo log, which runs after a failure or when the client has
-//! gone. Only waits and reads are interrupted, so no change is in flight then. See docs/operations/cutover.md.
+//! sources become read-only. Changes are recorded in an undo log, which runs after a failure, when the client has gone,
+//! and when the master shuts down. Only waits, reads and the raising of counters are interrupted.
+//! See docs/operations/cutover.md.
 
 mod advice;
 mod counters;
@@ -11,9 +12,12 @@ mod handover;
 mod inventory;
 mod job;
 mod lag;
+mod lock;
 mod objects;
 mod obstacle;
+mod privileges;
 mod proof;
+mod read_only;
 mod reverse;
 mod undo;
 mod watch;
@@ -21,11 +25,13 @@ mod watch;
 use std::time::Duration;
 
 use dm_proto::pb::{CutoverReport, TableResult};
+use dm_validation::cutover::object::Creation;
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::job::{Command, CutoverJob, LeaderApi};
 use self::{
     inventory::Inventory,
+    lock::Lock,
     objects::Objects,
     obstacle::{Failure, Obstacle, require_none},
     proof::Proof,
@@ -39,19 +45,20 @@ const POLL: Duration = Duration::from_millis(100);
 /// Runs all steps. The report has what was found until the first step that failed. Must not be cancelled.
 pub(crate) async fn run(job: &CutoverJob, leader: &impl LeaderApi) -> CutoverReport {
     let mut report = CutoverReport { dry_run: job.request.dry_run, ..CutoverReport::default() };
-    let mut undo = UndoLog::default();
-    let outcome = tokio::select! {
-        biased;
-        never = Box::pin(proof::keep_urgent(job)) => match never {},
-        outcome = Box::pin(steps(job, leader, &mut undo, &mut report)) => outcome,
-    };
-    if let Err(Failure(obstacles)) = outcome {
-        report.obstacles = obstacles;
-        report.obstacles.extend(undo.run(job, leader).await.iter().map(Obstacle::to_message));
-        report.created_objects.clear();
+    match Box::pin(Lock::take(job)).await {
+        Ok(lock) => tokio::select! {
+            biased;
+            never = Box::pin(lock.hold()) => match never {},
+            never = Box::pin(proof::keep_urgent(job)) => match never {},
+            () = Box::pin(complete_or_undo(job, leader, &mut report)) => {}
+        },
+        Err(Failure(obstacles)) => report.obstacles = obstacles,
     }
     report.result = report.obstacles.is_empty();
     report.msg = match (report.result, report.dry_run) {
+        (true, false) if job.request.reverse => {
+            "the target is ready for the application, and the reverse task is running"
+        }
         (true, false) if job.stops_task() => "the target is ready for the application, and the task is stopped",
         (true, false) => "the target is ready for the application, and the task is paused",
         (true, true) => "the task is ready for a cutover; nothing was changed",
@@ -63,10 +70,19 @@ pub(crate) async fn run(job: &CutoverJob, leader: &impl LeaderApi) -> CutoverRep
     report
 }
 
+async fn complete_or_undo(job: &CutoverJob, leader: &impl LeaderApi, report: &mut CutoverReport) {
+    let mut undo = UndoLog::new(job);
+    if let Err(Failure(obstacles)) = steps(job, leader, &mut undo, report).await {
+        report.obstacles.extend(obstacles);
+        report.obstacles.extend(undo.run(leader).await.iter().map(Obstacle::to_message));
+        report.created_objects.clear();
+    }
+}
+
 async fn steps(
     job: &CutoverJob,
     leader: &impl LeaderApi,
-    undo: &mut UndoLog,
+    undo: &mut UndoLog<'_>,
     report: &mut CutoverReport,
 ) -> Result<(), Failure> {
     let proof = job.interruptible(Box::pin(prepare(job, leader, report))).await?;
@@ -75,7 +91,7 @@ async fn steps(
     }
     let began = Instant::now();
     if job.request.set_read_only {
-        handover::set_read_only(job, undo).await?;
+        read_only::set_in_sources(job, undo).await?;
     }
     let (inventory, objects) = job.interruptible(Box::pin(verify(job, leader, &proof, report))).await?;
     Box::pin(handover::run(job, leader, &inventory, &objects, undo, report)).await?;
@@ -89,22 +105,27 @@ async fn steps(
 async fn prepare(job: &CutoverJob, leader: &impl LeaderApi, report: &mut CutoverReport) -> Result<Proof, Failure> {
     let watch = Watch::begin(job).await?;
     report.sources = watch.positions();
+    job.say("checking replication, tables and objects");
     let mut obstacles = wait_for_target(job, leader, &watch).await;
     let inventory = Inventory::read(job).await?;
-    let objects = Objects::read(job, &inventory).await?;
-    objects.send_scripts(job).await;
-    report.warnings = [inventory.warnings(), objects.warnings(), duplicates::warnings(job).await?].concat();
+    let objects = plan_objects(job, &inventory, report).await?;
+    report.warnings = [inventory.warnings(), objects.warnings(job), duplicates::warnings(job).await?].concat();
     report.warnings.extend(objects.send_account_script(job).await);
-    report.missing_objects.clone_from(&inventory.missing_objects);
+    obstacles.extend(privileges::obstacles(job, &inventory, &objects).await?);
     obstacles.extend(reverse::obstacle(job, &inventory, &objects).await?);
     obstacles.extend(objects.obstacles(job));
     if job.request.dry_run {
         report.counters = counters::statements(job, &inventory).await?;
     }
-    require_none(&obstacles)?;
+    if job.may_compare() {
+        require_none(&obstacles)?;
+    }
+    // Stored results cost nothing to read, so a plain dry run goes on and lists everything that is missing.
+    report.obstacles.extend(obstacles.iter().map(Obstacle::to_message));
     let proof = Proof::begin(job, leader).await?;
     // An idle subtask can be compared only after the writes have ended.
     if job.request.dry_run || !proof.has_idle_subtask() {
+        job.say("checking the results of validation");
         proof.wait(job, &watch).await?;
         report.tables = proof::tables(job, &inventory).await?;
         require_none(&of_tables(job, report))?;
@@ -125,10 +146,11 @@ async fn verify(
 ) -> Result<(Inventory, Objects), Failure> {
     let mut watch = Watch::begin(job).await?;
     wait_for_quiet(job, &mut watch).await?;
+    job.say("waiting until the last changes are applied and validated");
     require_none(&wait_for_target(job, leader, &watch).await)?;
     let inventory = Inventory::read(job).await?;
-    let objects = Objects::read(job, &inventory).await?;
-    objects.send_scripts(job).await;
+    // Objects are worth downtime only if the cutover changes them.
+    let objects = if job.stops_task() { plan_objects(job, &inventory, report).await? } else { Objects::default() };
     require_none(&objects.obstacles(job))?;
     require_none(reverse::obstacle(job, &inventory, &objects).await?.as_slice())?;
     proof.wait(job, &watch).await?;
@@ -142,13 +164,21 @@ async fn verify(
     Ok((inventory, objects))
 }
 
-/// Waits until nobody writes to the task's tables. The quiet time ends as soon as all sources are read-only.
+async fn plan_objects(job: &CutoverJob, inventory: &Inventory, report: &mut CutoverReport) -> Result<Objects, Failure> {
+    let objects = Objects::read(job, inventory).await?;
+    objects.send_scripts(job).await;
+    report.missing_objects = objects.missing.iter().map(Creation::title).collect();
+    report.missing_objects.extend_from_slice(&inventory.unscripted_objects);
+    Ok(objects)
+}
+
+/// Waits until nobody writes to the task's tables. The first quiet time ends as soon as all sources are read-only.
 async fn wait_for_quiet(job: &CutoverJob, watch: &mut Watch<'_>) -> Result<(), Failure> {
     job.say("checking that nobody writes to the source");
-    let begun = Instant::now();
+    let (begun, mut is_first) = (Instant::now(), true);
     loop {
         let quiet_at = Instant::now() + job.quiet_time();
-        while Instant::now() < quiet_at && !job.are_sources_read_only().await? {
+        while Instant::now() < quiet_at && !(is_first && job.are_sources_read_only().await?) {
             sleep(POLL).await;
         }
         let obstacles = watch.look().await?;
@@ -156,7 +186,7 @@ async fn wait_for_quiet(job: &CutoverJob, watch: &mut Watch<'_>) -> Result<(), F
             Some(first) if begun.elapsed() < job.timeout() => job.say(format!("waiting: {first}")),
             Some(_) | None => return require_none(&obstacles),
         }
-        sleep(POLL).await;
+        is_first = false;
     }
 }
 

@@ -67,6 +67,8 @@ pub enum Error {
     Busy { task: TaskName },
     #[error("{key} of a task or source in use cannot change like this: {workaround}")]
     Unchangeable { key: &'static str, workaround: &'static str },
+    #[error("task {opposite} replicates in the opposite direction, so changes would return to their origin")]
+    Circular { opposite: dm_model::TaskName },
     #[error("current unit is {unit}, operators are for events of the binlog, which only Sync reads")]
     NotReplicating { unit: dm_model::UnitKind },
     #[error("cannot reach the {} database at {address}", if matches!(.scope, Scope::Upstream) { "source" } else { "target" })]
@@ -275,6 +277,11 @@ impl Coded for Error {
                 master(60942, Level::Medium, "Run `validation start --mode full` first.")
             }
             Self::Unchangeable { .. } => master(60321, Level::Medium, "Please do as the message says."),
+            Self::Circular { .. } => master(
+                60968,
+                Level::Medium,
+                "To change the direction, run `dmctl cutover --reverse` on that task. If it is left over, stop it.",
+            ),
             Self::NotReplicating { .. } => Code::new(
                 40056,
                 Class::DmWorker,

@@ -12,7 +12,7 @@ pub mod from_dm;
 pub mod gather;
 mod key_ranges;
 pub mod layout;
-mod notices;
+pub(crate) mod notices;
 pub mod probes;
 pub mod progress;
 pub mod server_checks;

@@ -11,13 +11,22 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use dm_proto::pb::CutoverRequest;
+use dm_proto::pb::{CutoverEvent, CutoverReport, CutoverRequest};
+use tokio::signal::unix::{SignalKind, signal};
 
 use super::{CommandOutput, connect, rpc};
 use crate::{app::Globals, args::Cutover, files, out, view};
 
-const BROKE_OFF: &str =
-    "the master did not finish the cutover; the source may still be read-only, so check it and `query-status`";
+const INTERRUPTED: &str = "the cutover was interrupted";
+const MASTER_LOST: &str = "lost the dm-master during the cutover";
+
+/// What the master has sent so far.
+#[derive(Default)]
+struct Received {
+    files: BTreeSet<String>,
+    undo_steps: Vec<String>,
+    is_committed: bool,
+}
 
 pub(super) async fn run(globals: &Globals, args: Cutover) -> Result<CommandOutput> {
     ensure!(globals.sources.is_empty(), "cutover takes no -s: all sources of a task move together");
@@ -37,21 +46,21 @@ pub(super) async fn run(globals: &Globals, args: Cutover) -> Result<CommandOutpu
         reverse: args.reverse,
     };
     let mut events = rpc(connect(globals).await?.cutover(request).await)?;
-    let mut scripts = BTreeSet::new();
+    let (mut received, mut interrupt) = (Received::default(), signal(SignalKind::interrupt())?);
     let mut report = loop {
-        let event = events.message().await.context(BROKE_OFF)?.context(BROKE_OFF)?;
-        match (event.report, event.script) {
-            (Some(report), _) => break report,
-            (None, Some(script)) => {
-                let path = args.script_dir.join(format!("{task}-{}.sql", script.name).replace('/', "%2F"));
-                write_private(&path, &script.text)
-                    .with_context(|| format!("write {} (see --script-dir)", path.display()))?;
-                scripts.insert(path.display().to_string());
-            }
-            (None, None) => out::complain(&format!("{}\n", event.progress.replace(char::is_control, " "))),
+        let event = tokio::select! {
+            biased;
+            event = events.message() => event,
+            _ = interrupt.recv() => bail!("{INTERRUPTED}\n{}", received.advice("The dm-master undoes the cutover with these steps")),
+        };
+        let Ok(Some(event)) = event else {
+            bail!("{MASTER_LOST}\n{}", received.advice("To undo the cutover, run these steps in this order"));
+        };
+        if let Some(report) = received.add(event, &args.script_dir, &task)? {
+            break report;
         }
     };
-    report.scripts = scripts.into_iter().collect();
+    report.scripts = received.files.into_iter().collect();
     let answer = if args.output.is_table() {
         CommandOutput::text(view::cutover::render(&report))
     } else {
@@ -64,9 +73,65 @@ pub(super) async fn run(globals: &Globals, args: Cutover) -> Result<CommandOutpu
     Ok(answer)
 }
 
+impl Received {
+    /// Returns the report if this is the last event.
+    fn add(&mut self, event: CutoverEvent, directory: &Path, task: &str) -> Result<Option<CutoverReport>> {
+        let script = event.script.map(|it| (format!("{task}-{}.sql", it.name), it.text));
+        let validation = event.validation.map(|it| (format!("{task}-validation.html"), view::report::html(&it)));
+        for (name, text) in script.into_iter().chain(validation) {
+            let path = directory.join(printable(&name).replace('/', "%2F"));
+            write_private(&path, &text).with_context(|| format!("write {} (see --script-dir)", path.display()))?;
+            self.files.insert(path.display().to_string());
+        }
+        if !event.progress.is_empty() {
+            out::complain(&format!("{}\n", printable(&event.progress)));
+        }
+        if !event.undo_step.is_empty() {
+            self.undo_steps.insert(0, printable(&event.undo_step));
+        }
+        self.is_committed |= event.committed;
+        Ok(event.report)
+    }
+
+    /// The state of a cutover that has ended without a report.
+    fn advice(&self, introduction: &str) -> String {
+        if self.is_committed {
+            "The task is stopped, and the target is ready. Check that it has the events of the source.".to_owned()
+        } else if self.undo_steps.is_empty() {
+            "Do not move the application. There is nothing to undo.".to_owned()
+        } else {
+            format!("Do not move the application. {introduction}:\n  {}", self.undo_steps.join("\n  "))
+        }
+    }
+}
+
+fn printable(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}
+
 /// Scripts contain password hashes. An existing file is replaced, so neither its mode nor a symbolic link applies.
 fn write_private(path: &Path, text: &str) -> io::Result<()> {
     path.parent().map(fs::create_dir_all).transpose()?;
     let _absent = fs::remove_file(path);
     OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?.write_all(text.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_proto::pb::CutoverScript;
+
+    use super::*;
+
+    #[test]
+    fn a_script_leaves_its_directory_neither_by_its_name_nor_by_a_link() {
+        let root = tempfile::tempdir().unwrap();
+        let (directory, victim) = (root.path().join("scripts"), root.path().join("victim"));
+        let path = directory.join("..%2Ft-%2F..%2Fx.sql");
+        fs::create_dir(&directory).unwrap();
+        std::os::unix::fs::symlink(&victim, &path).unwrap();
+        let script = Some(CutoverScript { name: "/../x".into(), text: "DO 1".into() });
+        Received::default().add(CutoverEvent { script, ..Default::default() }, &directory, "../t").unwrap();
+        assert_eq!(fs::read_to_string(path).unwrap(), "DO 1");
+        assert!(!victim.exists());
+    }
 }

@@ -15,7 +15,7 @@ pub(crate) fn render(report: &CutoverReport) -> String {
         if report.read_only_ms == 0 { String::new() } else { duration },
         list("Positions", sources.chain(target)),
         list(if report.dry_run { "Counters to raise" } else { "Counters raised" }, &report.counters),
-        list("Scripts", &report.scripts),
+        list("Files", &report.scripts),
         list("Created objects", &report.created_objects),
         list("Missing objects", &report.missing_objects),
         list("Warnings", report.warnings.iter().map(notable)),

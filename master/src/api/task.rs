@@ -4,6 +4,7 @@
 //! gets an epoch that belongs to nobody, and then the silent worker cannot write any more. If a target is gone for
 //! good, that is impossible. `stop-task --force` removes its subtasks nevertheless, and says so.
 
+mod direction;
 pub(crate) mod refused_rows;
 mod start_position;
 pub(crate) mod start_task;
@@ -47,6 +48,9 @@ pub(crate) async fn operate(
     let _latch = context.latches.take(&task)?;
     let state = leading.read().await?;
     let ids = select(&state, &task, &request.sources)?;
+    if desired_stage == DesiredStage::Running {
+        direction::check_resume(&state, &task)?;
+    }
     let done = leading
         .propose(Command::SetDesiredStage(SetDesiredStage {
             task: task.clone(),

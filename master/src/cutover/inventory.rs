@@ -18,7 +18,8 @@ pub(super) struct Inventory {
     pub(super) foreign_tables: Vec<TableName>,
     /// Sequences of the target with their values in the source.
     pub(super) sequences: Vec<(TableName, i128)>,
-    pub(super) missing_objects: Vec<String>,
+    /// Sequences and packages that the target lacks.
+    pub(super) unscripted_objects: Vec<String>,
     tool_tables: Vec<TableName>,
     ignores_case: bool,
 }
@@ -42,7 +43,6 @@ pub(super) struct InventoryTable {
 
 impl Inventory {
     pub(super) async fn read(job: &CutoverJob) -> Result<Self, Error> {
-        job.say("reading the definitions of the tables");
         let mut target = job.connect_target().await?;
         let mut inventory = Self { ignores_case: target.facts().lower_case_table_names != 0, ..Self::default() };
         let objects = target.objects().await?.into_iter().map(|(kind, name)| (kind, inventory.key(&name))).collect();
@@ -109,12 +109,13 @@ impl Inventory {
         in_target: &BTreeSet<(String, TableName)>,
     ) -> Result<(), Error> {
         for (kind, name) in server.objects().await? {
-            if !source.rules.block_allow.allows_schema(&name.schema) {
+            let is_scripted = kind != "sequence" && !kind.starts_with("package");
+            if is_scripted || !source.rules.block_allow.allows_schema(&name.schema) {
                 continue;
             }
             let routed = route(source, &name).map_or_else(|_| name.clone(), |target| target.table);
             if !in_target.contains(&(kind.clone(), self.key(&routed))) {
-                self.missing_objects.push(format!("{kind} {name} of source {}", source.id()));
+                self.unscripted_objects.push(format!("{} {routed} (not in the script)", kind.to_uppercase()));
             } else if kind == "sequence" {
                 self.sequences.extend(server.sequence_value(&name).await?.map(|value| (routed, value)));
             }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dm_config::{SubtaskConfig, db::DbConfig, subtask::Rules, task::TaskMode};
+use dm_config::{SecretKey, SubtaskConfig, db::DbConfig, subtask::Rules, task::TaskMode};
 use dm_model::{SourceId, TableName, TaskName, error::Scope};
 use dm_mysql::inspector::Inspector;
 use dm_proto::pb;
@@ -13,6 +13,7 @@ use dm_rules::{
 };
 use dm_validation::cutover::writes;
 use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 
 use super::obstacle::{Failure, Obstacle};
 use crate::{context::Context, error::Error, leader::fence::config_of};
@@ -25,6 +26,10 @@ const MIN_QUIET_TIME: Duration = Duration::from_millis(200);
 /// What a cutover asks of the leader, whichever master that is at the moment.
 pub(crate) trait LeaderApi: Sync {
     fn status(&self, task: &str) -> impl Future<Output = pb::QueryStatusListResponse> + Send;
+    fn validation_report(
+        &self,
+        task: &str,
+    ) -> impl Future<Output = Result<pb::ValidationReportResponse, String>> + Send;
     fn has_task(&self, task: &str) -> impl Future<Output = Result<bool, String>> + Send;
     fn execute(&self, command: Command) -> impl Future<Output = Result<(), String>> + Send;
 }
@@ -44,7 +49,9 @@ pub(crate) struct CutoverJob {
     pub(super) request: pb::CutoverRequest,
     pub(super) sources: Vec<JobSource>,
     pub(super) target: DbConfig,
+    pub(super) secret_key: Option<SecretKey>,
     skipped: Vec<Wildcard>,
+    shutdown: CancellationToken,
     progress: mpsc::Sender<pb::CutoverEvent>,
 }
 
@@ -72,7 +79,8 @@ impl CutoverJob {
                 .map_err(|_| Error::BadArgument { what: "--skip", text: text.clone() })
         });
         let skipped = skipped.collect::<Result<_, _>>()?;
-        Ok(Some(Self { request, sources, target, skipped, progress }))
+        let (secret_key, shutdown) = (context.secret_key.clone(), context.cutovers.interrupt.clone());
+        Ok(Some(Self { request, sources, target, secret_key, skipped, shutdown, progress }))
     }
 
     /// Tells the operator what happens. A client that does not read misses lines.
@@ -83,20 +91,26 @@ impl CutoverJob {
     /// Passes a script to the client, which writes it to a file.
     pub(super) async fn send_script(&self, name: &str, text: String) {
         let script = Some(pb::CutoverScript { name: name.to_owned(), text });
-        let _gone = self.progress.send(pb::CutoverEvent { script, ..Default::default() }).await;
+        self.send(pb::CutoverEvent { script, ..Default::default() }).await;
     }
 
-    /// Drops `work` when the client goes away.
+    /// Waits for a slow client.
+    pub(super) async fn send(&self, event: pb::CutoverEvent) {
+        let _gone = self.progress.send(event).await;
+    }
+
+    /// Drops `work` when the client goes away or the master shuts down.
     pub(super) async fn interruptible<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
         tokio::select! {
             biased;
             () = self.progress.closed() => Err(Obstacle::Interrupted.into()),
+            () = self.shutdown.cancelled() => Err(Obstacle::Interrupted.into()),
             outcome = work => outcome,
         }
     }
 
-    pub(super) fn require_client(&self) -> Result<(), Obstacle> {
-        if self.progress.is_closed() { Err(Obstacle::Interrupted) } else { Ok(()) }
+    pub(super) fn require_uninterrupted(&self) -> Result<(), Obstacle> {
+        if self.progress.is_closed() || self.shutdown.is_cancelled() { Err(Obstacle::Interrupted) } else { Ok(()) }
     }
 
     /// A plain dry run only reads what validation has stored.

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_model::{TableName, error::Chain};
+use dm_model::{Flavor, TableName, error::Chain};
+use dm_mysql::inspector::Inspector;
 use dm_validation::cutover::{
     account,
     object::{Creation, Kind, Object, in_dependency_order},
@@ -15,7 +16,10 @@ use super::{
     job::{CutoverJob, JobSource},
     obstacle::Obstacle,
 };
-use crate::error::Error;
+use crate::{error::Error, precheck::notices::hidden_kinds};
+
+/// The errors for a table or function that does not exist.
+const UNKNOWN_OBJECT: [u16; 3] = [1146, 1305, 1630];
 
 #[derive(Default)]
 pub(super) struct Objects {
@@ -25,7 +29,12 @@ pub(super) struct Objects {
     pub(super) active: Vec<Creation>,
     /// Events that are enabled in a source and disabled in the target, as after an earlier `--reverse`.
     pub(super) disabled_events: Vec<Object>,
+    /// A message for each source whose user cannot list some kinds of objects.
+    pub(super) hidden: Vec<String>,
     missing_definers: BTreeSet<String>,
+    lacks_event_scheduler: bool,
+    /// `None` for TiDB, which accepts the password hashes of both flavors.
+    target_flavor: Option<Flavor>,
     /// In the order of the job's sources.
     routes: Vec<Routes>,
 }
@@ -35,12 +44,17 @@ impl Objects {
         let mut target = job.connect_target().await?;
         let existing = target.stored_objects().await?;
         let existing: BTreeMap<_, _> = existing.iter().map(|it| ((it.kind, inventory.key(&it.name)), it)).collect();
-        let mut objects = Self::default();
+        let target_flavor = (!target.facts().is_tidb).then_some(target.facts().flavor);
+        let mut objects = Self { target_flavor, ..Self::default() };
         for (source_idx, source) in job.sources.iter().enumerate() {
             let mut server = source.connect().await?;
             let mut listed = server.stored_objects().await?;
             listed.retain(|object| is_migrated(source, object));
             let routes = routes(source_idx, source, inventory, &listed);
+            let databases: Vec<&str> = routes.databases.keys().map(String::as_str).collect();
+            objects.hidden.extend(hidden_kinds(&server.grants().await?, &databases).map(|(kinds, privileges)| {
+                format!("source {} may have {kinds} that its user cannot list without {privileges}", source.id())
+            }));
             for object in listed {
                 let definition = server.definition(&object).await?;
                 let mut creation = Creation::new(object, definition, &routes, server.facts().flavor);
@@ -58,43 +72,74 @@ impl Objects {
             }
             objects.routes.push(routes);
         }
-        objects.missing = in_dependency_order(objects.missing);
-        if let Some(accounts) = target.account_names().await? {
-            let accounts: BTreeSet<String> = accounts.iter().map(|(user, host)| format!("{user}@{host}")).collect();
-            let definers = objects.missing.iter().filter(|it| it.refusal.is_none()).map(|it| it.object.definer.clone());
-            objects.missing_definers = definers.filter(|it| !it.is_empty() && !accounts.contains(it)).collect();
-        }
+        objects.check(target).await?;
         Ok(objects)
     }
 
+    /// Asks the target which objects it cannot take or run.
+    async fn check(&mut self, mut target: Inspector) -> Result<(), Error> {
+        let accounts = target.account_names().await?;
+        if self.active.iter().any(|it| it.object.kind == Kind::Event && it.refusal.is_none()) {
+            self.lacks_event_scheduler = !target.runs_events().await?;
+        }
+        let names = self.missing_names();
+        for creation in self.missing.iter_mut().filter(|it| it.refusal.is_none()) {
+            let refusal = target.check_object(&creation.name.schema, &creation.definition).await?;
+            let is_early = creation.needs_any(&names);
+            let refusal = refusal.filter(|(number, _)| !(is_early && UNKNOWN_OBJECT.contains(number)));
+            creation.refusal =
+                refusal.map(|(number, message)| format!("the target answers with error {number}: {message}"));
+        }
+        self.missing = in_dependency_order(std::mem::take(&mut self.missing));
+        if let Some(accounts) = accounts {
+            let accounts: BTreeSet<String> = accounts.iter().map(|(user, host)| format!("{user}@{host}")).collect();
+            let definers = self.missing.iter().filter(|it| it.refusal.is_none()).map(|it| it.object.definer.clone());
+            self.missing_definers = definers.filter(|it| !it.is_empty() && !accounts.contains(it)).collect();
+        }
+        Ok(())
+    }
+
+    fn missing_names(&self) -> BTreeSet<TableName> {
+        let named = self.missing.iter().filter(|it| !matches!(it.object.kind, Kind::Trigger | Kind::Event));
+        named.map(|it| it.name.clone()).collect()
+    }
+
     /// What keeps objects from working in the target.
-    pub(super) fn warnings(&self) -> Vec<String> {
+    fn problems(&self) -> impl Iterator<Item = String> {
         let refused =
             self.missing.iter().filter_map(|it| Some(format!("{} is skipped: {}", it.title(), it.refusal.as_ref()?)));
-        refused.chain(self.missing_definers.iter().map(|it| format!("the target lacks the definer {it}"))).collect()
+        let definers =
+            self.missing_definers.iter().map(|it| format!("the target lacks the account {it}, which is a DEFINER"));
+        refused.chain(definers).chain(self.hidden.iter().cloned())
+    }
+
+    pub(super) fn warnings(&self, job: &CutoverJob) -> Vec<String> {
+        let scheduler = self
+            .lacks_event_scheduler
+            .then(|| "no event runs in the target until you set `event_scheduler`".to_owned());
+        self.problems().filter(|_| !needs_all(job)).chain(scheduler).collect()
     }
 
     pub(super) fn obstacles(&self, job: &CutoverJob) -> Vec<Obstacle> {
-        let needs_all = job.request.create_objects && !job.request.accept_incomplete;
-        self.warnings().into_iter().filter(|_| needs_all).map(|reason| Obstacle::NotCreated { reason }).collect()
+        self.problems().filter(|_| needs_all(job)).map(|reason| Obstacle::NotCreated { reason }).collect()
     }
 
     pub(super) async fn send_scripts(&self, job: &CutoverJob) {
         let sections: Vec<Section> = self.missing.iter().map(Creation::to_section).collect();
         job.send_script("objects", script::render(&sections)).await;
         if job.request.reverse && !self.active.is_empty() {
-            let sections: Vec<Section> = self.active.iter().map(restoration).collect();
+            let sections: Vec<Section> = self.active.iter().map(Creation::to_restoration).collect();
             job.send_script("restore-source", script::render(&sections)).await;
         }
     }
 
     /// Returns a warning for each source whose accounts cannot be read.
     pub(super) async fn send_account_script(&self, job: &CutoverJob) -> Vec<String> {
-        let (mut sections, mut warnings) = (Vec::new(), Vec::new());
+        let (mut scripts, mut warnings) = (account::Scripts::default(), Vec::new());
         for (source, routes) in job.sources.iter().zip(&self.routes) {
-            let reason = match accounts(source).await {
+            let reason = match accounts(source, self.target_flavor).await {
                 Ok(Some(accounts)) => {
-                    sections.extend(account::sections(&accounts, routes));
+                    scripts.add(accounts, routes, &self.missing_names());
                     continue;
                 }
                 Ok(None) => "its user lacks SELECT on `mysql`.*".to_owned(),
@@ -102,7 +147,17 @@ impl Objects {
             };
             warnings.push(format!("the accounts of source {} are not in the script: {reason}", source.id()));
         }
-        job.send_script("accounts", script::render(&sections)).await;
+        job.send_script("accounts", script::render(&scripts.accounts)).await;
+        if scripts.n_locked > 0 {
+            warnings.push(
+                "the target cannot use the source's password hashes, so the accounts script creates locked accounts"
+                    .to_owned(),
+            );
+        }
+        if !scripts.object_grants.is_empty() {
+            job.send_script("object-grants", script::render(&scripts.object_grants)).await;
+            warnings.push("run the object-grants script when the views and routines exist in the target".to_owned());
+        }
         warnings
     }
 
@@ -116,14 +171,8 @@ impl Objects {
     }
 }
 
-fn restoration(active: &Creation) -> Section {
-    let name = &active.object.name;
-    let statements = if active.object.kind == Kind::Event {
-        vec![active.object.alter_event("ENABLE")]
-    } else {
-        active.original.statements(&name.schema)
-    };
-    Section { title: name.to_string(), statements, refusal: None }
+fn needs_all(job: &CutoverJob) -> bool {
+    job.request.create_objects && !job.request.accept_incomplete
 }
 
 fn is_migrated(source: &JobSource, object: &Object) -> bool {
@@ -135,26 +184,35 @@ fn is_migrated(source: &JobSource, object: &Object) -> bool {
 }
 
 fn routes(source_idx: usize, source: &JobSource, inventory: &Inventory, objects: &[Object]) -> Routes {
-    let database = |name: &str| source.rules.router.route_schema(name).unwrap_or_else(|_| name.to_owned());
     let mut routes = Routes::default();
-    for Object { name, .. } in objects {
-        routes.objects.insert(name.clone(), TableName::new(database(&name.schema), name.table.as_str()));
-    }
     for table in inventory.tables.values() {
         let shards = table.shards.iter().filter(|shard| shard.source_idx == source_idx);
         routes.objects.extend(shards.map(|shard| (shard.name.clone(), table.name.clone())));
     }
-    routes.databases = routes.objects.keys().map(|name| (name.schema.clone(), database(&name.schema))).collect();
+    // A database without a route of its own follows its tables, if they all go to the same one.
+    let route = |name: &str| {
+        let routed = source.rules.router.route_schema(name).unwrap_or_else(|_| name.to_owned());
+        let mut homes = routes.objects.iter().filter(|(from, _)| from.schema == name).map(|(_, to)| &to.schema);
+        homes.next().filter(|first| routed == name && homes.all(|it| it == *first)).cloned().unwrap_or(routed)
+    };
+    let names = routes.objects.keys().chain(objects.iter().map(|it| &it.name));
+    let databases: BTreeSet<&str> = names.map(|name| name.schema.as_str()).collect();
+    routes.databases = databases.into_iter().map(|name| (name.to_owned(), route(name))).collect();
+    for Object { name, .. } in objects {
+        let routed = TableName::new(routes.databases[&name.schema].as_str(), name.table.as_str());
+        routes.objects.entry(name.clone()).or_insert(routed);
+    }
     routes
 }
 
-async fn accounts(source: &JobSource) -> Result<Option<Vec<account::Account>>, Error> {
+async fn accounts(source: &JobSource, target: Option<Flavor>) -> Result<Option<Vec<account::Account>>, Error> {
     let mut server = source.connect().await?;
     let Some(names) = server.account_names().await? else { return Ok(None) };
+    let is_foreign = target.is_some_and(|flavor| flavor != server.facts().flavor);
     let mut accounts = Vec::new();
     for (user, host) in &names {
         if !["", "root", "PUBLIC", "mariadb.sys"].contains(&user.as_str()) && !user.starts_with("mysql.") {
-            accounts.push(server.account(user, host).await?);
+            accounts.push(account::Account { is_foreign, ..server.account(user, host).await? });
         }
     }
     Ok(Some(accounts))

@@ -37,10 +37,14 @@ pub(super) enum Obstacle {
     NotCreated { reason: String },
     #[error("cannot start the reverse task: {reason}")]
     NotReversed { reason: String },
-    #[error("cannot undo the cutover with {action}: {reason}")]
+    #[error("cannot run the undo step ({action}): {reason}")]
     NotUndone { action: String, reason: String },
     #[error("the cutover was interrupted")]
     Interrupted,
+    #[error("another cutover of this task is running")]
+    Concurrent,
+    #[error("DM's user in {server} lacks {privileges}")]
+    Unprivileged { server: String, privileges: String },
 }
 
 /// What has ended a cutover: at least one obstacle or error.
@@ -65,7 +69,7 @@ impl Coded for Obstacle {
             Self::Paused { .. } => (60543, "Correct any error that `query-status` shows, and run `resume-task`."),
             Self::Different { .. } => (
                 60544,
-                "Run `dmctl validation repair`. If a table differs on purpose, add `--skip schema.table --accept-incomplete`.",
+                "Run `dmctl validation repair TASK --all`. If a table differs on purpose, add `--skip schema.table --accept-incomplete`.",
             ),
             Self::Incomplete { .. } => {
                 (60545, "Remove the reasons, or check these tables yourself and add `--accept-incomplete`.")
@@ -80,18 +84,21 @@ impl Coded for Obstacle {
                 "Start the source's replication and let it catch up. If the source was promoted, run RESET REPLICA ALL there.",
             ),
             Self::NotPaused { .. } => (60548, "Look at `query-status`, and repeat the command."),
-            Self::NotValidated { .. } => {
-                (60960, "Run `dmctl validation start --mode full`, and wait for its first round.")
-            }
+            Self::NotValidated { .. } => (
+                60960,
+                "Add `--recompare`, or run `dmctl validation start TASK --mode full` and wait for its first round.",
+            ),
             Self::NotSwitched { .. } => {
                 (60961, "Grant the privilege for SET GLOBAL read_only, or set the variable yourself.")
             }
             Self::NotCreated { .. } => {
-                (60962, "Create missing definers, or add `--accept-incomplete` and adapt the objects script.")
+                (60962, "Remove the cause, or add `--accept-incomplete` and adapt the objects script.")
             }
             Self::NotReversed { .. } => (60963, "Remove the cause, or cut over without `--reverse`."),
             Self::NotUndone { .. } => (60964, "Run that step yourself, and then `resume-task` if the task is paused."),
             Self::Interrupted => (60965, "Repeat the command."),
+            Self::Concurrent => (60966, "Wait until it has ended, or interrupt its dmctl."),
+            Self::Unprivileged { .. } => (60967, "Grant these privileges, or omit the flag that needs them."),
         };
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }

@@ -109,7 +109,9 @@ impl Validator {
     }
 
     fn missing(&self, status: &Status, n_pending: u64, end: Option<&Location>) -> Option<String> {
-        if status.mode != Mode::Full || status.is_stopped {
+        // The cutover compares an idle subtask itself, so a dry run accepts its last round.
+        let is_last_round = self.is_idle && end.is_none() && status.mode == Mode::Once;
+        if (status.mode != Mode::Full || status.is_stopped) && !is_last_round {
             return Some("validation is not running in mode `full`".to_owned());
         }
         if status.tables.is_none() || status.min_round < self.min_round {
@@ -121,7 +123,7 @@ impl Validator {
                 status.n_round_rows, status.n_estimated_rows
             ));
         }
-        let end = end?;
+        let Some(end) = end else { return status.error.as_ref().map(|error| error.message.clone()) };
         let has_reached = status.validated.as_ref().is_some_and(|validated| validated.has_reached(end));
         (!has_reached).then(|| format!("changes up to {end} are still to be compared"))
     }
@@ -139,12 +141,20 @@ pub(super) async fn tables(job: &CutoverJob, inventory: &Inventory) -> Result<Ve
     let mut results = BTreeMap::new();
     for (source_idx, source) in job.sources.iter().enumerate() {
         let mut store = ValidationStore::connect(&source.config).await?;
-        let has_differences = store.difference_counts().await?.n_open > 0;
+        let counts = store.difference_counts().await?;
         for mut table in store.tables().await? {
             let open =
                 Selection { table: Some(&table.source), states: Some(&DifferenceState::OPEN), ..Selection::default() };
-            if has_differences && !store.differences(open, 1).await?.is_empty() {
+            if counts.n_open > 0 && !store.differences(open, 1).await?.is_empty() {
                 table.state = TableState::Different(format!("see `dmctl validation show-error {}`", job.request.task));
+            }
+            let ignored = Selection {
+                table: Some(&table.source),
+                states: Some(&[DifferenceState::Ignored]),
+                ..Selection::default()
+            };
+            if counts.n_ignored > 0 && !store.differences(ignored, 1).await?.is_empty() {
+                table.notes.push("except for differences that were ignored".to_owned());
             }
             results.insert((source_idx, table.source.clone()), table);
         }

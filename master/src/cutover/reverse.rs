@@ -3,7 +3,7 @@
 //! It starts behind the last write of the paused forward task, which is then stopped. So no change returns to its origin,
 //! and no event has to be filtered.
 
-use dm_config::db::DbConfig;
+use dm_config::{db::DbConfig, secret};
 use dm_proto::pb;
 use dm_validation::cutover::{
     object::Kind,
@@ -13,11 +13,11 @@ use serde_json::{Value, json};
 
 use super::{
     advice,
-    handover::{self, Switch},
     inventory::Inventory,
     job::{Command, CutoverJob, JobSource, LeaderApi},
     objects::Objects,
     obstacle::{Failure, Obstacle},
+    read_only::{self, Switch},
     undo::{Undo, UndoLog},
 };
 
@@ -38,6 +38,7 @@ pub(super) async fn obstacle(
         (facts.is_tidb, "TiDB has no binlog; use TiCDC"),
         (!facts.log_bin || !facts.binlog_format.eq_ignore_ascii_case("ROW"), "the target has no row-based binlog"),
         (job.sources.len() > 1 || !inventory.is_one_to_one(), "merged sources or tables cannot be split again"),
+        (!objects.hidden.is_empty(), "the source may have triggers or events that its user cannot list"),
         (loses_program, "the source's triggers and events must move to the target; add --create-objects"),
         (objects.active.iter().any(|it| it.original.sql.is_empty()), "a trigger or event of the source cannot be read"),
     ];
@@ -49,7 +50,7 @@ pub(super) async fn start(
     leader: &impl LeaderApi,
     inventory: &Inventory,
     objects: &Objects,
-    undo: &mut UndoLog,
+    undo: &mut UndoLog<'_>,
 ) -> Result<pb::CutoverRollbackPlan, Failure> {
     let (name, source_id) = (reverse_name(&job.request.task), reverse_source_id(&job.request.task));
     let source = job.sources.first().ok_or(Obstacle::NoTables)?;
@@ -60,17 +61,17 @@ pub(super) async fn start(
     let mut target = job.connect_target().await?;
     let end = target.binlog_end().await?.ok_or_else(|| refused("the target has no binlog"))?;
     let source_file =
-        json!({"source-id": source_id, "enable-gtid": target.facts().has_gtid(), "from": login(&job.target)});
+        json!({"source-id": source_id, "enable-gtid": target.facts().has_gtid(), "from": login(job, &job.target)});
     // An earlier cutover may have left it. If it cannot be removed, creating it fails.
     let _absent = leader.execute(Command::RemoveSource(source_id.clone())).await;
     leader.execute(Command::CreateSource(source_file.to_string())).await.map_err(refused)?;
     make_passive(source, objects, undo).await?;
-    undo.push(Undo::Stop(name.clone()));
-    let task_file = advice::task_file(job, inventory, &end, login(&source.config.from), &source_id);
+    undo.push(Undo::Stop(name.clone())).await;
+    let task_file = advice::task_file(job, inventory, &end, login(job, &source.config.from), &source_id);
     leader.execute(Command::Start(task_file)).await.map_err(refused)?;
     let steps = vec![
         format!("To go back: `dmctl cutover {name} --set-read-only --create-objects --reverse`."),
-        format!("To retire the former source: `dmctl stop-task {name}`."),
+        format!("To retire the former source: `dmctl stop-task {name}`, then `dmctl operate-source stop {source_id}`."),
     ];
     Ok(pb::CutoverRollbackPlan {
         target_position: end.to_string(),
@@ -81,26 +82,31 @@ pub(super) async fn start(
 }
 
 /// Lets DM's user write to the former source, and keeps its triggers and events from repeating the target's.
-async fn make_passive(source: &JobSource, objects: &Objects, undo: &mut UndoLog) -> Result<(), Failure> {
+async fn make_passive(source: &JobSource, objects: &Objects, undo: &mut UndoLog<'_>) -> Result<(), Failure> {
     let (config, mut server) = (&source.config.from, source.connect().await?);
     if server.read_only_variables().await?.contains(&("super_read_only", true)) {
-        handover::switch(config, "super_read_only", Switch::Off, undo).await?;
+        read_only::switch(config, "super_read_only", Switch::Off, undo).await?;
     }
     // Backwards, so that an undo creates the triggers in their firing order.
     for active in objects.active.iter().rev() {
         let object = &active.object;
         if object.kind == Kind::Event {
-            undo.execute(config, &object.alter_event("DISABLE"), object.alter_event("ENABLE")).await?;
+            let enable = Undo::Execute(config.clone(), object.alter_event("ENABLE"));
+            undo.execute(config, &object.alter_event("DISABLE"), enable).await?;
         } else {
-            server.execute(&format!("DROP TRIGGER {}", object.name)).await?;
-            undo.push(Undo::CreateTrigger(config.clone(), object.name.clone(), active.original.clone()));
+            let create = Undo::CreateTrigger(config.clone(), object.name.clone(), active.original.clone());
+            undo.execute(config, &format!("DROP TRIGGER {}", object.name), create).await?;
         }
     }
     Ok(())
 }
 
-fn login(server: &DbConfig) -> Value {
-    let mut login = json!({"host": server.host, "port": server.port, "user": server.user, "password": server.password});
+/// The password is encrypted if the cluster has a key.
+fn login(job: &CutoverJob, server: &DbConfig) -> Value {
+    let plain = server.password.expose();
+    let key = job.secret_key.as_ref().filter(|_| !plain.is_empty());
+    let password = key.map_or_else(|| plain.to_owned(), |key| secret::encrypt(key, rand::random(), plain));
+    let mut login = json!({"host": server.host, "port": server.port, "user": server.user, "password": password});
     if let Some(tls) = &server.tls {
         login["security"] = json!({
             "ssl-ca-bytes": tls.ca_pem, "ssl-cert-bytes": tls.cert_pem, "ssl-key-bytes": tls.key_pem,

@@ -25,6 +25,7 @@ struct BinlogScan {
     /// Empty if there is no binlog.
     end: Location,
     is_read_only: bool,
+    is_super_read_only: bool,
     transactions: Option<Vec<(String, u64)>>,
 }
 
@@ -84,6 +85,8 @@ impl<'a> Watch<'a> {
                 warnings.push(format!(
                     "source {id} is not `read_only`: a write after the cutover would not reach the target"
                 ));
+            } else if !look.is_super_read_only || self.job.request.reverse {
+                warnings.push(format!("`read_only` in source {id} does not stop users with ALL PRIVILEGES ON *.*"));
             }
             if look.transactions.is_none() {
                 warnings.push(format!("open transactions of source {id} were not checked: its user lacks PROCESS"));
@@ -98,12 +101,14 @@ impl BinlogScan {
         // In this order, a transaction that commits in between is seen at least once.
         let transactions = server.writing_transactions().await?;
         let end = server.binlog_end().await?.unwrap_or_default();
+        let is_super_read_only = server.read_only_variables().await?.contains(&("super_read_only", true));
         let facts = server.facts();
         Ok(Self {
             at: Instant::now(),
             server_uuid: facts.server_uuid.clone(),
             end,
             is_read_only: facts.read_only,
+            is_super_read_only,
             transactions,
         })
     }

@@ -54,6 +54,7 @@ impl Error {
             | Self::BinlogOff { .. }
             | Self::BinlogFormat { .. } => ErrorKind::InvalidConfig,
             Self::Unchangeable { .. }
+            | Self::Circular { .. }
             | Self::NotReplicating { .. }
             | Self::DmCheckpoint { .. }
             | Self::PlanNotShown

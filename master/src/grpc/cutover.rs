@@ -26,7 +26,7 @@ pub(super) async fn run(
     let unknown = ApiError::task_not_found(&request.task);
     let (tx, rx) = mpsc::channel(QUEUE);
     let job = CutoverJob::new(&service.context, request, tx.clone()).await?.ok_or(unknown)?;
-    let tasks = service.context.tasks.clone();
+    let tasks = service.context.cutovers.tasks.clone();
     tasks.spawn("cutover", async move {
         let report = cutover::run(&job, &AsCaller { service, caller }).await;
         let _gone = tx.send(pb::CutoverEvent { report: Some(report), ..Default::default() }).await;
@@ -65,6 +65,12 @@ impl LeaderApi for AsCaller {
             Ok(response) => response.into_inner(),
             Err(status) => pb::QueryStatusListResponse { msg: status.message().to_owned(), ..Default::default() },
         }
+    }
+
+    async fn validation_report(&self, task: &str) -> Result<pb::ValidationReportResponse, String> {
+        let request = self.request(pb::ValidationReportRequest { task_name: task.to_owned() });
+        let response = body(self.service.validation_report(request).await)?;
+        if response.result { Ok(response) } else { Err(response.msg) }
     }
 
     async fn has_task(&self, task: &str) -> Result<bool, String> {

@@ -20,7 +20,7 @@ pub(super) async fn objects(subtask: &SubtaskConfig, source: &GatheredSource) ->
     let databases: Vec<&str> = source.schemas.iter().map(|schema| schema.name.as_str()).collect();
     let mut objects = Inspector::connect(&subtask.from).await?.objects().await?;
     objects.retain(|(kind, name)| kind != "sequence" && databases.contains(&name.schema.as_str()));
-    Ok(by_kind(objects).chain(hidden_kinds(&source.grants, &databases)).collect())
+    Ok(by_kind(objects).chain(hidden_kinds(&source.grants, &databases).map(hidden_finding)).collect())
 }
 
 fn by_kind(mut objects: Vec<(String, TableName)>) -> impl Iterator<Item = Finding> {
@@ -38,8 +38,15 @@ fn by_kind(mut objects: Vec<(String, TableName)>) -> impl Iterator<Item = Findin
     })
 }
 
-/// `information_schema` silently omits the objects for which the user has no privilege.
-fn hidden_kinds(grants: &Grants, databases: &[&str]) -> Option<Finding> {
+fn hidden_finding((kinds, privileges): (String, String)) -> Finding {
+    Finding::warn(format!("{kinds} are not replicated, and the source user cannot list them without {privileges}"))
+        .with_instruction(
+            "Look them up in information_schema as an administrator, and create them in the target at the cutover.",
+        )
+}
+
+/// The kinds of objects that `information_schema` silently omits for this user, and the privileges that it lacks.
+pub(crate) fn hidden_kinds(grants: &Grants, databases: &[&str]) -> Option<(String, String)> {
     let has = |privilege| databases.iter().all(|database| grants.has_on_schema(privilege, database));
     let sees_routines = grants.has_globally("SELECT") || has("SHOW_ROUTINE") || has("EXECUTE");
     let kinds = [
@@ -49,13 +56,7 @@ fn hidden_kinds(grants: &Grants, databases: &[&str]) -> Option<Finding> {
     ];
     let (kinds, privileges): (Vec<_>, Vec<_>) =
         kinds.into_iter().filter(|(.., is_visible)| !is_visible).map(|(kind, privilege, _)| (kind, privilege)).unzip();
-    (!kinds.is_empty()).then(|| {
-        let (kinds, privileges) = (kinds.join(" and "), privileges.join(" and "));
-        Finding::warn(format!("{kinds} are not replicated, and the source user cannot list them without {privileges}"))
-            .with_instruction(
-                "Look them up in information_schema as an administrator, and create them in the target at the cutover.",
-            )
-    })
+    (!kinds.is_empty()).then(|| (kinds.join(" and "), privileges.join(" and ")))
 }
 
 /// Warns if the source purges binlogs after less than a day.

@@ -1,5 +1,7 @@
 //! What is being written in a server: its binlog, and its open transactions.
 
+use std::time::Duration;
+
 use dm_model::{BinlogPosition, Location};
 use mysql_async::Value;
 
@@ -75,6 +77,15 @@ impl Inspector {
             Err(error) if error.number() == Some(ACCESS_DENIED) => Ok(None),
             answer => answer.map(Some),
         }
+    }
+
+    /// Takes a user-level lock until the connection ends. `false`: another session still holds it after `wait`.
+    ///
+    /// # Errors
+    /// The server refuses `GET_LOCK`, or does not answer.
+    pub async fn user_lock(&mut self, name: &str, wait: Duration) -> Result<bool> {
+        let sql = format!("SELECT GET_LOCK({}, {})", literal(name), wait.as_secs());
+        Ok(self.query::<Option<bool>>(&sql).await? == [Some(true)])
     }
 
     /// TiDB's present timestamp, and for how long it keeps old versions of rows.

@@ -5,15 +5,21 @@ use dm_validation::cutover::{
     account::Account,
     object::{Definition, Kind, Object},
 };
-use mysql_async::Row;
+use mysql_async::{Row, prelude::Queryable};
+use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
 
 use super::{Inspector, limited};
-use crate::{Error, Result, SingleStatement};
+use crate::{
+    Error, Result, SingleStatement,
+    privileges::{Grants, grants},
+};
 
 const SYNTAX_ERROR: u16 = 1064;
 const NOT_PREPARABLE: u16 = 1295;
 /// Errors for a missing privilege on a database, table, column or the server.
 const DENIED: [u16; 4] = [1044, 1142, 1143, 1227];
+/// Further errors that say nothing about a definition: `read_only`, privileges for routines, a missing definer.
+const CIRCUMSTANTIAL: [u16; 5] = [NOT_PREPARABLE, 1290, 1370, 1419, 1449];
 
 /// Each query returns database, name, definer, a trigger's table, and whether the object is active.
 const LISTS: [(Kind, &str); 5] = [
@@ -92,6 +98,45 @@ impl Inspector {
         }
     }
 
+    /// Prepares a definition without executing it, and returns the number and message of the server's objection, such
+    /// as unknown syntax or a second statement. Changes the session as [`create_object`](Self::create_object) does.
+    ///
+    /// # Errors
+    /// The server does not answer.
+    pub async fn check_object(&mut self, database: &str, definition: &Definition) -> Result<Option<(u16, String)>> {
+        let mut statements = definition.statements(database);
+        let create = SingleStatement::new(&statements.pop().unwrap_or_default());
+        statements.extend(create.preparation().map(str::to_owned));
+        for sql in &statements {
+            // The client library would log the refusal as an error.
+            let answer = self.conn.query_drop(sql).with_subscriber(NoSubscriber::default());
+            match limited(async { Ok(answer.await) }).await? {
+                Err(mysql_async::Error::Server(error)) => {
+                    let objects = !DENIED.contains(&error.code) && !CIRCUMSTANTIAL.contains(&error.code);
+                    return Ok(objects.then_some((error.code, error.message)));
+                }
+                answer => answer.map_err(Error::query("check a definition"))?,
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether the event scheduler is on.
+    ///
+    /// # Errors
+    /// The server does not answer.
+    pub async fn runs_events(&mut self) -> Result<bool> {
+        Ok(self.query::<String>("SELECT @@GLOBAL.event_scheduler").await? == ["ON"])
+    }
+
+    /// The privileges of the connection's user.
+    ///
+    /// # Errors
+    /// The server does not answer.
+    pub async fn grants(&mut self) -> Result<Grants> {
+        limited(grants(&mut self.conn)).await
+    }
+
     /// User and host of every account. `None`: the user may not read them.
     ///
     /// # Errors
@@ -116,7 +161,7 @@ impl Inspector {
             self.query::<String>(&format!("SHOW CREATE USER {name}")).await?.concat()
         };
         let grants = self.query(&format!("SHOW GRANTS FOR {name}")).await?;
-        Ok(Account { name, create_sql, grants })
+        Ok(Account { name, create_sql, grants, is_foreign: false })
     }
 
     /// `read_only` and, where it exists, `super_read_only`, in this order, each with whether it is on.

@@ -7,7 +7,10 @@ use std::collections::BTreeSet;
 use dm_ddl::{ParseContext, SqlMode};
 use dm_model::{Flavor, TableName, name::quote_identifier};
 
-use super::{routes::Routes, script::Section};
+use super::{
+    routes::{Routed, Routes},
+    script::Section,
+};
 
 /// In the order of creation. Only views resolve names when they are created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,6 +91,7 @@ pub struct Creation {
     /// Why it cannot be created automatically.
     pub refusal: Option<String>,
     references: BTreeSet<TableName>,
+    flavor: Flavor,
 }
 
 impl Creation {
@@ -105,18 +109,36 @@ impl Creation {
         let refusal = match &routed {
             _ if original.sql.is_empty() => Some("the source's user may not read its definition".to_owned()),
             Err(reason) => Some((*reason).to_owned()),
+            // The `mysql` client parses USE itself, line by line.
+            Ok(_) if name.schema.contains(|c: char| c.is_control() || "`;\\".contains(c)) => {
+                Some("the name of its database is not safe in a script".to_owned())
+            }
             // A view's tables are always qualified.
             Ok(_) if object.kind == Kind::View => None,
             Ok(routed) => routed.ambiguous.first().map(|it| format!("`{it}` may be a renamed table or a column")),
         };
-        let routed = routed.unwrap_or_default();
+        let routed = routed.unwrap_or_else(|_| Routed { sql: original.sql.clone(), ..Routed::default() });
         let definition = Definition { sql: routed.sql, ..original.clone() };
-        Self { object, original, name, definition, refusal, references: routed.references }
+        Self { object, original, name, definition, refusal, references: routed.references, flavor }
     }
 
     /// Kind and name in the target, as in DROP.
     pub fn title(&self) -> String {
         format!("{} {}", self.object.kind.keyword(), self.name)
+    }
+
+    /// Whether it uses one of these objects of the target.
+    pub fn needs_any(&self, names: &BTreeSet<TableName>) -> bool {
+        self.references.iter().any(|it| *it != self.name && names.contains(it))
+    }
+
+    /// The part of a script that gives a trigger or event back to its source.
+    pub fn to_restoration(&self) -> Section {
+        let mut original = self.original.clone();
+        if self.object.kind == Kind::Event {
+            original.sql = self.object.alter_event("ENABLE");
+        }
+        Self::new(self.object.clone(), original, &Routes::default(), self.flavor).to_section()
     }
 
     /// Its part of the script.
@@ -142,4 +164,29 @@ pub fn in_dependency_order(mut waiting: Vec<Creation>) -> Vec<Creation> {
         ordered.push(next);
     }
     ordered
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_refused(database: &str, sql_mode: &str, body: &str) -> bool {
+        let name = TableName::new(database, "g");
+        let object = Object { kind: Kind::Trigger, name, table: None, definer: String::new(), is_active: true };
+        let sql = format!("CREATE TRIGGER g AFTER INSERT ON t FOR EACH ROW {body}");
+        let definition = Definition { sql, sql_mode: sql_mode.to_owned(), time_zone: None };
+        let creation = Creation::new(object, definition, &Routes::default(), Flavor::MariaDb);
+        assert_eq!(creation.to_restoration().refusal, creation.refusal);
+        creation.refusal.is_some()
+    }
+
+    #[test]
+    fn text_that_the_mysql_client_would_split_differently_is_refused() {
+        assert!(!is_refused("a", "ANSI_QUOTES", r#"DO "b", 'c\'', `d\_e`"#));
+        assert!(is_refused("a\nDROP USER x", "", "DO 1"));
+        assert!(is_refused("a", "ANSI_QUOTES", r#"DO "b\""#));
+        assert!(is_refused("a", "MSSQL", "DO [b'c]"));
+        assert!(is_refused("a", "", r"DO `b\`"));
+        assert!(is_refused("a", "", r"DO 1 \! id"));
+    }
 }

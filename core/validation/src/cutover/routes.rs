@@ -25,7 +25,7 @@ pub struct Routes {
 #[derive(Debug, Default)]
 pub struct Routed {
     pub sql: String,
-    /// The migrated objects that it names in full, by their names in the target.
+    /// The migrated objects that it calls or names in full, by their names in the target.
     pub references: BTreeSet<TableName>,
     /// Whether it names a migrated database as `database.*`.
     pub names_database: bool,
@@ -37,15 +37,15 @@ impl Routes {
     /// Rewrites `sql`, whose default database is `from` in the source and `to` in the target.
     ///
     /// # Errors
-    /// The text cannot be lexed, or has a backslash that the `mysql` client would take for a command.
+    /// The text cannot be lexed, or the `mysql` client would read it differently from the server.
     pub fn apply(&self, sql: &str, context: &ParseContext, from: &str, to: &str) -> Result<Routed, &'static str> {
         const UNREADABLE: &str = "its definition cannot be parsed";
         let sql = without_comments(sql, context).map_err(|_| UNREADABLE)?;
         let tokens = lex(&sql, context).map_err(|_| UNREADABLE)?.tokens;
-        if tokens.iter().any(|token| token.kind == TokenKind::Symbol('\\')) {
-            return Err(UNREADABLE);
-        }
         let text = |idx: usize| tokens.get(idx).and_then(|it| sql.get(it.span.start..it.span.end)).unwrap_or_default();
+        if tokens.iter().enumerate().any(|(idx, token)| confuses_client(token.kind, text(idx))) {
+            return Err("it has a name or backslash that is not safe in a script");
+        }
         let name = |idx: usize| identifier(tokens.get(idx)?.kind, text(idx));
         let (mut routed, mut copied) = (Routed::default(), 0);
         for (idx, token) in tokens.iter().enumerate() {
@@ -63,6 +63,7 @@ impl Routes {
                 // In a GRANT, an unescaped underscore is a wildcard.
                 (quote_identifier(&target.replace('_', "\\_").replace('%', "\\%")), idx)
             } else if let Some(target) = self.objects.get(&TableName::new(from, first.as_str())) {
+                routed.references.extend((text(idx + 1) == "(").then(|| target.clone()));
                 if target.schema == to && target.table == first {
                     continue;
                 }
@@ -81,6 +82,12 @@ impl Routes {
         routed.sql.push_str(&sql[copied..]);
         Ok(routed)
     }
+}
+
+/// The client has backslash commands, knows neither `ANSI_QUOTES` nor brackets, and some versions unescape in backticks.
+fn confuses_client(kind: TokenKind, text: &str) -> bool {
+    let is_odd_name = text.starts_with('[') || text.contains("\\`") || text.contains("\\\"");
+    kind == TokenKind::Symbol('\\') || (kind == TokenKind::QuotedName && is_odd_name)
 }
 
 fn identifier(kind: TokenKind, text: &str) -> Option<String> {

@@ -19,7 +19,7 @@ use dm_state::{
 };
 use tracing::info;
 
-use super::{start_position, unfinished_copy};
+use super::{direction, start_position, unfinished_copy};
 use crate::{
     api::{
         ApiError, PerSource, SourceOutcome, StateView, password,
@@ -70,6 +70,7 @@ pub(crate) async fn start(
         return Ok(StartedTask { subtasks: PerSource::new(unknown), check_result: String::new() });
     }
     let new = new_subtasks(&state, &task, &sources, request.remove_meta)?;
+    direction::check_start(&state, &task, &parsed.text)?;
     let running = state.subtasks_of_task(&task).next();
     if let Some(running) = running
         && config_of(context, &state, &running.id)?.shard_mode != parsed.task.shard_mode
