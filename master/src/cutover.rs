@@ -156,7 +156,7 @@ async fn verify(
     proof.wait(job, &watch).await?;
     report.tables = proof::tables(job, &inventory).await?;
     require_none(&of_tables(job, report))?;
-    counters::raise(job, &inventory, &mut report.counters).await?;
+    report.counters = counters::raise(job, &inventory).await?;
     require_none(&watch.look().await?)?;
     require_none(&wait_for_target(job, leader, &watch).await)?;
     report.sources = watch.positions();

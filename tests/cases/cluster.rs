@@ -10,8 +10,6 @@ mod backup;
 mod binlog_gaps;
 #[path = "cluster/commands.rs"]
 mod commands;
-#[path = "cluster/cutover.rs"]
-mod cutover;
 #[path = "cluster/duplicate_keys.rs"]
 mod duplicate_keys;
 #[path = "cluster/durability.rs"]

@@ -66,7 +66,7 @@ pub(super) async fn rollback_plan(job: &CutoverJob, inventory: &Inventory) -> Re
             .to_owned()
     };
     let resume = if job.stops_task() { String::new() } else { format!(", and run `dmctl resume-task {task}`") };
-    let unlock = if job.request.set_read_only { "run SET GLOBAL read_only = OFF in the source, " } else { "" };
+    let unlock = if job.request.set_read_only { "run SET GLOBAL read_only = OFF in the source, then " } else { "" };
     way.steps = vec![
         format!("Until the first write to the target: {unlock}let the application use the source again{resume}."),
         format!("To be able to go back later: {later}"),

@@ -2,9 +2,13 @@
 //! after it.
 
 use dm_validation::cutover::counter::Counter;
+use futures::future::try_join_all;
 
 use super::{inventory::Inventory, job::CutoverJob};
 use crate::error::Error;
+
+/// TiDB needs a DDL job for each table, and runs those of different tables concurrently.
+const MAX_CONNECTIONS: usize = 8;
 
 pub(super) async fn statements(job: &CutoverJob, inventory: &Inventory) -> Result<Vec<String>, Error> {
     let is_tidb = job.connect_target().await?.facts().is_tidb;
@@ -18,14 +22,22 @@ pub(super) async fn statements(job: &CutoverJob, inventory: &Inventory) -> Resul
     Ok(of_tables.chain(of_sequences).collect())
 }
 
-/// Adds each statement to `executed` when it has succeeded.
-pub(super) async fn raise(job: &CutoverJob, inventory: &Inventory, executed: &mut Vec<String>) -> Result<(), Error> {
+/// Returns the statements that it has executed.
+pub(super) async fn raise(job: &CutoverJob, inventory: &Inventory) -> Result<Vec<String>, Error> {
     let statements = statements(job, inventory).await?;
-    job.say(format!("raising counters in the target: {}", statements.len()));
+    if !statements.is_empty() {
+        job.say(format!("raising counters in the target: {}", statements.len()));
+        let shares: Vec<_> =
+            statements.chunks(statements.len().div_ceil(MAX_CONNECTIONS)).map(|it| execute(job, it)).collect();
+        try_join_all(shares).await?;
+    }
+    Ok(statements)
+}
+
+async fn execute(job: &CutoverJob, statements: &[String]) -> Result<(), Error> {
     let mut target = job.connect_target().await?;
     for sql in statements {
-        target.execute(&sql).await?;
-        executed.push(sql);
+        target.execute(sql).await?;
     }
     Ok(())
 }

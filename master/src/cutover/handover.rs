@@ -92,7 +92,11 @@ async fn create(job: &CutoverJob, creation: &Creation) -> dm_mysql::Result<()> {
 }
 
 fn note(creation: &Creation, created: dm_mysql::Result<()>, report: &mut CutoverReport) -> Result<(), Obstacle> {
-    created.map_err(|error| Obstacle::NotCreated { reason: format!("{}: {}", creation.title(), Chain(&error)) })?;
+    if let Err(error) = created {
+        // The error's own text repeats the definition.
+        let cause = std::error::Error::source(&error).map_or_else(|| error.to_string(), ToString::to_string);
+        return Err(Obstacle::NotCreated { reason: format!("{}: {cause}", creation.title()) });
+    }
     report.created_objects.push(creation.title());
     Ok(())
 }

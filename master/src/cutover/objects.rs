@@ -80,7 +80,7 @@ impl Objects {
     async fn check(&mut self, mut target: Inspector) -> Result<(), Error> {
         let accounts = target.account_names().await?;
         if self.active.iter().any(|it| it.object.kind == Kind::Event && it.refusal.is_none()) {
-            self.lacks_event_scheduler = !target.runs_events().await?;
+            self.lacks_event_scheduler = !target.is_on("event_scheduler").await?;
         }
         let names = self.missing_names();
         for creation in self.missing.iter_mut().filter(|it| it.refusal.is_none()) {

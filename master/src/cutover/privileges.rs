@@ -3,9 +3,10 @@
 use dm_model::Flavor;
 use dm_mysql::{
     ServerFacts,
+    inspector::Inspector,
     privileges::{Grants, PrivilegeNeed},
 };
-use dm_validation::cutover::object::Kind;
+use dm_validation::cutover::object::{Creation, Kind};
 
 use super::{inventory::Inventory, job::CutoverJob, objects::Objects, obstacle::Obstacle};
 use crate::error::Error;
@@ -26,22 +27,51 @@ pub(super) async fn obstacles(
             let shards = inventory.tables.values().flat_map(|table| &table.shards);
             let databases: Vec<&str> = shards.map(|shard| shard.name.schema.as_str()).collect();
             missing.extend(grants.missing(PrivilegeNeed::Target, &databases));
+            // A trigger is dropped only by a user who can create it again.
+            let active: Vec<&Creation> = objects.active.iter().collect();
+            missing.extend(for_definers(&mut server, &source.config.from.user, &grants, &active).await?);
             if job.request.set_read_only || server.facts().read_only {
                 missing.extend(for_read_only(&grants, server.facts(), "CONNECTION_ADMIN"));
             }
         }
         obstacles.extend(obstacle(format!("source {}", source.id()), missing));
     }
-    let (grants, mut missing) = (job.connect_target().await?.grants().await?, Vec::new());
+    let mut target = job.connect_target().await?;
+    let (grants, mut missing) = (target.grants().await?, Vec::new());
     if job.request.reverse {
         missing.extend(grants.missing(PrivilegeNeed::Replication, &[]));
     }
-    for creation in objects.missing.iter().filter(|it| job.request.create_objects && it.refusal.is_none()) {
+    let created: Vec<&Creation> =
+        objects.missing.iter().filter(|it| job.request.create_objects && it.refusal.is_none()).collect();
+    missing.extend(for_definers(&mut target, &job.target.user, &grants, &created).await?);
+    for creation in created {
         let needed = to_create(creation.object.kind).iter();
         missing.extend(needed.filter(|it| !grants.has_on_schema(it, &creation.name.schema)).map(ToString::to_string));
     }
     obstacles.extend(obstacle("the target".to_owned(), missing));
     Ok(obstacles)
+}
+
+/// The missing global privileges for creating `objects`. See "Stored Object Access Control" and "Stored Program Binary
+/// Logging" in the MySQL manual.
+async fn for_definers(
+    server: &mut Inspector,
+    user: &str,
+    grants: &Grants,
+    objects: &[&Creation],
+) -> Result<Vec<String>, Error> {
+    let is_restricted = server.facts().log_bin && !server.is_on("log_bin_trust_function_creators").await?;
+    let facts = server.facts();
+    let has_system_users = facts.flavor == Flavor::MySql && !facts.is_tidb && facts.version_number >= (8, 0, 16);
+    let sets_definers = ["SET USER", "SET_USER_ID", "SET_ANY_DEFINER"].iter().any(|it| grants.has_globally(it));
+    let mut needed = Vec::new();
+    for Creation { object, .. } in objects {
+        let definer = object.definer.rsplit_once('@').map_or("", |(name, _)| name);
+        let is_unsafe = is_restricted && matches!(object.kind, Kind::Function | Kind::Trigger);
+        needed.extend((is_unsafe || (definer != user && !sets_definers)).then_some("SUPER"));
+        needed.extend((has_system_users && definer == "root").then_some("SYSTEM_USER"));
+    }
+    Ok(needed.into_iter().filter(|it| !grants.has_globally(it)).map(str::to_owned).collect())
 }
 
 /// An undo drops a routine, which needs ALTER ROUTINE.

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 use dm_model::{Location, error::Chain};
 use dm_mysql::validation::{Selection, Setting, ValidationStore};
 use dm_proto::pb::{self, TableResult};
-use dm_validation::record::{DifferenceState, Mode, Status, TableState};
+use dm_validation::record::{ChangeCounts, DifferenceState, Mode, Status, TableState};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -65,7 +65,7 @@ impl Proof {
     pub(super) async fn wait(&self, job: &CutoverJob, watch: &Watch<'_>) -> Result<(), Failure> {
         let ends: Vec<_> = watch.ends().collect();
         for (validator, (source, end)) in self.0.iter().zip(ends) {
-            validator.wait(job, source, end).await?;
+            validator.wait(job, watch, source, end).await?;
         }
         Ok(())
     }
@@ -73,7 +73,13 @@ impl Proof {
 
 impl Validator {
     /// The timeout begins anew whenever a scan advances.
-    async fn wait(&self, job: &CutoverJob, source: &JobSource, end: &Location) -> Result<(), Failure> {
+    async fn wait(
+        &self,
+        job: &CutoverJob,
+        watch: &Watch<'_>,
+        source: &JobSource,
+        end: &Location,
+    ) -> Result<(), Failure> {
         let mut store = ValidationStore::connect(&source.config).await?;
         let (mut advanced_at, mut said_at, mut n_rows) = (Instant::now(), Instant::now(), 0);
         let patience = if job.may_compare() { job.timeout().max(URGENT_FOR) } else { Duration::ZERO };
@@ -95,12 +101,23 @@ impl Validator {
             if std::mem::replace(&mut n_rows, status.n_round_rows) != status.n_round_rows {
                 advanced_at = Instant::now();
             }
-            let missing = status.error.map_or(missing, |error| error.message);
-            let obstacle = Obstacle::NotValidated { id: source.id().clone(), missing };
-            if advanced_at.elapsed() >= patience {
-                return Err(obstacle.into());
-            }
-            if said_at.elapsed() >= PROGRESS_INTERVAL {
+            let has_timed_out = advanced_at.elapsed() >= patience;
+            if has_timed_out || said_at.elapsed() >= PROGRESS_INTERVAL {
+                // A changed row is not judged while a transaction has changed it again.
+                let waits_for_rows = job.may_compare()
+                    && n_pending == 0
+                    && status.error.is_none()
+                    && status.pending != ChangeCounts::default();
+                let open = if waits_for_rows { watch.open_transaction(source).await? } else { None };
+                let missing = status
+                    .error
+                    .map(|error| error.message)
+                    .or(status.waiting.map(|it| format!("{missing}; validation waits for {it}")))
+                    .unwrap_or(missing);
+                let obstacle = open.unwrap_or(Obstacle::NotValidated { id: source.id().clone(), missing });
+                if has_timed_out {
+                    return Err(obstacle.into());
+                }
                 job.say(format!("waiting: {obstacle}"));
                 said_at = Instant::now();
             }

@@ -103,7 +103,7 @@ async fn make_passive(source: &JobSource, objects: &Objects, undo: &mut UndoLog<
 
 /// The password is encrypted if the cluster has a key.
 fn login(job: &CutoverJob, server: &DbConfig) -> Value {
-    let plain = server.password.expose();
+    let plain = server.password.0.as_str();
     let key = job.secret_key.as_ref().filter(|_| !plain.is_empty());
     let password = key.map_or_else(|| plain.to_owned(), |key| secret::encrypt(key, rand::random(), plain));
     let mut login = json!({"host": server.host, "port": server.port, "user": server.user, "password": password});

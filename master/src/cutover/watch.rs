@@ -63,6 +63,14 @@ impl<'a> Watch<'a> {
         Ok(obstacles)
     }
 
+    /// A transaction of `source` that has had uncommitted changes since the last look.
+    pub(super) async fn open_transaction(&self, source: &JobSource) -> Result<Option<Obstacle>, Error> {
+        let now = BinlogScan::read(&mut source.connect().await?).await?;
+        let last = self.job.sources.iter().zip(&self.last).find(|(it, _)| it.id() == source.id());
+        let connection = last.and_then(|(_, last)| now.open_since(last));
+        Ok(connection.map(|it| Obstacle::Uncommitted { id: source.id().clone(), whose: format!("connection {it}") }))
+    }
+
     /// Where each source's binlog ended at the last look.
     pub(super) fn ends(&self) -> impl Iterator<Item = (&JobSource, &Location)> {
         self.job.sources.iter().zip(self.last.iter().map(|look| &look.end))

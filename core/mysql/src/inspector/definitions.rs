@@ -121,12 +121,13 @@ impl Inspector {
         Ok(None)
     }
 
-    /// Whether the event scheduler is on.
+    /// Whether a global variable exists and is ON.
     ///
     /// # Errors
     /// The server does not answer.
-    pub async fn runs_events(&mut self) -> Result<bool> {
-        Ok(self.query::<String>("SELECT @@GLOBAL.event_scheduler").await? == ["ON"])
+    pub async fn is_on(&mut self, variable: &'static str) -> Result<bool> {
+        let rows: Vec<(String, String)> = self.query(&format!("SHOW GLOBAL VARIABLES LIKE '{variable}'")).await?;
+        Ok(rows.iter().any(|(_, value)| value == "ON"))
     }
 
     /// The privileges of the connection's user.

@@ -107,7 +107,9 @@ impl Creation {
             ParseContext { sql_mode: SqlMode::parse(&original.sql_mode), flavor, version: None, tidb_comments: false };
         let routed = routes.apply(&original.sql, &context, &object.name.schema, &name.schema);
         let refusal = match &routed {
-            _ if original.sql.is_empty() => Some("the source's user may not read its definition".to_owned()),
+            _ if original.sql.is_empty() => {
+                Some("the source's user needs SHOW VIEW and SELECT ON *.* to read it".to_owned())
+            }
             Err(reason) => Some((*reason).to_owned()),
             // The `mysql` client parses USE itself, line by line.
             Ok(_) if name.schema.contains(|c: char| c.is_control() || "`;\\".contains(c)) => {

@@ -1,95 +1,11 @@
-//! `dmctl cutover` from a MariaDB and a MySQL source into MariaDB and into TiDB.
-
-use std::os::unix::fs::PermissionsExt;
+//! What keeps a cutover from saying "ready": differences, writes and lag.
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{
-    Server, ServerKind, ServerOptions, Version,
-    cluster::{Cluster, Options},
-    config_text, wait,
-};
+use dm_tests::{Server, ServerKind, Version, wait};
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
-use tempfile::TempDir;
 
-use super::fixture::{SOON, source_text};
-
-const UTF8: &str = "CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci";
-
-struct Environment {
-    cluster: Cluster,
-    maria: Server,
-    mysql: Server,
-    target: Server,
-    folder: TempDir,
-}
-
-impl Environment {
-    async fn start(target: Version, n_masters: usize) -> Result<Self> {
-        let folder = tempfile::tempdir()?;
-        let (maria, mysql, target) = tokio::try_join!(
-            Server::start(ServerKind::MariaDb, ServerOptions::default()),
-            Server::start(ServerKind::MySql, ServerOptions::default()),
-            Server::start(target, ServerOptions::default().with_server_id(2)),
-        )?;
-        let cluster = Cluster::start(folder.path(), Options { n_masters, n_workers: 1, ..Options::default() }).await?;
-        let env = Self { cluster, maria, mysql, target, folder };
-        let by_position = source_text("maria", &env.maria).replace("enable-gtid: true", "enable-gtid: false");
-        env.with_file(&["operate-source", "create"], &by_position).await?;
-        env.with_file(&["operate-source", "create"], &source_text("mysql", &env.mysql)).await?;
-        Ok(env)
-    }
-
-    async fn with_file(&self, command: &[&str], text: &str) -> Result<()> {
-        std::fs::write(self.folder.path().join("given.yaml"), text)?;
-        let answer = self.cluster.dmctl().json(&[command, &["given.yaml"]].concat()).await?;
-        ensure!(answer["result"] == true, "{answer}");
-        Ok(())
-    }
-
-    /// Starts a task for the schema of the same name, and waits until the target has everything.
-    async fn migrate(&self, name: &str, sources: &[&str], instance: &str, sections: &str) -> Result<()> {
-        let instances: Vec<String> =
-            sources.iter().map(|id| format!("{{source-id: {id}, block-allow-list: b, {instance}}}")).collect();
-        let text = format!(
-            "{}mysql-instances: [{}]\nblock-allow-list: {{b: {{do-dbs: [{name}]}}}}\n{sections}",
-            config_text::task_head(name, "all", &config_text::database(self.target.port())),
-            instances.join(", ")
-        );
-        self.with_file(&["start-task"], &text).await?;
-        self.cutover(&format!("{name} --dry-run --skip * --accept-incomplete"), &[]).await.map(drop)
-    }
-
-    /// The report, which must have the obstacles with these codes.
-    async fn cutover(&self, arguments: &str, obstacles: &[u64]) -> Result<Value> {
-        let timeout = if arguments.contains("--timeout") { "" } else { "--timeout 80s" };
-        let quiet_time = if arguments.contains("--quiet-time") { "" } else { "--quiet-time 200ms" };
-        let line = format!("cutover --recompare {quiet_time} {timeout} {arguments}");
-        let output = self.cluster.dmctl().run(&line.split_whitespace().collect::<Vec<_>>()).await?;
-        let report: Value = serde_json::from_str(&output.stdout).context(output.stderr)?;
-        let codes: Vec<u64> = items(&report["obstacles"]).filter_map(|obstacle| obstacle["code"].as_u64()).collect();
-        ensure!(codes == obstacles, "{line}: {report}\n{}", self.shown("query-status").await?);
-        ensure!(output.code == Some(i32::from(!obstacles.is_empty())));
-        Ok(report)
-    }
-
-    async fn shown(&self, line: &str) -> Result<String> {
-        let words: Vec<&str> = line.split(' ').chain(["--output", "table"]).collect();
-        Ok(self.cluster.dmctl().run(&words).await?.stdout)
-    }
-
-    async fn stop(&self, task: &str) -> Result<()> {
-        self.cluster.dmctl().ok(&["stop-task", task]).await.map(drop)
-    }
-}
-
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
-}
-
-fn results(report: &Value) -> Vec<&str> {
-    items(&report["tables"]).filter_map(|table| table["result"].as_str()).collect()
-}
+use crate::fixture::{Environment, SOON, UTF8, items, results, source_text};
 
 /// The type in the source, the type in the target, a value, and a value that is nearly the same.
 const VALUES: [(&str, &str, &str, &str); 19] = [
@@ -173,15 +89,17 @@ async fn shards_chunks_and_filters(env: &Environment) -> Result<()> {
     ensure!(findings.starts_with("Warnings") && findings.contains("keyless"), "{findings}");
 
     env.maria.execute(&["DELETE FROM shop.log WHERE id = 1"]).await?;
-    let report = env.cutover("shop", &[60545]).await?;
-    ensure!(results(&report) == ["Equal", "NotCompared", "Equal", "Equal"], "{report}");
+    env.cutover("shop --skip shop.log", &[60545]).await?;
+    let report = env.cutover("shop --dry-run", &[]).await?;
+    ensure!(report["tables"][1]["notes"].to_string().contains("only the target has"), "{report}");
+    ensure!(results(&report) == ["Equal"; 4], "{report}");
     ensure!(report["tables"][2]["sourceRows"] == "10504" && report["tables"][3]["sourceRows"] == "10500", "{report}");
 
     let damage =
         ["UPDATE shop.keyless SET v = 0", "UPDATE shop.orders SET shard = 2 WHERE id = 10000", "DROP TABLE shop.words"];
     env.target.execute(&damage).await?;
-    let report = env.cutover("shop", &[60544, 60545]).await?;
-    ensure!(results(&report) == ["Different", "NotCompared", "Different", "Different"], "{report}");
+    let report = env.cutover("shop", &[60544]).await?;
+    ensure!(results(&report) == ["Different", "Equal", "Different", "Different"], "{report}");
     ensure!(report["tables"][2]["msg"].to_string().contains("validation show-error"), "{report}");
     let report = env.cutover("shop --skip shop.* --accept-incomplete", &[]).await?;
     ensure!(report["rollbackPlan"]["taskFile"] == "", "{report}");
@@ -301,7 +219,6 @@ async fn the_application_moves_and_goes_back(env: &Environment) -> Result<()> {
     ensure!(env.shown("list-member").await?.matches("alive").count() == env.cluster.master_names().len());
 
     let text = env.shown("cutover app --quiet-time 200ms").await?;
-    println!("{text}");
     ensure!(
         text.contains("ready for the application") && env.shown("query-status app").await?.contains("Paused"),
         "{text}"
@@ -337,104 +254,23 @@ async fn the_application_moves_and_goes_back(env: &Environment) -> Result<()> {
     Ok(())
 }
 
-/// The kinds of objects that Sakila has, and an event. The first view by name depends on the second.
-const LIBRARY: [&str; 11] = [
-    "CREATE DATABASE lib CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci",
-    "USE lib",
-    "CREATE TABLE book (id INT PRIMARY KEY)",
-    "CREATE TABLE audit (n INT AUTO_INCREMENT PRIMARY KEY, book_id INT)",
-    "CREATE TRIGGER log_book AFTER INSERT ON book FOR EACH ROW BEGIN INSERT INTO audit (book_id) VALUES (NEW.id); END",
-    "CREATE FUNCTION twice(n INT) RETURNS INT DETERMINISTIC RETURN 2 * n",
-    "CREATE PROCEDURE add_book(n INT) BEGIN DO ';'; INSERT INTO lib.book VALUES (n); END",
-    "CREATE VIEW z_ids AS SELECT id FROM book",
-    "CREATE VIEW a_count AS SELECT COUNT(*) AS n FROM z_ids",
-    "CREATE EVENT nightly ON SCHEDULE EVERY 1 DAY DO DO 1",
-    "CALL add_book(1)",
-];
-
-async fn migrate_library(env: &Environment, id: &str, source: &Server) -> Result<()> {
-    source.execute(&LIBRARY).await?;
-    env.migrate("lib", &[id], "route-rules: [r]", "routes: {r: {schema-pattern: lib, target-schema: moved}}").await
-}
-
 #[tokio::test(flavor = "multi_thread")]
-async fn objects_move_from_mysql_and_back_and_there_again() -> Result<()> {
+async fn a_dry_run_lists_everything_that_mysql_lacks() -> Result<()> {
     let env = &Environment::start(ServerKind::MariaDb.into(), 1).await?;
-    migrate_library(env, "mysql", &env.mysql).await?;
-    env.mysql.execute_as_root(&["CREATE USER reader IDENTIFIED BY 'x'", "GRANT SELECT ON lib.* TO reader"]).await?;
-    env.cutover("lib --reverse", &[60963]).await?;
-    let accounts = env.folder.path().join("lib-accounts.sql");
-    ensure!(std::fs::metadata(&accounts)?.permissions().mode() & 0o777 == 0o600);
-    ensure!(std::fs::read_to_string(&accounts)?.contains("\nGRANT SELECT ON `moved`.* TO `reader`"));
-
-    let there = ("lib", &env.target, "moved");
-    for (n_books, (task, server, db)) in (2..).zip([there, ("lib-back", &env.mysql, "lib"), there]) {
-        // The quiet time does not apply to a read-only source.
-        env.cutover(&format!("{task} --set-read-only --create-objects --reverse --quiet-time 1h"), &[]).await?;
-        ensure!(server.number("SELECT @@read_only").await? == 0);
-        server.execute(&[&format!("CALL {db}.add_book({n_books})")]).await?;
-        ensure!(server.number(&format!("SELECT {db}.twice(n) FROM {db}.a_count")).await? == 2 * n_books);
-        ensure!(server.number(&format!("SELECT COUNT(*) FROM {db}.audit")).await? == n_books);
-    }
-    env.cutover("lib-back --dry-run", &[]).await.map(drop)
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs TiDB"]
-async fn tidb_takes_only_the_views_of_mysql() -> Result<()> {
-    let env = &Environment::start(Version::TIDB, 1).await?;
-    migrate_library(env, "mysql", &env.mysql).await?;
-    env.cutover("lib --create-objects", &[60962; 4]).await?;
-    env.cutover("lib --create-objects --accept-incomplete", &[]).await?;
-    ensure!(env.target.number("SELECT n FROM moved.a_count").await? == 1);
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_chain_that_ends_in_mysql_loses_nothing() -> Result<()> {
-    let env = &Environment::start(ServerKind::MariaDb.into(), 1).await?;
-    migrate_library(env, "maria", &env.maria).await?;
-    env.with_file(&["operate-source", "create"], &source_text("middle", &env.target)).await?;
-    let head = config_text::task_head("tail", "all", &config_text::database(env.mysql.port()));
-    let rest = "mysql-instances: [{source-id: middle, block-allow-list: b}]\nblock-allow-list: {b: {do-dbs: [moved]}}";
-    env.with_file(&["start-task"], &format!("{head}{rest}")).await?;
-    env.cutover("lib --create-objects --reverse", &[]).await?;
-    env.target.execute(&["CALL moved.add_book(2)"]).await?;
-    env.cutover("lib-back --create-objects --reverse", &[]).await?;
-    env.maria.execute(&["CALL lib.add_book(3)"]).await?;
-    env.cutover("lib --dry-run", &[]).await?;
-    env.cutover("tail --dry-run", &[]).await?;
-    ensure!(env.mysql.number("SELECT COUNT(*) FROM moved.audit").await? == 3);
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mysql_is_writable_again_after_a_killed_dmctl_and_after_a_failure() -> Result<()> {
-    let env = &Environment::start(ServerKind::MariaDb.into(), 1).await?;
-    migrate_library(env, "mysql", &env.mysql).await?;
-    let read_only_is = |value| {
-        wait::until("read_only", SOON, move || async move {
-            Ok((env.mysql.number("SELECT @@read_only").await? == value).then_some(()))
+    env.mysql.execute(&[&format!("CREATE DATABASE app {UTF8}"), "CREATE TABLE app.t (id INT PRIMARY KEY)"]).await?;
+    env.migrate("app", &["mysql"], "", "").await?;
+    env.mysql.execute_as_root(&["REVOKE SUPER, SYSTEM_VARIABLES_ADMIN, TRIGGER ON *.* FROM dm"]).await?;
+    let says = |flags: &'static str, parts: &'static [&str]| {
+        wait::until("the dry run", SOON, move || async move {
+            let text = env.shown(&format!("cutover app --dry-run{flags}")).await?;
+            ensure!(parts.iter().all(|part| text.contains(part)), "{text}");
+            Ok(Some(()))
         })
     };
-    // The reader holds up the raising of this counter.
-    env.mysql.execute(&["BEGIN", "INSERT INTO lib.audit VALUES (900, 0)", "ROLLBACK"]).await?;
-    let mut reader = env.target.session().await?;
-    reader.query_drop("BEGIN").await?;
-    reader.query_drop("SELECT * FROM moved.audit").await?;
-    // Dropping the future kills dmctl.
-    tokio::select! {
-        report = env.cutover("lib --set-read-only", &[]) => anyhow::bail!("the cutover did not wait: {report:?}"),
-        seen = read_only_is(1) => seen?,
-    }
-    read_only_is(0).await?;
-    reader.query_drop("COMMIT").await?;
-
-    env.target.execute(&["CREATE TABLE moved.a_count (n INT)"]).await?;
-    env.cutover("lib --set-read-only --create-objects", &[60962]).await?;
-    ensure!(env.target.number("SELECT moved.twice(1)").await.is_err());
-    env.mysql.execute(&["CALL lib.add_book(2)"]).await?;
-    env.cutover("lib --dry-run", &[]).await.map(drop)
+    says(" --set-read-only --reverse", &["lacks SYSTEM_VARIABLES_ADMIN", "(60963)", "not running in mode `full`"])
+        .await?;
+    env.cluster.dmctl().ok(&["validation", "start", "app", "--mode", "full"]).await?;
+    says("", &["is ready for a cutover", "cannot list without TRIGGER"]).await
 }
 
 /// MyISAM puts the row 9 where the deleted one was, so it gets the number 1 only in the source.

@@ -1,0 +1,12 @@
+//! `dmctl cutover` between MariaDB, MySQL and TiDB.
+
+#[path = "cutover/fixture.rs"]
+mod fixture;
+#[path = "cutover/objects.rs"]
+mod objects;
+#[path = "cutover/proof.rs"]
+mod proof;
+#[path = "cutover/reverse.rs"]
+mod reverse;
+#[path = "cutover/undo.rs"]
+mod undo;

@@ -1,0 +1,135 @@
+//! Views, stored programs and accounts: the scripts, and text from a hostile source.
+
+use std::os::unix::fs::PermissionsExt;
+
+use anyhow::{Result, ensure};
+use dm_mysql::inspector::Inspector;
+use dm_tests::{Server, ServerKind, ServerOptions, Version};
+use dm_validation::cutover::object::Definition;
+use mysql_async::{Conn, prelude::Queryable};
+
+use crate::fixture::{Environment, migrate_library};
+
+const ACCOUNTS: [&str; 3] =
+    ["CREATE USER app IDENTIFIED BY 'x'", "GRANT INSERT ON lib.* TO app", "GRANT SELECT ON lib.a_count TO app"];
+
+async fn run_scripts(env: &Environment) -> Result<()> {
+    for name in ["lib-accounts.sql", "lib-objects.sql", "lib-object-grants.sql"] {
+        ensure!(std::fs::metadata(env.folder.path().join(name))?.permissions().mode() & 0o777 == 0o600);
+        env.run_script(name, &env.target).await?;
+    }
+    Ok(())
+}
+
+async fn the_application_works(target: &Server) -> Result<()> {
+    let mut app = Conn::new(target.opts_as("app", "x")).await?;
+    app.query_drop("INSERT INTO moved.book VALUES (2)").await?;
+    ensure!(app.query_first("SELECT n FROM moved.a_count").await? == Some(2));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_scripts_of_mysql_mark_what_mariadb_cannot_take() -> Result<()> {
+    let env = &Environment::start(ServerKind::MariaDb.into(), 1).await?;
+    migrate_library(env, "mysql", &env.mysql).await?;
+    env.mysql.execute_as_root(&ACCOUNTS).await?;
+    let views = [
+        "CREATE VIEW lib.own AS SELECT n FROM lib.book, LATERAL (SELECT id AS n) d",
+        "CREATE VIEW lib.on_own AS SELECT n FROM lib.own",
+    ];
+    env.mysql.execute(&views).await?;
+    env.cutover("lib --create-objects", &[60962; 2]).await?;
+    env.cutover("lib", &[]).await?;
+    ensure!(env.file("lib-objects.sql")?.matches("-- SKIPPED").count() == 2);
+    run_scripts(env).await?;
+    ensure!(Conn::new(env.target.opts_as("app", "")).await.is_err());
+    env.target.execute(&["ALTER USER app IDENTIFIED BY 'x' ACCOUNT UNLOCK"]).await?;
+    the_application_works(&env.target).await?;
+    ensure!(env.target.number("SELECT COUNT(*) FROM moved.audit").await? == 2);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_scripts_of_a_hostile_source_only_create_its_objects() -> Result<()> {
+    let env = &Environment::start(ServerKind::MariaDb.into(), 1).await?;
+    migrate_library(env, "maria", &env.maria).await?;
+    let hostile = [
+        "USE lib",
+        "CREATE VIEW `v``;\nCREATE DATABASE owned;\x1b[2J` AS SELECT ';0;\nCREATE DATABASE owned;' AS a",
+        "CREATE PROCEDURE quoted() DO '\nDELIMITER ;\n;0;\nCREATE DATABASE owned;\n\\\\! touch owned'",
+        "CREATE USER `';CREATE DATABASE owned;#`",
+        "CREATE PROCEDURE stacked() DO 1",
+        "SET sql_mode = 'MSSQL'",
+        "CREATE PROCEDURE bracket() SELECT 1 AS ['], ';\nCREATE DATABASE owned;'",
+        "UPDATE mysql.proc SET body = 'DO 1; CREATE DATABASE owned' WHERE name = 'stacked'",
+    ];
+    env.maria.execute_as_root(&[&["SET sql_log_bin = 0"][..], &ACCOUNTS, &hostile].concat()).await?;
+    let text = env.shown("cutover lib --quiet-time 200ms").await?;
+    ensure!(text.contains("is ready") && !text.contains('\x1b') && text.contains("`bracket` is skipped"), "{text}");
+    run_scripts(env).await?;
+    env.target.execute(&["CALL moved.quoted()", "CREATE DATABASE owned"]).await?;
+    the_application_works(&env.target).await
+}
+
+/// The server is the last defense: these texts have not passed DM's lexer.
+async fn a_second_statement_never_runs(version: impl Into<Version>) -> Result<()> {
+    let server = Server::start(version, ServerOptions::default()).await?;
+    server.execute(&["CREATE DATABASE a", "CREATE TABLE a.t (n INT)"]).await?;
+    let mut session = Inspector::connect(&server.config()).await?;
+    let creations = [
+        "CREATE VIEW v AS SELECT 1",
+        "CREATE PROCEDURE p() BEGIN DO 1; END",
+        "CREATE FUNCTION f() RETURNS INT DETERMINISTIC RETURN 1",
+        "CREATE TRIGGER g AFTER INSERT ON t FOR EACH ROW DO 1",
+        "CREATE EVENT e ON SCHEDULE EVERY 1 DAY DO DO 1",
+    ];
+    let attacks = [
+        ("", "; CREATE DATABASE owned"),
+        ("", "; CREATE DATABASE owned -- "),
+        ("", " /*!; CREATE DATABASE owned */"),
+        ("", "\0; CREATE DATABASE owned"),
+        ("NO_BACKSLASH_ESCAPES", r" + '\'; CREATE DATABASE owned -- '"),
+        ("'; CREATE DATABASE owned -- ", ""),
+    ];
+    for create in creations.into_iter().take(if session.facts().is_tidb { 1 } else { usize::MAX }) {
+        for (sql_mode, tail) in attacks {
+            let definition = Definition { sql: format!("{create}{tail}"), sql_mode: sql_mode.into(), time_zone: None };
+            ensure!(session.check_object("a", &definition).await?.is_some(), "{definition:?}");
+            ensure!(session.create_object("a", &definition).await.is_err(), "{definition:?}");
+        }
+        let definition = Definition { sql: create.into(), ..Definition::default() };
+        ensure!(session.check_object("a", &definition).await?.is_none(), "{create}");
+        session.create_object("a", &definition).await?;
+    }
+    server.execute(&["CREATE DATABASE owned"]).await
+}
+
+#[tokio::test]
+async fn no_second_statement_runs_in_mariadb() -> Result<()> {
+    a_second_statement_never_runs(ServerKind::MariaDb).await
+}
+
+#[tokio::test]
+async fn no_second_statement_runs_in_mysql() -> Result<()> {
+    a_second_statement_never_runs(ServerKind::MySql).await
+}
+
+#[tokio::test]
+#[ignore = "needs TiDB"]
+async fn no_second_statement_runs_in_tidb() -> Result<()> {
+    a_second_statement_never_runs(Version::TIDB).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs TiDB"]
+async fn tidb_takes_only_the_views_of_mysql() -> Result<()> {
+    let env = &Environment::start(Version::TIDB, 1).await?;
+    migrate_library(env, "mysql", &env.mysql).await?;
+    env.mysql.execute_as_root(&ACCOUNTS).await?;
+    env.cutover("lib --create-objects", &[60962; 4]).await?;
+    env.cutover("lib --create-objects --accept-incomplete", &[]).await?;
+    ensure!(env.target.number("SELECT n FROM moved.a_count").await? == 1);
+    env.run_script("lib-accounts.sql", &env.target).await?;
+    env.run_script("lib-object-grants.sql", &env.target).await?;
+    the_application_works(&env.target).await
+}
