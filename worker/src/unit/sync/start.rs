@@ -33,6 +33,7 @@ use dm_mysql::{
 use dm_replication::{
     coordinator::FIRST_EXECUTION_NUMBER,
     engine::{Merges, Views},
+    merges::repeated_targets,
     name_case::Spelling,
     source::xa::Xid,
     table_check::TablesToCheck,
@@ -135,6 +136,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
         return Err(Failure::new(no_appliers()).into());
     }
 
+    // Choose the location. `facts` are the subtask's notes in the target, such as the `--start-time` last used.
     let first = choose(ownership, copy.as_ref(), facts.start_time.as_deref()).await?;
     let leaves_copy = matches!(first, First::Reset { leaves_copy: true, .. });
     // After a reset, the stored XA transactions are discarded: their PREPARE may be read again.
@@ -169,6 +171,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
     if !ownership.config.enable_gtid {
         resume.location.gtid = None;
     }
+    // Check that the source's binlog was not reset since the position was stored.
     let is_as_stored =
         rows.iter().zip(&ownership.takeover.taken.rows).all(|(now, then)| now.row_version == then.row_version);
     let stored = facts.binlog_file.as_ref().filter(|_| is_as_stored);
@@ -192,6 +195,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
     {
         write_in_place(ownership, row, &[task_fact::put(target, &Fact::Appliers(n_appliers))]).await?;
     }
+    // The task's other sources read this list to determine which target tables they share with this one.
     merges.unseen = unseen_tables(ownership, &replicated, &table_defs);
     if let Some(row) = rows.first_mut().filter(|_| !ownership.others.rules().is_empty()) {
         write_in_place(ownership, row, &[task_fact::put(target, &Fact::UnseenTables(merges.unseen.clone()))]).await?;
@@ -506,7 +510,7 @@ impl StartTables {
         let _ = conn.disconnect().await;
         let mut merges =
             Merges { others: ownership.others.clone(), is_sharded: ownership.config.is_sharded(), ..Merges::default() };
-        let (mut targets, mut replicated) = (BTreeSet::new(), Vec::new());
+        let (mut targets, mut replicated) = (Vec::new(), Vec::new());
         let is_replicated =
             |entry: &TableEntry| entry.is_table() && ownership.rules.block_allow.allows_table(&entry.name);
         let entries = entries?;
@@ -514,11 +518,11 @@ impl StartTables {
         for entry in entries.into_iter().filter(is_replicated) {
             let routed = ownership.rules.router.route_table(&entry.name, ownership.context.id.source.as_str());
             let routed = routed.map_err(|error| Failure::new(Report::of(&error as &dyn Coded, Retry::Never)))?;
-            if !targets.insert(routed.table.clone()) {
-                merges.targets.insert(routed.table);
-            }
+            targets.push(routed.table);
             replicated.push(entry.name);
         }
+        merges.targets = repeated_targets(&targets);
+        let targets = BTreeSet::from_iter(targets);
         Ok(Self { replicated, merges, targets, children: children?, source_zone: source_zone?, views })
     }
 }

@@ -31,6 +31,7 @@ use dm_schema::{
         lineage::{inherits_charset, names_charset},
     },
     table_defs::FOREIGN_KEYS_CHANGED,
+    without_extracted_columns,
 };
 use dm_snapshot::overlap_filter::OverlapFilter;
 use dm_translate::{Product, Translator};
@@ -45,13 +46,22 @@ use crate::{
 };
 
 /// The lookup stage. It leaves its results in [`Schemas`].
+///
+/// For example, a task without a full copy reads `ALTER TABLE t MODIFY c TEXT` before any row of `t`. To translate it,
+/// the definition of `t` before the ALTER must be derived first.
 pub(super) struct DdlLookup<'a> {
     pub(super) config: &'a Config,
+    /// The reader's position. Its `number` counts source transactions; one `was_committed` if an earlier run applied
+    /// it.
     pub(super) cursor: &'a Cursor,
+    /// Whether this is the main binlog reader (*stream*) or one for lagging tables, and which DDLs an earlier one
+    /// began.
     pub(super) detached: &'a DetachedTables,
+    /// Earlier DDLs that the target has not finished.
     pub(super) pending: &'a PendingWork,
     pub(super) foreign_keys: &'a ForeignKeys,
     pub(super) schemas: &'a mut Schemas,
+    /// Determines which changes the full copy already includes.
     pub(super) overlap: &'a mut OverlapFilter,
 }
 
@@ -164,10 +174,8 @@ impl DdlLookup<'_> {
         if self.pending.is_postponed(self.cursor, &routed) {
             return Err(Blocked::Ddl(routed.target.clone()));
         }
-        let mut target = self.schemas.target_table_def(&routed.target)?.as_deref().cloned();
-        if let Some(target) = &mut target {
-            target.columns.retain(|it| !routed.extracted.iter().any(|(name, _)| name.eq_ignore_ascii_case(&it.name)));
-        }
+        let target =
+            self.schemas.target_table_def(&routed.target)?.map(|it| without_extracted_columns(&it, &routed.extracted));
         let answer = self.schemas.answer_from(self.cursor, table, self.cursor.stream.transaction_location())?;
         if let Some(blocked) = self.foreign_keys.renamed_parent(self.schemas, self.pending, table) {
             return Err(blocked);
@@ -371,7 +379,7 @@ impl DdlLookup<'_> {
         let may_exist = !merges.is_listed
             || self.schemas.table_defs.without_table_def().any(|(name, it)| name == table && it == Existence::MayExist);
         let target = self.schemas.target_name(table);
-        if !may_exist || !target.is_some_and(|it| merges.is_sharded || merges.targets.contains(&it)) {
+        if !may_exist || !target.is_some_and(|it| merges.may_be_merged(&it)) {
             return Ok(false);
         }
         let Some(merged) = self.table_in_target(table)? else { return Ok(false) };
@@ -392,7 +400,7 @@ impl DdlLookup<'_> {
         let Ok(Some(target)) = self.schemas.target_of(table) else { return Ok(false) };
         // A DDL that still runs has removed the table here, or it would be known.
         let is_running = self.pending.changes_any(&self.schemas.catalog.uses(&target));
-        if is_running || self.config.merges.is_sharded || self.config.merges.targets.contains(&target) {
+        if is_running || self.config.merges.may_be_merged(&target) {
             return Ok(false);
         }
         Ok(self.table_in_target(table)?.is_some())

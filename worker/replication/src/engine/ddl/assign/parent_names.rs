@@ -18,11 +18,14 @@ impl DdlAssigner<'_> {
     /// A table that must reach this DDL first. `own` is a table of the DDL that this stream applies.
     ///
     /// Only one table is returned, because partners wait for each other, and two shards of one lock must not.
+    ///
+    /// The caller suspends the DDL's tables, with the returned one as their *partner*. `detached` knows which tables
+    /// this stream applies (`has_table`), and which lag behind the main stream, the subtask's regular binlog reader.
     pub(super) fn table_to_wait_for(&self, named: &DdlObjects, own: &TableName) -> Result<Option<TableName>, Blocked> {
         // The target of a shard keeps its name.
         let can_be_renamed = |parent: &&TableName| {
             let is_merged =
-                |target| self.config.merges.targets.contains(&target) || self.schemas.catalog.is_merged(&target);
+                |target| self.config.merges.is_known_merged(&target, self.schemas.catalog.is_known_to_lock(&target));
             !self.detached.has_table(parent) && !self.schemas.target_name(parent).is_some_and(is_merged)
         };
         let parents: Vec<&TableName> = named.loose_parents.iter().filter(can_be_renamed).collect();
