@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use dm_mysql::inspector::Inspector;
 use dm_tests::{Server, ServerKind, ServerOptions, Version};
 use dm_validation::cutover::object::Definition;
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 
 use crate::fixture::{Environment, migrate_library};
 
@@ -22,7 +22,10 @@ async fn run_scripts(env: &Environment) -> Result<()> {
 }
 
 async fn the_application_works(target: &Server) -> Result<()> {
-    let mut app = Conn::new(target.opts_as("app", "x")).await?;
+    // TiDB has no RSA key exchange, so caching_sha2_password needs TLS or a socket.
+    let socket = Some(target.dir().join("s")).filter(|it| target.version() == Version::TIDB && it.exists());
+    let login = OptsBuilder::from_opts(target.opts_as("app", "x")).socket(socket.map(|it| it.display().to_string()));
+    let mut app = Conn::new(login).await?;
     app.query_drop("INSERT INTO moved.book VALUES (2)").await?;
     ensure!(app.query_first("SELECT n FROM moved.a_count").await? == Some(2));
     Ok(())
