@@ -2,8 +2,12 @@
 
 #[path = "validator/fixture.rs"]
 mod fixture;
+#[path = "validator/intended.rs"]
+mod intended;
 #[path = "validator/recovery.rs"]
 mod recovery;
+#[path = "validator/scanner.rs"]
+mod scanner;
 #[path = "validator/tables.rs"]
 mod tables;
 #[path = "validator/timing.rs"]

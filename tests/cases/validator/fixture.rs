@@ -98,7 +98,17 @@ impl Records {
 
     pub(crate) async fn round(&self) -> Result<()> {
         let round = self.store().await?.request_round().await?;
-        self.until("a round ends", |it| it.min_round >= round && it.finished_round >= round).await.map(drop)
+        self.until("a round ends", |it| {
+            it.min_round >= round && it.finished_round >= round && it.gap(None) != Some(Gap::TablesPending)
+        })
+        .await
+        .map(drop)
+    }
+
+    /// The source tables that have a note with this text.
+    pub(crate) async fn noted(&self, text: &str) -> Result<Vec<String>> {
+        let tables = self.store().await?.tables().await?.into_iter();
+        Ok(tables.filter(|it| it.notes.concat().contains(text)).map(|it| it.source.table).collect())
     }
 
     /// Checks every difference that was ever stored, and every table that is not compared.
