@@ -114,6 +114,10 @@ async fn prepare(job: &CutoverJob, leader: &impl LeaderApi, report: &mut Cutover
     obstacles.extend(privileges::obstacles(job, &inventory, &objects).await?);
     obstacles.extend(reverse::obstacle(job, &inventory, &objects).await?);
     obstacles.extend(objects.obstacles(job));
+    // Otherwise the wait for the end of the writes gives a replica time to reconnect.
+    if job.request.dry_run || job.request.set_read_only || !obstacles.is_empty() {
+        obstacles.extend(watch::stuck_replicas(job).await?);
+    }
     if job.request.dry_run {
         report.counters = counters::statements(job, &inventory).await?;
     }

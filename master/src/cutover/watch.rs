@@ -2,7 +2,7 @@
 //! logged write between the first and the last look is missed. Each look has its own connection: hours may lie between.
 
 use dm_model::Location;
-use dm_mysql::inspector::Inspector;
+use dm_mysql::{inspector::Inspector, replica_status::ReplicaLag};
 use dm_proto::pb;
 use dm_validation::cutover::writes::written;
 use tokio::time::Instant;
@@ -102,6 +102,16 @@ impl<'a> Watch<'a> {
         }
         warnings
     }
+}
+
+/// The sources that are replicas and need an operator. Mere lag is normal while the application writes.
+pub(super) async fn stuck_replicas(job: &CutoverJob) -> Result<Vec<Obstacle>, Error> {
+    let mut obstacles = Vec::new();
+    for source in &job.sources {
+        let lag = source.connect().await?.replica_lag().await?.filter(|it| !matches!(it, ReplicaLag::Behind { .. }));
+        obstacles.extend(lag.map(|lag| Obstacle::Replica { id: source.id().clone(), lag }));
+    }
+    Ok(obstacles)
 }
 
 impl BinlogScan {
