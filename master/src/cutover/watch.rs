@@ -2,7 +2,7 @@
 //! logged write between the first and the last look is missed. Each look has its own connection: hours may lie between.
 
 use dm_model::Location;
-use dm_mysql::inspector::Inspector;
+use dm_mysql::{inspector::Inspector, replica_status::ReplicaLag};
 use dm_proto::pb;
 use dm_validation::cutover::writes::written;
 use tokio::time::Instant;
@@ -25,6 +25,7 @@ struct BinlogScan {
     /// Empty if there is no binlog.
     end: Location,
     is_read_only: bool,
+    is_super_read_only: bool,
     transactions: Option<Vec<(String, u64)>>,
 }
 
@@ -62,6 +63,14 @@ impl<'a> Watch<'a> {
         Ok(obstacles)
     }
 
+    /// A transaction of `source` that has had uncommitted changes since the last look.
+    pub(super) async fn open_transaction(&self, source: &JobSource) -> Result<Option<Obstacle>, Error> {
+        let now = BinlogScan::read(&mut source.connect().await?).await?;
+        let last = self.job.sources.iter().zip(&self.last).find(|(it, _)| it.id() == source.id());
+        let connection = last.and_then(|(_, last)| now.open_since(last));
+        Ok(connection.map(|it| Obstacle::Uncommitted { id: source.id().clone(), whose: format!("connection {it}") }))
+    }
+
     /// Where each source's binlog ended at the last look.
     pub(super) fn ends(&self) -> impl Iterator<Item = (&JobSource, &Location)> {
         self.job.sources.iter().zip(self.last.iter().map(|look| &look.end))
@@ -84,6 +93,8 @@ impl<'a> Watch<'a> {
                 warnings.push(format!(
                     "source {id} is not `read_only`: a write after the cutover would not reach the target"
                 ));
+            } else if !look.is_super_read_only || self.job.request.reverse {
+                warnings.push(format!("`read_only` in source {id} does not stop users with ALL PRIVILEGES ON *.*"));
             }
             if look.transactions.is_none() {
                 warnings.push(format!("open transactions of source {id} were not checked: its user lacks PROCESS"));
@@ -93,17 +104,29 @@ impl<'a> Watch<'a> {
     }
 }
 
+/// The sources that are replicas and need an operator. Mere lag is normal while the application writes.
+pub(super) async fn stuck_replicas(job: &CutoverJob) -> Result<Vec<Obstacle>, Error> {
+    let mut obstacles = Vec::new();
+    for source in &job.sources {
+        let lag = source.connect().await?.replica_lag().await?.filter(|it| !matches!(it, ReplicaLag::Behind { .. }));
+        obstacles.extend(lag.map(|lag| Obstacle::Replica { id: source.id().clone(), lag }));
+    }
+    Ok(obstacles)
+}
+
 impl BinlogScan {
     async fn read(server: &mut Inspector) -> Result<Self, Error> {
         // In this order, a transaction that commits in between is seen at least once.
         let transactions = server.writing_transactions().await?;
         let end = server.binlog_end().await?.unwrap_or_default();
+        let is_super_read_only = server.read_only_variables().await?.contains(&("super_read_only", true));
         let facts = server.facts();
         Ok(Self {
             at: Instant::now(),
             server_uuid: facts.server_uuid.clone(),
             end,
             is_read_only: facts.read_only,
+            is_super_read_only,
             transactions,
         })
     }
