@@ -7,6 +7,7 @@
 //! not match the stored value. Only JSON needs a cast in WHERE, which the statement generator adds.
 
 pub mod charset;
+mod member_names;
 pub mod plain;
 pub mod text;
 mod timestamp_range;

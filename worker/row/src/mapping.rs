@@ -23,6 +23,7 @@ pub use crate::mapping_spec::Spec;
 pub use crate::mapping_spec::index_columns;
 use crate::{
     keys::RowKeys,
+    keys::collation::{fold_of, push_folded},
     literal::{
         Dialect, LiteralPlan,
         charset::{Charset, CharsetName},
@@ -127,6 +128,9 @@ impl Mapping {
                 continue;
             }
             let plan = LiteralPlan::new(spec.source_table_def, source, target, spec.dialect);
+            let plan = plan.naming_members(source, target, |text, key| {
+                push_folded(fold_of(spec.target_table_def, target, spec.dialect), text, key);
+            });
             let plan = if spec.ends_in_2038 { plan.ending_in_2038() } else { plan };
             columns.push(MappedColumn {
                 quoted: quote_identifier(&target.name),

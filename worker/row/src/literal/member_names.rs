@@ -1,0 +1,46 @@
+//! Writes ENUM and SET values by name where that is unambiguous. The target's definition is cached, so a member's
+//! number would select another member after somebody has reordered them in the target.
+
+use std::collections::BTreeSet;
+
+use dm_ddl::table::{Column, DataType};
+
+use super::{LiteralKind, LiteralPlan, quoted};
+
+impl LiteralPlan {
+    /// `fold` appends the comparison key of a string in the collation of `target`.
+    pub(crate) fn naming_members(
+        mut self,
+        source: &Column,
+        target: &Column,
+        fold: impl Fn(&str, &mut Vec<u8>),
+    ) -> Self {
+        match (&source.data_type, &target.data_type) {
+            (DataType::Enum { members }, DataType::Enum { members: theirs })
+                if are_plain(theirs, &fold) && members.iter().all(|it| theirs.contains(it)) =>
+            {
+                let literals = std::iter::once(b"0".to_vec()).chain(members.iter().map(|it| quoted(it))).collect();
+                self.kind = LiteralKind::Enum { literals, n_members: members.len() };
+            }
+            (DataType::Set { members }, DataType::Set { members: theirs })
+                if are_plain(theirs, &fold) && theirs.starts_with(members) =>
+            {
+                self.kind = LiteralKind::Set { members: members.clone() };
+            }
+            _ => {}
+        }
+        self
+    }
+}
+
+/// Whether every charset has these names, none can be read as a number, and no two are equal in the collation.
+fn are_plain(members: &[String], fold: impl Fn(&str, &mut Vec<u8>)) -> bool {
+    let mut seen = BTreeSet::new();
+    members.iter().all(|member| {
+        let mut key = Vec::new();
+        fold(member, &mut key);
+        member.starts_with(|it: char| it.is_ascii_alphabetic())
+            && member.bytes().all(|it| it.is_ascii_alphanumeric() || b" _-./:+".contains(&it))
+            && seen.insert(key)
+    })
+}
