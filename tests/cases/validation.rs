@@ -8,5 +8,7 @@ mod damage;
 mod fixture;
 #[path = "validation/random.rs"]
 mod random;
+#[path = "validation/repair.rs"]
+mod repair;
 #[path = "validation/workload.rs"]
 mod workload;

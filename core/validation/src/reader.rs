@@ -83,6 +83,27 @@ impl Reader {
 
     /// A query for at least the rows with these keys. `None` if the extracted values rule all of them out.
     pub fn lookup_query(&self, keys: &[Key]) -> Option<String> {
+        self.lookup_condition(keys).map(|condition| self.select(&condition))
+    }
+
+    /// An expression with which a server hashes a row's key. Unlike `=`, it ignores collations and takes every type.
+    pub fn key_hash(&self) -> String {
+        let hash = |field: &Field| {
+            let value =
+                if field.form == NormalForm::Float { field.expression.clone() } else { quote_identifier(&field.name) };
+            format!("IFNULL(SHA2({value}, 256), '-')")
+        };
+        format!("SHA2(CONCAT({}), 256)", join(self.fields[..self.n_key_fields].iter().map(hash), ", "))
+    }
+
+    /// A condition for exactly the rows of `key` for which the server has returned one of these [hashes](Self::key_hash).
+    pub fn exact_condition(&self, key: &Key, hashes: &BTreeSet<String>) -> Option<String> {
+        let (near, hashes) =
+            (self.lookup_condition(std::slice::from_ref(key))?, hashes.iter().map(|it| literal::quote(it)));
+        Some(format!("({near}) AND {} IN ({})", self.key_hash(), join(hashes, ",")))
+    }
+
+    fn lookup_condition(&self, keys: &[Key]) -> Option<String> {
         let is_possible = |values: &Vec<Option<&[u8]>>| {
             self.fields
                 .iter()
@@ -95,12 +116,12 @@ impl Reader {
         let matching = |keys: &[Vec<Option<&[u8]>>]| {
             join(searched().map(|(at, field)| self.one_of(field, keys.iter().map(|key| key[at]).collect())), " AND ")
         };
-        Some(self.select(&match searched().count() {
+        Some(match searched().count() {
             0 => "TRUE".to_owned(),
             // All servers use an index for OR, but MariaDB does not for `(a, b) IN (…)`.
             2.. if self.has_index => join(keys.chunks(1).map(matching), " OR "),
             _ => matching(&keys),
-        }))
+        })
     }
 
     /// How many of `keys` one lookup should take. Without an index each lookup reads the whole table, so `n_wanted`
@@ -158,7 +179,7 @@ impl Reader {
     }
 
     /// A query for the rows that match an SQL condition.
-    pub fn select(&self, condition: &str) -> String {
+    fn select(&self, condition: &str) -> String {
         let list = join(self.fields.iter().map(|field| field.expression.clone()), ", ");
         format!("SELECT {list} FROM {} WHERE {condition}", self.side.name)
     }

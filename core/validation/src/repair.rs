@@ -8,6 +8,9 @@ mod tests;
 
 use crate::rule::{Observation, Unlogged};
 
+/// The most identical rows that one transaction inserts or deletes.
+const MAX_COPIES: u64 = 1_000;
+
 /// As in [`rule::Step`](crate::rule::Step), unless described.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
@@ -53,6 +56,7 @@ pub enum Refusal {
     Definition,
     Filtered,
     OtherSource,
+    TooMany,
     Value,
 }
 
@@ -65,6 +69,7 @@ pub fn decide(seen: &Observation, has_unique_key: bool, unlogged: Unlogged) -> A
     match (seen.source.n_rows, seen.target.n_rows) {
         _ if seen.source == seen.target => Action::Nothing,
         (2.., _) | (_, 2..) if has_unique_key => Action::Refuse(Refusal::Ambiguous),
+        (wanted, found) if wanted.abs_diff(found) > MAX_COPIES => Action::Refuse(Refusal::TooMany),
         (wanted, found) if wanted > found => Action::Insert(wanted - found),
         (wanted, found) if wanted < found => Action::Delete(found - wanted),
         _ => Action::Update,
@@ -78,6 +83,7 @@ impl Refusal {
             Self::Definition => "the table's key has changed, or its definition does not match the target's",
             Self::Filtered => "the task's rules may cause this difference",
             Self::OtherSource => "another source may write this row",
+            Self::TooMany => "the number of its copies differs too much",
             Self::Value => "the target stores or computes a different value",
         }
     }

@@ -7,9 +7,9 @@ use mysql_async::prelude::Queryable;
 use crate::fixture::{expect, pair, script, start};
 
 /// A column type, the source's value, and the damaged value.
-type Damage = (&'static str, &'static str, &'static str);
+pub(crate) type Damage = (&'static str, &'static str, &'static str);
 
-const COMMON: &[Damage] = &[
+pub(crate) const COMMON: &[Damage] = &[
     ("TINYINT", "-128", "-127"),
     ("SMALLINT UNSIGNED", "65535", "65534"),
     ("MEDIUMINT", "-1", "1"),
@@ -53,9 +53,9 @@ const COMMON: &[Damage] = &[
     ("JSON", r#"'{"a": 1}'"#, r#"'{"a": "1"}'"#),
     ("JSON", "'null'", "NULL"),
 ];
-const GEOMETRY: Damage = ("GEOMETRY", "POINT(1, 1)", "POINT(1, 1.0000000000000002e0)");
-const VECTOR: Damage = ("VECTOR(2)", "STRING_TO_VECTOR('[1,1]')", "STRING_TO_VECTOR('[1,1.0000001]')");
-const MARIADB: &[Damage] = &[
+pub(crate) const GEOMETRY: Damage = ("GEOMETRY", "POINT(1, 1)", "POINT(1, 1.0000000000000002e0)");
+pub(crate) const VECTOR: Damage = ("VECTOR(2)", "STRING_TO_VECTOR('[1,1]')", "STRING_TO_VECTOR('[1,1.0000001]')");
+pub(crate) const MARIADB: &[Damage] = &[
     GEOMETRY,
     ("UUID", "'123e4567-e89b-12d3-a456-426614174000'", "'123e4567-e89b-12d3-a456-426614174001'"),
     ("INET4", "'192.0.2.1'", "'192.0.2.2'"),

@@ -1,12 +1,18 @@
 //! The interface between replication and its validator. No call blocks replication.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{Duration, Instant},
+};
 
 use dm_model::{Location, TableName};
 use dm_validation::record::{Status, TableState};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::hold::RepairTarget;
+
+/// Each update of a missing row is a divergence. Without this interval, its table would be scanned continuously.
+const SUSPECT_INTERVAL: Duration = Duration::from_secs(600);
 
 /// What replication has committed in the target.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,7 +36,8 @@ pub struct Handle {
 pub struct Inbox {
     pub(crate) progress: watch::Receiver<Progress>,
     seen_detachments: BTreeMap<TableName, u64>,
-    seen_divergences: BTreeMap<TableName, u64>,
+    /// The number of divergences at the last scan that they caused, and its time.
+    seen_divergences: BTreeMap<TableName, (u64, Instant)>,
     /// Requests that are not answered yet. They outlive a session.
     pub(crate) waiting: BTreeMap<TableName, Vec<oneshot::Sender<Option<TableState>>>>,
     pub(crate) requests: mpsc::UnboundedReceiver<Request>,
@@ -117,9 +124,18 @@ impl Inbox {
         if !self.waiting.is_empty() {
             return Vec::new();
         }
-        let seen = std::mem::replace(&mut self.seen_divergences, self.progress.borrow().divergences.clone());
-        let new = self.seen_divergences.iter().filter(|(table, count)| seen.get(*table) != Some(*count));
-        new.map(|(table, _)| table.clone()).collect()
+        let mut tables = Vec::new();
+        for (table, count) in &self.progress.borrow().divergences {
+            if self
+                .seen_divergences
+                .get(table)
+                .is_none_or(|(seen, at)| seen != count && at.elapsed() > SUSPECT_INTERVAL)
+            {
+                self.seen_divergences.insert(table.clone(), (*count, Instant::now()));
+                tables.push(table.clone());
+            }
+        }
+        tables
     }
 
     pub(crate) async fn replication_started(&mut self) {

@@ -6,7 +6,7 @@ use dm_mysql::fence::SqlWrite;
 use dm_row::literal::Dialect;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::error::{Error, Result};
+const EXPIRED: &str = "the servers answer too slowly, and replication cannot be paused for longer";
 
 /// Replication answers with a channel for transactions once it has paused, or drops the request.
 pub type HoldRequest = oneshot::Sender<mpsc::Sender<RepairWrite>>;
@@ -20,34 +20,28 @@ pub struct RepairTarget {
     pub ends_in_2038: bool,
 }
 
-/// One transaction. The reply is the target's error number if it refused a statement.
+/// One transaction. The reply says why it was not committed, if so.
 #[derive(Debug)]
 pub struct RepairWrite {
     pub statements: Vec<SqlWrite>,
-    pub reply: oneshot::Sender<Option<u16>>,
+    pub reply: oneshot::Sender<Option<String>>,
 }
 
 /// Dropping it lets replication continue.
 pub(crate) struct Hold(mpsc::Sender<RepairWrite>);
 
 impl Hold {
-    pub(crate) async fn acquire(target: &RepairTarget) -> Result<Self> {
+    /// `None` if replication cannot pause now.
+    pub(crate) async fn acquire(target: &RepairTarget) -> Option<Self> {
         let (request, granted) = oneshot::channel();
-        target.holds.send(request).await.map_err(|_| not_held())?;
-        granted.await.map(Self).map_err(|_| not_held())
+        target.holds.send(request).await.ok()?;
+        granted.await.map(Self).ok()
     }
 
-    pub(crate) async fn write(&self, statements: Vec<SqlWrite>) -> Result<Option<u16>> {
+    /// Commits one transaction, or says why that has failed.
+    pub(crate) async fn write(&self, statements: Vec<SqlWrite>) -> Result<(), String> {
         let (reply, answer) = oneshot::channel();
-        self.0.send(RepairWrite { statements, reply }).await.map_err(|_| not_held())?;
-        answer.await.map_err(|_| not_held())
+        self.0.send(RepairWrite { statements, reply }).await.map_err(|_| EXPIRED)?;
+        answer.await.map_err(|_| EXPIRED)?.map_or(Ok(()), Err)
     }
-
-    pub(crate) fn is_over(&self) -> bool {
-        self.0.is_closed()
-    }
-}
-
-fn not_held() -> Error {
-    Error::Waiting("replication to pause for a repair".to_owned())
 }

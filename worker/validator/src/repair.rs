@@ -1,11 +1,11 @@
-//! Repairs the differences that an operator has selected, by the rule of [`dm_validation::repair`].
+//! Repairs the differences for which that was requested, by the rule of [`dm_validation::repair`].
 //!
-//! A row and the new state of its difference commit together. A row that is changing stays requested; one that cannot
-//! be repaired is reopened with the reason.
+//! A write commits together with a note on its difference, which counts as repaired once the row was read back. Every
+//! attempt reads both sides again, so none repeats a write. What cannot be repaired is reopened with the reason.
 
 mod batch;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dm_model::error::Chain;
 use dm_mysql::{
@@ -15,112 +15,179 @@ use dm_mysql::{
 use dm_validation::{
     record::{DifferenceKind, DifferenceState, StoredDifference},
     repair::{Action, Refusal},
+    row::Key,
 };
+use tokio::time::sleep;
 use tracing::{debug, info, warn};
 
 use self::batch::Batch;
 use crate::{
     catalog::Entry,
     error::{Error, Result},
-    hold::RepairTarget,
+    hold::{Hold, RepairTarget},
     job::Job,
 };
 
 /// Rows per pause of replication.
 const BATCH_ROWS: usize = 50;
+/// A table's remaining rows are given up after this many passes that have finished none of them.
+const MAX_IDLE_PASSES: u32 = 5;
+const PASS_PAUSE: Duration = Duration::from_secs(1);
+/// Ends the note of a difference whose repair has committed.
+const WRITTEN: &str = " (row written)";
 pub(crate) const REQUESTED: &[DifferenceState] = &[DifferenceState::RepairRequested];
 
-pub(crate) async fn run(job: Job, requested: Vec<StoredDifference>) -> Result<()> {
+/// The result of one attempt at a difference, with a note or a reason.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Outcome {
+    Repaired(String),
+    WasEqual,
+    Again(String),
+    Refused(String),
+}
+
+struct Repairer {
+    job: Job,
+    target: RepairTarget,
+    store: ValidationStore,
+}
+
+pub(crate) async fn run(job: Job, mut requested: Vec<StoredDifference>) -> Result<()> {
     let target = job.context.progress.borrow().repair_target.clone();
     let Some(target) = target else { return Ok(()) };
-    let mut store = Box::pin(ValidationStore::connect(&job.context.subtask.config)).await?;
-    let mut by_table: BTreeMap<_, Vec<StoredDifference>> = BTreeMap::new();
+    let store = Box::pin(ValidationStore::connect(&job.context.subtask.config)).await?;
+    requested.sort_by_key(rank);
+    let mut by_table: BTreeMap<_, Vec<u64>> = BTreeMap::new();
     for stored in requested {
-        by_table.entry(stored.difference.source.clone()).or_default().push(stored);
+        by_table.entry(stored.difference.source).or_default().push(stored.id);
     }
-    let catalog = job.context.catalog();
-    for (table, mut requested) in by_table {
+    let (catalog, mut repairer) = (job.context.catalog(), Repairer { job, target, store });
+    for (table, ids) in by_table {
         let Some(entry) = catalog.find(&table) else { continue };
-        // Deletes and updates free the unique values that later rows need.
-        requested.sort_by_key(|it| match it.difference.kind {
-            DifferenceKind::Extra => 0,
-            DifferenceKind::Changed => 1,
-            DifferenceKind::Missing => 2,
-        });
-        for batch in requested.chunks(BATCH_ROWS) {
-            let Err(error) = Box::pin(repair(&job, entry, &target, &mut store, batch)).await else { continue };
-            match (error.refusal(), error) {
-                (Some(why), _) => reopen(&mut store, batch, REQUESTED, &why).await?,
-                (None, error @ (Error::Stale | Error::Waiting(_))) => {
-                    debug!(%table, error = %Chain(&error), "repair postponed");
-                    break;
+        let Err(error) = Box::pin(repairer.repair_table(entry, ids.clone())).await else { continue };
+        match (error.refusal(), error) {
+            (Some(why), _) => repairer.finish(entry, &ids, Outcome::Refused(why)).await?,
+            (None, error @ (Error::Stale | Error::Waiting(_))) => {
+                debug!(%table, error = %Chain(&error), "repair postponed");
+                sleep(PASS_PAUSE).await;
+            }
+            (None, error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+impl Repairer {
+    async fn repair_table(&mut self, entry: &Arc<Entry>, mut ids: Vec<u64>) -> Result<()> {
+        let mut n_idle_passes = 0;
+        loop {
+            let mut left = Vec::new();
+            for batch in ids.chunks(BATCH_ROWS) {
+                let mut by_outcome: BTreeMap<Outcome, Vec<u64>> = BTreeMap::new();
+                for (id, outcome) in Box::pin(self.attempt(entry, batch)).await? {
+                    match outcome {
+                        Outcome::Again(_) if n_idle_passes < MAX_IDLE_PASSES => left.push(id),
+                        last => by_outcome.entry(last).or_default().push(id),
+                    }
                 }
-                (None, error) => return Err(error),
+                for (outcome, ids) in by_outcome {
+                    self.finish(entry, &ids, outcome).await?;
+                }
             }
+            if left.is_empty() {
+                return Ok(());
+            }
+            n_idle_passes += u32::from(left.len() == ids.len());
+            ids = left;
+            sleep(PASS_PAUSE).await;
         }
     }
-    Ok(())
+
+    /// Pauses replication once.
+    async fn attempt(&mut self, entry: &Arc<Entry>, ids: &[u64]) -> Result<Vec<(u64, Outcome)>> {
+        let (mut lane, subtask) = (self.job.context.scan_lane().await?, &self.job.context.subtask);
+        let misfit = |id: u64| (id, Outcome::Refused(Refusal::Definition.as_str().to_owned()));
+        // All shards are read, because a key does not determine whose row it is.
+        let comparison =
+            match entry.plan_of(entry.own_scope(), entry.group.to_vec(), subtask, &mut lane.servers).await? {
+                Ok(comparison) if comparison.plan.unmatched_columns.is_empty() => comparison,
+                Ok(_) | Err(_) => return Ok(ids.iter().copied().map(misfit).collect()),
+            };
+        let key_of = |stored: &StoredDifference| comparison.plan.pack_key(&stored.difference.key);
+        let keys: Vec<Key> =
+            self.store.differences(requested(ids), ids.len()).await?.iter().filter_map(key_of).collect();
+        let (batch, hold) = Box::pin(Batch::observe(&mut lane, &comparison, &self.target, &keys)).await?;
+        // An operator may have withdrawn a request while replication was catching up.
+        let mut current = self.store.differences(requested(ids), ids.len()).await?;
+        current.sort_by_key(rank);
+        let (mut outcomes, mut tried) = (Vec::new(), Vec::new());
+        for stored in &current {
+            match key_of(stored) {
+                Some(key) if keys.contains(&key) => {
+                    tried.push((stored.id, write(&self.job, &batch, &hold, stored, &key).await, key))
+                }
+                Some(_) => {}
+                None => outcomes.push(misfit(stored.id)),
+            }
+        }
+        let equal = batch.equal_keys(&mut lane, &keys).await?;
+        lane.release();
+        outcomes.extend(tried.into_iter().map(|(id, outcome, key)| match outcome {
+            // The hold may have expired, so one mismatch proves nothing.
+            Outcome::Repaired(_) if !equal.contains(&key) => (id, Outcome::Again(Refusal::Value.as_str().to_owned())),
+            outcome => (id, outcome),
+        }));
+        Ok(outcomes)
+    }
+
+    async fn finish(&mut self, entry: &Entry, ids: &[u64], outcome: Outcome) -> Result<()> {
+        let (table, n_rows) = (&entry.shard.name, ids.len());
+        let (state, note) = match outcome {
+            Outcome::Repaired(note) => {
+                info!(%table, n_rows, "rows repaired");
+                (DifferenceState::Repaired, note)
+            }
+            Outcome::WasEqual => (DifferenceState::Resolved, "the rows were equal before the repair".to_owned()),
+            Outcome::Again(why) | Outcome::Refused(why) => {
+                warn!(%table, n_rows, why, "rows not repaired; see `dmctl validation show-error`");
+                (DifferenceState::Open, format!("not repaired: {why}"))
+            }
+        };
+        self.store.mark(requested(ids), state, &note).await?;
+        Ok(())
+    }
 }
 
-async fn repair(
-    job: &Job,
-    entry: &Arc<Entry>,
-    target: &RepairTarget,
-    store: &mut ValidationStore,
-    requested: &[StoredDifference],
-) -> Result<()> {
-    let (mut lane, subtask) = (job.context.scan_lane().await?, &job.context.subtask);
-    // All shards are read, because a key does not determine whose row it is.
-    let comparison = match entry.plan_of(entry.own_scope(), entry.group.to_vec(), subtask, &mut lane.servers).await? {
-        Ok(comparison) if comparison.plan.unmatched_columns.is_empty() => comparison,
-        Ok(_) | Err(_) => return reopen(store, requested, REQUESTED, Refusal::Definition.as_str()).await,
-    };
-    let keys: Vec<_> = requested.iter().filter_map(|it| comparison.plan.pack_key(&it.difference.key)).collect();
-    let (batch, hold) = Box::pin(Batch::observe(&mut lane, &comparison, target, &keys)).await?;
-    let scope = RecordScope { meta_schema: subtask.config.meta_schema.clone(), subtask: subtask.config.id.clone() };
-    for stored in requested {
-        let one = std::slice::from_ref(stored);
-        let Some(key) = comparison.plan.pack_key(&stored.difference.key) else {
-            reopen(store, one, REQUESTED, Refusal::Definition.as_str()).await?;
-            continue;
-        };
-        let (state, note) = match batch.action(&key) {
-            Action::Retry => continue,
-            Action::Nothing => (DifferenceState::Resolved, "the rows were equal before the repair"),
-            Action::Insert(_) | Action::Update | Action::Delete(_) | Action::Refuse(_) => {
-                (DifferenceState::Repaired, stored.note.as_str())
-            }
-        };
-        let mut statements = match batch.statements(&mut lane, &key).await? {
-            Ok(statements) => statements,
-            Err(refusal) => {
-                reopen(store, one, REQUESTED, refusal.as_str()).await?;
-                continue;
-            }
-        };
-        let selection = Selection { ids: Some(std::slice::from_ref(&stored.id)), ..Selection::default() };
-        statements.push(SqlWrite::new(scope.mark_sql(selection, state, note)));
-        if let Some(number) = hold.write(statements).await? {
-            reopen(store, one, REQUESTED, &format!("the target refused the row with error {number}")).await?;
-        } else if batch.still_differs(&mut lane, &key).await? && !hold.is_over() {
-            reopen(store, one, &[state], Refusal::Value.as_str()).await?;
-        } else {
-            info!(table = %comparison.name(), id = stored.id, state = state.as_str(), "repair finished");
+async fn write(job: &Job, batch: &Batch<'_>, hold: &Hold, stored: &StoredDifference, key: &Key) -> Outcome {
+    let (subtask, note) = (&job.context.subtask, stored.note.trim_end_matches(WRITTEN).to_owned());
+    match (batch.action(key), batch.statements(subtask, key)) {
+        (Action::Retry, _) => Outcome::Again("the source keeps changing the row".to_owned()),
+        (Action::Nothing, _) if stored.note.ends_with(WRITTEN) => Outcome::Repaired(note),
+        (Action::Nothing, _) => Outcome::WasEqual,
+        (_, Err(refusal)) => Outcome::Refused(refusal.as_str().to_owned()),
+        // The target has stored the first row with other values, and may do so again.
+        (Action::Insert(_), _) if stored.note.ends_with(WRITTEN) => {
+            Outcome::Refused(Refusal::Value.as_str().to_owned())
+        }
+        (_, Ok(mut statements)) => {
+            let scope =
+                RecordScope { meta_schema: subtask.config.meta_schema.clone(), subtask: subtask.config.id.clone() };
+            let mark = scope.mark_sql(requested(&[stored.id]), stored.state, &format!("{note}{WRITTEN}"));
+            statements.push(SqlWrite::new(mark));
+            hold.write(statements).await.map_or_else(Outcome::Again, |()| Outcome::Repaired(note))
         }
     }
-    lane.release();
-    Ok(())
 }
 
-async fn reopen(
-    store: &mut ValidationStore,
-    rows: &[StoredDifference],
-    from: &[DifferenceState],
-    why: &str,
-) -> Result<()> {
-    let ids: Vec<u64> = rows.iter().map(|it| it.id).collect();
-    warn!(?ids, why, "differences were not repaired");
-    let selection = Selection { ids: Some(&ids), states: Some(from), ..Selection::default() };
-    store.mark(selection, DifferenceState::Open, &format!("not repaired: {why}")).await?;
-    Ok(())
+fn requested(ids: &[u64]) -> Selection<'_> {
+    Selection { ids: Some(ids), states: Some(REQUESTED), ..Selection::default() }
+}
+
+/// Deletes and updates come first, because they free the unique values that later rows need.
+fn rank(stored: &StoredDifference) -> u8 {
+    match stored.difference.kind {
+        DifferenceKind::Extra => 0,
+        DifferenceKind::Changed => 1,
+        DifferenceKind::Missing => 2,
+    }
 }

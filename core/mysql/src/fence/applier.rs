@@ -140,6 +140,11 @@ impl Applier {
         self
     }
 
+    /// Changes how long the server may be silent, and returns the former limit.
+    pub fn replace_answer_timeout(&mut self, timeout: Duration) -> Duration {
+        std::mem::replace(&mut self.answer_timeout, timeout)
+    }
+
     pub fn number(&self) -> u16 {
         self.applier
     }

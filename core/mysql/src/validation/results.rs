@@ -75,9 +75,9 @@ impl ValidationStore {
         self.upsert(epoch, DIFFERENCE, "key_hash, state, changed_at, note, detail", rows, &update).await
     }
 
-    /// Resolves those of the selected differences that are open.
+    /// Resolves the selected differences; by default those in an open state.
     pub async fn resolve(&mut self, epoch: Epoch, selection: Selection<'_>, note: &str) -> Result<()> {
-        let open = Selection { states: Some(&DifferenceState::OPEN), ..selection };
+        let open = Selection { states: selection.states.or(Some(&DifferenceState::OPEN)), ..selection };
         let sql =
             format!("{} AND {}", self.scope.mark_sql(open, DifferenceState::Resolved, note), self.is_owner(epoch));
         self.write(&sql).await.map(drop)

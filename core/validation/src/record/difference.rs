@@ -2,11 +2,8 @@
 
 use std::fmt;
 
-use dm_ddl::table::Table;
-use dm_model::{TableName, UnixMillis, name::quote_identifier};
+use dm_model::{TableName, UnixMillis};
 use serde::{Deserialize, Serialize};
-
-use crate::literal;
 
 /// A column with its value in normal form; `None` is NULL.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,31 +85,6 @@ impl DifferenceState {
             Self::Resolved => "resolved",
             Self::Repaired => "repaired",
         }
-    }
-}
-
-impl RowKey {
-    /// As [`condition`](Self::condition), but letter case, accents and trailing spaces count.
-    pub fn exact_condition(&self, table: &Table) -> Option<String> {
-        let exact = self.0.iter().filter_map(|cell| {
-            let (column, text) = (table.column(&cell.column)?.1, std::str::from_utf8(cell.value.as_deref()?).ok()?);
-            let (name, bytes) = (quote_identifier(&column.name), hex::encode_upper(text));
-            column.data_type.has_charset().then(|| format!(" AND HEX(CONVERT({name} USING utf8mb4)) = '{bytes}'"))
-        });
-        Some(std::iter::once(self.condition(table)?).chain(exact).collect())
-    }
-
-    /// A WHERE condition for the row in a source or target table, under that table's collations. Columns that the
-    /// table lacks, such as extracted ones, are left out. `None` if none remains, or a value has no literal (JSON,
-    /// geometry).
-    pub fn condition(&self, table: &Table) -> Option<String> {
-        let present = self.0.iter().filter_map(|cell| Some((table.column(&cell.column)?.1, cell.value.as_deref())));
-        let terms = present.map(|(column, value)| {
-            let name = quote_identifier(&column.name);
-            let Some(value) = value else { return Some(format!("{name} IS NULL")) };
-            Some(format!("{name} = {}", literal::of(&column.data_type, value)?))
-        });
-        terms.collect::<Option<Vec<_>>>().filter(|terms| !terms.is_empty()).map(|terms| terms.join(" AND "))
     }
 }
 

@@ -113,6 +113,7 @@ enum LoopEvent {
     Stream(StreamId, StreamEvent),
     Lock(LockEvent),
     Desired,
+    Repair(dm_validator::HoldRequest),
     Time,
 }
 
@@ -217,12 +218,14 @@ impl Streams {
                 event = self.lock.next() => LoopEvent::Lock(event),
                 Ok(()) = self.commands.changed() => LoopEvent::Desired,
                 Some((stream, event)) = self.running.next_event() => LoopEvent::Stream(stream, event),
+                Some(request) = self.holds.recv(), if !self.stop.is_requested() => LoopEvent::Repair(request),
                 () = sleep(step) => LoopEvent::Time,
             };
             match turn {
                 LoopEvent::Stream(stream, event) => self.note(stream, event),
                 LoopEvent::Lock(event) => Box::pin(self.on_lock(event)).await?,
                 LoopEvent::Desired => self.running.feed_all(&Input::Operators(self.commands.operators())),
+                LoopEvent::Repair(request) => Box::pin(repair::serve(self, request)).await?,
                 LoopEvent::Time => {}
             }
         }
@@ -241,7 +244,6 @@ impl Streams {
         }
         Box::pin(self.steer_checks()).await?;
         Box::pin(self.steer_copy()).await?;
-        Box::pin(repair::serve(self)).await?;
         self.clean_up().await?;
         if self.config.merges.is_sharded {
             self.lock.ask(&self.core, &self.ownership);

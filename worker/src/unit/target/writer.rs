@@ -48,6 +48,7 @@ pub struct Writer {
 #[derive(Clone, Copy)]
 enum WriteKind<'a> {
     Rows(&'a [SqlWrite]),
+    OptionalRows(&'a [SqlWrite]),
     EndDdl(&'a DdlPiece, &'a Intent),
     Ddl { piece: &'a DdlPiece, found: Option<&'a Intent>, notify: &'a (dyn Fn(RunningDdl) + Send + Sync) },
 }
@@ -80,6 +81,15 @@ impl Writer {
     /// and the commit was found.
     pub async fn write(&mut self, statements: &[SqlWrite]) -> Result<Vec<u64>, WriteRefusal> {
         self.transact(None, statements).await
+    }
+
+    /// Makes one attempt at a transaction that the subtask can do without. Whenever it is known not to be committed,
+    /// the error is [`WriteRefusal::Data`], with the number 0 if the server sent none within `limit`.
+    pub async fn write_once(&mut self, statements: &[SqlWrite], limit: Duration) -> Result<(), WriteRefusal> {
+        let usual = self.applier.replace_answer_timeout(limit);
+        let written = self.attempt(&self.row.touch(), WriteKind::OptionalRows(statements)).await;
+        self.applier.replace_answer_timeout(usual);
+        written.map(drop)
     }
 
     /// Executes the statements and rolls them back. Returns the index of the one that the target refuses, and its error.
@@ -163,7 +173,9 @@ impl Writer {
         let mut run = DdlRun::new(if let WriteKind::Ddl { found, .. } = work { found.cloned() } else { None });
         for n_tries in 1.. {
             let outcome = match work {
-                WriteKind::Rows(statements) => self.applier.execute(update, statements).await,
+                WriteKind::Rows(statements) | WriteKind::OptionalRows(statements) => {
+                    self.applier.execute(update, statements).await
+                }
                 WriteKind::EndDdl(piece, sent) => self.applier.skip_ddl(piece, Some(sent), update, &[]).await,
                 WriteKind::Ddl { piece, notify, .. } => {
                     self.applier.execute_ddl(piece, &mut run, update, &[], notify).await
@@ -184,6 +196,9 @@ impl Writer {
                 ApplierOutcome::Fenced { .. } => return Err(WriteRefusal::EarlyEnd(EarlyEnd::End(UnitEnd::Fenced))),
                 ApplierOutcome::Data { number, error, .. } => {
                     return Err(WriteRefusal::Data { number, message: words(&error) });
+                }
+                ApplierOutcome::NotCommitted { error } if matches!(work, WriteKind::OptionalRows(_)) => {
+                    return Err(WriteRefusal::Data { number: error.number().unwrap_or(0), message: words(&error) });
                 }
                 ApplierOutcome::NotCommitted { error } => {
                     if n_tries >= TRIES || error.retry() == Retry::Never {

@@ -1,12 +1,12 @@
 //! Executes the steps of the repair rule for some keys of one table, and builds their statements.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use dm_config::SubtaskConfig;
 use dm_mysql::fence::SqlWrite;
 use dm_row::mapping::Spec;
 use dm_snapshot::copy::{Copy, Verb};
 use dm_validation::{
-    record::RowKey,
     repair::{Action, Refusal, STEPS, Step, decide},
     row::{Found, Key, Row},
     rule::{Observation, Unlogged},
@@ -19,7 +19,7 @@ use crate::{
     error::{Error, Result},
     hold::{Hold, RepairTarget},
     servers::Isolation,
-    subtask::OWN,
+    subtask::{OWN, Subtask},
 };
 
 type OrRefusal<T> = std::result::Result<T, Refusal>;
@@ -28,6 +28,8 @@ pub(super) struct Batch<'a> {
     comparison: &'a Comparison,
     seen: Observations,
     rows: BTreeMap<Key, OrRefusal<SourceRow>>,
+    /// The target's hashes of each key.
+    hashes: BTreeMap<Key, BTreeSet<String>>,
     unlogged: Unlogged,
 }
 
@@ -47,7 +49,8 @@ impl<'a> Batch<'a> {
         keys: &[Key],
     ) -> Result<(Self, Hold)> {
         let seen = keys.iter().map(|key| (key.clone(), Observation::default())).collect();
-        let mut batch = Self { comparison, seen, rows: BTreeMap::new(), unlogged: Unlogged::Nothing };
+        let mut batch =
+            Self { comparison, seen, rows: BTreeMap::new(), hashes: BTreeMap::new(), unlogged: Unlogged::Nothing };
         let n_detachments = count_detachments(lane, comparison).await?;
         let (mut window, mut hold, plan) = (Window::default(), None, &comparison.plan);
         for step in STEPS {
@@ -63,11 +66,12 @@ impl<'a> Batch<'a> {
                         lane.await_replication(source_idx).await?;
                     }
                 }
-                Step::Hold => hold = Some(Hold::acquire(target).await?),
-                Step::ReadTarget => {
-                    let add = |row: &Row| batch.seen.entry(row.key().to_vec()).or_default().target.add(row);
-                    lane.servers.target.look_up(&plan.target, keys, add).await?;
+                Step::Hold => {
+                    hold = Some(
+                        Hold::acquire(target).await.ok_or_else(|| Error::Waiting("replication to pause".to_owned()))?,
+                    )
                 }
+                Step::ReadTarget => batch.read_target(lane, keys).await?,
                 Step::RereadSource if !plan.sources.iter().any(|reader| reader.side.table_def.has_cascades()) => {}
                 Step::RereadSource => {
                     for isolation in [Isolation::Uncommitted, Isolation::Committed] {
@@ -89,13 +93,15 @@ impl<'a> Batch<'a> {
         decide(&self.seen[key], self.comparison.plan.has_unique_key, self.unlogged)
     }
 
-    pub(super) async fn statements(&self, lane: &mut Lane<'_>, key: &Key) -> Result<OrRefusal<Vec<SqlWrite>>> {
-        let (Comparison { entry, plan, .. }, subtask) = (self.comparison, &lane.context.subtask);
+    pub(super) fn statements(&self, subtask: &Subtask, key: &Key) -> OrRefusal<Vec<SqlWrite>> {
+        let (Comparison { entry, plan, .. }, action) = (self.comparison, self.action(key));
         // Other sources are not held. Only a unique key keeps them from this row, and safe mode overrides that.
+        let is_replaceable = |at| may_use_safe_mode(subtask.source(at)) && !matches!(action, Action::Insert(_));
         let mut peers = self.comparison.source_idxs().into_iter().filter(|at| *at != OWN);
-        let is_contested = peers.any(|at| !plan.has_unique_key || subtask.source(at).sync.safe_mode);
+        let is_contested = peers.any(|at| !plan.has_unique_key || is_replaceable(at));
         let keeps_extra_rows = entry.reason_for_extra_rows(subtask).is_some();
-        Ok(match self.action(key) {
+        let condition = || plan.target.exact_condition(key, &self.hashes[key]).ok_or(Refusal::Ambiguous);
+        match action {
             Action::Nothing | Action::Retry => Ok(Vec::new()),
             Action::Refuse(refusal) => Err(refusal),
             _ if is_contested || entry.has_unknown_shards => Err(Refusal::OtherSource),
@@ -104,34 +110,43 @@ impl<'a> Batch<'a> {
             Action::Insert(n_rows) => {
                 self.rows[key].clone().map(|row| (0..n_rows).map(|_| SqlWrite::new(row.insert.clone())).collect())
             }
-            Action::Update => self.condition(lane, key).await?.and_then(|condition| {
+            Action::Update => {
                 let update = self.rows[key].clone()?.update;
-                Ok(vec![SqlWrite::new([update, format!(" WHERE {condition}").into_bytes()].concat())])
-            }),
-            Action::Delete(n_rows) => self.condition(lane, key).await?.map(|condition| {
-                vec![SqlWrite::new(format!("DELETE FROM {} WHERE {condition} LIMIT {n_rows}", plan.target.side.name))]
-            }),
-        })
-    }
-
-    /// Reads a written row back. The key of a deleted row may already belong to another shard.
-    pub(super) async fn still_differs(&self, lane: &mut Lane<'_>, key: &Key) -> Result<bool> {
-        let (mut found, wanted) = (Found::default(), &self.seen[key].source);
-        if !wanted.is_absent() {
-            let reader = &self.comparison.plan.target;
-            lane.servers.target.look_up(reader, std::slice::from_ref(key), |row| found.add(row)).await?;
+                Ok(vec![SqlWrite::new([update, format!(" WHERE {}", condition()?).into_bytes()].concat())])
+            }
+            Action::Delete(n_rows) => Ok(vec![SqlWrite::new(format!(
+                "DELETE FROM {} WHERE {} LIMIT {n_rows}",
+                plan.target.side.name,
+                condition()?
+            ))]),
         }
-        Ok(found != *wanted)
     }
 
-    /// A condition for exactly the observed target rows. A collation may make it match others, so it is tried first.
-    async fn condition(&self, lane: &mut Lane<'_>, key: &Key) -> Result<OrRefusal<String>> {
-        let (plan, mut found) = (&self.comparison.plan, Found::default());
-        let Some(condition) = RowKey(plan.cells(key)).exact_condition(&plan.target.side.table_def) else {
-            return Ok(Err(Refusal::Ambiguous));
+    /// Reads rows back, and returns the keys under which the target has what the source had.
+    pub(super) async fn equal_keys(&self, lane: &mut Lane<'_>, keys: &[Key]) -> Result<BTreeSet<Key>> {
+        let mut found: BTreeMap<Key, Found> = BTreeMap::new();
+        let add = |row: &Row| found.entry(row.key().to_vec()).or_default().add(row);
+        lane.servers.target.look_up(&self.comparison.plan.target, keys, add).await?;
+        Ok(keys
+            .iter()
+            .filter(|key| found.remove(*key).unwrap_or_default() == self.seen[*key].source)
+            .cloned()
+            .collect())
+    }
+
+    async fn read_target(&mut self, lane: &mut Lane<'_>, keys: &[Key]) -> Result<()> {
+        let (reader, mut row) = (&self.comparison.plan.target, Row::default());
+        let Some(sql) = reader.lookup_query(keys) else { return Ok(()) };
+        let sql = sql.replacen("SELECT ", &format!("SELECT {}, ", reader.key_hash()), 1);
+        let take = |values: &[Option<&[u8]>]| {
+            let Some((hash, compared)) = values.split_first() else { return };
+            reader.read(compared, &mut row);
+            let Some(seen) = self.seen.get_mut(row.key()) else { return };
+            seen.target.add(&row);
+            let hash = String::from_utf8_lossy(hash.unwrap_or_default()).into_owned();
+            self.hashes.entry(row.key().to_vec()).or_default().insert(hash);
         };
-        lane.servers.target.read(&plan.target, &plan.target.select(&condition), |row| found.add(row)).await?;
-        Ok(if found == self.seen[key].target { Ok(condition) } else { Err(Refusal::Ambiguous) })
+        lane.servers.target.query(&sql, take).await
     }
 
     /// One SELECT returns each row both as it is compared and as it is copied, so both are the same version.
@@ -181,4 +196,9 @@ impl SourceRow {
         copy.row(values, &mut insert).ok()?;
         Some(Self { insert, update: copy.update(values).ok()? })
     }
+}
+
+/// `safe-mode-duration` applies again whenever an incremental subtask restarts, which may happen at any moment.
+fn may_use_safe_mode(config: &SubtaskConfig) -> bool {
+    config.sync.safe_mode || !(config.sync.safe_mode_duration.is_zero() || config.mode.has_load())
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use dm_model::{TableName, error::Chain};
 use dm_mysql::validation::Selection;
-use dm_validation::record::TableState;
+use dm_validation::record::{DifferenceState, TableState};
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
@@ -44,7 +44,9 @@ impl Session<'_> {
             }
             Event::Resolved(ids, _) if ids.is_empty() => {}
             Event::Resolved(ids, note) => {
-                self.store.resolve(epoch, Selection { ids: Some(&ids), ..Selection::default() }, note).await?;
+                // A requested repair records its own outcome.
+                let states = self.subtask.is_replicating().then_some(&[DifferenceState::Open][..]);
+                self.store.resolve(epoch, Selection { ids: Some(&ids), states, ..Selection::default() }, note).await?;
             }
             Event::Scanned { table, cursor, n_rows } => {
                 self.ledger.advance(&table, cursor, n_rows);

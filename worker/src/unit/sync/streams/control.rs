@@ -59,14 +59,12 @@ impl Control {
     }
 
     async fn transact(&mut self, statements: &[SqlWrite]) -> Result<(), EarlyEnd> {
-        self.try_write(statements).await.map_err(WriteRefusal::into_early_end)
+        Box::pin(self.writer()?.write(statements)).await.map(drop).map_err(WriteRefusal::into_early_end)
     }
 
-    /// As [`write`](Self::write), for rows that the target may refuse.
-    pub(super) async fn try_write(&mut self, statements: &[SqlWrite]) -> Result<(), WriteRefusal> {
-        let writer = self.writer.as_mut().ok_or_else(|| WriteRefusal::EarlyEnd(without_rows(StreamId::CONTROL)))?;
+    pub(super) fn writer(&mut self) -> Result<&mut Writer, EarlyEnd> {
         self.used_at = Instant::now();
-        Box::pin(writer.write(statements)).await.map(drop)
+        self.writer.as_mut().ok_or_else(|| without_rows(StreamId::CONTROL))
     }
 
     /// A connection for queries.

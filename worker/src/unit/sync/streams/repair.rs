@@ -17,7 +17,7 @@ use tokio::{
 use super::Streams;
 use crate::unit::{end::EarlyEnd, ownership::Ownership, target::writer::WriteRefusal};
 
-/// No repair begins after replication has been paused for this long.
+/// No repair begins after replication has been paused for this long, and none waits longer for the target.
 const LONGEST_HOLD: Duration = Duration::from_secs(5);
 
 pub(super) fn offer(ownership: &Ownership, config: &Config) -> mpsc::Receiver<HoldRequest> {
@@ -27,9 +27,8 @@ pub(super) fn offer(ownership: &Ownership, config: &Config) -> mpsc::Receiver<Ho
     requests
 }
 
-/// After an error the reader stays paused, because the outcome of a write may be unknown.
-pub(super) async fn serve(streams: &mut Streams) -> Result<(), EarlyEnd> {
-    let Ok(request) = streams.holds.try_recv() else { return Ok(()) };
+/// Fails only if the fence does, or the outcome of a write is unknown. The reader then stays paused until the takeover.
+pub(super) async fn serve(streams: &mut Streams, request: HoldRequest) -> Result<(), EarlyEnd> {
     // The first call stops the main stream. The validator then asks again.
     streams.begin_control().await?;
     let Some(held) = streams.running.main().map(|main| main.read_until(SequenceNumber(0))) else { return Ok(()) };
@@ -40,9 +39,9 @@ pub(super) async fn serve(streams: &mut Streams) -> Result<(), EarlyEnd> {
         // If the validator has given up, this closes the channel.
         drop(request.send(writes_tx));
         while let Ok(Some(RepairWrite { statements, reply })) = timeout_at(deadline, writes.recv()).await {
-            let refusal = match streams.control.try_write(&statements).await {
+            let refusal = match Box::pin(streams.control.writer()?.write_once(&statements, LONGEST_HOLD)).await {
                 Ok(()) => None,
-                Err(WriteRefusal::Data { number, .. }) => Some(number),
+                Err(WriteRefusal::Data { message, .. }) => Some(format!("the target refused the write{message}")),
                 Err(WriteRefusal::EarlyEnd(end)) => return Err(end),
             };
             let _ = reply.send(refusal);

@@ -1,0 +1,162 @@
+//! `validation repair` makes rows equal or says why not, and replication continues in either case.
+
+use anyhow::{Context, Result, ensure};
+use dm_tests::{Pair, Version, subtask::LIMIT, validated_task::ValidatedTask, wait, writer::Writer};
+use mysql_async::prelude::Queryable;
+use serde_json::json;
+
+use crate::{
+    damage::{COMMON, Damage, GEOMETRY, MARIADB, VECTOR},
+    fixture::{pair, script, start},
+};
+
+const MARIA: Version = Version::MARIADB_10_11;
+const DIFFERENCES: &str = "dm_meta.dm_validation_difference";
+
+async fn damaged(versions: [Version; 2], tables: &str, damage: &str) -> Result<(Pair, ValidatedTask)> {
+    let pair = pair(versions[0], versions[1], "validate-interval: 1h").await?;
+    script(&pair.source, tables).await?;
+    let task = start(&pair, 1).await?;
+    script(&pair.target, damage).await?;
+    task.round().await?;
+    Ok((pair, task))
+}
+
+async fn until_true(pair: &Pair, sql: &str) -> Result<()> {
+    wait::until(sql, LIMIT, || async { Ok((pair.target.number(sql).await? == 1).then_some(())) }).await
+}
+
+/// Waits for the requested repairs, and returns the notes of the differences that they have left open.
+async fn refusals(pair: &Pair) -> Result<Vec<String>> {
+    until_true(pair, &format!("SELECT COUNT(*) = 0 FROM {DIFFERENCES} WHERE state = 'repair-requested'")).await?;
+    let sql = format!("SELECT CONCAT(src_table, ' ', note) FROM {DIFFERENCES} WHERE state = 'open' ORDER BY 1");
+    Ok(pair.target.session().await?.query(sql).await?)
+}
+
+async fn ends_equal(pair: &Pair, task: &ValidatedTask) -> Result<()> {
+    let refused = refusals(pair).await?;
+    ensure!(refused.is_empty(), "{refused:#?}");
+    task.validated(&pair.source).await?;
+    pair.same(&["app"]).await?;
+    task.ensure_no_panic()
+}
+
+async fn keep_writing(pair: &Pair, sql: &'static str) -> Result<Writer> {
+    let mut conn = pair.source.session().await?;
+    Ok(Writer::spawn(move |control| async move {
+        while !control.is_stopped() {
+            conn.query_drop(sql).await?;
+            conn.query_drop("DO SLEEP(0.02)").await?;
+            control.count_change();
+        }
+        Ok(())
+    }))
+}
+
+/// In the table without a key, each damaged row follows an intact twin, which a DELETE must not take for it.
+async fn all_types_are_repaired(versions: [Version; 2], further: &[Damage]) -> Result<()> {
+    let damages = [COMMON, further].concat();
+    let columns: Vec<_> = damages.iter().enumerate().map(|(at, it)| format!("c{at} {} NULL", it.0)).collect();
+    let values = damages.iter().map(|it| it.1).collect::<Vec<_>>().join(",");
+    let rows: Vec<_> = (0..=damages.len()).map(|id| format!("({id}, {values})")).collect();
+    let (columns, rows) = (columns.join(","), rows.join(","));
+    let tables = format!(
+        "CREATE TABLE t (id INT PRIMARY KEY, {columns}); INSERT INTO t VALUES {rows};
+         CREATE TABLE keyless (id INT, {columns}); INSERT INTO keyless VALUES {rows}"
+    );
+    let updates: Vec<_> =
+        damages.iter().enumerate().map(|(at, it)| format!("UPDATE t SET c{at} = {} WHERE id = {at}", it.2)).collect();
+    let damage = format!(
+        "{}; INSERT INTO keyless SELECT * FROM t; UPDATE t SET id = 999 WHERE id = {}",
+        updates.join(";"),
+        damages.len()
+    );
+    let (pair, task) = damaged(versions, &tables, &damage).await?;
+
+    let answer = task.dmctl("validation repair t --all --dry-run").await?;
+    let planned = answer["repairs"].as_array().context("the repairs")?;
+    for (key, action, columns) in [("id=3", "UPDATE", json!(["c3"])), ("id=999", "DELETE", json!([]))] {
+        ensure!(
+            planned.iter().any(|it| it["key"] == key && it["action"] == action && it["columns"] == columns),
+            "{key}"
+        );
+    }
+    ensure!(refusals(&pair).await?.len() == 2 * damages.len() + 3, "the dry run has changed something");
+    task.dmctl("validation repair t --all").await?;
+    ends_equal(&pair, &task).await
+}
+
+#[tokio::test]
+async fn all_types_are_repaired_in_mariadb() -> Result<()> {
+    all_types_are_repaired([MARIA; 2], MARIADB).await
+}
+
+#[tokio::test]
+async fn all_types_are_repaired_in_mysql() -> Result<()> {
+    all_types_are_repaired([Version::MYSQL_9_7; 2], &[GEOMETRY, VECTOR]).await
+}
+
+#[tokio::test]
+#[ignore = "needs TiDB"]
+async fn all_types_are_repaired_from_mysql_in_tidb() -> Result<()> {
+    all_types_are_repaired([Version::MYSQL_8_4, Version::TIDB], &[]).await
+}
+
+/// Without a key, a repeated INSERT would leave a second row.
+#[tokio::test]
+async fn a_killed_repair_is_done_once() -> Result<()> {
+    let tables = "CREATE TABLE t (n INT); INSERT INTO t SELECT seq FROM seq_1_to_1500";
+    let (pair, mut task) = damaged([MARIA; 2], tables, "DELETE FROM t").await?;
+    task.dmctl("validation repair t --all").await?;
+    for _ in 0..2 {
+        let n_rows = pair.target.number("SELECT COUNT(*) FROM app.t").await?;
+        until_true(&pair, &format!("SELECT COUNT(*) > LEAST({n_rows}, 1499) FROM app.t")).await?;
+        task.kill_owner().await?;
+    }
+    ends_equal(&pair, &task).await?;
+    task.until("all count as repaired", |it| it.differences.n_repaired == 1500).await.map(drop)
+}
+
+/// The source changes each row only once, so replication would not correct a stale write.
+#[tokio::test]
+async fn a_repair_overwrites_no_newer_change() -> Result<()> {
+    let tables = "CREATE TABLE t (id INT PRIMARY KEY, n INT); INSERT INTO t SELECT seq, 0 FROM seq_1_to_600";
+    let (pair, task) = damaged([MARIA; 2], tables, "UPDATE t SET n = -1; DELETE FROM t WHERE id % 2").await?;
+    let writer = keep_writing(&pair, "UPDATE app.t SET n = 1 WHERE n = 0 AND id % 3 ORDER BY RAND() LIMIT 1").await?;
+    task.dmctl("validation repair t --all").await?;
+    refusals(&pair).await?;
+    writer.stop().await?;
+    ends_equal(&pair, &task).await
+}
+
+#[tokio::test]
+async fn failed_repairs_are_reopened_and_replication_continues() -> Result<()> {
+    let tables = "CREATE TABLE t (id INT PRIMARY KEY, n INT); INSERT INTO t VALUES (1, 0), (2, 0), (3, 0)";
+    let (pair, task) = damaged([MARIA; 2], tables, "UPDATE t SET n = 9 WHERE id < 3").await?;
+    let (mut changer, mut locker) = (pair.source.session().await?, pair.target.session().await?);
+    changer.query_drop("BEGIN; UPDATE app.t SET n = 1 WHERE id = 1").await?;
+    locker.query_drop("BEGIN; UPDATE app.t SET n = 8 WHERE id = 2").await?;
+    task.dmctl("validation repair t --all").await?;
+    let refused = refusals(&pair).await?;
+    let is_explained =
+        matches!(&refused[..], [hot, locked] if hot.contains("keeps changing") && locked.contains("1205"));
+    ensure!(is_explained, "{refused:#?}");
+    script(&pair.source, "UPDATE t SET n = 1 WHERE id = 3").await?;
+    until_true(&pair, "SELECT n FROM app.t WHERE id = 3").await?;
+
+    changer.disconnect().await?;
+    locker.disconnect().await?;
+    task.dmctl("validation repair t --all").await?;
+    ends_equal(&pair, &task).await
+}
+
+#[tokio::test]
+async fn too_many_rows_need_a_table_copy() -> Result<()> {
+    let tables = "CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t SELECT seq FROM seq_1_to_10100";
+    let (pair, task) = damaged([MARIA; 2], tables, "DELETE FROM t").await?;
+    let answer = task.dmctl("validation repair t --all").await?;
+    ensure!(answer["repairs"] == json!([]), "rows are repaired");
+    task.dmctl(&format!("table copy t {}", answer["tableCopies"][0]["table"].as_str().context("an offer")?)).await?;
+    task.until("no difference is left", |it| it.differences.n_open == 0).await?;
+    ends_equal(&pair, &task).await
+}
