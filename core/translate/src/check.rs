@@ -4,7 +4,6 @@ pub(crate) mod computed;
 pub(crate) mod conversion;
 pub(crate) mod doubt;
 pub(crate) mod duplicates;
-pub(crate) mod numbering;
 pub(crate) mod own_results;
 mod type_class;
 pub(crate) mod value_check;

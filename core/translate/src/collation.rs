@@ -152,12 +152,12 @@ pub(crate) fn has_equal_members(members: &[String], collation: &str) -> bool {
     !collation.ends_with("_bin") && fold != Fold::Uncertain && keys.len() < members.len()
 }
 
-pub(crate) fn fold_of(collation: &str, flavor: Flavor) -> Fold {
+fn fold_of(collation: &str, flavor: Flavor) -> Fold {
     Fold::of_collation(collation, Some(charset_of(collation)), flavor)
 }
 
 /// The comparison key of an ENUM or SET member. Servers strip its trailing spaces.
-pub(crate) fn folded(fold: Fold, text: &str) -> Vec<u8> {
+fn folded(fold: Fold, text: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
     fold.push(text.trim_end_matches(' '), &mut bytes);
     bytes

@@ -33,24 +33,6 @@ pub(crate) fn is_volatile(expression: &str) -> bool {
     functions(expression).iter().any(|name| VOLATILE.contains(&name.as_str()))
 }
 
-/// Whether the expression depends on `default_week_format` or `block_encryption_mode`, which the binlog does not
-/// record.
-pub(crate) fn needs_unlogged_setting(expression: &str) -> bool {
-    let tokens = tokens(expression);
-    // For each open parenthesis: whether it belongs to a WEEK() that has no second argument so far.
-    let mut lacks_mode: Vec<bool> = Vec::new();
-    for (at, (_, text)) in tokens.iter().enumerate() {
-        match (text.as_str(), lacks_mode.last_mut()) {
-            ("(", _) => lacks_mode.push(tokens[..at].last().is_some_and(|(_, name)| name == "week")),
-            (",", Some(lacks)) => *lacks = false,
-            (")", Some(true)) => return true,
-            (")", _) => _ = lacks_mode.pop(),
-            _ => {}
-        }
-    }
-    functions(expression).iter().any(|name| name.starts_with("aes_"))
-}
-
 /// Whether a name or a keyword is in the text, outside of strings.
 pub(crate) fn mentions(text: &str, name: &str) -> bool {
     let name = name.to_lowercase();

@@ -45,7 +45,7 @@ mod translator;
 
 pub use advice::rebuild::{fills_rebuild_table, is_rebuild_table};
 pub use capabilities::{Capabilities, Feature, Product, Servers};
-pub use check::numbering::NewNumbers;
+pub use check::computed::ComputedValues;
 pub use collation::CollationPolicy;
 pub use refusal::{Refusal, Unsupported, VALUE_FOUND};
 pub use source_ddl::Subject;

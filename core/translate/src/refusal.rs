@@ -43,6 +43,8 @@ const NOT_SUPPORTED: [u16; 14] =
     [VALUE_FOUND, 1071, 1090, 1170, 1235, 1553, 1674, 3106, 3108, 3770, 3780, 3837, 3855, 8200];
 /// The error numbers for rows that ALTER IGNORE deletes: duplicate entry, and no partition for the value.
 pub(crate) const ROW_REFUSED: [u16; 2] = [1062, 1526];
+/// The error numbers for values that strict mode does not convert.
+pub(crate) const VALUE_REFUSED: [u16; 9] = [1138, 1264, 1265, 1292, 1366, 1406, 1690, 3140, 8033];
 
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {

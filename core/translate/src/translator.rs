@@ -24,18 +24,17 @@ use crate::alter::AlterPlanner;
 use crate::alter::added_columns::with_final_columns;
 use crate::alter::correction::needs_keys_added_again;
 use crate::capabilities::{Product, Servers};
-use crate::check::computed;
+use crate::check::computed::{self, ComputedValues};
 use crate::check::conversion::ConvertedColumns;
 use crate::check::doubt::{Doubt, StopsIf};
 use crate::check::duplicates::Duplicates;
-use crate::check::numbering::{NewNumbers, Numbering};
 use crate::check::own_results::OwnResults;
 use crate::check::value_check::ValueCheck;
 use crate::collation::{CollationPolicy, is_similar};
 use crate::expression::mentions;
 use crate::implicit_keys::ImplicitKeys;
 use crate::mapping::is_bytes;
-use crate::refusal::{Refusal, Unsupported};
+use crate::refusal::{Refusal, Unsupported, VALUE_REFUSED};
 use crate::rewrite::Rewrite;
 use crate::source_ddl::{SourceDdl, Subject};
 use crate::text::{table_of, without_version_comments};
@@ -182,18 +181,12 @@ impl Translator {
             .filter(|nearest| target.nearest_collation_for_keys(&own).as_ref() != Some(nearest))
     }
 
-    /// Whether existing rows get the same AUTO_INCREMENT values as in the source. `None` if the piece assigns none, or
-    /// if its translation includes a check for them. Without `before`, only added columns are considered.
-    pub fn new_numbers(&self, piece: &Piece, before: Option<&Table>) -> Option<NewNumbers> {
+    /// How existing rows may get different values than in the source. Without `before`, only added columns are
+    /// considered.
+    pub fn computed_values(&self, piece: &Piece, before: Option<&Table>) -> Option<ComputedValues> {
+        let Body::AlterTable(_) = piece.statement().body else { return None };
         let after = before.and_then(|_| piece.table_def_after(before, None));
-        Numbering::new(self.source_ddl(piece, before, after.as_ref().map(|(table, _)| table))).new_numbers()
-    }
-
-    /// Whether existing rows may get different values than in the source, apart from AUTO_INCREMENT values.
-    pub fn computes_values(&self, piece: &Piece, before: Option<&Table>) -> bool {
-        let after = before.and_then(|_| piece.table_def_after(before, None));
-        matches!(piece.statement().body, Body::AlterTable(_))
-            && computed::may_differ(self.source_ddl(piece, before, after.as_ref().map(|(table, _)| table)))
+        computed::values(self.source_ddl(piece, before, after.as_ref().map(|(table, _)| table)))
     }
 
     fn source_ddl<'a>(
@@ -302,6 +295,10 @@ impl Translator {
         } else {
             copy_again::advice(&piece)
         };
+        // A check that is ignored leaves it to the ALTER to fail.
+        let of_values = doubts.first().filter(|_| is_repairable && OwnResults::new(ddl).may_be_rejected());
+        let of_values =
+            of_values.map(|it| Unsupported { advice: advice.clone(), own_errors: &VALUE_REFUSED, ..it.reason.clone() });
         let mut steps = Vec::new();
         let mut check = |stops_if: StopsIf, reason| {
             let query = piece.sibling(&stops_if.query(subject.target.unwrap_or(&table)))?;
@@ -317,11 +314,11 @@ impl Translator {
         // The values have passed all checks, so none needs an expression.
         let mut rebuild = rebuild(&Conversions::new());
         let has_deleted = changes.iter().any(|step| step.piece.statement().written_table().is_some());
-        let of_ignore = Duplicates::new(ddl).refused_by_ignore().filter(|_| !has_deleted);
+        let of_rows = Duplicates::new(ddl).refused_by_ignore().filter(|_| !has_deleted).or(of_values);
         for step in changes {
             let in_tidb =
                 || self.servers.is_to_tidb().then(|| rebuild.offer(Unsupported::in_tidb(&step.piece, subject.before)));
-            let if_unsupported = of_ignore.clone().or_else(in_tidb);
+            let if_unsupported = of_rows.clone().or_else(in_tidb);
             if step.n_fallbacks == 0 {
                 rebuild.follow(&step.piece);
             }

@@ -2,16 +2,19 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
-use dm_tests::{Server, wait::until};
+use anyhow::{Result, ensure};
+use dm_tests::{Server, ServerKind, wait::until};
+use dm_worker::assignment::TableAction;
 
 use crate::{
     fixture::Bench,
     on_pairs,
-    table_copy::{script, while_writing},
+    shard_group::Group,
+    table_copy::{command, script, until_reason, while_writing},
 };
 
 const DIFFERENCES: &str = "dm_meta.dm_validation_difference";
+const DIVIDE: &str = "SET div_precision_increment = 20; ALTER TABLE t ADD q DECIMAL(30, 20) DEFAULT (a / 3)";
 const CREATE: &str = "CREATE TABLE t (id INT PRIMARY KEY, a INT UNIQUE, d DATETIME(2), c CHAR(4), e ENUM('x', 'y')); \
     INSERT INTO t VALUES (-1, 1, '2021-02-03 04:05:06.70', 'a', 'x'), (-2, 2, NULL, 'b', 'y'), (-3, 3, NULL, 'c', 'y')";
 
@@ -23,7 +26,7 @@ async fn until_differences(target: &Server, condition: &str, n_rows: u64) -> Res
 
 async fn ends_equal(bench: Bench, in_target: &str, in_source: &str) -> Result<()> {
     let run = bench.begin().await?;
-    bench.source.execute(&["CREATE DATABASE app"]).await?;
+    bench.source.execute(&["CREATE DATABASE app COLLATE utf8mb4_bin"]).await?;
     script(&bench.source, CREATE).await?;
     bench.settle(&run).await?;
     script(&bench.target, in_target).await?;
@@ -41,8 +44,7 @@ async fn truncated_fractions(bench: Bench) -> Result<()> {
 }
 
 async fn division_precision(bench: Bench) -> Result<()> {
-    let alter = "SET div_precision_increment = 20; ALTER TABLE t ADD q DECIMAL(30, 20) DEFAULT (a / 3)";
-    ends_equal(bench, "DO 0", alter).await
+    ends_equal(bench, "DO 0", DIVIDE).await
 }
 
 async fn reordered_members(bench: Bench) -> Result<()> {
@@ -53,7 +55,7 @@ async fn reordered_members(bench: Bench) -> Result<()> {
 
 async fn padded_generated_column(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
-    bench.source.execute(&["CREATE DATABASE app"]).await?;
+    bench.source.execute(&["CREATE DATABASE app COLLATE utf8mb4_bin"]).await?;
     script(&bench.source, CREATE).await?;
     let alter = "SET sql_mode = 'PAD_CHAR_TO_FULL_LENGTH'; ALTER TABLE t ADD n INT AS (LENGTH(c)) STORED";
     script(&bench.source, alter).await?;
@@ -65,7 +67,7 @@ async fn padded_generated_column(bench: Bench) -> Result<()> {
 /// The row that replication misses triggers the comparison. The missing row needs the extra row's unique value.
 async fn unlogged_writes_are_repaired_across_a_restart(bench: Bench) -> Result<()> {
     let (run, source, target) = (bench.begin().await?, &bench.source, &bench.target);
-    source.execute(&["CREATE DATABASE app"]).await?;
+    source.execute(&["CREATE DATABASE app COLLATE utf8mb4_bin"]).await?;
     script(source, CREATE).await?;
     let writes = "SET sql_log_bin = 0; UPDATE t SET c = 'A' WHERE id = -1; UPDATE t SET id = -4 WHERE id = -2; \
         INSERT INTO t (id) VALUES (-5); SET sql_log_bin = 1; DELETE FROM t WHERE id = -5";
@@ -82,6 +84,70 @@ async fn unlogged_writes_are_repaired_across_a_restart(bench: Bench) -> Result<(
     run.drain().await
 }
 
+/// A repair after a DDL deletes nothing, so the row with the target's number remains.
+async fn another_number_for_a_zero(bench: Bench) -> Result<()> {
+    let run = bench.begin().await?;
+    bench.source.execute(&["CREATE DATABASE app"]).await?;
+    let ddls = "SET sql_mode = ''; CREATE TABLE t (a INT PRIMARY KEY, b INT) ENGINE=MyISAM; \
+        INSERT INTO t VALUES (5, 1), (0, 2); ALTER TABLE t MODIFY a INT NOT NULL AUTO_INCREMENT";
+    script(&bench.source, ddls).await?;
+    until_reason(&run, "t", "60715").await?;
+    command(&run, "t", TableAction::Copy).await?;
+    bench.settle_same(&run, &["app"]).await?;
+    run.drain().await
+}
+
+async fn a_foreign_key_keeps_the_stop(bench: Bench) -> Result<()> {
+    let run = bench.begin().await?;
+    bench.source.execute(&["CREATE DATABASE app"]).await?;
+    let ddls =
+        "ALTER TABLE t ADD p INT, ADD FOREIGN KEY (p) REFERENCES t (id); ALTER TABLE t ADD u UUID DEFAULT UUID()";
+    script(&bench.source, &format!("{CREATE}; {ddls}")).await?;
+    let report = run.failure().await?.report;
+    ensure!(report.code == 60501, "{report}");
+    Ok(())
+}
+
+async fn a_filtered_table_is_reported(mut bench: Bench) -> Result<()> {
+    bench.instance = "filter-rules: [f]".to_owned();
+    bench.sections = "filters: {f: {schema-pattern: app, events: [delete], action: Ignore}}".to_owned();
+    let run = bench.begin().await?;
+    bench.source.execute(&["CREATE DATABASE app"]).await?;
+    script(&bench.source, &format!("{CREATE}; DELETE FROM t WHERE a = 3; {DIVIDE}")).await?;
+    until_differences(&bench.target, "state = 'open'", 2).await?;
+    bench.settle(&run).await?;
+    run.drain().await
+}
+
+async fn shards_end_equal(mode: &'static str) -> Result<()> {
+    let group = Group::start(ServerKind::MariaDb, mode, 1).await?;
+    group.runs.iter().for_each(|run| run.set_peers(&[0, 1].map(|it| group.source_yaml(it))));
+    for change in [
+        "ALTER TABLE orders_# ADD d TIME(2); UPDATE orders_# SET d = '01:02:03.70'",
+        "SET sql_mode = 'TIME_ROUND_FRACTIONAL'; ALTER TABLE orders_# MODIFY d TIME",
+    ] {
+        for shard in group.shards() {
+            group.on(shard, change).await?;
+        }
+        group.same().await?;
+    }
+    until_differences(&group.target, "state = 'repaired'", 2).await?;
+    group.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pessimistic_shards_end_equal() -> Result<()> {
+    shards_end_equal("pessimistic").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn optimistic_shards_end_equal() -> Result<()> {
+    shards_end_equal("optimistic").await
+}
+
+on_pairs!(another_number_for_a_zero: mysql_to_mysql = (MySql, MySql, true));
+on_pairs!(a_foreign_key_keeps_the_stop: mariadb_to_mariadb = (MariaDb, MariaDb, false));
+on_pairs!(a_filtered_table_is_reported: mariadb_to_mariadb = (MariaDb, MariaDb, false));
 on_pairs!(random_defaults: mariadb_to_mariadb = (MariaDb, MariaDb, false));
 on_pairs!(truncated_fractions: mysql_to_mysql = (MySql, MySql, true));
 on_pairs!(division_precision: mariadb_to_mariadb = (MariaDb, MariaDb, false));

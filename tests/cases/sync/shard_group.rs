@@ -78,13 +78,12 @@ impl Group {
             instance(1),
             ["orders", "log", "x", "y"].map(route).join(", "),
         );
-        // One source is read by GTID, the other by position.
-        let from = config_text::source(
-            &format!("s{source}"),
-            &config_text::database(self.sources[source].port()),
-            source == 0,
-        );
-        Subtask::new(task, from).run(self.next_number())
+        Subtask::new(task, self.source_yaml(source)).run(self.next_number())
+    }
+
+    /// One source is read by GTID, the other by position.
+    pub(crate) fn source_yaml(&self, source: usize) -> String {
+        config_text::source(&format!("s{source}"), &config_text::database(self.sources[source].port()), source == 0)
     }
 
     pub(crate) fn next_number(&self) -> u64 {

@@ -72,14 +72,6 @@ pub struct Config {
 }
 
 impl Config {
-    /// Whether the piece's table is compared and repaired afterwards, because the target computes values for its rows.
-    /// Shards and filtered tables cannot be repaired automatically.
-    pub(crate) fn compares_after(&self, piece: &dm_ddl::Piece, before: Option<&dm_ddl::table::Table>) -> bool {
-        !self.merges.is_sharded
-            && piece.target().is_some_and(|table| !self.filters_rows_of(&table))
-            && self.translator.computes_values(piece, before)
-    }
-
     /// What the schema history needs to know about the task.
     pub fn history_settings(&self) -> history::Settings<'_> {
         history::Settings {

@@ -35,7 +35,7 @@ impl Unchecked {
         &mut self,
         pieces: &[Piece],
         ddl: SequenceNumber,
-        renumbers: impl Fn(&Piece) -> bool,
+        mut renumbers: impl FnMut(&Piece) -> bool,
     ) -> BTreeSet<TableName> {
         let mut changed: BTreeMap<TableName, bool> = BTreeMap::new();
         for piece in pieces {

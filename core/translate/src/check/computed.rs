@@ -1,6 +1,7 @@
 //! Determines whether an ALTER computes values that the binlog lacks, and whether the table can be repaired afterwards.
 
-use dm_ddl::table::{Column, DefaultValue};
+use dm_ddl::SqlMode;
+use dm_ddl::table::{Column, DataType, DefaultValue};
 use dm_model::name::quote_identifier;
 
 use super::doubt::StopsIf;
@@ -9,15 +10,68 @@ use super::value_check::ValueCheck;
 use crate::index::uses;
 use crate::source_ddl::SourceDdl;
 
-/// Whether the target evaluates an expression for existing rows, or converts values by rules of its own.
-pub(crate) fn may_differ(ddl: SourceDdl<'_>) -> bool {
-    let is_stored = |column: &Column| column.generated.as_ref().is_some_and(|it| it.stored);
-    // The binlog has the statement's timestamp.
-    let has_expression =
-        |column: &Column| matches!(column.default_value(), Some(DefaultValue::Expression(it)) if it != "now");
-    ddl.piece.added_definitions().into_iter().any(|it| is_stored(it) || has_expression(it))
-        || ddl.kept_columns().any(|(old, new)| is_stored(new) && old.generated != new.generated)
-        || ValueCheck::new(ddl).doubt().is_some()
+/// What the target computes for existing rows when it executes an ALTER.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ComputedValues {
+    /// AUTO_INCREMENT values, which depend on the order in which it stores the rows, and on which rows it has.
+    Numbers,
+    /// Values that only a comparison with the source can verify.
+    Unchecked,
+    /// Conversions for which a query before the ALTER must prove that they equal the source's.
+    Checked,
+}
+
+/// `None` if all servers give the rows the same values.
+pub(crate) fn values(ddl: SourceDdl<'_>) -> Option<ComputedValues> {
+    let added = ddl.piece.added_definitions();
+    // Only 0 and NULL get a number, which an existing key hardly has.
+    let is_key = |column: &Column| {
+        ddl.before.is_some_and(|it| matches!(it.identity().as_deref(), Some([at]) if it.columns[*at] == *column))
+    };
+    if added.iter().any(|it| it.auto_increment)
+        || ddl.kept_columns().any(|(old, new)| new.auto_increment && !old.auto_increment && !is_key(old))
+    {
+        return Some(ComputedValues::Numbers);
+    }
+    let has_check = ValueCheck::new(ddl).doubt().is_some();
+    let is_unchecked = added.iter().any(|it| is_filled(ddl, it))
+        || ddl.kept_columns().any(|(old, new)| is_recomputed(ddl, old, new))
+        || (has_check && is_repairable(ddl));
+    if is_unchecked { Some(ComputedValues::Unchecked) } else { has_check.then_some(ComputedValues::Checked) }
+}
+
+/// Whether the values of a new column depend on the server or the session.
+fn is_filled(ddl: SourceDdl<'_>, column: &Column) -> bool {
+    match column.default_value() {
+        // The binlog has the statement's timestamp.
+        Some(DefaultValue::Expression(expression)) => expression != "now",
+        Some(DefaultValue::Constant(_)) => {
+            let is_default = |member: &String| column.default == Some(format!("'{member}'"));
+            members(column).is_some_and(|all| !(ddl.is_strict() && all.iter().any(is_default)))
+                || ddl.sql_mode().contains(SqlMode::EMPTY_STRING_IS_NULL)
+        }
+        None => is_stored(column),
+    }
+}
+
+/// Values are matched with ENUM or SET members by collation. Only strict mode rules out equal members.
+fn is_recomputed(ddl: SourceDdl<'_>, old: &Column, new: &Column) -> bool {
+    let keeps = |now: &[String]| {
+        members(old).is_some_and(|then| now == then || (ddl.is_strict() && now.starts_with(then)))
+            && ddl.collation_before(old) == ddl.collation_after(new)
+    };
+    !members(new).is_none_or(keeps)
+        || (is_stored(new) && old.generated != new.generated)
+        || (new.auto_increment && !old.auto_increment)
+}
+
+fn is_stored(column: &Column) -> bool {
+    column.generated.as_ref().is_some_and(|it| it.stored)
+}
+
+fn members(column: &Column) -> Option<&[String]> {
+    let (DataType::Enum { members } | DataType::Set { members }) = &column.data_type else { return None };
+    Some(members)
 }
 
 /// Whether the target can execute the ALTER, and differing values can affect neither other rows nor a unique key.
@@ -33,5 +87,5 @@ pub(crate) fn is_repairable(ddl: SourceDdl<'_>) -> bool {
         && !ddl
             .kept_columns()
             .any(|(old, new)| is_unique(new) && (is_doubtful(old) || old.auto_increment != new.auto_increment))
-        && OwnResults::new(ddl).can_be_offered()
+        && OwnResults::new(ddl).can_be_tried()
 }

@@ -34,14 +34,31 @@ impl<'a> OwnResults<'a> {
     }
 
     pub(crate) fn can_be_offered(&self) -> bool {
+        self.can_be_tried() && !self.may_be_rejected()
+    }
+
+    /// Strict mode rejects values that the target cannot convert, but rounds fractional seconds.
+    pub(crate) fn may_be_rejected(&self) -> bool {
+        use TypeClass::{Date, DateTime, Time};
+        let rounds = |old, new| {
+            matches!((TypeClass::of(old), TypeClass::of(new)), (DateTime(_), DateTime(_) | Date) | (Time(_), Time(_)))
+        };
+        self.ddl.is_strict() && self.ddl.kept_columns().any(|(old, new)| self.is_doubtful(old) && !rounds(old, new))
+    }
+
+    fn is_doubtful(&self, old: &Column) -> bool {
+        self.doubtful.iter().any(|(name, _)| *name == quote_identifier(&old.name))
+    }
+
+    /// Whether only strict mode can make the ALTER fail.
+    pub(crate) fn can_be_tried(&self) -> bool {
         let (Some(before), Some(after)) = (self.ddl.before, self.ddl.after) else { return false };
         // The target refuses the rows that the source has deleted.
         let has_deleted = self.ddl.piece.is_alter_ignore()
             && !self.ddl.keeps_ignore()
             && (after.checks != Checks::None || !self.ddl.new_unique_keys().is_empty());
         let converts = |(old, new): (&Column, &Column)| {
-            let is_doubtful = self.doubtful.iter().any(|(name, _)| *name == quote_identifier(&old.name));
-            (!is_doubtful || self.takes_other_values(after, old, new))
+            (!self.is_doubtful(old) || self.takes_other_values(after, new))
                 && (!self.ddl.servers.is_to_tidb() || self.tidb_converts(before, old, new))
         };
         let fills = |column: &Column| {
@@ -66,15 +83,11 @@ impl<'a> OwnResults<'a> {
     }
 
     /// Whether the target accepts differently converted values. They may collide in a unique key or violate a CHECK.
-    /// Strict mode rejects values that it cannot convert, but rounds fractional seconds.
-    fn takes_other_values(&self, after: &Table, old: &Column, new: &Column) -> bool {
-        use TypeClass::{Date, DateTime, Time};
-        let rounds =
-            matches!((TypeClass::of(old), TypeClass::of(new)), (DateTime(_), DateTime(_) | Date) | (Time(_), Time(_)));
+    fn takes_other_values(&self, after: &Table, new: &Column) -> bool {
         let is_constrained = after.checks != Checks::None
             || after.unique_keys().any(|key| uses(key, &new.name))
             || mentions(&after.partitioning(), &new.name);
-        (rounds || !self.ddl.is_strict()) && (!is_constrained || self.ddl.keeps_ignore())
+        !is_constrained || self.ddl.keeps_ignore()
     }
 
     /// Whether TiDB is expected to accept the column change. A new type or collation requires that no primary key,

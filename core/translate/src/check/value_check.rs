@@ -1,4 +1,5 @@
-//! Stops an ALTER that may give the target other values than it gave the source.
+//! Stops an ALTER that may give the target other values than it gave the source, unless its table can be repaired
+//! afterwards ([`computed`](super::computed)).
 //!
 //! The binlog does not show what an ALTER did to the rows, and servers convert some values differently: MySQL rounds
 //! `04:05:06.7` to whole seconds, and MariaDB truncates it. So a query runs before the ALTER, and fails if the table
@@ -10,7 +11,6 @@
 //! instead of one that it lacks.
 
 mod ignored_checks;
-mod members;
 mod substitutes;
 
 use dm_ddl::alter::{AlterClause, Change, PartitionChange};
@@ -20,11 +20,10 @@ use dm_ddl::{Editor, SqlMode};
 use dm_model::name::quote_identifier;
 
 use super::doubt::{Doubt, StopsIf};
-use super::numbering::Numbering;
 use super::type_class::TypeClass;
 use crate::capabilities::{Product, Servers};
 use crate::collation::charset_of;
-use crate::expression::{is_volatile, needs_unlogged_setting};
+use crate::expression::is_volatile;
 use crate::refusal::Unsupported;
 use crate::source_ddl::SourceDdl;
 
@@ -47,11 +46,7 @@ impl<'a> ValueCheck<'a> {
 
     pub(crate) fn doubt(&self) -> Option<Doubt> {
         let ignored = self.ignored_checks().map(|found| ("the rows that a CHECK may refuse".to_owned(), found));
-        let doubts = self
-            .doubtful_defaults()
-            .chain(ignored)
-            .chain(Numbering::new(self.ddl).doubtful_zero())
-            .chain(self.doubtful_columns().unwrap_or_default());
+        let doubts = self.doubtful_defaults().chain(ignored).chain(self.doubtful_columns().unwrap_or_default());
         let (names, found): (Vec<String>, Vec<StopsIf>) = doubts.unzip();
         let what = format!("be trusted to compute the same values for {} as the source", names.join(" or "));
         let page = "sql-statement-modify-column/#mysql-compatibility";
@@ -61,17 +56,7 @@ impl<'a> ValueCheck<'a> {
 
     /// New columns whose default, such as `UUID()`, gives every row a value that only the source knows.
     fn doubtful_defaults(&self) -> impl Iterator<Item = (String, StopsIf)> {
-        // The target's session never has this mode.
-        let makes_null = self.ddl.servers.source.product == Product::MariaDb
-            && self.ddl.sql_mode().contains(SqlMode::EMPTY_STRING_IS_NULL);
-        let is_unknown = move |default: &str| {
-            is_volatile(default)
-                || needs_unlogged_setting(default)
-                || (makes_null && ["''", "\"\""].iter().any(|it| default.contains(it)))
-        };
-        let is_doubtful = move |column: &&Column| {
-            column.default.as_deref().is_some_and(is_unknown) || self.is_doubtful_member(column)
-        };
+        let is_doubtful = |column: &&Column| column.default.as_deref().is_some_and(is_volatile);
         let added = self.ddl.piece.added_definitions().into_iter();
         added.filter(is_doubtful).map(|column| (quote_identifier(&column.name), StopsIf::HasRows))
     }
@@ -84,7 +69,6 @@ impl<'a> ValueCheck<'a> {
             let mut conditions =
                 if self.ddl.converts_otherwise(old, new) { Vec::new() } else { self.doubtful_conversions(old, new) };
             conditions.extend(self.padded_in_source(old, new));
-            conditions.extend(self.doubtful_members(old, new));
             conditions.extend(self.kept_by_substitute(old, new));
             // The target may lack a column that an operator's statement has added.
             if may_copy && !old.left_out {

@@ -3,7 +3,7 @@
 use dm_ddl::parse;
 
 use super::*;
-use crate::{Capabilities, RenamedTable, expression, fills_rebuild_table};
+use crate::{Capabilities, RenamedTable, fills_rebuild_table};
 
 /// From MariaDB to a TiDB with few collations and no features.
 fn translate(columns: &str, sql: &str) -> Result<Translation, Refusal> {
@@ -106,16 +106,27 @@ fn a_query_looks_for_values_that_the_target_may_compute_otherwise() {
 }
 
 #[test]
-fn a_default_that_needs_a_setting_outside_the_binlog_is_doubtful() {
-    for (default, expected) in [
-        ("(WEEK(d))", true),
-        ("(CONCAT(WEEK(IF(a, d, e)), 'x'))", true),
-        ("(AES_ENCRYPT(s, 'k'))", true),
-        ("(WEEK(DATE(d), 3))", false),
-        ("(d + INTERVAL 1 WEEK)", false),
-        ("'week(d)'", false),
+fn only_alters_that_compute_values_cause_a_comparison() {
+    use ComputedValues::{Checked, Numbers, Unchecked};
+    let servers = Servers { source: Capabilities::new(Product::MariaDb), target: Capabilities::new(Product::MySql) };
+    let translator = Translator { servers, policy: CollationPolicy::Loose };
+    let create = "CREATE TABLE t (id INT PRIMARY KEY, d TIME(3), u TIME(3) UNIQUE, e ENUM('a','b'), s CHAR(3))";
+    let before = parse_create(create, SqlMode::default()).unwrap().2;
+    let context = ParseContext { sql_mode: SqlMode::STRICT, ..ParseContext::default() };
+    for (clause, expected) in [
+        ("ADD n INT AUTO_INCREMENT UNIQUE", Some(Numbers)),
+        ("MODIFY id INT AUTO_INCREMENT", Some(Unchecked)),
+        ("ADD w INT DEFAULT (WEEK(d))", Some(Unchecked)),
+        ("ADD w INT AS (LENGTH(s)) STORED", Some(Unchecked)),
+        ("MODIFY e ENUM('A','b')", Some(Unchecked)),
+        ("MODIFY s INT", Some(Unchecked)),
+        ("MODIFY d TIME", Some(Unchecked)),
+        ("MODIFY u TIME", Some(Checked)),
+        ("MODIFY e ENUM('a','b','c'), MODIFY id BIGINT", None),
+        ("ADD w DATETIME DEFAULT NOW(), ADD x INT DEFAULT 1, ADD y ENUM('a') DEFAULT 'a'", None),
     ] {
-        assert_eq!(expression::needs_unlogged_setting(default), expected, "{default}");
+        let piece = pieces(&format!("ALTER TABLE t {clause}"), &context, "d").unwrap().remove(0);
+        assert_eq!(translator.computed_values(&piece, Some(&before)), expected, "{clause}");
     }
 }
 
@@ -194,22 +205,6 @@ fn checks_outlast_other_alters_and_the_stored_text() {
         assert_eq!(tracker.apply(&pieces(sql, &ParseContext::default(), "d").unwrap()[0]), std::slice::from_ref(&name));
         let stored = tracker.table(&name).unwrap().to_create_sql(&name);
         assert_eq!(parse_create(&stored, SqlMode::default()).unwrap().2.checks, checks, "{stored}");
-    }
-}
-
-#[test]
-fn only_members_that_may_become_others_are_looked_for() {
-    for (old, new, options, wanted) in [
-        ("ENUM('a','ä','b')", "ENUM('a','ä','b','c')", "COLLATE utf8mb4_general_ci", Some("`e` + 0 IN (2)")),
-        ("SET('b','a','ä')", "SET('a','ä','b')", "COLLATE utf8mb4_general_ci", Some("CAST(`e` AS UNSIGNED) & 6 <> 0")),
-        ("ENUM('a','ä')", "ENUM('a','ä','c')", "COLLATE utf8mb4_bin", None),
-        ("ENUM('a','ä')", "ENUM('a','ä') NOT NULL", "COLLATE utf8mb4_general_ci", None),
-        ("ENUM('x','xl','l','男')", "ENUM('女','x','xl','l','男')", "COLLATE utf8mb4_0900_ai_ci", None),
-        ("ENUM('a','b')", "ENUM('A','b')", "COLLATE utf8mb4_general_ci", None),
-        ("ENUM('a','b')", "ENUM('A','b')", "CHARSET latin1", Some("`e` + 0 IN (1)")),
-    ] {
-        let found = condition(&format!("(e {old}) {options}"), &format!("ALTER TABLE t MODIFY e {new}"));
-        assert_eq!(found.as_deref(), wanted, "{old} to {new}, {options}");
     }
 }
 

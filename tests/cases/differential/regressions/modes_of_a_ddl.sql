@@ -14,4 +14,3 @@ INSERT INTO u VALUES ('2020-01-01 10:00:00', REPEAT('x', 70000))
 -- compare
 SET sql_mode = 'EMPTY_STRING_IS_NULL'
 ALTER TABLE t ADD e VARCHAR(5) DEFAULT ''
--- the task stops: 60501

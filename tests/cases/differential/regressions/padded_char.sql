@@ -7,4 +7,3 @@ INSERT INTO t VALUES (1, 'k6'), (2, '')
 -- compare
 SET sql_mode = 'PAD_CHAR_TO_FULL_LENGTH'
 ALTER TABLE t MODIFY c VARCHAR(40)
--- the task stops: 60501

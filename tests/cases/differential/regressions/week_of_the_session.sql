@@ -7,5 +7,3 @@ INSERT INTO t VALUES (1, '2021-01-01')
 -- compare
 SET default_week_format = 3
 ALTER TABLE t ADD w INT DEFAULT (WEEK(d))
--- the task stops: 60501
--- replace the DDL: ALTER TABLE t ADD w INT DEFAULT (WEEK(d, 3))

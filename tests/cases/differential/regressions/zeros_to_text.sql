@@ -6,4 +6,3 @@ INSERT INTO t VALUES (1, 27)
 -- copy and follow
 -- compare
 ALTER TABLE t MODIFY n VARCHAR(30)
--- the task stops: 60501

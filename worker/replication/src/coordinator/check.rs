@@ -35,7 +35,8 @@ pub enum CheckStep {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Comparison {
     pub table: TableName,
-    pub target: TableName,
+    /// Whether it is a shard, which is repaired row by row instead of from a snapshot.
+    pub is_merged: bool,
     version: Version,
 }
 
@@ -43,6 +44,8 @@ pub struct Comparison {
 pub enum CheckResult {
     Equal,
     Different,
+    /// A shard was repaired as far as possible, and validation reports the rest.
+    Reported,
     NotInSource,
     Failed(Report),
 }
@@ -153,9 +156,14 @@ impl Coordinator {
                 continue;
             }
             match check.last.as_ref().map(|(_, result)| result) {
-                Some(CheckResult::Equal | CheckResult::NotInSource) => return Some(CheckStep::End(table, check.ddl)),
+                Some(CheckResult::Equal | CheckResult::Reported | CheckResult::NotInSource) => {
+                    return Some(CheckStep::End(table, check.ddl));
+                }
                 Some(CheckResult::Different) => {
                     let state = match self.fk_group(std::slice::from_ref(&table)).len() {
+                        _ if self.merged_targets().contains(&target) => {
+                            unrepaired(&table, "too many rows differ, and other tables share its target")
+                        }
                         0 | 1 => TableState::Copy { can_resume: true, is_added: false, is_repair: true },
                         _ => unrepaired(
                             &table,
@@ -168,7 +176,10 @@ impl Coordinator {
                     let state = unrepaired(&table, format!("it cannot be compared with its source: {error}"));
                     return Some(CheckStep::Suspend(table, state));
                 }
-                _ if running.is_none() => return Some(CheckStep::Compare(Comparison { table, target, version })),
+                _ if running.is_none() => {
+                    let is_merged = self.merged_targets().contains(&target);
+                    return Some(CheckStep::Compare(Comparison { table, is_merged, version }));
+                }
                 _ => {}
             }
         }

@@ -53,6 +53,8 @@ pub enum Command {
     ReadRollbacks { start: BinlogPosition, server_uuid: String },
     /// Warn that a DDL, or a part of it, is not executed.
     LeftOut { why: String },
+    /// Have the validator compare a source table. Replication does not depend on the result.
+    Compare(TableName),
     /// Run a [`PrepareSearch`](super::PrepareSearch) over the source's binlog; answer `Prepared`.
     FindPrepare(UnknownCommit),
     /// The newest acknowledged watermark, at most once a second. It may be ignored, because the next one replaces it.

@@ -105,6 +105,7 @@ impl Slow {
                     Command::ReadSharing { .. }
                     | Command::ReadConsequences { .. }
                     | Command::LeftOut { .. }
+                    | Command::Compare(_)
                     | Command::ReadArchived { .. }
                     | Command::FindPrepare(_)
                     | Command::Report(_)

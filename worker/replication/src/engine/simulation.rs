@@ -428,6 +428,7 @@ fn note(command: Command) -> Option<Todo> {
         Command::ReadSharing { .. }
         | Command::ReadConsequences { .. }
         | Command::LeftOut { .. }
+        | Command::Compare(_)
         | Command::ReadArchived { .. }
         | Command::FindPrepare(_)
         | Command::Report(_)

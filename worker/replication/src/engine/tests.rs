@@ -115,7 +115,11 @@ impl Script {
             Command::ReadRollbacks { start, server_uuid } => {
                 Input::Rollbacks { start, server_uuid, found: self.rollbacks.clone() }
             }
-            Command::ReadConsequences { .. } | Command::LeftOut { .. } | Command::Report(_) | Command::Drained => {
+            Command::ReadConsequences { .. }
+            | Command::LeftOut { .. }
+            | Command::Compare(_)
+            | Command::Report(_)
+            | Command::Drained => {
                 return None;
             }
         })
@@ -168,6 +172,7 @@ impl Script {
             Command::ReadSharing { object } => format!("read sharing of {object:?}"),
             Command::ReadConsequences { effect, .. } => format!("read the consequences of {effect:?}"),
             Command::ReadRollbacks { .. } => return,
+            Command::Compare(table) => format!("compare {table}"),
             Command::LeftOut { why } => format!("left out: {why}"),
             Command::Report(reached) => format!("report {}", reached.low_watermark),
             Command::Drained => "drained".to_owned(),

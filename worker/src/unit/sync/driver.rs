@@ -358,6 +358,7 @@ impl Driver {
                 Command::ReadArchived { number, xid } => self.ask(Lookup::Archived { number, xid }),
                 Command::ReadRollbacks { start, server_uuid } => self.ask(Lookup::Rollbacks { start, server_uuid }),
                 Command::LeftOut { why } => tracing::warn!(%why, "DDL left out of the target"),
+                Command::Compare(table) => drop(self.ownership.validator.compare(table)),
                 Command::FindPrepare(commit) => self.ask(Lookup::Prepare(commit)),
                 Command::Report(_) => self.show(),
                 Command::Drained => self.drained = true,

@@ -18,11 +18,14 @@ use dm_replication::{
     table_stream::{TableState, TableStream},
 };
 use dm_runtime::clock;
-use dm_validation::record::{self, DifferenceState};
-use tokio::task::JoinSet;
+use dm_validation::{
+    ledger::MAX_DIFFERENCES,
+    record::{self, DifferenceKind, DifferenceState},
+};
+use tokio::{task::JoinSet, time::sleep};
 use tracing::{Instrument, info, warn};
 
-use super::{BUG, Streams};
+use super::{BUG, LONG_STEP, Streams};
 use crate::unit::{end::EarlyEnd, ownership::Ownership};
 
 /// Dropping it discards the result.
@@ -94,11 +97,16 @@ impl Streams {
     }
 }
 
-async fn compare(ownership: Arc<Ownership>, Comparison { table, .. }: Comparison) -> Result<CheckResult, Report> {
+async fn compare(
+    ownership: Arc<Ownership>,
+    Comparison { table, is_merged, .. }: Comparison,
+) -> Result<CheckResult, Report> {
     let state = ownership.validator.compare(table.clone()).await;
     match state.map_err(|_| Report::new(BUG, Retry::Backoff, "the validator ended unexpectedly"))? {
         None => return Ok(CheckResult::NotInSource),
         Some(record::TableState::Compared) => {}
+        // Shards have different columns while a DDL is rolled out. The common ones were compared.
+        Some(record::TableState::NotCompared(_)) if is_merged => {}
         // A table that is not proven equal needs a repair or an operator.
         Some(_) => return Ok(CheckResult::Different),
     }
@@ -110,14 +118,31 @@ async fn compare(ownership: Arc<Ownership>, Comparison { table, .. }: Comparison
     let folded = table.to_string().to_lowercase();
     let name = names().find(|it| **it == table).or_else(|| names().find(|it| it.to_string().to_lowercase() == folded));
     let open = Selection { table: name.or(Some(&table)), states: Some(&DifferenceState::OPEN), ..Selection::default() };
+    if is_merged {
+        return repair_rows(&mut store, open).await.map(|()| CheckResult::Reported).map_err(failed);
+    }
     let is_equal = store.differences(open, 1).await.map_err(failed)?.is_empty();
     Ok(if is_equal { CheckResult::Equal } else { CheckResult::Different })
+}
+
+/// Has changed values repaired, and waits for the outcome. Only an operator has rows inserted or deleted.
+async fn repair_rows(store: &mut ValidationStore, open: Selection<'_>) -> dm_mysql::Result<()> {
+    let found = store.differences(open, 2 * MAX_DIFFERENCES).await?;
+    let ids: Vec<u64> =
+        found.iter().filter(|it| it.difference.kind == DifferenceKind::Changed).map(|it| it.id).collect();
+    store.mark(Selection { ids: Some(&ids), ..open }, DifferenceState::RepairRequested, "after a DDL").await?;
+    let requested = Selection { states: Some(&[DifferenceState::RepairRequested]), ..open };
+    while !store.differences(requested, 1).await?.is_empty() {
+        sleep(LONG_STEP).await;
+    }
+    Ok(())
 }
 
 fn log_result(table: &TableName, result: &CheckResult) {
     let (result, error) = match result {
         CheckResult::Equal => ("equal", None),
         CheckResult::Different => ("different", None),
+        CheckResult::Reported => ("see-validation", None),
         CheckResult::NotInSource => ("not-in-source", None),
         CheckResult::Failed(report) => ("failed", Some(report.to_string())),
     };

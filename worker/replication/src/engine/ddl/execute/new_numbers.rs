@@ -8,11 +8,14 @@ use dm_ddl::Piece;
 use dm_fence::Existence;
 use dm_model::TableName;
 use dm_schema::StoredTableDef;
-use dm_translate::NewNumbers;
+use dm_translate::ComputedValues;
 
 use super::DdlExecutor;
 use crate::{
-    engine::ddl::{parse::DdlEvent, plan::DdlPlan},
+    engine::{
+        Command,
+        ddl::{parse::DdlEvent, plan::DdlPlan},
+    },
     tables::catalog::is_replicated,
 };
 
@@ -25,19 +28,23 @@ impl DdlExecutor<'_> {
             return BTreeSet::new();
         }
         // An operator who replaces the statement decides about the rows.
-        let is_executed = event.instead.is_none() && !plan.parts.is_empty();
-        let renumbers = |piece: &Piece| {
+        let is_executed = event.instead.is_none() && !(plan.parts.is_empty() && plan.shards.is_empty());
+        let needs_check = |piece: &Piece| {
             let Some(table) = piece.target().filter(|_| is_executed) else { return false };
-            if config.compares_after(piece, table_defs.table(&table)) {
-                return true;
+            match config.translator.computed_values(piece, table_defs.table(&table)) {
+                None => false,
+                Some(ComputedValues::Numbers) => true,
+                // A filtered table differs on purpose, so it is neither repaired nor suspended.
+                Some(ComputedValues::Unchecked | ComputedValues::Checked) if config.filters_rows_of(&table) => {
+                    self.questions.push_back(Command::Compare(piece.renamed_to().unwrap_or(table)));
+                    false
+                }
+                Some(ComputedValues::Unchecked) => true,
+                // The merged table has its own definition, for which the query may be ignored.
+                Some(ComputedValues::Checked) => plan.shards.contains_key(&table),
             }
-            config.translator.new_numbers(piece, table_defs.table(&table)).is_some_and(|numbers| {
-                let may_have_other_rows = config.filters_rows_of(&table) || !config.event_filter.is_empty();
-                // An online schema change tool numbers the rows while it copies them.
-                numbers == NewNumbers::MayDiffer || event.rewritten.is_some() || may_have_other_rows
-            })
         };
-        self.schemas.unchecked.follow(&plan.followed, ddl, renumbers)
+        self.schemas.unchecked.follow(&plan.followed, ddl, needs_check)
     }
 
     pub(super) fn add_checks(&self, tables: BTreeSet<TableName>, stored: &mut Vec<StoredTableDef>) {

@@ -21,6 +21,7 @@ use dm_translate::{Subject, is_rebuild_table};
 use super::{
     DdlPlan, DdlPlanner, ShardChange,
     rules::{effect, ignorable},
+    translation::REPAIRABLE,
 };
 use crate::{
     engine::{Config, Error, ddl::existing::Presence, read::Part},
@@ -97,6 +98,8 @@ pub fn merged_steps(
         let piece = dm_ddl::as_given(&dm_ddl::parse(sql, &context)?, &target.schema)?;
         steps.push(MergedStep::new(number, &piece, &route));
     }
+    // Each shard is compared after its own ALTER, which proves nothing if its rows are filtered.
+    let is_compared = config.expression_filters.filters.is_empty() && !config.has_condition;
     let mut numbers = FIRST_LOCK_STEP..;
     for sql in own {
         for piece in dm_ddl::split(&dm_ddl::parse(sql, &context)?, &target.schema)? {
@@ -104,10 +107,9 @@ pub fn merged_steps(
             let translation = config.translator.translate(&piece, subject)?;
             warnings.extend(translation.warnings.iter().map(|warning| format!("{target}: {warning}")));
             for (step, number) in translation.steps.iter().zip(&mut numbers) {
-                steps.push(MergedStep {
-                    n_fallbacks: step.n_fallbacks,
-                    ..MergedStep::new(number, &step.piece, &TableName::clone)
-                });
+                let merged = MergedStep::new(number, &step.piece, &TableName::clone);
+                let ignorable = if step.is_repairable && is_compared { REPAIRABLE } else { merged.ignorable };
+                steps.push(MergedStep { n_fallbacks: step.n_fallbacks, ignorable, ..merged });
             }
             tracker.apply(&piece);
         }

@@ -8,7 +8,7 @@
 use dm_ddl::{Piece, alter::Change};
 use dm_model::TableName;
 use dm_schema::ddl_findings::Doubt;
-use dm_translate::{Step, Subject, VALUE_FOUND};
+use dm_translate::{ComputedValues, Step, Subject, VALUE_FOUND};
 
 use super::{DdlPlanner, rules::ignorable};
 use crate::engine::{Error, read::Part};
@@ -16,7 +16,7 @@ use crate::engine::{Error, read::Part};
 /// The server errors for DROP CONSTRAINT of a constraint that does not exist.
 const NO_CONSTRAINT: &[u16] = &[1091, 3940];
 /// A check has found a doubtful value, or its column was renamed already.
-const REPAIRABLE: &[u16] = &[VALUE_FOUND, 1054];
+pub(super) const REPAIRABLE: &[u16] = &[VALUE_FOUND, 1054];
 
 impl DdlPlanner<'_> {
     pub(super) fn refuse_guess(&self, table: &TableName) -> Result<(), Error> {
@@ -44,7 +44,13 @@ impl DdlPlanner<'_> {
             return Err(Error::DdlUndecided { table: table.clone(), why });
         }
         let translation = self.config.translator.translate(piece, subject)?;
-        let is_compared = self.config.compares_after(piece, subject.before);
+        // A table whose rows are filtered differs anyway, so a comparison cannot replace its check.
+        let is_compared = table.as_ref().is_some_and(|table| !self.config.filters_rows_of(table))
+            && self
+                .config
+                .translator
+                .computed_values(piece, subject.before)
+                .is_some_and(|it| it != ComputedValues::Checked);
         let name = table.map_or_else(|| piece.database().unwrap_or_default().to_owned(), |table| table.to_string());
         warnings.extend(translation.warnings.iter().map(|warning| format!("{name}: {warning}")));
         let part = |step: Step| {

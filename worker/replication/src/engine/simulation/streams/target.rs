@@ -122,7 +122,7 @@ impl Target {
                 None if self.resume(StreamId::MAIN).low_watermark < number => return Ok(None),
                 events => Input::Archived { number, events },
             },
-            Command::LeftOut { .. } | Command::Report(_) | Command::Drained => Input::Tick,
+            Command::LeftOut { .. } | Command::Compare(_) | Command::Report(_) | Command::Drained => Input::Tick,
         }))
     }
 
