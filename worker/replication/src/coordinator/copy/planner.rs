@@ -55,6 +55,7 @@ impl<'a> CopyPlanner<'a> {
     /// The parents in the foreign-key group of a table whose definition is not stored.
     pub fn parents_of(&self, table: &TableName, table_def: &Table) -> Vec<TableName> {
         let routed = self.coordinator.config.router.route_table(table, self.coordinator.config.source.as_str());
+        // *Unmarked*: the target is merged, and no column filled by the route identifies this shard's rows.
         let is_unmarked =
             routed.is_ok_and(|it| it.extracted.is_empty() && self.coordinator.merged_targets().contains(&it.table));
         parents(
@@ -66,6 +67,9 @@ impl<'a> CopyPlanner<'a> {
     }
 
     /// The next action for table copies. `running`: the foreign-key group that is being copied.
+    ///
+    /// `Start` begins a copy, and `Mark` schedules further tables that must be copied with it. `GiveUp` cancels a copy
+    /// that has become pointless, and `Postpone` lets a table replicate on and be repaired later.
     pub fn copy_step(&self, running: Option<&[TableName]>, now: UnixMillis) -> Option<CopyStep> {
         let can_give_up =
             |table: &TableName| self.coordinator.rows.get(table).is_some_and(TableStream::can_give_up_copy);
@@ -233,6 +237,7 @@ impl<'a> CopyPlanner<'a> {
             let attempts = self.coordinator.copies.get(&row.table);
             order.n_failures = order.n_failures.max(attempts.map_or(0, |it| it.n_failures));
             order.n_refusals = order.n_refusals.max(attempts.map_or(0, |it| it.n_refusals.min(MAX_TRIES)));
+            let is_known_to_lock = self.coordinator.versions.contains_key(&target.table);
             order.tables.push(DueTable {
                 row: row.clone(),
                 stored: self.coordinator.table_defs.get(&row.table).and_then(|it| it.table_def.clone()),
@@ -241,8 +246,7 @@ impl<'a> CopyPlanner<'a> {
                 } else {
                     None
                 },
-                is_merged: self.coordinator.versions.contains_key(&target.table)
-                    || self.coordinator.config.merges.targets.contains(&target.table),
+                is_merged: self.coordinator.config.merges.is_known_merged(&target.table, is_known_to_lock),
                 target,
             });
         }
