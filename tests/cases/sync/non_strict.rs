@@ -156,7 +156,7 @@ async fn a_refused_batch_is_written_row_by_row() -> Result<()> {
     let run = bench.begin().await?;
     bench.on_source(&["SET SESSION sql_mode = ''", "INSERT INTO app.t VALUES (1, 'none', 'a'), (2, 'a', 'ä')"]).await?;
     bench.settle_same(&run, &["app"]).await?;
-    let both = "SELECT COUNT(*) FROM mysql.general_log WHERE argument LIKE CONCAT('%(1,0,''a''),', '(2,1,%')";
+    let both = "SELECT COUNT(*) FROM mysql.general_log WHERE argument LIKE CONCAT('%(1,0,''a''),', '(2,''a'',%')";
     ensure!(bench.number_on_target(both).await? == 1, "the rows were not tried together first");
     run.drain().await
 }
