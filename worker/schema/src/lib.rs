@@ -38,5 +38,5 @@ pub mod views;
 
 pub use self::{
     extracted_columns::without_extracted_columns,
-    stored::{ObsoleteVersions, StoredTableDef, is_schema},
+    stored::{KeptRows, ObsoleteVersions, StoredTableDef, is_schema},
 };
