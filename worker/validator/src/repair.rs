@@ -165,6 +165,9 @@ async fn write(job: &Job, batch: &Batch<'_>, hold: &Hold, stored: &StoredDiffere
         (Action::Nothing, _) if stored.note.ends_with(WRITTEN) => Outcome::Repaired(note),
         (Action::Nothing, _) => Outcome::WasEqual,
         (_, Err(refusal)) => Outcome::Refused(refusal.as_str().to_owned()),
+        (Action::Delete(_), _) if stored.difference.kind != DifferenceKind::Extra => {
+            Outcome::Refused("it needs a DELETE now, which was not requested".to_owned())
+        }
         // The target has stored the first row with other values, and may do so again.
         (Action::Insert(_), _) if stored.note.ends_with(WRITTEN) => {
             Outcome::Refused(Refusal::Value.as_str().to_owned())
