@@ -3,7 +3,7 @@
 //! Chunks are key ranges `(lower, upper]`. The first has no lower bound and the last no upper bound, so together they
 //! cover every row even on a server that sorts the bounds differently.
 
-use std::{borrow::Cow, collections::BTreeSet};
+use std::{borrow::Cow, collections::{BTreeMap, BTreeSet}};
 
 use dm_ddl::table::DataType;
 use dm_model::name::quote_identifier;
@@ -119,7 +119,10 @@ impl Reader {
         Some(match searched().count() {
             0 => "TRUE".to_owned(),
             // All servers use an index for OR, but MariaDB does not for `(a, b) IN (…)`.
-            2.. if self.has_index => join(keys.chunks(1).map(matching), " OR "),
+            2.. if self.has_index => {
+                let columns: Vec<usize> = searched().map(|(at, _)| at).collect();
+                join(grouped(keys, &columns).iter().map(|group| matching(group)), " OR ")
+            }
             _ => matching(&keys),
         })
     }
@@ -240,6 +243,18 @@ impl Field {
         let hash = hex::encode(&Sha256::digest(&value)[..16]);
         Cow::Owned(format!("{}… ({} bytes, hash {hash})", beginning.escape_debug(), value.len()).into_bytes())
     }
+}
+
+/// Groups the keys that differ only in the most selective of `columns`. A group needs one IN list instead of an OR term
+/// per key, and TiDB takes up to a second to plan a thousand such terms.
+fn grouped<T: Ord + Copy>(keys: Vec<Vec<T>>, columns: &[usize]) -> Vec<Vec<Vec<T>>> {
+    let selective = columns.iter().max_by_key(|at| keys.iter().map(|key| key[**at]).collect::<BTreeSet<_>>().len());
+    let mut groups = BTreeMap::<Vec<T>, Vec<Vec<T>>>::new();
+    for key in keys {
+        let shared = columns.iter().filter(|at| Some(*at) != selective).map(|at| key[*at]).collect();
+        groups.entry(shared).or_default().push(key);
+    }
+    groups.into_values().collect()
 }
 
 fn join(parts: impl Iterator<Item = String>, separator: &str) -> String {

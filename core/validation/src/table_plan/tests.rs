@@ -68,3 +68,14 @@ fn an_invalid_date_is_no_bound() {
         assert_eq!(plan.target.bound(&[0], &[Some(date.as_bytes())]).is_some(), is_bound, "{date}");
     }
 }
+
+#[test]
+fn composite_keys_share_an_in_list() {
+    let columns = "id INT, n INT, PRIMARY KEY (id, n)";
+    let plan = plan(columns, columns);
+    let keys = ["7,1", "8,2", "9,1"].map(|text| row(&plan, text).key().to_vec());
+    assert_eq!(
+        plan.target.lookup_query(&keys).unwrap(),
+        "SELECT `id`, `n` FROM `s`.`t` WHERE `id` IN (7,9) AND `n` IN (1) OR `id` IN (8) AND `n` IN (2)"
+    );
+}
