@@ -1,4 +1,4 @@
-//! The commands and their arguments, as DM names them. The comments are what `--help` prints.
+//! The commands and their arguments, as the original DM names them. The comments are what `--help` prints.
 
 pub(crate) mod migrate;
 pub(crate) mod validation;

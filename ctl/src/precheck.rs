@@ -1,4 +1,4 @@
-//! Prints the precheck's report within an answer as DM does: unescaped and indented over many lines.
+//! Prints the precheck's report within an answer as the original DM does: unescaped and indented over many lines.
 //!
 //! An answer with such a report is no valid JSON. One without findings is.
 

@@ -30,7 +30,7 @@ pub enum Requirement<'a> {
 pub struct OtherProgress {
     /// Some tables are suspended, catching up or being copied, and have positions of their own.
     pub has_detached_tables: bool,
-    /// DM may have written changes after the location.
+    /// The original DM may have written changes after the location.
     pub has_replay: bool,
 }
 

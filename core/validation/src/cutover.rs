@@ -1,4 +1,6 @@
 //! The rules of the cutover that are not about comparing rows.
+//!
+//! The *cutover* (`dmctl cutover`) prepares the target so that the application can move to it from the source.
 
 pub mod account;
 pub mod counter;

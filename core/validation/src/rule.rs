@@ -2,6 +2,11 @@
 //!
 //! The caller executes [`STEPS`] in order and fills in an [`Observation`] per key. The *window* is the part of the
 //! source's binlog that was written meanwhile. docs/internals/validation.md explains why each step is needed.
+//!
+//! The target is read after replication has applied everything that the source read saw. So a correct target row is
+//! either that version or a later one from the window. Any other row is a difference, unless a transaction in progress
+//! or a foreign-key cascade may explain it. `Scope::Table` means that the target table has one source table; otherwise
+//! several *shards* write to it.
 
 #[cfg(test)]
 mod model;
@@ -120,6 +125,8 @@ impl Observation {
         if self.is_explained {
             return Outcome::Newer;
         }
+        // Replication may have applied a transaction that is logged but not yet visible in the source. For a single
+        // row, the target then equals the uncommitted read; with several rows under the key, it need not.
         let is_only_row =
             plan.has_unique_key && (plan.scope == Scope::Table || self.uncommitted.n_rows == self.source.n_rows);
         let may_be_invisible = is_in_flux && (self.uncommitted == self.target || !is_only_row);

@@ -1,6 +1,9 @@
 //! Which columns of a target table and of its source tables are compared, and which of them identify a row.
 //!
 //! Columns are matched by name, as in replication.
+//!
+//! The validator builds a plan from the current table definitions, and reads each table (*side*) through the plan's
+//! `Reader`. A *merged* table is fed by several source tables, its *shards*.
 
 mod passes;
 #[cfg(test)]
@@ -60,6 +63,8 @@ impl TablePlan {
         // Row images may lack generated columns.
         let is_logged = |name: &&str| sources.iter().all(|side| side.stores(name));
         let key = unique_key.clone().unwrap_or_else(|| compared.iter().copied().filter(is_logged).collect());
+        // Choose the columns for a lookup's WHERE: those of a unique key that `=` can compare, or else a few short
+        // ones.
         let indexed = unique_key.as_ref().or(source_keys.first());
         let searched: Vec<&str> = match indexed {
             Some(names) => {
@@ -73,6 +78,7 @@ impl TablePlan {
                 .collect(),
         };
         let mut names = key.clone();
+        // Each shard's own plan compares the values, so the search for extra rows needs only the key.
         if scope == Scope::AllShards && unique_key.is_some() {
             unmatched.clear();
         } else {

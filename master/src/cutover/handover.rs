@@ -2,6 +2,10 @@
 //!
 //! Triggers are created only while the task is paused, and events only after it is stopped. Stopping it is the last step
 //! that can fail the cutover.
+//!
+//! They run once the target is verified, just before the application moves to it. `Objects` are views and stored
+//! programs, each planned as a `Creation`. The *reverse task* (`--reverse`) replicates from the target back to the
+//! source. Changes record their inverse in the `UndoLog`, which runs after a failure.
 
 use dm_model::error::Chain;
 use dm_mysql::inspector::Inspector;

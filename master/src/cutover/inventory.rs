@@ -1,5 +1,8 @@
 //! What the sources and the target contain: each target table with the source tables that are routed to it, and the
 //! objects that no migration brings. It only sees what the users of the task may see.
+//!
+//! `dmctl cutover` uses this list to demand a validation result for every table, to raise AUTO_INCREMENT counters and
+//! sequences, and to plan replication back to the source. Views and stored programs are *scripted* by another module.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +23,7 @@ pub(super) struct Inventory {
     pub(super) sequences: Vec<(TableName, i128)>,
     /// Sequences and packages that the target lacks.
     pub(super) unscripted_objects: Vec<String>,
+    /// Source tables that are named like the temporary tables of gh-ost or pt-online-schema-change.
     tool_tables: Vec<TableName>,
     ignores_case: bool,
 }

@@ -1,4 +1,7 @@
 //! What a cutover works with: the operator's request, the task's sources and target, and the channel for progress.
+//!
+//! The *cutover* (`dmctl cutover`) verifies the target and prepares it for the application. It runs on the master that
+//! dmctl has called, which need not be the Raft leader.
 
 use std::time::Duration;
 
@@ -132,6 +135,7 @@ impl CutoverJob {
         Ok(true)
     }
 
+    /// How long the sources must show no write before the application counts as stopped.
     pub(super) fn quiet_time(&self) -> Duration {
         Duration::from_millis(self.request.quiet_ms).max(MIN_QUIET_TIME)
     }

@@ -1,4 +1,6 @@
-//! Tells from a task's status what the target still lacks of a source.
+//! Determines from a task's `query-status` what the target still lacks of a source. `dmctl cutover` polls this until no
+//! `Obstacle` remains. A *detached* table is suspended, catching up or being copied, so the reported binlog position
+//! does not apply to it.
 //!
 //! The check compares locations. The flag `synced` is not enough, because it may be about an earlier end of the binlog.
 

@@ -1,4 +1,9 @@
 //! The sources' views, stored programs and accounts: what the target lacks, and the scripts that create them.
+//!
+//! Replication migrates none of them, so `dmctl cutover` sends the scripts to the operator. A `Creation` is one object,
+//! rewritten with the target's names (`Routes`); its `refusal` says why it cannot be created automatically. Problems
+//! are warnings, but with `--create-objects` they are *obstacles* that fail the cutover, unless `--accept-incomplete`
+//! is given.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,6 +90,7 @@ impl Objects {
         let names = self.missing_names();
         for creation in self.missing.iter_mut().filter(|it| it.refusal.is_none()) {
             let refusal = target.check_object(&creation.name.schema, &creation.definition).await?;
+            // An "unknown object" error is expected if the object depends on another that is yet to be created.
             let is_early = creation.needs_any(&names);
             let refusal = refusal.filter(|(number, _)| !(is_early && UNKNOWN_OBJECT.contains(number)));
             creation.refusal =

@@ -1,4 +1,8 @@
 //! Finds the privileges that the cutover's flags need and the task's users lack, before the downtime begins.
+//!
+//! `--set-read-only` sets `read_only` in the sources. `--create-objects` creates the `missing` views and stored
+//! programs in the target. `--reverse` replicates from the target back to the source, so the servers swap roles, and
+//! the source's `active` triggers and events are dropped or disabled.
 
 use dm_model::Flavor;
 use dm_mysql::{

@@ -1,4 +1,9 @@
-//! Takes the proof of equality from the validators, through their meta tables.
+//! Establishes that the target's rows equal the sources', before `dmctl cutover` lets the application move.
+//!
+//! Each source has a *validator* in its worker, which compares rows and stores its results in the target. In mode
+//! `full` it scans all tables (a *round*) and also compares every changed row. The cutover lifts its *budget* (load
+//! limit), and waits until it has reached the binlog end that `Watch` last saw. `may_compare` is false in a dry run
+//! without `--recompare`, which only reads stored results.
 
 use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
@@ -25,6 +30,7 @@ const RENEWAL: Duration = Duration::from_secs(2);
 pub(super) struct Proof(Vec<Validator>);
 
 struct Validator {
+    /// Results of earlier rounds do not count.
     min_round: u64,
     /// The subtask is paused or finished, so no worker validates it.
     is_idle: bool,
@@ -125,6 +131,7 @@ impl Validator {
         }
     }
 
+    /// What the validator has yet to do, as a message; `None` if its results are complete up to `end`.
     fn missing(&self, status: &Status, n_pending: u64, end: Option<&Location>) -> Option<String> {
         // The cutover compares an idle subtask itself, so a dry run accepts its last round.
         let is_last_round = self.is_idle && end.is_none() && status.mode == Mode::Once;

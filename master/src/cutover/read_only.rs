@@ -1,4 +1,7 @@
 //! Switches `read_only` and `super_read_only`. Only a variable that the cutover has changed is restored.
+//!
+//! With `--set-read-only`, `dmctl cutover` stops writes to the sources and allows them in the target. Each change
+//! records its inverse in the `UndoLog`, which runs if the cutover fails.
 
 use dm_config::db::DbConfig;
 use dm_model::error::Chain;

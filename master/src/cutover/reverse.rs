@@ -2,6 +2,9 @@
 //!
 //! It starts behind the last write of the paused forward task, which is then stopped. So no change returns to its origin,
 //! and no event has to be filtered.
+//!
+//! `dmctl cutover --reverse` does this so that the application can move back later. *Active* objects are the source's
+//! triggers and enabled events. The `UndoLog` holds the steps that run if the cutover fails.
 
 use dm_config::{db::DbConfig, secret};
 use dm_proto::pb;

@@ -1,5 +1,8 @@
 //! Watches the sources for writes to the task's tables. Each look reads the binlog from where the last one ended, so no
 //! logged write between the first and the last look is missed. Each look has its own connection: hours may lie between.
+//!
+//! `dmctl cutover` uses this to verify that the application has stopped writing. A *look* samples each source's binlog
+//! end and open transactions; an `Obstacle` is a finding that keeps the application from moving to the target.
 
 use dm_model::Location;
 use dm_mysql::{inspector::Inspector, replica_status::ReplicaLag};

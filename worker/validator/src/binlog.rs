@@ -1,5 +1,8 @@
 //! The validator's own binlog stream. It yields row events and DDL, and ignores transactions: a key whose change is
 //! rolled back is merely compared once more.
+//!
+//! The validator compares source rows with target rows. It reads the binlog, independently of replication, to learn
+//! which rows to compare again, and whether a concurrent change explains a mismatch.
 
 mod ddl;
 mod text;
@@ -149,6 +152,8 @@ impl Binlog {
         })
     }
 
+    /// Advances the position past an event, and returns its rows or DDL. `payload` is the header of the compressed
+    /// transaction that contains the event, if any.
     fn handle(&mut self, raw: Vec<u8>, payload: Option<Header>) -> Result<Option<Item>> {
         let Event { header, body } = self.decode(&raw, payload)?;
         if !matches!(body, Body::Heartbeat(_)) {

@@ -1,4 +1,10 @@
-//! The subtask's current tables, the shards that share their targets, and the plans that compare them.
+//! Lists the source tables that the validator must compare with the target, and builds a *plan* for each: the compared
+//! columns, the key, and a reader (query builder) for each side.
+//!
+//! A *shard* is a source table, and a target table with several is *merged*. Shards may be in the validator's own
+//! source (`OWN`) or in the task's other sources (*peers*). `Scope::Table` compares an unmerged table, and
+//! `Scope::Shard` the rows of one shard. `Scope::AllShards` reads every shard, to find rows that only the target has,
+//! or to compare a merged table without a unique key.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -49,6 +55,7 @@ pub(crate) struct Shard {
     pub(crate) source_idx: usize,
     pub(crate) name: TableName,
     pub(crate) target: TableName,
+    /// The target columns that the route fills from the source, database or table name, with their values.
     extracted: Vec<(String, String)>,
     /// Why the task makes rows differ on purpose.
     omission: Option<&'static str>,

@@ -1,4 +1,12 @@
-//! Compares rows by key: at a glance, which can only show that they are equal, or by the steps of the rule.
+//! Compares source and target rows by key, for the validator's table scans and its binlog follower.
+//!
+//! `glance` only reads both sides, so a mismatch may be replication lag. `judge` applies the full *rule*: read the
+//! source, wait for replication, read the target, and check whether the binlog written meanwhile (the *window*)
+//! explains the mismatch. READ UNCOMMITTED shows transactions that are logged but not yet visible.
+//!
+//! A `Lane` holds the connections. *Shards* are source tables that share a target table; they are in the validator's
+//! source (`OWN`) or in a *peer*. A *detached* table is not applied by replication's main stream, so waiting proves
+//! nothing for it. *Kept rows* remain in the target because replication left out a DDL that removed them.
 
 pub(crate) mod window;
 

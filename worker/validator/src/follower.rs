@@ -2,6 +2,11 @@
 //!
 //! Each pass reads a bounded number of keys and glances at their rows. Those that do not match are carried over to the
 //! next pass. If that has a newer change of the key, it replaces the older one; otherwise the rule decides.
+//!
+//! A *glance* reads source and target without waiting, so it can only prove equality. The *rule* (`judge`) also waits
+//! for replication and accounts for concurrent changes, so it can prove a difference. A table whose changes cannot be
+//! compared is *skipped*, and left to a *scan* of all its rows. A `Lane` holds the connections, the *budget* limits the
+//! share of time spent working, and *shards* are source tables that share a target table.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -61,6 +66,7 @@ struct Pending {
     /// A location before it.
     since: Arc<Location>,
     kind: RowsKind,
+    /// An earlier pass has already found a mismatch since this change.
     is_suspect: bool,
 }
 
@@ -199,6 +205,7 @@ impl Follower {
         Ok(())
     }
 
+    /// Reports the skipped tables, and the location before the oldest change that is still to be compared.
     async fn report(&mut self) {
         let skipped = std::mem::take(&mut self.skipped).into_iter().collect();
         self.job.send(Event::Skipped(skipped)).await;

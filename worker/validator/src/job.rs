@@ -1,4 +1,8 @@
 //! Jobs are the tasks of a session. They store nothing themselves, but send it events, which arrive in order.
+//!
+//! The *session* is the validator's main loop. A scan, which compares a whole table with the target, sends `Scanned`
+//! after each key range and then `Finished`. The follower, which compares the rows that the binlog changes, sends
+//! `Skipped`, `Altered` and `Followed`. Both send the rows that differ as `Differences`.
 
 use std::{panic::AssertUnwindSafe, sync::Arc};
 
@@ -31,6 +35,7 @@ pub(crate) enum Event {
     Resolved(Vec<u64>, &'static str),
     Scanned {
         table: TableName,
+        /// Where the scan resumes: the index of its pass over the table, and the last key that is done.
         cursor: (usize, Option<RowKey>),
         n_rows: u64,
     },

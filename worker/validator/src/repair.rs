@@ -2,6 +2,11 @@
 //!
 //! A row and the new state of its difference commit together. A row that is changing stays requested; one that cannot
 //! be repaired is reopened with the reason.
+//!
+//! A *difference* is the stored record of a row that differs between source and target. For each batch, replication
+//! pauses (a *hold*) and commits the statements that give the target the source's current rows. A *lane* is a set of
+//! connections to both sides, and *shards* are source tables that share a target table. `Stale` (the table changed
+//! meanwhile) and `Waiting` errors leave the requests for a later attempt.
 
 mod batch;
 

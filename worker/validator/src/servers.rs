@@ -1,4 +1,7 @@
 //! Connections that read rows and definitions. Every query is autocommitted, so no snapshot or metadata lock outlives it.
+//!
+//! The validator compares source and target through them. Source index 0 is its own source; the task's other sources
+//! follow. A `Reader` builds the queries for one table and normalizes their rows, and a *chunk* is a key range.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -26,7 +29,7 @@ use crate::{
 
 /// Connections that were unused for so long are not used again.
 pub(crate) const IDLE_LIMIT: Duration = Duration::from_secs(5);
-/// Keys may be such dates.
+/// A key may contain an invalid date such as `2024-02-30`, and lookups must still find its row.
 const SET_SQL_MODE: &str = "SET sql_mode = 'ALLOW_INVALID_DATES'";
 
 /// A connection to the target, and those to the sources that have been needed. After an error, drop all of them.

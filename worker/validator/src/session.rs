@@ -2,6 +2,11 @@
 //!
 //! A session begins with the stored state and ends at the first failure of a server, so recovery from an error is the
 //! same as a takeover.
+//!
+//! A *takeover* is the start of the subtask under a higher *epoch* (fencing token). The jobs compare source and target:
+//! a *scan* compares a whole table, and the *follower* the rows that the binlog changes. A *round* scans every table.
+//! Mode `Once` runs one round, `Fast` the follower, and `Full` the follower and repeated rounds. The *budget* is the
+//! share of time that jobs may work.
 
 mod events;
 mod jobs;
@@ -44,7 +49,9 @@ pub(crate) struct Session<'a> {
     is_claimed: bool,
     status: Status,
     saved: Status,
+    /// A cutover is waiting for the result, so the mode is `Full` and the budget unlimited.
     is_urgent: bool,
+    /// The result and scan progress of each table.
     ledger: Ledger,
     /// Whether the catalog is current.
     is_listed: bool,
@@ -138,6 +145,7 @@ impl<'a> Session<'a> {
         self.save().await
     }
 
+    /// Puts the operator's settings into effect over those of the task file, and stops jobs that are no longer wanted.
     fn apply(&mut self, settings: &Settings) {
         let config = &self.subtask.config;
         self.is_urgent = settings.is_urgent || self.subtask.replication == Replication::Idle;
@@ -206,7 +214,8 @@ impl<'a> Session<'a> {
         self.jobs.stop_scans(is_affected);
     }
 
-    /// A subtask that never validates writes nothing.
+    /// Locks out validators with older epochs. This is done on demand, so a subtask that never validates writes
+    /// nothing.
     async fn claim(&mut self) -> Result<()> {
         if !std::mem::replace(&mut self.is_claimed, true) {
             self.store.claim(self.subtask.epoch).await?;
@@ -237,6 +246,7 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
+    /// What validation is waiting for, as shown in its status.
     fn obstacle(&self) -> Option<String> {
         if self.context.is_stalled() {
             return Some("replication to catch up".to_owned());

@@ -1,4 +1,5 @@
-//! What a validator is started with.
+//! The input of a validator, which compares the source tables of one *subtask* (one task on one source) with the
+//! target. A *merged* table is a target table that several source tables feed, possibly from other sources.
 
 use dm_config::SubtaskConfig;
 use dm_model::{Epoch, Location};
@@ -14,6 +15,7 @@ pub struct Subtask {
     pub peers: Vec<SubtaskConfig>,
     /// The rules of all other sources in the task file, including those without a subtask.
     pub others: OtherSources,
+    /// The worker's fencing token. Results are stored only until a validator with a newer one has started.
     pub epoch: Epoch,
     pub replication: Replication,
 }

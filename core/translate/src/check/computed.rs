@@ -1,4 +1,6 @@
 //! Determines whether an ALTER computes values that the binlog lacks, and whether the table can be repaired afterwards.
+//!
+//! An ALTER is logged as a statement, without row events, so the target has to compute such values itself.
 
 use dm_ddl::table::{Column, DefaultValue};
 use dm_model::name::quote_identifier;

@@ -1,6 +1,9 @@
 //! Applies a task's routes to the names in a view, stored program or GRANT.
 //!
 //! It works on tokens. Strings, and therefore dynamic SQL, are never changed.
+//!
+//! *Routes* give source tables and databases other names in the target. `dmctl cutover` needs the rewritten statements
+//! to create these objects there, directly or through a script for the `mysql` client.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,6 +2,8 @@
 //!
 //! Heartbeats and other applications may keep writing to other tables of the source. An event whose tables cannot be
 //! determined counts as a write. Statements are never quoted, because they may contain row values.
+//!
+//! `dmctl cutover` uses this to verify that the application has stopped writing to the source.
 
 use dm_ddl::{ParseContext, StatementKind, Treatment};
 use dm_model::{Flavor, TableName};

@@ -1,4 +1,8 @@
 //! How a table is cut into chunks. The choice affects only the cost: every list of passes finds all suspects.
+//!
+//! The validator compares source and target one *chunk* (key range) at a time; *suspects* are keys whose rows mismatch.
+//! Reading the same range on both sides is cheapest, but needs the same sort order. Otherwise the keys of one side are
+//! looked up in the other, which cannot find rows that only the other has.
 
 use std::mem::discriminant;
 
@@ -25,6 +29,9 @@ pub struct Pass {
 }
 
 impl TablePlan {
+    /// The passes for the plan's scope. `Table` is a target table with one source table. If it has several, `Shard`
+    /// covers the rows of one of them and `AllShards` the extra rows; without a unique key, `AllShards` covers all
+    /// rows.
     pub fn passes(&self) -> Vec<Pass> {
         let first_order = |reader| self.orders(reader).next().unwrap_or_default();
         let (of_source, of_target) = (first_order(&self.sources[0]), first_order(&self.target));

@@ -1,4 +1,8 @@
 //! `validation start`, `stop` and `update`. Each may be repeated after a failure.
+//!
+//! The commands store settings in the target, which each source's validator polls. Mode `once` compares all tables with
+//! the target once (a *round*), `fast` compares changed rows, and `full` compares changed rows and repeats rounds. The
+//! *budget* is the share of time during which the validator may work.
 
 use dm_config::task::ValidateOptions;
 use dm_model::{BinlogPosition, Location};
@@ -42,7 +46,8 @@ pub(crate) async fn start(
     Ok(PerSource { note: "success".to_owned(), ..outcome(leading, &all, remark) })
 }
 
-/// Scripts written for DM expect `full` where the task file has no validator, which means `once` here.
+/// The mode if none is given. Scripts written for the original DM expect `full` where the task file has no validator,
+/// which means `once` here.
 fn default_mode(status: &Status, request: &pb::StartValidationRequest) -> Mode {
     match status.mode {
         Mode::Once if request.again || status.is_stopped => Mode::Once,

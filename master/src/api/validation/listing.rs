@@ -1,4 +1,5 @@
-//! Differences as messages, in lists that fit into one response. Pure.
+//! Converts *differences* (stored records of rows that differ between source and target) to protobuf messages for the
+//! `validation` commands, in lists that fit into one response. No I/O.
 
 use dm_model::{SourceId, UnixMillis};
 use dm_proto::pb::{ValidateErrorState, ValidationError};
@@ -65,6 +66,7 @@ pub(super) fn describe(source: &SourceId, stored: &StoredDifference) -> Validati
     }
 }
 
+/// Maps a state to the three that the original DM's API has.
 pub(super) fn dm_state_of(state: DifferenceState) -> ValidateErrorState {
     match state {
         DifferenceState::Open | DifferenceState::RepairRequested => ValidateErrorState::NewErr,

@@ -1,4 +1,8 @@
 //! Converts the values of row images to what the validator's SELECT returns for them.
+//!
+//! The validator can then look up a changed row by its key, and recognize a logged version of it in the target. A value
+//! whose text cannot be reproduced with certainty becomes `Logged::Unknown`, which may match any value. A `Reader`
+//! describes the compared columns (`Field`s) of one table.
 
 use dm_binlog::Value;
 use dm_ddl::table::{Column, DataType};

@@ -1,4 +1,8 @@
-//! Reads the part of each source's binlog that was written during a comparison, and passes its changes to the rule.
+//! Reads the *window*: the part of each source's binlog that was written during a comparison of rows.
+//!
+//! The validator reads the target later than the source, so a target row that mismatches may just be newer. Each change
+//! of a compared key is therefore added to its *observation*, the record from which the outcome is decided. Foreign-key
+//! cascades have no row events, so changes of parent tables are reported as `Unlogged`.
 
 use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 
@@ -37,6 +41,8 @@ impl Window {
         Ok(Self(starts))
     }
 
+    /// Adds the changes since `open` to `all`, and returns what may have changed rows without a usable row event. Fails
+    /// with `Stale` if a DDL may have changed a compared table.
     pub(crate) async fn read(
         &self,
         lane: &mut Lane<'_>,
@@ -118,7 +124,7 @@ fn pass_on(plan: &TablePlan, reader: &Reader, images: Images<'_>, all: &mut Obse
     Some(())
 }
 
-/// By name in lower case.
+/// The tables whose changes can cascade to those of `readers`, directly or indirectly, by name in lower case.
 async fn ancestors(source: &mut Connection, readers: &[(TableName, &Reader)]) -> Result<BTreeMap<TableName, Ancestor>> {
     let links = |child: &TableName, table: &Table| -> Vec<(TableName, Vec<String>)> {
         let cascading = table.foreign_keys.iter().filter(|key| key.changes_rows());

@@ -1,4 +1,12 @@
 //! Executes the steps of the repair rule for some keys of one table, and builds their statements.
+//!
+//! A repair gives the target the source's current row. The steps read the source, wait until replication has applied
+//! that state, pause replication (the *hold*), and read the target. The *window*, the binlog written meanwhile, then
+//! shows whether the row has changed; if so, its action is `Retry`. `Unlogged` describes changes without a usable row
+//! event, such as foreign-key cascades.
+//!
+//! A `Lane` holds the connections. *Shards* are source tables that share a target table, and `OWN` is the source that
+//! this validator belongs to. A *detachment* means that a table left normal replication, which voids the reads.
 
 use std::collections::BTreeMap;
 
@@ -89,6 +97,8 @@ impl<'a> Batch<'a> {
         decide(&self.seen[key], self.comparison.plan.has_unique_key, self.unlogged)
     }
 
+    /// The SQL that repairs one key; empty if the rows are equal or changing. It is refused if another source may write
+    /// the row, or if the task's filters may have caused the difference on purpose.
     pub(super) async fn statements(&self, lane: &mut Lane<'_>, key: &Key) -> Result<OrRefusal<Vec<SqlWrite>>> {
         let (Comparison { entry, plan, .. }, subtask) = (self.comparison, &lane.context.subtask);
         // Other sources are not held. Only a unique key keeps them from this row, and safe mode overrides that.

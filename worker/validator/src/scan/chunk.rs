@@ -1,4 +1,8 @@
-//! Compares one chunk: first by sums of row hashes, and then the suspects by the rule.
+//! Compares one *chunk* (key range) of a table between source and target. A `Digest` sums the row hashes of each side,
+//! and yields the *suspects*: the keys whose rows mismatch. If the keys do not fit into memory, the chunk is read again
+//! for a few hash buckets at a time.
+//!
+//! A `Lane` holds the connections, and *shards* are the compared source tables.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -44,7 +48,8 @@ pub(super) async fn compare(job: Job, comparison: Arc<Comparison>, pass: Pass, c
     Ok(source.n_rows())
 }
 
-/// Those of the source and of the target.
+/// The digests of the source and of the target. The pass's `driver` side is read by range. With `looks_up`, the other
+/// side is read by the keys found there, if they fit into memory.
 async fn digests(
     servers: &mut Servers,
     comparison: &Comparison,
@@ -88,6 +93,8 @@ async fn add(server: &mut Connection, reader: &Reader, rows: Rows<'_>, digest: &
     }
 }
 
+/// Decides each suspect, which comes with whether source and target have its key. `glance` simply reads the rows again.
+/// For those that still mismatch, `judge` rules out replication lag and reports the differences.
 async fn settle(
     job: &Job,
     lane: &mut Lane<'_>,

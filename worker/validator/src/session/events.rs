@@ -1,4 +1,12 @@
 //! What a session does with the events of its jobs and the requests of replication.
+//!
+//! The *session* is the validator's main loop. Its jobs compare source and target: a *scan* compares a whole table, the
+//! *follower* the rows that the binlog changes, and a *recheck* rows that differed earlier. A *round* scans every
+//! table. The *ledger* holds each table's result: `reset` discards it, and `doubt` demands another scan. Clearing
+//! `is_listed` makes the session list the tables again.
+//!
+//! A scan fails with `Stale` if its table was altered or *detached* (taken out of replication's main binlog stream),
+//! and must start over. After `Waiting`, it can resume where it was.
 
 use std::{collections::BTreeSet, time::Duration};
 
