@@ -1,8 +1,8 @@
 //! Starts a master from its configuration, and stops it.
 //!
-//! Order: first the port of the API (if it is taken, no log may be touched), then Raft with its own port, the duties,
-//! the services. At the end a leader first transfers the leadership; then the port closes, the duties stop, and Raft
-//! closes its store. All of that happens within the limit for draining.
+//! Order: first the port of the API (if it is taken, no log may be touched), then Raft with its own port, the duties
+//! (background tasks), the services. At the end a leader first transfers the leadership; then the port closes, the
+//! duties stop, and Raft closes its store. All of that happens within the limit for draining.
 
 pub mod join;
 

@@ -26,8 +26,8 @@ use crate::{
     precheck::progress::Prechecks,
 };
 
-/// How long a session may be silent. DM's `keepalive-ttl` of workers is 60 s, because nothing fences them. Ours can be
-/// short.
+/// How long a worker may go without a heartbeat. The original DM's `keepalive-ttl` of workers is 60 s, because nothing
+/// fences them. Ours can be short.
 pub const SESSION_TTL: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]

@@ -1,4 +1,4 @@
-//! Errors of a master with DM's codes, and the text that clients see.
+//! Errors of a master with the codes of the original DM ("DM" below), and the text that clients see.
 //!
 //! Errors of the crates below keep their own codes. Here are only those that this process adds (603xx where DM has no
 //! such case).

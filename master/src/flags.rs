@@ -1,5 +1,5 @@
-//! dm-master's command line: DM's long options, also with one dash. An option wins over the same setting in the file.
-//! With `restore` or `unsafe-recover` as the first word it repairs a cluster instead of running, see
+//! dm-master's command line: the original DM's long options, also with one dash. An option wins over the same setting
+//! in the file. With `restore` or `unsafe-recover` as the first word it repairs a cluster instead of running, see
 //! [`crate::restore`].
 
 use clap::Parser;

@@ -1,4 +1,5 @@
-//! The master's metrics: those of DM with DM's names (the registry adds the prefix `dm_`), and the gauges of Raft.
+//! The master's metrics: those of the original DM under the same names (the registry adds the prefix `dm_`), and the
+//! gauges of Raft.
 
 use std::{
     sync::{

@@ -1,4 +1,8 @@
 //! Asks the servers of a subtask which tables it has. Nothing is changed, and every question has a time limit.
+//!
+//! A *subtask* is one task on one source. The `stored` tables are those whose definitions it has saved in the target's
+//! meta tables. A *detached* table is excluded from the main binlog stream because it is suspended, catching up or
+//! being copied.
 
 use std::{collections::BTreeSet, time::Duration};
 

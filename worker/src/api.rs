@@ -1,5 +1,8 @@
-//! The gRPC service on a worker's own port. It only shows the configuration and refused rows: all orders come
-//! through the session.
+//! The gRPC service on a worker's own port. It is read-only: it returns the worker's configuration, and the rows that
+//! the target has rejected (`dmctl show-refused-row`). Commands arrive on the worker's connection to the DM-master
+//! leader instead.
+//!
+//! The `Board` holds one status *cell* for each subtask (one task on one source) of this worker.
 
 use dm_config::worker::ResolvedWorker;
 use dm_model::SourceId;
@@ -42,6 +45,7 @@ impl Worker for WorkerService {
         for (id, cell) in self.board.cells() {
             if id.task.as_str() == task && sources.iter().any(|source| source == id.source.as_str()) {
                 let view = cell.read();
+                // A row is shown only while its subtask is paused, or its table is out of regular replication.
                 let is_unresolved = |row: &RefusedRow| view.pause.is_some() || view.unit_view.is_detached(&row.source);
                 let unresolved = cell.refused_rows().to_vec().into_iter().filter(is_unresolved);
                 rows.extend(unresolved.map(|row| message(&id.source, row)));

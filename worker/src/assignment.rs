@@ -1,4 +1,10 @@
-//! What the leader wants of this worker, parsed once from the wire.
+//! Parses the desired state that the DM-master leader sends to this worker. The supervisor then starts, pauses and
+//! stops subtasks to match it.
+//!
+//! An *assignment* gives the worker one *subtask* (one task on one source), with its configuration and pending user
+//! commands. That worker is the subtask's *owner*, and its *epoch* is a fencing token that grows with each new owner. A
+//! *revision* is a position in the masters' Raft log. A *binlog operator* is a stored `binlog skip`, `replace` or
+//! `inject` command. A *unit* is a phase of the subtask: full copy or replication.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -39,7 +45,7 @@ pub struct Assignments {
     pub cluster_id: ClusterId,
     pub secret_key: PasswordKey,
     pub subtasks: BTreeMap<SubtaskId, Assignment>,
-    /// How far earlier owners of these subtasks came.
+    /// The progress that earlier owners of these subtasks reported.
     pub former: BTreeMap<SubtaskId, Former>,
     /// Subtasks that must end. This worker owns them until it has released them.
     pub ending: BTreeSet<(SubtaskId, Epoch)>,
@@ -52,7 +58,7 @@ impl Assignments {
             || self.ending.contains(&(id.clone(), epoch))
     }
 
-    /// Nothing must run any more. What ran still belongs to this worker.
+    /// Marks all subtasks as ending, after the session has expired or no leader was heard for too long.
     pub fn end_all(&mut self) {
         let ended = std::mem::take(&mut self.subtasks);
         self.ending.extend(ended.into_iter().map(|(id, assignment)| (id, assignment.epoch)));
@@ -64,6 +70,7 @@ impl Assignments {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Assignment {
     pub epoch: Epoch,
+    /// `Running`, `Paused` or `Stopped`.
     pub desired_stage: Stage,
     pub desired_revision: u64,
     pub task_yaml: String,
@@ -78,12 +85,12 @@ pub struct Assignment {
     pub operators: Vec<Operator>,
     /// Oldest first.
     pub table_commands: Vec<TableCommand>,
-    /// Take over progress rows that another cluster has written.
+    /// Take over the checkpoints in the target even if another DM cluster has written them.
     pub take_over: bool,
 }
 
 impl Assignment {
-    /// Of binlog operators and table commands.
+    /// The ids of all pending binlog operators and table commands. The supervisor compares them to detect changes.
     pub fn operator_ids(&self) -> Vec<u64> {
         self.operators
             .iter()

@@ -1,4 +1,9 @@
 //! Starts the components of a worker process from its configuration, and waits until the last task has exited.
+//!
+//! The *session* is the connection to the DM-master leader, which assigns subtasks (one task on one source). The
+//! *supervisor* runs them, and they publish their status on the *board*. The *lock client* asks the leader when a
+//! shard's DDL may alter a merged table. At shutdown, `drain` lets transactions in flight finish, and `kill` interrupts
+//! them.
 
 use std::sync::Arc;
 
@@ -122,12 +127,13 @@ async fn run(config: ResolvedWorker, tls: Option<Tls>, secret_key: Option<Secret
     let supervise = tasks.spawn("supervisor", {
         let (shutdown, drained) = (shutdown.clone(), drained.clone());
         async move {
-            // also when it panics
+            // The guard signals `drained` even if the supervisor panics.
             let _drained = drained.drop_guard();
             supervisor.run(shutdown).await;
         }
     });
-    // it says goodbye only when all subtasks have ended, so that no other worker takes over what this one still writes
+    // The session closes only after all subtasks have ended, so that the leader does not reassign one that this worker
+    // still writes.
     let ended = session.run(drained, shutdown.clone()).await;
     shutdown.drain.cancel();
     if ended.is_err() {

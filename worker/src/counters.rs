@@ -1,4 +1,7 @@
-//! What one subtask counts for `/metrics`, over all its runs on this worker. Counting is cheap and never waits.
+//! Stores the Prometheus metrics of one subtask (one task on one source). They accumulate across pauses and retries on
+//! this worker, and `/metrics` reads them at each scrape.
+//!
+//! Callers name a series and pass its label values, except `task`, `source_id` and `worker`, which the scrape adds.
 
 mod fence;
 pub(crate) mod series;
@@ -77,7 +80,7 @@ impl SubtaskMetrics {
         });
     }
 
-    /// For what is seen often: the histogram itself, shared. `None` when there is no such series.
+    /// A shared handle to the histogram, so that hot paths avoid the lookup. `None` if there is no such series.
     pub fn histogram(&self, series: &str, labels: &[&str]) -> Option<Histogram> {
         let mut found = None;
         self.change(series, labels, |value| {

@@ -1,7 +1,10 @@
-//! What `/metrics` of a worker shows: DM's names, labels, types and buckets (spec 15.1), and some of our own.
+//! Serves a worker's Prometheus metrics: the original DM's names, labels, types and buckets (spec 15.1), plus new
+//! series.
 //!
-//! Values are read from the board when somebody asks for them. So the series of a subtask appear when it begins and
-//! disappear when it has ended. A scrape copies numbers and never waits for a unit.
+//! Each scrape reads the `Board`, which holds one status *cell* per subtask (one task on one source). So a subtask's
+//! series appear when it starts and disappear when it ends, and a scrape never waits for its work. `COUNTED` lists the
+//! series that subtasks update as they run; `READ` lists those computed at scrape time. `OfDm` series get the prefix
+//! `dm_`, while `OfTools` series keep the names of Dumpling and Lightning.
 
 mod process;
 mod table;

@@ -1,10 +1,15 @@
-//! The stream to the leader: heartbeats and reports go up, desired states come down.
+//! Maintains the worker's *session*, a leased gRPC stream to the DM-master leader. The worker sends heartbeats with the
+//! status of its subtasks (one task on one source), taken from the `Board`. The leader sends the *desired state*: the
+//! subtasks that the worker's supervisor must run.
 //!
 //! Owns the session id. When the stream is lost, all known masters are tried until a leader answers. Meanwhile all
 //! subtasks continue: the fence in the target keeps two workers apart, not this stream. When the leader says that the
 //! session has expired, all its subtasks end. The service ends with an error only when a person must act: the name is
 //! taken, or the worker was taken offline. Masters of another cluster are ignored, because an address of ours may
 //! belong to them by now.
+//!
+//! The *fence* is a check in every target transaction that fails once another worker has taken the subtask over. A
+//! *revision* is a position in the masters' Raft log, and orders desired states.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -47,7 +52,7 @@ use crate::{
 
 /// Longest wait for a dial or for the first answer on a stream: masters are near.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
-/// The pause between two rounds of dialling. It grows to [`REDIAL_MAX`].
+/// The pause between two rounds of dialling. It grows with each failed round.
 const REDIAL: Pauses = Pauses::new(Duration::from_millis(50), Duration::from_millis(500));
 /// Messages that wait to be sent. A newer heartbeat replaces an older one, so a few are enough.
 const OUTBOX: usize = 4;
@@ -105,6 +110,7 @@ pub struct SessionService {
     self_fence_after: Option<Duration>,
     last_contact: Instant,
     acted: AppliedRevision,
+    /// The newest leader that a majority has confirmed. Older leaders are ignored.
     newest: Newest,
 }
 
@@ -161,7 +167,7 @@ impl SessionService {
         }
     }
 
-    /// Where the supervisor notes what it has done.
+    /// The handle through which the supervisor publishes the revision that it has acted on, for heartbeats.
     pub fn acted(&self) -> AppliedRevision {
         self.acted.clone()
     }
@@ -319,6 +325,8 @@ impl SessionService {
         }
         self.session_id = welcome.session_id;
         self.cluster_id = Some(ClusterId(welcome.cluster_id));
+        // Choose the key for encrypted passwords. `secret_key_kept` means that the masters have one, but did not send
+        // it.
         self.secret_key = match (<[u8; 32]>::try_from(&*welcome.secret_key), &self.own_key) {
             (Ok(key), _) => PasswordKey::Known(SecretKey::new(key)),
             (Err(_), Some(own)) => PasswordKey::Known(own.clone()),

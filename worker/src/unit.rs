@@ -112,6 +112,8 @@ fn lost_in_a_row(n_before: u32, lived: Duration) -> u32 {
     if lived >= STEADY { 1 } else { n_before + 1 }
 }
 
+/// Takes the target over and runs the units once. A separate heartbeat watches the target, and interrupts the work if
+/// it stops answering.
 async fn run_ownership(context: &UnitContext, resolved: &ResolvedSubtask, stop: &Stop) -> Result<UnitEnd, EarlyEnd> {
     let db = &resolved.config.target;
     let connector = Connector::new(db, Purpose::Applier);

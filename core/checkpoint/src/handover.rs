@@ -1,7 +1,11 @@
-//! What a start leaves for the subtask's worker to do in DM's tables.
+//! The step of a takeover that `start-task` leaves to the worker: changing the original DM's tables in the target.
+//! Below, "DM" is the original, and "our" refers to this program.
 //!
 //! Starting a task writes only our own meta tables, so DM can resume wherever the start is interrupted. The worker does
 //! the rest before its first row, and only if DM has not advanced since.
+//!
+//! The *global row* of DM's checkpoint holds the subtask's binlog position and, after a clean stop, the `exit` position
+//! beyond which DM has written nothing.
 
 use std::collections::BTreeSet;
 
@@ -10,13 +14,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::stored::{GlobalPoint, LastWriter};
 
-/// Stored with the subtask's progress until the worker has done it. So long, that progress is only a copy of DM's.
+/// Stored with the subtask's progress until the worker has done it. Until then, that progress is only a copy of DM's.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Handover {
-    /// Our progress was imported from this checkpoint, which becomes our trailing copy.
+    /// Our progress was imported from this checkpoint, which the worker keeps updating from then on, so that the task
+    /// can return to DM.
     Checkpoint { position: BinlogPosition, exit: Option<BinlogPosition> },
-    /// These target tables are emptied, and DM's record of its load is deleted.
+    /// DM stopped before replication began. These target tables are emptied, and DM's record of its load is deleted.
     Load { emptied: BTreeSet<TableName> },
 }
 

@@ -1,4 +1,6 @@
-//! The order of the locations in DM's checkpoint.
+//! Compares locations (binlog position plus GTID set) in the original DM's checkpoint, so that a takeover can determine
+//! which changes DM has applied. `global` is the checkpoint of the whole subtask, and `point` another location that DM
+//! stored, such as one table's checkpoint. `own` is this program's progress.
 //!
 //! MariaDB's sequence numbers go back when somebody writes to a replica. So file and offset decide wherever they belong
 //! to one binlog. DM does not store its server, and after a failover its rows have positions of several. The GTIDs that
@@ -12,7 +14,7 @@ use dm_model::{BinlogPosition, GtidSet, Location, gtid::mariadb};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Binlog {
     Same,
-    /// Or it is not known.
+    /// Different servers, or unknown.
     Other,
 }
 

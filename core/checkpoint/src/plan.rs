@@ -1,6 +1,16 @@
-//! Decides what the start of a subtask does with what DM has left, and says it in words.
+//! Decides how `start-task` continues from the state that the original DM left in the target: import its checkpoint,
+//! redo its full copy ("load"), or refuse. The plan's `Display` is shown to the user. Below, "DM" is the original, and
+//! "our" and `own` refer to this program.
 //!
 //! A state from which rows could be lost or doubled without anybody noticing is refused.
+//!
+//! DM's checkpoint table in the target has a *global* row, before whose location all changes are applied, and a row for
+//! each table, which may be further ahead. The *exit point* is the location beyond which DM has written nothing; it is
+//! missing while DM runs and after a crash. The *replay* is the range from the global row to the exit point, or else to
+//! the end of the binlog. DM may have applied those changes, so they are repeated in safe mode (as REPLACE and DELETE).
+//!
+//! A *handover* records that a start has imported DM's state, but no worker has acted on it yet. `Binlog::Same` means
+//! that a position belongs to the current source server, and `Binlog::Other` that it may date from before a failover.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -297,6 +307,7 @@ fn import(stored: &StoredCheckpoint, global: &GlobalPoint, situation: &Situation
     Ok(Import { replay: Some(replay), ..import })
 }
 
+/// Refuses a checkpoint with unfinished DDL or incomplete GTIDs, behind our own progress, or unknown to the source.
 fn check(
     stored: &StoredCheckpoint,
     location: &Location,

@@ -1,7 +1,12 @@
-//! The changes after DM's checkpoint that DM may have written already.
+//! After a takeover from the original DM ("DM" below), determines for each binlog event whether DM has already applied
+//! it.
 //!
-//! DM commits rows and its checkpoint separately. So the first changes after the checkpoint are written in safe mode, and those
-//! before a table's own checkpoint are left out.
+//! DM commits rows and its checkpoint separately. So the first changes after the checkpoint are written in safe mode
+//! (as REPLACE and DELETE, which can be repeated). Besides this global checkpoint DM keeps one for each table, and
+//! changes before that are skipped.
+//!
+//! MariaDB's GTID sequence numbers can decrease between servers. So events of the server that DM read (`Binlog::Same`)
+//! are compared by position. The `seems_*` functions compare sequence numbers anyway, and need `--accept-replay`.
 
 use dm_model::{BinlogPosition, GtidSet, Location, TableName, gtid::Gtid};
 use serde::{Deserialize, Serialize};

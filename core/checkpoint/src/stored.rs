@@ -1,4 +1,8 @@
-//! What DM's tables in the meta schema say about one subtask.
+//! The contents of the original DM's checkpoint tables in the target for one subtask (one task on one source).
+//! `start-task` plans the takeover from them. Below, "DM" is the original.
+//!
+//! After a takeover this program keeps writing the checkpoint, so that the task can return to DM. It marks this
+//! *trailing copy* with the worker's epoch (fencing token).
 
 use std::collections::BTreeSet;
 

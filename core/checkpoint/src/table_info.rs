@@ -1,4 +1,6 @@
-//! Table definitions in the JSON format of DM's checkpoint, in both directions.
+//! Converts table definitions from and to TiDB's `TableInfo` JSON, which the original DM ("DM" below) stores in its
+//! checkpoint. `parse` serves a takeover from DM; `print` keeps the checkpoint usable for a return to DM. In the JSON,
+//! a name has an original (`O`) and a lower-case (`L`) spelling.
 //!
 //! Only columns and indexes are converted: they are what DM needs to decode rows and to follow a later DDL. A table
 //! definition that cannot be converted gives `None`; the reader of the checkpoint then asks a server.

@@ -1,4 +1,4 @@
-//! What can be wrong with a configuration, with DM's codes.
+//! What can be wrong with a configuration, with the error codes of the original DM ("DM" below).
 //!
 //! Numbers below 60000 are DM's; 60010 and up are for checks DM does not have.
 

@@ -1,4 +1,4 @@
-//! Passwords in config files: DM's encrypted form.
+//! Passwords in config files: the encrypted form of the original DM ("DM" below).
 //!
 //! Ciphertext = base64(IV (16 bytes) + "@" + AES-256-CFB(plain text)). The form has no integrity check; it is read and
 //! written for compatibility. Randomness comes in as an argument.

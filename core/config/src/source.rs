@@ -1,6 +1,9 @@
 //! source.yaml: one upstream server.
 //!
 //! Owns its keys, defaults and checks. Whether the server answers is not decided here.
+//!
+//! The format is that of the original DM ("DM" below). Its relay log keys are parsed so that existing files work, but
+//! this program has no relay log.
 
 pub mod raw;
 

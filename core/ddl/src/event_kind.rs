@@ -1,7 +1,11 @@
 //! Classifies DDL for the binlog event filter: `ALTER TABLE t DROP c` has the event kind `drop column`.
 //!
-//! Filter rules match by this name alone, so the names are those of the original DM, even where they are imprecise: ADD
-//! COLUMN is just `alter table`. The kind of a column change depends on the column's previous definition.
+//! Filter rules match by this name alone, so the names are those of the original DM (the Go tool that this one
+//! replaces), even where they are imprecise: ADD COLUMN is just `alter table`. The kind of a column change depends on
+//! the column's previous definition.
+//!
+//! Users list these names in a task's filter rules to choose which DDL is replicated. `before` is the table's
+//! definition before the statement.
 
 use crate::syntax::alter::{AlterClause, Change, PartitionChange};
 use crate::syntax::create_table::TableOption;

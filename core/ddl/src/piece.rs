@@ -1,6 +1,11 @@
 //! A piece is a statement that changes one table or database: `DROP TABLE a, b` has two pieces. It is the unit that is
 //! filtered, routed, tracked and executed. All names in it are qualified, so it means the same in every session.
 //! Created by [`split`](crate::piece::split::split).
+//!
+//! *Filters* decide whether a piece is replicated, *routes* map its names to the target's, and *tracking* applies it to
+//! the known source table definitions. `Body::Head` is a statement of which only the leading keywords are parsed. Among
+//! ALTER clauses, `Hint` (ALGORITHM, LOCK) and `Inert` (FORCE, …) leave the definition unchanged, and the effect of
+//! `NotModelled` is unknown.
 
 pub(crate) mod editor;
 pub(crate) mod engine_option;

@@ -1,4 +1,7 @@
-//! How strings are compared: by the collation of their column.
+//! Compares strings in a row filter expression as MySQL does: by the collation of their column.
+//!
+//! To *fold* a string is to map it to a key that is the same for all strings that the collation treats as equal. The
+//! caller supplies that function. Keys determine equality, but not order.
 
 use std::cmp::Ordering;
 
@@ -31,8 +34,11 @@ pub(crate) struct Collation {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CollationRule {
+    /// A binary string.
     Bytes,
+    /// A `_bin` collation: characters are equal only if they are identical.
     Characters,
+    /// A case-insensitive collation, by its index in `FOLDED_COLLATIONS`.
     Folded(usize),
     Unknown,
 }
@@ -97,7 +103,7 @@ impl Collation {
     pub(crate) fn compare(self, a: &[u8], b: &[u8], fold: Folding<'_>) -> Ordering {
         match self.rule {
             CollationRule::Folded(idx) => {
-                // Spaces before another character count.
+                // Folding drops trailing spaces. For a NO PAD collation, an appended character preserves them.
                 let end = if self.pads { "" } else { "0" };
                 let key = |text| fold(idx, &(String::from_utf8_lossy(text) + end));
                 key(a).cmp(&key(b))

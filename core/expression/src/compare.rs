@@ -1,4 +1,8 @@
 //! Compares two values. Their types decide how: as dates, as strings, as exact numbers, or else as floating-point numbers.
+//!
+//! A `Term` is a compiled subexpression of a row filter: its SQL type, and a closure from a row to its value, with
+//! `None` for NULL. Its `to_*` methods return that closure converted to one type. A `Checked` error rejects the
+//! expression at compile time.
 
 use std::{cmp::Ordering, sync::Arc};
 
@@ -22,6 +26,7 @@ pub(crate) fn compare(a: &Term, b: &Term, holds: fn(Ordering) -> bool) -> Checke
     }
     if a.of_type.is_string() && b.of_type.is_string() {
         let collation = a.collation().with(b.collation())?.known()?;
+        // Only `<`, `<=`, `>` and `>=` need an order.
         if holds(Ordering::Less) != holds(Ordering::Greater) && !collation.has_order() {
             return Err("the order of strings is not known for this collation; `BINARY column` compares their bytes");
         }

@@ -1,4 +1,8 @@
 //! Compiles a parsed expression for one definition of a table: finds its columns and checks all types.
+//!
+//! Replication evaluates the resulting `Predicate` on binlog rows to apply a task's `expression-filter`. Each syntax
+//! node becomes a `Term`: an SQL type, and a closure from a row to a value. `Folding` is the caller's function that
+//! maps a string to its comparison key in a case-insensitive collation.
 
 use dm_ddl::table::{DataType, Table};
 use jiff::{Timestamp, tz::TimeZone};
@@ -61,7 +65,8 @@ impl Expression {
 }
 
 impl Predicate {
-    /// True when the result is 1, as in DM. `values` are those of [`columns`](Self::columns), in this order; `None` is NULL.
+    /// True when the result is 1, as in the original DM. `values` are those of [`columns`](Self::columns), in this
+    /// order; `None` is NULL.
     pub fn holds(&self, values: &[Option<SqlValue>], fold: Folding<'_>) -> bool {
         matches!((self.term.get)(&Row { values, fold }), Some(SqlValue::Exact(result)) if result.compare(&1.into()).is_eq())
     }

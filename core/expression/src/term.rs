@@ -1,4 +1,7 @@
 //! A compiled part of an expression: its type, and a function from a row to its value. Also the conversions between types.
+//!
+//! Row filter expressions are built from these terms. Types are checked once, at compile time: a `to_*` method returns
+//! either a closure that cannot fail, or the reason for rejecting the expression (`Checked`).
 
 use std::{fmt, sync::Arc};
 
@@ -50,6 +53,7 @@ pub(crate) enum Type {
 pub(crate) struct Row<'a> {
     /// `None` is NULL, here and in every result.
     pub(crate) values: &'a [Option<SqlValue>],
+    /// Maps a string to its comparison key in a case-insensitive collation.
     pub(crate) fold: Folding<'a>,
 }
 

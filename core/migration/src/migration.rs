@@ -1,4 +1,6 @@
-//! A user's request, and the checked migration that it describes.
+//! Validates the arguments of `dmctl migrate` (`Request`) and turns them into a `Migration`, from which the source and
+//! task files are generated. Each source gets a block-allow list, which selects its tables, and routes, which give
+//! their names in the target.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,6 @@
-//! `--tables`, `--exclude` and `--merge`, and the block-allow list and routes that they mean for one source.
+//! Translates `--tables`, `--exclude` and `--merge` of `dmctl migrate` into the task rules for one source: a
+//! block-allow list, which selects tables, and routes, which give their names in the target. A merge routes several
+//! source tables (*shards*) to one target table. A route without a table pattern applies to a whole database.
 
 use dm_model::{TableName, error::Report};
 use dm_rules::{
@@ -106,6 +108,7 @@ impl Selection {
         routes
     }
 
+    /// If neither the URL nor `--tables` selects anything, the `--merge` patterns, if any, are the selection.
     fn selects_only_shards(&self, database: Option<&str>) -> bool {
         database.is_none() && self.tables.is_empty()
     }

@@ -1,4 +1,5 @@
-//! Decides between resuming, copying and taking over, from what the cluster and the target know about the task.
+//! Decides whether `dmctl migrate` resumes a task, copies the tables, or takes over the checkpoint (the progress stored
+//! in the target) of an earlier run, from what the cluster and the target know about the task.
 //!
 //! A checkpoint is never adopted or discarded unless the user asks for it: task names such as `shop` are not unique.
 
@@ -10,7 +11,7 @@ use crate::{
     migration::Migration,
 };
 
-/// What the user wants to happen to an earlier run.
+/// What the user wants to happen to an earlier run: the default, `--take-over`, or `--start-over`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Intent {
     Resume,
@@ -49,6 +50,7 @@ pub enum Start {
 /// [`OTHER_ARGUMENTS`] or [`EARLIER_RUN`].
 pub fn decide(migration: &Migration, intent: Intent, history: History<'_>) -> Result<Start, Report> {
     let History { task, has_checkpoint, is_own_cluster } = history;
+    // A generated task file records the command's arguments in its header; a hand-written one has none.
     let is_same = |task| arguments_of(task).map_or(is_own_cluster, |arguments| arguments == migration.arguments);
     let (same, other) = (task.filter(|task| is_same(*task)), task.filter(|task| !is_same(*task)));
     if let Some(other) = other.filter(|_| !is_own_cluster || intent == Intent::Resume) {

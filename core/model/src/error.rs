@@ -1,4 +1,5 @@
-//! What an error means to an operator: DM's code, class, scope and level, the message, the cause and the workaround.
+//! What an error means to an operator: code, class, scope and level as in the original DM ("DM" below), the message,
+//! the cause and the workaround.
 //!
 //! There is no list of errors here. Each crate declares the codes it raises as [`Code`] constants next to its error
 //! enum and implements [`Coded`]; [`Report`] is the value that reaches users, logs and the wire.

@@ -36,7 +36,8 @@ number!(
     Incarnation
 );
 
-/// The epoch of a subtask's assignment: `incarnation << 48 | raft index of the assignment`.
+/// The fencing token that a worker gets when a subtask (one task on one source) is assigned to it:
+/// `incarnation << 48 | raft index of the assignment`.
 ///
 /// An epoch is unique and only increases during the life of a cluster, also after a restore from a backup, because a
 /// restore increases the incarnation. Whoever acts for a subtask sends its epoch, and a request with an older epoch is

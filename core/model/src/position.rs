@@ -35,8 +35,8 @@ impl BinlogPosition {
         Some((base, number.parse().ok()?))
     }
 
-    /// Reads what people give to commands: as [`parse`](Self::parse), and a relay suffix in the file
-    /// (`mysql-bin|000001.000003:3270`) means the same file.
+    /// Reads what people give to commands: as [`parse`](Self::parse), and the original DM's relay log suffix in the
+    /// file name (`mysql-bin|000001.000003:3270`) means the same file.
     pub fn parse_given(text: &str) -> Option<Self> {
         match (text.find('|'), text.rfind('.')) {
             (Some(bar), Some(dot)) if bar < dot => Self::parse(&format!("{}{}", &text[..bar], &text[dot..])),

@@ -1,4 +1,5 @@
-//! The names of the tables in which a migration stores its progress, ours and DM's, whatever their schema is called.
+//! The names of the tables in which a migration stores its progress, this program's and the original DM's, whatever
+//! their schema is called.
 //!
 //! A server that is the target of one migration and the source of another has them among its tables. Their rows are
 //! valid for that server only, so they are never replicated, whatever the rules say.

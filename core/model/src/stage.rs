@@ -1,4 +1,5 @@
-//! Stages of a subtask and the units it passes through, with DM's names.
+//! The stage (run state) and the unit (phase of work) of a subtask, which is one task on one source. Names and numbers
+//! are those of the original DM ("DM" below).
 
 use std::fmt;
 

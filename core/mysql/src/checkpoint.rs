@@ -1,4 +1,5 @@
-//! The SQL for DM's checkpoint in the target: reading it, making our progress from it, and keeping a trailing copy in it.
+//! The SQL for the checkpoint tables of the original DM, the Go tool that this one replaces. Importing its checkpoint
+//! lets this tool continue its tasks. Writing our progress back, as a *trailing copy*, lets users switch back.
 //!
 //! dm-checkpoint decides; this module executes. Each write is one transaction, so a failure leaves the checkpoint as it was.
 

@@ -1,8 +1,11 @@
 //! Opens connections that are set up for their purpose.
 //!
 //! Settings that replication depends on have precedence over the user's session variables: UTC, our sql_mode, UTF-8,
-//! and the timeouts that end a frozen owner (control-plane.md C1). All other variables are as the user sets them. If
-//! setting up fails, connecting fails.
+//! and the timeouts that end the sessions of a frozen worker and so release its locks (control-plane.md C1). All other
+//! variables are as the user sets them. If setting up fails, connecting fails.
+//!
+//! "The library" is `mysql_async`. For authentication methods and TLS checks that it mishandles, `wire::handshake` logs
+//! in instead, and `wire::proxy` hands it the authenticated connection.
 
 pub mod liveness;
 pub mod session_setup;

@@ -1,4 +1,8 @@
-//! This crate's errors, with DM's codes.
+//! Errors from sources and targets, each with the code and workaround that operators see and with its retry policy.
+//!
+//! The *meta tables* hold this tool's state in the target, including one *progress row* per *applier* (writing
+//! connection). In a *takeover*, a worker claims these rows and becomes the *owner* of a subtask (one task on one
+//! source).
 
 pub mod redact;
 pub mod workaround;

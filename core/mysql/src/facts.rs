@@ -71,8 +71,9 @@ impl ServerFacts {
         u32::from(major) * 10_000 + u32::from(minor) * 100 + u32::from(patch)
     }
 
-    /// The run that a connection belongs to. A TiDB cluster counts as one run that never ends: its data is replicated,
-    /// and KILL reaches all its servers. Its connections are distinguished by [`dm_fence::RegisteredSession::alias`].
+    /// The *run* of a connection's server: its identity and start time, within which connection ids are unique. A TiDB
+    /// cluster counts as one run that never ends: its data is replicated, and KILL reaches all its servers. Its
+    /// connections are distinguished by [`dm_fence::RegisteredSession::alias`].
     pub fn run(&self) -> ServerRun {
         if self.is_tidb {
             return ServerRun { uuid: "tidb".to_owned(), start: 0 };

@@ -1,4 +1,10 @@
-//! Where a subtask stands in its source, according to the meta tables. Only reads, and needs no ownership.
+//! Reads how far a subtask (one task on one source) has got in the source's binlog, from the *meta tables* in which
+//! this tool keeps its state in the target. It only reads, so it may run beside the subtask's worker.
+//!
+//! Replication stores its position in *progress rows*; the *main stream* is its primary binlog reader, and *detached*
+//! tables lag behind it. The full copy stores a *snapshot position* for each chunk (key range). For a task imported
+//! from the original Go DM, a *handover* is pending work in that tool's tables, and a *replay* covers changes that it
+//! may have written already.
 
 use dm_checkpoint::plan::Situation;
 use dm_config::subtask::copy_rules::CopyRules;
@@ -78,7 +84,7 @@ pub async fn add_own_progress(conn: &mut Conn, target: &FenceTarget, situation: 
     Ok(())
 }
 
-/// Reads what [`source_position::is_all_progress`] needs, and asks it.
+/// Whether the location in `resume` alone describes what is committed; see [`source_position::is_all_progress`].
 pub async fn is_all_progress(conn: &mut Conn, target: &FenceTarget, resume: &Resume) -> Result<bool> {
     let replay = task_fact::replay(conn, target).await?;
     let other = OtherProgress {

@@ -1,10 +1,10 @@
 //! TLS for connections to databases: the same rules for every connection.
 //!
 //! The server's certificate must be signed by the given authority, or else by a public one. With an authority of the
-//! user's own, the certificate may be for any name, as in DM, because the certificates that MySQL and several clouds
-//! create contain no host name. Users can require names (`cert-allowed-cn`) or the host's name (`ssl-verify-identity`).
-//! Public authorities sign certificates for anybody, so with them the host's name is always checked.
-//! `ssl-skip-verify` turns all of this off.
+//! user's own, the certificate may be for any name, as in the original DM, because the certificates that MySQL and
+//! several clouds create contain no host name. Users can require names (`cert-allowed-cn`) or the host's name
+//! (`ssl-verify-identity`). Public authorities sign certificates for anybody, so with them the host's name is always
+//! checked. `ssl-skip-verify` turns all of this off.
 
 use std::sync::{Arc, Once};
 

@@ -1,4 +1,4 @@
-//! What can be wrong with rules, with DM's codes.
+//! What can be wrong with rules, with the original DM's codes.
 
 use dm_model::{
     TableName,

@@ -2,8 +2,8 @@
 //!
 //! Defines the names as users write them, and which of them are rows, table definition changes, or definition changes
 //! that old readers cannot process ("incompatible"). The kind of a statement is determined where statements are parsed.
-//! Some names, such as `add column`, are accepted in rules as in DM, but no statement has them. Parsing fails only for
-//! unknown names.
+//! Some names, such as `add column`, are accepted in rules as in the original DM, but no statement has them. Parsing
+//! fails only for unknown names.
 
 use std::{fmt, str::FromStr};
 

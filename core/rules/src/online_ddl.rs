@@ -1,4 +1,5 @@
-//! Recognizes tables of online schema change tools by their names.
+//! Recognizes the helper tables of online schema change tools (gh-ost, pt-online-schema-change, spirit) by their names.
+//! These tools fill an altered *ghost* copy of a table, and then swap it in with RENAME.
 //!
 //! Such tables are neither copied nor replicated nor compared.
 
@@ -22,7 +23,7 @@ pub struct OnlineDdl {
 }
 
 impl OnlineDdl {
-    /// DM's default patterns, and the timestamp that spirit appends to an old table that it keeps.
+    /// The original DM's default patterns, and the timestamp that spirit appends to an old table that it keeps.
     pub const GHOST: &'static str = "^_(.+)_(?:new|gho)$";
     pub const TRASH: &'static str = "^_(.+)_(?:ghc|del|old|old_[0-9]{8}_[0-9]{6})$";
 

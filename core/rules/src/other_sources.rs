@@ -1,6 +1,9 @@
 //! The rules of a task's other sources: whether they can route anything to the same target table or database.
 //!
-//! Says what rules allow, not what a source has: that is somebody else's question.
+//! A worker replicates each source separately, and uses this to find the target tables that may also hold rows of other
+//! sources. Only the rules are consulted, not which tables exist. The answer is a `Reachability`, in ascending order:
+//! `None`, `SameName` (a source table of that name would be replicated unrenamed), or `Route` (a route rule leads
+//! there).
 
 use dm_model::{SourceId, TableName};
 
@@ -23,7 +26,8 @@ pub struct SourceRules {
 }
 
 impl OtherSources {
-    /// `case`: `None` where each source decides by itself whether case counts. Then both ways of reading its rules do.
+    /// `case`: `None` where each source decides by itself whether case counts. Then its rules are compiled both ways,
+    /// and either may match.
     ///
     /// # Errors
     /// A rule that does not compile.
@@ -51,17 +55,17 @@ impl OtherSources {
         &self.0
     }
 
-    /// How one of them can come to a table of the target.
+    /// The highest reachability of this target table from any other source.
     pub fn way_to(&self, target: &TableName) -> Reachability {
         self.0.iter().map(|it| it.router.way_to(target, &it.allowed)).max().unwrap_or(Reachability::None)
     }
 
-    /// See [`Router::names_table`].
+    /// Whether another source has a route with this table as its explicit `target-table`; see [`Router::names_table`].
     pub fn name_table(&self, target: &TableName) -> bool {
         self.0.iter().any(|it| it.router.names_table(target, &it.allowed))
     }
 
-    /// How one of them can come to a schema of the target.
+    /// The highest reachability of this target database from any other source.
     pub fn way_to_schema(&self, target: &str) -> Reachability {
         self.0.iter().map(|it| it.router.way_to_schema(target, &it.allowed)).max().unwrap_or(Reachability::None)
     }

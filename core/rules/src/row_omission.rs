@@ -1,4 +1,8 @@
 //! Why a task's own rules can make the rows of a target table differ from those of its source.
+//!
+//! Replication and validation use this to recognize tables in which differences are expected; validation does not
+//! repair them. An event filter skips changes by their type (INSERT, UPDATE, DELETE), an expression filter by their
+//! values.
 
 use dm_model::TableName;
 

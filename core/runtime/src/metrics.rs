@@ -1,5 +1,5 @@
-//! The metrics a process offers at `/metrics`. Names are DM's (prefix `dm_`), each crate registers its own; the process's
-//! own (`process_*`) come from the kernel.
+//! The metrics a process offers at `/metrics`. Names are the original DM's (prefix `dm_`), each crate registers its
+//! own; the process's own (`process_*`) come from the kernel.
 //!
 //! The text is Prometheus's classic form (0.0.4) and a metric has the very name it was registered with: DM's counters do not
 //! all end in `_total`, and dashboards ask for them by name.

@@ -1,4 +1,5 @@
-//! Logs, with DM's options and DM's text form: `[time] [LEVEL] [file:line] ["message"] [key=value]…`, or JSON lines.
+//! Logs, with the original DM's options and text format: `[time] [LEVEL] [file:line] ["message"] [key=value]…`, or JSON
+//! lines.
 //!
 //! Rotation: `day` (default) and `hour` start a new file with a date suffix; anything else never rotates.
 

@@ -1,4 +1,5 @@
-//! The backup file: a snapshot of the state, and what an operator has to know about it, in one file with a checksum.
+//! The backup file: a snapshot of the masters' replicated state, with a header and a checksum. `dmctl backup` saves it,
+//! and `dm-master restore` starts a new cluster from it.
 //!
 //! File: magic, format, length and bytes of a [`pb::BackupHeader`], a snapshot file as masters store it, SHA-256 of
 //! everything before. It contains the configurations of sources and tasks, so it has to be kept as secret as they are.
@@ -33,6 +34,7 @@ const FIXED: usize = 16;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct About {
     pub cluster_id: ClusterId,
+    /// The upper bits of the workers' fencing tokens. A restore raises it, so that the lost cluster's tokens are lower.
     pub incarnation: Incarnation,
     /// Everything up to this entry is in it.
     pub revision: Revision,

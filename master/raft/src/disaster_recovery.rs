@@ -1,10 +1,12 @@
-//! Disaster recovery: makes a store with which a cluster begins again, from a backup ([`restore`]) or from the store of
-//! the one master that is left ([`unsafe_recover`]). Both need a store that no process has open, and both block.
+//! Disaster recovery: creates the store (a master's Raft data on disk) from which a cluster restarts, from a backup
+//! ([`restore`]) or from the store of the one master that is left ([`unsafe_recover`]). Both need a store that no
+//! process has open, and both block.
 //!
-//! The state is written into the new store as a snapshot. In it the incarnation is already raised and the masters are
-//! the new ones, so nobody can ever act under an old epoch. Indexes and terms jump, so that they do not go back for
-//! anybody who knows the lost cluster. Masters of the lost cluster belong to another cluster and are refused. The new
-//! folder takes its place by one rename; a crash before it changes nothing.
+//! The state is written into the new store as a snapshot. It lists the new masters and has a higher *incarnation*. That
+//! number forms the upper bits of every *epoch*, the fencing token with which a worker writes to a target database, so
+//! new epochs exceed those of the lost cluster. Indexes and terms jump, so that they do not go back for anybody who
+//! knows the lost cluster. Masters of the lost cluster belong to another cluster and are refused. The new folder takes
+//! its place by one rename; a crash before it changes nothing.
 //!
 //! The targets are not read here: workers do that when they take them over.
 
@@ -49,7 +51,7 @@ const INDEX_LEAP: u64 = 1 << 31;
 /// The same for terms.
 const TERM_LEAP: u64 = 1 << 20;
 
-/// What happens to the state.
+/// The operator's options for a recovery.
 #[derive(Debug, Clone)]
 pub struct Renewal {
     /// Whether tasks run again by themselves. Some in the backup may have been stopped since.
@@ -59,14 +61,14 @@ pub struct Renewal {
     pub min_incarnation: u64,
 }
 
-/// The result.
+/// Describes the new store, for the command's output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovered {
     pub cluster_id: ClusterId,
     pub node: u64,
     pub incarnation: Incarnation,
     pub revision: Revision,
-    /// Tasks that ran before and are paused now.
+    /// Subtasks that ran before and are paused now.
     pub n_paused: usize,
 }
 
@@ -169,6 +171,7 @@ pub async fn unsafe_recover(
     Ok((made, kept))
 }
 
+/// The contents of the surviving master's store, with its whole log applied to `state`.
 struct Left {
     identity: StoreIdentity,
     term: u64,

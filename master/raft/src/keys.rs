@@ -1,8 +1,10 @@
-//! Names of column families and keys of the store. Numbers are big-endian, so that keys sort by index.
+//! Column families and keys of the RocksDB database that holds the Raft log. Integers are big-endian, so that keys sort
+//! by log index.
 
 pub(crate) const CF_LOG: &str = "raft_log";
 pub(crate) const CF_META: &str = "raft_meta";
 
+/// The key of the store's identity: cluster id, node id and store UUID.
 pub(crate) const MARKER: &[u8] = b"store";
 pub(crate) const VOTE: &[u8] = b"vote";
 pub(crate) const COMMITTED: &[u8] = b"committed";
@@ -19,7 +21,7 @@ pub(crate) fn index(key: &[u8]) -> Option<u64> {
     key.try_into().ok().map(u64::from_be_bytes)
 }
 
-/// The key for the store with which a peer was first seen.
+/// The key for the UUID of the data store with which a peer was first seen. It reveals a peer that lost its disk.
 pub(crate) fn peer(node: u64) -> Vec<u8> {
     [PEER_PREFIX, &node.to_be_bytes()].concat()
 }

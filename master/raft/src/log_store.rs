@@ -6,6 +6,9 @@
 //! interpreted here.
 //!
 //! A failed write is final: the writer stops, every later request gets an error, Raft stops, and the process ends.
+//!
+//! Each store has a random UUID, and records the UUID with which it first saw each peer. A peer that later shows
+//! another one has lost its disk, and with it its votes.
 
 pub(crate) mod acked;
 pub(crate) mod cache;
@@ -206,7 +209,7 @@ impl LogStore {
         Ok(self.facts().peers.entry(node).or_insert_with(|| store_uuid.to_owned()).clone())
     }
 
-    /// Writes per second, and the latency of synced writes.
+    /// The number of writes, and the latency of synced writes.
     pub fn stats(&self) -> WriteStats {
         let open = self.shared.open.read().unwrap_or_else(PoisonError::into_inner);
         open.as_ref().map(|open| open.writer.stats()).unwrap_or_default()

@@ -4,6 +4,9 @@
 //! sides: it must come from the same cluster, be meant for this node, and come from the store with which that node was
 //! first seen. So neither another process at an old address nor an empty store under an old id can take part. A message
 //! that is refused looks to Raft like an unreachable peer, and it tries again.
+//!
+//! A *store* is a master's Raft data on disk. It gets a random UUID when it is created, so a master that lost its disk
+//! has a different store.
 
 pub(crate) mod client;
 pub(crate) mod server;
@@ -104,7 +107,8 @@ impl Peers {
         self.tls.as_ref()
     }
 
-    /// Who has called since this was last asked.
+    /// Takes the addresses that have sent messages since the last call. A master without other members asks them
+    /// whether they know it with another store.
     pub(crate) fn take_callers(&self) -> BTreeSet<String> {
         std::mem::take(&mut *self.callers.lock().unwrap_or_else(PoisonError::into_inner))
     }

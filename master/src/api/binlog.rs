@@ -1,4 +1,7 @@
-//! `binlog skip|replace|revert|inject|list`: the operators are stored in the state until the owner has used them.
+//! Handles `binlog skip|replace|revert|inject|list`, with which a user gets replication past a failing DDL. An
+//! *operator* here is such an instruction for one binlog position. It stays in the replicated state until the worker
+//! that runs the subtask (its *owner*) has used it. The *low watermark* is the position up to which all transactions
+//! are applied.
 
 use std::{sync::Arc, time::Duration};
 

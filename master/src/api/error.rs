@@ -1,4 +1,5 @@
-//! Why a request failed. Scripts written for DM match the messages that have no error code, so they must not change.
+//! Why a request failed. Scripts written for the original DM match the messages that have no error code, so they must
+//! not change.
 
 use dm_model::SourceId;
 use dm_proto::pb::TransferLeaderResponse;

@@ -1,4 +1,7 @@
 //! Refuses an encrypted password that the masters or a worker cannot decrypt, before a subtask pauses because of it.
+//!
+//! `written` has the password as the file gives it, and `used` after decryption. They are equal if the master cannot
+//! decrypt it.
 
 use dm_config::{SourceConfig, TaskConfig, db::DbConfig, secret};
 use dm_mysql::{Connector, Purpose};

@@ -1,4 +1,6 @@
-//! `operate-source create|update|stop|show`.
+//! Handles `operate-source create|update|stop|show`. A *source* is a MySQL or MariaDB server to migrate from. The
+//! leader checks its YAML file against the server and stores it in the replicated state; the scheduler then *places*
+//! (binds) the source on a worker. "DM" below is the original DM.
 
 mod source_change;
 

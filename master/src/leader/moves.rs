@@ -1,4 +1,7 @@
 //! Sources that are being moved to another worker, and for how long.
+//!
+//! The old worker (the *owner*) first *drains*: it finishes its transactions and releases the source's subtasks. The
+//! scheduler uses `overdue` to stop waiting for that.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,9 +1,12 @@
-//! The stream of one worker: first its hello and our welcome, then its heartbeats, and our acknowledgements and
-//! assignments.
+//! The leader's end of one worker's gRPC stream: first its hello and our welcome, then its heartbeats, and our
+//! acknowledgements and assignments.
 //!
 //! The session outlives the stream: a worker that comes back shows its session id and continues, at this leader or at
 //! the next. When a stream ends without a goodbye, the leader tries to connect to the worker's address, to see whether
 //! the process is alive.
+//!
+//! A *session* is a worker's lease with the cluster, renewed by heartbeats. *Assignments* are the complete list of
+//! subtasks that the worker must run. The *key* is the one that decrypts passwords in configuration files.
 
 use std::{sync::Arc, time::Duration};
 

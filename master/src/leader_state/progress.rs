@@ -1,5 +1,8 @@
 //! Collects the progress that workers report, and writes it in one command, at most once a second. A new stage or an
 //! end is written at once. What is too large for one command is written in several.
+//!
+//! The command goes to the Raft log. It is only a copy: the progress from which a subtask resumes is in the target
+//! database.
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,9 @@
 //! Checks of how the source's tables fit together and into their targets: shards, extracted columns, keys, ghost tables. Pure.
+//!
+//! *Shards* are source tables that are merged into one target table. An *extracted column* is one that a route fills
+//! from the name of the source, database or table. A *ghost table* is the working copy of an online schema change tool.
+//! `dm_shard::join` computes a definition that accepts the rows of all shards. `Both` holds what the precheck has read
+//! from one source and from the target.
 
 use std::collections::BTreeMap;
 
@@ -77,7 +82,8 @@ pub fn of_task(
     checks
 }
 
-/// Columns of the target whose values depend on the session's zone. DM writes them in the task's or the target's zone.
+/// Columns of the target whose values depend on the session's zone. The original DM writes them in the task's or the
+/// target's zone.
 fn times_in_utc(routed: &RoutedTableDef<'_>) -> Option<Finding> {
     let is_timestamp = |column: &Column| matches!(column.data_type, DataType::Timestamp { .. });
     let is_now = |text: &String| ["current_timestamp", "now("].iter().any(|name| text.to_lowercase().contains(name));

@@ -1,4 +1,6 @@
-//! Checks of servers and users. Pure functions.
+//! The prechecks of a task for server versions, binlog settings and privileges. They are pure functions. `Both` holds
+//! what the precheck has read from one source and from the target. `has_dump` means that the task copies existing rows,
+//! and `has_sync` that it replicates the binlog. `meta` is the task file's start position.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
 //! Evaluates what the target would make of the source's tables and values.
+//!
+//! The precheck has rewritten each CREATE statement for the target (`translation`), and run those of tables in a
+//! scratch database there (`answer`). This module turns these `Trials` into errors and warnings for the user.
 
 use dm_ddl::table::{DataType, Table};
 use dm_model::error::{Chain, Coded as _};

@@ -1,4 +1,4 @@
-//! The results of the checks, as DM's text and JSON.
+//! The results of a task's precheck, in the text and JSON format of the original DM.
 
 use dm_model::error::{Class, Code, Level, Report, Retry, Scope};
 use serde::Serialize;

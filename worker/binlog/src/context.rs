@@ -1,4 +1,5 @@
-//! What reading an event needs to know beside its bytes.
+//! The settings that decoding a binlog event needs besides its bytes: memory limits, the server's flavor (MySQL or
+//! MariaDB), and whether table ids are *short*, that is, 4 bytes as on very old servers instead of 6.
 
 use dm_model::Flavor;
 

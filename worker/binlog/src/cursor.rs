@@ -1,4 +1,6 @@
 //! Reads values from the front of a byte slice, with checks. It never panics or allocates.
+//!
+//! All binlog decoding uses it. `what` names the field that is being read, for the error message.
 
 use crate::Error;
 

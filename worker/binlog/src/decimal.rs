@@ -1,7 +1,7 @@
-//! DECIMAL's packed form to digits.
+//! Converts MySQL's binary DECIMAL format, used in row images and binary JSON, to text such as `-12.340`.
 //!
-//! Nine digits to four bytes, big-endian, the digits left over on either side of the point in fewer bytes. The top bit is
-//! inverted, and all bits of a negative number.
+//! Each group of nine digits (a *word*) takes four bytes, big-endian; leftover digits on either side of the point take
+//! fewer. The top bit is inverted, and all bits of a negative number.
 
 use crate::{
     cursor::Cursor,

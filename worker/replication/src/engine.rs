@@ -120,6 +120,7 @@ impl Engine {
             self.complete_postponed();
             self.commit_what_was_read();
             self.committer.keeps_history = self.reader.detached.is_in_use();
+            // A stream that `combines` all changes into one batch sends nothing while it can still read more.
             if !(self.combines && self.wants_events()) {
                 self.committer.dispatch(now, self.idle_progress());
             }

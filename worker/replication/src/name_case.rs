@@ -49,7 +49,8 @@ impl Spelling {
         }
     }
 
-    /// Corrects what was stored under the names of the source's catalogue.
+    /// Normalizes the names in the state from which replication starts, which may be spelled as the source lists its
+    /// tables.
     pub(crate) fn correct_start(self, start: &mut Start) {
         for entry in &mut start.table_defs {
             entry.table = self.of_table(&entry.table);

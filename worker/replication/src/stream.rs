@@ -3,6 +3,10 @@
 //! There are three positions: the start and the end of the current event, and the end of the last complete transaction,
 //! which is the only one to resume from. A GTID is added to the set when its transaction ends. Artificial events do not
 //! change positions.
+//!
+//! The binlog reader calls `enter` for every event, `announce` at a GTID event, `open` at BEGIN and `finish` at the
+//! commit. The results go into checkpoints and error messages. A `Location` is a file position plus, if the source has
+//! them, a GTID set.
 
 use dm_binlog::Header;
 use dm_model::{BinlogPosition, Location, UnixMillis, gtid::Gtid};

@@ -160,6 +160,7 @@ impl DueTable {
                 Err(Error::NotEmpty { table: self.row.table.clone(), target: self.target.table.clone() })
             }
             (TargetKind::Marked | TargetKind::Unmarked, Rows::Replicated | Rows::Unknown, None) => Ok(Method::Leave),
+            // The source has dropped the table, but the task filters DROP TABLE, so the target keeps it.
             (TargetKind::Own, _, None) if !self.keeps(config, EventName::DropTable) => Ok(Method::Leave),
             (TargetKind::Own | TargetKind::Marked, ..) => Ok(Method::Refill),
             (TargetKind::Unmarked, Rows::None | Rows::Inserted, _) => Ok(Method::Insert),

@@ -4,6 +4,9 @@
 //! So the worker executes them right after the parent's change, as in `DELETE FROM child WHERE parent_id IN (1)`. This
 //! module finds the tables that a change can reach; a [`Walk`] finds and changes their rows. The statements are built
 //! from the source's foreign keys, so the target does not need to have them. exactly-once.md has the rules.
+//!
+//! A *link* is one such foreign key, with the target table of its child. An *action* is the DELETE or UPDATE that a
+//! cascade passes down. *The copy* is the initial full copy, which may read tables as of different binlog positions.
 
 mod link;
 mod sql;
@@ -98,6 +101,7 @@ impl Cascades {
         while let Some((parent, action, parent_copied)) = next.pop() {
             for (link, action) in self.followers(&parent, &action) {
                 let child_copied = copied(link);
+                // Child rows are found through the parent's rows in the target, which must still be the old ones.
                 let is_decidable = match child_copied {
                     CopyTime::Before => parent_copied == CopyTime::Before,
                     CopyTime::Around => parent_copied == CopyTime::Before && link.can_replay(&action),

@@ -1,7 +1,7 @@
 //! Drops row changes whose values match a SQL expression of the task, such as `c % 2 = 0` (expression-filter.md).
 //!
-//! Expressions are recompiled when a table definition changes. As in DM, a filter drops nothing while the table lacks a
-//! column that it names.
+//! Expressions are recompiled when a table definition changes. As in the original DM, a filter drops nothing while the
+//! table lacks a column that it names.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -43,6 +43,7 @@ pub struct RowFilter {
     table_def: Table,
     /// Each filter's kind of change, with its predicates for the before and the after image.
     filters: Vec<(FilteredChange, [Option<Predicate>; 2])>,
+    /// For each supported collation, the normalization that maps strings that are equal in it to the same bytes.
     folds: [Fold; FOLDED_COLLATIONS.len()],
 }
 
@@ -70,6 +71,7 @@ impl RowFilter {
         Ok(Self { table_def: table_def.clone(), filters, folds })
     }
 
+    /// Whether a filter for this kind of change needs the value of the column with this index.
     pub fn reads(&self, kind: RowsKind, column: usize) -> bool {
         self.of(kind).flatten().flatten().any(|predicate| predicate.columns.contains(&column))
     }
@@ -93,6 +95,7 @@ impl RowFilter {
         self.filters.iter().filter(move |(change, _)| *change == wanted).map(|(_, predicates)| predicates)
     }
 
+    /// Whether the predicate is true for the row. An absent predicate is true.
     fn holds(&self, predicate: Option<&Predicate>, row: &[dm_binlog::Value<'_>]) -> Result<bool, Error> {
         let Some(predicate) = predicate else { return Ok(true) };
         let value = |idx: &usize| {

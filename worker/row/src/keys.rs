@@ -7,6 +7,10 @@
 //!
 //! Known limitation: if a key column has different types in two shards of one target within one source (for example
 //! INT, and DECIMAL with a smaller scale), equal values of the two types get different hashes.
+//!
+//! `Spec` holds the definitions of the source table and its target table. A `LiteralPlan` renders a column's values as
+//! SQL. A `Fold` maps strings that are equal in a collation to the same bytes. *Shards* are source tables with one
+//! target.
 
 pub mod collation;
 mod hash;
@@ -44,12 +48,14 @@ struct KeyComponent {
     prefix: Option<usize>,
 }
 
+/// Where a key part's value comes from: a source column, or a constant that the task's route adds to every row.
 #[derive(Debug)]
 enum KeyOrigin {
     Row { column: usize, plan: LiteralPlan },
     Constant(String),
 }
 
+/// How a value is normalized before it is hashed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Normal {
     /// Character data under a collation.
@@ -74,6 +80,7 @@ impl RowKeys {
             let prefixes = index.parts.iter().map(|part| part.prefix.map(|n| n as usize));
             keys.push(key(spec, spec.target, &columns, &columns, prefixes));
         }
+        // The target checks foreign keys, so a child row must also keep its order with its parent row.
         if spec.parent_keys {
             for foreign in &spec.target_table_def.foreign_keys {
                 let schema = foreign.parent_schema.as_ref().unwrap_or(&spec.target.schema);
@@ -237,6 +244,8 @@ fn part(spec: &Spec<'_>, name: &str, prefix: Option<usize>) -> Option<KeyCompone
     Some(KeyComponent { from: KeyOrigin::Row { column, plan }, normal, prefix })
 }
 
+/// Chooses the normalization. If the target converts or rounds the value, distinct source values may become equal
+/// there, so the result is `Uncertain`.
 fn normal(spec: &Spec<'_>, source: &Column, target: &Column) -> Normal {
     let (from, to) = (KeyClass::of(&source.data_type), KeyClass::of(&target.data_type));
     let exact = match (&source.data_type, &target.data_type) {

@@ -351,6 +351,8 @@ pub(crate) fn same_members(written: &[String], shown: &[String]) -> bool {
     written.len() == shown.len() && written.iter().zip(shown).all(is_shown_as)
 }
 
+/// Chooses the literals of an ENUM. The binlog has the member's index, which is renumbered if the target's members
+/// differ, and replaced by the member's name if the target is a string column or lacks the member.
 fn enum_kind(members: &[String], target: &DataType) -> LiteralKind {
     let literals = match target {
         DataType::Enum { members: theirs } if same_members(members, theirs) => Vec::new(),

@@ -3,6 +3,11 @@
 //! table definitions and used for every row.
 //!
 //! Operators see error 36027 if the two definitions are incompatible, or if a row does not match its definition.
+//!
+//! *Extracted* columns exist only in the target: the task's route fills them with a constant, such as the source
+//! table's name. A *shard* is one of several source tables with the same target. Statements for tables with ENUM or
+//! generated columns may run without strict SQL mode (`Strictness`), because the source can hold values that it
+//! rejects.
 
 mod error;
 mod non_strict;
@@ -114,6 +119,7 @@ impl Mapping {
         let mut columns = Vec::new();
         for (index, source) in spec.source_table_def.columns.iter().enumerate() {
             let Some((_, target)) = spec.target_table_def.column(&source.name) else {
+                // The target may lack these columns by design; any other missing column would lose data.
                 if source.generated.is_some() || source.left_out || source.is_generated_invisible_key() {
                     continue;
                 }
@@ -299,6 +305,7 @@ impl Mapping {
         }
     }
 
+    /// How WHERE finds this row: by the first unique key in which it has no NULL, or else by all columns.
     fn identity(&self, row: &[Value<'_>]) -> Identity {
         let has_value = |column: &usize| match self.columns.get(*column).map(|column| &column.from) {
             Some(ValueOrigin::Row { column, .. }) => row.get(*column).is_some_and(|value| *value != Value::Null),

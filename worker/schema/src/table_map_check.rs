@@ -40,6 +40,7 @@ fn may_end_with_row_id(table_def: &Table, map: &dm_binlog::MappedTable) -> bool 
 }
 
 fn mismatch_with_hidden(table_def: &Table, map: &dm_binlog::MappedTable, n_hidden: usize) -> Option<String> {
+    // A definition that was derived for a DDL may have a guessed charset, which must not be used to decode values.
     if let Some(column) = table_def.columns.iter().find(|column| column.charset_guessed) {
         return Some(format!("the charset of column `{}` is a guess", column.name));
     }

@@ -3,6 +3,10 @@
 //!
 //! The reading session has `SET NAMES utf8mb4` and `time_zone = '+00:00'`: character strings arrive in UTF-8, binary
 //! strings unchanged, and numbers as digits. A value that is invalid for its column is an error.
+//!
+//! A `Mapping` lists the target columns that are written, each from a source column or a constant. Its `verb` may
+//! disable strict SQL mode, and `guard_literal` restores it if a value might be truncated. The SELECT repeats the key
+//! columns at the end of each row, so that the last written key can be stored as a checkpoint.
 
 use std::sync::Arc;
 

@@ -6,6 +6,10 @@
 //!
 //! An uncopied table that shares a target with copied ones had no rows when those were read, so its changes are
 //! filtered like theirs. If it cannot be determined whether the copy contains a change, the result is an error.
+//!
+//! Each copied table has a `TableFilter`. `Single`: all rows were read at one position. `ByChunk`: the position of a
+//! row's chunk decides. `Safe`: filtering by chunk is impossible, so changes between the oldest and the newest position
+//! are applied in safe mode (idempotently, with REPLACE). The copy *holds* a change if its rows already reflect it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

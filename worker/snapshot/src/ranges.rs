@@ -4,6 +4,8 @@
 //! *cells* of at most half a chunk's rows, and adjacent cells are joined into chunks. `SELECT MIN(id), MAX(id)` trims
 //! the gaps at the ends of a range. The number of queries grows with the number of chunks, not of rows. A missing
 //! estimate is replaced by a proportional share of the enclosing range's estimate.
+//!
+//! *Chunks* are the key ranges that the full copy reads in parallel and checkpoints separately.
 
 use dm_ddl::table::Table;
 use dm_model::TableName;
@@ -116,6 +118,7 @@ impl<'a> Ranges<'a> {
                 };
                 // There are never more rows than keys.
                 let n_rows = n_rows.min(range.width());
+                // The first estimate covers the whole table: it may be a single chunk, and its MIN and MAX are known.
                 let is_whole = self.cells.is_empty() && self.open.is_empty();
                 let n_rows = if is_whole { n_rows.max(self.estimate.n_rows.min(range.width())) } else { n_rows };
                 let is_small = if is_whole { n_rows <= self.wanted } else { n_rows <= self.cell_rows() };

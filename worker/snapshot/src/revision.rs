@@ -3,6 +3,9 @@
 //! The remaining rows are read at a later *snapshot position*, that is, as of a later binlog position. This module
 //! decides which tables resume, which are copied again, and how their target tables are prepared. Rows that this copy
 //! may not have written are never deleted: the result is then [`CopyDecision::Refused`].
+//!
+//! *Shards* are source tables with the same target table. The *ledger* holds the stored progress of all key ranges.
+//! `may_go_on` checks that the target's keys allow rows from several snapshot positions to be reconciled.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,8 +49,10 @@ pub struct Unfinished<'a> {
     pub is_invalidated: bool,
     /// The target table's definition; `None` when the table does not exist.
     pub target: Option<&'a Table>,
+    /// Whether the target already has copied rows of this table (`own`), or of any of several shards (`of_shards`).
     pub copied: PartiallyCopied,
     pub own_rows: OwnRows,
+    /// The target enforces foreign keys.
     pub checks_parents: bool,
 }
 

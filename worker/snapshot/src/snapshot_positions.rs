@@ -6,6 +6,10 @@
 //! positions are replayed in safe mode. Both need a key that identifies every row in the target. Without a unique key,
 //! rows are only inserted, and each table's own position determines which changes are skipped. If neither method is
 //! possible, the copy is refused.
+//!
+//! *Shards* are source tables with the same target. *Safe mode* applies changes idempotently, with REPLACE. A
+//! `TableFilter` tells replication which changes to skip; its variant `Safe` requests the replay. `P` is a snapshot
+//! position, and `checks_parents` means that the target enforces foreign keys.
 
 use dm_ddl::table::{Column, Table};
 use dm_row::mapping::index_columns;

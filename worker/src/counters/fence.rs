@@ -1,4 +1,8 @@
-//! What a subtask counts of its fence: takeovers, connections of earlier owners, COMMITs without an answer.
+//! Records the metrics of *fencing*, the protocol that lets only one worker (the *owner*) write a subtask's changes to
+//! the target.
+//!
+//! In a *takeover*, a new owner locks earlier ones out and kills their connections. A *lost commit* is a COMMIT whose
+//! reply never arrived; the *applier* (writing connection) then queries the target for the outcome.
 
 use std::time::Duration;
 
@@ -10,6 +14,7 @@ use super::{
 };
 
 impl SubtaskMetrics {
+    /// Records a takeover, its duration, and how many connections of earlier owners it killed.
     pub fn taken_over(&self, took: Duration, n_killed: usize) {
         self.add(TAKEOVERS.name, &[], 1);
         self.observe(TAKEOVER_SECONDS.name, &[], took.as_secs_f64());

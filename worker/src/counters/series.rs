@@ -1,4 +1,10 @@
-//! What a series of `/metrics` is called and how it looks, and the table of those that are counted while a subtask runs.
+//! Declares the Prometheus series that a subtask (one task on one source) updates while it runs: their names, types,
+//! labels and buckets.
+//!
+//! Most names come from the original DM, so that its dashboards keep working. That is why a few series exist but stay
+//! empty. `syncer` means replication; `dumpling` and `loader` mean the reading and writing sides of the full copy. An
+//! *applier* is a connection that writes to the target, labeled as a queue (`q_0`). The `fence` series describe how a
+//! worker locks the subtask's earlier workers out of the target.
 
 /// Upper bounds of a histogram's buckets.
 #[derive(Debug, Clone, Copy)]
@@ -25,7 +31,7 @@ pub(crate) enum SeriesKind {
     Histogram(Buckets),
 }
 
-/// Who has chosen a name.
+/// Whether a series is named after DM, or after Dumpling and Lightning, with which the original DM copies data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NameOrigin {
     /// Printed with the prefix `dm_`.
@@ -47,7 +53,7 @@ pub(crate) struct Series {
 }
 
 impl Series {
-    /// A series of DM's or of ours that is read and not counted.
+    /// A series with the prefix `dm_` and no initial samples.
     pub(crate) const fn new(
         name: &'static str,
         help: &'static str,
@@ -58,10 +64,11 @@ impl Series {
     }
 }
 
-/// Times of work, from 5 µs.
+/// A histogram of durations in seconds, from 5 µs.
 const TIMES: SeriesKind = SeriesKind::Histogram(Buckets::Exponential(0.000_005, 2.0, 25));
 const SIZES: SeriesKind = SeriesKind::Histogram(Buckets::Exponential(16.0, 2.0, 20));
 const BATCHES: SeriesKind = SeriesKind::Histogram(Buckets::Linear(1.0, 50.0, 21));
+/// For `from_start`: one initial sample, with no labels besides task, source and worker.
 const PLAIN: &[&[&str]] = &[&[]];
 const NONE: &[&[&str]] = &[];
 pub(crate) const TSW: &[&str] = &["task", "source_id", "worker"];

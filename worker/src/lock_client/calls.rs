@@ -1,4 +1,10 @@
-//! Turns the requests of units into calls to the leader. A call that fails is no error: the unit asks again.
+//! Makes the gRPC calls to the *shard-DDL lock*, with which the DM-master leader decides when a shard's DDL may alter a
+//! merged target table.
+//!
+//! The replication (*unit*) of each subtask polls the lock with a *report* of its shards' definitions and pending DDL.
+//! Reports can be megabytes, so each distinct one gets a version, and is uploaded only if the leader lacks that
+//! version. A failed call is only logged, because the unit polls again. The *epoch* is the fencing token of the
+//! subtask's assignment to this worker.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -28,7 +34,8 @@ const IDLE_LIMIT: Duration = Duration::from_secs(120);
 pub struct LockQuestion {
     pub id: SubtaskId,
     pub epoch: Epoch,
-    /// Replaces the report's own version. An epoch outlives a unit that is paused, but never this process.
+    /// Identifies the report, in place of its own version. It is counted per process, because a paused unit restarts
+    /// under the same epoch, whereas a new process gets a new epoch.
     pub version: u64,
     pub report: Arc<ShardReport>,
 }
@@ -67,6 +74,7 @@ pub async fn serve<F: Future<Output = Option<LockAnswer>>>(mut requests: Request
             }
             Some((LockQuestion { id, version, .. }, answer)) = calls.next() => {
                 let Some(asked) = subtasks.get_mut(&id) else { continue };
+                // If the report changed during the call, discard the answer and ask about the new report.
                 if asked.question.version != version {
                     calls.push(call(asked.question.clone()));
                 } else if let (Some(reply), Some(answer)) = (asked.reply.take(), answer) {
@@ -107,6 +115,7 @@ async fn call(channel: Channel, question: &LockQuestion) -> Result<Option<LockAn
         report: None,
     };
     let mut answer = client.ask_lock(request.clone()).await?.into_inner().answer;
+    // No answer means that the leader does not have this version of the report.
     if answer.is_none() {
         let report = Arc::clone(&question.report);
         request.report = Some(convert(move || serde_json::to_vec(&report)).await?.into());

@@ -9,7 +9,8 @@ use dm_runtime::metrics::CpuUsage;
 
 use crate::counters::MetricValue;
 
-/// Operations on a subtask, under DM's names.
+/// The `type` label of `dm_worker_operate_error`, with the original DM's values. All are exported from the start, even
+/// those that this worker never counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Operation {
     BeforeAnyOp,

@@ -1,8 +1,11 @@
-//! The series that are read when somebody asks for them: from the views of subtasks, and from the process. Series that are
-//! counted while a subtask runs are in [`counters::series`](crate::counters::series).
+//! Declares the Prometheus series that are computed at scrape time, from the process or from a subtask's *view*, its
+//! current status. Series that are counted while a subtask runs are in [`counters::series`](crate::counters::series).
 //!
-//! The first part is DM's (spec 15.1) and has to stay as it is: dashboards and alert rules read it. The second is ours. The
-//! third has the names of the tools that DM dumps and loads with.
+//! The first part is the original DM's (spec 15.1) and must not change, because dashboards and alert rules read it. The
+//! second is new. The third has the names of Dumpling and Lightning, with which the original DM copies data.
+//!
+//! `load` and `loader` mean the full copy; `sync` and `syncer` mean replication. The *validator* compares source and
+//! target. A *detached* table is suspended, catching up or being copied while the others replicate.
 
 use dm_model::{BinlogPosition, UnixMillis};
 use dm_validation::record::Status;
@@ -72,7 +75,7 @@ fn one(value: f64) -> Samples<f64> {
     vec![(Vec::new(), value)]
 }
 
-/// The source's value and ours.
+/// Samples for the `node` label: `master` is the end of the source's binlog, and `syncer` the replicated position.
 fn nodes(master: f64, syncer: f64) -> Samples<f64> {
     vec![(vec!["master".to_owned()], master), (vec!["syncer".to_owned()], syncer)]
 }

@@ -1,4 +1,4 @@
-//! Decides which leader is believed: the newest one that had a majority.
+//! Decides which DM-master leader a worker accepts assignments from (*believes*): the newest one that had a majority.
 //!
 //! A former leader that does not know yet that it was replaced, or that cannot reach a majority, still answers. It is
 //! older than a leader that was confirmed by a majority, so it is ignored. A cluster that was restored from a backup

@@ -1,4 +1,9 @@
-//! The values of a subtask's status.
+//! The status of a subtask (one task on one source), as plain data. The full copy (`Load`) and replication (`Sync`),
+//! its two *units*, update it; `query-status` and `/metrics` are derived from it.
+//!
+//! A *chunk* is a range of rows in the full copy. An *applier* is a connection that writes to the target, and its
+//! *progress row* there is its checkpoint. The *main stream* is the regular binlog reader. Each new *owner* (worker) of
+//! the subtask has a higher *epoch*, and locks earlier owners out of the target in a *takeover*.
 
 use std::collections::BTreeMap;
 
@@ -138,7 +143,7 @@ impl UnitView {
     }
 }
 
-/// What the leader stores a copy of.
+/// The committed progress. The DM-master leader stores a copy, which the next owner shows until it reads the target.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ProgressView {
     /// Every transaction up to this sequence number is committed, as an acknowledged progress row says; 0 before the
@@ -171,6 +176,7 @@ pub struct StatusView {
     pub fenced: bool,
     /// Something that was sent to the target has no answer and may still take effect. The next takeover prevents that.
     pub unsettled: bool,
+    /// The ids of the `binlog` and `table` commands that are finished, which the leader may forget.
     pub consumed_operators: Vec<u64>,
     pub start_time_consumed: bool,
     /// Why the source cannot be asked about itself.
@@ -271,6 +277,7 @@ impl StatusView {
         self.source_error.as_ref().filter(|_| self.stage == Stage::Running)
     }
 
+    /// Saves the full copy's byte count, which must outlive its `LoadView`.
     pub(super) fn remember(&mut self) {
         if let Some(load) = self.load() {
             self.copied_bytes = load.finished_bytes;

@@ -1,4 +1,8 @@
-//! The status as a message, field by field as DM's `query-status` has it (spec 17). Pure.
+//! Converts a subtask's in-memory status (`StatusView`) to the protobuf report in the worker's heartbeats. The
+//! DM-master leader answers `query-status` from it, so the fields match the original DM's (spec 17).
+//!
+//! `Load` is the full copy and `Sync` is replication. A *detached* table is suspended, catching up or being copied
+//! while the others replicate. A value of -1 means unknown; in `resumes_in_seconds`, that there is no automatic retry.
 
 mod detached;
 
@@ -139,7 +143,7 @@ fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
     let moves = moves(view);
     let recent = if moves { to_i64(sync.recent_rps) } else { 0 };
     let unknown = |n: Option<u64>| n.map_or(-1, to_i64);
-    // nobody asks the source any more
+    // While polling the source fails, its last known binlog position is stale and is not shown.
     let is_asked = view.source_error.is_none();
     let groups = detached::groups(view);
     pb::SyncStatus {

@@ -1,7 +1,9 @@
-//! Which desired state the supervisor has carried out. Heartbeats report it.
+//! Publishes the *revision* (Raft log position) of the last assignments from the DM-master leader that the worker's
+//! supervisor has acted on, by starting subtasks or telling them to stop. Heartbeats report it to the leader.
 //!
-//! A heartbeat reads this before it reads the subtasks. So a subtask that is then missing has ended under that
-//! revision. A revision is noted only after all its steps were taken.
+//! A heartbeat reads the revision before the subtasks' status, and a revision is published only after all its steps
+//! were taken. So the leader can conclude that a subtask missing from the heartbeat has ended, and is not about to
+//! start.
 
 use std::sync::{
     Arc,
@@ -30,7 +32,7 @@ impl AppliedRevision {
         self.shared.news.notify_one();
     }
 
-    /// Nothing begins any more, whatever the leader wants.
+    /// Records that the worker is shutting down, and starts no more subtasks.
     pub fn leaving(&self) {
         self.shared.leaving.store(true, Ordering::SeqCst);
         self.shared.news.notify_one();

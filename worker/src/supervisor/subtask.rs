@@ -2,6 +2,12 @@
 //!
 //! A unit never restarts itself. It returns how it ended, and this loop decides by the desired state and by [`backoff`]
 //! what comes next. It uses no database itself.
+//!
+//! A *subtask* is one migration task on one source; its *units* are the full copy and replication. The *epoch* is the
+//! fencing token of its assignment to this worker. Each attempt begins with a *takeover*, which locks earlier workers
+//! out of the target. It ends as `Finished` (a copy-only task is complete), `Drained` (stopped on request), `Fenced` (a
+//! worker with a higher epoch has taken over) or `Failed`. `cell` is the status that the DM-master leader sees, and its
+//! `desired_revision` tells the leader which pause or resume request it reflects.
 
 use std::{sync::Arc, time::Duration};
 
@@ -194,7 +200,7 @@ impl SubtaskRunner {
                     };
                     self.cell.announce(|view| view.desired_revision = revision);
                     if stage == Stage::Running {
-                        // it runs already; the units notice changed operators themselves
+                        // Already running. The units pick up new `binlog` and `table` commands themselves.
                         continue;
                     }
                     self.cell.announce(|view| view.stage = Stage::Pausing);
@@ -286,6 +292,8 @@ impl SubtaskRunner {
         }
     }
 
+    /// Waits for a stop, a new desired state, or the retry after `wait`. Meanwhile it polls the source's binlog
+    /// position for `query-status`.
     async fn rest(&mut self, wait: Option<Duration>) -> NextState {
         let until = wait.map(|wait| Instant::now() + wait);
         let assignment = self.desired.borrow().clone();
@@ -306,7 +314,7 @@ impl SubtaskRunner {
                         return NextState::End;
                     }
                     let desired = self.desired.borrow_and_update().clone();
-                    // other operators are for the next run, and no reason to begin one
+                    // A new `binlog` or `table` command alone does not resume the subtask.
                     if desired.desired_revision != self.cell.read().desired_revision {
                         return self.on_desired(&desired);
                     }

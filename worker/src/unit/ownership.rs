@@ -60,7 +60,8 @@ pub struct FullCopy {
     /// The oldest snapshot position at which rows were read. The progress rows have it too, unless they were further
     /// on. Empty only where the source has no binlog (mode `full`).
     pub location: Location,
-    /// Without filters when replication has left the positions of the copy behind.
+    /// The binlog positions at which the tables were read, so that earlier changes can be skipped. Its per-table
+    /// filters are empty once replication has passed them all.
     pub copied: Copied,
     /// The copy was completed in this run, so replication has not begun yet.
     pub is_fresh: bool,

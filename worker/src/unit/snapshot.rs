@@ -7,6 +7,11 @@
 //!
 //! Read in this order: [`options`], [`read_view`], [`source`] and [`target`], [`plan`], [`copy`], [`round`]. The rules
 //! about chunks, SQL generation and skipped changes are in dm-snapshot.
+//!
+//! `Ownership` is this worker's right to write for the subtask (one task on one source), with its configuration and
+//! connectors. It begins with a *takeover*, which locks out earlier owners and reads the progress rows;
+//! `resume.location` is the binlog location found there, and is empty until the copy has completed. An *applier*
+//! (`Writer`) is a target connection with its own progress row. `has_sync()` means that replication follows the copy.
 
 mod copy;
 mod dm_load;
@@ -98,9 +103,10 @@ struct SnapshotRun<'a> {
     /// How often the target has refused a transaction as too large.
     n_shrinks: u32,
     rows: Vec<ProgressRow>,
+    /// An applier's progress row in the target may be newer than `rows`, so a new takeover must read it.
     is_doubtful: bool,
-    /// Replication was started at another position since. So the copy does not show which changes from there on are in
-    /// it.
+    /// The copy was *left*: replication was started at another position since. So the copy does not show which changes
+    /// from there on are in it.
     is_left: bool,
     /// Some tables are behind the main stream, perhaps before the snapshot positions.
     has_detached_tables: bool,
@@ -183,7 +189,7 @@ impl<'a> SnapshotRun<'a> {
         self.finish().await
     }
 
-    /// Loads what an earlier owner has stored, and discards what DM has loaded.
+    /// Loads what an earlier owner has stored, and discards an unfinished load of the original DM.
     async fn load_stored(&mut self) -> Result<(), EarlyEnd> {
         let target = &self.ownership.target;
         let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
@@ -219,6 +225,7 @@ impl<'a> SnapshotRun<'a> {
         !self.ownership.takeover.taken.resume.location.is_empty() || (!ledger.is_empty() && ledger.is_complete())
     }
 
+    /// Stores the location at which replication starts, unless one is stored already, and builds the filters.
     async fn finish(mut self) -> Result<(FullCopy, Vec<ProgressRow>), EarlyEnd> {
         let resume = &self.ownership.takeover.taken.resume;
         let timeline = match self.is_left {

@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 
 use super::{end::EarlyEnd, ownership::Ownership};
 
-/// Tables as they were a moment ago; `None` for one that is gone.
+/// The tables to copy, with their definitions as read just before the snapshot; `None` for one that no longer exists.
 pub type SourceTables = BTreeMap<TableName, Option<(TableEntry, Table)>>;
 
 pub trait Snapshots: Send + Sync {
@@ -53,8 +53,9 @@ pub trait TableSnapshot: Send {
 pub struct RowRequest {
     pub copy: Copy,
     pub verb: Verb,
+    /// Whether to fill `RowBatch::conditions`, with which the caller deletes the same rows by key.
     pub needs_conditions: bool,
-    /// Each one makes transactions a quarter as large.
+    /// How many earlier attempts the target has rejected. Each reduces the transaction size to a quarter.
     pub n_shrinks: u32,
     pub batches: mpsc::Sender<RowBatch>,
 }
@@ -63,7 +64,7 @@ pub struct RowRequest {
 #[derive(Debug)]
 pub struct RowBatch {
     pub inserts: Vec<SqlWrite>,
-    /// For each insert, what finds its rows by their keys. It is empty without a key, or if it is not needed.
+    /// For each INSERT, a WHERE condition that matches its rows by key. Empty without a key, or if not requested.
     pub conditions: Vec<Vec<u8>>,
     pub n_rows: u64,
 }

@@ -1,4 +1,6 @@
-//! Column types in DM's JSON: the type's number in MySQL's protocol, a length, and the digits after the point.
+//! Converts column types from and to TiDB's `FieldType` JSON, as stored in the original DM's checkpoint. `Tp` is the
+//! type code of MySQL's protocol, `Flen` the length or display width, `Decimal` the digits after the point, and `Elems`
+//! the members of an ENUM or SET.
 
 use dm_ddl::table::{Column, DataType};
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! Command lines as DM's programs take them: long options with one dash (`-config x`, `-config=x`).
+//! Command lines as the original DM's Go programs take them: long options with one dash (`-config x`, `-config=x`).
 
 /// Turns `-name` into `--name` for every name in `known`, so that an ordinary parser can take over. Everything else stays:
 /// short options, values, and all that follows `--`. The first element is the program's name and is not touched.

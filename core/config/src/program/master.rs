@@ -1,7 +1,7 @@
 //! dm-master's configuration: a TOML file, overridden by command-line flags.
 //!
-//! Defines keys, defaults and checks. Keys that tuned DM's embedded etcd are accepted with a warning, because there is
-//! no etcd here.
+//! Defines keys, defaults and checks. Keys that tuned the original DM's embedded etcd are accepted with a warning,
+//! because there is no etcd here.
 
 use std::{collections::BTreeMap, time::Duration};
 

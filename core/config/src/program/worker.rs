@@ -1,4 +1,4 @@
-//! dm-worker's configuration: a TOML file under command-line flags.
+//! dm-worker's configuration: a TOML file, overridden by command-line flags.
 
 use std::time::Duration;
 
@@ -125,7 +125,7 @@ impl Config {
     /// Seconds a worker may be silent when `keepalive-ttl` is not set.
     pub const DEFAULT_KEEPALIVE_TTL_S: u64 = 5;
 
-    /// Keys and flags of DM that are given and have no effect here.
+    /// Keys and flags of the original DM that are given and have no effect here.
     pub fn no_effect(&self) -> Vec<Warning> {
         Warning::no_effects([
             ("relay-dir", self.relay_dir.is_some(), "there is no relay log"),

@@ -1,5 +1,5 @@
-//! Settings of DM that this version reads but cannot fulfil. They are refused, because ignoring them would replicate
-//! other data than the user asked for. This never fails; the result is a list of errors.
+//! Settings of the original DM that this version reads but cannot fulfil. They are refused, because ignoring them would
+//! replicate other data than the user asked for. This never fails; the result is a list of errors.
 
 use super::SubtaskConfig;
 use crate::{

@@ -1,4 +1,5 @@
-//! Checks of a task's top level, one function per rule.
+//! Validates the top-level keys of task.yaml, one function per rule. `raw::Task` is the file as written; an `Instance`
+//! is one entry of `mysql-instances`, with the rules and settings for one source.
 
 use dm_expression::{Expression, Filter};
 use dm_model::error::Chain;

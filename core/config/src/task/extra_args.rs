@@ -1,6 +1,7 @@
-//! `extra-args` of `mydumpers`: flags of DM's dump tool. Each one is followed, named as without effect, or refused.
+//! Parses `extra-args` of `mydumpers` in a task file: command-line flags for Dumpling, the original DM's dump tool.
+//! This program copies tables itself, so each flag is mapped to a setting, ignored with a warning, or refused.
 
-/// How the full copy finds its snapshot position.
+/// How the full copy finds its snapshot position: the binlog position that corresponds to the copied rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum SnapshotConsistency {
     /// Without a lock where the server reports the binlog position of a read view; else `Flush`, else `Lock`, else
@@ -28,7 +29,7 @@ pub struct ExtraArgs {
 }
 
 impl ExtraArgs {
-    /// The error is the word that cannot be followed.
+    /// The error is the first unsupported or invalid argument.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut args = Self::default();
         let mut words = words(text).into_iter().peekable();

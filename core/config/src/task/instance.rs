@@ -1,4 +1,6 @@
-//! `mysql-instances`: names of sections become the sections themselves.
+//! Resolves `mysql-instances` of a task file. Each entry (*instance*) describes one source, and refers by name to
+//! *sections* defined at the top level, such as routes, filters and loader settings. This module replaces the names
+//! with the contents.
 //!
 //! Owns the checks of names: unknown, repeated, in conflict with an inline section, and sections nobody uses.
 
@@ -141,7 +143,7 @@ impl NamedSections {
     }
 
     /// A section that no instance names is most likely a typing error, so it refuses the task. Block-allow lists are
-    /// exempt, as in DM.
+    /// exempt, as in the original DM.
     fn all_used(&self) -> Result<(), Error> {
         let unused: Vec<String> = [
             self.routes.unused(),

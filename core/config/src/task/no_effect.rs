@@ -1,5 +1,5 @@
-//! Keys of DM that are accepted but have no effect here, each with the reason. A warning is given only if the value
-//! asks for something else than what happens anyway.
+//! Task file keys of the original DM that are accepted but have no effect here, each with the reason. A warning is
+//! given only if the value asks for something else than what happens anyway.
 
 use super::{extra_args::ExtraArgs, raw, unit};
 use crate::Warning;

@@ -1,6 +1,11 @@
-//! The kind of a MODIFY or CHANGE of a column: that of its most serious effect, in DM's order. DM compares the new
-//! definition with the old column as TiDB parses both, and a definition never says that the column is part of a key. So
-//! any change of a key column that has no more serious effect counts as dropping the key, although the key stays.
+//! Chooses the `EventKind` of a MODIFY or CHANGE COLUMN: the name, such as `modify default value`, by which a task's
+//! filter rules match the DDL and decide whether it is replicated. A clause with several effects gets the kind of the
+//! most serious one; `AlterTable` is the general kind for all others.
+//!
+//! Existing rules must keep their meaning, so this follows the original Go tool, called "DM" in this file. DM compares
+//! the new definition with the old column as TiDB parses both, and a definition never says that the column is part of a
+//! key. So any change of a key column that has no more serious effect counts as dropping the key, although the key
+//! stays.
 
 use std::borrow::Cow;
 

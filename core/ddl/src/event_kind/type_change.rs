@@ -1,5 +1,9 @@
-//! The kind of a change of a column's type. The names are DM's and not always accurate: a shorter CHAR has no special
-//! kind, and a longer DECIMAL is a `precision decrease`.
+//! Chooses the `EventKind` of a change of a column's type: the name by which a task's filter rules match the DDL and
+//! decide whether it is replicated. For example, BIGINT to INT is a `value range decrease`; `modify column` covers
+//! conversions between different kinds of types.
+//!
+//! Existing rules must keep their meaning, so this follows the original Go tool, called "DM" in this file, even where
+//! it is inaccurate: a shorter CHAR has no special kind, and a longer DECIMAL is a `precision decrease`.
 
 use super::EventKind;
 use crate::table::{Column, DataType};

@@ -7,6 +7,8 @@
 //!
 //! A collation's lookup table is unpacked when it is first used and kept afterwards. The result for an unknown
 //! collation is `None`.
+//!
+//! Replication hashes the tokens of unique key values to detect row changes that conflict in the target.
 
 use std::sync::OnceLock;
 
@@ -137,6 +139,7 @@ impl Classes {
         let first = at + bytes.number()?;
         let head = bytes.number()?;
         let end = first + (head >> 2) + 1;
+        // Each code point maps to: 0, itself; 1, itself plus a constant; 2, one shared token list; 3, its jamo.
         match head & 3 {
             0 => (first..end).for_each(|c| self.set(c, &[c])),
             1 => {

@@ -58,6 +58,7 @@ pub enum Change {
         def: Box<ColumnDef>,
         position: ColumnPosition,
     },
+    /// `ADD COLUMN (a INT, b INT)`.
     AddList {
         if_not_exists: bool,
         elements: Vec<ListedElement>,
@@ -132,6 +133,7 @@ pub enum Change {
     /// Without effect on the table definition: FORCE, ENABLE KEYS, ORDER BY, tablespaces, TiDB's replicas and
     /// attributes.
     Inert,
+    /// Accepted, but its effect on the table definition is unknown, as with ADD SYSTEM VERSIONING.
     NotModelled,
 }
 

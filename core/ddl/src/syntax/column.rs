@@ -38,7 +38,7 @@ pub struct ColumnDef {
     pub attribute_runs: Vec<Range<usize>>,
 }
 
-/// Our own keyword in stored table definitions, see [`Column::left_out`].
+/// Our own keyword in stored table definitions for a column that the target may lack, see [`Column::left_out`].
 pub(crate) const LEFT_OUT: &str = "DM_LEFT_OUT";
 /// Our own keyword in stored table definitions for [`Column::charset_guessed`].
 pub(crate) const CHARSET_GUESSED: &str = "DM_CHARSET_GUESSED";

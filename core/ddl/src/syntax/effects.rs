@@ -1,6 +1,9 @@
 //! Finds the effects of DML or a stored program: the tables that it writes, and the stored routines that it calls.
 //!
 //! This is a scan of tokens, not a grammar. It may report an effect that the text does not have, but must not miss one.
+//!
+//! For DML that the source logged as a statement, the binlog has no rows. Its effects show whether it may have changed
+//! a replicated table.
 
 use std::collections::BTreeSet;
 
@@ -160,6 +163,7 @@ impl Parser<'_> {
             let mut write = |tables: &[TableName], operation| {
                 effects.extend(tables.iter().map(|table| Effect::Write(table.clone(), operation)));
             };
+            // ON DUPLICATE KEY UPDATE updates the table of the preceding INSERT.
             if self.take(&["KEY", "UPDATE"]) {
                 write(inserted.as_slice(), Operation::Update);
             } else if self.at_verb("INSERT") || self.at_verb("REPLACE") || self.are_words(&["INTO", "TABLE"]) {

@@ -8,7 +8,8 @@ use crate::syntax::parser::Parser;
 use crate::syntax::statement::TableRole;
 use crate::table::{ForeignKey, Index, IndexKind, IndexOn, IndexPart, ReferentialAction};
 
-/// The word for [`Index::implicit`] in the text of a stored table definition.
+/// The word for [`Index::implicit`] in the text of a stored table definition. It marks an index that the server created
+/// for a foreign key.
 pub const IMPLICIT: &str = "DM_IMPLICIT";
 
 /// An index as written; an empty name means that the server chooses one.

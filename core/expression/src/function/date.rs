@@ -1,4 +1,8 @@
 //! Functions on dates. Those that need a calendar give NULL for a date with a zero month or day.
+//!
+//! A `Term` is a compiled subexpression of a row filter: its SQL type, and a closure from a row to its value, with
+//! `None` for NULL. Its `to_*` methods return that closure converted to one type. A `Checked` error rejects the
+//! expression at compile time.
 
 use jiff::Span;
 
@@ -27,6 +31,7 @@ pub(super) fn days_between(terms: &[Term]) -> Checked<Term> {
     Ok(Term::integer(move |row| Some((a(row)?.to_calendar()?.date() - b(row)?.to_calendar()?.date()).get_days())))
 }
 
+/// `INTERVAL amount unit`, as a number of months or of seconds.
 pub(super) fn interval(terms: &[Term]) -> Checked<Term> {
     let [amount, unit] = terms else { return Err(ARGUMENTS) };
     let (in_months, factor) = match unit.constant_text() {
@@ -48,6 +53,7 @@ pub(super) fn has_interval(terms: &[Term]) -> bool {
     terms.iter().any(|term| matches!(term.of_type, Type::Interval { .. }))
 }
 
+/// DATE_ADD if `sign` is 1, DATE_SUB if it is -1.
 pub(super) fn shift(terms: &[Term], sign: i64) -> Checked<Term> {
     let [time, interval] = terms else { return Err(ARGUMENTS) };
     let Type::Interval { in_months } = interval.of_type else { return Err("expected a date, and then an INTERVAL") };

@@ -1,4 +1,8 @@
 //! Conditions, in three-valued logic: true, false and NULL.
+//!
+//! A `Term` is a compiled subexpression of a row filter: its SQL type, and a closure from a row to its value, with
+//! `None` for NULL. Its `to_*` methods return that closure converted to one type. A `Checked` error rejects the
+//! expression at compile time.
 
 use std::{cmp::Ordering, sync::Arc};
 
@@ -90,6 +94,7 @@ fn comparable(terms: &[Term]) -> Checked<Vec<Term>> {
     }
 }
 
+/// `IF(condition, yes, no)`.
 pub(super) fn choose(terms: &[Term]) -> Checked<Term> {
     let [condition, results @ ..] = terms else { return Err(ARGUMENTS) };
     let [yes, no] = <[Term; 2]>::try_from(unify(results)?).map_err(|_| ARGUMENTS)?;

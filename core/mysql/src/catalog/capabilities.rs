@@ -1,4 +1,7 @@
 //! Asks a server which charsets, collations, types and clauses it has. It changes nothing and needs no privilege.
+//!
+//! The `Translator`, which rewrites the source's DDL for the target, uses the result to replace what the target lacks.
+//! `Feature::PROBES` pairs optional syntax with a sample ALTER clause; `LateTimestamp` is TIMESTAMP beyond 2038.
 
 use dm_config::task::Collation;
 use dm_ddl::table::standard_name;

@@ -2,6 +2,10 @@
 //!
 //! This module reads the tables in the schema `mysql`, which fail when the user lacks the privilege. It never reads
 //! `information_schema.ddl_jobs`, which is empty then.
+//!
+//! TiDB runs a DDL as a job that outlives its connection. To learn the outcome after a lost response or a restart, the
+//! worker finds the job by its `mark`, a unique comment in the statement. `floor` is the highest job id before it was
+//! sent.
 
 use dm_fence::{DdlJob, JobState};
 use mysql_async::{Conn, Row, prelude::Queryable};

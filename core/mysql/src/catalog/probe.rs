@@ -1,4 +1,5 @@
-//! Questions of the precheck that only a server can answer. None of them changes anything.
+//! Read-only queries for the *precheck*, which validates a task before it starts: binlog filters, free connections, and
+//! whether a binlog position, GTID set or WHERE condition given by the user is valid on the server.
 
 use dm_model::{BinlogPosition, Flavor, GtidSet, TableName, gtid::mariadb};
 use mysql_async::{Conn, Row, prelude::Queryable};

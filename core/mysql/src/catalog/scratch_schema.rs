@@ -1,6 +1,8 @@
-//! A schema in the target in which the precheck tries CREATE TABLE statements.
+//! A temporary database in the target, in which the *precheck* (the validation before a task starts) tries CREATE TABLE
+//! statements to learn whether the target accepts them.
 //!
-//! Its name has the time of its creation. If a master dies during a check, a later check drops what it has left.
+//! Its name has the time of its creation. If the dm-master process dies during a check, a later check drops what it has
+//! left.
 
 use dm_model::{TableName, name::quote_identifier};
 use mysql_async::{Conn, ServerError, prelude::Queryable};

@@ -1,5 +1,11 @@
-//! Creates a subtask's progress from DM's checkpoint or a start position, before the subtask has an owner. DM's tables
-//! are only read.
+//! Initializes the progress of a subtask (one task on one source) in the target before any worker runs it, from a start
+//! position or from DM's checkpoint. In this file, "DM" is the original Go tool, whose tables are only read.
+//!
+//! *Progress rows* hold our binlog position and an *epoch*, a fencing token that each new *owner* raises when it takes
+//! the target over. An `ImportPlan` continues from the checkpoint (`Import`), discards DM's unfinished load
+//! (`CopyFromScratch`), or keeps our progress and records the user's consent to the replay (`Accept`). A `Handover`
+//! records what the worker must still do in DM's tables; a `Replay` describes the changes that DM may have written
+//! already.
 
 use dm_checkpoint::{
     handover::Handover,

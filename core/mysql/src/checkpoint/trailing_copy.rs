@@ -1,7 +1,14 @@
-//! Writes the subtask's progress into DM's checkpoint table, so that DM can resume from it.
+//! Copies the progress of a subtask (one task on one source) into the checkpoint table of the original Go tool, called
+//! "DM" in this file, so that users can switch back to it. The copy *trails* the real progress, and advances only to
+//! positions from which DM can resume correctly.
 //!
 //! Location and definitions are read from our meta tables in the same transaction, so they match and are never ahead of
 //! the rows. No progress row is locked. The epoch in the global row keeps former owners out.
+//!
+//! The *global row* holds the resume position, and an *exit point* if nothing beyond it was written. The *owner* is the
+//! worker that runs the subtask; each new one has a higher *epoch*. *Appliers* are its writing connections, each with a
+//! *progress row*. A *handover* records the checkpoint as it was when imported, and a *replay* the changes that DM may
+//! have written beyond it. A *ghost table* is the working copy of an online schema change tool such as gh-ost.
 
 use std::collections::BTreeMap;
 
@@ -139,6 +146,7 @@ async fn write_rows(
         return Ok(TrailingCopyOutcome::Written);
     }
     write_tables(conn, target, &resume, table_defs).await?;
+    // Nothing beyond the location is in the target: no running applier, no later commit, and no DDL that was sent.
     let is_exact = appliers == ApplierActivity::Closed
         && resume.committed_above.is_empty()
         && intent::read(conn, target).await?.iter().all(|intent| intent.state == IntentState::Open);

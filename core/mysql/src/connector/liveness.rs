@@ -3,6 +3,8 @@
 //! TCP keepalive does not find them, because a proxy answers it. A statement may run for hours, so its duration proves
 //! nothing either. [`Heartbeat`] notices that the target or the path to it has hung, and `lost` that a single
 //! applier's connection has. Neither reacts to a long statement or to a target that refuses new connections.
+//!
+//! An *applier* is a connection that writes replicated rows. Its session has a short `wait_timeout`.
 
 use std::{io, time::Duration};
 

@@ -8,6 +8,10 @@
 //! The *progress row* records what this applier has committed. The *fence* is an UPDATE of it that requires the
 //! expected `row_version` and our *epoch*, which a new worker raises in its *takeover*. A *probe* is the write that
 //! settles an unanswered COMMIT. The rule numbers refer to exactly-once.md.
+//!
+//! The applier's *owner* is its caller, which keeps its own count of `row_version`. Each connection is *registered* in
+//! the target, so that the next worker can kill it. Each new connection also runs a *comparison* of all progress rows
+//! with the commits acknowledged so far, to detect a target that lost some.
 
 pub(super) mod ddl_waiting;
 pub mod open;
@@ -151,6 +155,7 @@ impl Applier {
             acknowledged.commit(self.stream, self.applier, row_version);
             acknowledged.is_doubtful(mark)
         };
+        // A comparison that overlapped our COMMIT may have missed it. If there was one, verify our row here.
         if !is_doubtful {
             return Ok(());
         }

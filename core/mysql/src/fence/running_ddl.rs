@@ -181,6 +181,7 @@ pub(super) async fn observe(
 ) -> Result<Observed> {
     let hash = schema::table_def_hash(conn, table).await?;
     let table_ids = match effect {
+        // Such DDL, like EXCHANGE PARTITION or a swap of names, may leave the definition unchanged.
         DdlEffect::Identity => schema::table_ids(conn, facts, table).await?,
         DdlEffect::TableDef | DdlEffect::Repeatable => None,
     };

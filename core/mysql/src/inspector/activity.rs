@@ -1,4 +1,5 @@
-//! What is being written in a server: its binlog, and its open transactions.
+//! Reads what is being written in a server: its binlog, replica lag and open transactions. The *cutover* (the switch of
+//! applications to the target) needs this to verify that writes to a source have stopped.
 
 use dm_model::{BinlogPosition, Location};
 use mysql_async::Value;

@@ -1,4 +1,5 @@
-//! Statements inside a transaction that depend on what earlier ones have read.
+//! Runs a *script*: statements within one transaction, each of which is built from the result of the previous one.
+//! Replaying a foreign key cascade needs this, because it reads the keys of child rows to find the grandchildren.
 
 use std::{fmt::Debug, time::Duration};
 

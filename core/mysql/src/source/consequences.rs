@@ -2,6 +2,11 @@
 //!
 //! `information_schema` omits what the user may not see, so an empty result counts only with the privilege. Bodies come
 //! from SHOW CREATE, because `information_schema` removes the escapes from their string literals.
+//!
+//! For DML that the source logged as a statement, the binlog has no rows, so this is needed to determine whether it may
+//! have changed a replicated table. An `Effect` is a write to one table or a call of one routine. Its `Consequences`
+//! are the effects that follow directly (`Known`), unless a privilege is missing (`Hidden`) or a definition is
+//! `Unreadable`.
 
 use std::collections::BTreeSet;
 

@@ -3,6 +3,8 @@
 //! A server calls the zone of its machine `SYSTEM`, and `system_time_zone` is an abbreviation that several zones share.
 //! Zones differ in their offsets, so the source is asked for one offset per week, and all zones with the same offsets
 //! are its names.
+//!
+//! The target needs such a name to execute a DDL in the same time zone as the source did.
 
 use jiff::{
     Timestamp,

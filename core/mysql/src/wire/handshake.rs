@@ -2,6 +2,11 @@
 //!
 //! Supports the methods of MySQL and MariaDB that only need a password; others are refused by name. A password is sent
 //! only hashed, under TLS, or encrypted with the server's public key.
+//!
+//! This login exists beside that of the client library, `mysql_async`, for two reasons. The binlog reader and the table
+//! scanner need raw packets, which the library does not expose. And the library lacks `sha256_password` and the check
+//! of `cert-allowed-cn`, and mishandles some nonces of ed25519 and parsec. In those cases we log in here, and `proxy`
+//! hands the connection to the library. `silence` is the timeout of each read and write.
 
 use std::{io, time::Duration};
 
@@ -121,6 +126,8 @@ pub(crate) async fn connect_with(
     packets.write(&bytes_of(&response)).await?;
     let method = log_in(&mut packets, plugin, nonce, password, config.tls.is_some()).await?;
     packets.allow_large();
+    // The greeting that `proxy` sends to the library, so that it uses the capabilities negotiated here. The proxy
+    // accepts any response, so the nonce and the method are placeholders.
     let agreed = HandshakePacket::new(
         greeting.protocol_version(),
         greeting.server_version_ref(),
@@ -149,6 +156,7 @@ async fn log_in(
         let packet = packets.read().await?;
         match packet.as_slice() {
             [OK, ..] => return Ok(plugin),
+            // AuthSwitchRequest: the account uses another method. Below, `Other` is always `sha256_password`.
             [END, switch @ ..] => {
                 let end = switch.iter().position(|byte| *byte == 0).unwrap_or(switch.len());
                 let (name, data) = switch.split_at(end);

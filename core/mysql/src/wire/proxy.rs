@@ -1,4 +1,4 @@
-//! Gives the client library a connection on which we have logged in ourselves.
+//! Gives the client library, `mysql_async`, a connection on which we have logged in ourselves.
 //!
 //! The library lacks some methods and our rules for TLS, and takes no open stream. So it connects to a Unix socket of this process,
 //! and a task copies the bytes between that socket and the server. The socket is in Linux's abstract namespace, exists
@@ -36,6 +36,7 @@ pub(crate) async fn connect(login: Login, opts: OptsBuilder, silence: Duration) 
             return Err(io_error(io::Error::other("another process has connected to our socket")));
         }
         let mut library = PacketStream::new(Box::new(stream), silence, MAX_HANDSHAKE_BYTES);
+        // The library insists on a handshake. Act as the server and accept any response: the real login is done.
         library.write(&greeting).await?;
         library.read().await?;
         library.write(&LOGIN_ACCEPTED).await?;

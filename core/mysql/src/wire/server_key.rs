@@ -1,4 +1,6 @@
 //! Encrypts a password with the public key that a server sent. An invalid key gives an error, never a panic.
+//!
+//! `caching_sha2_password` and `sha256_password` require this RSA exchange on connections without TLS.
 
 use std::io;
 

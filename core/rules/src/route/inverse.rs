@@ -1,6 +1,10 @@
-//! Routes read backwards: whether tables of a source can lead to a given target table.
+//! Evaluates routes in reverse: can any table of a source be written to a given target table? The full copy,
+//! replication and validation use this to recognize target tables that several source tables may share.
 //!
 //! Exact where rules name schemas and tables. A pattern may fit names that nobody has thought of, so in doubt the answer is yes.
+//!
+//! A *route* maps source tables that match its patterns to a target database, and optionally to a table name. A table
+//! without a route keeps its name. `allowed` is the block-allow list, which selects the tables to replicate.
 
 use dm_model::TableName;
 
@@ -96,6 +100,7 @@ impl Router {
         })
     }
 
+    /// Whether the source table `name` is routed to `target`.
     fn leads(&self, name: &TableName, target: &TableName) -> bool {
         // several routes for one table stop that source's task, so nothing comes from there
         self.route_table(name, "")

@@ -1,4 +1,5 @@
-//! How far entries were acknowledged, and the last vote, in a file beside the database.
+//! Records the last acknowledged Raft log index and the last vote in a file beside RocksDB. At startup the log store
+//! compares the two, and refuses to open if RocksDB is behind: a node that forgot what it acknowledged must not vote.
 //!
 //! If a damaged disk has lost the end of the write-ahead log, RocksDB opens as if nothing had happened. This file shows
 //! the loss. It has an index and a vote that were on disk before they were written here; so it may have less than what
@@ -20,8 +21,9 @@ const CHECKED: usize = SLOT - 4;
 /// Writes between two syncs of the file.
 const SYNC_EVERY: u32 = 256;
 
-/// A vote as this file has it. Votes are ordered as the fields are. A term can have several leaders, one after the
-/// other, so a vote for a greater node replaces a committed one for a smaller.
+/// A vote as this file has it. Votes are ordered as the fields are. `committed` means that a majority granted the vote.
+/// In openraft a term can have several leaders, one after the other, so a vote for a greater node replaces a committed
+/// one for a smaller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) struct MarkedVote {
     pub(crate) term: u64,

@@ -1,4 +1,5 @@
-//! Opens RocksDB, and reads from it.
+//! Opens and reads the RocksDB database of a Raft node. One column family holds the log entries by index, the other the
+//! vote and further metadata.
 //!
 //! A killed process may leave an incomplete record at the very end of the write-ahead log; recovery accepts it and
 //! refuses any other damage. Both column families are flushed together, so that neither keeps old write-ahead logs.
@@ -68,7 +69,7 @@ fn unreadable(error: rocksdb::Error) -> Error {
     }
 }
 
-/// The stores with which peers were first seen.
+/// The UUID of the data store with which each peer was first seen, by node id.
 pub(crate) fn read_peers(database: &DB) -> Result<BTreeMap<u64, String>, Error> {
     let mut peers = BTreeMap::new();
     for item in database.iterator_cf(family(database, keys::CF_META), IteratorMode::Start) {

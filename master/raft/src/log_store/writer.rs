@@ -1,8 +1,12 @@
-//! The only thread that writes. It takes all waiting jobs up to a limit, writes them in one synced batch, and then
-//! answers each. So when a job is answered, all earlier jobs are on disk.
+//! The only thread that writes the Raft log and the vote to RocksDB. It takes all waiting jobs up to a limit, writes
+//! them in one synced batch, and then answers each. So when a job is answered, all earlier jobs are on disk.
 //!
 //! After the first failed write every job gets an error and nothing is written any more. After a failed sync nobody
 //! knows what is on disk, and a second try might report success although data is missing.
+//!
+//! After each batch, the last index and vote also go to `AckedMark`, a separate file that reveals at startup whether
+//! RocksDB lost acknowledged writes. The mark must never be ahead of the database, so it is lowered before a
+//! truncation.
 
 use std::{
     io,

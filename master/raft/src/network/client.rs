@@ -1,4 +1,7 @@
-//! The client side: what Raft sends to one peer.
+//! Implements openraft's network traits over gRPC: entries, heartbeats, votes and snapshots for one peer.
+//!
+//! Each kind of `Traffic` has its own connection, so that heartbeats and votes (`Control`) never wait behind entries or
+//! a snapshot. `check_reply` rejects a peer whose data directory is not the one with which it was first seen.
 #![allow(clippy::result_large_err, reason = "the error types of these answers are openraft's")]
 
 use std::{
@@ -114,6 +117,8 @@ impl Peer {
         append_result(reply, sent)
     }
 
+    /// Pipelines AppendEntries requests over one gRPC stream, whose first message carries only the header. `waiting`
+    /// counts unanswered requests, to distinguish an idle stream from a hung peer.
     async fn stream<S>(
         &self,
         input: S,

@@ -1,4 +1,11 @@
-//! The server side: the service that peers call.
+//! The gRPC service that other masters call. It passes Raft's RPCs to openraft, and adds its own: `hello` reports what
+//! this node knows about the caller, `ping` reports health, `admit` adds a joining master as a learner, `promote` makes
+//! it a voter, `register` updates its addresses, and `elect` starts an election after a failed leadership transfer.
+//!
+//! `peers.admit` is unrelated to the RPC of that name: it verifies a message's cluster, recipient and sender's store. A
+//! *store* is a master's Raft data on disk. It gets a random UUID when it is created, so a master that lost its disk
+//! has a different store. The *address book* is the list of masters in the replicated state, which is separate from
+//! Raft's membership.
 
 use std::{sync::Arc, time::Duration};
 
@@ -162,7 +169,7 @@ impl RaftPeer for PeerService {
         let request = request.into_inner();
         let identity = self.peers.identity();
         let membership = self.raft.metrics().borrow_watched().membership_config.clone();
-        // So a master learns the cluster version also from masters that it has not met before.
+        // The address book has the caller's store even if this node has never exchanged a message with it.
         let state = self.applied.state();
         let registered = state.masters().find(|master| master.node.0 == request.node_id);
         let registered = registered.and_then(|master| master.store_uuid.clone());

@@ -1,10 +1,12 @@
-//! How the other masters are. Each master asks all others once a second and compares their answers with itself.
+//! Health checks between masters. Once a second each master pings all others for their free disk space, and for the
+//! hashes of their state machines at certain log indexes.
 //!
-//! If its state differs from that of the others at the same index, it ends, because what it answers is wrong. If the
-//! others know its node id with another store, it ends, too; see [`super::identity`]. And every master knows what an
-//! operator has to know of any of them, such as a full disk; see [`Node::alarms`].
+//! If its state differs from that of the others at the same index, it exits, because its answers would be wrong. It
+//! also exits if the others know its node id with another store UUID, which means that it has lost its disk; see
+//! [`super::identity`]. And every master knows what an operator has to know of any of them, such as a full disk; see
+//! [`Node::alarms`].
 //!
-//! Masters whose versions compute hashes in different ways are not compared, so an upgrade ends nobody.
+//! Masters whose versions compute hashes in different ways are not compared, so an upgrade stops no master.
 //!
 //! A peer that does not answer is no alarm here: Raft determines who is alive.
 

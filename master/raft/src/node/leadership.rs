@@ -1,4 +1,5 @@
-//! Who leads, for the master process.
+//! Derives from openraft's metrics who leads. The master process watches the result to start and stop the leader's
+//! background tasks, and to forward requests.
 //!
 //! A node counts as leader only after it has applied everything that was committed before, and no longer when it has
 //! lost the majority. A follower knows a leader only while it hears from one.
@@ -15,7 +16,8 @@ use tokio_util::sync::CancellationToken;
 use super::{Node, Profile};
 use crate::{network::Peers, state_machine::Raft};
 
-/// One leadership. With it [`Node::propose_as`] refuses commands that were made under an earlier one.
+/// Identifies one term of one leader. With it [`Node::propose_as`] refuses commands that were made under an earlier
+/// one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaderToken {
     pub term: u64,

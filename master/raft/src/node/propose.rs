@@ -1,4 +1,5 @@
-//! Proposes commands, and reads the state.
+//! Proposes commands to the Raft log, and performs linearizable reads of the replicated state with the ReadIndex
+//! protocol.
 
 use std::time::Duration;
 
@@ -126,6 +127,7 @@ impl Node {
         {
             return Err(ProposeError::DiskFull { free_bytes });
         }
+        // These commands can describe thousands of tables; encoding them here would delay Raft's heartbeats.
         let bytes = if SLOW_KINDS.contains(&entry.command.name()) {
             let encoded = tokio::task::spawn_blocking(move || codec::encode_command(&entry)).await;
             encoded.map_err(|error| ProposeError::Fatal(error.to_string()))?

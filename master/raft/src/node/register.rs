@@ -1,8 +1,10 @@
-//! Keeps this master's own entry in the replicated address book up to date: its store, its addresses, and the cluster
-//! version that its program knows.
+//! Keeps this master's own entry in the replicated address book up to date: the UUID of its data store, its addresses,
+//! and the cluster version that its program knows.
 //!
 //! Each master registers itself, because no other knows these facts. It sends them to the leader at every start and
 //! after every change, and repeats that until the command is applied here.
+//!
+//! The *address book* is the list of masters in the replicated state, which is separate from Raft's membership.
 
 use std::time::Duration;
 

@@ -1,8 +1,9 @@
 //! Completes changes of the voters that were left half done.
 //!
-//! A change has two steps: first the old and the new voters must both have a majority, then only the new ones. Whoever
-//! asked for the change starts both. If the leader changes in between, or whoever asked is gone, the second step is
-//! missing, and then the loss of one master could cost the majority. In that case the leader starts it.
+//! A change has two steps (Raft's joint consensus): first the old and the new voters must both have a majority, then
+//! only the new ones. Whoever asked for the change starts both. If the leader changes in between, or whoever asked is
+//! gone, the second step is missing, and then the loss of one master could cost the majority. In that case the leader
+//! starts it.
 
 use std::time::Duration;
 
@@ -30,6 +31,7 @@ pub(super) async fn end_changes(raft: Raft, stop: CancellationToken) {
         let open = half_done(&raft.metrics().borrow_watched());
         if open.is_some() && open == seen {
             let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: open };
+            // Adding no voters makes openraft leave the joint configuration.
             let change = raft.change_membership_if(ChangeMembers::AddVoterIds([].into()), false, [unchanged]);
             match timeout(CHANGE, change).await {
                 Ok(Ok(_)) => tracing::info!("a change of the voters that was left half done has ended"),

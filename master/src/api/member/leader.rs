@@ -1,4 +1,6 @@
-//! `transfer-leader`: it measures with writes of its own for how long no write succeeds.
+//! Handles `transfer-leader` and `operate-leader`. During a transfer, a probe keeps proposing a no-op write, so that
+//! the response can report how long the cluster accepted no writes. An *evicted* master is one that an operator has
+//! barred from leading.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},

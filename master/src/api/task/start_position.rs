@@ -1,4 +1,5 @@
-//! The start position of an incremental task without `meta` and `--start-time`: the end of the source's binlog.
+//! The start position of an incremental task without `meta` (the task file's start position) and `--start-time`: the
+//! end of the source's binlog.
 //!
 //! The leader stores it in the target's progress row before the subtask exists, so no worker, retry or failover can
 //! choose a later one. Existing progress is never changed.

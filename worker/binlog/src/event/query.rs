@@ -1,4 +1,5 @@
-//! Statements as text, with the session variables they ran under.
+//! Decodes the binlog's query event: the text of a DDL, of BEGIN or COMMIT, or of statement-format DML, with the
+//! session settings (*status variables*) that are needed to parse and replay it as the source did.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,6 @@
-//! Differences between two documents, as partial updates log them.
+//! Applies the JSON diffs that MySQL logs instead of a column's new value under
+//! `binlog_row_value_options=PARTIAL_JSON`. Replication writes whole values, so the new document is rebuilt from the
+//! row's before image, in a mutable `Tree`.
 //!
 //! Each is an operation (replace, insert, remove), a path and, except for remove, a binary document. If a difference
 //! does not fit the document, the before image is not what the server had, which is an error.

@@ -1,4 +1,4 @@
-//! Reads a binary document in place.
+//! Reads MySQL's binary JSON format, in which row events carry JSON columns, without copying it.
 //!
 //! A container is: number of elements, size, then (objects) an entry of offset and length per key, then an entry of
 //! type and offset per value, where small scalars are stored instead of the offset. Offsets count from the container's

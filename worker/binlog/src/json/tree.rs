@@ -1,4 +1,5 @@
-//! A parsed document that can be changed. Texts still borrow from the original.
+//! A mutable form of a binary JSON document, to which the diffs of MySQL's partial JSON updates are applied. Strings
+//! still borrow from the original. `Budget` limits the work that a corrupt document can cause.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,5 @@
-//! A row that exists longer than its event.
+//! Copies the undecoded bytes of one row out of a binlog rows event, so that the row can be decoded after the event is
+//! freed. A `DecodePlan` lists the table's column types, and `Present` is the bitmap of the columns in a row image.
 
 use super::{DecodePlan, Present, RowReader, Rows, RowsKind};
 
@@ -8,6 +9,7 @@ pub struct KeptRow {
     kind: RowsKind,
     partial_json: bool,
     data: Box<[u8]>,
+    /// The size limit for a decompressed column value.
     unpacked_bytes: u64,
     n_columns: usize,
     /// Bitmaps of the columns that the old and the new image have, where these are not all.

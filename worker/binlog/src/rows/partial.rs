@@ -1,4 +1,7 @@
 //! After images of MySQL's partial updates: JSON values as differences to the before image.
+//!
+//! MySQL logs these under `binlog_row_value_options=PARTIAL_JSON`. The image begins with option flags and, if they say
+//! so, one bit per JSON column that marks its value as a diff. The NULL bitmap and the values follow as usual.
 
 use super::{
     DecodePlan,

@@ -1,4 +1,5 @@
-//! How to read the images of one table, computed once per table map.
+//! Decodes the column values of binlog row images. An image has no type information, so a `DecodePlan` keeps the column
+//! types from the preceding table map event. `SHORT` is the error for a value that the end of the event cuts off.
 
 use super::{compressed, temporal};
 use crate::{

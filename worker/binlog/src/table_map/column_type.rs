@@ -1,4 +1,6 @@
-//! The format of a column's values in row images.
+//! Decodes the column types of a table map event, which determine how values are laid out in the rows events after it.
+//! The numbers are the server's `enum_field_types` (`MYSQL_TYPE_*`). `fsp` is the fractional seconds precision, and
+//! `prefix` is the size in bytes of the length that precedes a value.
 
 use crate::{Error, cursor::Cursor};
 

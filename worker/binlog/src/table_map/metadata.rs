@@ -1,4 +1,8 @@
 //! The optional part of a table map: signedness, collations, names, members, keys, visibility.
+//!
+//! Servers append it according to `binlog_row_metadata`. It is a sequence of fields, each with a type number, a length
+//! and a value. Many fields list only the columns to which they apply; signedness, collations and ENUM or SET members
+//! are mapped back to column indexes here.
 
 use dm_model::Flavor;
 

@@ -70,7 +70,8 @@ impl DdlScope {
             Some((statement, Body::Head)) if statement.kind == StatementKind::Dml && !tables.is_empty() => {
                 self.stops_rows = true;
             }
-            // The dependencies are unknown: any table may use a sequence, for example.
+            // Only the statement's first words were parsed (`Head`), or nothing. Its dependencies are unknown: any
+            // table may use a sequence, for example.
             Some((_, Body::Head)) | None => {
                 self.add(DdlSubject::Everything, Access::Exclusive);
                 self.stops_rows = true;
@@ -128,6 +129,9 @@ impl DdlScope {
         }
     }
 
+    /// Adds what a table DDL uses besides the tables that it changes: tables that it only references, the database's
+    /// default charset, and the names of CHECK constraints. A clause with an unknown effect (`NotModelled`) is assumed
+    /// to use the default and to free a name.
     fn add_table_ddl(&mut self, statement: &Statement, tables: &[TableName]) {
         for named in &statement.tables {
             let schema = named.schema.as_ref().or(tables.first().map(|table| &table.schema));

@@ -80,6 +80,8 @@ impl RunError {
 }
 
 impl Coordinator {
+    /// Chooses the reaction, and counts it against the table's retries. A shard's duplicate key is retried because the
+    /// row may be moving from another shard, whose DELETE has not been applied yet.
     pub fn on_failure(&mut self, failure: StreamFailure<'_>, now: UnixMillis) -> Reaction {
         let StreamFailure { stream, report, refused, suspends_at_row, suspends_at_ddl } = failure;
         let suspend = |tables| Reaction::Suspend { tables, state: TableState::Refused(Box::new(report.clone())) };

@@ -4,6 +4,10 @@
 //! A driver reads the binlog from the rows' position on and gives every event to a [`LookAhead`]. Only statements are
 //! decoded; of all other events the header is enough. [`as_of`](dm_schema::history) decides what the statements mean
 //! for a table.
+//!
+//! The scan can instead collect `FirstEvents`: the first event about each table, which shows whether the table existed
+//! at the starting position. Rollbacks are searched before a large transaction is committed in parts, because a
+//! committed part could not be undone at a later `ROLLBACK TO SAVEPOINT`.
 
 use std::sync::Arc;
 

@@ -39,6 +39,7 @@ pub enum Route {
 pub struct Routed {
     pub source: TableName,
     pub target: TableName,
+    /// The (column, value) pairs that the route adds to each row, taken from the source, schema or table name.
     pub extracted: Vec<(String, String)>,
     /// The target's schema and the target table.
     pub uses: [Resource; 2],
@@ -308,7 +309,8 @@ pub fn is_reached_by_schema(config: &Config, schema: &str, name: &TableName) -> 
     name.schema == schema || both.is_some_and(|(one, other)| one.to_lowercase() == other.to_lowercase())
 }
 
-/// Builds the mapping from the source's definition to the target's.
+/// Builds the mapping from the source's definition to the target's. With an expression filter, the target lacks some
+/// rows on purpose, so an UPDATE must not be written as an upsert.
 pub fn build(
     config: &Config,
     routed: &Routed,

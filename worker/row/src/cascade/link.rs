@@ -1,5 +1,9 @@
 //! A *link* is a foreign key with `CASCADE` or `SET NULL`, together with the routing and event filters of its child
 //! table. It turns an action on parent rows into the action on their child rows.
+//!
+//! The worker uses links to replay cascades in the target, because most sources do not log them. *Event filters* are
+//! the task's rules that drop, for example, all DELETEs of a table. In a *merged table*, which several source tables
+//! feed, *extracted columns* hold the name of the source, database or table from which a row came.
 
 use std::sync::Arc;
 

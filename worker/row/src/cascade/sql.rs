@@ -1,6 +1,10 @@
 //! Builds the SQL of a [`CascadeStep`], which replays a foreign key action on one child table:
 //! `DELETE FROM child WHERE parent_id IN (1, 2)`. Columns are compared with constants, so that every server can use the
 //! foreign key's index.
+//!
+//! The worker runs these statements because most sources do not log cascades. In a step, `link` is the foreign key,
+//! `parents` are its values in the rows to change, and `reads` are the columns that the next level of the cascade
+//! references.
 
 use dm_ddl::table::{DataType, of_collation};
 use dm_model::name::quote_identifier;
@@ -44,6 +48,8 @@ impl CascadeStep {
         [format!("UPDATE {target} SET ").into_bytes(), set.join(&b", "[..]), self.condition()].concat()
     }
 
+    /// The WHERE clause that matches the child rows. `comparisons` overrides the collation of a key column where the
+    /// target's is stricter than the source's.
     fn condition(&self) -> Vec<u8> {
         let collated = |(at, value): (usize, &Vec<u8>)| match self.link.comparisons.get(at) {
             Some(Some(collation)) => {
@@ -66,6 +72,7 @@ impl CascadeStep {
             }
         };
         let mut sql = [head.as_bytes(), &parents, b")"].concat();
+        // If several source tables feed the target table, these columns identify the rows of this one.
         for (column, value) in &self.link.shard {
             sql.extend_from_slice(format!(" AND {} = ", quote_identifier(column)).as_bytes());
             push_quoted(&mut sql, value);

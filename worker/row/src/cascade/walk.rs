@@ -3,6 +3,10 @@
 //! Before child rows change, the values that their own children reference are read in the same transaction. The walk
 //! stops where no rows are found, so it also handles self-referencing tables and cycles. Memory use is proportional to
 //! the rows of one read.
+//!
+//! The worker replays cascades in the target because most sources do not log them. It calls `take_step`, executes the
+//! step, and passes the rows that it read to `found`, until no step is left. A `Link` is one cascading foreign key;
+//! `Cascades` holds all links by parent table.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -76,6 +80,8 @@ impl Walk {
         size_of::<Self>() + self.stack.len() * 2 * size_of::<CascadeStep>() + values.map(Vec::len).sum::<usize>()
     }
 
+    /// Queues the steps for each foreign key that `action` on `rows` of `parent` triggers. `columns` names their
+    /// values.
     fn follow(
         &mut self,
         parent: &TableName,

@@ -1,5 +1,8 @@
 //! Analyzes the target's indexes for writing rows: which unique keys can identify a row, which source columns affect a
 //! unique key, and whether an UPDATE may be written as an *upsert* (`INSERT … ON DUPLICATE KEY UPDATE`).
+//!
+//! The results are stored in the table's `Mapping`, from which DML is generated. `columns` are the target columns that
+//! this DML writes.
 
 use dm_ddl::table::{Column as TableColumn, DataType, Table};
 use dm_model::name::quote_identifier;
@@ -10,6 +13,7 @@ use crate::{
     literal::Dialect,
 };
 
+/// The target's unique keys whose columns are all written, NOT NULL keys first.
 pub(super) fn unique_keys(target: &Table, columns: &[MappedColumn]) -> Vec<UniqueKey> {
     let mut found: Vec<UniqueKey> = target
         .unique_keys()
@@ -53,6 +57,8 @@ pub(super) fn key_columns(spec: &Spec<'_>) -> Option<Vec<usize>> {
     Some(columns)
 }
 
+/// Whether an upsert can stand in for an UPDATE. The target must have exactly one unique key, NOT NULL, so that no
+/// other row can match, and the INSERT must not lack a required column.
 pub(super) fn upsertable(
     target: &Table,
     columns: &[MappedColumn],

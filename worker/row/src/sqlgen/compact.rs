@@ -5,6 +5,11 @@
 //!
 //! Combining moves a change forward, so no change in between may share a conflict key (the hash of a unique key value)
 //! with it. Only rows with a NOT NULL unique key are combined, and that key is compared byte by byte.
+//!
+//! This saves statements in the target. `Identity::Key(0)` means that the row is found by the target table's first
+//! unique key, which is NOT NULL if `has_row_key()`. `moves_key` means that an UPDATE changes the value of a unique
+//! key. A mapping is `replaceable()` if `INSERT … ON DUPLICATE KEY UPDATE` has the same result as DELETE and INSERT. A
+//! *shard* is one of several source tables with the same target.
 
 use std::collections::BTreeMap;
 
@@ -45,6 +50,7 @@ pub(super) enum StepEdit<'a> {
     },
 }
 
+/// Identifies a row: its table, by the address of the mapping, and the literals of its first unique key.
 type RowId<'a> = (*const Mapping, Vec<&'a [u8]>);
 
 pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<RowOperation<'a>> {
@@ -72,6 +78,7 @@ pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<RowOp
             }
             _ => before_id(mapping, edit).and_then(|id| written.remove(&id)),
         };
+        // The change may join step `at` only if no later step shares a conflict key with it.
         let free = |at: &usize| change.keys.iter().all(|key| touched.get(key).is_none_or(|last| last <= at));
         let joined = earlier.filter(free).and_then(|at| steps.get_mut(at).map(|step| (at, step)));
         let at = match joined.and_then(|(at, step)| join(step.edit, edit).map(|edit| (at, step, edit))) {
@@ -109,6 +116,7 @@ pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<RowOp
     steps
 }
 
+/// The net effect of two consecutive edits of one row; `None` if they cannot be combined.
 fn join<'a>(first: StepEdit<'a>, second: StepEdit<'a>) -> Option<StepEdit<'a>> {
     match (first, second) {
         (StepEdit::Insert { .. }, StepEdit::Update { after, .. }) => Some(StepEdit::Insert { after }),

@@ -3,6 +3,9 @@
 //! Steps conflict if they share the hash of a unique key value, and must then keep their order. So a step joins the
 //! latest group of its table and statement type only if it conflicts with neither that group nor a later one; otherwise
 //! it starts a new group. Conflicts within a plain INSERT are allowed, because its rows are inserted in order.
+//!
+//! *Safe mode* (`mode.safe`) makes statements repeatable by writing rows with REPLACE. A `Mapping` stands for one
+//! source table and its target table.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +23,8 @@ use crate::{
 pub(super) enum StatementShape {
     /// INSERT, or REPLACE in safe mode.
     Insert,
-    /// `INSERT … ON DUPLICATE KEY UPDATE` of rows that exist, or did at the beginning of the batch.
+    /// `INSERT … ON DUPLICATE KEY UPDATE` of rows that exist, or did at the beginning of the batch. Requires an
+    /// `upsertable()` table: with only one unique key, the statement cannot match another row.
     Upsert,
     /// `DELETE … WHERE key IN (…)`.
     DeleteByKey,
@@ -37,6 +41,7 @@ pub(super) struct StatementGroup<'a, 's> {
 
 pub(super) fn group<'a, 's>(steps: &'s [RowOperation<'a>], mode: WriteMode) -> Vec<StatementGroup<'a, 's>> {
     let mut groups: Vec<StatementGroup<'a, 's>> = Vec::new();
+    // Indexes into `groups`: the latest group of each table and shape (`open`), and of each key hash (`last`).
     let mut open: BTreeMap<(*const Mapping, StatementShape), usize> = BTreeMap::new();
     let mut last: BTreeMap<u64, usize> = BTreeMap::new();
     for step in steps {
@@ -72,15 +77,20 @@ pub(super) fn group<'a, 's>(steps: &'s [RowOperation<'a>], mode: WriteMode) -> V
     groups
 }
 
+/// Chooses the statement for a step. `before.identity` says how WHERE finds the row: `Key(0)` by the table's first
+/// unique key, which is NOT NULL if `has_row_key()`; `AllColumns` by all columns, for lack of a usable key. `moves_key`
+/// means that the UPDATE changes the value of a unique key.
 fn shape(step: &RowOperation<'_>, mode: WriteMode) -> StatementShape {
     if !mode.multi_row {
         return StatementShape::Single;
     }
     match step.edit {
         StepEdit::Insert { .. } => StatementShape::Insert,
+        // The key is unchanged, so REPLACE alone overwrites the old row.
         StepEdit::Update { moves_key: false, before, .. } if mode.safe && before.identity != Identity::AllColumns => {
             StatementShape::Insert
         }
+        // REPLACE might not find the old row, which therefore needs a DELETE of its own.
         StepEdit::Update { .. } if mode.safe => StatementShape::Single,
         StepEdit::Update { moves_key: false, before, .. }
             if step.mapping.upsertable() && before.identity == Identity::Key(0) =>
@@ -88,6 +98,7 @@ fn shape(step: &RowOperation<'_>, mode: WriteMode) -> StatementShape {
             StatementShape::Upsert
         }
         StepEdit::Update { .. } => StatementShape::Single,
+        // A DELETE and an INSERT of the same key, which are only combined if an upsert has the same result.
         StepEdit::Replace { .. } => StatementShape::Upsert,
         StepEdit::Delete { before, .. } => {
             let by_key = step.mapping.has_row_key() && before.identity == Identity::Key(0);

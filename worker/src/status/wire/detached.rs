@@ -1,5 +1,6 @@
-//! The tables that are detached, as a heartbeat names them. There may be thousands, with statements of any length, so
-//! lists and texts are cut.
+//! Converts *detached* tables, which are suspended, catching up or being copied while the others replicate, to protobuf
+//! for `query-status`. The result is part of every heartbeat to the DM-master leader. There may be thousands of tables,
+//! with statements of any length, so lists and strings are truncated.
 
 use dm_proto::{convert::position_text, pb};
 use jiff::Timestamp;
@@ -16,7 +17,8 @@ pub(super) fn tables(detached: &[DetachedTable]) -> Vec<pb::DetachedTable> {
     sorted.into_iter().take(MAX_TABLES).map(table).collect()
 }
 
-/// The leader adds who has come and who is missing.
+/// One entry per merged target table whose shards wait at a DDL, with the earliest such DDL. The leader adds which
+/// shards have reached it and which have not.
 pub(super) fn groups(view: &StatusView) -> Vec<pb::ShardingGroup> {
     let group = |tables: Vec<&DetachedTable>| {
         let first = tables.into_iter().min_by(|a, b| a.position.cmp(&b.position))?;

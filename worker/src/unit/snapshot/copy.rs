@@ -7,6 +7,9 @@
 //! A *chunk* is a range of a table's rows that is copied together. An *applier* is a target connection; with its source
 //! connection it forms a *pair*. All pairs of a *round* read the same consistent *view*. The *ledger* mirrors the
 //! committed checkpoints. To *drain* is to stop after the current transaction.
+//!
+//! `Left(EarlyEnd)` ends the whole copy, not only the round: after an error, for example, or because another worker has
+//! taken over. A table's *identity* (creation time and InnoDB id) reveals that it was replaced or altered.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -158,6 +161,7 @@ pub(super) async fn pair(round: Arc<CopyRound>, mut reader: Conn, mut writer: Wr
     (writer, end)
 }
 
+/// Reads and writes one chunk concurrently. Returns `None` if the pair can continue with the next chunk.
 async fn chunk_pair(
     round: &CopyRound,
     table: &TableCopy,

@@ -1,4 +1,5 @@
-//! What the task's `mydumpers` and `loaders` sections mean for a copy without files.
+//! Derives the options of the full copy from the task's `mydumpers` and `loaders` sections. The original DM used these
+//! to dump tables to files and load them; this tool streams key ranges (*chunks*) directly to the target.
 //!
 //! Options that change which rows are copied are followed or refused. Options that only concern files are listed in
 //! `ignored`, for the log. Pure.

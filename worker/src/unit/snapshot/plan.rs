@@ -7,6 +7,10 @@
 //!
 //! The *ledger* mirrors the stored chunks. `from` and `to` are connections to the source and the target; `then`, `now`
 //! and `there` are a table's planned, current and target definitions.
+//!
+//! A `CopyDecision` says whether an unfinished table resumes (`GoesOn`), is emptied and copied again (`BeginsAgain`),
+//! can do neither (`Refused`), or needs its target's rows counted first (`Count`). `ownership` holds the configuration
+//! and rules of this task on this source; `ownership.others` describes the routes of the task's other sources.
 
 use std::collections::BTreeMap;
 

@@ -113,6 +113,7 @@ impl OpenedSnapshot {
         let statement_bytes = options::statement_bytes(&self.ownership.config);
         let chunks = source::split(reader, name, table_def, entry, &self.options).await?;
         for (number, chunk) in (0_u32..).zip(&chunks) {
+            // Acquires the metadata lock, so that the table cannot change between the check and the read.
             reader.query_drop(format!("SELECT 1 FROM {name} LIMIT 1")).await.map_err(Error::Read)?;
             // Only the list of all tables has the engine's numbers, and it is too slow for every chunk.
             let now = match chunk.lower.is_none() || chunk.upper.is_none() {

@@ -1,7 +1,7 @@
-//! The target's schemas and tables: created where they are missing, checked where they exist.
+//! Creates the databases, sequences and tables that the full copy needs in the target, and inspects those that exist.
 //!
-//! The statements are the source's, translated and routed. Several workers may create the same table at the same time.
-//! Nothing is dropped or altered.
+//! The statements are the source's, translated to the target's dialect and renamed by the task's routes. Several
+//! workers may create the same table at the same time. Nothing is dropped or altered.
 //!
 //! `from` and `to` are connections to the source and the target. `ownership` holds the subtask's rules and DDL
 //! translator.

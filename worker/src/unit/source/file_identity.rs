@@ -1,5 +1,5 @@
-//! The identity of the binlog file in which a subtask stands. A file name and an offset are valid only in the very same
-//! file.
+//! Detects, when replication starts, that the source's binlog was reset since the checkpoint (`Resume`) was stored. Its
+//! file name and offset would then point at unrelated events.
 //!
 //! A server whose binlogs were reset uses the same file names again. But the first event of each file has the time at
 //! which the file was created. That time is stored with the facts about the subtask, and compared at each start from

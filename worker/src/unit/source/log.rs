@@ -145,6 +145,8 @@ async fn forward(mut stream: Events, events: &mpsc::Sender<FromSource>) -> Optio
     }
 }
 
+/// Checks on an ordinary connection that the source has all GTIDs that were already applied, then requests the binlog
+/// dump on a replica connection. Returns the events and the server's UUID.
 async fn open(request: &BinlogRequest) -> Result<(Events, String), Report> {
     let of_ours = |error: dm_mysql::Error| Report::of(&error, error.retry());
     let mut conn = request.source.for_purpose(Purpose::Check).connect().await.map_err(of_ours)?;

@@ -277,6 +277,7 @@ impl ApplierTask {
         );
         statements.extend(batch.suspended.iter().map(|row| table_defs::put_table(target, row)));
         let n_before = statements.len();
+        // Safe mode deletes and reinserts rows. Turn the checks off around that, or it would delete their children too.
         let written = match &self.shared.foreign_key_checks {
             Some(on) => spare_children(written, on),
             None => written,
@@ -621,7 +622,8 @@ pub(super) fn settings(session: &DdlSession, zone_use: ZoneUse, source_zone: &[S
     }
 }
 
-/// Names of the time zone of the source's session, one of which the target may know.
+/// Names of the time zone of the source's session, one of which the target may know. If the DDL only uses its own
+/// timestamp (`ZoneUse::Now`), a fixed UTC offset is enough, which needs no time zone tables in the target.
 fn time_zones(session: &DdlSession, zone_use: ZoneUse, source_zone: &[String]) -> Vec<String> {
     let names = match &session.time_zone {
         None => return Vec::new(),

@@ -1,6 +1,9 @@
 //! Logs one INFO line for each replicated DDL, however many statements the target needed for it.
 //!
 //! The statement itself is not logged: defaults and partition bounds may contain user data.
+//!
+//! Each such statement is a *piece*, and the DDL is identified by its sequence number, which counts source
+//! transactions. A *stream* is one reader of the binlog.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -108,8 +108,9 @@ enum First {
     AsStored,
     /// The first location of a new subtask. `server` is empty if the full copy has stored it.
     Fresh { location: Location, server: String },
-    /// Begin again at another position: the committed-above sets belong to the old one and are emptied. So are the
-    /// stored table definitions, unless a copy has just been made with them.
+    /// Restart at a `--start-time`. The committed-above sets belong to the old position and are emptied. So are the
+    /// stored table definitions, unless a copy has just been made with them. With `leaves_copy`, changes are no longer
+    /// skipped as already included in an earlier full copy.
     Reset { location: Location, leaves_copy: bool, forgets_table_defs: bool },
 }
 
@@ -159,7 +160,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
             with_writer(ownership, row, async |writer| writer.end_ddl(&old).await).await?;
         }
     }
-    // The positions imported from DM do not apply to a new start location.
+    // The positions imported from the original DM do not apply to a new start location.
     if is_reset
         && replay.take().is_some()
         && let Some(row) = rows.first_mut()
@@ -183,6 +184,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
     if ownership.config.enable_gtid && resume.location.gtid.is_none() {
         add_gtids(ownership, &mut rows, &mut resume).await?;
     }
+    // The original DM's positions matter until every table has passed them, and are valid only on the same server.
     let is_needed = |replay: &Replay| {
         detached.iter().any(TableStream::is_detached) || !replay.is_passed(&resume.source_uuid, &resume.location)
     };
@@ -190,6 +192,7 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
     let replay = replay.filter(is_needed).map(on_source).transpose();
     let replay = replay.map_err(|refusal| Failure::new(Report::of(&refusal, Retry::Never)))?;
     let n_appliers = u16::try_from(rows.len()).unwrap_or(u16::MAX);
+    // Record the number of progress rows, so that a later start notices if some were deleted.
     if facts.n_appliers < n_appliers
         && let Some(row) = rows.first_mut()
     {
@@ -237,6 +240,7 @@ async fn add_gtids(ownership: &Ownership, rows: &mut [ProgressRow], resume: &mut
     let mut conn = ownership.target.connector().for_purpose(Purpose::Check).connect().await?;
     let is_all = source_position::is_all_progress(&mut conn, &ownership.target, resume).await;
     let _closed = conn.disconnect().await;
+    // A GTID set can replace the position only if the position alone describes the progress, on this same server.
     if !is_all? || !(resume.source_uuid.is_empty() || resume.source_uuid == *server) {
         warn!(%location, "replication continues by position: a later start with nothing committed ahead finds its GTIDs");
         return Ok(());

@@ -74,7 +74,7 @@ use crate::unit::{
 const SHORT_STEP: Duration = Duration::from_millis(25);
 const LONG_STEP: Duration = Duration::from_secs(1);
 
-/// Replication of one target ownership.
+/// All replication state of one *ownership*: the period from this worker's takeover of the target until it stops.
 pub(super) struct Streams {
     ownership: Arc<Ownership>,
     stop: Stop,
@@ -92,6 +92,7 @@ pub(super) struct Streams {
     /// What the main stream begins with, unless something has changed since.
     first: Option<StoredStream>,
     running: RunningStreams,
+    /// Each catch-up stream's current *round*: it reads as far as the main stream had read when the round began.
     rounds: BTreeMap<StreamId, Round>,
     commands: UserCommands,
     source_end: watch::Receiver<SourceEnd>,
@@ -141,6 +142,7 @@ impl Streams {
             let _closed = conn.disconnect().await;
             let EngineStart { resume, copied, table_defs, detached, .. } = &begin;
             let start = members::Known { resume, copied, table_defs, detached };
+            // Before any table is detached, the coordinator needs all definitions, to know the shards and foreign keys.
             let learned = members::learn(&ownership, &config, start, &begin.replicated).await?;
             control.write(&table_defs::put(target, &learned, &[])).await?;
             begin.table_defs.extend(learned);

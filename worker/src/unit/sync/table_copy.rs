@@ -68,7 +68,7 @@ pub(super) enum CopyEnd {
     Unnecessary,
     /// These tables belong to the foreign-key group, too.
     NeedsParents(Vec<TableName>),
-    /// These shards have to join their groups first.
+    /// The shard-DDL lock must first accept these shards with these definitions.
     NeedsLock(Vec<(TableName, Table)>),
 }
 

@@ -4,7 +4,9 @@
 //! Replication does not depend on the copy, so a failed write is only a warning. But replication stops if DM also
 //! writes to that table.
 //!
-//! The *exit point* is the checkpoint entry that tells DM that nothing was written beyond it.
+//! Throughout this file, *DM* is the original implementation, to which a user may want to roll back. The *exit point*
+//! is the checkpoint entry that tells DM that nothing was written beyond it. `DmRuns` means that DM has written the
+//! table meanwhile.
 
 use std::{sync::Arc, time::Duration};
 
@@ -56,6 +58,7 @@ impl TrailingCopy {
                 let mut conn = copy.target.connector().for_purpose(Purpose::Check).connect().await?;
                 let global = read_global(&mut conn, &copy.target).await;
                 let _closed = conn.disconnect().await;
+                // The failure is fatal only if the stored checkpoint would let DM assume that we have written nothing.
                 let must_be_written =
                     global?.is_some_and(|global| global.exit.is_some() || global.writer == LastWriter::Dm);
                 if must_be_written { Err(error.into()) } else { Ok(copy) }

@@ -2,6 +2,9 @@
 //!
 //! Servers report a row number for only some errors, so the transaction is repeated with one statement per row and
 //! rolled back. This is best effort, and never changes the error that the copy reports.
+//!
+//! The row is kept for `dmctl show-refused-row`. The `Writer` is the copy's target connection, and the `Mapping` gives
+//! the target table and its columns. Other statements of the transaction, such as checkpoints, are repeated unchanged.
 
 use dm_model::TaskName;
 use dm_mysql::fence::SqlWrite;

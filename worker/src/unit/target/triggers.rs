@@ -1,5 +1,5 @@
-//! Triggers of target tables. They have fired in the source already, and what they wrote is in its binlog. If they also
-//! fired in the target, their effect would be there twice.
+//! Finds triggers on target tables, so that a copy or replication can refuse to start. The source's binlog already has
+//! the rows that its triggers wrote; if they fired in the target too, their effect would be applied twice.
 //!
 //! A user without the TRIGGER privilege cannot see triggers, and there is no other way to detect them.
 

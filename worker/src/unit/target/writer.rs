@@ -1,4 +1,5 @@
-//! Writes to the target under the fence, one transaction after the other.
+//! A target connection that commits one fenced transaction at a time. The full copy, table copies, metadata updates and
+//! the DDL of merged tables use it.
 //!
 //! Decides what each outcome means. A transaction that was not committed is tried again; all other failures are
 //! returned. (Replication has several transactions in flight and uses its own appliers.)
@@ -158,6 +159,10 @@ impl Writer {
         Ok(())
     }
 
+    /// Runs the work, and retries while it is certainly not committed. `Data` means that the server rejected a
+    /// statement, and `resolved` that a COMMIT's reply was lost but the commit was found. If the target's state
+    /// contradicts ours or is unknown (`ends_ownership`), the subtask must take the target over again and reread its
+    /// progress.
     async fn attempt(&mut self, update: &FenceUpdate, work: WriteKind<'_>) -> Result<Vec<u64>, WriteRefusal> {
         let mut pauses = PAUSES;
         let mut run = DdlRun::new(if let WriteKind::Ddl { found, .. } = work { found.cloned() } else { None });

@@ -50,6 +50,8 @@ pub fn find(text: &str) -> Vec<TlsFile> {
     all.flatten().collect()
 }
 
+/// Plans the edit that turns `key: path` into `key-base64: contents`, or that fills an existing empty `key-base64`.
+/// `None` if there is no path, the contents are already given, or the text to replace cannot be located.
 fn needed(text: &str, security: &Security, key: &'static str) -> Option<TlsFile> {
     let path = word(security.get(key)?).filter(|path| !path.value.is_empty())?;
     if security.get(&format!("{key}-bytes")).is_some_and(|bytes| !is_empty(&bytes.value)) {
@@ -57,7 +59,7 @@ fn needed(text: &str, security: &Security, key: &'static str) -> Option<TlsFile>
     }
     let content = format!("{key}-base64");
     let (byte_range, lead) = match security.get(&content) {
-        // DM's own texts have this key without a value
+        // Files that the original DM exports have this key without a value
         Some(given) => (position_of_word(text, &word(given).filter(|given| given.value.is_empty())?)?, String::new()),
         None => {
             let value = position_of_word(text, &path)?;

@@ -2,6 +2,8 @@
 //! and keys as they were before it. If the clauses are executed one after the other, a later one may refer to a name
 //! that an earlier one has already given to something else, as in `RENAME COLUMN a TO b, RENAME COLUMN b TO a` and `ADD
 //! INDEX i (b), DROP INDEX i`.
+//!
+//! A task's filter rules may drop single clauses of an ALTER; they keep or drop each such group, a *run*, as a whole.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +22,8 @@ enum ElementName {
     Constraint(String),
 }
 
-/// The names that a clause removes from the old table, and those that it adds to the new one.
+/// The names that a clause removes or refers to in the old table (`taken`), and those that it adds to the new one
+/// (`given`).
 #[derive(Debug, Default)]
 struct ClauseNames {
     taken: Vec<ElementName>,

@@ -1,5 +1,8 @@
 //! Classifies a statement by its head, the leading keywords such as `CREATE TRIGGER`. Table, index and database DDL is
 //! then parsed in full; the rest of any other statement is skipped.
+//!
+//! A skipped statement gets `Body::Head` instead of a syntax tree. The kind decides what replication does with a binlog
+//! query event; `Kind::Session` collects statements that change no rows and are ignored.
 
 use super::{Body, Database, StatementKind as Kind, TableRole};
 use crate::error::Error;

@@ -1,4 +1,5 @@
-//! The shape of a statement: its keywords and names, with `?` in place of each value.
+//! Computes the *shape* of a statement: its keywords and names, with `?` in place of each value. Error messages show
+//! the shape, so that row data does not reach logs or the task's status.
 //!
 //! This module only parses text that we wrote ourselves, for sessions that we prepared: backslash escapes are on, and
 //! double quotes are strings. It never fails: a value without an end extends to the end of the text.

@@ -1,5 +1,8 @@
 //! The hint `SET_VAR(sql_mode=…)` for MySQL 5.7, which ignores it, and for TiDB, which stays strict in spite of it. They
 //! get statements that set the session's mode.
+//!
+//! The DML generator adds the hint to statements whose values strict mode may reject although the source stores them,
+//! such as the ENUM error value. All other statements run in the strict `WRITING_SQL_MODE`.
 
 use crate::connector::session_setup::WRITING_SQL_MODE;
 

@@ -7,6 +7,11 @@
 //!
 //! A *step* that reads or writes rows ends with `; COMMIT`, and also runs after the fence's commit; [`row_step`] has
 //! the rules for one that writes. The statement's text enters the packet only as a [`SingleStatement`].
+//!
+//! `Executed` is the result: `Yes`; `No` (refused or not sent); `Never` (the packet never arrived); `Unanswered` (it
+//! began, and the caller must determine its effect); or `Open` (unknown until the next takeover). `ahead` counts
+//! increments of the progress row's `row_version` that the caller, the row's *owner*, does not count. An applier is
+//! *left* when its caller has stopped waiting; it then only stores the response for its successor.
 
 use std::time::{Duration, Instant};
 

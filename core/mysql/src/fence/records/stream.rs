@@ -4,6 +4,9 @@
 //! if that row has the `row_version` that it expects, so incrementing it stops the applier. An *intent* is a row
 //! written to the target before a DDL runs, from which a restarted worker determines whether it ran. A *step* is DML
 //! that runs as part of a DDL; it commits only while its intent is `sent`.
+//!
+//! *Sequence numbers* count transactions in binlog order; all up to the *low watermark* are committed. Stream 0 is the
+//! *main stream*; others serve tables that are behind it. The *control stream* reads no binlog.
 
 use dm_fence::{ProgressRow, ReadPoint, SequenceNumber, Slicing, StreamId};
 use dm_model::TableName;

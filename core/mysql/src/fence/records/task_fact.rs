@@ -65,8 +65,9 @@ pub enum Fact {
         created: u64,
         id: u64,
     },
-    /// Changes that DM may have written already.
+    /// Changes that the original DM may have written already.
     Replay(Option<Replay>),
+    /// What the worker must still do in the original DM's tables before it writes its first row.
     Handover(Option<Handover>),
     /// The rules with which the full copy was last planned.
     CopyRules(CopyRules),

@@ -1,4 +1,4 @@
-//! Reads a binlog from an offset that does not fit into the request, by reading the file from its first event.
+//! Reads a binlog from an offset that exceeds the 32 bits of COM_BINLOG_DUMP, by reading the file from its first event.
 //!
 //! The result is the same as for an offset that fits: the file's name and its format, then the events from there on.
 //! Fails when no event ends at the offset.

@@ -80,6 +80,8 @@ impl DdlAssigner<'_> {
             return Ok(Assignment::ThisStream);
         }
         let (mut own, mut is_split, mut copied) = (Vec::new(), false, None);
+        // Without shards, a loose parent must be in this stream too, because the target resolves it by its current
+        // name.
         let is_needed = |parent: &&TableName| {
             !is_committed && !self.config.merges.is_sharded && self.detached.owner(parent, number) != Owner::Nobody
         };

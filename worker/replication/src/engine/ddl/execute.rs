@@ -63,6 +63,8 @@ pub(super) struct DdlExecutor<'a> {
 }
 
 impl DdlExecutor<'_> {
+    /// Updates the tracked definitions, and returns the statements for the target. If an earlier run has committed the
+    /// DDL, or nothing is left to execute, the work stores at most definitions and suspensions.
     pub(super) fn execute(&mut self, planned: PlannedDdl<'_>, src_ts: Option<UnixMillis>) -> Result<Work, RunError> {
         let PlannedDdl { event, named, online, mut plan, leaving } = planned;
         let transaction = self.cursor.number();

@@ -8,6 +8,9 @@
 //!
 //! That later DDL is the table's *lineage*. A *piece* is a single operation of a DDL statement: `DROP TABLE a, b` has
 //! two. A method returns `Blocked` while a lookup or an earlier DDL is outstanding; the event is then handled again.
+//!
+//! `Doubt::Translation` stops the run at the DDL. `Doubt::Result` lets it execute, but leaves the table's definition
+//! unknown, to be looked up at its next row. A table name with an empty table part stands for a database's defaults.
 
 mod ignored_drops;
 mod lost_foreign_keys;

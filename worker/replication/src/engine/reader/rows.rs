@@ -289,6 +289,8 @@ impl RowsHandler<'_> {
             (Some(parent), Some(old)) => self.cascades().walk(parent, old, new)?,
             (None, _) | (_, None) => None,
         };
+        // The old and the new row may lie in ranges that were copied at different times. If the copy already includes
+        // one half of an UPDATE, only its DELETE or INSERT half remains.
         let (kept_old, kept_new, safe) = match applies {
             None => (old, new, false),
             Some(applies) => (old.filter(|_| applies.old), new.filter(|_| applies.new), applies.safe),

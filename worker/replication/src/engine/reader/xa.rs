@@ -225,6 +225,7 @@ impl XaHandler<'_> {
     /// Commits an XA transaction whose rows were not stored, by searching the binlog for its PREPARE.
     fn commit_unknown(&mut self, xid: Xid, sql: &str, header: &Header) -> Result<Flow, RunError> {
         let position = self.overlap.enter(&self.cursor.stream.change_position());
+        // No search is needed if the full copy read every table after this COMMIT.
         if self.sequencer.prepared().get(&xid).is_none()
             && position.is_ok_and(|position| self.overlap.holds_everything(position))
         {

@@ -84,6 +84,7 @@ impl Streams {
         let (number, hold) = (round.number, (FIRST_HOLD + HOLD_PER_ROUND * round.number).min(LONGEST_HOLD));
         let is_near = round.since.elapsed() <= hold;
         let Some(main) = self.running.main() else { return Ok(()) };
+        // The stream has stopped at a DDL that the main stream must pass first, so send it the main stream's progress.
         if let Some(handle) = self.running.get(stream).filter(|_| held.waits_for_main) {
             if let Some(behind) = self.core.behind(&main.status) {
                 handle.feed(behind);
@@ -107,6 +108,7 @@ impl Streams {
     async fn meet(&mut self, stream: StreamId, hold: Duration) -> Result<(), EarlyEnd> {
         let running = &self.running;
         let meeting = async {
+            // A limit of 0 pauses the main stream at its next transaction boundary.
             let main = running.main()?.read_until(SequenceNumber(0)).await.ok()?;
             let catch_up = running.get(stream)?.read_until(main.point.number).await.ok()?;
             Some((main, catch_up))

@@ -125,6 +125,8 @@ impl CopyJob {
             role: StreamRole {
                 stream: StreamId::TABLE_COPY,
                 tables,
+                // Every second attempt applies the changes as one batch, in which a conflicting INSERT and the later
+                // DELETE of its row cancel out.
                 combines: self.order.n_failures % 2 == 1,
                 before_copy: Some(limit),
                 ..StreamRole::default()
@@ -143,6 +145,7 @@ impl CopyJob {
     }
 }
 
+/// Converts the stream's failure to the copy's error. `not_now` errors are retried automatically.
 fn error_of(end: StreamEnd, plans: &[TableCopyPlan]) -> EarlyEnd {
     let report = match end.outcome {
         Err(EarlyEnd::End(UnitEnd::Failed(failure))) if failure.report.retry == Retry::Never => failure.report,

@@ -59,6 +59,7 @@ impl CopyJob {
                 return Ok(0);
             }
         };
+        // If the source has dropped the table, only remove its target table, or its rows from a merged one.
         let Some(now) = plan.table_def() else {
             self.write(&[self.put(&row)]).await?;
             if plan.kind == TargetKind::Own {
@@ -165,6 +166,7 @@ impl CopyJob {
             TargetKind::Own if target.extracted.is_empty() => "TRUE".to_owned(),
             TargetKind::Own | TargetKind::Marked => mark_condition(&target.extracted),
         };
+        // The target may have rejected a transaction as too large, so each rejection reduces the size to a quarter.
         let limit = ROWS_PER_DELETE >> (2 * self.order.n_refusals);
         let statements = [delete(&target.table, format!("{condition} LIMIT {limit}").as_bytes())];
         while self.try_write(&statements).await.map_err(|refusal| of_rows(plan, refusal))?.first() != Some(&0) {}

@@ -1,5 +1,10 @@
 //! Finds the target tables that keep rows which a DDL removes from the source: because of an event filter, a `binlog
 //! skip`, or other shards in the same table. Validation must not take those rows for damage.
+//!
+//! For example, a filtered `TRUNCATE t` yields `KeptRows::In` for the target of `t`. An executed rename yields `Moved`,
+//! so that any such mark follows the rows to the new name. `plan.followed` holds the source's single operations
+//! (*pieces*), `plan.parts` the statements that the target executes, and `plan.shards` the shards whose DDL the leader
+//! decides on later. `RowsLeft` marks a table that was dropped only in the source.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +15,8 @@ use dm_schema::{KeptRows, StoredTableDef, changed_tables::changed_tables};
 
 use crate::engine::{ddl::plan::DdlPlan, state::Schemas};
 
-/// Adds them to `stored`, the definitions after the DDL. `living_on`: tables that an online schema change only replaces.
+/// Attaches the marks to `stored`, the table definitions that are committed with the DDL, adding entries where needed.
+/// `living_on`: tables that an online schema change only replaces.
 pub(super) fn record(
     schemas: &Schemas,
     plan: &DdlPlan,
@@ -31,7 +37,7 @@ pub(super) fn record(
     }
 }
 
-/// By source table.
+/// The mark for each source table whose rows the DDL removes or moves.
 fn find(schemas: &Schemas, plan: &DdlPlan, stored: &[StoredTableDef]) -> BTreeMap<TableName, KeptRows> {
     let mut found = BTreeMap::new();
     for piece in &plan.followed {

@@ -202,9 +202,9 @@ fn effect(piece: &Piece) -> DdlEffect {
     }
 }
 
-/// Server errors that mean that the piece already had its effect (spec 6.7.5). Only errors that cannot have another
-/// cause: 1060 means that a new column exists, but for a rename it means that the new name was in use and nothing was
-/// done.
+/// Server errors that mean that the piece already had its effect (spec 6.7.5): what it creates exists, or what it drops
+/// or renames is missing. Only errors that cannot have another cause: 1060 means that a new column exists, but for a
+/// rename it means that the new name was in use and nothing was done.
 pub(super) fn ignorable(piece: &Piece) -> &'static [u16] {
     match &piece.statement().body {
         Body::Database(database) if piece.kind() == StatementKind::CreateDatabase && !database.or_replace => &[1007],

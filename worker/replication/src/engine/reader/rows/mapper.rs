@@ -105,6 +105,8 @@ impl RowMapper<'_> {
                 return Err(self.schemas.ask_source(self.cursor, &routed.source).into());
             }
             Knowledge::Known(table_def) => {
+                // The rows do not match. An extra last column may be the hidden row id of Alibaba Cloud RDS, which the
+                // source must confirm. Otherwise the tracked definition is wrong, and is derived again.
                 if fits_with_row_id(&table_def, map, self.config.flavor) {
                     let Some(answer) = self.schemas.table_defs.answer_of(&routed.source) else {
                         return Err(self.schemas.ask_source(self.cursor, &routed.source).into());
