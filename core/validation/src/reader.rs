@@ -7,7 +7,10 @@
 //! every server. An *extracted* column exists only in the target, where a route fills it from the name of the source,
 //! database or table; a source's reader selects it as a constant.
 
-use std::{borrow::Cow, collections::{BTreeMap, BTreeSet}};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use dm_ddl::table::DataType;
 use dm_model::name::quote_identifier;
