@@ -1,5 +1,5 @@
 //! Facts that are needed to replicate a DDL but are missing from its text, so that the binlog reader has to look them
-//! up. For example, `DROP TABLE IF EXISTS a, b` does not say which of the two tables existed.
+//! up. For example, MariaDB's `ALTER TABLE IF EXISTS t …` does not say whether `t` existed.
 
 use std::collections::BTreeMap;
 

@@ -48,6 +48,7 @@ mod undone;
 pub struct Settings<'a> {
     /// The flavor of the source.
     pub flavor: Flavor,
+    /// The types and collations that the source and the target server support.
     pub servers: &'a Servers,
     /// The source's collations by ID.
     pub collations: &'a BTreeMap<u16, String>,
@@ -63,7 +64,8 @@ pub struct LaterStatement {
     pub sql: Arc<str>,
     /// The single operations of the statement; `None` if it cannot be parsed.
     pub pieces: Option<Arc<[Piece]>>,
-    /// See [`Statement::is_guarded`](dm_ddl::Statement::is_guarded). The pieces of a CREATE do not show it.
+    /// The statement has IF EXISTS or IF NOT EXISTS ([`Statement::is_guarded`](dm_ddl::Statement::is_guarded)), so it
+    /// may have had no effect. The pieces of a CREATE do not show this, because they always have IF NOT EXISTS.
     pub is_guarded: bool,
     /// The objects that the statement removes. Needed because DDL on a view or a stored program has no pieces.
     pub removed: Arc<[Removed]>,
@@ -168,6 +170,8 @@ impl<'a> TableFacts<'a> {
     fn target_in_source_terms(&self) -> Result<Option<Table>, String> {
         let Some(target) = self.target.map(|it| self.lineage.without_extra_columns(it)) else { return Ok(None) };
         let mut table = self.lineage.in_source_terms(&target, self.servers, self.drops_rows())?;
+        // For a column that later DDL redefined or dropped (not `kept`), only the table map can reveal that the target
+        // has a substitute type, such as CHAR(36) for UUID. `type_behind` returns the source's type then.
         for (column, logged) in table.columns.iter_mut().zip(self.logged_columns()) {
             if let Some(own) = substitutes::type_behind(&column.data_type, *logged, self.servers)
                 && self.lineage.kept(column).is_none()
@@ -178,6 +182,8 @@ impl<'a> TableFacts<'a> {
                 column.data_type = own;
             }
         }
+        // `leads_elsewhere`: replaying the later DDL yields other column names, or another order, than the current
+        // ones.
         Ok(Some(table).filter(|table| self.fits(table) && !self.lineage.leads_elsewhere(table)))
     }
 
@@ -243,6 +249,7 @@ impl Since {
 
     /// The table definition at the position. The error says why it cannot be determined.
     pub(crate) fn table_def(&self, known: TableFacts<'_>) -> Result<Table, String> {
+        // First the column order, then the former signedness and charsets, then the indexes and CHECK constraints.
         let table = self.with_redefined_columns(self.columns(known)?, known)?;
         let indexes = known.lineage.keys(&table, known.target);
         Ok(Table { checks: table.checks.max(known.lineage.checks()), indexes, check_names: Vec::new(), ..table })
@@ -258,6 +265,7 @@ impl Since {
         let now = known.now.filter(|it| known.fits(it));
         // Column names in the table map confirm a candidate, except for its charsets.
         let is_named = known.map().is_some_and(|map| map.metadata.names.is_some()) && self.keeps_charsets();
+        // DDL after a DROP of the table is about another table of the same name.
         let pieces = self.before_drop(known);
         // `check_columns` fails if a piece may have hidden a column's former position or its ENUM or SET members.
         let is_determined = |now: &&Table| known.check_columns(now, pieces).is_ok();
@@ -326,6 +334,7 @@ impl Since {
         }
     }
 
+    /// Whether it is certain that no later statement changed a column's charset.
     fn keeps_charsets(&self) -> bool {
         match self {
             Self::Unchanged => true,
@@ -338,6 +347,7 @@ impl Since {
     /// `Tracked::Stale` means that a piece could not be replayed; `Tracked::Unknown`, that no table has the name.
     fn evaluate(&self, then: &Table, known: TableFacts<'_>) -> Evidence {
         let Self::Changed(pieces, _) = self else { return Evidence::Unsure };
+        // A `Tracker` applies DDL to definitions in memory; `true` makes table names case-sensitive.
         let mut tracker = Tracker::new(true);
         tracker.put(known.table.clone(), then.clone());
         let mut is_older = false;
@@ -345,7 +355,8 @@ impl Since {
             let subject = piece.target().unwrap_or_else(|| known.table.clone());
             tracker.apply(piece);
             match tracker.get(known.table) {
-                // An unknown table takes the name, and the source still has the old one to compare with.
+                // As in `RENAME TABLE t TO old, other TO t`: an unknown table takes the name, and the source still has
+                // ours as `old` (`lineage.last`) to compare with.
                 Tracked::Stale
                     if subject != *known.table
                         && known.lineage.last_name != *known.table
@@ -355,12 +366,13 @@ impl Since {
                 }
                 Tracked::Stale => return Evidence::Unsure,
                 Tracked::Unknown if !is_older && drops(piece) => return Evidence::Dropped,
+                // The name is free for now, as between the two renames of a swap.
                 Tracked::Unknown => continue,
                 Tracked::Known(after) => is_older = is_older || traits(after) != traits(then),
             }
         }
         let leads_to_now = match (tracker.table(known.table), known.now) {
-            // The source no longer has a table of this name, but the candidate still has the name: it is older.
+            // The replay removes the table's name, and the source indeed has no such table now.
             (None, None) => return Evidence::Older,
             (_, Some(_)) if !is_kept(pieces, known.table, then) => return Evidence::Replaced,
             (Some(after), Some(now)) => self.layout(after) == self.layout(now),
@@ -405,11 +417,13 @@ fn is_kept(pieces: &[Piece], name: &TableName, then: &Table) -> bool {
     tracker.table(name).is_some_and(|after| after.column(MARK).is_some())
 }
 
+/// Whether `name` occurs in `sql` as a word, ignoring ASCII case. It needs no parsing, and may report false matches.
 pub fn has_word(sql: &str, name: &str) -> bool {
     let is_part = |c: char| c.is_alphanumeric() || name.contains(c);
     sql.split(|c| !is_part(c)).any(|word| word.eq_ignore_ascii_case(name))
 }
 
+/// Whether the piece changes one of the tables, or drops its database.
 fn concerns(piece: &Piece, tables: &BTreeSet<TableName>) -> bool {
     match piece.database() {
         Some(schema) => {

@@ -34,7 +34,9 @@ use crate::{
 #[derive(Debug, Clone)]
 pub struct Undo {
     pub real: TableName,
+    /// The name that the swap gave the old table, such as `_t_del`.
     pub original: TableName,
+    /// The real table's definition before the swap.
     table_def: Table,
 }
 
@@ -58,6 +60,7 @@ pub struct Rewritten {
 /// table is tracked as `Ghost` (with its saved DDL), `Original` (the real table under a name such as `_t_del`), or
 /// `Replaced` (an original whose former name another table has taken).
 pub struct Rewriter<'a> {
+    /// The name patterns that classify a table as real, ghost or trash (the old table after a swap).
     pub patterns: &'a OnlineDdl,
     pub block_allow: &'a BlockAllowList,
     /// Whether the full copy read the table after this statement.
@@ -91,6 +94,8 @@ impl Rewriter<'_> {
             self.patterns.kind(&table.table) == TableKind::Ghost && self.block_allow.allows_schema(&table.schema);
         match (piece.kind(), self.get(table)) {
             (StatementKind::DropTable, Some(known)) => {
+                // After `RENAME TABLE t TO _t_del`, the target still has `t`, which `keeps` returns. If `_t_del` is
+                // dropped before a ghost takes the name, `t` is really gone.
                 if let Some(real) = known.keeps() {
                     self.emit(&format!("DROP TABLE {real}"))?;
                 }
@@ -99,8 +104,10 @@ impl Rewriter<'_> {
             (StatementKind::CreateTable, None) if is_ghost => {
                 self.put(table, ToolTable::Ghost(Ghost { statements: vec![statement], dropped: None }));
             }
+            // The target misses this DDL on the renamed real table, so renaming it back is no longer harmless.
             (_, Some(ToolTable::Original { of, .. })) => self.put(table, ToolTable::Original { of, is_changed: true }),
             (StatementKind::CreateTable | StatementKind::TruncateTable, _) => {}
+            // An empty list means that the ghost's earlier DDL is unknown or outdated, so saving more is useless.
             (_, Some(ToolTable::Ghost(mut ghost))) if !ghost.statements.is_empty() => {
                 ghost.statements.push(statement);
                 self.put(table, ToolTable::Ghost(ghost));
@@ -135,6 +142,7 @@ impl Rewriter<'_> {
     /// Handles a rename from or to the name of a tool table.
     fn rename(&mut self, from: &TableName, to: &TableName) -> Result<(), dm_ddl::Error> {
         if !self.is_tools(from) {
+            // `t TO _t_del`: the target keeps `t` until it is clear what replaces it.
             if self.is_replicated(from) {
                 self.put(to, ToolTable::Original { of: from.clone(), is_changed: false });
             }
@@ -145,14 +153,18 @@ impl Rewriter<'_> {
             self.result.tool_tables.insert(from.clone(), None);
         }
         match known {
+            // From one tool name to another: only the state moves.
             Some(known) if self.is_tools(to) => self.put(to, known),
             None if self.is_tools(to) => {}
+            // `_t_del TO t`, unchanged: the tool has backed out, and the target still has `t`.
             Some(ToolTable::Original { of, is_changed: false }) if of == *to => {}
+            // `_t_del TO u`: the two renames amount to an ordinary `t TO u`.
             Some(ToolTable::Original { of, is_changed: false }) => {
                 self.drop_if_kept(to)?;
                 self.emit(&format!("RENAME TABLE {of} TO {to}"))?;
             }
             known if self.is_replicated(to) => self.swap(from, to, known)?,
+            // `to` is not replicated, or the full copy already includes the swap.
             _ => drop(self.release(to)),
         }
         Ok(())
@@ -161,6 +173,7 @@ impl Rewriter<'_> {
     /// Handles the swap: the tool table `from` is renamed to the replicated table `real`.
     fn swap(&mut self, from: &TableName, real: &TableName, known: Option<ToolTable>) -> Result<(), dm_ddl::Error> {
         let original = self.release(real);
+        // The ghost's rows were not replicated, so the target must have kept the real table, to alter it instead.
         let is_in_target = original.is_some() || known.as_ref().and_then(ToolTable::keeps) == Some(real);
         let before = self.table_defs.table(real);
         let is_named_ghost = self.patterns.kind(&from.table) == TableKind::Ghost;
@@ -171,16 +184,19 @@ impl Rewriter<'_> {
             }
             Some(ToolTable::Ghost(_)) => self.derive(real),
             None if is_named_ghost => self.derive(real),
+            // The incoming table is not a ghost, so an old table is being swapped back.
             Some(ToolTable::Original { .. } | ToolTable::Replaced) | None => self.undo(from, real),
         };
         self.outdate_ghosts_of(real);
         let problem = match pieces {
             Ok(pieces) => {
+                // `can_undo`: the DDL loses no values, as with ADD COLUMN, so a reverse ALTER could restore the table.
                 if let Some((original, before)) =
                     original.zip(before).filter(|(_, it)| equivalence::can_undo(it, &pieces))
                 {
                     self.result.undos.push(Undo { real: real.clone(), original, table_def: before.clone() });
                 }
+                // A direct ALTER may yield other values than the tool's row copy, as with `DEFAULT NOW()`.
                 let problem = equivalence::check(&pieces).err();
                 self.result.pieces.extend(pieces);
                 problem
@@ -245,6 +261,7 @@ impl Rewriter<'_> {
         ghosts.collect()
     }
 
+    /// Whether the name is that of a tool table.
     fn is_tools(&self, table: &TableName) -> bool {
         self.patterns.kind(&table.table) != TableKind::Real
     }
@@ -253,6 +270,7 @@ impl Rewriter<'_> {
         self.block_allow.allows_table(real) && !(self.is_copied_later)(real)
     }
 
+    /// The state of a tool table, including the effect of this statement's earlier pieces.
     fn get(&self, table: &TableName) -> Option<ToolTable> {
         self.result.tool_tables.get(table).cloned().unwrap_or_else(|| self.table_defs.tool_tables().get(table).cloned())
     }

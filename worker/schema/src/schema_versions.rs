@@ -120,6 +120,7 @@ impl SchemaVersions {
         let rows = self.rows.get(table)?;
         let (newest, presence) = rows.range(..=low_watermark).next_back()?;
         let before = match presence {
+            // Without any row the table counts as absent, so the row that records the DROP can be deleted too.
             Presence::Dropped if !self.listed.contains(&lower(table)) => newest.next(),
             Presence::Dropped | Presence::Exists => *newest,
         };

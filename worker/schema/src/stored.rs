@@ -24,7 +24,8 @@ pub struct StoredTableDef {
     pub table_def: Option<Arc<Table>>,
     /// Set instead of the definition for a table of an online schema change tool.
     pub tool_table: Option<crate::tool_table::ToolTable>,
-    /// The DDL also adds the table to `dm_table_check`. Never set in what is read from the target.
+    /// The DDL also adds the table to `dm_table_check`, the list of tables to compare with the source because the
+    /// target computed values for existing rows. Never set in what is read from the target.
     pub needs_check: bool,
     /// What the DDL adds to `dm_kept_rows`. Never set in what is read from the target.
     pub kept_rows: Option<Box<KeptRows>>,

@@ -33,13 +33,15 @@ use crate::{
     views::is_removed_as_view,
 };
 
+/// The reason reported when a table's foreign keys at the requested position cannot be derived.
 pub const FOREIGN_KEYS_CHANGED: &str = "the source changed its foreign keys later";
 
 /// The state of a table's definition.
 #[derive(Debug, Clone)]
 pub enum Knowledge {
     Known(Arc<Table>),
-    /// The source has answered, but the answer has not been checked against a table map yet.
+    /// The source has answered, but the answer has not been checked yet against a table map, the binlog event that
+    /// lists the column types of the rows.
     Answered(Arc<SourceTableDef>),
     /// The definition was requested from the source, and the answer is pending.
     Asked,
@@ -49,6 +51,7 @@ pub enum Knowledge {
 /// A table's current definition in the source, and its history since the requested binlog position.
 #[derive(Debug)]
 pub struct SourceTableDef {
+    /// The current definition; `None` if the source has no table of this name.
     pub now: Option<Table>,
     /// Whether later DDL has changed the table's columns.
     pub since: Since,
@@ -91,6 +94,7 @@ impl SourceTableDef {
         let has_none = table_def.foreign_keys.is_empty();
         match (self.foreign_keys.known(target), &self.foreign_keys) {
             (Some(keys), _) => table_def.foreign_keys = keys.to_vec(),
+            // `Hidden`: later DDL, such as DROP TABLE, erased the evidence. With no sign of a key, assume none.
             (None, KeysThen::Hidden) if has_none => {}
             (None, _) => return Err(FOREIGN_KEYS_CHANGED.to_owned()),
         }
@@ -117,6 +121,7 @@ impl SourceTableDef {
         settings: Settings<'_>,
     ) -> Result<Arc<Table>, String> {
         let facts = TableFacts { rows: Some((map, settings.flavor)), ..self.facts(table, target, settings) };
+        // If no definition matches the table map, its last column may be a hidden row id. Derive without the map then.
         let with_row_id = |why| {
             let found = self.columns_and_keys(table, target, settings).ok().flatten();
             found.filter(|it| self.confirms_row_id(it, map, settings)).ok_or(why)
@@ -168,6 +173,7 @@ pub struct TableDefs {
     taken_for: Option<SequenceNumber>,
     /// The tables whose definitions were activated for `taken_for`.
     taken: Vec<TableName>,
+    /// Definitions that were learned outside a DDL's result, and that no transaction has stored yet.
     unsaved: Vec<StoredTableDef>,
     /// Incremented whenever a table definition changes.
     version: u64,
@@ -283,7 +289,8 @@ impl TableDefs {
     }
 
     /// Applies a DDL's piece in `transaction`, unless a former owner has stored its result. Returns the changed
-    /// definitions. `seen`: other tables that are known to exist.
+    /// definitions. `freed`: the names that the piece drops or renames away. `seen`: tables that the caller knows to
+    /// exist, even if they are not tracked here.
     pub fn follow(
         &mut self,
         piece: &Piece,
@@ -299,6 +306,8 @@ impl TableDefs {
         let defaults = |tracker: &Tracker| tracker.schema_defaults(piece.database()?).map(SchemaDefaults::to_table);
         let old_defaults = defaults(&self.tracker);
         let mut changed = self.tracker.apply(piece);
+        // An `ALTER TABLE … RENAME TO` may silently lose foreign keys, so those looked up in the source take
+        // precedence.
         for (table, foreign_keys) in std::mem::take(&mut self.found.foreign_keys_after) {
             let Some(table_def) = self.tracker.table(&table).cloned() else { continue };
             self.tracker.put(table, Table { foreign_keys, ..table_def });
@@ -313,6 +322,7 @@ impl TableDefs {
         if runs == Runs::Overridden {
             self.leave_out(&piece.added_columns(), &changed);
         }
+        // Tables without a known definition also need an entry when they are dropped or renamed.
         let named = self.without_table_def.keys().chain(seen).filter(|table| freed.contains(table));
         let mut unknown: BTreeSet<TableName> = named.cloned().collect();
         // RENAME TABLE also renames views, so record the new name only if the old one is known to be a table.
@@ -333,6 +343,8 @@ impl TableDefs {
         self.with_rows_left.iter()
     }
 
+    /// Updates the two lists of tables without a definition from `entry`. `is_over`: the source no longer has the
+    /// table.
     pub fn note_existence(&mut self, entry: &StoredTableDef) {
         if entry.existence == Existence::RowsLeft {
             self.with_rows_left.insert(entry.table.clone());
@@ -378,7 +390,7 @@ impl TableDefs {
 
     /// A copy of the table definitions as of `transaction`, on which the pieces of a statement are tried.
     pub fn trial(&self, transaction: SequenceNumber) -> Trial<'_> {
-        // Names are spelled as in rows events.
+        // Case-sensitive matching (`true`) suffices: names in DDL were already given the letter case of row events.
         let tried = Tracker::new(true);
         Trial { table_defs: self, tried, named: BTreeSet::new(), is_followed: self.taken_for == Some(transaction) }
     }
@@ -467,7 +479,7 @@ impl TableDefs {
         &self.tool_tables
     }
 
-    /// Changes a table of an online schema change tool. Returns what has to be stored.
+    /// Sets the state of an online schema change tool's table; `None` if it no longer exists. Returns the row to store.
     pub fn set_tool_table(
         &mut self,
         table: TableName,
@@ -497,7 +509,8 @@ impl TableDefs {
         self.taken_for = None;
     }
 
-    /// What is known of a table, for the stream that applies it from `from_sequence_number` on.
+    /// The table's tracked state as a row to store, valid from `from_sequence_number` on. It is used, for example, to
+    /// hand the table over to another binlog reader.
     pub fn entry(&self, table: &TableName, from_sequence_number: SequenceNumber) -> StoredTableDef {
         let table_def = match is_schema(table) {
             true => self.tracker.schema_defaults(&table.schema).map(SchemaDefaults::to_table),
@@ -512,6 +525,7 @@ impl TableDefs {
         StoredTableDef { existence, tool_table, ..StoredTableDef::new(table.clone(), from_sequence_number, table_def) }
     }
 
+    /// Replaces the tracked state of a table with `entry`, without queuing it for storing.
     pub fn set(&mut self, entry: StoredTableDef) {
         self.note_existence(&entry);
         let StoredTableDef { table, table_def, tool_table, .. } = entry;
@@ -521,6 +535,7 @@ impl TableDefs {
             None => self.tool_tables.remove(&table),
         };
         match table_def.as_deref() {
+            // An empty table name stands for the database's defaults.
             _ if table.table.is_empty() => {
                 let Table { charset, collation, .. } = table_def.as_deref().cloned().unwrap_or_default();
                 self.tracker.set_schema_defaults(&table.schema, SchemaDefaults { charset, collation });

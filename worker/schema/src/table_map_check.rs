@@ -33,6 +33,8 @@ pub fn fits_with_row_id(table_def: &Table, map: &dm_binlog::MappedTable, flavor:
     flavor == Flavor::MySql && may_end_with_row_id(table_def, map) && mismatch_with_hidden(table_def, map, 1).is_none()
 }
 
+/// Whether the map has exactly one extra BIGINT that may be the row id: by its name or, if names are not logged,
+/// because the table has no key that identifies its rows (`identity`).
 fn may_end_with_row_id(table_def: &Table, map: &dm_binlog::MappedTable) -> bool {
     let name = map.metadata.names.as_ref().and_then(|names| names.last());
     matches!(map.columns.get(table_def.columns.len()..), Some([ColumnType::Int { width: 8 }]))
@@ -97,6 +99,8 @@ fn are_members(members: &[String], logged: &[Vec<u8>]) -> bool {
     members.len() == logged.len() && members.iter().zip(logged).all(is_same)
 }
 
+/// Whether a column of this type is logged as `logged`. `width` is the size of a value in bytes, and `prefix` that of a
+/// BLOB's length field. String lengths are not compared, because they depend on the charset.
 fn type_fits(column: &Column, logged: ColumnType) -> bool {
     let member_width = |n_members: usize| if n_members < 256 { 1 } else { 2 };
     match (&column.data_type, logged) {

@@ -14,7 +14,7 @@ pub enum ToolTable {
     /// A replicated table that was renamed to free its name for the ghost. The target still has it under the name `of`.
     Original {
         of: TableName,
-        /// DDL changed the table under its new name, and was not applied to the target.
+        /// DDL or row events changed the table under its new name, and were not applied to the target.
         is_changed: bool,
     },
     /// An original table whose former name now belongs to another table.

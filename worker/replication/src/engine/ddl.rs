@@ -54,21 +54,26 @@ use super::{
 /// `overlap` determines which changes the full copy already includes.
 pub(super) struct DdlPipeline<'a> {
     pub(super) config: &'a Config,
+    /// The reader's binlog position, and the sequence number of the transaction being read.
     pub(super) cursor: &'a mut Cursor,
     pub(super) detached: &'a mut DetachedTables,
+    /// The tracked source table definitions, the routes, and the cached target definitions.
     pub(super) schemas: &'a mut Schemas,
     pub(super) foreign_keys: &'a mut ForeignKeys,
     pub(super) online_ddl: &'a mut OnlineDdl,
+    /// Ends each transaction and queues its work for the committer.
     pub(super) sequencer: &'a mut Sequencer,
     pub(super) overlap: &'a mut OverlapFilter,
     pub(super) counters: &'a mut Counters,
+    /// Outgoing requests to the code that drives the engine, such as a warning to log or a table to compare.
     pub(super) questions: &'a mut VecDeque<Command>,
 }
 
 impl DdlPipeline<'_> {
     /// Gives the DDL a sequence number of its own, and queues its work for the committer.
     pub(super) fn handle(&mut self, event: DdlEvent<'_>, src_ts: Option<UnixMillis>) -> Result<(), Interrupt> {
-        // Rows that precede the DDL in its transaction are committed separately, as a *slice*.
+        // `is_open`: the DDL is inside a source transaction. Rows that precede it there are committed separately, as a
+        // *slice*.
         if self.cursor.stream.is_open() && self.cursor.intake.has_rows() {
             self.sequencer.cut_slice(self.cursor, self.detached, self.schemas, src_ts)?;
         }
@@ -88,8 +93,10 @@ impl DdlPipeline<'_> {
         if self.cursor.numbering.is_handed_over(self.cursor.number()) {
             return Ok(Work::Nothing);
         }
+        // After a restart, activate the definitions that an earlier run stored for the transactions up to this one.
         self.schemas.take_stored_table_defs(self.cursor);
-        // A stream that only replays key changes for a table copy executes no DDL.
+        // Before a table is copied again, a stream may replay its key changes up to the copy's snapshot. Such a stream
+        // only tracks definitions, and executes no DDL.
         if self.detached.before_copy().is_some() {
             return Ok(self.follow_before_copy(event, src_ts)?);
         }
@@ -107,6 +114,7 @@ impl DdlPipeline<'_> {
         named: &DdlObjects,
         src_ts: Option<UnixMillis>,
     ) -> Result<Work, Interrupt> {
+        // With gh-ost and similar tools, the final RENAME is replaced with the ALTER that the tool ran on its copy.
         let online =
             &self.online_ddl.online_change(self.cursor, &self.sequencer.pending, self.schemas, self.overlap, &event)?;
         let event = &DdlEvent { rewritten: online.pieces(), ..event };
@@ -116,12 +124,15 @@ impl DdlPipeline<'_> {
         if let Assignment::OtherStream(suspended) = self.assigner().by_schema(named, &mut plan, event, src_ts)? {
             return Ok(self.executor().hand_off(suspended, src_ts));
         }
+        // Shards whose merged target table must be altered first are suspended after this DDL.
         let leaving = self.assigner().leaving_tables(named, &plan)?;
 
         Ok(self.executor().execute(PlannedDdl { event, named, online, plan, leaving }, src_ts)?)
     }
 
     fn plan(&mut self, event: &DdlEvent<'_>) -> Result<DdlPlan, RunError> {
+        // `rank` places the DDL among the full copy's snapshot positions. `existing` lists the source tables that feed
+        // the same target tables, and `trial` is a scratch copy of the definitions.
         let rank = self.overlap.enter(&self.cursor.stream.change_position());
         let planner = DdlPlanner {
             config: self.config,

@@ -23,13 +23,17 @@ use super::{Since, TableFacts, changed_tables, drops, has_members, shorten, subs
 impl Since {
     /// The later pieces that the target table may already include: all up to the last one whose result it resembles.
     pub(super) fn maybe_applied(&self, known: TableFacts<'_>) -> &[Piece] {
+        // `drops_rows`: the target drops the table later, so wrongly decoded rows do no lasting harm.
         let Some(target) = known.target.filter(|_| !known.drops_rows()) else { return &[] };
         let (pieces, target) = (self.before_drop(known), known.lineage.without_extra_columns(target));
+        // `start` is the target's definition without the columns that only the target has, and with the source table's
+        // default charset at the position, if that is known (`with_default_then`).
         let mut start = known.lineage.with_default_then(&target).unwrap_or_else(|| target.clone());
         // `written_out` makes the charset and collation explicit that a column inherits from its table.
         start.columns = (0..target.columns.len()).map(|idx| target.written_out(idx)).collect();
         // Whether the target may have been created from `table`. Columns that no later DDL redefines or drops (`kept`)
-        // are compared by name only.
+        // are compared by name only. For the others, `may_be_copy` allows the differences that translation or a dump
+        // can cause, such as CHAR(36) for UUID.
         let may_be = |table: &Table| {
             table.columns.len() == start.columns.len()
                 && start.columns.iter().enumerate().all(|(idx, there)| {
@@ -43,7 +47,7 @@ impl Since {
             return pieces;
         }
         // Replay the pieces on the target's own definition. If the result after a piece still resembles the target, the
-        // target may already include that piece.
+        // target may already include that piece. The tracker's `true` makes table names case-sensitive.
         let (mut tracker, mut n_applied) = (Tracker::new(true), 0);
         tracker.put(known.table.clone(), start.clone());
         for (n, piece) in (1..).zip(pieces) {
@@ -62,7 +66,7 @@ impl Since {
         &pieces[..n_applied]
     }
 
-    /// The pieces before the one that drops the table under its first name.
+    /// The later pieces up to the table's DROP, or all if there is none. Those after it are about another table.
     pub(super) fn before_drop(&self, known: TableFacts<'_>) -> &[Piece] {
         let Self::Changed(pieces, _) = self else { return &[] };
         let is_end = |piece: &Piece| {
@@ -81,6 +85,7 @@ impl TableFacts<'_> {
             metadata.map_or((false, false), |it| (it.names.is_some(), it.members.is_some()));
         let added: Vec<&str> = applied.iter().flat_map(Piece::added_columns).collect();
         let is_added = |name: &str| added.iter().any(|it| it.eq_ignore_ascii_case(name));
+        // `table` may have a column that the source added only after the position.
         let may_have_gained = table.columns.iter().any(|column| is_added(&column.name));
         let mut moved = None;
         // Without logged names, only one column may move: two moved and redefined columns may have been swapped.
@@ -96,15 +101,18 @@ impl TableFacts<'_> {
                         Some((idx, column)) => {
                             (stays || has_one_position(idx)) && (logs_members || !has_members(column))
                         }
+                        // `table` lacks the column, for example because another piece renamed or dropped it.
                         None => has_names || is_added(&def.column.name) || (stays && !has_members(&def.column)),
                     }
                 }
                 Change::DropColumn { name, .. } => match table.column(name) {
+                    // The column may have been dropped and added again, at another position.
                     Some((idx, column)) => has_one_position(idx) && (logs_members || !has_members(column)),
                     // Only a table map reveals how many columns there were.
                     None => has_names || is_added(name) || (self.rows.is_some() && !may_have_gained),
                 },
                 Change::AddColumn { .. } | Change::AddList { .. } => self.rows.is_some() || !may_have_gained,
+                // A clause whose effect on the definition is unknown.
                 Change::NotModelled => false,
                 _ => true,
             });
@@ -125,6 +133,7 @@ impl TableFacts<'_> {
             moved.columns.insert(other, column);
             for (at, column) in moved.columns.iter_mut().enumerate() {
                 if applied.iter().flat_map(Piece::alter_changes).any(|change| replaces(change, &column.name)) {
+                    // `Other` matches every logged type.
                     column.data_type = DataType::Other { text: String::new() };
                     (column.unsigned, column.zerofill) = (signs.and_then(|it| *it.get(at)?) == Some(true), false);
                 } else if column.data_type.has_charset() && applied.iter().any(converts) {
@@ -152,6 +161,7 @@ pub(super) fn replaces(change: &Change, column: &str) -> bool {
     }
 }
 
+/// Whether the piece has CONVERT TO CHARACTER SET, or a clause with an unknown effect (`NotModelled`).
 pub(super) fn converts(piece: &Piece) -> bool {
     piece.alter_changes().any(|change| matches!(change, Change::ConvertCharset { .. } | Change::NotModelled))
 }

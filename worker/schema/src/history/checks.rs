@@ -26,6 +26,7 @@ impl Lineage {
         match &self.last {
             Some(_) if behind_ignore.any(|piece| piece.alter_changes().any(may_drop_check)) => Checks::Any,
             Some(last) => last.checks,
+            // The current definition is unavailable, but the rows may survive, as after an online schema change.
             None if !self.is_dropped && self.pieces.iter().any(dm_ddl::Piece::is_alter_ignore) => Checks::Any,
             None => Checks::None,
         }

@@ -57,10 +57,12 @@ impl KeysThen {
     /// Derives the keys of `table` from its current definition and `later`, the DDL logged since the position.
     pub fn of<'a>(table: &TableName, now: Option<&Table>, later: &'a [LaterStatement]) -> Self {
         let lineage = Lineage::of(table, now, later);
+        // If the table was renamed since, start from its current definition under the new name.
         let renamed = lineage.last.as_deref().filter(|_| lineage.pieces.iter().any(|it| it.renamed_to().is_some()));
         let mut name = renamed.map_or(table, |_| &lineage.last_name).clone();
         let mut then = renamed.or(now).map_or(Self::Hidden, |last| Self::Known(last.foreign_keys.clone()));
-        // The names of keys that were dropped after this point, and not added before that.
+        // The keys that the pieces undone so far drop, and whose ADD has not been reached. Those left at the end
+        // existed, or may have existed, at the position.
         let mut dropped = Vec::new();
         let with_guard =
             |it: &'a LaterStatement| it.pieces.as_deref().unwrap_or_default().iter().zip(repeat(it.is_guarded));
@@ -68,7 +70,8 @@ impl KeysThen {
         // Walk backwards from the current definition. After each iteration, `name` and `then` are the table's name and
         // foreign keys before that piece.
         for (at, &(piece, is_guarded)) in all.iter().enumerate().rev() {
-            // A foreign key still refers to a dropped parent by name, so it may have had this name before the rename.
+            // After `DROP TABLE p; RENAME TABLE q TO p`, a key that now references `p` may have referenced either
+            // table, because a key keeps the name of a dropped parent.
             let was_dropped = |parent: &TableName| all[..at].iter().any(|(earlier, _)| drops_table(earlier, parent));
             if let (Self::Known(keys), Some(to)) = (&then, piece.renamed_to().filter(|to| *to != name))
                 && keys.iter().any(|key| key.parent(&name) == to)
@@ -77,6 +80,8 @@ impl KeysThen {
                 then = Self::Hidden;
             }
             then = match piece.target().filter(|_| renamed.is_some() && piece.renamed_to().as_ref() == Some(&name)) {
+                // The piece renamed this table. Restore its former name, also in generated key names such as `t_ibfk_1`
+                // (`follow_table`). `set_parent` keeps the same parent if the table changed databases.
                 Some(former) => {
                     if let Self::Known(keys) = &mut then {
                         for key in keys {
@@ -140,11 +145,13 @@ impl KeysThen {
         target.foreign_keys.len() >= n_kept.max(1)
     }
 
+    /// Whether the source alone cannot determine the keys, so that the target table must be consulted.
     pub fn needs_target(&self) -> bool {
         !matches!(self, Self::Known(_))
     }
 
-    /// Undoes one piece: returns the foreign keys before it. `is_guarded`: see [`LaterStatement::is_guarded`].
+    /// Undoes one piece: returns the foreign keys before it. `is_guarded`: its statement has IF EXISTS or IF NOT EXISTS
+    /// ([`LaterStatement::is_guarded`]).
     fn before<'a>(
         self,
         table: &TableName,
@@ -154,6 +161,7 @@ impl KeysThen {
     ) -> Self {
         let is_own = changed_tables(piece).contains(table) || piece.database() == Some(&table.schema);
         let is_created = piece.kind() == StatementKind::CreateTable && (self.needs_target() || !dropped.is_empty());
+        // `makes`: a CREATE or RENAME brings the name into existence, so there were no keys before it.
         let makes = is_own && (is_created || piece.renamed_to().as_ref() == Some(table));
         if makes && is_guarded {
             // The table may have been there before.
@@ -183,14 +191,16 @@ impl KeysThen {
             };
             (gone, added) = added.into_iter().partition(|key| dropped.iter().any(|it| is_new(key, it)));
             dropped.retain(|it| !gone.iter().any(|key| is_new(key, it)));
+            // A later DROP CONSTRAINT of a CHECK that this piece adds was not about a foreign key.
             dropped.retain(|it| it.is_foreign_key || !adds_check(piece, it.name));
         }
         let then = match self {
             Self::Known(mut keys) => {
-                // The source may have ignored the DROP CONSTRAINT.
+                // MariaDB may have ignored the later DROP CONSTRAINT, so a cancelled key can still be in the list.
                 keys.retain(|key| gone.iter().all(|it| it.name != key.name));
                 for new in added.iter().filter(|_| is_own) {
-                    // A new key that the table does not have any more is one of the dropped ones.
+                    // An unnamed key that is added here and missing now was dropped under its generated name. Cancel
+                    // the DROP with the highest `_ibfk_N`, which is the newest key.
                     if !remove(&mut keys, new) && new.name.is_none() && is_certain {
                         let numbers = dropped.iter().enumerate().filter_map(|(at, it)| Some((number(it.name)?, at)));
                         if let Some((_, at)) = numbers.max() {
@@ -201,7 +211,8 @@ impl KeysThen {
                 let renamed = keys.clone();
                 keys.iter_mut().for_each(|key| undo_renames(table, key, piece));
                 let may_not_be_renamed = keys != renamed && piece.is_guarded();
-                // If a later statement drops a foreign key explicitly, this piece cannot have removed the keys.
+                // An `ALTER TABLE … RENAME TO` that copies the table may silently lose all its keys. It did not if a
+                // key remains, or if a later statement drops one explicitly.
                 let may_be_lost = keys.is_empty()
                     && dropped.iter().all(|it| !it.is_foreign_key)
                     && piece.may_lose_foreign_keys()
@@ -210,6 +221,7 @@ impl KeysThen {
             }
             Self::Dropped { .. } | Self::MayBeDropped { .. } | Self::Hidden => self,
         };
+        // A key added with IF NOT EXISTS may have existed before, so it becomes doubtful.
         for key in added.into_iter().filter(|key| is_own && key.if_not_exists) {
             dropped.extend(key.name.as_deref().map(|name| DroppedName {
                 name,
@@ -224,6 +236,7 @@ impl KeysThen {
 
 impl Lineage {
     /// Whether the table still has the foreign key after the first later piece. `None` if that cannot be determined.
+    /// That piece is an ALTER with a DROP CONSTRAINT of the key, which MariaDB may have ignored.
     pub fn outlives_first_piece(&self, key: &ForeignKey) -> Option<bool> {
         let mut key = key.clone();
         // Unnamed keys that are added later: the server may have reused this key's `_ibfk_N` name for one of them.
@@ -241,6 +254,7 @@ impl Lineage {
                 return is_certain.then_some(false);
             }
             rivals.extend(added.into_iter().filter(|new| at > 0 && new.name.is_none() && number(name).is_some()));
+            // If a later `ALTER TABLE … RENAME TO` may have lost all keys, their absence now proves nothing.
             let shows_none = self.last.as_ref().is_none_or(|it| it.foreign_keys.is_empty());
             if at > 0 && piece.may_lose_foreign_keys() && shows_none {
                 return None;
@@ -253,6 +267,8 @@ impl Lineage {
         if rivals.is_empty() {
             return Some(true);
         }
+        // The current key of that name is ours or a rival. Its columns decide, unless a rival has the same ones or
+        // columns were renamed.
         let renames = self.pieces.iter().any(|piece| piece.renamed_columns().next().is_some());
         (!renames && !rivals.iter().any(|it| has_same_columns(it, &key))).then(|| has_same_columns(current, &key))
     }

@@ -42,6 +42,8 @@ impl Lineage {
                 (table.columns[idx].charset, table.columns[idx].collation) = (None, None);
             }
         }
+        // A later clause such as `ADD c TEXT` inherits the default (`uses_default`), which the source no longer shows.
+        // The target's default serves only if it leaves no doubt about the source's.
         if let Some(charset) =
             target.default_charset().filter(|_| with_default.is_none() && self.uses_default() && !drops_rows)
         {
@@ -96,6 +98,8 @@ impl Lineage {
                     || !is_same(kept.charset.as_deref(), then.column_charset(idx))
             })
         };
+        // `leads_elsewhere`: replaying the pieces yields other column names, or another order, than the current ones.
+        // `with_same_default` returns `last` if no piece changed the default charset.
         self.leads_elsewhere(then)
             || then.columns.iter().enumerate().any(differs)
             || self.with_same_default().is_some_and(|last| !is_same(last.default_charset(), then.default_charset()))
@@ -106,7 +110,8 @@ impl Lineage {
         self.last.is_none() || then.columns.iter().any(|column| !matches!(self.fate(column), ColumnFate::Kept(_)))
     }
 
-    /// The table without the columns that only the target has.
+    /// The table without the columns that only the target has: those that the source lacks now, although no piece drops
+    /// or redefines them.
     pub(super) fn without_extra_columns(&self, target: &Table) -> Table {
         let mut table = target.clone();
         table.columns.retain(|column| match (self.fate(column), &self.last) {
@@ -119,12 +124,16 @@ impl Lineage {
     /// Indexes as of the position: the current ones, minus those that later DDL added. Indexes that were dropped since
     /// are taken from the target.
     pub fn keys(&self, then: &Table, target: Option<&Table>) -> Vec<Index> {
+        // For a table with foreign keys, prefer the target's indexes if replaying the pieces on them yields the current
+        // ones: they include implicit indexes that the server has silently replaced since.
         if let Some(keys) = target.and_then(|target| self.keys_of_target(then, target)) {
             return keys;
         }
         let mut keys = self.last.as_deref().unwrap_or(then).indexes.clone();
         let of_target = |name: &str| target?.index(name).cloned();
         // Undo the pieces, newest first: remove added indexes, restore former names, then restore dropped indexes.
+        // Idle clauses are those that IF EXISTS or IF NOT EXISTS made a no-op. Without `last`, `keys` are already those
+        // of `then`, and nothing is undone.
         for piece in self.without_idle_clauses(then, target).iter().rev().filter(|_| self.last.is_some()) {
             let mut dropped = Vec::new();
             match &piece.statement().body {

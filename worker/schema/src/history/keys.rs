@@ -33,6 +33,7 @@ impl Lineage {
         let possible: Vec<(usize, &Table)> = judged.collect();
         let &(fewest, best) = possible.iter().min_by_key(|(n_wrong, _)| *n_wrong)?;
         let is_alone = possible.iter().filter(|(n_wrong, _)| *n_wrong == fewest).count() == 1;
+        // A tie is accepted if the current indexes were compared, or if the table is dropped later anyway.
         (is_alone || self.last.is_some() || self.is_dropped).then_some(best)
     }
 
@@ -60,6 +61,8 @@ impl Lineage {
         for piece in &self.pieces {
             let mut effective = Some(piece.clone());
             if piece.is_guarded() {
+                // The piece has IF EXISTS or IF NOT EXISTS. Write CREATE or DROP INDEX as an ALTER, and resolve the
+                // conditions against `table`; `None` means that no clause took effect.
                 let alter = piece.index_as_alter().unwrap_or_else(|| piece.clone());
                 effective = alter.without_guards(Some(&table)).unwrap_or(effective);
             }
@@ -79,7 +82,7 @@ impl Lineage {
         for (at, piece) in self.pieces.iter().enumerate() {
             let mut next = Vec::new();
             for (n_wrong, table) in tables {
-                // The piece of a DROP INDEX always says IF EXISTS.
+                // DM adds IF EXISTS to every DROP INDEX piece, so the replay would not fail on a missing index.
                 let misses =
                     matches!(&piece.statement().body, Body::DropIndex { name, .. } if table.index(name).is_none());
                 let variants = if at == 0 { vec![table] } else { table.variants_before(piece) };
@@ -109,6 +112,7 @@ fn after(mut table: Table, piece: &Piece) -> Option<Table> {
             table.foreign_keys.push(ForeignKey { name: Some(name.clone()), ..ForeignKey::default() });
         }
     }
+    // `true`: table names are case-sensitive.
     let (name, mut tracker) = (piece.target()?, Tracker::new(true));
     tracker.put(name.clone(), table);
     tracker.apply(piece);

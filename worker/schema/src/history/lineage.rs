@@ -77,8 +77,8 @@ impl Lineage {
                     return Self { is_dropped: name == table && !has_exchanged, ..lineage };
                 }
                 has_exchanged |= exchanges(piece) && changed_tables(piece).contains(name);
-                // Every CREATE piece has IF NOT EXISTS, so only the original statement shows whether the source used
-                // it.
+                // `makes`: a CREATE or RENAME brings the name into existence, which proves that it was free unless the
+                // statement is guarded. DM adds IF NOT EXISTS to every CREATE piece, so the statement must be asked.
                 let makes = if is_own {
                     piece.kind() == StatementKind::CreateTable
                 } else {
@@ -97,6 +97,7 @@ impl Lineage {
         lineage.last = if lineage.last_name == *table {
             now.cloned().map(Arc::new)
         } else {
+            // The lookup attaches the current definition of a renamed table to the last statement.
             later.last().and_then(|statement| statement.renamed_table.clone())
         };
         lineage
@@ -129,7 +130,8 @@ impl Lineage {
         if !self.changes().any(sets_engine) {
             return last.engine.as_deref().map(ForeignKeyFate::in_engine);
         }
-        // An InnoDB table with a foreign key cannot change its engine. So any missing keys are the earliest ones.
+        // The engine was changed later, so count keys instead. An InnoDB table with a foreign key cannot change its
+        // engine, so if keys are missing that no DROP or IF NOT EXISTS explains, the earlier engine ignored them.
         let drops = |change: &Change| matches!(change, Change::DropForeignKey { .. } | Change::DropConstraint { .. });
         let may_lack =
             |piece: &Piece| piece.alter_changes().any(drops) || (piece.adds_foreign_key() && piece.is_guarded());
@@ -144,7 +146,8 @@ impl Lineage {
         (n_current >= at_most).then_some(ForeignKeyFate::Kept)
     }
 
-    /// Whether a later column gets the default charset that the table had at the position.
+    /// Whether later DDL, such as `ADD c TEXT`, defines a column that inherits the table's default charset as of the
+    /// position.
     pub fn uses_default(&self) -> bool {
         let before = self.pieces.iter().take_while(|piece| !piece.alter_changes().any(sets_default));
         before.flat_map(Piece::alter_changes).any(|change| match change {
@@ -163,6 +166,8 @@ impl Lineage {
     pub(super) fn heir_of_default(&self) -> Option<Column> {
         let mut before = self.pieces.iter().take_while(|piece| !piece.alter_changes().any(sets_default)).zip(1..);
         before.find_map(|(piece, n)| {
+            // `rest` is the lineage after this piece. Its `kept` returns a column's current definition, unless one of
+            // the remaining pieces redefines or drops it.
             let (first_name, last_name) = (self.first_name.clone(), self.last_name.clone());
             let rest =
                 Self { first_name, last_name, pieces: self.pieces[n..].to_vec(), last: self.last.clone(), ..*self };
@@ -211,6 +216,7 @@ impl Lineage {
     /// Whether replaying the later statements on `then` yields column names or an order different from the current
     /// ones.
     pub(super) fn leads_elsewhere(&self, then: &Table) -> bool {
+        // A `Tracker` applies DDL to definitions in memory; `true` makes table names case-sensitive.
         let mut tracker = Tracker::new(true);
         tracker.put(self.first_name.clone(), then.clone());
         for piece in self.pieces.iter().filter(|piece| !piece.keeps_columns()) {

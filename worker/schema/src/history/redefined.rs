@@ -42,12 +42,15 @@ impl Since {
     /// Restores the former signedness and charset of redefined columns. If they cannot be determined, the column is
     /// marked as a guess; when there are rows to decode, this is an error unless the values are dropped later.
     pub(super) fn with_redefined_columns(&self, mut table: Table, known: TableFacts<'_>) -> Result<Table, String> {
+        // `applied`: the later pieces that the target may already include, for example if it came from a newer dump.
         let (in_copy, applied) = (self.columns_in_copy(&table, known), self.maybe_applied(known));
         for idx in 0..table.columns.len() {
             let column = &table.columns[idx];
             if known.lineage.kept(column).is_some() || in_copy.contains_key(&column.name) {
                 continue;
             }
+            // Wrong values in a column that is dropped later are harmless, unless a filter may skip that DROP
+            // (`may_keep_dropped`) or the column identifies rows. `drops_rows` says the same of the whole table.
             let is_dropped = known.lineage.fate(column) == ColumnFate::Dropped
                 && !known.may_keep_dropped
                 && !finds_rows(known.target.unwrap_or(&table), column);
@@ -57,6 +60,7 @@ impl Since {
                 // The values are dropped later, so the target only has to accept them. In latin1 every byte is valid.
                 Err(Unknown { charsets, .. }) if is_dropped || known.drops_rows() => {
                     let there = known.target.and_then(|target| target.column(&column.name));
+                    // A different type in the target is taken to be a widened one, with room for the converted text.
                     let has_room = there.is_some_and(|(_, there)| there.data_type != column.data_type);
                     if charsets.contains("latin1") || (has_room && TEXTS.contains(&column.data_type)) {
                         (table.columns[idx].charset, table.columns[idx].collation) = (Some("latin1".to_owned()), None);
@@ -86,9 +90,11 @@ impl Since {
 
     /// If a copy from CREATE TABLE … LIKE has replaced the table: the copy's unchanged columns, by their former names.
     fn columns_in_copy(&self, table: &Table, known: TableFacts<'_>) -> BTreeMap<String, Column> {
+        // `lineage.last` is `None` if the original table is gone, so `now` is another table under its name.
         let (Self::Changed(pieces, _), Some(now), None) = (self, known.now, &known.lineage.last) else {
             return BTreeMap::new();
         };
+        // CONVERT TO CHARACTER SET changes columns without naming them, so the marks below would miss it.
         if pieces.iter().any(converts) {
             return BTreeMap::new();
         }
@@ -119,6 +125,7 @@ impl TableFacts<'_> {
         if !needs_sign && !is_string(column) {
             return Ok(column.clone());
         }
+        // The table map has lengths in bytes. Once the charset is known, convert them to characters.
         let with_charset = |data_type: &DataType, charset: &str, collation: Option<&str>| {
             let data_type = match (data_type, logged, max_bytes_per_char(charset)) {
                 (DataType::VarChar { .. }, Some(ColumnType::Varchar { max_bytes, .. }), Some(width)) => {
@@ -173,6 +180,7 @@ impl TableFacts<'_> {
         if needs_sign && there.data_type == column.data_type {
             return Ok(Column { unsigned: there.unsigned, zerofill: there.zerofill, ..column.clone() });
         }
+        // The target's column has a different type, so it is no evidence about signedness or charset.
         if needs_sign || !is_string(there) {
             return Ok(column.clone());
         }
@@ -193,6 +201,8 @@ impl TableFacts<'_> {
         if logged_collation == Some("binary") {
             return Ok(without_charset(data_type.as_binary()));
         }
+        // Without a table map, a CHAR(36) in the target may stand for either a string or MariaDB's UUID; likewise for
+        // the substitutes of INET4 and INET6.
         if logged.is_none() && address_behind(&there.data_type, self.servers).is_some() {
             return fails(format!("column `{name}` may have been a UUID or an address"));
         }

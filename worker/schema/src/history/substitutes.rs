@@ -15,8 +15,8 @@ use super::{TableFacts, from_target::is_same, has_members, is_integer};
 /// The TEXT types, ordered by the size of their length prefix: 1 to 4 bytes.
 pub(super) const TEXTS: [DataType; 4] = [DataType::TinyText, DataType::Text, DataType::MediumText, DataType::LongText];
 
-/// The source's type for a column of the target, if the table map shows that it has a substitute. The length of a
-/// VARCHAR is in bytes, until its charset is known.
+/// The source's type if `logged`, the column's type in the binlog's table map event, shows that `there` is a
+/// substitute; otherwise `None`. The length of a VARCHAR is in bytes, until its charset is known.
 pub(super) fn type_behind(there: &DataType, logged: ColumnType, servers: &Servers) -> Option<DataType> {
     use ColumnType::{Blob, CompressedBlob, CompressedVarchar, Varchar};
     match (there, logged) {
@@ -27,10 +27,12 @@ pub(super) fn type_behind(there: &DataType, logged: ColumnType, servers: &Server
         }
         // MariaDB logs a VECTOR as a VARBINARY.
         (DataType::MediumBlob, Varchar { max_bytes, .. }) => Some(DataType::VarBinary { n_bytes: max_bytes.into() }),
+        // MariaDB logs INET4 as BINARY(4), and UUID and INET6 as BINARY(16).
         (_, ColumnType::String { max_bytes, .. }) => {
             let address = address_behind(there, servers)?;
             (max_bytes == if address == DataType::Inet4 { 4 } else { 16 }).then_some(address)
         }
+        // A smaller TEXT type or, in the next arm, a VARCHAR was widened to hold the text in another charset.
         (_, Blob { prefix } | CompressedBlob { prefix }) => {
             TEXTS[..text_rank(there)?].get(usize::from(prefix).checked_sub(1)?).cloned()
         }
@@ -96,6 +98,7 @@ impl TableFacts<'_> {
             | (DataType::MediumBlob | DataType::VarBinary { .. } | DataType::Vector { .. }, DataType::Vector { .. })
             | (DataType::Other { .. }, _)
             | (_, DataType::Other { .. }) => true,
+            // At four bytes per character, this VARCHAR would exceed the limit of 65,535 bytes.
             (DataType::MediumText, DataType::VarChar { n_chars }) => is_recoded && *n_chars > u32::from(u16::MAX) / 4,
             (a, b) => {
                 address_behind(a, self.servers).as_ref() == Some(b)
@@ -109,7 +112,7 @@ impl TableFacts<'_> {
     fn may_have_collation(&self, target: &Table, there: &Column, own: &Column) -> bool {
         let Servers { source, target: server } = self.servers;
         let Some((name, own_name)) = collation(server, there).zip(collation(source, own)) else { return true };
-        // TiDB changes a charset only to utf8mb4.
+        // TiDB changes a charset only to utf8mb4, so `latin1_bin` may have become `utf8mb4_bin`.
         let rules = own_name.split_once('_').filter(|_| server.product == Product::TiDb);
         let changed = rules.map(|(_, rules)| format!("utf8mb4_{rules}"));
         // Whether `there` has the collation `it`, the nearest one that the target supports, or a binary collation of
@@ -149,6 +152,7 @@ impl TableFacts<'_> {
     }
 }
 
+/// The full name of the column's collation, or the default of its charset on `server`. `None` without a charset.
 fn collation(server: &Capabilities, column: &Column) -> Option<String> {
     let charset = standard_name(column.charset.as_deref()?);
     match column.collation.as_deref() {

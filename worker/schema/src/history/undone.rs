@@ -52,6 +52,8 @@ fn undo(table: &mut Table, piece: &Piece, known: TableFacts<'_>) -> Option<()> {
     }
     let mut added: Vec<&str> = Vec::new();
     let mut renamed: Vec<(&str, &str)> = Vec::new();
+    // A clause with IF EXISTS or IF NOT EXISTS (*guarded*) may have done nothing, so such a column change cannot be
+    // undone. Nor can a MODIFY with FIRST or AFTER, which does not say where the column was.
     for clause in &alter.clauses {
         match &clause.change {
             Change::AddColumn { if_not_exists: false, def, .. } => added.push(&def.column.name),
@@ -117,7 +119,7 @@ fn is_determined(column: &Column, known: TableFacts<'_>) -> bool {
         _ if has_members(column) => metadata.members.is_some(),
         DataType::Other { .. } => false,
         DataType::Date | DataType::Time { .. } | DataType::DateTime { .. } | DataType::Timestamp { .. } => true,
-        // `with_redefined_columns` determines the charset afterwards.
+        // The former charset is determined in a later step, from the table map or the target's column.
         other if other.has_charset() => true,
         _ => metadata.unsigned.is_some(),
     }

@@ -32,6 +32,7 @@ impl SwapTableDefs {
     ) -> Result<Vec<Piece>, Problem> {
         let after = self.after.as_ref().ok_or(Problem::ChangedAgain)?;
         let clauses = before.or(self.target.as_ref()).ok_or(Problem::NoOriginal)?.clauses_to(after)?;
+        // A swap without a schema change may have served to replace the rows, which the target has not received.
         if clauses.is_empty() {
             return Err(Problem::NoChange);
         }
@@ -63,6 +64,7 @@ pub(super) fn alter(table: &TableName, clauses: &[String], context: &ParseContex
 
 /// Parses SQL that will run in the swap's session. Fails if that session's `sql_mode` may change its meaning.
 pub(super) fn parse(sql: &str, written_for: SqlMode, swap: &ParseContext) -> Result<Vec<Piece>, Problem> {
+    // Each mode, with the text whose meaning it changes.
     let concerned = [
         (SqlMode::ANSI_QUOTES, "\""),
         (SqlMode::NO_BACKSLASH_ESCAPES, "\\"),

@@ -97,7 +97,9 @@ fn added_columns(change: &Change) -> Vec<&Column> {
     }
 }
 
+/// Whether the value that an existing row gets for this new column depends on when, or in which order, it is copied.
 fn is_volatile(column: &Column) -> bool {
+    // A default that ends with a quote is a string literal, such as 'now'.
     let default =
         column.default.as_deref().filter(|text| !text.ends_with(['\'', '"'])).unwrap_or_default().to_lowercase();
     column.auto_increment

@@ -30,6 +30,8 @@ pub(super) fn pieces(
         }
     }
     let [create, first, later @ ..] = saved.as_slice() else { return Err(Problem::NoChange) };
+    // The ALTERs apply to the real table only if the ghost began as its copy: by `CREATE TABLE _t_gho LIKE t`, or by a
+    // full CREATE TABLE with the same columns.
     let mut pieces = match (create.tables().find(|(role, _)| *role == TableRole::LikeSource), before) {
         (Some((_, model)), _) if model == *real => Vec::new(),
         (Some(_), _) => return Err(Problem::NoCopy),
@@ -60,6 +62,7 @@ fn renamed_foreign_keys(
         return Err(Problem::NoCopy);
     }
     let clauses = before.clauses_to(&Table { foreign_keys: ghost.foreign_keys.clone(), ..before.clone() })?;
+    // A full CREATE TABLE also turns the indexes that the server created for foreign keys into explicit ones.
     derived::alter(real, &derived::with_explicit_keys(Some(before), &ghost, clauses), context)
 }
 

@@ -22,14 +22,18 @@ use crate::{
 };
 
 impl DdlPipeline<'_> {
+    /// Applies the DDL to the tracked definitions of the replayed tables, and returns work that only stores them. Fails
+    /// if the DDL may change key values, as dropping a primary key column does.
     pub(super) fn follow_before_copy(
         &mut self,
         event: DdlEvent<'_>,
         src_ts: Option<UnixMillis>,
     ) -> Result<Work, RunError> {
         let (number, pieces) = (self.cursor.number(), event.ddl_pieces());
+        // The main stream has committed everything up to `main_watermark`, and may have yet to execute a later DDL.
         let is_ahead_of_main = self.detached.before_copy().is_some_and(|it| number > it.main_watermark);
         let (mut table_defs, mut is_altered) = (Vec::new(), false);
+        // Definitions that are already stored under this sequence number must not count as this DDL's result.
         self.schemas.table_defs.expect_result();
         // For each table, decide whether the DDL stops the replay, invalidates the table's definition, or can be
         // applied to that definition.
@@ -42,10 +46,12 @@ impl DdlPipeline<'_> {
             let may_be_named =
                 event.parsed.is_err() && event.text.sql.to_lowercase().contains(&table.table.to_lowercase());
             if !own.is_empty() {
+                // Fail if a source failover has changed the order of the table's transactions.
                 self.detached.check_table_order(self.cursor, &table)?;
             }
             if !self.detached.applies(&table, number) {
-                // The main stream would drop the copy together with the schema.
+                // The replay does not cover the table at this position. But a DROP DATABASE that the main stream has
+                // yet to execute would destroy the new copy.
                 if is_dropped && is_ahead_of_main {
                     return Err(stop());
                 }
@@ -60,7 +66,8 @@ impl DdlPipeline<'_> {
             {
                 return Err(stop().about([table.clone()]));
             } else {
-                // A new table is looked up, too: this stream does not follow what it is made from.
+                // CREATE TABLE is not applied, because this stream does not track the database defaults or the LIKE
+                // table that it depends on. The new table's definition is looked up instead.
                 is_altered |= own.iter().any(|piece| piece.kind() != StatementKind::CreateTable);
             }
         }
@@ -73,8 +80,8 @@ impl DdlPipeline<'_> {
         Ok(self.executor().metadata_only(Metadata { table_defs, suspended: Vec::new() }, src_ts))
     }
 
-    /// Whether the pieces are the cut-over of an online schema change: a ghost table with the same rows replaces the
-    /// table.
+    /// Whether the pieces are the cut-over of an online schema change, `RENAME TABLE t TO _t_del, _t_gho TO t`: the
+    /// table gets a *trash* name, and the *ghost*, an altered copy with the same rows, replaces it.
     fn is_online_swap(&self, table: &TableName, pieces: &[&Piece]) -> bool {
         let (Some(patterns), [out, back]) = (&self.config.online_ddl, pieces) else { return false };
         let is = |name: Option<TableName>, kind| name.is_some_and(|name| patterns.kind(&name.table) == kind);

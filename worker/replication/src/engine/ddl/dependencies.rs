@@ -30,7 +30,8 @@ pub(super) fn scope_before(config: &Config, schemas: &Schemas, plan: &DdlPlan, e
     for part in &plan.parts {
         scope.add_statement(&part.sql, sql_mode, &part.targets, &part.target_schemas);
     }
-    // An operator's statements may be about any table.
+    // `is_known`: all foreign keys that the DDL affects are known. They are not if an operator has added statements
+    // with `binlog inject` (`before`) or `binlog replace` (`instead`), which may be about any table.
     let mut is_known = event.before.is_empty() && !matches!(event.instead, Some(Instead::Statements(_)));
     let mut new_names = BTreeSet::new();
     // Add the existing foreign keys of each changed or dropped table. A table with an unknown definition may have any.
@@ -66,6 +67,7 @@ pub(super) fn scope_after(
     let in_target = |table: &TableName| schemas.target_name(table).unwrap_or_else(|| table.clone());
     named.iter().for_each(|table| scope.add_table(&in_target(table), Access::Shared));
     let mut has_foreign_keys = false;
+    // An entry with an empty table name holds a database's defaults.
     for StoredTableDef { table, table_def, .. } in changed.iter().filter(|it| !it.table.table.is_empty()) {
         scope.add_table(&in_target(table), Access::Exclusive);
         if let Some(table_def) = table_def {
@@ -73,7 +75,8 @@ pub(super) fn scope_after(
             has_foreign_keys |= !table_def.foreign_keys.is_empty();
         }
     }
-    // The name of the new key is not known. An earlier DDL may have to free it.
+    // The DDL adds a foreign key, but no resulting definition shows its name. Such names are unique per database and
+    // any earlier DDL may be the one that frees it, so wait for all of them.
     if scope.adds_foreign_key && !has_foreign_keys {
         scope.add(DdlSubject::Everything, Access::Exclusive);
     }
@@ -84,6 +87,7 @@ pub(super) fn scope_after(
 /// exclusive access to either.
 pub(super) fn resources(schemas: &mut Schemas, ddl: &Ddl) -> Vec<(Resource, Access)> {
     let mut uses = Vec::new();
+    // `stops_rows` is false for a DDL during which rows may still be written.
     let access = if ddl.scope.stops_rows { Access::Exclusive } else { Access::Shared };
     for part in &ddl.pieces {
         for table in &part.targets {
@@ -100,6 +104,8 @@ pub(super) fn resources(schemas: &mut Schemas, ddl: &Ddl) -> Vec<(Resource, Acce
     uses
 }
 
+/// Adds the name and the parent of each foreign key of `table`, in the target's names. `Spelling` gives the parent's
+/// name the letter case that it has in row events.
 fn add_foreign_keys(config: &Config, schemas: &Schemas, scope: &mut DdlScope, table: &TableName, table_def: &Table) {
     let Some(child) = schemas.target_name(table) else { return };
     for key in &table_def.foreign_keys {

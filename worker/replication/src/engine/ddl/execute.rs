@@ -43,10 +43,12 @@ use crate::{
 /// A DDL for which every decision is made.
 pub(super) struct PlannedDdl<'a> {
     pub(super) event: &'a DdlEvent<'a>,
+    /// The source tables or the database that the statement names.
     pub(super) named: &'a DdlObjects,
+    /// Its effect on the working tables of online schema change tools such as gh-ost.
     pub(super) online: &'a OnlineChange,
     pub(super) plan: DdlPlan,
-    /// The tables that are suspended after it.
+    /// The tables that are suspended after it: shards that wait for the lock, and tables tied to them by foreign keys.
     pub(super) leaving: BTreeSet<TableName>,
 }
 
@@ -59,6 +61,7 @@ pub(super) struct DdlExecutor<'a> {
     pub(super) foreign_keys: &'a mut ForeignKeys,
     pub(super) online_ddl: &'a mut OnlineDdl,
     pub(super) counters: &'a mut Counters,
+    /// Outgoing requests to the code that drives the engine, such as a warning to log.
     pub(super) questions: &'a mut VecDeque<Command>,
 }
 
@@ -68,21 +71,26 @@ impl DdlExecutor<'_> {
     pub(super) fn execute(&mut self, planned: PlannedDdl<'_>, src_ts: Option<UnixMillis>) -> Result<Work, RunError> {
         let PlannedDdl { event, named, online, mut plan, leaving } = planned;
         let transaction = self.cursor.number();
+        // Discard the cached lookups of which targets other sources write to: they may be outdated by the next DDL.
         self.schemas.sharing.forget();
+        // The scope lists the target objects on which the DDL conflicts with others. It needs the old definitions.
         let scope = scope_before(self.config, self.schemas, &plan, event);
         let table_defs = self.update_table_defs(event, online, &plan)?;
         if !self.cursor.numbering.was_committed(transaction) {
+            // Warn about statements that are omitted because other tables share their target.
             for why in std::mem::take(&mut plan.left_out) {
                 self.questions.push_back(Command::LeftOut { why });
             }
         }
+        // Whether tables may move between streams, now or at a shard's DDL.
         let has_streams = self.config.merges.is_sharded || self.detached.is_in_use();
-        // An operator or a new filter may skip a statement that is still running in the target. An applier must end
-        // that statement before later rows are written.
+        // An earlier run may have sent this DDL to the target (`was_sent`) before an operator or a new filter skipped
+        // it. It may still be running, so it goes to an applier even without parts, to be ended before later rows.
         let may_run = self.detached.was_sent(transaction) && !named.tables.is_empty() && leaving.is_empty();
         let runs_nothing = plan.parts.is_empty() && plan.warnings.is_empty() && !may_run;
         if has_streams && !(runs_nothing && table_defs.is_empty()) {
-            // A table is only suspended after all DDLs that name it.
+            // Make any later suspension of these tables wait for this DDL, so that their next stream cannot overtake
+            // it. `loose_parents` are parents of new foreign keys that are not among `named.tables`.
             let tables = named.tables.iter().chain(table_defs.iter().map(|entry| &entry.table));
             tables.chain(&named.loose_parents).for_each(|table| self.detached.hold_table(self.schemas, table));
         }
@@ -108,9 +116,11 @@ impl DdlExecutor<'_> {
         };
         let mut uses = resources(self.schemas, &ddl);
         if has_streams && ddl.drops_schema() {
-            // Shards whose target stays leave the lock only after their last rows.
+            // Wait for the earlier rows of every dropped table, even if its merged target table is kept: a shard must
+            // not be removed from the lock before its last rows are written.
             uses.extend(ddl.table_defs.iter().map(|entry| (self.schemas.resource_of(&entry.table), Access::Exclusive)));
         }
+        // Add the ordering against suspensions that was collected for this transaction, as by `hold_table` above.
         uses.extend(self.detached.uses());
         Ok(Work::Ddl { ddl: Box::new(ddl), uses })
     }
@@ -123,17 +133,22 @@ impl DdlExecutor<'_> {
         plan: &DdlPlan,
     ) -> Result<Vec<StoredTableDef>, RunError> {
         let transaction = self.cursor.number();
+        // `instead` is an operator's `binlog skip` or `replace`, after which the target may lack the added columns.
         let runs = if event.instead.is_some() { Runs::Overridden } else { Runs::AsInSource };
+        // Tables to compare with the source afterwards, as after adding an AUTO_INCREMENT column.
         let to_check = self.tables_to_check(plan, event);
         let mut table_defs = self.follow(plan, online.living_on(), transaction, runs);
         table_defs.extend(self.online_ddl.follow_online_change(self.cursor, self.schemas, self.foreign_keys, online));
         self.add_checks(to_check, &mut table_defs);
         if !self.schemas.table_defs.is_stored(transaction) && !self.cursor.numbering.was_committed(transaction) {
+            // Record for validation which target tables keep rows that the source removes, as with a filtered TRUNCATE.
             kept_rows::record(self.schemas, plan, online.living_on(), transaction, &mut table_defs);
         }
+        // Each stream stores only the definitions of its own tables.
         table_defs.retain(|entry| self.detached.applies(&entry.table, transaction));
         if !table_defs.is_empty() && self.cursor.numbering.was_committed_elsewhere(transaction) {
-            // Its result is stored under another number.
+            // This number was committed before a source failover, but not with this DDL's definitions. So the new
+            // server's binlog has the transactions in a different order.
             return Err(self.cursor.error(&Error::OtherOrder { transaction }));
         }
         Ok(table_defs)
@@ -151,7 +166,8 @@ impl DdlExecutor<'_> {
             metadata.table_defs.iter().map(|it| &it.table).chain(metadata.suspended.iter().map(|it| &it.table));
         let mut uses: BTreeSet<_> = tables.map(|table| (self.schemas.resource_of(table), Access::Exclusive)).collect();
         uses.extend(self.detached.uses());
-        // Otherwise another stream could work on the table before an earlier DDL of its schema has run.
+        // A suspension waits for earlier DDL on the table's database. Otherwise the table's next stream could overtake,
+        // for example, the CREATE DATABASE. With `Access::After`, later DDL does not wait in turn.
         for row in &metadata.suspended {
             if is_schema(&row.table) {
                 let target = self.config.router.route_schema(&row.table.schema);
@@ -167,6 +183,7 @@ impl DdlExecutor<'_> {
         if uses.is_empty() || self.cursor.numbering.was_committed(self.cursor.number()) {
             return Work::Nothing;
         }
+        // A transaction without rows, XA events or archived binlog events: it only carries the metadata.
         let transaction = Transaction {
             changes: Vec::new(),
             n_bytes: 0,
@@ -209,7 +226,8 @@ impl DdlExecutor<'_> {
 
     /// Applies every piece about a replicated table to the source's definitions, whether it is executed or not. Returns
     /// what has to be stored: if a table has several new definitions, only the last one, because one row is stored per
-    /// table and transaction. `living_on`: tables that exist afterwards, although a piece drops them.
+    /// table and transaction. `living_on`: tables that an online schema change replaced with an unknown definition. A
+    /// synthetic DROP TABLE piece discards their old definition, but they still exist.
     pub(super) fn follow(
         &mut self,
         plan: &DdlPlan,
@@ -225,7 +243,8 @@ impl DdlExecutor<'_> {
             let lives_on = piece.target().is_some_and(|it| living_on.contains(&it)) && piece.renamed_to().is_none();
             let freed = if lives_on { FreedNames::None } else { FreedNames::by(piece) };
             let mut gone = self.schemas.catalog.take_sources(&freed);
-            // Nothing is known about a table that is not replicated, until it gets a name that is.
+            // In `RENAME TABLE ignored TO t`, the old name is not tracked. List it as an existing table, unless it is a
+            // view, so that `t` is recorded as existing.
             if let Some((from, to)) = piece.target().zip(piece.renamed_to())
                 && !is_replicated(self.config, &from)
                 && is_replicated(self.config, &to)
@@ -236,7 +255,8 @@ impl DdlExecutor<'_> {
             let mut changed = self.schemas.table_defs.follow(piece, &freed, &gone, transaction, runs);
             for (role, table) in piece.tables() {
                 self.schemas.catalog.source_changed(&table);
-                // A foreign key may name a table that is created later.
+                // Caching a route also registers the table as existing. So skip freed names, and the parent of a
+                // foreign key, which may be created only later.
                 if role != TableRole::ForeignKeyParent && !freed.contains(&table) {
                     // A missing route was already reported as an error where it matters.
                     let _route = self.schemas.route(&table);
@@ -246,6 +266,7 @@ impl DdlExecutor<'_> {
             self.note_rows_left(&mut changed, &plan.parts, runs);
             let rules = &self.config.block_allow;
             let replicated = changed.into_iter().filter(|StoredTableDef { table, .. }| {
+                // An entry with an empty table name holds a database's defaults.
                 if table.table.is_empty() { rules.allows_schema(&table.schema) } else { rules.allows_table(table) }
             });
             newest.extend(replicated.map(|entry| (entry.table.clone(), entry)));
@@ -253,8 +274,8 @@ impl DdlExecutor<'_> {
         newest.into_values().collect()
     }
 
-    /// Marks removed source tables as `RowsLeft` unless `parts` drop their target table. Dropping it also removes the
-    /// rows that other source tables left there.
+    /// Marks dropped or renamed source tables as `RowsLeft` if their target table stays, as after DROP TABLE of one
+    /// shard. If `parts` do drop a target table, the source tables that left rows in it earlier become `Gone`.
     fn note_rows_left(&mut self, changed: &mut Vec<StoredTableDef>, parts: &[Part], runs: Runs) {
         let mut removed = BTreeMap::new();
         for entry in changed.iter_mut().filter(|entry| entry.existence == Existence::Gone) {

@@ -37,7 +37,7 @@ pub(super) enum Presence {
     Later,
 }
 
-/// The tables of some targets, before the DDL that is being read.
+/// For selected target tables, the source tables that feed each one just before the DDL that is being read.
 #[derive(Debug, Default)]
 pub(super) struct Existing {
     by_target: BTreeMap<TableName, BTreeMap<TableName, Presence>>,
@@ -60,12 +60,14 @@ impl Existing {
         own.map(|(table, target, _)| (table, target)).collect()
     }
 
-    /// Whether the target's schema holds more than the tables of this one.
+    /// Whether the target database `target` holds a merged table, or a table from a source database other than
+    /// `schema`.
     pub(super) fn is_schema_shared(&self, schema: &str, target: &str) -> bool {
         self.has_merged_in(target) || self.guests(schema, target).next().is_some()
     }
 
-    /// The tables that a DDL waits for if it creates or changes a table of this target. `is_named`: by that DDL.
+    /// The lagging tables that a DDL on a source table of `target` must wait for. There are none if the target is
+    /// certainly shared: permanently, or with an existing table that the DDL does not name (`is_named`).
     pub(super) fn awaited(&self, target: &TableName, is_named: impl Fn(&TableName) -> bool) -> Vec<TableName> {
         let is_certain = |(table, presence): (&TableName, Presence)| presence == Presence::Exists && !is_named(table);
         let is_shared = self.stays_merged(target) || self.of_target(target).any(is_certain);
@@ -82,7 +84,7 @@ impl Existing {
         self.merged.iter().any(|target| target.schema == target_schema)
     }
 
-    /// The tables of other schemas that go to the target of this one.
+    /// The source tables outside `schema` that are routed into `target_schema`.
     fn guests(&self, schema: &str, target_schema: &str) -> impl Iterator<Item = (&TableName, Presence)> {
         let all = self.all().filter(move |(table, target, _)| table.schema != schema && target.schema == target_schema);
         all.map(|(table, _, presence)| (table, presence))
@@ -100,6 +102,7 @@ impl Existing {
         match existence {
             Existence::Exists => self.tables(target).insert(table.clone(), Presence::Exists),
             Existence::MayExist => self.tables(target).insert(table.clone(), Presence::MayExist),
+            // `RowsLeft`: dropped in the source, although its rows remain in the target.
             Existence::Gone | Existence::RowsLeft => self.tables(target).remove(table),
         };
     }
@@ -137,6 +140,7 @@ impl TableCensus<'_> {
         let target_of = |table: &TableName| self.schemas.target_name(table).filter(&is_wanted);
         existing.merged = self.config.merges.permanently_merged(self.recorded_merges());
         existing.merged.retain(&is_wanted);
+        // A table with a cached route exists. The next loop adds or corrects those that are known only by name.
         for routed in self.schemas.catalog.replicated().filter(|routed| is_wanted(&routed.target)) {
             existing.set(&routed.source, routed.target.clone(), Existence::Exists);
         }
@@ -147,7 +151,8 @@ impl TableCensus<'_> {
             // Everything that the DDL's plan depended on was stored before this stream started.
             return existing;
         }
-        // The main stream follows every table, or gets it back with its definition.
+        // A catch-up stream tracks only its own tables, and takes the others from `history`, the creations and drops
+        // that other streams have stored. The main stream tracks every table, or receives its state when it returns.
         if self.detached.stream() != StreamId::MAIN {
             for (table, existence) in
                 self.detached.history().before(number).filter(|(table, _)| !self.detached.has_table(table))
@@ -155,11 +160,15 @@ impl TableCensus<'_> {
                 target_of(table).into_iter().for_each(|target| existing.set(table, target, existence));
             }
         }
+        // `elsewhere` lists the detached tables outside this stream. A table being copied, or exists at a later
+        // position, may already have rows in the target.
         let copied = self.detached.elsewhere().filter(|row| row.is_to_copy()).map(|row| &row.table);
         for table in self.detached.history().existing_after(number).chain(copied) {
             let Some(target) = target_of(table) else { continue };
             existing.tables(target).entry(table.clone()).or_insert(Presence::Later);
         }
+        // For a lagging table, whatever was found above may be outdated. Without a position to resume from, it is
+        // stuck.
         for row in self.detached.elsewhere() {
             let Some(target) = target_of(&row.table).filter(|_| self.detached.is_behind_ddl(self.cursor, &row.table))
             else {

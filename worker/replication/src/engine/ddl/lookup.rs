@@ -71,6 +71,8 @@ pub(super) struct DdlLookup<'a> {
 impl DdlLookup<'_> {
     /// Succeeds once everything that the planner needs is known. Until then it requests what is missing.
     pub(super) fn complete(&mut self, event: &DdlEvent<'_>) -> Result<(), Blocked> {
+        // In order: whether other sources write to the same targets, the source's definitions, and whether the merged
+        // target table of a new shard exists already.
         let blocked = self
             .unknown_sharing(event)
             .map(Blocked::OtherSources)
@@ -89,11 +91,13 @@ impl DdlLookup<'_> {
             return None;
         }
         self.schemas.table_defs.found = DdlFindings::default();
+        // Nothing is needed if an earlier run has stored the DDL's result, or if the statement of an online schema
+        // change tool was rewritten, which does its own lookups.
         if self.schemas.table_defs.is_stored(transaction) || event.rewritten.is_some() {
             return None;
         }
         let statement = event.parsed.as_ref().ok().filter(|it| it.treatment() == Treatment::Ddl)?;
-        // The last piece needs all that the earlier ones need.
+        // Except for RENAME TABLE and IF EXISTS, only the last piece is examined: its lookups cover the earlier ones.
         let mut pieces = event.pieces().ok()?.to_vec();
         if let Err(blocked) = self.learn_missing_tables(&pieces) {
             return Some(blocked);
@@ -125,10 +129,12 @@ impl DdlLookup<'_> {
             _ => Ok(()),
         };
         let mut learned = learned.and_then(|()| self.learn_engine(&table, &piece));
+        // MariaDB may ignore the DROP CONSTRAINT of a foreign key in an ALTER that copies the table.
         if !self.cursor.numbering.was_committed(transaction) {
             learned = learned.and_then(|()| self.learn_ignored_drops(&table, &piece, event));
         }
-        // An operator who replaces the statement says that no key is lost.
+        // An `ALTER TABLE … RENAME TO` that copies the table may lose foreign keys in the source. With `binlog skip` or
+        // `replace` (`instead`), the operator vouches that it did not.
         if event.instead.is_none() && !self.cursor.numbering.was_committed(transaction) {
             learned = learned.and_then(|()| self.learn_lost_foreign_keys(&table, &piece));
         }
@@ -150,7 +156,8 @@ impl DdlLookup<'_> {
             .is_ok_and(|rank| !self.overlap.holds_all(table, &target, rank))
     }
 
-    /// MySQL and TiDB have no IF EXISTS for an ALTER or a RENAME. So it is left out if the target has no such table.
+    /// Finds the tables of MariaDB's `ALTER TABLE IF EXISTS` or `RENAME TABLE IF EXISTS` that the target lacks. MySQL
+    /// and TiDB have no such syntax, so the planner omits their pieces.
     fn learn_missing_tables(&mut self, pieces: &[Piece]) -> Result<(), Blocked> {
         let transaction = self.cursor.number();
         // The target may already reflect this statement.
@@ -174,12 +181,15 @@ impl DdlLookup<'_> {
             return Ok(());
         }
         let Ok(Route::To(routed)) = self.schemas.route(table) else { return Ok(()) };
+        // The target's definition is evidence only after earlier DDL on it has finished. Extracted columns, which a
+        // route adds, are removed from it because the source lacks them.
         if self.pending.is_postponed(self.cursor, &routed) {
             return Err(Blocked::Ddl(routed.target.clone()));
         }
         let target =
             self.schemas.target_table_def(&routed.target)?.map(|it| without_extracted_columns(&it, &routed.extracted));
         let answer = self.schemas.answer_from(self.cursor, table, self.cursor.stream.transaction_location())?;
+        // Likewise wait for a running DDL that renames a parent table or its columns: it changes the target's keys.
         if let Some(blocked) = self.foreign_keys.renamed_parent(self.schemas, self.pending, table) {
             return Err(blocked);
         }
@@ -197,7 +207,8 @@ impl DdlLookup<'_> {
                 });
                 with_keys.transpose().map_err(|_| FOREIGN_KEYS_CHANGED.to_owned())
             });
-        // If an earlier run has begun the ALTER, the target may show indexes that the ALTER itself added.
+        // If an earlier run has begun the ALTER, the target may show indexes that the ALTER itself added. Then ask only
+        // whether row values, rather than indexes too, depend on the missing definition.
         let is_begun = self.detached.was_begun(self.cursor.number());
         let needs = if is_begun { Translator::needs_table_def_for_rows } else { Translator::needs_table_def };
         match found {
@@ -205,19 +216,24 @@ impl DdlLookup<'_> {
             Err(why) if target.is_some_and(|target| needs(&self.config.translator, piece, &target)) => {
                 self.schemas.table_defs.found.doubts.insert(table.clone(), Doubt::Translation(why));
             }
+            // The table did not exist, or the DDL can be translated without its definition.
             Ok(None) | Err(_) => {}
         }
         Ok(())
     }
 
-    /// Infers from the source's later indexes whether the piece replaced the implicit index of a foreign key. The
-    /// result is not stored: the next owner looks it up again.
+    /// Infers from the source's later indexes whether the piece replaced an implicit index: one that the server created
+    /// for `FOREIGN KEY (a)` and silently drops at `ADD KEY (a, b)`. The result is not stored, but looked up again
+    /// after a restart.
     fn learn_implicit_keys(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
         let Some(before) = self.schemas.table_defs.table(table) else { return Ok(()) };
+        // Each variant is a guess about which indexes are implicit. The choice matters only if the variants have
+        // different indexes after the piece (`lead_apart`).
         let variants = before.variants_before(piece);
         if variants.len() < 2 || !lead_apart(&variants, piece) {
             return Ok(());
         }
+        // Whether the generated name of a new index, such as `a` or `a_2`, depends on the guess.
         let has_open_names = before.leaves_key_names_open(piece);
         let answer = self.schemas.answer_from(self.cursor, table, self.cursor.stream.transaction_location())?;
         match answer.lineage.likeliest(&variants) {
@@ -270,8 +286,8 @@ impl DdlLookup<'_> {
         self.schemas.target_table_def(&target)
     }
 
-    /// The main stream may have executed a later ALTER DATABASE, so a catch-up stream cannot leave `CHARACTER SET DEFAULT`
-    /// to the target.
+    /// Determines the database's charset for an ALTER with `CHARACTER SET DEFAULT`. Only a stream for lagging tables
+    /// needs it: the main stream may already have executed a later ALTER DATABASE in the target.
     fn learn_named_default(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
         let is_known = self.schemas.table_defs.schema_defaults(&table.schema).is_some();
         if self.detached.stream() == StreamId::MAIN || is_known || !piece.names_schema_charset() {
@@ -285,7 +301,7 @@ impl DdlLookup<'_> {
                 let why = format!("it uses the default charset of its schema, which was changed later ({change})");
                 self.schemas.table_defs.found.doubts.insert(table.clone(), Doubt::Translation(why));
             }
-            // The table is dropped with its schema.
+            // The database is dropped later, and the table with it, so its charset does not matter.
             (None, _) => {}
         }
         Ok(())
@@ -294,6 +310,7 @@ impl DdlLookup<'_> {
     /// Determines the database's default charset at a CREATE TABLE. The current default applies unless it was changed
     /// later; in that case it may still be inferred from the new table.
     fn learn_schema(&mut self, table: &TableName, create: &CreateTable) -> Result<(), Blocked> {
+        // Without the source's list of collations, charsets are not determined at all.
         let determines_charsets = !self.config.charsets.collations.is_empty();
         let is_known = self.schemas.table_defs.schema_defaults(&table.schema).is_some();
         let finds_table = create.if_not_exists && self.schemas.table_defs.table(table).is_some();
@@ -309,12 +326,14 @@ impl DdlLookup<'_> {
             return Ok(());
         }
         let lineage = &self.schemas.answer_from(self.cursor, table, self.cursor.after_event())?.lineage;
-        // With IF NOT EXISTS the table may be older than this default.
+        // If no later DDL changed the table's default charset, it still shows the one inherited from the database. With
+        // IF NOT EXISTS that is no evidence, because the table may be older than this statement.
         if let Some(last) = lineage.with_same_default().filter(|_| !create.if_not_exists) {
             let (charset, collation) = (last.charset.clone(), last.collation.clone());
             self.keep_for_ddl(schema, Arc::new(Table { charset, collation, ..Table::default() }));
             return Ok(());
         }
+        // The unknown default matters only if a column inherits it, in this statement or in a later ALTER.
         let inherits = |element: &Element| matches!(element, Element::Column(def) if inherits_charset(&def.column));
         if create.elements.iter().any(inherits) || lineage.uses_default() {
             let change = of_schema.change_of_schema.as_deref().unwrap_or("the schema is gone");
@@ -325,7 +344,9 @@ impl DdlLookup<'_> {
         Ok(())
     }
 
-    /// Only InnoDB keeps foreign keys, and the binlog does not have the default engine of the session.
+    /// Determines whether the source kept the foreign keys that the piece defines without naming an engine. InnoDB
+    /// keeps them and MyISAM ignores them, but the binlog lacks the session's default engine. The table's current state
+    /// decides or, failing that, the server's default.
     fn learn_engine(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
         let is_new = piece.kind() == StatementKind::CreateTable;
         let n_keys = piece.n_keys_without_engine(self.schemas.table_defs.table(table).filter(|_| !is_new));
@@ -352,12 +373,15 @@ impl DdlLookup<'_> {
             return Ok(());
         }
         let answer = self.schemas.answer_from(self.cursor, table, self.cursor.after_event())?;
-        // MariaDB does not log the statement if it finds a view.
+        // MySQL also logs the statement if a view has the name; MariaDB does not. A later DROP VIEW or DROP TABLE shows
+        // which it was; without one, the source's current state does.
         let is_view_now = answer.now.is_none() && self.schemas.views.contains(table);
         if self.config.flavor == Flavor::MySql && answer.is_removed_as_view.unwrap_or(is_view_now) {
             self.schemas.table_defs.found.has_found_view = true;
             return Ok(());
         }
+        // Build in memory the table that the statement would create (`true`: case-sensitive names). If the source's
+        // current table cannot have come from it, another table already existed.
         let mut tracker = Tracker::new(true);
         for (_, like) in piece.tables().filter(|(role, _)| *role == TableRole::LikeSource) {
             self.schemas.table_defs.table(&like).into_iter().for_each(|it| tracker.put(like.clone(), it.clone()));
@@ -376,9 +400,11 @@ impl DdlLookup<'_> {
         Ok(())
     }
 
-    /// Whether the table may have existed with the columns of its merged target, which give rows another meaning.
+    /// Whether the shard may have existed before its CREATE TABLE IF NOT EXISTS, with the merged target table's column
+    /// order or types instead of those of `created`. Its rows would then be decoded wrongly.
     fn may_be_older_shard(&mut self, table: &TableName, created: &Table) -> Result<bool, Blocked> {
         let merges = &self.config.merges;
+        // `is_listed`: the task has recorded all its tables, so only one marked `MayExist` is in doubt.
         let may_exist = !merges.is_listed
             || self.schemas.table_defs.without_table_def().any(|(name, it)| name == table && it == Existence::MayExist);
         let target = self.schemas.target_name(table);
@@ -401,7 +427,8 @@ impl DdlLookup<'_> {
             return Ok(true);
         }
         let Ok(Some(target)) = self.schemas.target_of(table) else { return Ok(false) };
-        // A DDL that still runs has removed the table here, or it would be known.
+        // A DDL that is still running on the target table must be removing it: after any other, the table would be
+        // known to exist.
         let is_running = self.pending.changes_any(&self.schemas.catalog.uses(&target));
         if is_running || self.config.merges.may_be_merged(&target) {
             return Ok(false);
@@ -409,6 +436,8 @@ impl DdlLookup<'_> {
         Ok(self.table_in_target(table)?.is_some())
     }
 
+    /// Records a definition from before the DDL. It is stored under the last earlier transaction that is not a running
+    /// DDL, because under a DDL's number it would count as that DDL's result.
     fn keep_for_ddl(&mut self, name: TableName, table_def: Arc<Table>) {
         let earlier = self.pending.last_other_before(self.cursor.number());
         self.schemas.table_defs.learn_before_ddl(name, table_def, earlier);

@@ -46,7 +46,8 @@ impl OnlineChange {
         (self.rewritten.pieces != self.own).then_some(&self.rewritten.pieces)
     }
 
-    /// See [`Rewritten::living_on`].
+    /// The real tables whose definition after a swap is unknown ([`Rewritten::living_on`]). They still exist: `pieces`
+    /// has a DROP TABLE for them only to discard the tracked definition.
     pub(in crate::engine) fn living_on(&self) -> &[TableName] {
         &self.rewritten.living_on
     }
@@ -80,7 +81,8 @@ impl OnlineDdl {
         let Some(patterns) = &self.config.online_ddl else { return Ok(OnlineChange::default()) };
         let own = event.ddl_pieces().to_vec();
         if schemas.table_defs.is_stored(cursor.number()) {
-            // A former owner has committed the statement and its effect on the tool tables.
+            // An earlier run has committed the statement and its effect on the tool tables. Keep only the pieces that
+            // involve no tool table.
             let is_real =
                 |piece: &&Piece| changed_tables(piece).iter().all(|it| patterns.kind(&it.table) == TableKind::Real);
             let rewritten = Rewritten { pieces: own.iter().filter(is_real).cloned().collect(), ..Rewritten::default() };
@@ -109,6 +111,8 @@ impl OnlineDdl {
             let table_defs = self.swap_table_defs(cursor, pending, schemas, &table)?;
             looked_up.insert(table, table_defs);
         };
+        // A `problem` means that no safe ALTER was found for the swap, so an operator must decide. Once one has, DM
+        // does not know what the target executed, and cannot undo it.
         if event.instead.is_some() {
             rewritten.undos.clear();
         } else if let Some((table, problem)) = rewritten.problem.take() {
@@ -131,9 +135,12 @@ impl OnlineDdl {
         for table in change.own.iter().flat_map(changed_tables) {
             self.forbid_undo(&table);
             if change.pieces().is_some() {
+                // A definition that was fetched from the source for this swap is not valid for later positions.
                 schemas.table_defs.forget_answer(&table);
             }
-            // In both cases a DROP TABLE may have been followed, although the table lives on.
+            // A DROP TABLE may have removed this table from the foreign key tracking although the target still has it:
+            // the tool dropped it to free its name for the ghost (`keeps` names such a table), or a swap with a
+            // `problem` produced a synthetic DROP. So its foreign keys must be looked up again.
             let is_kept = schemas.table_defs.tool_tables().values().any(|known| known.keeps() == Some(&table));
             if is_kept || change.rewritten.problem.is_some() {
                 foreign_keys.look_up_again(table);
@@ -154,8 +161,11 @@ impl OnlineDdl {
         route: &Route,
     ) {
         self.forbid_undo(table);
+        // The rest concerns tool tables, whose rows are never replicated.
         let (Route::Ignored, Some(patterns)) = (route, &self.config.online_ddl) else { return };
         let known = match schemas.table_defs.tool_tables().get(table) {
+            // The real table gets rows while it is named `_t_del`. The target misses them, so renaming it back is no
+            // longer harmless.
             Some(ToolTable::Original { of, is_changed: false }) => {
                 ToolTable::Original { of: of.clone(), is_changed: true }
             }
@@ -194,12 +204,15 @@ impl OnlineDdl {
                 schemas.target_table_def(&routed.target)?.map(|it| without_extracted_columns(&it, &routed.extracted));
         }
         let answer = schemas.answer_from(cursor, table, cursor.stream.span().end)?;
+        // The source's current definition is the one after the swap only if no later DDL changed the columns.
         let after = answer.now.clone().filter(|_| matches!(answer.since, Since::Unchanged));
+        // `is_split`: for TiDB, an ALTER is executed clause by clause.
         Ok(SwapTableDefs { after, target, is_split: self.config.dialect == Dialect::TiDb })
     }
 }
 
-/// A statement that cannot be read may have altered every ghost that it names.
+/// Discards the saved DDL of every ghost whose name occurs in an unreadable statement, which may have altered it. The
+/// swap then derives the ALTER by comparing definitions.
 fn forget_statements(schemas: &Schemas, sql: &str, rewritten: &mut Rewritten) {
     let sql = sql.to_lowercase();
     for (name, known) in schemas.table_defs.tool_tables() {

@@ -35,6 +35,7 @@ pub(in crate::engine) struct Text {
     pub(in crate::engine) sql: String,
     /// The charset in which the text is not valid, so that its meaning is not certain.
     pub(in crate::engine) unreadable: Option<&'static str>,
+    /// The session's default database, for unqualified table names.
     pub(in crate::engine) schema: String,
     pub(in crate::engine) context: ParseContext,
     pub(in crate::engine) session: DdlSession,
@@ -86,6 +87,7 @@ impl Text {
     pub(in crate::engine) fn statement(&self, config: &Config) -> Result<Statement, dm_ddl::Error> {
         let mut statement = dm_ddl::parse_from_source(&self.sql, &self.context)?;
         Spelling::new(config).correct(&mut statement);
+        // Refuse to guess the meaning of an ambiguous DDL, unless it concerns only databases that are not replicated.
         if self.is_ambiguous && statement.treatment() == Treatment::Ddl {
             let mut schemas = statement.tables.iter().map(|it| it.qualified(&self.schema).schema);
             if schemas.any(|it| config.block_allow.allows_schema(&it)) {
@@ -169,6 +171,7 @@ impl<'a> DdlEvent<'a> {
     /// The statement for messages, followed by its replacement if it has one.
     pub(in crate::engine) fn shown(&self) -> String {
         let texts: Vec<&str> = self.rewritten.into_iter().flatten().map(Piece::text).collect();
+        // CREATE TABLE … SELECT may contain user data, so its literals are hidden.
         if self.parsed.as_ref().is_ok_and(Statement::fills_by_query) {
             without_values(&self.text.sql, &self.text.context)
         } else if texts.is_empty() {
@@ -192,6 +195,7 @@ pub(super) struct DdlObjects {
     pub(super) loose_parents: Vec<TableName>,
     pub(super) is_rename: bool,
     pub(super) adds_foreign_key: bool,
+    /// For CREATE, ALTER or DROP DATABASE: the kind of statement and the database.
     pub(super) schema: Option<(StatementKind, String)>,
 }
 
@@ -201,6 +205,7 @@ impl DdlObjects {
     }
 }
 
+/// Collects the objects that the DDL names. They determine which binlog reader executes it, and what it waits for.
 pub(super) fn named_tables(config: &Config, event: &DdlEvent<'_>) -> DdlObjects {
     let mut named = DdlObjects::default();
     for piece in event.ddl_pieces() {
@@ -209,12 +214,15 @@ pub(super) fn named_tables(config: &Config, event: &DdlEvent<'_>) -> DdlObjects 
         named.tables.extend(piece.tables().filter(|(role, _)| *role != TableRole::ForeignKeyParent).map(|(_, it)| it));
         named.is_rename |= renames_table(config, piece);
         let Some(child) = piece.target().filter(|child| is_followed(config, child)) else { continue };
+        // To get the foreign keys of a CREATE TABLE, apply it to an empty in-memory schema (`true`: case-sensitive).
         let mut created = Tracker::new(true);
         created.apply(piece);
         let of_create = created.table(&child).into_iter().flat_map(|table| &table.foreign_keys);
         for key in of_create.chain(piece.added_foreign_keys()) {
             let parent = Spelling::new(config).of_table(&key.parent(&child));
             named.adds_foreign_key = true;
+            // `connects`: the target checks the key or DM replays its cascades, so both tables' rows must stay in
+            // order.
             if connects(config, key) {
                 named.parents.push(parent);
             } else if is_replicated(config, &child) {
@@ -249,8 +257,9 @@ fn renames_table(config: &Config, piece: &Piece) -> bool {
     !names.iter().any(is_tool) && names.iter().any(|table| is_replicated(config, table))
 }
 
-/// MySQL includes this setting in statements that define a TIMESTAMP, since 8.0. MariaDB has a flag, reliably since
-/// 10.10; before that, it was a setting of the whole server.
+/// The session's `explicit_defaults_for_timestamp`: `Plain` for ON, `Automatic` for OFF. Since 8.0, MySQL logs it with
+/// statements that define a TIMESTAMP. MariaDB has a flag, reliably since 10.10. Otherwise the server's global setting
+/// applies.
 fn timestamps(config: &Config, status: &StatusVars<'_>) -> Timestamps {
     const WITH_FLAG: u32 = 101_000;
     let has_flag = config.flavor == Flavor::MariaDb && config.source_version >= Some(WITH_FLAG);
@@ -265,7 +274,8 @@ fn timestamps(config: &Config, status: &StatusVars<'_>) -> Timestamps {
     }
 }
 
-/// The defaults of the event's session, where it had others than the server.
+/// The session's `collation_server` and its default collation for utf8mb4, which apply where a DDL names none. MySQL
+/// logs the latter as `default_collation_for_utf8mb4`, and MariaDB in `character_set_collations`.
 fn charsets(config: &Config, status: &StatusVars<'_>) -> CharsetDefaults {
     let name = |number: u16| config.charsets.collations.get(&number).cloned();
     let of_session = status.default_collation_for_utf8mb4.or_else(|| {

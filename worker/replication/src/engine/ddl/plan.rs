@@ -75,8 +75,11 @@ pub(super) struct DdlRefusal {
 #[derive(Debug)]
 pub(super) struct DdlPlanner<'a> {
     pub(super) config: &'a Config,
+    /// The routes and the cached target table definitions.
     pub(super) catalog: &'a Catalog,
+    /// Which target tables and databases the task's other sources write to.
     pub(super) sharing: &'a Sharing,
+    /// Which tables of this source feed the affected target tables.
     pub(super) existing: &'a Existing,
     pub(super) views: &'a Views,
     pub(super) overlap: &'a OverlapFilter,
@@ -99,6 +102,7 @@ impl DdlPlanner<'_> {
                 plan.parts.extend(self.given_parts(sql, event.text)?);
             }
         }
+        // A shard's DDL runs later, when the lock orders it, so one event cannot also execute statements now.
         if let Some(table) = plan.shards.keys().next().cloned()
             && !(plan.parts.is_empty() && plan.warnings.is_empty())
         {
@@ -115,6 +119,7 @@ impl DdlPlanner<'_> {
             Ok(statement) => statement,
             // The operator decides what to execute; the source's table definition has to be read again.
             Err(_) if event.instead.is_some() => return Ok(()),
+            // An event filter's SQL pattern can skip even a statement that cannot be parsed.
             Err(_) if self.is_unknown_statement_dropped(&event.text.sql)? => return Ok(()),
             Err(cause) => return Err(Error::ParseDdl(cause.clone())),
         };
@@ -123,6 +128,7 @@ impl DdlPlanner<'_> {
             if statement.treatment() != Treatment::Ddl {
                 return Ok(());
             }
+            // CREATE TABLE … SELECT was logged as a statement, so the binlog lacks the new table's rows.
             if statement.fills_by_query()
                 && let Some(table) = statement.tables.first().map(|it| it.qualified(&event.text.schema))
                 && self.config.block_allow.allows_table(&table)
@@ -136,6 +142,7 @@ impl DdlPlanner<'_> {
         }
         let pieces = event.pieces().map_err(Error::ParseDdl)?;
         let named: Vec<TableName> = pieces.iter().flat_map(changed_tables).collect();
+        // Make scratch copies of all changed tables first, so that renaming a parent also updates its children's keys.
         self.table_defs.include(named.iter().cloned());
         let (n_before, mut renames) = (plan.parts.len(), Vec::new());
         // Reduce each piece to what took effect in the source, and skip it if the target already includes it. Otherwise
@@ -147,10 +154,12 @@ impl DdlPlanner<'_> {
                 continue;
             }
             let before = piece.target().and_then(|table| self.table_defs.table(&table));
+            // Spell out the NOT NULL and defaults that `explicit_defaults_for_timestamp=OFF` gives TIMESTAMP columns.
             let piece = piece.with_timestamps(event.text.session.timestamps, before).map_err(Error::ParseDdl)?;
             // Without an ENGINE clause, the statement does not show whether the source ignored its foreign keys.
             let unnamed = self.table_defs.found().unnamed_engine.map_or(ForeignKeyFate::Kept, |engine| engine.keys);
             let Some(piece) = piece.without_ignored_keys(before, unnamed).map_err(Error::ParseDdl)? else { continue };
+            // Remove the DROP CONSTRAINT clauses that MariaDB ignored. `None` means that nothing is left of the piece.
             let ignored = &self.table_defs.found().ignored_drops;
             let Some(piece) = piece.without_drops_of(ignored).map_err(Error::ParseDdl)? else { continue };
             if event.instead.is_none() {
@@ -163,6 +172,8 @@ impl DdlPlanner<'_> {
             let schema = piece.target().and_then(|table| self.table_defs.schema_defaults(&table.schema));
             let written_out = piece.with_charsets(&event.text.charsets, schema).map_err(Error::ParseDdl)?;
             if event.instead.is_none() {
+                // The text for the filters' SQL patterns. For an online schema change, it is the DDL on the real table,
+                // not the tool's RENAME.
                 let sql = if event.rewritten.is_some() { piece.text() } else { &event.text.sql };
                 let parts = match self.kept(&written_out, sql)? {
                     Some(kept) => {
@@ -172,6 +183,7 @@ impl DdlPlanner<'_> {
                     }
                     None => Vec::new(),
                 };
+                // Text that is invalid in its charset is an error only if some of it would reach the target.
                 if let (Some(charset), false) = (event.text.unreadable, parts.is_empty() && plan.shards.is_empty()) {
                     return Err(Error::Unreadable { charset });
                 }
@@ -197,7 +209,8 @@ impl DdlPlanner<'_> {
                 format!("{table}: the source no longer shows which engine it had; its foreign keys are {done}, as for the source's default_storage_engine")
             }));
         }
-        // These steps need the parts of all pieces together. Statements that an operator injected stay first.
+        // With the parts of all pieces known: create the databases that routes need, rejoin the pairs of a RENAME
+        // TABLE, and rename foreign keys that are named after their table. Injected statements stay first.
         let parts = plan.parts.split_off(n_before);
         plan.parts.extend(self.missing_schemas(&plan.followed, &parts)?);
         plan.parts.extend(self.with_renames_joined(parts)?);

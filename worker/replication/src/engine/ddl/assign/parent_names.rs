@@ -22,7 +22,8 @@ impl DdlAssigner<'_> {
     /// The caller suspends the DDL's tables, with the returned one as their *partner*. `detached` knows which tables
     /// this stream applies (`has_table`), and which lag behind the main stream, the subtask's regular binlog reader.
     pub(super) fn table_to_wait_for(&self, named: &DdlObjects, own: &TableName) -> Result<Option<TableName>, Blocked> {
-        // The target of a shard keeps its name.
+        // Only a parent in another stream can be renamed out of order, and only if it is not a shard: a merged target
+        // table is never renamed.
         let can_be_renamed = |parent: &&TableName| {
             let is_merged =
                 |target| self.config.merges.is_known_merged(&target, self.schemas.catalog.is_known_to_lock(&target));
@@ -35,9 +36,11 @@ impl DdlAssigner<'_> {
         // Once the main stream has passed this DDL, it has no earlier DDL left and has reported which tables are
         // behind.
         if self.detached.stream() != StreamId::MAIN && !self.detached.has_main_passed_ddl(self.cursor) {
+            // The event is handled again when the main stream has passed it.
             return Err(Blocked::SchemaDdl(own.clone()));
         }
-        // This stream does not know the DDLs that other tables have still to execute.
+        // A new key waits for its lagging parent. A RENAME waits for any lagging table if the source uses foreign keys,
+        // because this stream cannot see whether that table has yet to add a key that references the old name.
         let may_add_key = named.is_rename && self.detached.has_foreign_keys();
         let mut behind = self.detached.behind(self.cursor.number()).filter(|table| !self.detached.has_table(table));
         Ok(behind.find(|table| may_add_key || parents.contains(table)).cloned())

@@ -49,6 +49,7 @@ impl DdlAssigner<'_> {
         let Some((kind, schema)) = named.schema.as_ref().filter(|_| is_open) else { return Ok(Assignment::ThisStream) };
         let (name, is_drop) = (schema_name(schema), *kind == StatementKind::DropDatabase);
         let mut own = self.known_in(schema);
+        // Fail if a source failover has changed the order of transactions since these names were detached.
         self.detached.check_table_order(self.cursor, &name)?;
         own.iter().filter(|_| is_drop).try_for_each(|table| self.detached.check_table_order(self.cursor, table))?;
         // From here on, `own` holds the schema's tables that this stream applies.
@@ -61,7 +62,8 @@ impl DdlAssigner<'_> {
             return Err(Blocked::SchemaDdl(name).into());
         }
         if !is_drop && !scope_before(self.config, self.schemas, plan, event).stops_rows {
-            // The tables' rows keep replicating. Their DDLs wait for the schema anyway.
+            // This CREATE or ALTER DATABASE does not conflict with row changes, so the tables need not be suspended.
+            // Their own later DDLs wait for the schema anyway.
             own.clear();
         }
         // Collect what must reach the DDL first. If another stream has the schema, that stream executes the DDL, and
@@ -86,7 +88,9 @@ impl DdlAssigner<'_> {
             partners.extend(awaited);
             partners.sort();
             partners.dedup();
-            // The coordinator knows whether one of them has a DDL running, and gives the schema a stream afterwards.
+            // In a MySQL target, ALTER DATABASE waits for running DDL in the database and blocks all queries there
+            // meanwhile. A catch-up stream may be running such a DDL, so the schema is suspended. The coordinator,
+            // which assigns tables to streams, resumes it when none is running.
             may_meet_ddl = *kind == StatementKind::AlterDatabase
                 && self.config.dialect.alters_schema_under_lock()
                 && self.detached.stream() == StreamId::MAIN
@@ -102,7 +106,8 @@ impl DdlAssigner<'_> {
         let mut leaving = self.foreign_key_resolver().fk_group(&Vec::from_iter(own))?;
         leaving.extend(has_schema.then(|| name.clone()));
         leaving.retain(|table| self.detached.has_table(table));
-        // Foreign keys may connect any of them, so each names the one before it.
+        // Link them as partners so that all resume in one stream: the schema names what it waits for, and each table
+        // names the schema and the previous table.
         let (mut suspended, mut previous) = (Vec::new(), None);
         for table in leaving {
             let mut row =
@@ -113,6 +118,7 @@ impl DdlAssigner<'_> {
             };
             suspended.push(row);
         }
+        // Discard the cached lookups of which targets other sources write to: they may be outdated by the next DDL.
         self.schemas.sharing.forget();
         Ok(Assignment::OtherStream(suspended))
     }
@@ -130,6 +136,7 @@ impl DdlAssigner<'_> {
     fn awaited_by_schema(&self, kind: StatementKind, schema: &str) -> Vec<TableName> {
         let Ok(target_schema) = self.config.router.route_schema(schema) else { return Vec::new() };
         let existing = self.census().existing(|_| kind != StatementKind::CreateDatabase);
+        // A target that other sources write to is spared in any case, so there is no need to wait for its tables.
         let is_ours = |object| !self.schemas.sharing.with_others(&self.config.merges.others, &object);
         let mut awaited = Vec::new();
         if is_ours(TargetObject::Schema(target_schema.clone())) {

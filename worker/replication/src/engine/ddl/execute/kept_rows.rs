@@ -29,9 +29,11 @@ pub(super) fn record(
         if let Some(entry) = stored.iter_mut().find(|entry| entry.table == table) {
             entry.kept_rows = kept_rows;
         } else if plan.followed.iter().all(empties) {
+            // TRUNCATE changes no definition, so store the unchanged one to carry the mark.
             let entry = schemas.table_defs.entry(&table, ddl);
             stored.push(StoredTableDef { existence: Existence::Exists, kept_rows, ..entry });
         } else if plan.followed.iter().all(|piece| piece.kind() == StatementKind::DropTable) {
+            // The dropped table was not tracked, so it has no entry yet.
             stored.push(StoredTableDef { kept_rows, ..schemas.table_defs.entry(&table, ddl) });
         }
     }
@@ -51,11 +53,13 @@ fn find(schemas: &Schemas, plan: &DdlPlan, stored: &[StoredTableDef]) -> BTreeMa
             // RENAME and EXCHANGE PARTITION move the rows to their other table.
             let receiver = changed_tables(piece).into_iter().find(|other| other != table);
             let to = receiver.as_ref().and_then(|it| schemas.target_name(it));
+            // Skip tables that are not replicated, and moves within one target table.
             let Some(mut from) = schemas.target_name(table).filter(|it| Some(it) != to.as_ref()) else { continue };
+            // `is_dropped` is true if any executed statement changes the target table, including TRUNCATE and RENAME.
             if !schemas.is_dropped(table, &plan.parts) && !plan.shards.contains_key(table) {
                 found.insert(table.clone(), KeptRows::In(from));
             } else if let Some((receiver, to)) = receiver.zip(to) {
-                // A swap passes the rows through a temporary name.
+                // In `RENAME TABLE a TO tmp, b TO a, tmp TO b`, the rows that reach `b` come from `a`, not `tmp`.
                 if let (Some(KeptRows::Moved { from: origin, .. }), false) = (found.get(table), empties(piece)) {
                     from = TableName::clone(origin);
                 }

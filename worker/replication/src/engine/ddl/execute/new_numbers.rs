@@ -27,23 +27,29 @@ impl DdlExecutor<'_> {
     /// definitions.
     pub(super) fn tables_to_check(&mut self, plan: &DdlPlan, event: &DdlEvent<'_>) -> BTreeSet<TableName> {
         let (ddl, config, table_defs) = (self.cursor.number(), self.config, &self.schemas.table_defs);
+        // An earlier run has committed the DDL, and stored its pending comparisons with it.
         if table_defs.is_stored(ddl) || self.cursor.numbering.was_committed(ddl) {
             return BTreeSet::new();
         }
-        // An operator who replaces the statement decides about the rows.
+        // After `binlog skip` or `replace` (`instead`), the operator is responsible for the rows. `plan.shards` holds
+        // DDL that runs later, on a merged target table.
         let is_executed = event.instead.is_none() && !(plan.parts.is_empty() && plan.shards.is_empty());
         let needs_check = |piece: &Piece| {
             let Some(table) = piece.target().filter(|_| is_executed) else { return false };
+            // `Numbers` are AUTO_INCREMENT values. `Checked` conversions are verified by a query before the ALTER;
+            // `Unchecked` values can only be verified by a comparison.
             match config.translator.computed_values(piece, table_defs.table(&table)) {
                 None => false,
                 Some(ComputedValues::Numbers) => true,
-                // A filtered table differs on purpose, so it is neither repaired nor suspended.
+                // A table with a row filter differs on purpose. The validator compares it, but replication does not
+                // depend on the result.
                 Some(ComputedValues::Unchecked | ComputedValues::Checked) if config.filters_rows_of(&table) => {
                     self.questions.push_back(Command::Compare(piece.renamed_to().unwrap_or(table)));
                     false
                 }
                 Some(ComputedValues::Unchecked) => true,
-                // The merged table has its own definition, for which the query may be ignored.
+                // A shard's ALTER is translated again for the merged table, where a failure of that query may be
+                // ignored. So a shard is always compared.
                 Some(ComputedValues::Checked) => plan.shards.contains_key(&table),
             }
         };

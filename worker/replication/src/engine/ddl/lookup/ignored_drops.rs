@@ -34,8 +34,10 @@ impl DdlLookup<'_> {
                 let given = event.text.statements(event.instead);
                 !given.is_empty() && !given.iter().any(|sql| has_word(sql, name))
             });
-            // Only a setting of the session can make this clause alone copy the table.
+            // An unknown outcome matters only if DM replays the key's cascades and the ALTER has other clauses. On its
+            // own, DROP CONSTRAINT copies the table only if a session setting forces that.
             let matters = self.config.cascades && key.changes_rows() && piece.alter_changes().count() > 1;
+            // The lineage begins with this ALTER, so `Some(true)` means that the key survived it.
             match lineage.outlives_first_piece(&key).or(said) {
                 Some(true) => self.schemas.table_defs.found.ignored_drops.push(name.to_owned()),
                 // This matters even if the table is dropped later, because cascades propagate to its own children.

@@ -22,6 +22,7 @@ impl DdlLookup<'_> {
     pub(super) fn learn_lost_foreign_keys(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
         let Some(new_name) = piece.renamed_to().filter(|_| piece.may_lose_foreign_keys()) else { return Ok(()) };
         let at_risk = self.tables_at_risk(table, &new_name);
+        // If DM replays cascades, any child table without a tracked definition may reference this table too.
         let is_unknown = |child: &&TableName| {
             self.config.cascades && *child != table && self.schemas.table_defs.table(child).is_none()
         };
@@ -44,8 +45,9 @@ impl DdlLookup<'_> {
                 KeysThen::Known(keys) if *name == new_name || !is_renamed_back => {
                     found.insert(name.clone(), keys.clone());
                 }
-                // A key that is dropped later has not been lost.
+                // A later DROP FOREIGN KEY on the renamed table proves that its keys survived this ALTER.
                 KeysThen::Dropped { .. } if *name == new_name => {}
+                // A later rename or drop, of a key or a table, hides what the ALTER did.
                 KeysThen::Known(_) | KeysThen::Dropped { .. } | KeysThen::MayBeDropped { .. } | KeysThen::Hidden => {
                     is_open |= has_cascades
                 }
@@ -57,6 +59,7 @@ impl DdlLookup<'_> {
             self.schemas.table_defs.found.doubts.insert(table.clone(), Doubt::Translation(why.to_owned()));
         }
         self.schemas.table_defs.found.foreign_keys_after = found;
+        // The answers describe this position, and must not be reused for a later one.
         at_risk
             .keys()
             .chain(&unknown)
@@ -75,11 +78,13 @@ impl DdlLookup<'_> {
         {
             return Ok(keys.iter().any(|key| key.changes_rows() && parent.contains(&&key.parent(child))));
         }
+        // The source no longer shows the child's keys at this position, so use those of its target table.
         let refers = |key: &ForeignKey| key.changes_rows() && Some(key.parent(&target)) == in_target;
         Ok(self.schemas.target_table_def(&target)?.is_some_and(|it| it.foreign_keys.iter().any(refers)))
     }
 
-    /// The names after the ALTER of the tables that may lose keys, each with whether one of these changes rows.
+    /// The tables that may lose keys: the renamed one and its known children, under their names after the ALTER. The
+    /// value is true if such a key has an action like CASCADE or SET NULL (`changes_rows`).
     fn tables_at_risk(&self, table: &TableName, new_name: &TableName) -> BTreeMap<TableName, bool> {
         let (spelling, mut at_risk) = (Spelling::new(self.config), BTreeMap::new());
         for (name, table_def) in self.schemas.table_defs.tables() {

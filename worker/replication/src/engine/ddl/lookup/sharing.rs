@@ -24,11 +24,13 @@ impl DdlLookup<'_> {
         }
         let pieces = event.ddl_pieces();
         for schema in pieces.iter().filter(|it| it.kind() == StatementKind::DropDatabase).filter_map(Piece::database) {
-            // If these tables exist, they are dropped with their schema.
+            // Cache the routes of tables that are known only by name, so that they count among the dropped tables.
             for (table, _) in self.schemas.table_defs.without_table_def().filter(|(table, _)| table.schema == schema) {
                 let _route = self.schemas.catalog.route(self.config, table);
             }
         }
+        // Without `shard-mode`, a CREATE runs whether or not its target is shared. `is_unknown_to_ddl`: the other
+        // sources' rules leave the question open, and no answer is cached.
         let unknown: Vec<TargetObject> = pieces
             .iter()
             .filter(|piece| self.config.merges.is_sharded || !is_creation(piece))
@@ -62,6 +64,7 @@ impl DdlLookup<'_> {
         }
         let created = event.ddl_pieces().iter().find(|piece| piece.kind() == StatementKind::CreateTable)?.target()?;
         let target = self.schemas.target_of(&created).ok()??;
+        // If the definition is not cached, this requests it and returns what to wait for as the error.
         self.schemas.target_table_def(&target).err()
     }
 }

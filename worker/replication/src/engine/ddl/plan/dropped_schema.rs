@@ -17,6 +17,7 @@ use super::{DdlPlan, DdlPlanner, merged::stays};
 use crate::engine::{Error, ddl::existing::Presence, read::Part};
 
 impl DdlPlanner<'_> {
+    /// The target's statements for `piece`, the DROP DATABASE of the source database `schema`.
     pub(super) fn drop_schema(&self, piece: &Piece, schema: &str, plan: &mut DdlPlan) -> Result<Vec<Part>, Error> {
         let target_schema = self.config.router.route_schema(schema).map_err(Error::Route)?;
         let (mut drops, mut schema_stays) = (Vec::new(), self.is_schema_shared(schema)?);
@@ -27,13 +28,14 @@ impl DdlPlanner<'_> {
             schema_stays |= target.schema == target_schema && self.existing.of_target(target).any(is_shard);
             for drop in dm_ddl::pieces(&format!("DROP TABLE {table}"), &ParseContext::default(), schema)? {
                 if self.is_in_snapshot(&drop)? || self.was_executed_by_dm(&drop) {
-                    // The target has the table that was created afterwards.
+                    // The source re-created the table after this DROP, and the target already holds the new one.
                     schema_stays |= target.schema == target_schema;
                 } else {
                     drops.push((table, target, drop));
                 }
             }
         }
+        // A table needs its own DROP only if the target's DROP DATABASE does not cover it.
         let mut parts = Vec::new();
         for (table, target, drop) in
             drops.iter().filter(|(_, target, _)| schema_stays || target.schema != target_schema)
@@ -41,8 +43,8 @@ impl DdlPlanner<'_> {
             if self.is_shared(table, target, &[])? {
                 plan.left_out.push(stays("DROP", table, target));
             } else if let Some(drop) = self.kept(drop, drop.text())? {
-                // The next owner may know different tables and number the pieces differently, so each DROP must be
-                // repeatable.
+                // Progress is recorded by statement number. After a restart, DM may know different tables and number
+                // the DROPs differently, so each must be safe to run again.
                 parts.push(Part { effect: DdlEffect::Repeatable, ..self.routed(&drop)? });
             }
         }

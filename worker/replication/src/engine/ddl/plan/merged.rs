@@ -44,8 +44,11 @@ pub struct MergedStep {
     pub sql: String,
     /// The table that it changes.
     pub table: Option<TableName>,
+    /// How to determine after a crash whether the step has run, or that it can simply be repeated.
     pub effect: DdlEffect,
+    /// Which of its values depend on the session's time zone.
     pub zone_use: ZoneUse,
+    /// Server error codes that count as success.
     pub ignorable: &'static [u16],
     /// The number of following steps that run only if the target rejects this one.
     pub n_fallbacks: u32,
@@ -81,14 +84,19 @@ pub fn merged_steps(
     let target = &execution.target;
     let sql_mode = SqlMode(execution.sql_mode);
     let context = ParseContext { sql_mode, flavor: config.flavor, version: config.source_version, tidb_comments: true };
+    // Track the merged table in memory (`true`: case-sensitive names), so that each piece is translated against the
+    // result of the previous one.
     let mut tracker = Tracker::new(true);
     tracker.put(target.clone(), execution.from.clone());
     let (mut steps, mut warnings) = (Vec::new(), Vec::new());
+    // `instead` is an operator's `binlog skip` (`Nothing`) or `binlog replace`; `before` is `binlog inject`.
     let (replacement, own): (&[String], &[String]) = match operators.instead {
         None => (&[], &execution.statements),
         Some(Instead::Nothing) => (&[], &[]),
         Some(Instead::Statements(given)) => (given, &[]),
     };
+    // An operator may also name the merged table itself, or a `_dm_rebuild_…` helper table that exists only in the
+    // target. These names are not routed.
     let route = |table: &TableName| {
         target_of(config, table)
             .filter(|_| table != target && !is_rebuild_table(table))
@@ -98,7 +106,9 @@ pub fn merged_steps(
         let piece = dm_ddl::as_given(&dm_ddl::parse(sql, &context)?, &target.schema)?;
         steps.push(MergedStep::new(number, &piece, &route));
     }
-    // Each shard is compared after its own ALTER, which proves nothing if its rows are filtered.
+    // A repairable step is a query that fails if the ALTER could compute other values than in the source. That failure
+    // is ignored if each shard is compared and repaired afterwards, which expression filters or the task's `where`
+    // (`has_condition`) rule out.
     let is_compared = config.expression_filters.filters.is_empty() && !config.has_condition;
     let mut numbers = FIRST_LOCK_STEP..;
     for sql in own {
@@ -139,6 +149,7 @@ impl DdlPlanner<'_> {
             }
             let has_target = matches!(self.catalog.target(&target), TargetKnowledge::Known(Some(_)));
             match piece.kind() {
+                // The first shard creates the target table like an ordinary one.
                 StatementKind::CreateTable if !has_target => break,
                 StatementKind::TruncateTable if is_sharded => return Ok(self.truncate_shard(&table, target, plan)),
                 StatementKind::DropTable => plan.left_out.push(stays("DROP", &table, &target)),
@@ -154,6 +165,7 @@ impl DdlPlanner<'_> {
     /// Adds the piece and the shard's resulting definition to `plan.shards`, for the lock to decide on.
     fn for_lock(&self, piece: &Piece, table: TableName, plan: &mut DdlPlan) -> Result<(), Error> {
         let refusal = |why| Error::ShardDdl { table: table.clone(), why };
+        // An earlier run has already committed this DDL and stored the shard's new definition.
         if self.table_defs.is_followed() {
             return Ok(());
         }
@@ -162,8 +174,10 @@ impl DdlPlanner<'_> {
         }
         let (is_new, before) = (piece.kind() == StatementKind::CreateTable, self.table_defs.table(&table));
         if is_new {
+            // Fail if the new shard's definition, such as its inherited charset, could not be determined.
             self.refuse_guess(&table)?;
         }
+        // Compute the shard's new definition in memory, on top of the statement's earlier pieces.
         let mut tracker = Tracker::new(true);
         for (_, name) in piece.tables() {
             if let Some(table_def) = plan.shards.get(&name).map(|it| &it.after).or_else(|| self.table_defs.table(&name))
@@ -196,6 +210,8 @@ impl DdlPlanner<'_> {
             let routed = router.route_table(table, source.as_str()).ok().filter(|routed| routed.table == target)?;
             Some(routed.extracted)
         };
+        // A shard's mark is the values of its extracted columns. Deleting by it is safe only if no other shard, of this
+        // source or another, can have the same mark (`distinguish`).
         let mut marks = ShardMarks::default();
         let known = self.existing.of_target(&target).map(|(shard, _)| shard);
         for (shard, mark) in self.table_defs.names().chain(known).chain([table]).filter_map(|it| Some((it, mark(it)?)))
@@ -223,6 +239,7 @@ impl DdlPlanner<'_> {
         }]
     }
 
+    /// Whether the target database of `schema` also holds a merged table, or tables of other sources or databases.
     pub(super) fn is_schema_shared(&self, schema: &str) -> Result<bool, Error> {
         let target = self.config.router.route_schema(schema).map_err(Error::Route)?;
         let merges = &self.config.merges;
@@ -243,6 +260,7 @@ impl DdlPlanner<'_> {
             return Ok(true);
         }
         let mut others: BTreeMap<&TableName, Presence> = self.existing.of_target(target).collect();
+        // The statement's other tables count too, as in `DROP TABLE t1, t2` with both routed to `target`.
         for other in named {
             if self.target_of(other)?.as_ref() == Some(target) {
                 others.entry(other).or_insert(Presence::Exists);

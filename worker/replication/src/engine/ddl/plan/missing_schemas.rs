@@ -24,12 +24,13 @@ impl DdlPlanner<'_> {
             if is_moved && parts.iter().any(|part| part.targets.contains(&target)) {
                 missing.push(Part {
                     sql: format!("CREATE DATABASE IF NOT EXISTS {}", quote_identifier(&target.schema)),
-                    // The other tables of the schema need not wait.
+                    // Declare only the new table as changed, so that rows of the database's other tables need not wait.
                     targets: vec![target],
                     target_schemas: Vec::new(),
                     effect: DdlEffect::Repeatable,
                     zone_use: ZoneUse::Nothing,
-                    // The applier does not send it if the schema exists.
+                    // 1007, "database exists", counts as success. The statement is not even sent if the database
+                    // exists.
                     ignorable: &[1007],
                     if_unsupported: None,
                     n_fallbacks: 0,

@@ -29,8 +29,8 @@ impl DdlPlanner<'_> {
         Ok(if is_to_tidb && confuses_tidb(&parts) { parts } else { joined })
     }
 
-    /// The statements to run after the renames of one statement. The table definitions must already reflect the
-    /// renames.
+    /// The statements that rename generated foreign key names (`a_ibfk_1` to `b_ibfk_1`) as the source did, where the
+    /// target does not do so itself. The table definitions must already reflect `renames`.
     pub(super) fn after_renames(&self, renames: &[Piece]) -> Result<Vec<Part>, Error> {
         let Some(first) = renames.first() else { return Ok(Vec::new()) };
         let mut old_names: BTreeMap<TableName, TableName> = BTreeMap::new();
@@ -46,12 +46,14 @@ impl DdlPlanner<'_> {
                 tables.push(RenamedTable { in_source: [old, new], in_target: in_target.into(), table_def });
             }
         }
+        // `n_fallbacks`: how many of the following steps run only if the target rejects this one.
         let part = |step: Step| Ok(Part { n_fallbacks: step.n_fallbacks, ..self.routed(&step.piece)? });
         self.config.translator.after_renames(first, &tables)?.into_iter().map(part).collect()
     }
 }
 
-/// What the source renamed in one statement is renamed in one: readers of the target see no table missing in between.
+/// Joins several renames into one RENAME TABLE, so that readers of the target see no table missing in between. Any
+/// other parts are returned unchanged.
 fn together(mut parts: Vec<Part>) -> Vec<Part> {
     let texts: Vec<&str> = parts.iter().map(|part| part.sql.as_str()).collect();
     let (Some(sql), false) = (renames_together(&texts), parts.len() < 2) else { return parts };
@@ -71,5 +73,6 @@ fn together(mut parts: Vec<Part>) -> Vec<Part> {
 /// intermediate name, and across schemas may reuse hidden row IDs, so the pairs are sent one by one. The decision
 /// ignores which children are known, because the next owner must compute the same steps.
 fn confuses_tidb(parts: &[Part]) -> bool {
+    // The `targets` of a rename are its old name and its new name.
     parts.iter().enumerate().any(|(at, part)| parts[..at].iter().any(|it| it.targets.get(1) == part.targets.first()))
 }

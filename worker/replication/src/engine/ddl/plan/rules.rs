@@ -23,7 +23,8 @@ use super::DdlPlanner;
 use crate::engine::{Error, read::Part};
 
 impl DdlPlanner<'_> {
-    /// What the rules keep of a piece: block-allow list, event filter, online DDL.
+    /// The piece without the clauses that the task's filters remove; `None` if nothing is left to execute. `sql` is the
+    /// text that the event filter's patterns are matched against.
     pub(super) fn kept(&self, piece: &Piece, sql: &str) -> Result<Option<Piece>, Error> {
         if self.is_ignored(piece) {
             return Ok(None);
@@ -32,6 +33,8 @@ impl DdlPlanner<'_> {
         let is_allowed = |table: &TableName| self.config.block_allow.allows_table(table);
         let (replicated, filtered): (Vec<TableName>, Vec<TableName>) =
             changed_tables(piece).into_iter().partition(is_allowed);
+        // Recognized steps of an online schema change were rewritten earlier. Any other use of a tool's table cannot
+        // run, because the target has no such table.
         for (_, table) in piece.tables() {
             let kind = self.config.online_ddl.as_ref().map_or(TableKind::Real, |rules| rules.kind(&table.table));
             match kind {
@@ -39,6 +42,7 @@ impl DdlPlanner<'_> {
                 TableKind::Ghost | TableKind::Trash => return Err(Error::OnlineDdl { table }),
             }
         }
+        // For example, `RENAME TABLE a TO b` where only one of the names is replicated.
         if let (Some(table), Some(filtered)) = (replicated.first(), filtered.first()) {
             return Err(Error::HalfFiltered { table: table.clone(), filtered: filtered.clone() });
         }
@@ -64,6 +68,7 @@ impl DdlPlanner<'_> {
         is_dropped_by(self.config.event_filter.evaluate("", "", None, Some(sql)))
     }
 
+    /// Whether the block-allow list excludes the piece's database, or every table that it changes.
     fn is_ignored(&self, piece: &Piece) -> bool {
         let rules = &self.config.block_allow;
         if let Some(schema) = piece.database() {
@@ -88,6 +93,7 @@ impl DdlPlanner<'_> {
         })
     }
 
+    /// Whether the piece is a RENAME TABLE of a view. Views are not replicated.
     fn is_view(&self, piece: &Piece) -> bool {
         let (StatementKind::RenameTable, Some(from), Some(to)) = (piece.kind(), piece.target(), piece.renamed_to())
         else {
@@ -121,6 +127,7 @@ impl DdlPlanner<'_> {
         Ok(targets.windows(2).all(|pair| pair[0].is_some() && pair[0] == pair[1]))
     }
 
+    /// The piece with the target's database and table names. Its dialect is not translated here.
     pub(super) fn routed(&self, piece: &Piece) -> Result<Part, Error> {
         if let Some(schema) = piece.database() {
             let target = self.config.router.route_schema(schema).map_err(Error::Route)?;
@@ -153,7 +160,8 @@ impl DdlPlanner<'_> {
 
 /// The statement that the target executes for a piece on tables. `route` maps each table name to the target's.
 pub(super) fn table_part(piece: &Piece, route: &impl Fn(&TableName) -> TableName) -> Part {
-    // The check of the worker's ownership opens a transaction. DDL commits it implicitly; DML needs a COMMIT.
+    // Before each statement, the worker checks in the target that it still owns the subtask, which opens a transaction.
+    // DDL commits it implicitly; DML needs a COMMIT.
     let commit = if piece.kind() == StatementKind::Dml { "; COMMIT" } else { "" };
     let statement = piece.statement();
     Part {
@@ -195,6 +203,7 @@ fn is_dropped_by(verdict: FilterDecision<'_>) -> Result<bool, Error> {
 fn effect(piece: &Piece) -> DdlEffect {
     match piece.event_kind(None) {
         Some(EventKind::TruncateTable | EventKind::TruncateTablePartition) => DdlEffect::Repeatable,
+        // Both definitions stay the same, and a second run would exchange the rows back.
         Some(EventKind::ExchangePartition) => DdlEffect::Identity,
         // Translations and rebuilds generate only idempotent DML.
         None if piece.kind() == StatementKind::Dml => DdlEffect::Repeatable,
@@ -222,6 +231,8 @@ pub(super) fn ignorable(piece: &Piece) -> &'static [u16] {
     }
 }
 
+/// The ignorable errors of one ALTER clause. Already exists: 1060 (column), 1068 (primary key), 1061 and 1831 (index),
+/// 1517 (partition). Missing: 1091 (object to drop), 1054 (column), 1176 (index), 1507 (partition).
 fn of_change(change: &Change) -> &'static [u16] {
     match change {
         Change::AddColumn { .. } => &[1060],
@@ -233,7 +244,8 @@ fn of_change(change: &Change) -> &'static [u16] {
         | Change::DropForeignKey { .. }
         | Change::DropConstraint { .. } => &[1091],
         Change::RenameColumn { .. } => &[1054],
-        // the missing column may be the one after which it is placed, or one in an expression
+        // For `CHANGE a b …`, "unknown column" proves that `a` was renamed only if the clause names no other column, in
+        // AFTER or in an expression.
         Change::ChangeColumn { old, def, position: ColumnPosition::Same | ColumnPosition::First, .. }
             if !old.eq_ignore_ascii_case(&def.column.name) && is_simple(&def.column) =>
         {
@@ -260,6 +272,7 @@ fn of_change(change: &Change) -> &'static [u16] {
     }
 }
 
+/// Whether the definition has no expression that could refer to another column.
 fn is_simple(column: &Column) -> bool {
     column.generated.is_none() && !column.default.as_ref().is_some_and(|default| default.starts_with('('))
 }

@@ -20,6 +20,8 @@ const NO_CONSTRAINT: &[u16] = &[1091, 3940];
 pub(super) const REPAIRABLE: &[u16] = &[VALUE_FOUND, 1054];
 
 impl DdlPlanner<'_> {
+    /// Fails if a fact that the translation needs could not be looked up. `Doubt::Result` is harmless here: it only
+    /// leaves the table's definition after the DDL unknown.
     pub(super) fn refuse_guess(&self, table: &TableName) -> Result<(), Error> {
         match self.table_defs.found().doubts.get(table) {
             Some(Doubt::Translation(why)) => Err(Error::DdlUndecided { table: table.clone(), why: why.clone() }),
@@ -45,7 +47,8 @@ impl DdlPlanner<'_> {
             return Err(Error::DdlUndecided { table: table.clone(), why });
         }
         let translation = self.config.translator.translate(piece, subject)?;
-        // A table whose rows are filtered differs anyway, so a comparison cannot replace its check.
+        // Whether the table is compared with the source after the ALTER. It is not if checks alone verify the new
+        // values (`Checked`), or if its rows are filtered, so that it differs anyway.
         let is_compared = table.as_ref().is_some_and(|table| !self.config.filters_rows_of(table))
             && self
                 .config
@@ -62,8 +65,9 @@ impl DdlPlanner<'_> {
                 ..self.routed(&step.piece)?
             };
             if step.piece.statement().queried_table().is_some() {
-                // If the column was renamed already, the check of its values fails as the ALTER does.
-                // A repairable check keeps its step, because stored intents identify steps by number.
+                // This step is a check. If the ALTER has already renamed the column, the check fails with the same
+                // error as the ALTER, so it ignores the same errors. A check whose result is ignored is still sent,
+                // because progress is stored by step number.
                 part.ignorable = if step.is_repairable && is_compared { REPAIRABLE } else { ignorable(piece) };
             }
             if matches!(step.piece.clauses(), [only] if may_find_no_constraint(piece, &only.change)) {
@@ -75,7 +79,8 @@ impl DdlPlanner<'_> {
     }
 }
 
-/// Whether this DROP CONSTRAINT had IF EXISTS in the source. Tracked definitions do not record CHECK constraints.
+/// Whether this DROP CONSTRAINT had IF EXISTS in the source. Tracked definitions do not show whether a CHECK constraint
+/// exists, so the clause is sent and the target's error ignored.
 fn may_find_no_constraint(piece: &Piece, change: &Change) -> bool {
     matches!(change, Change::DropConstraint { .. })
         && piece.clauses().iter().any(|it| it.is_guarded() && it.change == *change)
