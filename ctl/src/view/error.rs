@@ -1,6 +1,9 @@
 //! An error for people: the message, the server's own words, and the fix, each on its own line.
 
-use dm_proto::pb::ProcessError;
+use dm_proto::{
+    error_text::{Parts, parse},
+    pb::ProcessError,
+};
 
 use super::layout::{bad, page};
 
@@ -20,10 +23,7 @@ pub(crate) fn failure(text: &str) -> String {
 }
 
 pub(crate) fn of_parts(error: &ProcessError) -> String {
-    let (position, statement, message) = split_event(&error.message).unwrap_or(("", "", &error.message));
-    // The full copy has the server's error in its message.
-    let embedded = message.strip_suffix('\'').and_then(|it| it.split_once(": Server error: `"));
-    let (message, cause) = embedded.unwrap_or((message, &error.raw_cause));
+    let Parts { message, cause, statement, position } = Parts::of(error);
     let details = [
         ("Cause", cause),
         ("Source statement", statement),
@@ -33,31 +33,6 @@ pub(crate) fn of_parts(error: &ProcessError) -> String {
     let details = details.iter().filter(|(_, text)| !text.is_empty()).map(|(label, text)| format!("{label}: {text}"));
     let first = format!("{message} (error {})", error.err_code);
     [first].into_iter().chain(details).collect::<Vec<_>>().join("\n")
-}
-
-/// Splits an error of replication into the event's start position, its statement if it is a DDL, and the message.
-fn split_event(text: &str) -> Option<(&str, &str, &str)> {
-    let (event, message) = text.strip_prefix("startLocation: [position: ")?.split_once("]: ")?;
-    let (_, statement) = event.split_once(", origin SQL: [").unwrap_or_default();
-    Some((event.split_once(", gtid-set")?.0, statement, message))
-}
-
-fn parse(text: &str) -> Option<ProcessError> {
-    let (context, rest) = text.split_once("[code=")?;
-    let (code, rest) = rest.split_once("], Message: ")?;
-    let (rest, workaround) = rest.rsplit_once(", Workaround: ").unwrap_or((rest, ""));
-    // A master wraps the error of a worker in its own.
-    if rest.starts_with("[code=") {
-        return parse(rest);
-    }
-    let (message, cause) = rest.split_once(", RawCause: ").unwrap_or((rest, ""));
-    Some(ProcessError {
-        err_code: code.split(':').next()?.parse().ok()?,
-        message: format!("{context}{message}"),
-        raw_cause: cause.to_owned(),
-        workaround: workaround.to_owned(),
-        ..ProcessError::default()
-    })
 }
 
 #[cfg(test)]
