@@ -48,9 +48,10 @@ pub(crate) fn list(
 }
 
 fn leader(context: &Context) -> pb::ListLeaderMember {
+    let term = context.cluster.node().stats().term;
     match context.cluster.leader() {
-        Some(leader) => pb::ListLeaderMember { msg: String::new(), name: leader.name, addr: leader.api_addr },
-        None => pb::ListLeaderMember { msg: "no leader".to_owned(), ..pb::ListLeaderMember::default() },
+        Some(leader) => pb::ListLeaderMember { msg: String::new(), name: leader.name, addr: leader.api_addr, term },
+        None => pb::ListLeaderMember { msg: "no leader".to_owned(), term, ..pb::ListLeaderMember::default() },
     }
 }
 
@@ -62,6 +63,7 @@ fn masters(context: &Context, state: &State, named: &dyn Fn(&str) -> bool) -> pb
             || Some(node) == stats.leader
             || stats.heard.get(&node).copied().flatten().is_some_and(|ago| ago < limit)
     };
+    let log_lag = |node: u64| i64::try_from(stats.last_log?.saturating_sub((*stats.replicated.get(&node)?)?)).ok();
     let url = |addr: &str| if addr.is_empty() { Vec::new() } else { vec![format!("http://{addr}")] };
     let mut masters: Vec<pb::MasterInfo> = context
         .cluster
@@ -74,6 +76,8 @@ fn masters(context: &Context, state: &State, named: &dyn Fn(&str) -> bool) -> pb
             pb::MasterInfo {
                 member_id: member.node.to_string(),
                 alive: is_alive(member.node),
+                learner: !member.voter,
+                log_lag: log_lag(member.node).unwrap_or(-1),
                 peer_ur_ls: url(&member.master.raft_addr),
                 client_ur_ls: url(&client),
                 name: member.master.name,
