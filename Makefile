@@ -140,6 +140,11 @@ bench-ha: setup
 	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dmctl -p dm-bench
 	@$(CACHE)/target-release/release/dm-bench-ha $(BENCH_ARGS)
 
+# How long the console takes to render 1,000 tasks or 10,000 tables, without optimisation.
+.PHONY: bench-console
+bench-console: setup
+	cargo run --locked -p dm-web --example large_pages
+
 # Installs optimised programs into PREFIX/bin. RocksDB is copied from the cache into PREFIX/lib/dm instead of being compiled.
 .PHONY: install uninstall
 PREFIX ?= $(shell test -w /usr/local/bin -a -w /usr/local/lib && echo /usr/local || echo "$$HOME/.local")

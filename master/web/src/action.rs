@@ -1,0 +1,184 @@
+//! What a button does. One [`Action`] yields the link, the dmctl command and the API request, so the three agree.
+
+mod outcome;
+pub mod verbs;
+
+use dm_proto::pb;
+
+pub use self::outcome::Outcome;
+use crate::url::{Params, Url};
+
+/// A dmctl command that the console can execute.
+#[derive(Debug)]
+pub struct Verb {
+    /// As dmctl spells it.
+    pub name: &'static str,
+    /// The text of its button.
+    pub label: &'static str,
+    /// The positional arguments. The console asks for those that are missing.
+    pub arguments: &'static [&'static str],
+    /// The long names of the options with a value.
+    pub options: &'static [&'static str],
+    /// The long names of the options without a value. The user can choose those that have a description.
+    pub switches: &'static [(&'static str, &'static str)],
+    /// What will happen.
+    pub effect: &'static str,
+    /// What can be lost; empty unless the command is destructive.
+    pub risk: &'static str,
+    /// The message after success.
+    pub done: &'static str,
+    /// The tab of the task that shows the result.
+    tab: &'static str,
+    request: fn(&Action) -> Request,
+}
+
+/// A request of the master's API.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Request {
+    OperateTask(pb::OperateTaskRequest),
+    HandleError(pb::HandleErrorRequest),
+    ShowRefusedRows(pb::ShowRefusedRowsRequest),
+    OperateSchema(pb::OperateSchemaRequest),
+    OperateTable(pb::OperateTableRequest),
+    UnlockDdlLock(pb::UnlockDdlLockRequest),
+    StartValidation(pb::StartValidationRequest),
+    RepairValidation(pb::RepairValidationRequest),
+    OperateValidationError(pb::OperateValidationErrorRequest),
+    Cutover(pb::CutoverRequest),
+    TransferLeader(pb::TransferLeaderRequest),
+    DrainWorker(pb::DrainWorkerRequest),
+    TransferSource(pb::TransferSourceRequest),
+    OfflineMember(pb::OfflineMemberRequest),
+}
+
+/// A verb with its arguments.
+#[derive(Debug, Clone)]
+pub struct Action {
+    pub verb: &'static Verb,
+    values: Params,
+}
+
+impl Verb {
+    /// The verb with this name.
+    pub fn named(name: &str) -> Option<&'static Self> {
+        verbs::ALL.iter().copied().find(|verb| verb.name == name)
+    }
+}
+
+impl Action {
+    /// An action without arguments.
+    pub fn new(verb: &'static Verb) -> Self {
+        Self { verb, values: Params::default() }
+    }
+
+    /// An action on a whole task.
+    pub fn on_task(verb: &'static Verb, task: &str) -> Self {
+        Self::new(verb).with("task", task)
+    }
+
+    /// Reads the fields of [`url`](Self::url). Returns `None` for an unknown verb.
+    pub fn from_params(params: &Params) -> Option<Self> {
+        let verb = Verb::named(params.get("do"))?;
+        let names = verb.arguments.iter().chain(verb.options).chain(verb.switches.iter().map(|(name, _)| name));
+        Some(names.chain(&["task"]).fold(Self::new(verb), |action, name| action.with(name, params.get(name))))
+    }
+
+    /// Parses a command that the API suggests. Returns `None` unless every word is understood.
+    pub fn parse(command_line: &str) -> Option<Self> {
+        let line = command_line.strip_prefix("dmctl ")?;
+        let (verb, rest) =
+            verbs::ALL.iter().find_map(|it| Some((*it, line.strip_prefix(it.name)?.strip_prefix(' ')?)))?;
+        let (mut action, mut arguments) = (Self::new(verb), verb.arguments.iter());
+        let mut words = shlex::split(rest)?.into_iter();
+        while let Some(word) = words.next() {
+            let is_named = |name: &str| word == format!("--{name}") || word == format!("-{}", &name[..1]);
+            action = if word.starts_with('<') && word.ends_with('>') {
+                action.with(arguments.next()?, "")
+            } else if !word.starts_with('-') {
+                action.with(arguments.next()?, &word)
+            } else if let Some(option) = verb.options.iter().find(|name| is_named(name)) {
+                action.with(option, &words.next()?)
+            } else {
+                action.with(verb.switches.iter().find(|(name, _)| is_named(name))?.0, "on")
+            };
+        }
+        Some(action)
+    }
+
+    /// Sets an argument or option. Any non-empty value turns a switch on.
+    pub fn with(mut self, name: &str, value: &str) -> Self {
+        self.values.set(name, value);
+        self
+    }
+
+    /// The value of an argument or option; empty if it is not set.
+    pub fn get(&self, name: &str) -> &str {
+        self.values.get(name)
+    }
+
+    /// Whether an argument, option or switch is set.
+    pub fn has(&self, name: &str) -> bool {
+        self.values.has(name)
+    }
+
+    /// Whether all positional arguments are set.
+    pub fn is_complete(&self) -> bool {
+        self.verb.arguments.iter().all(|name| self.has(name))
+    }
+
+    /// The page that explains the action and asks for confirmation.
+    pub fn url(&self) -> Url {
+        self.values.iter().fold(Url::new("action").with("do", self.verb.name), |url, (name, it)| url.with(name, it))
+    }
+
+    /// The page that shows the object of the action.
+    pub fn origin(&self) -> Url {
+        if self.has("task") { Url::task(self.get("task"), self.verb.tab) } else { Url::new("cluster") }
+    }
+
+    /// The page to show after success.
+    pub fn destination(&self) -> Url {
+        if self.verb.name == verbs::STOP.name { Url::default() } else { self.origin() }
+    }
+
+    /// The equivalent command, quoted for a POSIX shell. A missing argument appears as `<name>`.
+    pub fn command_line(&self) -> String {
+        let Verb { name, arguments, options, switches, .. } = self.verb;
+        let positional = arguments.iter().map(|it| if self.has(it) { quoted(self.get(it)) } else { format!("<{it}>") });
+        let options = options.iter().filter(|it| self.has(it)).map(|&option| match self.get(option) {
+            value if value.starts_with('-') => format!("--{option}={}", quoted(value)),
+            value if option == "source" => format!("-s {}", quoted(value)),
+            value => format!("--{option} {}", quoted(value)),
+        });
+        let flags = options.chain(switches.iter().filter(|(it, _)| self.has(it)).map(|(it, _)| format!("--{it}")));
+        let words: Vec<String> = if arguments.iter().any(|it| self.get(it).starts_with('-')) {
+            flags.chain(["--".to_owned()]).chain(positional).collect()
+        } else {
+            positional.chain(flags).collect()
+        };
+        format!("dmctl {name} {}", words.join(" "))
+    }
+
+    /// The request that dmctl sends for [`command_line`](Self::command_line).
+    pub fn request(&self) -> Request {
+        (self.verb.request)(self)
+    }
+
+    /// A request that changes nothing and reports what the action would do, if the API has a quick one.
+    pub fn preview(&self) -> Option<Request> {
+        let mut request = self.request();
+        match &mut request {
+            Request::OperateTable(pb::OperateTableRequest { dry_run, .. })
+            | Request::UnlockDdlLock(pb::UnlockDdlLockRequest { dry_run, .. })
+            | Request::RepairValidation(pb::RepairValidationRequest { dry_run, .. }) => *dry_run = true,
+            _ => return None,
+        }
+        Some(request)
+    }
+}
+
+/// One word for a POSIX shell.
+pub fn quoted(word: &str) -> String {
+    let is_plain = !word.is_empty() && word.chars().all(|it| it.is_ascii_alphanumeric() || "_-.:/".contains(it));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}

@@ -1,0 +1,87 @@
+//! The responses to all actions in one form.
+
+use dm_proto::pb;
+
+use crate::format;
+
+/// What an action has done, or would do. A command can succeed on some sources and fail on others.
+#[derive(Debug, Clone, Default)]
+pub struct Outcome {
+    /// In DM's text form; empty after success.
+    pub errors: Vec<String>,
+    pub details: Vec<String>,
+}
+
+impl Outcome {
+    /// From the fields `result` and `msg` of a response.
+    pub fn new(is_success: bool, msg: String) -> Self {
+        match (is_success, msg.is_empty()) {
+            (true, true) => Self::default(),
+            (true, false) => Self { errors: Vec::new(), details: vec![msg] },
+            (false, _) => Self { errors: vec![msg], details: Vec::new() },
+        }
+    }
+
+    fn with_sources(mut self, sources: Vec<pb::CommonWorkerResponse>) -> Self {
+        for it in sources.into_iter().filter(|it| !it.result || !it.msg.is_empty()) {
+            let list = if it.result { &mut self.details } else { &mut self.errors };
+            list.retain(|text| !text.is_empty());
+            list.push(format!("Source {}: {}", it.source, it.msg));
+        }
+        self
+    }
+
+    fn with_details(mut self, details: impl IntoIterator<Item = String>) -> Self {
+        self.details.splice(..0, details);
+        self
+    }
+}
+
+macro_rules! outcomes {
+    ($($response:ident $(.$method:ident($field:ident))?;)*) => {$(
+        impl From<pb::$response> for Outcome {
+            fn from(response: pb::$response) -> Self {
+                Self::new(response.result, response.msg)$(.$method(response.$field))?
+            }
+        }
+    )*};
+}
+
+outcomes! {
+    OperateTaskResponse.with_sources(sources);
+    HandleErrorResponse.with_sources(sources);
+    OperateSchemaResponse.with_sources(sources);
+    OperateTableResponse.with_sources(sources);
+    StartValidationResponse.with_sources(sources);
+    UnlockDdlLockResponse.with_details(changes);
+    OperateValidationErrorResponse;
+    TransferLeaderResponse;
+    DrainWorkerResponse;
+    TransferSourceResponse;
+    OfflineMemberResponse;
+}
+
+impl From<pb::RepairValidationResponse> for Outcome {
+    fn from(response: pb::RepairValidationResponse) -> Self {
+        let copies = response.table_copies.iter().map(|it| format!("{} needs a new copy: {}", it.table, it.reason));
+        let repairs = response.repairs.iter().map(|it| {
+            let columns = if it.columns.is_empty() { String::new() } else { format!(" ({})", it.columns.join(", ")) };
+            format!("{} {}{columns}, row {}", it.action, format::table(&it.table), it.key)
+        });
+        Self::new(response.result, response.msg).with_details(copies.chain(repairs))
+    }
+}
+
+impl From<pb::ShowRefusedRowsResponse> for Outcome {
+    fn from(response: pb::ShowRefusedRowsResponse) -> Self {
+        let list = |values: &[pb::RefusedValue]| {
+            values.iter().map(|it| format!("{} = {}", it.column, it.value)).collect::<Vec<_>>().join(", ")
+        };
+        let rows = response.rows.iter().map(|it| {
+            let (key, values) = (list(&it.key), list(&it.values));
+            format!("{} in {}: {}\nKey: {key}\nValues: {values}", it.operation, it.target_table, it.error)
+        });
+        let none = response.rows.is_empty().then(|| "No worker has a refused row of this task.".to_owned());
+        Self::new(response.result, response.msg).with_details(rows.chain(none))
+    }
+}

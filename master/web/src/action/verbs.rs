@@ -1,0 +1,481 @@
+//! The dmctl commands that have a button, with what the confirmation page says about each.
+
+use dm_proto::pb;
+
+use super::{Action, Request, Verb};
+
+/// All verbs. One whose name extends another's comes first.
+pub static ALL: &[&Verb] = &[
+    &PAUSE,
+    &RESUME,
+    &STOP,
+    &SKIP,
+    &REPLACE,
+    &INJECT,
+    &SHOW_ROW,
+    &SET_SCHEMA,
+    &SUSPEND_TABLE,
+    &RESUME_TABLE,
+    &COPY_TABLE,
+    &UNLOCK,
+    &VALIDATE,
+    &REPAIR_ALL,
+    &REPAIR,
+    &IGNORE,
+    &REHEARSE,
+    &CUTOVER,
+    &LEAD,
+    &UNDRAIN,
+    &DRAIN,
+    &MOVE,
+    &REMOVE_WORKER,
+];
+
+// The defaults of `dmctl cutover`.
+const QUIET_MS: u64 = 5_000;
+const CUTOVER_TIMEOUT_MS: u64 = 600_000;
+const DRY_RUN_TIMEOUT_MS: u64 = 2_000;
+
+const CUTOVER_SWITCHES: &[(&str, &str)] = &[
+    ("set-read-only", "Make the sources read-only: the application's writes fail until it uses the target."),
+    ("create-objects", "Create views, routines, triggers and events in the target, and stop the task."),
+    ("reverse", "Replicate back to the source afterwards. This drops its triggers and disables its events."),
+    ("recompare", "Compare all rows again first."),
+    ("accept-incomplete", "Continue although some tables were not compared or some objects cannot be created."),
+];
+
+pub static PAUSE: Verb = Verb {
+    name: "pause-task",
+    label: "Pause",
+    arguments: &["task"],
+    options: &["source"],
+    switches: &[],
+    effect: "The task commits the transactions in flight and stops writing to the target. The source must keep its \
+        binlogs until you resume it.",
+    risk: "",
+    done: "Task paused.",
+    tab: "",
+    request: |it| task(it, pb::TaskOp::Pause),
+};
+
+pub static RESUME: Verb = Verb {
+    name: "resume-task",
+    label: "Resume",
+    arguments: &["task"],
+    options: &["source"],
+    switches: &[],
+    effect: "The task continues from its checkpoint. If the cause of an error is still there, it pauses again.",
+    risk: "",
+    done: "Task resumed.",
+    tab: "",
+    request: |it| task(it, pb::TaskOp::Resume),
+};
+
+pub static STOP: Verb = Verb {
+    name: "stop-task",
+    label: "Stop task",
+    arguments: &["task"],
+    options: &["source"],
+    switches: &[("force", "Stop the task even if the target is unreachable, so that its writers cannot be fenced.")],
+    effect: "The task is removed from the cluster. Its data and its checkpoint stay in the target.",
+    risk: "Replication ends. To continue later, you need the task file, and the source must still have the \
+        binlogs.",
+    done: "Task stopped.",
+    tab: "",
+    request: |it| task(it, pb::TaskOp::Delete),
+};
+
+pub static SKIP: Verb = Verb {
+    name: "binlog skip",
+    label: "Skip statement",
+    arguments: &["task"],
+    options: &["source", "binlog-pos"],
+    switches: &[],
+    effect: "The statement is not executed in the target, and replication continues after it.",
+    risk: "This cannot be undone. Unless you have made the same change in the target, it will differ from the \
+        source.",
+    done: "Skip registered.",
+    tab: "",
+    request: |it| binlog(it, pb::ErrorOp::Skip),
+};
+
+pub static REPLACE: Verb = Verb {
+    name: "binlog replace",
+    label: "Replace statement",
+    arguments: &["task", "statements"],
+    options: &["source", "binlog-pos"],
+    switches: &[],
+    effect: "The target executes your statements instead of the source's, and replication continues.",
+    risk: "DDL cannot be rolled back. The resulting table must fit the source's rows.",
+    done: "Replacement registered.",
+    tab: "",
+    request: |it| binlog(it, pb::ErrorOp::Replace),
+};
+
+pub static INJECT: Verb = Verb {
+    name: "binlog inject",
+    label: "Inject statement",
+    arguments: &["task", "statements"],
+    options: &["source", "binlog-pos"],
+    switches: &[],
+    effect: "The target executes your statements and then the source's, and replication continues.",
+    risk: "DDL cannot be rolled back.",
+    done: "Injection registered.",
+    tab: "",
+    request: |it| binlog(it, pb::ErrorOp::Inject),
+};
+
+pub static SHOW_ROW: Verb = Verb {
+    name: "show-refused-row",
+    label: "Show refused row",
+    arguments: &["task"],
+    options: &["source"],
+    switches: &[],
+    effect: "Shows the key and values of the row that the target has refused. Nothing is changed.",
+    risk: "",
+    done: "Refused rows",
+    tab: "",
+    request: |it| {
+        Request::ShowRefusedRows(pb::ShowRefusedRowsRequest {
+            task: it.get("task").into(),
+            sources: list(it, "source"),
+        })
+    },
+};
+
+pub static SET_SCHEMA: Verb = Verb {
+    name: "binlog-schema update",
+    label: "Set table definition",
+    arguments: &["task", "database", "table"],
+    options: &["source"],
+    switches: &[
+        ("from-source", "Use the current definition of the source table."),
+        ("from-target", "Use the current definition of the target table."),
+    ],
+    effect: "The table's next row events are decoded with this definition. Resume the task afterwards.",
+    risk: "If the table had other columns at this binlog position, values are written to the wrong columns.",
+    done: "Table definition stored.",
+    tab: "",
+    request: |it| {
+        Request::OperateSchema(pb::OperateSchemaRequest {
+            op: pb::SchemaOp::SetSchema.into(),
+            task: it.get("task").into(),
+            sources: list(it, "source"),
+            database: it.get("database").into(),
+            table: it.get("table").into(),
+            from_source: it.has("from-source"),
+            from_target: it.has("from-target"),
+            ..Default::default()
+        })
+    },
+};
+
+pub static SUSPEND_TABLE: Verb = Verb {
+    name: "table suspend",
+    label: "Suspend table",
+    arguments: &["task", "table"],
+    options: &["source"],
+    switches: &[],
+    effect: "This table stops replicating while the others continue. The source must keep its binlogs until you \
+        resume it.",
+    risk: "",
+    done: "Suspension requested.",
+    tab: "tables",
+    request: |it| table(it, pb::TableOp::SuspendTable),
+};
+
+pub static RESUME_TABLE: Verb = Verb {
+    name: "table resume",
+    label: "Resume table",
+    arguments: &["task", "table"],
+    options: &["source"],
+    switches: &[],
+    effect: "The table catches up from the binlog position at which it was suspended.",
+    risk: "",
+    done: "Table resumed.",
+    tab: "tables",
+    request: |it| table(it, pb::TableOp::ResumeTable),
+};
+
+pub static COPY_TABLE: Verb = Verb {
+    name: "table copy",
+    label: "Copy table again",
+    arguments: &["task", "table"],
+    options: &["source"],
+    switches: &[],
+    effect: "The table is copied from the source again while the others replicate.",
+    risk: "Its rows are deleted from the target first, and are missing there until the copy ends.",
+    done: "Table copy requested.",
+    tab: "tables",
+    request: |it| table(it, pb::TableOp::CopyTable),
+};
+
+pub static UNLOCK: Verb = Verb {
+    name: "shard-ddl-lock unlock",
+    label: "Unlock",
+    arguments: &["lock"],
+    options: &["action", "source", "database", "table"],
+    switches: &[
+        ("gone", ""),
+        ("force-remove", ""),
+        ("drop-data", "Allow dropping columns or rows in the target, including those of other shards."),
+    ],
+    effect: "The lock stops waiting for the shards that have not run the DDL.",
+    risk: "This cannot be undone. Shards whose rows no longer fit the target need a new copy.",
+    done: "Unlock applied.",
+    tab: "shards",
+    request: unlock,
+};
+
+pub static VALIDATE: Verb = Verb {
+    name: "validation start",
+    label: "Start validation",
+    arguments: &["task"],
+    options: &["source", "mode"],
+    switches: &[("again", "Discard the results, and compare all rows again.")],
+    effect: "Source and target are compared continuously while the task replicates. This reads all rows of both.",
+    risk: "",
+    done: "Validation started.",
+    tab: "differences",
+    request: |it| {
+        Request::StartValidation(pb::StartValidationRequest {
+            task_name: it.get("task").into(),
+            sources: list(it, "source"),
+            mode: it.get("mode").into(),
+            again: it.has("again"),
+            ..Default::default()
+        })
+    },
+};
+
+pub static REPAIR_ALL: Verb = Verb {
+    name: "validation repair --all",
+    label: "Repair all",
+    arguments: &["task"],
+    options: &["source"],
+    switches: &[],
+    effect: "Each row that differs is read from the source again and written to the target. Replication continues.",
+    risk: "The target's versions of these rows are overwritten or deleted.",
+    done: "Repairs requested.",
+    tab: "differences",
+    request: |it| repair(it, Vec::new()),
+};
+
+pub static REPAIR: Verb = Verb {
+    name: "validation repair",
+    label: "Repair",
+    arguments: &["task", "id"],
+    options: &["source"],
+    switches: &[],
+    effect: "The row is read from the source again and written to the target. Replication continues.",
+    risk: "The target's version of the row is overwritten or deleted.",
+    done: "Repair requested.",
+    tab: "differences",
+    request: |it| repair(it, vec![id(it)]),
+};
+
+pub static IGNORE: Verb = Verb {
+    name: "validation ignore-error",
+    label: "Ignore",
+    arguments: &["task", "id"],
+    options: &["source"],
+    switches: &[],
+    effect: "The difference is accepted, also when it is found again.",
+    risk: "The row stays different, and no longer prevents a cutover.",
+    done: "Difference ignored.",
+    tab: "differences",
+    request: |it| {
+        Request::OperateValidationError(pb::OperateValidationErrorRequest {
+            op: pb::ValidationErrOp::IgnoreErrOp.into(),
+            task_name: it.get("task").into(),
+            sources: list(it, "source"),
+            err_id: id(it),
+            is_all_error: false,
+        })
+    },
+};
+
+pub static REHEARSE: Verb = Verb {
+    name: "cutover --dry-run",
+    label: "Dry run",
+    arguments: &["task"],
+    options: &[],
+    switches: CUTOVER_SWITCHES,
+    effect: "Checks whether the task is ready for a cutover, and prepares the scripts for accounts and stored \
+        programs. The application may keep writing.",
+    risk: "",
+    done: "Dry run started.",
+    tab: "cutover",
+    request: |it| {
+        let timeout_ms = if it.has("recompare") { CUTOVER_TIMEOUT_MS } else { DRY_RUN_TIMEOUT_MS };
+        Request::Cutover(pb::CutoverRequest { dry_run: true, timeout_ms, ..cutover(it) })
+    },
+};
+
+pub static CUTOVER: Verb = Verb {
+    name: "cutover",
+    label: "Cut over",
+    arguments: &["task"],
+    options: &[],
+    switches: CUTOVER_SWITCHES,
+    effect: "Waits for the writes to end, validates the last changes, raises the target's AUTO_INCREMENT counters \
+        and pauses the task. It continues if you close this page.",
+    risk: "Replication ends. Later writes to the source do not reach the target.",
+    done: "Cutover started.",
+    tab: "cutover",
+    request: |it| Request::Cutover(cutover(it)),
+};
+
+pub static LEAD: Verb = Verb {
+    name: "transfer-leader",
+    label: "Make leader",
+    arguments: &["master"],
+    options: &[],
+    switches: &[],
+    effect: "This master becomes the leader. Commands wait for a moment; replication is not interrupted.",
+    risk: "",
+    done: "Leadership transferred.",
+    tab: "",
+    request: |it| Request::TransferLeader(pb::TransferLeaderRequest { name: it.get("master").into() }),
+};
+
+pub static UNDRAIN: Verb = Verb {
+    name: "drain-worker --cancel",
+    label: "Cancel drain",
+    arguments: &["worker"],
+    options: &[],
+    switches: &[],
+    effect: "The worker accepts sources again.",
+    risk: "",
+    done: "Drain cancelled.",
+    tab: "",
+    request: |it| Request::DrainWorker(pb::DrainWorkerRequest { name: it.get("worker").into(), cancel: true }),
+};
+
+pub static DRAIN: Verb = Verb {
+    name: "drain-worker",
+    label: "Drain",
+    arguments: &["worker"],
+    options: &[],
+    switches: &[],
+    effect: "The worker's sources move to other workers, one at a time, and it gets no new ones.",
+    risk: "",
+    done: "Drain started.",
+    tab: "",
+    request: |it| Request::DrainWorker(pb::DrainWorkerRequest { name: it.get("worker").into(), cancel: false }),
+};
+
+pub static MOVE: Verb = Verb {
+    name: "transfer-source",
+    label: "Move source",
+    arguments: &["source", "worker"],
+    options: &[],
+    switches: &[],
+    effect: "The current worker commits the transactions in flight. Then the new one continues all tasks of the \
+        source.",
+    risk: "",
+    done: "Source transferred.",
+    tab: "",
+    request: |it| {
+        Request::TransferSource(pb::TransferSourceRequest {
+            source: it.get("source").into(),
+            worker: it.get("worker").into(),
+        })
+    },
+};
+
+pub static REMOVE_WORKER: Verb = Verb {
+    name: "offline-member --worker --name",
+    label: "Remove worker",
+    arguments: &["worker"],
+    options: &[],
+    switches: &[],
+    effect: "The stopped worker is removed from the list of members.",
+    risk: "",
+    done: "Worker removed.",
+    tab: "",
+    request: |it| {
+        Request::OfflineMember(pb::OfflineMemberRequest { r#type: "worker".into(), name: it.get("worker").into() })
+    },
+};
+
+fn list(action: &Action, name: &str) -> Vec<String> {
+    action.has(name).then(|| action.get(name).to_owned()).into_iter().collect()
+}
+
+/// No difference has the ID 0, so the master rejects a malformed one.
+fn id(action: &Action) -> u64 {
+    action.get("id").parse().unwrap_or(0)
+}
+
+fn task(action: &Action, op: pb::TaskOp) -> Request {
+    Request::OperateTask(pb::OperateTaskRequest {
+        op: op.into(),
+        name: action.get("task").into(),
+        sources: list(action, "source"),
+        force: action.has("force"),
+    })
+}
+
+fn binlog(action: &Action, op: pb::ErrorOp) -> Request {
+    Request::HandleError(pb::HandleErrorRequest {
+        op: op.into(),
+        task: action.get("task").into(),
+        sources: list(action, "source"),
+        binlog_pos: action.get("binlog-pos").into(),
+        sqls: list(action, "statements"),
+    })
+}
+
+fn table(action: &Action, op: pb::TableOp) -> Request {
+    Request::OperateTable(pb::OperateTableRequest {
+        op: op.into(),
+        task: action.get("task").into(),
+        sources: list(action, "source"),
+        table: action.get("table").into(),
+        dry_run: false,
+    })
+}
+
+fn unlock(action: &Action) -> Request {
+    let op = match action.get("action") {
+        "exec" => pb::UnlockDdlLockOp::ExecLock,
+        "skip" => pb::UnlockDdlLockOp::SkipLock,
+        _ => pb::UnlockDdlLockOp::InvalidLockOp,
+    };
+    Request::UnlockDdlLock(pb::UnlockDdlLockRequest {
+        id: action.get("lock").into(),
+        op: op.into(),
+        sources: list(action, "source"),
+        database: action.get("database").into(),
+        table: action.get("table").into(),
+        gone: action.has("gone"),
+        force_remove: action.has("force-remove"),
+        drop_data: action.has("drop-data"),
+        ..Default::default()
+    })
+}
+
+fn repair(action: &Action, ids: Vec<u64>) -> Request {
+    Request::RepairValidation(pb::RepairValidationRequest {
+        task_name: action.get("task").into(),
+        sources: list(action, "source"),
+        all: ids.is_empty(),
+        ids,
+        ..Default::default()
+    })
+}
+
+fn cutover(action: &Action) -> pb::CutoverRequest {
+    pb::CutoverRequest {
+        task: action.get("task").into(),
+        quiet_ms: QUIET_MS,
+        timeout_ms: CUTOVER_TIMEOUT_MS,
+        set_read_only: action.has("set-read-only"),
+        create_objects: action.has("create-objects"),
+        reverse: action.has("reverse"),
+        recompare: action.has("recompare"),
+        accept_incomplete: action.has("accept-incomplete"),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,150 @@
+//! The pages behind a button: missing arguments, the confirmation, and the result.
+
+use dm_proto::{error_text::Parts, pb};
+use maud::{Markup, html};
+
+use crate::{
+    action::{Action, Outcome},
+    format,
+    frame::Frame,
+    layout::{self, Kind},
+    status::{Task, problem::Problem},
+    ui::{self, Tone, form},
+    url::Url,
+};
+
+/// A repair can affect thousands of rows.
+const MAX_DETAILS: usize = 100;
+
+/// The failed statement that an action is about, from the status of its task.
+pub fn failed_statement(frame: &Frame, action: &Action, status: &pb::QueryStatusListResponse) -> Option<String> {
+    let is_same =
+        |other: &Action| ["source", "binlog-pos"].iter().all(|it| action.has(it) && other.get(it) == action.get(it));
+    let tasks = Task::all(frame, status);
+    let problem = tasks.iter().flat_map(Problem::all).find(|problem| problem.actions.iter().any(is_same))?;
+    Some(Parts::of(&problem.error).statement.to_owned()).filter(|it| !it.is_empty())
+}
+
+/// Asks for missing arguments and for options, and leads to [`confirm`]. `workers` are the choices for a worker.
+pub fn edit(frame: &Frame, action: &Action, statement: Option<&str>, workers: &[String]) -> String {
+    let asked: Vec<&str> =
+        action.verb.arguments.iter().copied().filter(|it| !action.has(it) || *it == "statements").collect();
+    let is_kept = |name: &str| !asked.contains(&name) && choices(action).all(|(switch, _)| switch != name);
+    let url = action.url();
+    let body = html! {
+        form.card.pad.stack action=(Url::new("action")) {
+            (form::hidden(url.params.iter().filter(|(name, _)| is_kept(name))))
+            p { (action.verb.effect) }
+            (subject(action, statement))
+            @for name in &asked { (input(name, action.get(name), workers)) }
+            @for (name, text) in choices(action) { (form::checkbox(name, action.has(name), html! { (text) small.mono { "--" (name) } })) }
+            div.buttons { button.button.primary data-review { "Review" } a.button href=(action.origin()) { "Cancel" } }
+        }
+    };
+    document(frame, action, "Nothing changes until you confirm on the next page.", body)
+}
+
+/// Says what will happen, with the result of a dry run if there is one, and has the button that executes the action.
+pub fn confirm(frame: &Frame, action: &Action, statement: Option<&str>, preview: Option<&Outcome>) -> String {
+    let (verb, url) = (action.verb, action.url());
+    let is_possible = frame.offers(action) && preview.is_none_or(|it| it.errors.is_empty());
+    let body = html! {
+        form.card.pad.stack method="post" action=(Url::new("action")) {
+            (form::hidden(url.params.iter()))
+            (subject(action, statement))
+            h2 { "What will happen" }
+            p data-effect { (verb.effect) }
+            ul.lines { @for (_, text) in choices(action).filter(|(name, _)| action.has(name)) { li { (text) } } }
+            @if let Some(preview) = preview { (details(preview)) }
+            @if !verb.risk.is_empty() { (ui::notice(Tone::Warn, html! { p data-risk { (verb.risk) } })) }
+            @if !(frame.allows)(&action.request()) { (ui::notice(Tone::Bad, "Your role does not allow this command.")) }
+            h2 { "The same in a terminal" }
+            (ui::command(&action.command_line()))
+            div.buttons {
+                @if is_possible { button.button.primary.danger[!verb.risk.is_empty()] data-confirm { (verb.label) } }
+                (edit_button(action))
+                a.button href=(action.origin()) { "Cancel" }
+            }
+        }
+    };
+    document(frame, action, "Nothing has changed yet.", body)
+}
+
+/// The errors or the output of an executed action.
+pub fn result(frame: &Frame, action: &Action, outcome: &Outcome) -> String {
+    let is_success = outcome.errors.is_empty();
+    let body = html! {
+        div.card.pad.stack data-done=[is_success.then_some(action.verb.name)] {
+            (ui::command(&action.command_line()))
+            (details(outcome))
+            div.buttons {
+                @if is_success {
+                    a.button.primary href=(action.destination()) data-continue { "Continue" }
+                } @else {
+                    a.button.primary href=(action.origin()) { "Back" } (edit_button(action))
+                }
+            }
+        }
+    };
+    document(frame, action, if is_success { action.verb.done } else { "The command has returned an error." }, body)
+}
+
+fn document(frame: &Frame, action: &Action, subtitle: &str, body: Markup) -> String {
+    let label = action.verb.label;
+    layout::document(frame, Kind::Form, label, html! { (layout::heading(label, subtitle, "")) (body) })
+}
+
+fn choices(action: &Action) -> impl Iterator<Item = (&'static str, &'static str)> {
+    action.verb.switches.iter().copied().filter(|(_, text)| !text.is_empty())
+}
+
+fn edit_button(action: &Action) -> Markup {
+    html! {
+        @if action.has("statements") || choices(action).next().is_some() {
+            a.button href=(action.url().with("edit", "on")) data-edit { @if action.has("statements") { "Edit" } @else { "Options" } }
+        }
+    }
+}
+
+fn subject(action: &Action, statement: Option<&str>) -> Markup {
+    let label = |name: &str| match name {
+        "binlog-pos" => "Position".to_owned(),
+        "id" => "Difference".to_owned(),
+        "statements" => "Your DDL".to_owned(),
+        _ => format::sentence(name),
+    };
+    html! {
+        dl.facts {
+            @for name in action.verb.arguments.iter().chain(action.verb.options).filter(|it| action.has(it)) {
+                dt { (label(name)) } dd.mono { (action.get(name)) }
+            }
+            @if let Some(statement) = statement { dt { "Statement" } dd.mono data-statement { (statement) } }
+        }
+    }
+}
+
+fn input(name: &str, value: &str, workers: &[String]) -> Markup {
+    let (hint, control) = match name {
+        "statements" => (
+            "DDL with qualified table names, separated by semicolons.",
+            html! { textarea name=(name) rows="5" spellcheck="false" required { (value) } },
+        ),
+        "worker" => ("", html! { select name=(name) required { @for it in workers { option value=(it) { (it) } } } }),
+        "table" => (
+            "As the source names it, with its database unless that is given above.",
+            html! { input name=(name) required; },
+        ),
+        _ => ("", html! { input name=(name) required; }),
+    };
+    form::field(&format::sentence(name), hint, control)
+}
+
+fn details(outcome: &Outcome) -> Markup {
+    html! {
+        @for error in &outcome.errors { (ui::failure(error)) }
+        ul.lines data-details {
+            @for line in outcome.details.iter().take(MAX_DETAILS) { li { (line) } }
+            @if outcome.details.len() > MAX_DETAILS { li { "… and " (format::count(outcome.details.len() - MAX_DETAILS)) " more" } }
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Masters, workers, and which worker runs each source.
+
+use dm_proto::pb::{self, members::Member};
+use maud::{Markup, html};
+
+use crate::{
+    action::{Action, verbs},
+    format::{UNKNOWN, count, plural},
+    frame::Frame,
+    layout::{self, Kind},
+    ui::{self, Tone, listing::Listing},
+    url::Url,
+};
+
+/// The list of sources has the rest.
+const MAX_SOURCES_OF_WORKER: usize = 8;
+
+/// The parts of `list-member`.
+#[derive(Debug, Default)]
+pub struct Members {
+    leader: pb::ListLeaderMember,
+    masters: pb::ListMasterMember,
+    workers: Vec<pb::WorkerInfo>,
+    placement: pb::ListPlacement,
+}
+
+impl From<pb::ListMemberResponse> for Members {
+    fn from(response: pb::ListMemberResponse) -> Self {
+        let mut all = Self::default();
+        for member in response.members.into_iter().filter_map(|it| it.member) {
+            match member {
+                Member::Leader(leader) => all.leader = leader,
+                Member::Master(masters) => all.masters = masters,
+                Member::Worker(list) => all.workers = list.workers,
+                Member::Placement(placement) => all.placement = placement,
+            }
+        }
+        all
+    }
+}
+
+impl Members {
+    /// The workers to which a source can move.
+    pub fn workers_for(&self, source: &str) -> Vec<String> {
+        let is_free =
+            |it: &&pb::WorkerInfo| is_online(it) && !it.draining && it.source.split(',').all(|id| id != source);
+        self.workers.iter().filter(is_free).map(|it| it.name.clone()).collect()
+    }
+}
+
+/// `status` is the answer for all tasks.
+pub fn render(frame: &Frame, members: &Members, status: &pb::QueryStatusListResponse) -> String {
+    let Members { leader, masters, workers, placement } = members;
+    let has_leader = frame.leaderless_since_ms.is_none();
+    let n_alive = if has_leader { count(masters.masters.iter().filter(|it| it.alive).count()) } else { "?".into() };
+    let n_online = workers.iter().filter(|it| is_online(it)).count();
+    let body = html! {
+        (layout::heading("Cluster", "Masters coordinate; workers move the data.", ui::command("dmctl list-member")))
+        @if !masters.msg.is_empty() { (ui::failure(&masters.msg)) }
+        dl.stats id="totals" {
+            (ui::stat("Leader", if has_leader { leader.name.as_str() } else { "None" }, format!("Raft term {}", leader.term)))
+            (ui::stat("Masters", format!("{n_alive} of {}", masters.masters.len()), "reachable"))
+            (ui::stat("Workers", format!("{n_online} of {}", workers.len()), "online"))
+            (ui::stat("Sources", count(status.sources.len()), format!("rebalancing is {}", placement.rebalance)))
+        }
+        (ui::card("masters", "Masters", "", html! {
+            table.members { (head(["Master", "Role", "Address", "Log lag"])) tbody { @for it in &masters.masters { (master(frame, it, &leader.name)) } } }
+        }))
+        (ui::card("workers", "Workers", "", html! {
+            @if workers.is_empty() {
+                (ui::empty("No workers yet", ui::command(&format!("dm-worker --join {}", leader.addr))))
+            } @else {
+                table.members { (head(["Worker", "State", "Address", "Sources"])) tbody { @for it in workers { (worker(frame, it)) } } }
+            }
+        }))
+        @if !status.sources.is_empty() { (sources(frame, members, status)) }
+    };
+    layout::document(frame, Kind::Live, "Cluster", body)
+}
+
+fn is_online(worker: &pb::WorkerInfo) -> bool {
+    worker.stage != "offline"
+}
+
+fn head(labels: [&str; 4]) -> Markup {
+    html! { thead { tr { @for label in labels { th { (label) } } th.state { span.unseen { "Actions" } } } } }
+}
+
+fn master(frame: &Frame, master: &pb::MasterInfo, leader: &str) -> Markup {
+    let (tone, role) = match frame.leaderless_since_ms {
+        Some(_) if master.name == frame.master => (Tone::Warn, "No quorum"),
+        Some(_) => (Tone::Neutral, "Unknown"),
+        None if master.name == leader => (Tone::Good, "Leader"),
+        None if !master.alive => (Tone::Bad, "Unreachable"),
+        None if master.learner => (Tone::Busy, "Learner"),
+        None => (Tone::Neutral, "Follower"),
+    };
+    html! {
+        tr data-key=(master.name) data-master=(master.name) data-state=(role) {
+            th scope="row" { (master.name) }
+            td data-label="Role" { (ui::badge(tone, role)) }
+            td.mono data-label="Address" { @for url in &master.client_ur_ls { (url.trim_start_matches("http://")) } }
+            td data-label="Log lag" { @match master.log_lag { ..=-1 => { (UNKNOWN) } 1 => { "1 entry" } lag => { (count(lag)) " entries" } } }
+            td.actions { @if role == "Follower" { (ui::button(frame, &Action::new(&verbs::LEAD).with("master", &master.name))) } }
+        }
+    }
+}
+
+fn worker(frame: &Frame, worker: &pb::WorkerInfo) -> Markup {
+    let sources: Vec<&str> = worker.source.split_terminator(',').collect();
+    let (tone, state, verb) = match (is_online(worker), worker.draining) {
+        (false, _) => (Tone::Bad, "Offline", &verbs::REMOVE_WORKER),
+        (true, true) => (Tone::Warn, if sources.is_empty() { "Drained" } else { "Draining" }, &verbs::UNDRAIN),
+        (true, false) => (Tone::Good, "Online", &verbs::DRAIN),
+    };
+    html! {
+        tr data-key=(worker.name) data-worker=(worker.name) data-state=(state) {
+            th scope="row" { (worker.name) }
+            td data-label="State" { (ui::badge(tone, state)) }
+            td.mono data-label="Address" { (worker.addr) }
+            td data-label="Sources" {
+                @for source in sources.iter().take(MAX_SOURCES_OF_WORKER) { span.tag { (source) } " " }
+                @if sources.len() > MAX_SOURCES_OF_WORKER { "and " (sources.len() - MAX_SOURCES_OF_WORKER) " more" }
+            }
+            td.actions { (ui::button(frame, &Action::new(verb).with("worker", &worker.name))) }
+        }
+    }
+}
+
+fn sources(frame: &Frame, members: &Members, status: &pb::QueryStatusListResponse) -> Markup {
+    let listing = Listing::new(&frame.url);
+    let all = status.sources.iter().filter_map(|one| Some((one, one.source_status.as_ref()?)));
+    let shown: Vec<_> = all.filter(|(_, it)| listing.matches([it.source.as_str(), it.worker.as_str()])).collect();
+    let table = html! {
+        table.members {
+            (head(["Source", "Worker", "Tasks", "Why this worker"]))
+            tbody { @for (one, pb::SourceStatus { source, worker, result, .. }) in listing.page(&shown) {
+                tr data-key=(source) data-source=(source) {
+                    th scope="row" { (source) }
+                    td data-label="Worker" { @if one.result { (worker) } @else { (ui::badge(Tone::Bad, "No worker")) } }
+                    td data-label="Tasks" { a href=(Url::default().with("q", source)) { (plural(one.sub_task_status.len(), "task")) } }
+                    td.wide data-label="Why this worker" { @for it in members.placement.sources.iter().filter(|it| it.source == *source) { (ui::prose(&it.why)) } }
+                    td.actions { @if !members.workers_for(source).is_empty() { (ui::button(frame, &Action::new(&verbs::MOVE).with("source", source))) } }
+                }
+                @for error in result.iter().flat_map(|it| &it.errors) { tr { td.wide colspan="5" { (ui::notice(Tone::Bad, ui::error(error))) } } }
+            } }
+        }
+        (listing.pager(shown.len()))
+    };
+    ui::card("sources", "Sources", listing.search("Search sources"), table)
+}

@@ -1,0 +1,154 @@
+//! All tasks, those that need a person first.
+
+use std::cmp::Reverse;
+
+use dm_proto::{error_text::Parts, pb};
+use maud::{Markup, html};
+
+use crate::{
+    format::{self, UNKNOWN, count, duration, plural},
+    frame::Frame,
+    layout::{self, Kind},
+    status::{State, Task, problem::Problem},
+    ui::{self, listing::Listing},
+    url::Url,
+};
+
+/// More problems would push the list of tasks off the screen.
+const MAX_PROBLEMS: usize = 4;
+
+type Filter = fn(&Task) -> bool;
+
+const FILTERS: [(&str, Filter); 4] = [
+    ("All", |_| true),
+    ("Attention", |task| task.state().needs_attention()),
+    ("Copying", |task| task.is_copying()),
+    ("Paused", |task| task.state() == State::Paused),
+];
+
+/// `status` is the answer for all tasks.
+pub fn render(frame: &Frame, status: &pb::QueryStatusListResponse) -> String {
+    let tasks = Task::all(frame, status);
+    let urgent = &tasks[..tasks.partition_point(|task| task.state().needs_attention())];
+    let subtitle = format!("{} on {}", plural(tasks.len(), "task"), plural(status.sources.len(), "source"));
+    let body = html! {
+        (layout::heading("Tasks", subtitle, ""))
+        @if tasks.is_empty() {
+            div.card { (first_steps()) }
+        } @else {
+            (totals(&tasks, urgent.len()))
+            @if !urgent.is_empty() { (attention(frame, urgent)) }
+            (list(frame, &tasks))
+        }
+    };
+    let title = if urgent.is_empty() { "Tasks".to_owned() } else { format!("({}) Tasks", urgent.len()) };
+    layout::document(frame, Kind::Live, &title, body)
+}
+
+fn first_steps() -> Markup {
+    let hint = html! {
+        p { "A task copies tables from MySQL or MariaDB, and keeps the target up to date until you cut over." }
+        (ui::command("dmctl start-task task.yaml"))
+    };
+    ui::empty("No tasks yet", hint)
+}
+
+fn totals(tasks: &[Task], n_urgent: usize) -> Markup {
+    let (lag, slowest) = tasks.iter().map(|task| (task.lag(), task.name)).max().unwrap_or((-1, ""));
+    let rate: i64 = tasks.iter().map(|task| task.rate().max(0)).sum();
+    let copy_rate = format::bytes(tasks.iter().map(|task| task.copied(|it| it.bps)).sum());
+    let n_copying = tasks.iter().filter(|task| task.is_copying()).count();
+    html! {
+        dl.stats id="totals" {
+            (ui::stat("Need attention", count(n_urgent), format!("of {}", plural(tasks.len(), "task"))))
+            (ui::stat("Highest lag", duration(lag), if lag > 0 { slowest } else { "" }))
+            (ui::stat("Replication", count(rate), "rows per second"))
+            (ui::stat("Full copies", count(n_copying), if n_copying > 0 { format!("at {copy_rate}/s") } else { "under way".into() }))
+        }
+    }
+}
+
+fn attention(frame: &Frame, urgent: &[Task]) -> Markup {
+    let more = html! {
+        @if urgent.len() > MAX_PROBLEMS { a href={ (Url::default().with("show", "Attention")) "#tasks" } { "All " (count(urgent.len())) } }
+    };
+    let items = html! {
+        @for task in urgent.iter().take(MAX_PROBLEMS) {
+            @if let Some(problem) = Problem::all(task).first() {
+                @let parts = Parts::of(&problem.error);
+                div.urgent data-key=(task.name) data-problem=(problem.state.look().1) {
+                    div { a.name href=(Url::task(task.name, "")) { (task.name) } (problem.state.badge()) }
+                    div {
+                        p.message { (ui::prose(parts.message)) }
+                        p.muted { (ui::prose(&problem.error.workaround)) }
+                    }
+                    @if let Some(first) = problem.actions.get(..1) {
+                        (ui::fixes(frame, first))
+                    } @else if let Some((text, url)) = &problem.link {
+                        div.fixes { div { a.button href=(url) { (text) } } }
+                    }
+                }
+            }
+        }
+    };
+    ui::card("attention", "Needs attention", more, items)
+}
+
+fn list(frame: &Frame, tasks: &[Task]) -> Markup {
+    let listing = Listing::new(&frame.url);
+    let (current, filter) = FILTERS.into_iter().find(|(name, _)| *name == frame.param("show")).unwrap_or(FILTERS[0]);
+    let matches = |task: &&Task| {
+        let sources = task.subtasks.iter().map(|it| it.source.source.as_str());
+        filter(task) && listing.matches(sources.chain([task.name, task.state().look().1]))
+    };
+    let mut shown: Vec<&Task> = tasks.iter().filter(matches).collect();
+    match frame.param("sort") {
+        "lag" => shown.sort_by_cached_key(|task| Reverse(task.lag())),
+        "rate" => shown.sort_by_cached_key(|task| Reverse(task.rate())),
+        "left" => shown.sort_by_cached_key(|task| Reverse(task.time_left())),
+        _ => {}
+    }
+    let tools = html! {
+        (ui::segments("Filter", current, FILTERS.map(|(name, _)| (name, listing.link("show", name)))))
+        (listing.search("Search tasks"))
+    };
+    let table = html! {
+        table.tasks {
+            thead { tr {
+                th { "Task" } th.state { "State" }
+                (listing.sort_header("Lag", "lag")) (listing.sort_header("Rows/s", "rate")) (listing.sort_header("Time left", "left"))
+                th { "Waits for" } th.state { "Who must act" }
+            } }
+            tbody { @for task in listing.page(&shown) { (row(task)) } }
+        }
+        (listing.pager(shown.len()))
+    };
+    ui::card("tasks", "All tasks", tools, table)
+}
+
+fn row(task: &Task) -> Markup {
+    let first = &task.subtasks[0];
+    let (waits_for, actor) = match (task.state(), &first.status.explanation) {
+        (State::Differences, _) => ("a repair", "operator"),
+        (State::ValidationFailing, _) => ("validation", "operator"),
+        (State::Replicating | State::Finished | State::Unknown, _) | (_, None) => (UNKNOWN, ""),
+        (_, Some(explanation)) => (explanation.title.as_str(), explanation.actor.as_str()),
+    };
+    html! {
+        tr data-key=(task.name) data-task=(task.name) data-state=(task.state().look().1) {
+            th scope="row" {
+                a.name href=(Url::task(task.name, "")) title=(task.name) { (task.name) }
+                small { @if task.subtasks.len() == 1 { (first.source.source) } @else { (plural(task.subtasks.len(), "source")) } }
+            }
+            td data-label="State" {
+                (task.state().badge())
+                @if let Some(seconds) = task.staleness() { small data-stale { "Reported " (duration(seconds)) " ago" } }
+            }
+            td.num data-label="Lag" { (duration(task.lag())) }
+            td.num data-label="Rows/s" { (count(task.rate())) }
+            td.num data-label="Time left" { (duration(task.time_left())) }
+            td data-label="Waits for" { @if task.state() == State::Copying { (task.copy_progress()) } @else { (ui::prose(waits_for)) } }
+            td data-label="Who must act" { @if actor.is_empty() { span.muted { "Nobody" } } @else { (format::sentence(actor)) } }
+        }
+    }
+}

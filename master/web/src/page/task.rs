@@ -1,0 +1,135 @@
+//! One task: its heading and tabs. The submodules render the tabs.
+
+pub mod cutover;
+mod differences;
+mod pipeline;
+mod shards;
+mod stages;
+mod summary;
+pub mod tables;
+mod timeline;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_proto::pb;
+use maud::{Markup, html};
+
+use crate::{
+    action::{Action, quoted, verbs},
+    format::{count, duration, plural},
+    frame::{Fetched, Frame},
+    layout::{self, Kind},
+    status::{Subtask, Task},
+    ui,
+    url::Url,
+};
+
+/// What the task file and its source files say.
+#[derive(Debug, Clone, Default)]
+pub struct Setup {
+    pub copies: bool,
+    pub replicates: bool,
+    pub merges_shards: bool,
+    /// A cutover has started this task as the way back.
+    pub is_reverse: bool,
+    /// `host:port`.
+    pub target: String,
+    /// `host:port` by source ID.
+    pub sources: BTreeMap<String, String>,
+}
+
+/// What has happened to a task.
+#[derive(Debug, Default)]
+pub struct Past {
+    pub timeline: pb::GetTimelineResponse,
+    /// The newest first.
+    pub commands: Vec<pb::AuditRecord>,
+}
+
+impl Past {
+    /// Whether a cutover has succeeded, and the task has not been started or resumed since.
+    fn is_cut_over(&self) -> bool {
+        let done = self.commands.iter().filter(|it| it.outcome == "done" && !it.command.contains("--dry-run"));
+        let mut verbs = done.filter_map(|it| it.command.split(' ').next());
+        verbs.find(|verb| ["cutover", "resume-task", "start-task"].contains(verb)) == Some("cutover")
+    }
+}
+
+/// A tab with its data.
+#[derive(Debug)]
+pub enum Tab {
+    Summary(Past),
+    Tables(tables::Tables),
+    /// `None` if the caller may not see row values.
+    Differences(Option<Fetched<pb::GetValidationErrorResponse>>),
+    Shards(Vec<pb::DdlLock>, Vec<pb::ShardGrid>),
+    Timeline(Past),
+    Cutover(Past, Option<Box<cutover::Run>>),
+    /// The task file without its passwords.
+    Config(String),
+}
+
+/// `status` is the answer for this task. Returns `None` if the task does not exist.
+pub fn render(frame: &Frame, status: &pb::QueryStatusListResponse, setup: &Setup, tab: &Tab) -> Option<String> {
+    let Some(task) = Task::all(frame, status).pop() else {
+        // A cutover may stop its task.
+        let Tab::Cutover(_, Some(run)) = tab else { return None };
+        let name = frame.param("name");
+        let body = html! { (layout::heading(name, "The task is stopped.", "")) (run.render(frame)) };
+        return Some(layout::document(frame, Kind::Live, name, body));
+    };
+    let (current, content) = match tab {
+        Tab::Summary(past) => ("", summary::render(frame, &task, setup, past)),
+        Tab::Tables(tables) => ("tables", tables::render(frame, &task, tables)),
+        Tab::Differences(rows) => ("differences", differences::render(frame, &task, setup, rows.as_ref())),
+        Tab::Shards(locks, grids) => ("shards", shards::render(frame, locks, grids)),
+        Tab::Timeline(past) => ("timeline", timeline::render(frame, past)),
+        Tab::Cutover(past, run) => ("cutover", cutover::render(frame, &task, past, run.as_deref())),
+        Tab::Config(text) => {
+            let command = ui::command(&format!("dmctl config task {}", quoted(task.name)));
+            ("config", ui::card("config", "Task file", command, html! { div.pad { (ui::code(text)) } }))
+        }
+    };
+    let body = html! { (heading(frame, &task, setup)) (tabs(&task, setup, current)) (content) };
+    Some(layout::document(frame, Kind::Live, task.name, body))
+}
+
+fn heading(frame: &Frame, task: &Task, setup: &Setup) -> Markup {
+    let button = |verb| ui::button(frame, &Action::on_task(verb, task.name));
+    layout::heading(
+        html! { bdi data-task=(task.name) data-state=(task.state().look().1) { (task.name) } " " (task.state().badge()) },
+        html! {
+            @if let [only] = task.subtasks.as_slice() { (only.source.source) } @else { (plural(task.subtasks.len(), "source")) }
+            " → " (setup.target)
+            @if let Some(seconds) = task.staleness() { " · " strong data-stale { "Reported " (duration(seconds)) " ago" } }
+        },
+        html! {
+            @if task.subtasks.iter().any(Subtask::is_paused) { (button(&verbs::RESUME)) }
+            @if task.subtasks.iter().any(|it| !it.is_paused() && it.status.stage() != pb::Stage::Finished) { (button(&verbs::PAUSE)) }
+            (button(&verbs::STOP))
+        },
+    )
+}
+
+fn tabs(task: &Task, setup: &Setup, current: &str) -> Markup {
+    let groups = task.subtasks.iter().filter_map(Subtask::sync).flat_map(|it| &it.unresolved_groups);
+    let n_locks = groups.map(|it| &it.target).collect::<BTreeSet<_>>().len() as u64;
+    let tabs = [
+        Some(("", "Summary", 0)),
+        Some(("tables", "Tables", 0)),
+        setup.merges_shards.then_some(("shards", "Shard DDL", n_locks)),
+        Some(("differences", "Differences", task.n_differences())),
+        Some(("timeline", "Timeline", 0)),
+        setup.replicates.then_some(("cutover", "Cutover", 0)),
+        Some(("config", "Task file", 0)),
+    ];
+    html! {
+        nav.tabs id="tabs" aria-label="Task" {
+            @for (tab, text, n_open) in tabs.into_iter().flatten() {
+                a href=(Url::task(task.name, tab)) data-tab=(tab) aria-current=[(tab == current).then_some("page")] {
+                    (text) @if n_open > 0 { " " span.tag { (count(n_open)) } }
+                }
+            }
+        }
+    }
+}

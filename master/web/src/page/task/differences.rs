@@ -1,0 +1,124 @@
+//! The verdict of validation, and the rows that differ.
+
+use dm_proto::pb;
+use maud::{Markup, html};
+
+use super::{Setup, stages::compared_tables};
+use crate::{
+    action::{Action, verbs},
+    format::{self, count, plural},
+    frame::{Fetched, Frame},
+    status::Task,
+    ui::{self, Tone, listing::Listing},
+    url::Url,
+};
+
+pub(super) fn render(
+    frame: &Frame,
+    task: &Task,
+    setup: &Setup,
+    rows: Option<&Fetched<pb::GetValidationErrorResponse>>,
+) -> Markup {
+    let validators = || task.subtasks.iter().map(|it| it.status.validation.as_ref());
+    let is_continuous =
+        validators().all(|it| it.is_some_and(|it| it.mode == "full" && it.stage() != pb::Stage::Stopped));
+    let mode = validators().flatten().next().map_or("none", |it| it.mode.as_str());
+    let verdict = match task.n_differences() {
+        0 if task.is_valid() => "Valid",
+        0 => "Incomplete",
+        _ => "Different",
+    };
+    let n_tables = task.compared(|it| it.different_tables + it.not_compared_tables);
+    html! {
+        dl.stats id="totals" {
+            (ui::stat("Verdict", verdict, format!("validation mode: {mode}")))
+            (ui::stat("Rows that differ", count(task.compared(|it| it.open_differences)), format!("{} ignored", count(task.compared(|it| it.ignored_differences)))))
+            (ui::stat("Compared", compared_tables(task), "row by row"))
+            (ui::stat("Rows read", count(task.compared(|it| it.rows)), "in the latest round"))
+        }
+        @if n_tables > 0 {
+            (ui::notice(Tone::Warn, html! { p { "Different as a whole, or not comparable: " a href=(Url::task(task.name, "tables")) { (plural(n_tables, "table")) } } }))
+        }
+        @if let Some(rows) = rows {
+            (ui::freshness(frame, "the differences", rows))
+            @if rows.time_ms.is_some() { (list(frame, task, &rows.value)) }
+        } @else {
+            div.card { (ui::empty("Row values are hidden", "Only operators and admins can see the rows that differ.")) }
+        }
+        @if setup.replicates && !task.is_copying() {
+            @let start = Action::on_task(&verbs::VALIDATE, task.name);
+            div.card.pad.stack id="validate" {
+                @if is_continuous {
+                    p { "Changes are compared as they replicate. To compare all rows again now:" }
+                    (ui::fixes(frame, &[start.with("again", "on")]))
+                } @else {
+                    p { "This task is not validated continuously, so new differences can go unnoticed." }
+                    (ui::fixes(frame, &[start.with("mode", "full")]))
+                }
+            }
+        }
+    }
+}
+
+fn list(frame: &Frame, task: &Task, response: &pb::GetValidationErrorResponse) -> Markup {
+    if response.error.is_empty() {
+        return html! { div.card { (ui::empty("No differing rows are recorded", "Rows that are missing, extra or changed in the target appear here.")) } };
+    }
+    let listing = Listing::new(&frame.url);
+    let matches = |it: &&pb::ValidationError| {
+        listing.matches([&it.src_table, &it.source, &it.key, &it.kind, &it.state].map(String::as_str))
+    };
+    let mut shown: Vec<_> = response.error.iter().filter(matches).collect();
+    shown.sort_by_key(|it| it.status);
+    let tools = html! {
+        (listing.search("Search differences"))
+        @if response.error.iter().any(|it| it.state == "open") { (ui::button(frame, &Action::on_task(&verbs::REPAIR_ALL, task.name))) }
+    };
+    let table = html! {
+        table.differences {
+            thead { tr { th { "Row" } th { "Difference" } th.state { "State" } th.state { span.unseen { "Actions" } } } }
+            tbody { @for it in listing.page(&shown) { (row(frame, task, it)) } }
+        }
+        (listing.pager(shown.len()))
+        @if !response.msg.is_empty() { p.pad.muted { (response.msg) } }
+    };
+    ui::card("differences", "Rows", tools, table)
+}
+
+fn row(frame: &Frame, task: &Task, row: &pb::ValidationError) -> Markup {
+    let button =
+        |verb| ui::button(frame, &Action::on_task(verb, task.name).with("id", &row.id).with("source", &row.source));
+    let tone = match row.state.as_str() {
+        "open" => Tone::Bad,
+        "repair-requested" => Tone::Busy,
+        "ignored" => Tone::Neutral,
+        _ => Tone::Good,
+    };
+    html! {
+        tr data-key=(row.id) data-difference=(row.id) data-state=(row.state) {
+            th scope="row" { (format::table(&row.src_table)) small.mono { (row.key) } small { (row.source) } }
+            td.wide {
+                @if row.columns.is_empty() { (format::sentence(&row.kind)) " in the target" } @else { "Differs in " (row.columns.join(", ")) }
+                dl.facts {
+                    dt { "Source" } dd.mono { (values(&row.src_data, &row.dst_data)) }
+                    dt { "Target" } dd.mono { (values(&row.dst_data, &row.src_data)) }
+                }
+            }
+            td data-label="State" { (ui::badge(tone, &format::sentence(&row.state.replace('-', " ")))) small { (row.message) } }
+            td.actions { @if row.state == "open" { (button(&verbs::REPAIR)) (button(&verbs::IGNORE)) } }
+        }
+    }
+}
+
+/// A row's JSON array, with the values marked that the other row does not have.
+fn values(row: &str, other: &str) -> Markup {
+    let parse = |text: &str| serde_json::from_str::<Vec<serde_json::Value>>(text).unwrap_or_default();
+    let (row, other) = (parse(row), parse(other));
+    html! {
+        @if row.is_empty() { span.muted { "no row" } }
+        @for (idx, value) in row.iter().enumerate() {
+            @if idx > 0 { ", " }
+            @if other.get(idx).is_some_and(|it| it != value) { mark { (value) } } @else { (value) }
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Source, worker and target of each subtask, with the rates between them and the bottleneck marked.
+
+use maud::{Markup, html};
+
+use super::{Past, Setup};
+use crate::{
+    action::quoted,
+    format::{bytes, count, duration, plural},
+    frame::Frame,
+    status::{State, Subtask, Task},
+    ui::{self, Tone, listing::Listing},
+};
+
+/// With more sources, the panel gets a search box.
+const FEW_SOURCES: usize = 8;
+
+pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> Markup {
+    let listing = Listing::new(&frame.url);
+    let shown: Vec<_> = task.subtasks.iter().filter(|it| listing.matches([it.source.source.as_str()])).collect();
+    let tools = if task.subtasks.len() > FEW_SOURCES {
+        listing.search("Search sources")
+    } else {
+        ui::command(&format!("dmctl explain {}", quoted(task.name)))
+    };
+    let body = html! { @for it in listing.page(&shown) { (lane(it, setup, past)) } (listing.pager(shown.len())) };
+    ui::card("pipeline", "Pipeline", tools, body)
+}
+
+fn lane(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
+    let (source, sync) = (&subtask.source.source, subtask.sync());
+    let explanation = subtask.status.explanation.clone().unwrap_or_default();
+    let sample = past.timeline.series.iter().find(|it| it.source == *source).and_then(|it| it.samples.last());
+    let read = subtask.load().map(|it| it.bps).or(sample.map(|it| it.bytes_per_second)).unwrap_or(-1);
+    let written = sync.map(|it| it.recent_rps).or(sample.map(|it| it.rows_per_second)).unwrap_or(-1);
+    let runs = !subtask.is_paused() && subtask.staleness().is_none();
+    let node = |component: &str, name: &str, detail: Markup| {
+        let is_limit = explanation.component == component;
+        html! {
+            div.node.(subtask.state.look().0.min(Tone::Warn)) data-node=(component) data-bottleneck[is_limit] {
+                small { span { (component) } @if is_limit { b { @if runs { "Bottleneck" } @else { "Blocked here" } } } }
+                strong title=(name) { (name) }
+                span { (detail) }
+            }
+        }
+    };
+    html! {
+        div.lane data-key=(source) data-source=(source) data-cause=(explanation.cause) {
+            div.flow {
+                (node("source", source, html! { (setup.sources.get(source).map_or("", String::as_str)) }))
+                div.pipe.moving[runs && read > 0] { @if read >= 0 { (bytes(read)) "/s" } }
+                (node("worker", if subtask.has_worker { subtask.source.worker.as_str() } else { "None" }, html! {
+                    @if let Some(sync) = sync { (sync.busy_appliers) " of " (plural(sync.open_appliers, "applier")) " busy" }
+                    @else { (subtask.state.look().1) }
+                }))
+                div.pipe.moving[runs && written > 0] { @if written >= 0 { (count(written)) " rows/s" } }
+                (node("target", &setup.target, html! {
+                    @if let Some(load) = subtask.load() { (plural(load.finished_rows, "row")) " copied" }
+                    @if let Some(sync) = sync {
+                        @if sync.seconds_behind_master >= 0 { (duration(sync.seconds_behind_master)) " behind, " }
+                        "at " (sync.syncer_binlog.trim_matches(['(', ')']).replace(", ", ":"))
+                    }
+                }))
+            }
+            // A failure has its own panel.
+            @if subtask.state > State::Retrying {
+                p data-explanation { (ui::prose(&explanation.summary)) " " span.muted { (ui::prose(&explanation.advice)) } }
+            }
+            ul.lines.muted { @for note in explanation.notes.iter().chain(&notes(subtask)) { li { (ui::prose(note)) } } }
+        }
+    }
+}
+
+fn notes(subtask: &Subtask) -> Vec<String> {
+    let duplicates = subtask.status.duplicate_rows.iter();
+    let mut notes: Vec<String> = duplicates
+        .map(|it| format!("The copy of {} replaced or ignored {}.", it.table, plural(it.rows, "duplicate row")))
+        .collect();
+    if subtask.status.delivery == "at-least-once" {
+        notes.push("Delivery is at least once, because this target does not support the fence.".to_owned());
+    }
+    if let Some(sync) = subtask.sync() {
+        notes.extend(sync.prepared_transactions.iter().map(|xid| format!("XA transaction {xid} is prepared.")));
+        if sync.diverged_rows > 0 {
+            notes.push(format!(
+                "Replication found {} missing or different in the target.",
+                plural(sync.diverged_rows, "row")
+            ));
+        }
+    }
+    notes
+}

@@ -1,0 +1,93 @@
+//! The grid of a merged table's shards against its pending DDLs.
+
+use dm_proto::pb;
+use maud::{Markup, html};
+
+use crate::{
+    action::Action,
+    format::{self, count, duration},
+    frame::Frame,
+    ui::{self, Tone, listing::Listing},
+};
+
+type Row<'a> = (&'a pb::ShardGrid, &'a pb::ShardGridRow);
+
+/// The shards of all locks are paged as one list. In each lock, the awaited ones come first.
+pub(super) fn render(frame: &Frame, locks: &[pb::DdlLock], grids: &[pb::ShardGrid]) -> Markup {
+    if grids.is_empty() {
+        let hint = "When a shard runs a DDL, this page shows which shards have followed and which are awaited.";
+        return html! { div.card { (ui::empty("No shard DDL is pending", hint)) } };
+    }
+    let listing = Listing::new(&frame.url);
+    let mut rows: Vec<Row> = grids.iter().flat_map(|grid| grid.rows.iter().map(move |row| (grid, row))).collect();
+    rows.retain(|(grid, row)| listing.matches([&grid.target, &row.source, &row.table].map(String::as_str)));
+    rows.sort_by_key(|&(grid, row)| (&grid.lock_id, row.cells.iter().all(|cell| cell.state != "awaited")));
+    html! {
+        div.toolbar id="toolbar" { p.muted { "Pending DDL in " (format::plural(grids.len(), "merged table")) } (listing.search("Search shards")) }
+        @for rows in listing.page(&rows).chunk_by(|a, b| a.0.lock_id == b.0.lock_id) {
+            @if let Some(lock) = locks.iter().find(|lock| lock.id == rows[0].0.lock_id) { (grid(frame, lock, rows)) }
+        }
+        (listing.pager(rows.len()))
+    }
+}
+
+fn grid(frame: &Frame, lock: &pb::DdlLock, rows: &[Row]) -> Markup {
+    let grid = rows[0].0;
+    let unlock = Action::parse(&lock.command).map(|action| action.with("task", &lock.task));
+    let has_run = |cell: &&pb::ShardGridCell| ["waiting", "passed"].contains(&cell.state.as_str());
+    html! {
+        section.card data-key=(lock.id) data-lock=(lock.id) {
+            header { h2 { (format::table(&grid.target)) } span.tag { (lock.mode) } }
+            div.pad.stack {
+                p.message { (ui::prose(&lock.waits_for)) }
+                @for (idx, column) in grid.columns.iter().enumerate() {
+                    @let n_done = grid.rows.iter().filter_map(|row| row.cells.get(idx)).filter(has_run).count();
+                    div.ddl {
+                        strong { "DDL " (idx + 1) }
+                        (ui::code(&column.statements.join(";\n")))
+                        span.meter {
+                            progress max=(grid.rows.len()) value=(n_done) aria-label="Shards that have run it" {}
+                            span { (count(n_done)) " of " (count(grid.rows.len())) }
+                        }
+                    }
+                }
+            }
+            table.grid {
+                thead { tr { th { "Shard" } th { "Source" } @for number in 1..=grid.columns.len() { th { "DDL " (number) } } } }
+                tbody { @for (_, it) in rows { (row(frame, lock, it)) } }
+            }
+            div.pad.stack {
+                p.muted { "If the awaited shards will never run the DDL, end the wait. You see the consequences first." }
+                @if let Some(unlock) = unlock { (ui::fixes(frame, &[unlock])) } @else { (ui::command(&lock.command)) }
+            }
+        }
+    }
+}
+
+fn row(frame: &Frame, lock: &pb::DdlLock, row: &pb::ShardGridRow) -> Markup {
+    let progress = lock.missing.iter().find(|it| it.source == row.source);
+    html! {
+        tr data-shard={ (row.source) "-" (row.table) } {
+            th scope="row" { @if row.table.is_empty() { "Not reported yet" } @else { (format::table(&row.table)) } }
+            td data-label="Source" {
+                (row.source)
+                @match progress {
+                    Some(it) if !it.stage.starts_with("Running") => { span.muted { ", " (it.stage) } }
+                    Some(it) if it.seconds_behind_master > 0 => { span.muted { ", " (duration(it.seconds_behind_master)) " behind" } }
+                    _ => {}
+                }
+            }
+            @for (idx, cell) in row.cells.iter().enumerate() {
+                @let (tone, text) = match cell.state.as_str() {
+                    "waiting" => (Tone::Busy, "Has run it, waiting"),
+                    "passed" => (Tone::Good, "Has run it"),
+                    "awaited" => (Tone::Warn, "Awaited"),
+                    _ => (Tone::Bad, "Needs a new copy"),
+                };
+                td.wide data-label={ "DDL " (idx + 1) } data-cell=(cell.state) {
+                    div.cell.(tone) { (text) @if cell.since_ms > 0 { span { (frame.age(cell.since_ms)) } } }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Where a task is on the way from the precheck to the cutover.
+
+use dm_proto::pb::{Stage, UnitType};
+use maud::Markup;
+
+use super::{Past, Setup};
+use crate::{
+    format::{count, duration, plural},
+    status::{State, Task},
+    ui::{self, Step, Tone},
+};
+
+pub(super) fn render(task: &Task, setup: &Setup, past: &Past) -> Markup {
+    let current = Step::Current(task.state().look().0.min(if task.state() == State::Paused {
+        Tone::Neutral
+    } else {
+        Tone::Busy
+    }));
+    let is_copied = !setup.copies
+        || task.subtasks.iter().all(|it| it.status.unit() == UnitType::Sync || it.status.stage() == Stage::Finished);
+    let is_cut_over = task.state() == State::Paused && past.is_cut_over();
+    let keeps_up = task
+        .subtasks
+        .iter()
+        .all(|it| it.is_caught_up() && it.state >= State::Differences && !it.is_paused() && it.detached().is_empty());
+    let copy = match (setup.copies, is_copied) {
+        (false, _) => (Step::Done, "Not needed".into()),
+        (true, true) => (Step::Done, "Complete".into()),
+        (true, false) if !task.is_copying() => (current, task.state().look().1.into()),
+        (true, false) => (
+            current,
+            format!(
+                "{} of {}",
+                count(task.copied(|it| it.completed_tables)),
+                plural(task.copied(|it| it.total_tables), "table")
+            ),
+        ),
+    };
+    let catch_up = match task.state() {
+        _ if !is_copied => (Step::Pending, "After the copy".into()),
+        _ if keeps_up || is_cut_over => (Step::Done, "Caught up".into()),
+        State::CatchingUp | State::Slow if task.lag() >= 0 => (current, format!("{} behind", duration(task.lag()))),
+        state => (current, state.look().1.into()),
+    };
+    let validate = match task.n_differences() {
+        0 if task.is_valid() || is_cut_over => (Step::Done, "No differences".into()),
+        0 if task.compared(|it| it.total_tables) == 0 => (Step::Pending, "No result yet".into()),
+        0 => (Step::Current(Tone::Busy), compared_tables(task)),
+        n_open => (Step::Current(Tone::Bad), plural(n_open, "difference")),
+    };
+    let cutover = if is_cut_over || setup.is_reverse {
+        (Step::Done, "Complete".into())
+    } else if keeps_up && past.timeline.result && past.timeline.missing_for_cutover.is_empty() {
+        (Step::Current(Tone::Good), "Ready".into())
+    } else {
+        (Step::Pending, "Not ready".into())
+    };
+    let way_back = if setup.is_reverse { (current, "This task".into()) } else { (Step::Pending, "Optional".into()) };
+    let stages = [
+        Some(("Check", (Step::Done, "Passed".to_owned()))),
+        Some(("Copy", copy)),
+        setup.replicates.then_some(("Catch up", catch_up)),
+        Some(("Validate", validate)),
+        setup.replicates.then_some(("Cutover", cutover)),
+        (setup.replicates && !setup.merges_shards).then_some(("Way back", way_back)),
+    ];
+    ui::steps(&stages.into_iter().flatten().map(|(title, (step, note))| (title, step, note)).collect::<Vec<_>>())
+}
+
+/// For example `3 of 4 tables`.
+pub(super) fn compared_tables(task: &Task) -> String {
+    let n_tables = task.compared(|it| it.total_tables);
+    let n_done = n_tables.saturating_sub(task.compared(|it| it.pending_tables + it.not_compared_tables));
+    format!("{} of {}", count(n_done), plural(n_tables, "table"))
+}

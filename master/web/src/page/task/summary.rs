@@ -1,0 +1,94 @@
+//! The first tab of a task: problems, stages, figures, pipeline, charts and the latest events.
+
+use maud::{Markup, html};
+
+use super::{Past, Setup, pipeline, stages, timeline};
+use crate::{
+    format::{bytes, count, duration, plural},
+    frame::Frame,
+    status::{State, Subtask, Task, problem::Problem},
+    ui,
+    url::Url,
+};
+
+/// Further problems are folded, because all sources of a task often have the same one.
+const N_OPEN_PROBLEMS: usize = 3;
+const MAX_PROBLEMS: usize = 100;
+const MAX_EVENTS: usize = 6;
+
+pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> Markup {
+    let (problems, events) = (Problem::all(task), timeline::events(past));
+    let (open, folded) = problems.split_at(problems.len().min(N_OPEN_PROBLEMS));
+    let all_events = html! { a href=(Url::task(task.name, "timeline")) { "All events" } };
+    html! {
+        div.stack id="problems" {
+            @for it in open { (problem(frame, it, past)) }
+            @if !folded.is_empty() {
+                details {
+                    summary { (plural(folded.len(), "more problem")) }
+                    div.stack { @for it in folded.iter().take(MAX_PROBLEMS) { (problem(frame, it, past)) } }
+                }
+            }
+        }
+        section.card id="stages" aria-label="Stages" {
+            div.pad { (stages::render(task, setup, past)) }
+            dl.stats { @if task.is_copying() || !setup.replicates { (copy_figures(task)) } @else { (figures(frame, task, past)) } }
+        }
+        (pipeline::render(frame, task, setup, past))
+        (timeline::charts(frame, past, &events))
+        (ui::card("events", "Latest events", all_events, timeline::list(frame, &events[..events.len().min(MAX_EVENTS)])))
+    }
+}
+
+fn problem(frame: &Frame, problem: &Problem, past: &Past) -> Markup {
+    let (tone, state) = problem.state.look();
+    let began = past.timeline.events.iter().rfind(|it| it.kind == "error" && it.source == problem.source);
+    html! {
+        div.card.problem.(tone) data-problem=(state) {
+            header {
+                h2 { (state) @if !problem.source.is_empty() { " on " (problem.source) } }
+                div.tools {
+                    @if let (Some(began), State::Error | State::Retrying) = (began, problem.state) { span data-since { "Began " (frame.age(began.time_ms)) " ago" } }
+                    @if problem.retry_seconds > 0 { span { "Next attempt in " (duration(problem.retry_seconds)) } }
+                    @if let Some((text, url)) = &problem.link { a.button href=(url) { (text) } }
+                }
+            }
+            div.pad.stack { (ui::error(&problem.error)) (ui::fixes(frame, &problem.actions)) }
+        }
+    }
+}
+
+fn copy_figures(task: &Task) -> Markup {
+    // A new leader has no report of a finished copy.
+    let sum = |field| if task.subtasks.iter().any(|it| it.load().is_some()) { task.copied(field) } else { -1 };
+    html! {
+        (ui::stat("Copied", bytes(sum(|it| it.finished_bytes)), html! { @if task.is_copying() { (task.copy_progress()) } }))
+        (ui::stat("Rows", count(sum(|it| it.finished_rows)), format!("of about {}", count(sum(|it| it.estimate_total_rows)))))
+        (ui::stat("Speed", bytes(sum(|it| it.bps)), "per second"))
+        (ui::stat("Time left", duration(task.time_left()), "at this speed"))
+    }
+}
+
+fn figures(frame: &Frame, task: &Task, past: &Past) -> Markup {
+    let syncs = || task.subtasks.iter().map(Subtask::sync);
+    let backlog: Option<i64> = syncs().map(|it| Some(it?.remaining_bytes).filter(|n_bytes| *n_bytes >= 0)).sum();
+    let last_known = past.timeline.series.iter().filter_map(|it| it.samples.iter().rfind(|it| it.lag_seconds >= 0));
+    let lag_note = match last_known.min_by_key(|it| it.time_ms) {
+        Some(last) if task.lag() < 0 => format!("was {}, {} ago", duration(last.lag_seconds), frame.age(last.time_ms)),
+        _ => "behind the source".to_owned(),
+    };
+    let backlog_note = match task.time_left() {
+        ..0 => "of binlog to apply".to_owned(),
+        seconds => format!("applied in about {}", duration(seconds)),
+    };
+    html! {
+        (ui::stat("Lag", duration(task.lag()), lag_note))
+        (ui::stat("Replication", count(task.rate()), "rows per second"))
+        (ui::stat("Backlog", bytes(backlog.unwrap_or(-1)), backlog_note))
+        @if task.compared(|it| it.total_tables) == 0 {
+            (ui::stat("Differences", count(-1), "nothing compared yet"))
+        } @else {
+            (ui::stat("Differences", count(task.n_differences()), format!("in {}", stages::compared_tables(task))))
+        }
+    }
+}

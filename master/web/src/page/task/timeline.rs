@@ -1,0 +1,82 @@
+//! A task's events and the operators' commands in one sequence, as a list and as marks in the charts.
+
+use std::cmp::Reverse;
+
+use maud::{Markup, html};
+
+use super::Past;
+use crate::{
+    format,
+    frame::Frame,
+    ui::{
+        self, Tone,
+        chart::{Chart, Event, Measure},
+        listing::Listing,
+    },
+};
+
+const SPANS: [(&str, i64); 3] = [("5m", 300_000), ("30m", 1_800_000), ("2h", 7_200_000)];
+
+pub(super) fn render(frame: &Frame, past: &Past) -> Markup {
+    let (listing, mut events) = (Listing::new(&frame.url), events(past));
+    events.retain(|it| listing.matches([&it.kind, &it.origin, &it.text].map(String::as_str)));
+    let body = html! { (list(frame, listing.page(&events))) (listing.pager(events.len())) };
+    html! { (charts(frame, past, &events)) (ui::card("events", "Events", listing.search("Search events"), body)) }
+}
+
+/// The newest first.
+pub(super) fn events(past: &Past) -> Vec<Event> {
+    let events = past.timeline.events.iter().rev().map(|it| {
+        let tone = match it.kind.as_str() {
+            "error" | "stopped" | "differences" => Tone::Bad,
+            "failover" | "leader" => Tone::Warn,
+            "copied" | "resumed" | "finished" | "ready-for-cutover" => Tone::Good,
+            "ddl" => Tone::Busy,
+            _ => Tone::Neutral,
+        };
+        let kind = format::sentence(&it.kind.replace('-', " ").replace("ddl", "DDL"));
+        Event { time_ms: it.time_ms, tone, kind, origin: it.source.clone(), text: it.text.clone() }
+    });
+    let commands = past.commands.iter().map(|it| Event {
+        time_ms: it.time_ms,
+        tone: Tone::Neutral,
+        kind: "Command".to_owned(),
+        origin: it.caller.clone(),
+        text: format!("`{}` {}", it.command.replace('`', ""), it.outcome),
+    });
+    let mut all: Vec<Event> = events.chain(commands).collect();
+    all.sort_by_key(|event| Reverse(event.time_ms));
+    all
+}
+
+/// Unless the address names a span, the charts have the shortest that shows all samples.
+pub(super) fn charts(frame: &Frame, past: &Past, events: &[Event]) -> Markup {
+    let oldest_ms = past.timeline.series.iter().filter_map(|it| it.samples.first()).map(|it| it.time_ms).min();
+    let fitting = SPANS.into_iter().find(|(_, span_ms)| oldest_ms.is_none_or(|it| frame.now_ms - it <= *span_ms));
+    let (span, span_ms) = SPANS.into_iter().find(|(it, _)| *it == frame.param("span")).or(fitting).unwrap_or(SPANS[2]);
+    let chart = |measure| Chart::new(measure, &past.timeline, frame.now_ms, span_ms);
+    let links = SPANS.map(|(name, _)| (name, Listing::new(&frame.url).link("span", name)));
+    let body = html! {
+        div.charts { (chart(Measure::Lag).render("Lag", events)) (chart(Measure::Rows).render("Rows/s", &[])) }
+    };
+    ui::card(
+        "charts",
+        "Lag and throughput",
+        html! { span.muted { "UTC" } (ui::segments("Time span", span, links)) },
+        body,
+    )
+}
+
+pub(super) fn list(frame: &Frame, events: &[Event]) -> Markup {
+    html! {
+        ol.events {
+            @for event in events {
+                li data-event=(event.kind) {
+                    span.pulse.(event.tone) { (event.kind) }
+                    p { (ui::prose(&event.text)) @if !event.origin.is_empty() { " " span.tag { (event.origin) } } }
+                    span.muted title=(format::time(event.time_ms, "%F %T UTC")) { (frame.age(event.time_ms)) " ago" }
+                }
+            }
+        }
+    }
+}

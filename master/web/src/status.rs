@@ -1,0 +1,230 @@
+//! `query-status` regrouped by task, with one state for each task and subtask.
+
+mod last_known;
+pub(crate) mod problem;
+
+use std::collections::BTreeMap;
+
+use dm_proto::pb::{self, DetachedState, Stage, sub_task_status::Status};
+
+pub use self::last_known::LastKnown;
+use crate::{
+    frame::Frame,
+    ui::{self, Tone},
+};
+
+/// Workers report twice a second.
+const SILENCE_MS: i64 = 3_000;
+/// A busy source is never exactly in sync, so a lag up to this counts as caught up.
+const CAUGHT_UP_SECONDS: i64 = 5;
+
+/// The most urgent first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum State {
+    Error,
+    NoWorker,
+    Silent,
+    Retrying,
+    Differences,
+    TableStopped,
+    ValidationFailing,
+    ShardDdl,
+    Slow,
+    Unknown,
+    Paused,
+    Copying,
+    Starting,
+    CatchingUp,
+    Replicating,
+    Finished,
+}
+
+impl State {
+    pub(crate) fn look(self) -> (Tone, &'static str) {
+        match self {
+            Self::Error => (Tone::Bad, "Error"),
+            Self::NoWorker => (Tone::Bad, "No worker"),
+            Self::Silent => (Tone::Warn, "Worker silent"),
+            Self::Retrying => (Tone::Warn, "Retrying"),
+            Self::Differences => (Tone::Bad, "Differences"),
+            Self::TableStopped => (Tone::Warn, "Table suspended"),
+            Self::ValidationFailing => (Tone::Warn, "Validation failing"),
+            Self::ShardDdl => (Tone::Warn, "Shard DDL"),
+            Self::Slow => (Tone::Warn, "Slow"),
+            Self::Unknown => (Tone::Neutral, "Unknown"),
+            Self::Paused => (Tone::Neutral, "Paused"),
+            Self::Copying => (Tone::Busy, "Copying"),
+            Self::Starting => (Tone::Busy, "Starting"),
+            Self::CatchingUp => (Tone::Busy, "Catching up"),
+            Self::Replicating => (Tone::Good, "Replicating"),
+            Self::Finished => (Tone::Good, "Finished"),
+        }
+    }
+
+    pub(crate) fn badge(self) -> maud::Markup {
+        let (tone, text) = self.look();
+        ui::badge(tone, text)
+    }
+
+    pub(crate) fn needs_attention(self) -> bool {
+        self <= Self::Slow
+    }
+}
+
+pub(crate) struct Subtask<'a> {
+    pub(crate) source: &'a pb::SourceStatus,
+    pub(crate) status: &'a pb::SubTaskStatus,
+    pub(crate) has_worker: bool,
+    pub(crate) state: State,
+}
+
+impl<'a> Subtask<'a> {
+    pub(crate) fn sync(&self) -> Option<&'a pb::SyncStatus> {
+        if let Some(Status::Sync(sync)) = &self.status.status { Some(sync) } else { None }
+    }
+
+    pub(crate) fn load(&self) -> Option<&'a pb::LoadStatus> {
+        if let Some(Status::Load(load)) = &self.status.status { Some(load) } else { None }
+    }
+
+    pub(crate) fn comparison(&self) -> Option<&'a pb::ValidationComparison> {
+        self.status.validation.as_ref()?.comparison.as_ref()
+    }
+
+    pub(crate) fn detached(&self) -> &'a [pb::DetachedTable] {
+        self.sync().map_or(&[], |sync| &sync.detached_tables)
+    }
+
+    /// The subtask's own errors, or else those of its source.
+    pub(crate) fn errors(&self) -> &'a [pb::ProcessError] {
+        let mut results = self.status.result.iter().chain(&self.source.result);
+        results.find(|result| !result.errors.is_empty()).map_or(&[], |result| &result.errors)
+    }
+
+    pub(crate) fn validation_errors(&self) -> &'a [pb::ProcessError] {
+        self.status.validation.as_ref().and_then(|it| it.result.as_ref()).map_or(&[], |result| &result.errors)
+    }
+
+    /// The age of the figures in seconds, if they are old.
+    pub(crate) fn staleness(&self) -> Option<i64> {
+        (self.status.report_age_ms > SILENCE_MS).then_some(self.status.report_age_ms / 1000)
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        matches!(self.status.stage(), Stage::Paused | Stage::Pausing | Stage::Stopped | Stage::Stopping)
+    }
+
+    pub(crate) fn is_caught_up(&self) -> bool {
+        self.sync().is_some_and(|it| it.synced || (0..=CAUGHT_UP_SECONDS).contains(&it.seconds_behind_master))
+    }
+
+    fn classify(&self, frame: &Frame) -> State {
+        let has_leader = frame.leaderless_since_ms.is_none();
+        let differs = self.comparison().is_some_and(|it| it.open_differences + it.different_tables > 0);
+        if self.status.stage() == Stage::Finished {
+            return if differs { State::Differences } else { State::Finished };
+        }
+        let has_table = |state| self.detached().iter().any(|table| table.state() == state);
+        let has_failed = !self.errors().is_empty();
+        let rules = [
+            (has_failed && self.status.resumes_in_seconds < 0, State::Error),
+            (!self.has_worker && !self.is_paused(), State::NoWorker),
+            (has_leader && self.has_worker && self.staleness().is_some(), State::Silent),
+            (has_failed, State::Retrying),
+            (self.is_paused(), State::Paused),
+            (differs, State::Differences),
+            (has_table(DetachedState::Suspended) || has_table(DetachedState::NeedsCopy), State::TableStopped),
+            (!self.validation_errors().is_empty(), State::ValidationFailing),
+            (has_table(DetachedState::WaitingForLock), State::ShardDdl),
+            (!has_leader && matches!(self.status.status, Some(Status::Msg(_))), State::Unknown),
+            (self.status.explanation.as_ref().is_some_and(|it| !it.actor.is_empty()), State::Slow),
+            (self.load().is_some(), State::Copying),
+            (self.sync().is_none(), State::Starting),
+            (!self.is_caught_up(), State::CatchingUp),
+        ];
+        rules.into_iter().find(|(applies, _)| *applies).map_or(State::Replicating, |(_, state)| state)
+    }
+}
+
+pub(crate) struct Task<'a> {
+    pub(crate) name: &'a str,
+    /// Never empty; the most urgent first.
+    pub(crate) subtasks: Vec<Subtask<'a>>,
+}
+
+impl<'a> Task<'a> {
+    /// The tasks that need attention come first. The others are in the order of their names, which is stable.
+    pub(crate) fn all(frame: &Frame, response: &'a pb::QueryStatusListResponse) -> Vec<Self> {
+        let mut by_name = BTreeMap::<&str, Vec<Subtask>>::new();
+        for one in &response.sources {
+            let Some(source) = &one.source_status else { continue };
+            for status in &one.sub_task_status {
+                let mut subtask = Subtask { source, status, has_worker: one.result, state: State::Unknown };
+                subtask.state = subtask.classify(frame);
+                by_name.entry(&status.name).or_default().push(subtask);
+            }
+        }
+        let mut tasks: Vec<Self> = by_name.into_iter().map(|(name, subtasks)| Self { name, subtasks }).collect();
+        tasks.iter_mut().for_each(|task| task.subtasks.sort_by_key(|it| it.state));
+        tasks.sort_by_key(|task| task.state().min(State::Unknown));
+        tasks
+    }
+
+    pub(crate) fn state(&self) -> State {
+        self.subtasks[0].state
+    }
+
+    /// The highest lag in seconds; -1 unless that of every source is known.
+    pub(crate) fn lag(&self) -> i64 {
+        self.highest(|it| it.sync().map_or(-1, |sync| sync.seconds_behind_master))
+    }
+
+    /// Seconds until the copy ends or replication has caught up; -1 if that is unknown or has happened.
+    pub(crate) fn time_left(&self) -> i64 {
+        let seconds = self.highest(|it| match (it.load(), it.sync()) {
+            (Some(load), _) => load.eta_seconds,
+            (_, Some(sync)) if !it.is_caught_up() => sync.remaining_seconds,
+            _ => 0,
+        });
+        if seconds == 0 { -1 } else { seconds }
+    }
+
+    /// Replicated rows per second; -1 if no source replicates.
+    pub(crate) fn rate(&self) -> i64 {
+        self.subtasks.iter().filter_map(Subtask::sync).map(|it| it.recent_rps).reduce(i64::saturating_add).unwrap_or(-1)
+    }
+
+    pub(crate) fn is_copying(&self) -> bool {
+        self.subtasks.iter().any(|it| it.load().is_some() && it.status.stage() != Stage::Finished)
+    }
+
+    /// The sum of a figure of the full copy.
+    pub(crate) fn copied(&self, field: fn(&pb::LoadStatus) -> i64) -> i64 {
+        self.subtasks.iter().filter_map(Subtask::load).map(field).sum()
+    }
+
+    pub(crate) fn copy_progress(&self) -> maud::Markup {
+        ui::progress(self.copied(|it| it.finished_bytes), self.copied(|it| it.total_bytes))
+    }
+
+    /// The sum of a figure of validation.
+    pub(crate) fn compared(&self, field: fn(&pb::ValidationComparison) -> u64) -> u64 {
+        self.subtasks.iter().filter_map(Subtask::comparison).map(field).sum()
+    }
+
+    pub(crate) fn n_differences(&self) -> u64 {
+        self.compared(|it| it.open_differences + it.different_tables)
+    }
+
+    pub(crate) fn is_valid(&self) -> bool {
+        self.subtasks.iter().all(|it| it.comparison().is_some_and(|it| it.verdict == dm_proto::validation::VALID))
+    }
+
+    pub(crate) fn staleness(&self) -> Option<i64> {
+        self.subtasks.iter().filter_map(Subtask::staleness).max()
+    }
+
+    fn highest(&self, value: fn(&Subtask) -> i64) -> i64 {
+        self.subtasks.iter().map(value).try_fold(0, |max, value| (value >= 0).then(|| value.max(max))).unwrap_or(-1)
+    }
+}

@@ -1,0 +1,168 @@
+//! What a person has to do about a task: its errors and waits, each with the actions that its workaround names.
+
+use dm_proto::{
+    error_text::{self, Parts},
+    pb::{self, DetachedState},
+};
+
+use super::{State, Subtask, Task};
+use crate::{
+    action::{Action, Verb, verbs::*},
+    format::{duration, plural},
+    url::Url,
+};
+
+/// The commands that get a button if a workaround mentions them.
+static SUGGESTIBLE: [&Verb; 12] = [
+    &RESUME,
+    &SKIP,
+    &REPLACE,
+    &INJECT,
+    &SHOW_ROW,
+    &SET_SCHEMA,
+    &COPY_TABLE,
+    &RESUME_TABLE,
+    &SUSPEND_TABLE,
+    &VALIDATE,
+    &REPAIR,
+    &STOP,
+];
+
+pub(crate) struct Problem<'a> {
+    pub(crate) state: State,
+    /// Empty for a problem of the whole task.
+    pub(crate) source: &'a str,
+    pub(crate) error: pb::ProcessError,
+    pub(crate) actions: Vec<Action>,
+    /// A page with the details.
+    pub(crate) link: Option<(&'static str, Url)>,
+    /// Positive if the worker will retry.
+    pub(crate) retry_seconds: i64,
+}
+
+impl<'a> Problem<'a> {
+    /// The most urgent first.
+    pub(crate) fn all(task: &Task<'a>) -> Vec<Self> {
+        let mut all: Vec<Self> = task.subtasks.iter().flat_map(of_subtask).collect();
+        all.extend(differences(task).into_iter().chain(shard_ddl(task)));
+        all.sort_by_key(|problem| problem.state);
+        all
+    }
+
+    fn new(state: State, message: String, advice: &str) -> Self {
+        Self::of_error(state, pb::ProcessError { message, workaround: advice.into(), ..Default::default() }, Vec::new())
+    }
+
+    fn of_error(state: State, error: pb::ProcessError, actions: Vec<Action>) -> Self {
+        Self { state, source: "", error, actions, link: None, retry_seconds: 0 }
+    }
+}
+
+/// The actions that a workaround names, in its order, and `fallback` unless it is among them. They take their task,
+/// source and table from `scope`.
+pub(crate) fn suggested(
+    error: &pb::ProcessError,
+    scope: &[(&str, &str)],
+    fallback: Option<&'static Verb>,
+) -> Vec<Action> {
+    let mut verbs: Vec<_> = SUGGESTIBLE.iter().filter_map(|it| Some((error.workaround.find(it.name)?, *it))).collect();
+    verbs.sort_by_key(|(at, _)| *at);
+    // Where a statement can be skipped, it can also be replaced.
+    if error.workaround.contains(SKIP.name) && !error.workaround.contains(REPLACE.name) {
+        verbs.push((usize::MAX, &REPLACE));
+    }
+    let fallback = fallback.filter(|verb| !error.workaround.contains(verb.name));
+    let parts = Parts::of(error);
+    // With the position, a click on an outdated page cannot affect a later statement.
+    let position = parts.position.trim_matches(['(', ')']).replace(", ", ":");
+    let action = |verb: &'static Verb| {
+        let verb = if verb.name == REPAIR.name { &REPAIR_ALL } else { verb };
+        let takes = |name: &str| verb.arguments.contains(&name) || verb.options.contains(&name);
+        let known = scope.iter().copied().chain([("binlog-pos", position.as_str()), ("mode", "full")]);
+        let action =
+            known.filter(|(name, _)| takes(name)).fold(Action::new(verb), |it, (name, value)| it.with(name, value));
+        match proposed_statements(&error.workaround) {
+            Some(statements) if verb.name == REPLACE.name => action.with("statements", &statements),
+            _ if verb.name == SET_SCHEMA.name => action.with("table", ""),
+            _ => action,
+        }
+    };
+    verbs.into_iter().map(|(_, verb)| verb).chain(fallback).map(action).collect()
+}
+
+/// The statements of a complete `binlog replace` command in a workaround.
+fn proposed_statements(workaround: &str) -> Option<String> {
+    let (_, arguments) = workaround.split_once("dmctl binlog replace ")?;
+    let statements = shlex::Shlex::new(arguments).nth(1)?;
+    statements.contains(' ').then(|| statements.trim_end_matches(['.', ',']).to_owned())
+}
+
+fn of_subtask<'a>(subtask: &Subtask<'a>) -> Vec<Problem<'a>> {
+    let source = subtask.source.source.as_str();
+    let scope = [("task", subtask.status.name.as_str()), ("source", source)];
+    let retry_seconds = subtask.status.resumes_in_seconds;
+    let state = if retry_seconds < 0 { State::Error } else { State::Retrying };
+    let failed = |state, error: &pb::ProcessError, verb| {
+        Problem::of_error(state, error.clone(), suggested(error, &scope, Some(verb)))
+    };
+    let errors = subtask.errors().iter().map(|error| Problem { retry_seconds, ..failed(state, error, &RESUME) });
+    let of_validation = subtask.validation_errors().iter().filter(|_| subtask.errors().is_empty());
+    let of_validation = of_validation.map(|error| failed(State::ValidationFailing, error, &VALIDATE));
+    let tables = subtask.detached().iter().filter_map(|table| {
+        let (verb, what) = match table.state() {
+            DetachedState::Suspended => (&RESUME_TABLE, "is suspended"),
+            DetachedState::NeedsCopy => (&COPY_TABLE, "needs a new copy"),
+            _ => return None,
+        };
+        let mut error = error_text::parse_or_plain(&table.reason);
+        error.workaround = error.workaround.replace(RESUME.name, verb.name);
+        let actions = suggested(&error, &[scope[0], scope[1], ("table", table.table.as_str())], Some(verb));
+        let message = Parts::of(&error).message;
+        error.message = error.message.replacen(message, &format!("{} {what}: {message}", table.table), 1);
+        Some(Problem::of_error(State::TableStopped, error, actions))
+    });
+    errors.chain(of_validation).chain(tables).chain(of_state(subtask)).map(|it| Problem { source, ..it }).collect()
+}
+
+fn of_state(subtask: &Subtask) -> Option<Problem<'static>> {
+    let link = Some(("Show workers", Url::new("cluster")));
+    if subtask.state == State::NoWorker {
+        let advice = "Start a dm-worker, or cancel the drain of one. The task then continues from its checkpoint.";
+        return Some(Problem { link, ..Problem::new(State::NoWorker, "no worker runs this source".into(), advice) });
+    }
+    if subtask.state == State::Silent {
+        let message =
+            format!("worker {} has not reported for {}", subtask.source.worker, duration(subtask.staleness()?));
+        let advice = "Check its process and network. Another worker takes over when its session expires.";
+        return Some(Problem { link, ..Problem::new(State::Silent, message, advice) });
+    }
+    let explanation = subtask.status.explanation.as_ref().filter(|_| subtask.state == State::Slow)?;
+    let actions = Action::parse(&explanation.command).into_iter().collect();
+    Some(Problem { actions, ..Problem::new(State::Slow, explanation.summary.clone(), &explanation.advice) })
+}
+
+fn differences(task: &Task) -> Option<Problem<'static>> {
+    let (n_rows, n_tables) = (task.compared(|it| it.open_differences), task.compared(|it| it.different_tables));
+    let (found, advice, verb, tab) = match (n_rows, n_tables) {
+        (0, 0) => return None,
+        (_, 0) => {
+            (plural(n_rows, "row"), "Repair the rows from the source, or ignore them.", &REPAIR_ALL, "differences")
+        }
+        _ => (plural(n_tables, "whole table"), "Copy each of these tables again.", &COPY_TABLE, "tables"),
+    };
+    Some(Problem {
+        actions: vec![Action::on_task(verb, task.name)],
+        link: Some(("Show differences", Url::task(task.name, tab))),
+        ..Problem::new(State::Differences, format!("source and target differ in {found}"), advice)
+    })
+}
+
+fn shard_ddl(task: &Task) -> Option<Problem<'static>> {
+    let table =
+        task.subtasks.iter().flat_map(Subtask::detached).find(|it| it.state() == DetachedState::WaitingForLock)?;
+    let message = format!("shards of {} wait at a DDL", table.target);
+    let advice = "Run the same DDL on the other shards. The waiting ones then catch up by themselves.";
+    let mut problem = Problem::new(State::ShardDdl, message, advice);
+    problem.error.raw_cause.clone_from(&table.reason);
+    Some(Problem { link: Some(("Show shards", Url::task(task.name, "shards"))), ..problem })
+}

@@ -1,0 +1,129 @@
+use dm_proto::pb::{self, sub_task_status::Status};
+
+use crate::{
+    action::{Action, verbs},
+    format,
+    frame::Frame,
+    page::overview,
+    status::{LastKnown, problem::suggested},
+    ui::chart::{Chart, Measure},
+    url::Url,
+};
+
+fn frame(query: &str) -> Frame {
+    let url = Url::parse(&format!("/dashboard/?{query}")).unwrap();
+    Frame {
+        url,
+        now_ms: 0,
+        master: "m".into(),
+        user: None,
+        warning: None,
+        leaderless_since_ms: None,
+        allows: Box::new(|_| true),
+    }
+}
+
+fn running(name: &str, lag: i64) -> pb::SubTaskStatus {
+    let status = Some(Status::Sync(pb::SyncStatus { seconds_behind_master: lag, ..Default::default() }));
+    pb::SubTaskStatus { name: name.into(), stage: pb::Stage::Running.into(), status, ..Default::default() }
+}
+
+fn response(sub_task_status: Vec<pb::SubTaskStatus>) -> pb::QueryStatusListResponse {
+    let source = pb::QueryStatusResponse {
+        result: true,
+        source_status: Some(Default::default()),
+        sub_task_status,
+        ..Default::default()
+    };
+    pb::QueryStatusListResponse { result: true, msg: String::new(), sources: vec![source] }
+}
+
+#[test]
+fn a_thousand_tasks_are_searched_sorted_and_paged_with_errors_first() {
+    let mut subtasks: Vec<_> = (0..1000).map(|n| running(&format!("t{n:03}"), n)).collect();
+    subtasks[700].result = Some(pb::ProcessResult { errors: vec![Default::default()], ..Default::default() });
+    let status = response(subtasks);
+    for (query, first, n_rows) in [
+        ("", "t700", 50),
+        ("page=2", "t049", 50),
+        ("page=99", "t950", 50),
+        ("page=-1&q=T12", "t120", 10),
+        ("sort=lag", "t999", 50),
+        ("show=Attention", "t700", 1),
+    ] {
+        let html = overview::render(&frame(query), &status);
+        let names: Vec<&str> = html.split("data-task=\"").skip(1).map(|rest| &rest[..4]).collect();
+        assert_eq!((names[0], names.len()), (first, n_rows), "{query}");
+    }
+}
+
+#[test]
+fn hostile_names_survive_the_link_and_the_shell() {
+    let name = format!("<b>\"it's\" $(id) `a`&do=x#{}", "🦀".repeat(230));
+    for verb in verbs::ALL {
+        let action = verb.arguments.iter().chain(verb.options).fold(Action::new(verb), |it, key| it.with(key, &name));
+        let action = verb.switches.iter().fold(action, |it, (key, _)| it.with(key, "on"));
+        let linked = Action::from_params(&Url::parse(&action.url().to_string()).unwrap().params).unwrap();
+        assert_eq!(linked.request(), action.request());
+        assert_eq!(Action::parse(&action.command_line()).unwrap().request(), action.request());
+    }
+    assert!(!overview::render(&frame("q=<b>"), &response(vec![running(&name, 1)])).contains("<b>"));
+    assert!(Action::parse("dmctl pause-task shop --unknown").is_none());
+}
+
+#[test]
+fn a_workaround_becomes_commands_for_the_failed_statement() {
+    let error = pb::ProcessError {
+        message: "startLocation: [position: (bin.000007, 812), gtid-set: ], origin SQL: [ALTER]: refused".into(),
+        workaround: "Run: dmctl binlog replace shop 'DROP TABLE `d`.`t`' && dmctl table copy shop d.t".into(),
+        ..Default::default()
+    };
+    let actions = suggested(&error, &[("task", "shop"), ("source", "s1")], Some(&verbs::RESUME));
+    assert_eq!(
+        actions.iter().map(Action::command_line).collect::<Vec<_>>(),
+        [
+            "dmctl binlog replace shop 'DROP TABLE `d`.`t`' -s s1 --binlog-pos bin.000007:812",
+            "dmctl table copy shop <table> -s s1",
+            "dmctl resume-task shop -s s1",
+        ]
+    );
+}
+
+#[test]
+fn a_report_is_remembered_with_its_age_until_its_task_is_gone() {
+    let unreported = response(vec![pb::SubTaskStatus { status: Some(Status::Msg(String::new())), ..running("t", 0) }]);
+    let shown = |known: &LastKnown| {
+        let mut stale = pb::QueryStatusListResponse { msg: "no leader".into(), ..unreported.clone() };
+        known.complete(&mut stale, 9_000);
+        stale.sources[0].sub_task_status.remove(0)
+    };
+    let mut known = LastKnown::default();
+    known.record(response(vec![pb::SubTaskStatus { report_age_ms: 500, ..running("t", 7) }]), 1_000);
+    known.record(unreported.clone(), 5_000);
+    assert_eq!(shown(&known), pb::SubTaskStatus { report_age_ms: 8_500, ..running("t", 7) });
+    known.record(response(Vec::new()), 6_000);
+    assert_eq!(shown(&known), unreported.sources[0].sub_task_status[0]);
+}
+
+#[test]
+fn an_unknown_lag_is_a_gap_in_the_chart() {
+    let sample = |n: i64| pb::LagSample {
+        time_ms: n * 5_000,
+        lag_seconds: if (20..30).contains(&n) { -1 } else { 90 },
+        ..Default::default()
+    };
+    let series = vec![pb::LagSeries { samples: (0..60).map(sample).collect(), ..Default::default() }];
+    let timeline = pb::GetTimelineResponse { series, interval_ms: 5_000, ..Default::default() };
+    let svg = Chart::new(Measure::Lag, &timeline, 300_000, 300_000).render("Lag", &[]).into_string();
+    assert_eq!(svg.matches("class=\"curve\"").count(), 2);
+    assert!(svg.contains("peak 1m 30s"));
+}
+
+#[test]
+fn values_are_formatted_for_people() {
+    assert_eq!([-1, 999, 1_002_003].map(format::count), ["–", "999", "1,002,003"]);
+    assert_eq!([60, 3_720, 90_000].map(format::duration), ["1m", "1h 2m", "1d 1h"]);
+    assert_eq!([1023, 3 << 19].map(format::bytes), ["1023 B", "1.5 MiB"]);
+    assert_eq!(["`a`.`b`", "`a.b`.`c`"].map(format::table), ["a.b", "`a.b`.`c`"]);
+    assert_eq!(["no worker", "s1 waits", "🦀", "é"].map(format::sentence), ["No worker", "s1 waits", "🦀", "é"]);
+}

@@ -1,0 +1,185 @@
+//! The components that pages are built from. A colour always means a state, and always comes with a word.
+
+pub(crate) mod chart;
+pub mod form;
+pub mod listing;
+
+use dm_proto::{error_text, pb};
+use maud::{Markup, Render, html};
+
+use crate::{
+    action::Action,
+    format,
+    frame::{Fetched, Frame},
+    url::Url,
+};
+
+/// A cached answer that is older than this is shown with its age.
+const FRESH_MS: i64 = 15_000;
+
+/// The meaning of a colour, the most urgent first. It renders as a CSS class.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Tone {
+    Bad,
+    Warn,
+    Busy,
+    #[default]
+    Neutral,
+    Good,
+}
+
+impl Render for Tone {
+    fn render_to(&self, buffer: &mut String) {
+        buffer.push_str(match self {
+            Self::Bad => "bad",
+            Self::Warn => "warn",
+            Self::Busy => "busy",
+            Self::Neutral => "neutral",
+            Self::Good => "good",
+        });
+    }
+}
+
+/// A state in one or two words.
+pub fn badge(tone: Tone, text: &str) -> Markup {
+    html! { span.badge.(tone) { (text) } }
+}
+
+/// A message in a tinted box.
+pub fn notice(tone: Tone, body: impl Render) -> Markup {
+    html! { div.notice.(tone) data-notice=(tone) { (body) } }
+}
+
+/// A titled panel with `tools` beside the title. Wrap a body that is not a table in `div.pad`.
+pub fn card(id: &str, title: &str, tools: impl Render, body: Markup) -> Markup {
+    html! { section.card id=(id) { header { h2 { (title) } div.tools { (tools) } } (body) } }
+}
+
+/// What a panel shows when it has no items.
+pub fn empty(title: &str, hint: impl Render) -> Markup {
+    html! { div.empty data-empty { strong { (title) } div { (hint) } } }
+}
+
+/// One figure of a `dl.stats`.
+pub fn stat(label: &str, value: impl Render, note: impl Render) -> Markup {
+    html! { div { dt { (label) } dd.figure data-stat=(label) { (value) } dd.note { (note) } } }
+}
+
+/// A bar for unfinished work. The total is an estimate, so it stops at 99%.
+pub fn progress(done: i64, total: i64) -> Markup {
+    let percent = (done.saturating_mul(100) / total.max(1)).clamp(0, 99);
+    html! { span.meter { progress max="100" value=(percent) aria-label="Progress" {} span { (percent) "%" } } }
+}
+
+/// A row of links, of which the one at `current` is marked.
+pub fn segments<'a>(label: &str, current: &str, links: impl IntoIterator<Item = (&'a str, Url)>) -> Markup {
+    html! {
+        nav.segments aria-label=(label) {
+            @for (text, url) in links { a href=(url) aria-current=[(text == current).then_some("true")] { (text) } }
+        }
+    }
+}
+
+/// How far a step of [`steps`] is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    Done,
+    Current(Tone),
+    Pending,
+}
+
+/// A sequence of steps, each with a title and a note.
+pub fn steps(steps: &[(&str, Step, String)]) -> Markup {
+    html! {
+        ol.steps {
+            @for (title, step, note) in steps {
+                @let (state, tone) = match *step {
+                    Step::Done => ("done", Tone::Good),
+                    Step::Current(tone) => ("current", tone),
+                    Step::Pending => ("pending", Tone::Neutral),
+                };
+                li.(tone) data-step=(title) data-state=(state) {
+                    strong { (title) span.unseen { ", " (state) } } span { (note) }
+                }
+            }
+        }
+    }
+}
+
+/// A shell command with a button that copies it.
+pub fn command(line: &str) -> Markup {
+    html! { div.command { code data-command { (line) } (copy_button()) } }
+}
+
+/// A file or statement with a button that copies it.
+pub fn code(text: &str) -> Markup {
+    html! { div.code { pre data-code { (text) } (copy_button()) } }
+}
+
+fn copy_button() -> Markup {
+    html! { button.copy type="button" data-copy { "Copy" } }
+}
+
+/// The button of an action; nothing if the caller cannot execute it now.
+pub fn button(frame: &Frame, action: &Action) -> Markup {
+    html! {
+        @if frame.offers(action) {
+            a.button href=(action.url()) data-action=(action.verb.name) title=(action.command_line()) {
+                (action.verb.label)
+            }
+        }
+    }
+}
+
+/// Actions as buttons, each beside its dmctl command.
+pub fn fixes(frame: &Frame, actions: &[Action]) -> Markup {
+    html! {
+        div.fixes { @for action in actions { div { (button(frame, action)) (command(&action.command_line())) } } }
+    }
+}
+
+/// A message of the API, with its backticked parts as code.
+pub fn prose(text: &str) -> Markup {
+    let text = format::sentence(text);
+    // Quotes mean SQL or a shell command, which must stay exact.
+    if text.matches('`').count() % 2 == 1 || text.contains("``") || text.contains(" '") {
+        return html! { (text) };
+    }
+    let text = text.replace("`.`", ".");
+    html! { @for (idx, part) in text.split('`').enumerate() { @if idx % 2 == 1 { code { (part) } } @else { (part) } } }
+}
+
+/// An error in DM's text form, or any other message, as a notice.
+pub fn failure(text: &str) -> Markup {
+    notice(Tone::Bad, error(&error_text::parse_or_plain(text)))
+}
+
+/// An error's message, cause, statement and workaround.
+pub fn error(error: &pb::ProcessError) -> Markup {
+    let parts = error_text::Parts::of(error);
+    html! {
+        p.message {
+            (prose(parts.message))
+            @if error.err_code != 0 { " " span.tag data-error=(error.err_code) { "Error " (error.err_code) } }
+        }
+        dl.facts {
+            @for (label, text) in [("Cause", parts.cause), ("Statement", parts.statement), ("Position", parts.position)] {
+                @if !text.is_empty() { dt { (label) } dd.mono { (text) } }
+            }
+            @if !error.workaround.is_empty() { dt { "What to do" } dd data-workaround { (prose(&error.workaround)) } }
+        }
+    }
+}
+
+/// Says so if `what` is missing or old.
+pub(crate) fn freshness<T>(frame: &Frame, what: &str, fetched: &Fetched<T>) -> Markup {
+    let text = match (fetched.time_ms, &fetched.error) {
+        (Some(time_ms), None) if frame.now_ms - time_ms < FRESH_MS => return html! {},
+        (Some(time_ms), _) => format!("Showing {what} as of {} ago.", frame.age(time_ms)),
+        (None, None) => return notice(Tone::Busy, format!("Reading {what}…")),
+        (None, Some(_)) => format!("Cannot read {what}."),
+    };
+    let cause =
+        fetched.error.as_deref().filter(|_| frame.leaderless_since_ms.is_none()).map(error_text::parse_or_plain);
+    notice(Tone::Warn, html! { strong data-stale { (text) } @if let Some(cause) = cause { (error(&cause)) } })
+}
