@@ -137,6 +137,15 @@ impl Environment {
         Ok(())
     }
 
+    /// The address of each master's web console, on indented lines.
+    ///
+    /// # Errors
+    /// The cluster has not been started.
+    pub fn console_urls(&mut self) -> Result<String> {
+        let addrs = self.cluster()?.master_addrs();
+        Ok(addrs.iter().map(|addr| format!("  http://{addr}/dashboard/")).collect::<Vec<_>>().join("\n"))
+    }
+
     fn write_config(&self, name: &str, text: &str, server: &Server) -> Result<String> {
         let file = self.folder().join(name);
         fs::write(&file, filled(text, server)).with_context(|| format!("write {name}"))?;
@@ -244,6 +253,7 @@ impl Environment {
         {
             text.push_str(&format!("  {dmctl} {command}\n"));
         }
+        text.push_str(&format!("\nOpen the web console:\n{}\n", self.console_urls()?));
         text.push_str("\nChange a row in a source, and find it in the target:\n");
         for (name, server) in self.servers() {
             text.push_str(&format!("  mariadb -h127.0.0.1 -P{} -uroot    # {name}\n", server.port()));

@@ -94,6 +94,7 @@ async fn set_up(env: &mut Environment, options: &Options, console: &Console) -> 
     env.start_cluster().await?;
     let leader = env.cluster()?.wait_leader(Duration::from_secs(30)).await?;
     console.line(format!("DM is up: 2 workers move the data, 3 masters coordinate them, and {leader} is the leader."));
+    console.line(format!("Watch it in a browser. Every master serves the console:\n{}", env.console_urls()?));
     Ok(())
 }
 

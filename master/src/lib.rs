@@ -8,6 +8,7 @@ mod api;
 pub mod authorization;
 pub mod boot;
 pub mod cluster;
+mod console;
 pub mod context;
 mod cutover;
 pub mod error;

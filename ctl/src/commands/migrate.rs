@@ -159,6 +159,11 @@ impl Session {
             }
         };
         self.screen.print(label, &format!("task {}, {place}", self.migration.name));
+        let scheme = if self.globals.tls.is_some() { "https" } else { "http" };
+        let remote = self.globals.master_addrs.first().map(|addr| format!("{scheme}://{addr}/dashboard/"));
+        if let Some(url) = self.local.as_ref().map(LocalCluster::console_url).or(remote) {
+            self.screen.print("Console", &url);
+        }
     }
 
     /// Shows the task until it is finished or stopped. An error of a replicating task does not end this: the commands

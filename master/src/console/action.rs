@@ -1,0 +1,88 @@
+//! The buttons: a GET explains an action, and a POST executes it.
+
+use axum::{
+    body::Bytes,
+    http::{StatusCode, header::CONTENT_DISPOSITION},
+    response::{Html, IntoResponse, Response},
+};
+use dm_web::{
+    action::{Action, Outcome},
+    page,
+    url::{Params, Url},
+};
+
+use super::{
+    failure::Failure,
+    visit::{Visit, redirect},
+};
+use crate::authorization::Rpc;
+
+pub(super) async fn confirm(visit: Visit) -> Response {
+    visit.respond(explain(&visit).await.map(Html))
+}
+
+pub(super) async fn execute(visit: Visit, body: Bytes) -> Response {
+    visit.respond(run(&visit, &Params::parse(&body)).await)
+}
+
+pub(super) async fn cancel_cutover(visit: Visit, body: Bytes) -> Response {
+    let form = Params::parse(&body);
+    visit.respond(require_cutover(&visit).map(|()| {
+        visit.console.cutovers.cancel(form.get("task"));
+        redirect(&Url::task(form.get("task"), "cutover"))
+    }))
+}
+
+pub(super) async fn cutover_script(visit: Visit) -> Response {
+    let params = &visit.url.params;
+    let find = || visit.console.cutovers.get(params.get("task"))?.scripts.remove(params.get("script"));
+    let script = require_cutover(&visit).and_then(|()| find().ok_or_else(|| Failure::not_found("this script")));
+    visit.respond(script.map(|text| ([(CONTENT_DISPOSITION, "attachment")], text)))
+}
+
+fn require_cutover(visit: &Visit) -> Result<(), Failure> {
+    Ok(visit.caller.require(visit.context(), Rpc::Cutover)?)
+}
+
+fn parse(params: &Params) -> Result<Action, Failure> {
+    Action::from_params(params).ok_or_else(|| Failure::not_found("this command"))
+}
+
+async fn explain(visit: &Visit) -> Result<String, Failure> {
+    let (action, frame) = (parse(&visit.url.params)?, visit.frame());
+    let statement = if action.has("binlog-pos") {
+        page::action::failed_statement(&frame, &action, &visit.status(action.get("task")).await?)
+    } else {
+        None
+    };
+    if !action.is_complete() || visit.url.params.has("edit") {
+        let workers = visit.members().await?.workers_for(action.get("source"));
+        return Ok(page::action::edit(&frame, &action, statement.as_deref(), &workers));
+    }
+    let preview = match action.preview().filter(|_| frame.offers(&action)) {
+        Some(request) => Some(visit.send(&action, request).await?),
+        None => None,
+    };
+    Ok(page::action::confirm(&frame, &action, statement.as_deref(), preview.as_ref()))
+}
+
+async fn run(visit: &Visit, form: &Params) -> Result<Response, Failure> {
+    let action = parse(form)?;
+    // For some commands, an empty name would mean all tasks.
+    if !action.is_complete() {
+        return Ok(redirect(&action.url()));
+    }
+    let (status, outcome) = match visit.send(&action, action.request()).await {
+        Ok(outcome) => (if outcome.errors.is_empty() { StatusCode::OK } else { StatusCode::CONFLICT }, outcome),
+        Err(Failure { status, text }) => (status, Outcome::new(false, text)),
+    };
+    if status.is_success() {
+        visit.console.tables.forget(action.get("task"));
+        visit.console.differences.forget(action.get("task"));
+        // The confirmation has shown the details of an action with a preview.
+        if outcome.details.is_empty() || action.preview().is_some() {
+            return Ok(redirect(&action.destination().with("done", action.verb.name)));
+        }
+    }
+    Ok((status, Html(page::action::result(&visit.frame(), &action, &outcome))).into_response())
+}

@@ -1,0 +1,63 @@
+//! Why the console cannot answer a request.
+
+use axum::http::StatusCode;
+use dm_model::error::{Class, Code, Level, Report, Retry, Scope};
+
+/// An HTTP status with an error in DM's text form.
+#[derive(Debug)]
+pub(super) struct Failure {
+    pub(super) status: StatusCode,
+    pub(super) text: String,
+}
+
+impl Failure {
+    pub(super) fn not_found(what: &str) -> Self {
+        let code =
+            Code::new(61080, Class::DmMaster, Scope::Internal, Level::Low, "Follow the links from the list of tasks.");
+        Self::new(StatusCode::NOT_FOUND, code, format!("{what} does not exist"))
+    }
+
+    pub(super) fn cutover_running() -> Self {
+        let code = Code::new(
+            61081,
+            Class::DmMaster,
+            Scope::Internal,
+            Level::Low,
+            "Wait for it on the task's Cutover tab, or cancel it there.",
+        );
+        Self::new(StatusCode::CONFLICT, code, "a cutover of this task is already running".to_owned())
+    }
+
+    pub(super) fn cutover_interrupted() -> Self {
+        let code = Code::new(
+            61082,
+            Class::DmMaster,
+            Scope::Internal,
+            Level::High,
+            "The master undoes an unfinished cutover. Check its result in the history, and `read_only` in the source.",
+        );
+        Self::new(StatusCode::CONFLICT, code, "the cutover was interrupted".to_owned())
+    }
+
+    fn new(status: StatusCode, code: Code, message: String) -> Self {
+        Self { status, text: Report::new(code, Retry::Never, message).to_string() }
+    }
+}
+
+impl From<tonic::Status> for Failure {
+    fn from(error: tonic::Status) -> Self {
+        let status = match error.code() {
+            tonic::Code::PermissionDenied | tonic::Code::Unauthenticated => StatusCode::FORBIDDEN,
+            tonic::Code::NotFound => StatusCode::NOT_FOUND,
+            tonic::Code::InvalidArgument | tonic::Code::ResourceExhausted => StatusCode::BAD_REQUEST,
+            _ => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        Self { status, text: error.message().to_owned() }
+    }
+}
+
+impl From<crate::error::Error> for Failure {
+    fn from(error: crate::error::Error) -> Self {
+        tonic::Status::from(error).into()
+    }
+}

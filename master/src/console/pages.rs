@@ -1,0 +1,44 @@
+//! The pages about the whole cluster.
+
+use axum::response::{Html, Response};
+use dm_proto::pb::{self, master_server::Master};
+use dm_web::{
+    page,
+    ui::listing::{Listing, PAGE_SIZE},
+};
+
+use super::{failure::Failure, visit::Visit};
+
+pub(super) async fn overview(visit: Visit) -> Response {
+    let status = visit.status("").await;
+    visit.respond(status.map(|status| Html(page::overview::render(&visit.frame_after(&status.msg), &status))))
+}
+
+pub(super) async fn cluster(visit: Visit) -> Response {
+    let both = tokio::try_join!(visit.members(), visit.status(""));
+    visit.respond(
+        both.map(|(members, status)| Html(page::cluster::render(&visit.frame_after(&status.msg), &members, &status))),
+    )
+}
+
+pub(super) async fn history(visit: Visit) -> Response {
+    let audit = match audit_page(&visit, u32::MAX).await {
+        Ok(beyond) if beyond.records.is_empty() && beyond.total > 0 => audit_page(&visit, beyond.total).await,
+        audit => audit,
+    };
+    visit.respond(audit.map(|audit| Html(page::history::render(&visit.frame_after(&audit.msg), &audit))))
+}
+
+pub(super) async fn unknown(visit: Visit) -> Response {
+    visit.respond(Err::<(), _>(Failure::not_found("this page")))
+}
+
+async fn audit_page(visit: &Visit, n_records: u32) -> Result<pb::ListAuditResponse, Failure> {
+    let request = pb::ListAuditRequest {
+        search: visit.url.params.get("q").to_owned(),
+        offset: Listing::new(&visit.url).offset(n_records as usize) as u32,
+        limit: PAGE_SIZE as u32,
+        ..Default::default()
+    };
+    Ok(visit.api().list_audit(visit.caller.request(request)).await?.into_inner())
+}

@@ -1,0 +1,77 @@
+//! What the console of one master keeps in memory. None of it depends on the caller.
+
+use std::{
+    sync::{
+        Arc, Mutex, PoisonError, Weak,
+        atomic::{AtomicI64, Ordering},
+    },
+    time::Duration,
+};
+
+use dm_proto::pb::{self, master_server::Master};
+use dm_runtime::clock;
+use dm_web::status::LastKnown;
+
+use super::{cache::Cache, cutover::Cutovers, failure::Failure};
+use crate::{authorization::Caller, context::Context, grpc::ApiService};
+
+/// The status is also fetched while no page is open, because people open the console after something has broken.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(super) struct Console {
+    pub(super) api: ApiService,
+    /// The caches have the task's name as their key.
+    pub(super) tables: Cache<Vec<pb::ReportedTable>>,
+    pub(super) copies: Cache<Vec<pb::CopyProgress>>,
+    /// Contains row values.
+    pub(super) differences: Cache<pb::GetValidationErrorResponse>,
+    pub(super) cutovers: Cutovers,
+    last_known: Mutex<LastKnown>,
+    /// When a leader last sent the status of all tasks, or else when this master started.
+    confirmed_ms: AtomicI64,
+}
+
+impl Console {
+    pub(super) fn start(context: &Context) -> Arc<Self> {
+        let console = Arc::new(Self {
+            api: ApiService { context: context.clone() },
+            tables: Cache::default(),
+            copies: Cache::default(),
+            differences: Cache::default(),
+            cutovers: Cutovers::default(),
+            last_known: Mutex::default(),
+            confirmed_ms: AtomicI64::new(clock::wall().0),
+        });
+        context.tasks.spawn("console", keep_fresh(Arc::downgrade(&console)));
+        console
+    }
+
+    /// `query-status` of one task, or of all if `task` is empty, with the last known reports in place of missing ones.
+    pub(super) async fn status(&self, caller: &Caller, task: &str) -> Result<pb::QueryStatusListResponse, Failure> {
+        let request = pb::QueryStatusListRequest { name: task.to_owned(), sources: Vec::new() };
+        let mut status = self.api.query_status(caller.request(request)).await?.into_inner();
+        let (mut last_known, now_ms) =
+            (self.last_known.lock().unwrap_or_else(PoisonError::into_inner), clock::wall().0);
+        if task.is_empty() && status.result && status.msg.is_empty() {
+            last_known.record(status.clone(), now_ms);
+            self.confirmed_ms.store(now_ms, Ordering::Relaxed);
+        }
+        last_known.complete(&mut status, now_ms);
+        Ok(status)
+    }
+
+    pub(super) fn confirmed_ms(&self) -> i64 {
+        self.confirmed_ms.load(Ordering::Relaxed)
+    }
+}
+
+async fn keep_fresh(console: Weak<Console>) {
+    loop {
+        tokio::time::sleep(REFRESH_INTERVAL).await;
+        let Some(console) = console.upgrade() else { return };
+        let _retried_next_time = console.status(&Caller::master(&console.api.context), "").await;
+        console.tables.forget_idle();
+        console.copies.forget_idle();
+        console.differences.forget_idle();
+    }
+}

@@ -1,0 +1,138 @@
+//! Collects the data of one tab of a task.
+
+use std::collections::BTreeMap;
+
+use axum::response::{Html, Response};
+use dm_config::{SourceConfig, TaskConfig, db::raw::Db};
+use dm_model::TaskName;
+use dm_proto::pb::{self, master_server::Master};
+use dm_state::State;
+use dm_validation::cutover::rollback_plan;
+use dm_web::page::task::{self, Past, Setup, Tab, tables::Tables};
+
+use super::{failure::Failure, visit::Visit};
+use crate::{
+    authorization::{Caller, Rpc},
+    leader::fence::config_of,
+    tables,
+};
+
+/// The history has the older ones.
+const MAX_COMMANDS: u32 = 200;
+
+pub(super) async fn show(visit: Visit) -> Response {
+    visit.respond(Box::pin(render(&visit)).await.map(Html))
+}
+
+async fn render(visit: &Visit) -> Result<String, Failure> {
+    let name = visit.url.params.get("name");
+    let unknown = || Failure::not_found(&format!("task {name}"));
+    let task = TaskName::parse(name).map_err(|_| unknown())?;
+    // Without a leader, each read waits for one, so they run together.
+    let (status, tab) = tokio::try_join!(visit.status(name), tab(visit, &task))?;
+    let frame = if status.result { visit.frame_after(&status.msg) } else { visit.frame() };
+    let setup = setup(&visit.context().cluster.local(), &task).unwrap_or_default();
+    task::render(&frame, &status, &setup, &tab).ok_or_else(unknown)
+}
+
+async fn tab(visit: &Visit, task: &TaskName) -> Result<Tab, Failure> {
+    let (Visit { console, caller, url }, name, tasks) = (visit, task.as_str(), &visit.context().tasks);
+    Ok(match url.params.get("tab") {
+        "" => Tab::Summary(past(visit, name).await?),
+        "timeline" => Tab::Timeline(past(visit, name).await?),
+        "cutover" => {
+            let past = past(visit, name).await?;
+            Tab::Cutover(past, console.cutovers.get(name).filter(|_| caller.may(Rpc::Cutover)).map(Box::new))
+        }
+        "tables" => {
+            let (known, copying) = tokio::join!(
+                console.tables.get(tasks, name, Box::pin(known_tables(visit.clone(), task.clone()))),
+                console.copies.get(tasks, name, copy_progress(visit.clone(), name.to_owned())),
+            );
+            Tab::Tables(Tables { known, copying })
+        }
+        "differences" if caller.may(Rpc::GetValidationError) => Tab::Differences(Some(
+            console.differences.get(tasks, name, differences(visit.clone(), name.to_owned())).await,
+        )),
+        "differences" => Tab::Differences(None),
+        "shards" => {
+            let (locks, grids) = tokio::try_join!(
+                visit
+                    .api()
+                    .show_ddl_locks(caller.request(pb::ShowDdlLocksRequest { task: name.into(), sources: Vec::new() })),
+                visit.api().get_shard_grid(caller.request(pb::GetShardGridRequest { task: name.into() })),
+            )?;
+            Tab::Shards(locks.into_inner().locks, grids.into_inner().grids)
+        }
+        "config" => {
+            let request = pb::GetCfgRequest { r#type: pb::CfgType::TaskType.into(), name: name.into() };
+            Tab::Config(visit.api().get_cfg(caller.request(request)).await?.into_inner().cfg)
+        }
+        _ => return Err(Failure::not_found("this tab")),
+    })
+}
+
+fn setup(state: &State, task: &TaskName) -> Option<Setup> {
+    let text = state.task(task)?.config.as_str();
+    let (config, _) = TaskConfig::parse(text).ok()?;
+    let address = |db: &Db| db.host.iter().cloned().chain(db.port.map(|port| format!(":{port}"))).collect::<String>();
+    let sources = state.subtasks_of_task(task).filter_map(|subtask| {
+        let (source, _) = SourceConfig::parse(state.source(&subtask.id.source)?.config.as_str()).ok()?;
+        Some((subtask.id.source.to_string(), address(&source.from)))
+    });
+    Some(Setup {
+        copies: config.mode.has_load(),
+        replicates: config.mode.has_sync(),
+        merges_shards: config.shard_mode.is_some(),
+        is_reverse: text.starts_with(rollback_plan::HEADER),
+        target: address(&config.target),
+        sources: sources.collect(),
+    })
+}
+
+async fn past(visit: &Visit, task: &str) -> Result<Past, Failure> {
+    let audit = pb::ListAuditRequest { task: task.into(), limit: MAX_COMMANDS, ..Default::default() };
+    let (timeline, audit) = tokio::try_join!(
+        visit.api().get_timeline(visit.caller.request(pb::GetTimelineRequest { task: task.into(), since_ms: 0 })),
+        visit.api().list_audit(visit.caller.request(audit)),
+    )?;
+    Ok(Past { timeline: timeline.into_inner(), commands: audit.into_inner().records })
+}
+
+/// The tables of the validation report, and those that only replication knows.
+async fn known_tables(visit: Visit, task: TaskName) -> Result<Vec<pb::ReportedTable>, String> {
+    let (context, state) = (visit.context(), visit.context().cluster.local());
+    // Viewers may not read the report because of the keys of its differences, which are dropped here.
+    let request = Caller::master(context).request(pb::ValidationReportRequest { task_name: task.to_string() });
+    let report = body(visit.api().validation_report(request).await)?;
+    if !report.result {
+        return Err(report.msg);
+    }
+    let mut all: BTreeMap<_, _> =
+        report.tables.into_iter().map(|it| ((it.source.clone(), it.src_table.clone()), it)).collect();
+    for id in state.subtasks_of_task(&task).map(|it| it.id.clone()).collect::<Vec<_>>() {
+        let config = config_of(context, &state, &id).map_err(|error| error.text())?;
+        for table in tables::followed(&config).await.map_err(|error| error.text())? {
+            all.entry((id.source.to_string(), table.to_string())).or_insert_with_key(|(source, table)| {
+                pb::ReportedTable { source: source.clone(), src_table: table.clone(), ..Default::default() }
+            });
+        }
+    }
+    Ok(all.into_values().collect())
+}
+
+async fn copy_progress(visit: Visit, task: String) -> Result<Vec<pb::CopyProgress>, String> {
+    let response =
+        body(visit.api().list_copy_progress(visit.caller.request(pb::ListCopyProgressRequest { task })).await)?;
+    if response.result { Ok(response.tables) } else { Err(response.msg) }
+}
+
+async fn differences(visit: Visit, task_name: String) -> Result<pb::GetValidationErrorResponse, String> {
+    let request = pb::GetValidationErrorRequest { task_name, ..Default::default() };
+    let response = body(visit.api().get_validation_error(visit.caller.request(request)).await)?;
+    if response.result { Ok(response) } else { Err(response.msg) }
+}
+
+fn body<T>(response: tonic::Result<tonic::Response<T>>) -> Result<T, String> {
+    response.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
+}

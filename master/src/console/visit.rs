@@ -1,0 +1,136 @@
+//! One request to the console.
+
+use std::{convert::Infallible, sync::Arc};
+
+use axum::{
+    extract::FromRequestParts,
+    http::request::Parts,
+    response::{Html, IntoResponse, Redirect, Response},
+};
+use dm_proto::pb::{self, master_server::Master};
+use dm_runtime::clock;
+use dm_web::{
+    action::{Outcome, Request},
+    frame::{Frame, User},
+    page::{self, cluster::Members},
+    url::Url,
+};
+
+use super::{failure::Failure, state::Console};
+use crate::{
+    authorization::{Caller, Rpc, login},
+    context::Context,
+    grpc::ApiService,
+};
+
+/// The extractor that every handler takes.
+#[derive(Clone)]
+pub(super) struct Visit {
+    pub(super) console: Arc<Console>,
+    pub(super) caller: Caller,
+    pub(super) url: Url,
+}
+
+impl FromRequestParts<Arc<Console>> for Visit {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(head: &mut Parts, console: &Arc<Console>) -> Result<Self, Infallible> {
+        let url = head.uri.path_and_query().and_then(|it| Url::parse(it.as_str())).unwrap_or_default();
+        Ok(Self { console: Arc::clone(console), caller: Caller::of(&head.extensions), url })
+    }
+}
+
+impl Visit {
+    pub(super) fn api(&self) -> &ApiService {
+        &self.console.api
+    }
+
+    pub(super) fn context(&self) -> &Context {
+        &self.console.api.context
+    }
+
+    pub(super) fn frame(&self) -> Frame {
+        let (context, caller) = (self.context(), self.caller.clone());
+        let user = |name: &str| User {
+            name: name.to_owned(),
+            role: caller.role().map(|role| role.to_string()).unwrap_or_default(),
+            has_session: caller.has_session(),
+        };
+        Frame {
+            url: self.url.clone(),
+            now_ms: clock::wall().0,
+            master: context.name.to_string(),
+            user: caller.name().map(user),
+            warning: login::warning(context),
+            leaderless_since_ms: context.cluster.leader().is_none().then(|| self.console.confirmed_ms()),
+            allows: Box::new(move |request| caller.may(rpc_of(request))),
+        }
+    }
+
+    /// The frame for a successful read, whose `msg` is empty only if the leader has answered.
+    pub(super) fn frame_after(&self, msg: &str) -> Frame {
+        Frame { leaderless_since_ms: (!msg.is_empty()).then(|| self.console.confirmed_ms()), ..self.frame() }
+    }
+
+    /// The result of a handler, or the page for its failure.
+    pub(super) fn respond(&self, result: Result<impl IntoResponse, Failure>) -> Response {
+        result.map(IntoResponse::into_response).unwrap_or_else(|Failure { status, text }| {
+            let page = page::failure(&self.frame(), status.canonical_reason().unwrap_or_default(), &text);
+            (status, Html(page)).into_response()
+        })
+    }
+
+    pub(super) async fn status(&self, task: &str) -> Result<pb::QueryStatusListResponse, Failure> {
+        self.console.status(&self.caller, task).await
+    }
+
+    pub(super) async fn members(&self) -> Result<Members, Failure> {
+        let request = pb::ListMemberRequest { leader: true, master: true, worker: true, why: true, names: Vec::new() };
+        Ok(self.api().list_member(self.caller.request(request)).await?.into_inner().into())
+    }
+}
+
+/// 303 See Other.
+pub(super) fn redirect(url: &Url) -> Response {
+    Redirect::to(&url.to_string()).into_response()
+}
+
+macro_rules! requests {
+    ($($variant:ident $rpc:ident $method:ident;)*) => {
+        fn rpc_of(request: &Request) -> Rpc {
+            match request {
+                $(Request::$variant(_) => Rpc::$rpc,)*
+                Request::Cutover(_) => Rpc::Cutover,
+            }
+        }
+
+        impl Visit {
+            /// Sends a request of `action` to the API. A cutover continues in the background.
+            pub(super) async fn send(&self, action: &dm_web::action::Action, request: Request) -> Result<Outcome, Failure> {
+                Ok(match request {
+                    $(Request::$variant(it) => self.api().$method(self.caller.request(it)).await?.into_inner().into(),)*
+                    Request::Cutover(it) => {
+                        self.console.cutovers.start(self.api(), action, self.caller.request(it)).await?;
+                        Outcome::default()
+                    }
+                })
+            }
+        }
+    };
+}
+
+requests! {
+    OperateTask            OperateTask            operate_task;
+    HandleError            HandleError            handle_error;
+    ShowRefusedRows        ShowRefusedRows        show_refused_rows;
+    OperateSchema          OperateSchema          operate_schema;
+    OperateTable           OperateTable           operate_table;
+    UnlockDdlLock          UnlockDDLLock          unlock_ddl_lock;
+    StartValidation        StartValidation        start_validation;
+    RepairValidation       RepairValidation       repair_validation;
+    OperateValidationError OperateValidationError operate_validation_error;
+    TransferLeader         TransferLeader         transfer_leader;
+    DrainWorker            DrainWorker            drain_worker;
+    TransferSource         TransferSource         transfer_source;
+    OfflineMember          OfflineMember          offline_member;
+}
