@@ -1,0 +1,76 @@
+//! Why a subtask is slow, and what to do. The first rule that matches wins; docs/operations/explain.md lists them.
+
+mod bottleneck;
+mod replication;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use dm_model::error::Report;
+
+pub use self::{
+    bottleneck::{Bottleneck, Cause, Component, NextCommand},
+    replication::{DetachedGroup, Replication},
+};
+use crate::text::duration;
+
+/// What is known about a subtask.
+#[derive(Debug, Clone)]
+pub enum Measured<'a> {
+    /// No worker has its source.
+    Unassigned,
+    /// The master that answers has no report of its worker.
+    Unreported,
+    /// The worker's last report has this age.
+    Silent(Duration),
+    /// It connects to the servers and takes the target over.
+    Starting,
+    /// Paused or stopped by an operator.
+    Paused,
+    Finished,
+    Failed {
+        error: &'a Report,
+        is_retried: bool,
+    },
+    /// The full copy waits for these sessions of the source.
+    CopyBlocked(&'a str),
+    Copying {
+        time_left: Option<Duration>,
+    },
+    Replicating(Replication<'a>),
+}
+
+/// Determines what limits a subtask.
+pub fn explain(measured: &Measured<'_>) -> Bottleneck {
+    match measured {
+        Measured::Unassigned => Bottleneck::new(Cause::NoWorker, "No worker runs this source.")
+            .advise("Start a dm-worker, or find out why none takes the source.")
+            .suggest(NextCommand::ListWorkers),
+        Measured::Unreported => Bottleneck::new(Cause::Measuring, "No report of the worker is available."),
+        Measured::Silent(age) => {
+            Bottleneck::new(Cause::NoWorker, format!("The worker has not reported for {}.", duration(*age)))
+                .advise("Check its process and host. The source moves to another worker after `keepalive-ttl`.")
+                .suggest(NextCommand::ListWorkers)
+        }
+        Measured::Starting => Bottleneck::new(Cause::Measuring, "The worker is connecting to the source and the target."),
+        Measured::Paused => Bottleneck::new(Cause::Paused, "An operator has paused the task.")
+            .advise("Resume it before the source purges its binlog.")
+            .suggest(NextCommand::Resume),
+        Measured::Finished => Bottleneck::new(Cause::None, "The full copy is complete."),
+        Measured::Failed { error, is_retried } => {
+            let retry = if *is_retried { " The worker retries automatically." } else { "" };
+            let summary = format!("Error {}: {}.{retry}", error.code, error.message.trim_end_matches('.'));
+            Bottleneck::new(Cause::Error, summary).advise(&error.workaround).suggest(NextCommand::QueryStatus)
+        }
+        Measured::CopyBlocked(sessions) => {
+            Bottleneck::new(Cause::Source, format!("The full copy waits in the source for {sessions}."))
+                .advise("Let these sessions finish, or kill them.")
+        }
+        Measured::Copying { time_left } => {
+            let left = time_left.map(|left| format!(", with about {} left", duration(left))).unwrap_or_default();
+            Bottleneck::new(Cause::Copy, format!("The full copy is under way{left}."))
+        }
+        Measured::Replicating(replication) => replication.explain(),
+    }
+}

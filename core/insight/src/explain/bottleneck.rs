@@ -1,0 +1,147 @@
+//! The result of `explain`.
+
+use dm_model::SubtaskId;
+
+use crate::text::shell_argument;
+
+/// What limits a subtask, and what to do about it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Bottleneck {
+    pub cause: Cause,
+    /// The measurements that led to `cause`.
+    pub summary: String,
+    /// Empty if there is nothing to do.
+    pub advice: String,
+    /// False if the subtask catches up even if nobody follows the advice.
+    pub needs_action: bool,
+    pub command: Option<NextCommand>,
+    /// Tables that wait without slowing the others.
+    pub notes: Vec<String>,
+}
+
+/// The kinds of bottleneck.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    Error,
+    Paused,
+    NoWorker,
+    Ddl,
+    TargetCommit,
+    TargetStatements,
+    TargetStalled,
+    HotRows,
+    WorkerCpu,
+    Source,
+    Waiting,
+    ShardLock,
+    SuspendedTables,
+    Copy,
+    CatchingUp,
+    Measuring,
+    None,
+}
+
+/// A stage of the pipeline.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Component {
+    Source,
+    Worker,
+    Target,
+}
+
+/// The dmctl command that helps next.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum NextCommand {
+    QueryStatus,
+    Resume,
+    ListWorkers,
+    ListLocks,
+}
+
+impl Bottleneck {
+    /// Who must act, if anybody.
+    pub fn actor(&self) -> Option<&'static str> {
+        self.needs_action.then_some(match (self.cause, self.cause.component()) {
+            (Cause::HotRows, _) | (_, Some(Component::Worker) | None) => "operator",
+            (_, Some(Component::Source)) => "source's DBA",
+            (_, Some(Component::Target)) => "target's DBA",
+        })
+    }
+
+    pub(super) fn new(cause: Cause, summary: impl Into<String>) -> Self {
+        let summary = summary.into();
+        Self { cause, summary, advice: String::new(), needs_action: false, command: None, notes: Vec::new() }
+    }
+
+    pub(super) fn advise(self, advice: impl Into<String>) -> Self {
+        Self { advice: advice.into(), needs_action: true, ..self }
+    }
+
+    pub(super) fn suggest(self, command: NextCommand) -> Self {
+        Self { command: Some(command), ..self }
+    }
+}
+
+impl Cause {
+    /// The name in JSON and in metrics. Scripts and alert rules depend on it.
+    pub fn as_str(self) -> &'static str {
+        self.describe().0
+    }
+
+    /// A few words for a table cell.
+    pub fn title(self) -> &'static str {
+        self.describe().1
+    }
+
+    /// Where the time is spent.
+    pub fn component(self) -> Option<Component> {
+        self.describe().2
+    }
+
+    fn describe(self) -> (&'static str, &'static str, Option<Component>) {
+        use Component::{Source, Target, Worker};
+        match self {
+            Self::Error => ("error", "error", None),
+            Self::Paused => ("paused", "paused", None),
+            Self::NoWorker => ("no-worker", "no worker", Some(Worker)),
+            Self::Ddl => ("ddl", "DDL in the target", Some(Target)),
+            Self::TargetCommit => ("target-commit", "slow COMMIT in the target", Some(Target)),
+            Self::TargetStatements => ("target-statements", "slow statements in the target", Some(Target)),
+            Self::TargetStalled => ("target-stalled", "blocked transaction in the target", Some(Target)),
+            Self::HotRows => ("hot-rows", "hot rows", Some(Target)),
+            Self::WorkerCpu => ("worker-cpu", "busy worker", Some(Worker)),
+            Self::Source => ("source", "slow source or network", Some(Source)),
+            Self::Waiting => ("waiting", "blocked binlog reader", Some(Worker)),
+            Self::ShardLock => ("shard-lock", "shard-DDL lock", Some(Source)),
+            Self::SuspendedTables => ("suspended-tables", "suspended tables", None),
+            Self::Copy => ("copy", "copying", None),
+            Self::CatchingUp => ("catching-up", "catching up", None),
+            Self::Measuring => ("measuring", "not measured yet", None),
+            Self::None => ("none", "up to date", None),
+        }
+    }
+}
+
+impl Component {
+    /// The name in JSON.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Source => "source",
+            Self::Worker => "worker",
+            Self::Target => "target",
+        }
+    }
+}
+
+impl NextCommand {
+    /// The command line, quoted for a shell.
+    pub fn to_line(&self, id: &SubtaskId) -> String {
+        let (task, source) = (shell_argument(id.task.as_str()), shell_argument(id.source.as_str()));
+        match self {
+            Self::QueryStatus => format!("dmctl query-status {task} -s {source}"),
+            Self::Resume => format!("dmctl resume-task {task} -s {source}"),
+            Self::ListWorkers => "dmctl list-member --why".to_owned(),
+            Self::ListLocks => format!("dmctl shard-ddl-lock {task}"),
+        }
+    }
+}

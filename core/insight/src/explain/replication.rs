@@ -1,0 +1,169 @@
+//! The rules for a subtask that replicates the binlog.
+
+use std::time::Duration;
+
+use dm_model::TableName;
+
+use super::bottleneck::{Bottleneck, Cause, NextCommand};
+use crate::{
+    profile::{Profile, Trend, Wait},
+    text::duration,
+};
+
+/// A smaller lag needs no explanation: binlog timestamps have whole seconds.
+const NORMAL_LAG: Duration = Duration::from_secs(3);
+/// A target transaction of this age is blocked rather than slow.
+const STALL: Duration = Duration::from_secs(5);
+/// Above these averages the target is the cause even if transactions also wait for each other.
+const SLOW_COMMIT: Duration = Duration::from_millis(200);
+const SLOW_ROW: Duration = Duration::from_millis(10);
+
+const DDL_ADVICE: &str = "Wait for it, or end the transaction that blocks it. SHOW PROCESSLIST in the target, or ADMIN \
+                          SHOW DDL JOBS in TiDB, shows its progress.";
+
+/// The measurements of a subtask that replicates.
+#[derive(Debug, Clone)]
+pub struct Replication<'a> {
+    /// Of the tables that are not detached.
+    pub lag: Option<Duration>,
+    pub profile: &'a Profile,
+    /// A description of a DDL that the target is executing.
+    pub running_ddl: Option<&'a str>,
+    /// What the binlog reader waits for.
+    pub blocked_on: Option<&'a str>,
+    /// Why the source does not answer.
+    pub source_error: Option<&'a str>,
+    /// The most urgent group first.
+    pub detached: Vec<DetachedGroup<'a>>,
+}
+
+/// Tables that are detached from the main stream for the same reason.
+#[derive(Debug, Clone)]
+pub struct DetachedGroup<'a> {
+    pub cause: Cause,
+    /// The table that has been detached longest, and for how long.
+    pub oldest: &'a TableName,
+    pub age: Duration,
+    pub n_others: usize,
+}
+
+impl Replication<'_> {
+    pub(super) fn explain(&self) -> Bottleneck {
+        let mut detached = self.detached.iter().map(|group| self.explain_detached(group));
+        let bottleneck = match self.lag {
+            Some(lag) if lag < NORMAL_LAG => detached
+                .next()
+                .unwrap_or_else(|| Bottleneck::new(Cause::None, "Replication keeps up with the source.")),
+            Some(lag) => with_trend(self.explain_wait(), lag, self.profile.trend),
+            None => self.explain_wait(),
+        };
+        Bottleneck { notes: detached.map(|it| it.summary).collect(), ..bottleneck }
+    }
+
+    fn explain_wait(&self) -> Bottleneck {
+        if let Some(error) = self.source_error {
+            return Bottleneck::new(Cause::Source, format!("The source does not answer: {error}."))
+                .advise("Check the source, and the network between it and the worker.");
+        }
+        let Some((wait, percent)) = self.profile.wait else {
+            let is_shrinking = matches!(self.profile.trend, Trend::Shrinking { .. });
+            let cause = if is_shrinking { Cause::CatchingUp } else { Cause::Measuring };
+            return Bottleneck::new(cause, "No single bottleneck stands out.");
+        };
+        match wait {
+            Wait::Ddl => {
+                let summary = self.running_ddl.map_or_else(
+                    || format!("The target executes DDLs {percent} % of the time."),
+                    |ddl| format!("Replication waits for {ddl}."),
+                );
+                Bottleneck::new(Cause::Ddl, summary).advise(DDL_ADVICE)
+            }
+            Wait::Target => explain_target(self.profile),
+            Wait::Decoder => {
+                let summary = format!("Binlog events wait for the worker to decode them {percent} % of the time.");
+                let advice = "Give the worker more CPU, or move the source to an idle worker with `transfer-source`. One \
+                              subtask decodes on one core: if that is the limit, split the tables over several tasks.";
+                Bottleneck::new(Cause::WorkerCpu, summary).advise(advice).suggest(NextCommand::ListWorkers)
+            }
+            Wait::Source => {
+                let summary = format!("The source has more binlog, but the worker waits for it {percent} % of the time.");
+                Bottleneck::new(Cause::Source, summary)
+                    .advise("Check the source's disk and CPU, and the bandwidth between the source and the worker.")
+            }
+            Wait::Other => {
+                let awaited = self.blocked_on.unwrap_or("table definitions or another stream");
+                Bottleneck::new(Cause::Waiting, format!("The binlog reader waits for {awaited}."))
+            }
+        }
+    }
+
+    fn explain_detached(&self, group: &DetachedGroup<'_>) -> Bottleneck {
+        let DetachedGroup { cause, oldest, age, n_others } = *group;
+        let others = if n_others > 0 { format!(" (and {n_others} more)") } else { String::new() };
+        let has_been = |state: &str| {
+            Bottleneck::new(cause, format!("For {}, {oldest}{others} has been {state}.", duration(age)))
+        };
+        match cause {
+            Cause::SuspendedTables => has_been("suspended")
+                .advise("Fix the cause that `query-status` shows, then run `table resume` or `table copy`.")
+                .suggest(NextCommand::QueryStatus),
+            Cause::ShardLock => has_been("waiting at a shard DDL")
+                .advise("Run the DDL on the shards that the lock waits for.")
+                .suggest(NextCommand::ListLocks),
+            Cause::Ddl => {
+                has_been(&format!("waiting for {}", self.running_ddl.unwrap_or("a DDL in the target"))).advise(DDL_ADVICE)
+            }
+            other => has_been(other.title()),
+        }
+    }
+}
+
+fn explain_target(profile: &Profile) -> Bottleneck {
+    let Profile { times, n_appliers_busy, n_appliers, oldest_batch_age, .. } = *profile;
+    let per_commit = times.commits.div_f64(times.n_commits.max(1) as f64);
+    let per_row = times.statements.div_f64(times.n_rows.max(1) as f64);
+    let is_mostly_commit = times.commits > times.statements;
+    let is_slow = if is_mostly_commit { per_commit >= SLOW_COMMIT } else { per_row >= SLOW_ROW };
+    let names: Vec<String> = profile.tables.iter().map(ToString::to_string).collect();
+    let tables = if names.is_empty() { "the task's tables".to_owned() } else { names.join(", ") };
+    let busy = format!("with {n_appliers_busy} of {n_appliers} appliers busy");
+    let scale = if n_appliers_busy * 2 > n_appliers { " If the target has spare capacity, raise `worker-count`." } else { "" };
+    // The times of a transaction are known only when it ends, so they say nothing about one that is far older.
+    let per_transaction = (times.commits + times.statements).div_f64(times.n_commits.max(1) as f64);
+    let is_outlier = oldest_batch_age > per_transaction * 4 && oldest_batch_age >= STALL;
+    if is_outlier || times.n_rows == 0 {
+        let summary = format!("A transaction on {tables} has been running in the target for {}.", duration(oldest_batch_age));
+        Bottleneck::new(Cause::TargetStalled, summary)
+            .advise("Check that the target is reachable, and look for lock waits and table scans in its process list.")
+    } else if profile.is_serialized && !is_slow {
+        let summary = format!("Transactions change the same rows of {tables}, so they are applied in order, {busy}.");
+        Bottleneck::new(Cause::HotRows, summary).advise(
+            "More appliers do not help. Set `compact: true` and raise `batch` in the task's `syncers` section, or run the \
+             worker closer to the target.",
+        )
+    } else if is_mostly_commit {
+        let summary = format!("A COMMIT takes {} in the target, {busy}.", duration(per_commit));
+        Bottleneck::new(Cause::TargetCommit, summary).advise(format!(
+            "Check the target's disk latency and synchronous replication. A larger `batch` needs fewer COMMITs.{scale}"
+        ))
+    } else {
+        let row_ms = per_row.as_secs_f64() * 1_000.0;
+        let summary = format!("Statements take {row_ms:.2} ms per row in the target, mostly on {tables}, {busy}.");
+        Bottleneck::new(Cause::TargetStatements, summary).advise(format!(
+            "Check that these tables have a primary key in the target, and look for lock waits and CPU load there.{scale}"
+        ))
+    }
+}
+
+fn with_trend(mut bottleneck: Bottleneck, lag: Duration, trend: Trend) -> Bottleneck {
+    let outlook = match trend {
+        Trend::Steady => String::new(),
+        Trend::Growing => " and growing".to_owned(),
+        Trend::Shrinking { time_left } => {
+            bottleneck.needs_action = false;
+            format!(" and shrinking: about {} left", duration(time_left))
+        }
+    };
+    bottleneck.summary += &format!(" The lag is {}{outlook}.", duration(lag));
+    bottleneck
+}

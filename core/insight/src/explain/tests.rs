@@ -1,0 +1,97 @@
+//! From probes to explanations.
+
+use dm_model::TableName;
+
+use super::*;
+use crate::profile::{Binlog, Probe, Profile, Profiler, ReaderState, TargetTimes};
+
+const fn secs(n: u64) -> Duration {
+    Duration::from_secs(n)
+}
+
+/// Each phase repeats its probe for some seconds.
+fn profile(phases: &[(u64, Probe, Binlog)], lag_at: fn(Duration) -> Duration) -> Profile {
+    let (mut profiler, mut now_ms) = (Profiler::default(), 0);
+    for (seconds, probe, binlog) in phases {
+        for _ in 0..seconds * 4 {
+            now_ms += 250;
+            profiler.record(now_ms, probe.clone(), *binlog, Some(lag_at(Duration::from_millis(now_ms))));
+        }
+    }
+    profiler.profile()
+}
+
+fn lagging(profile: &Profile) -> Replication<'_> {
+    Replication { lag: Some(secs(60)), profile, running_ddl: None, blocked_on: None, source_error: None, detached: vec![] }
+}
+
+fn cause(phases: &[(u64, Probe, Binlog)]) -> Cause {
+    lagging(&profile(phases, |now| now)).explain().cause
+}
+
+fn reading(reader: ReaderState) -> Probe {
+    Probe { reader, n_appliers: 16, ..Probe::default() }
+}
+
+fn backlog(statements_ms: u64, commit_ms: u64) -> Probe {
+    let (statements, commits) = (Duration::from_millis(statements_ms), Duration::from_millis(commit_ms));
+    let times = TargetTimes { statements, commits, n_commits: 1, n_rows: 100 };
+    Probe { last_read: 900, oldest_uncommitted: Some(1), n_ready: 800, n_appliers_busy: 16, times, ..reading(ReaderState::Decoding) }
+}
+
+fn serial(probe: Probe) -> Probe {
+    Probe { n_ready: 0, n_dependent: 800, n_appliers_busy: 1, ..probe }
+}
+
+#[test]
+fn the_last_stage_with_a_queue_is_the_cause() {
+    for (probe, expected) in [
+        (Probe { is_ddl_running: true, ..serial(backlog(5, 1)) }, Cause::Ddl),
+        (backlog(5, 30), Cause::TargetCommit),
+        (backlog(30, 5), Cause::TargetStatements),
+        (serial(backlog(5, 30)), Cause::HotRows),
+        (serial(backlog(5, 900)), Cause::TargetCommit),
+        (serial(backlog(3_000, 5)), Cause::TargetStatements),
+        (Probe { n_appliers: 1, ..serial(backlog(30, 5)) }, Cause::TargetStatements),
+        (Probe { oldest_batch_age: secs(8), ..serial(backlog(5, 1)) }, Cause::TargetStalled),
+        (Probe { oldest_batch_age: secs(6), ..backlog(5, 7_000) }, Cause::TargetCommit),
+        (Probe { oldest_uncommitted: Some(901), ..backlog(5, 1) }, Cause::WorkerCpu),
+        (reading(ReaderState::Starved), Cause::Source),
+        (reading(ReaderState::Blocked), Cause::Waiting),
+    ] {
+        assert_eq!(cause(&[(12, probe.clone(), Binlog::HasMore)]), expected, "{probe:?}");
+    }
+}
+
+#[test]
+fn an_idle_source_is_not_a_slow_one() {
+    let idle = (60, reading(ReaderState::Starved), Binlog::Exhausted);
+    let busy = |seconds| (seconds, reading(ReaderState::Decoding), Binlog::HasMore);
+    assert_eq!(cause(&[idle.clone(), busy(1)]), Cause::Measuring);
+    assert_eq!(cause(&[idle, busy(3)]), Cause::WorkerCpu);
+}
+
+#[test]
+fn a_new_cause_replaces_the_old_one_within_six_seconds() {
+    let phases = [(600, backlog(5, 30), Binlog::HasMore), (6, reading(ReaderState::Starved), Binlog::HasMore)];
+    assert_eq!(cause(&phases), Cause::Source);
+}
+
+#[test]
+fn nobody_must_act_while_the_lag_shrinks() {
+    let phases = [(20, backlog(5, 30), Binlog::HasMore)];
+    assert_eq!(lagging(&profile(&phases, |now| now)).explain().actor(), Some("target's DBA"));
+    let shrinking = lagging(&profile(&phases, |now| secs(101) - now * 2)).explain();
+    assert_eq!(shrinking.actor(), None);
+    assert!(shrinking.summary.ends_with("shrinking: about 30 s left."), "{shrinking:?}");
+}
+
+#[test]
+fn detached_tables_are_the_cause_only_if_the_others_keep_up() {
+    let (profile, table) = (profile(&[(12, backlog(5, 30), Binlog::HasMore)], |now| now), TableName::new("s", "t"));
+    let detached = vec![DetachedGroup { cause: Cause::ShardLock, oldest: &table, age: secs(720), n_others: 2 }];
+    let behind = Replication { detached, ..lagging(&profile) };
+    assert_eq!(behind.explain().cause, Cause::TargetCommit);
+    assert_eq!(behind.explain().notes, ["For 12 min, `s`.`t` (and 2 more) has been waiting at a shard DDL."]);
+    assert_eq!(Replication { lag: Some(secs(1)), ..behind }.explain().cause, Cause::ShardLock);
+}

@@ -1,0 +1,15 @@
+//! Interprets measurements for operators: why a subtask is slow, what has happened to a task, and when to notify
+//! somebody (ADR 50). There is no I/O and no clock here, and nothing here affects replication.
+//!
+//! ```
+//! use dm_insight::explain::{Cause, Measured, explain};
+//!
+//! assert_eq!(explain(&Measured::Unassigned).cause, Cause::NoWorker);
+//! ```
+
+pub mod explain;
+pub mod notification;
+pub mod profile;
+pub mod samples;
+mod text;
+pub mod timeline;

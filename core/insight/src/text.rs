@@ -1,0 +1,25 @@
+//! Formats durations and names for sentences and command lines.
+
+use std::time::Duration;
+
+pub(crate) fn duration(duration: Duration) -> String {
+    match duration.as_secs() {
+        0..2 => format!("{} ms", duration.as_millis()),
+        seconds @ 2..120 => format!("{seconds} s"),
+        seconds @ 120..7_200 => format!("{} min", seconds / 60),
+        seconds => format!("{} h", seconds / 3_600),
+    }
+}
+
+pub(crate) fn shell_argument(text: &str) -> String {
+    shlex::try_quote(text).unwrap_or_default().into_owned()
+}
+
+pub(crate) fn truncated(text: &str, max_chars: usize) -> String {
+    text.char_indices().nth(max_chars).map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
+}
+
+/// FNV-1a. Unlike the standard library's hashers, it is the same in every version, so it can be stored.
+pub(crate) fn stable_hash(text: &str) -> u64 {
+    text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3))
+}

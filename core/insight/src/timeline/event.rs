@@ -1,0 +1,69 @@
+//! The entries of a timeline.
+
+use dm_model::{SourceId, UnixMillis};
+use serde::{Deserialize, Serialize};
+
+/// Something that has happened to a task.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Event {
+    /// Unique within the timeline.
+    pub number: u64,
+    pub time: UnixMillis,
+    pub kind: EventKind,
+    /// `None` for an event of the whole task.
+    pub source: Option<SourceId>,
+    pub text: String,
+    /// The webhook has yet to accept it.
+    pub is_unsent: bool,
+}
+
+/// The kinds of event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum EventKind {
+    Started,
+    Copied,
+    Ddl,
+    Failover,
+    Error,
+    Stopped,
+    Paused,
+    Resumed,
+    Finished,
+    Removed,
+    TableSuspended,
+    Differences,
+    ReadyForCutover,
+}
+
+impl EventKind {
+    /// The events of a whole task. Only these go to the webhook, so that an outage of 64 shards is one message.
+    pub const OF_TASK: [Self; 8] = [
+        Self::Stopped,
+        Self::Paused,
+        Self::Resumed,
+        Self::Finished,
+        Self::Removed,
+        Self::TableSuspended,
+        Self::Differences,
+        Self::ReadyForCutover,
+    ];
+
+    /// The name in JSON and in `webhook.events`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Started => "started",
+            Self::Copied => "copied",
+            Self::Ddl => "ddl",
+            Self::Failover => "failover",
+            Self::Error => "error",
+            Self::Stopped => "stopped",
+            Self::Paused => "paused",
+            Self::Resumed => "resumed",
+            Self::Finished => "finished",
+            Self::Removed => "removed",
+            Self::TableSuspended => "table-suspended",
+            Self::Differences => "differences",
+            Self::ReadyForCutover => "ready-for-cutover",
+        }
+    }
+}
