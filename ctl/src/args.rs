@@ -39,6 +39,12 @@ pub(crate) enum CtlCommand {
     /// Shows the progress, replication lag and errors of tasks
     #[command(after_help = "Examples:\n  dmctl query-status\n  dmctl query-status shop --watch")]
     QueryStatus(QueryStatus),
+    /// Explains why a task is slow, and what to do
+    #[command(after_help = "Examples:\n  dmctl explain\n  dmctl explain shop -s mysql-01")]
+    Explain {
+        /// Task name, or the path of its task file [default: all tasks]
+        task: Option<String>,
+    },
     /// Creates, updates, removes or lists sources
     #[command(after_help = "Examples:\n  \
         dmctl operate-source --print-sample-config > source.yaml\n  \

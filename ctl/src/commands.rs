@@ -78,6 +78,7 @@ pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<Comman
         CtlCommand::CheckTask(args) => task::check_task::run(globals, args).await,
         CtlCommand::UpdateTask(args) => task::update_task::run(globals, args).await,
         CtlCommand::QueryStatus(args) => query_status::run(globals, args).await,
+        CtlCommand::Explain { task } => query_status::explain(globals, task.as_deref()).await,
         CtlCommand::OperateSource(args) => operate_source::run(globals, args).await,
         CtlCommand::ListMember(args) => member::list_member::run(globals, args).await,
         CtlCommand::OfflineMember(args) => member::offline_member::run(globals, args).await,

@@ -39,7 +39,7 @@ use crate::{
     context::{Context, SESSION_TTL},
     error::Error,
     grpc,
-    leader::{self, evict},
+    leader::{self, evict, webhook::Webhook},
     metrics::MasterMetrics,
 };
 
@@ -62,6 +62,7 @@ pub struct BootOptions {
     pub advertise_peer_addr: String,
     pub data_dir: PathBuf,
     pub membership: InitialMembership,
+    pub webhook: Option<Webhook>,
     pub profile: Profile,
     pub secret_key: Option<SecretKey>,
     pub session_ttl: Duration,
@@ -101,6 +102,7 @@ impl BootOptions {
             advertise_addr: config.advertise_addr,
             data_dir: config.data_dir.into(),
             membership: config.membership,
+            webhook: config.webhook.as_ref().map(Webhook::new).transpose()?,
             profile: match config.raft_profile {
                 RaftProfile::Lan => Profile::Lan,
                 RaftProfile::Fast => Profile::Fast,
@@ -166,7 +168,7 @@ impl RunningMaster {
             options.config_text.clone(),
         );
         let (duties, stop_duties) = (Tasks::new(), CancellationToken::new());
-        duties.spawn("leader", leader::supervise(context.clone(), stop_duties.clone()));
+        duties.spawn("leader", leader::supervise(context.clone(), options.webhook.clone(), stop_duties.clone()));
         duties.spawn("evict", evict::run(context.clone(), stop_duties.clone()));
         duties.spawn("metrics", publish_metrics(context.clone(), stop_duties.clone()));
         let (server, server_shutdown) = start_server(&context, metrics, listener, options.tls.clone());

@@ -3,6 +3,7 @@
 //! This module decides nothing. A refused command is an error here, so callers only see replies of successful commands.
 
 pub mod cluster_version;
+pub(crate) mod history;
 
 use dm_model::{MasterName, Revision};
 use dm_raft::{

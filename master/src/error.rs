@@ -136,6 +136,8 @@ pub enum Error {
     RefusedElsewhere { text: String },
     #[error("dm-master has no secret key: `secret-key-path` is not set")]
     NoSecretKey,
+    #[error("`webhook.{key}` is not valid: {reason}")]
+    Webhook { key: &'static str, reason: String },
     #[error("no dm-master of `join` answered: {tried}")]
     NobodyToJoin { tried: String },
     #[error("cannot read {path}")]
@@ -331,6 +333,9 @@ impl Coded for Error {
             Self::Evicted { .. } => master(60314, Level::Low, "Please use `operate-leader cancel-evict` first."),
             Self::RefusedElsewhere { .. } => master(60313, Level::Medium, "Please repeat the request."),
             Self::NoSecretKey => master(11127, Level::High, "Please set `secret-key-path` on all dm-masters."),
+            Self::Webhook { .. } => {
+                master(61060, Level::High, "Correct the section `[webhook]` in the master's configuration file.")
+            }
             Self::NobodyToJoin { .. } => {
                 master(60307, Level::High, "Please check `join`: client addresses of running dm-masters.")
             }

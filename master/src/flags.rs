@@ -267,6 +267,7 @@ fn with_command(
         v1_sources_path: flags.v1_sources_path,
         secret_key_path: flags.secret_key_path,
         raft: None,
+        webhook: None,
     };
     Ok(asked(Box::new(RunCommand { config_file: flags.config, flags: config, is_repair })))
 }

@@ -13,9 +13,11 @@ pub mod locks;
 pub mod moves;
 pub mod pusher;
 pub mod reconciler;
+mod recorder;
 pub mod registrar;
 pub mod reports;
 mod version;
+pub mod webhook;
 pub mod worker_probe;
 pub mod worker_stream;
 
@@ -25,10 +27,14 @@ use dm_model::error::Chain;
 use dm_raft::node::{LeaderToken, Leadership};
 use dm_runtime::Tasks;
 use dm_state::scheduler::Millis;
-use tokio::time::{Duration, Instant, sleep};
+use tokio::{
+    sync::watch,
+    time::{Duration, Instant, sleep},
+};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use self::webhook::Webhook;
 use crate::{
     context::Context,
     error::Error,
@@ -42,7 +48,7 @@ use crate::{
 const START_AGAIN: Duration = Duration::from_millis(100);
 
 /// Does the duties of a leader whenever this node leads, until `stop`.
-pub async fn supervise(context: Context, stop: CancellationToken) {
+pub async fn supervise(context: Context, webhook: Option<Webhook>, stop: CancellationToken) {
     let mut leadership = context.cluster.leadership();
     // this process has heard a leader, so workers were connected to the cluster a moment ago
     let mut was_led = false;
@@ -65,7 +71,7 @@ pub async fn supervise(context: Context, stop: CancellationToken) {
                         // an error means that Raft has ended, and the leadership with it
                         let _ = leadership.wait_for(|now| now.token() != Some(token)).await;
                     };
-                    lead(&context, leading, ended, &stop).await;
+                    lead(&context, leading, webhook.clone(), ended, &stop).await;
                     was_led = true;
                 }
                 Err(error) => {
@@ -113,7 +119,13 @@ async fn begin(context: &Context, token: LeaderToken, grace: Millis) -> Result<A
     }))
 }
 
-async fn lead(context: &Context, leading: Arc<LeaderState>, ended: impl Future<Output = ()>, stop: &CancellationToken) {
+async fn lead(
+    context: &Context,
+    leading: Arc<LeaderState>,
+    webhook: Option<Webhook>,
+    ended: impl Future<Output = ()>,
+    stop: &CancellationToken,
+) {
     info!(term = leading.token.term, "this dm-master leads");
     context.metrics.leader_started();
     let duties = Tasks::new();
@@ -123,6 +135,12 @@ async fn lead(context: &Context, leading: Arc<LeaderState>, ended: impl Future<O
     duties.spawn("pusher", pusher::run(Arc::clone(&leading)));
     duties.spawn("progress", progress::run(Arc::clone(&leading)));
     duties.spawn("reconciler", reconciler::run(context.clone(), Arc::clone(&leading)));
+    let (outbox_tx, outbox) = watch::channel(Vec::new());
+    let notified = webhook.as_ref().map(|webhook| webhook.events.clone()).unwrap_or_default();
+    duties.spawn("recorder", recorder::run(Arc::clone(&leading), notified, outbox_tx));
+    if let Some(webhook) = webhook {
+        duties.spawn("webhook", webhook.run(Arc::clone(&leading), context.metrics.clone(), outbox));
+    }
     context.leading.send_replace(Some(Arc::clone(&leading)));
     tokio::select! {
         () = ended => warn!(term = leading.token.term, "leadership is over"),

@@ -3,6 +3,7 @@
 //! In memory only, and only for one leadership. A new leader learns it again from the workers. The leader's duties are
 //! in [`leader`](crate::leader).
 
+pub(crate) mod observation;
 pub mod placements;
 pub mod progress;
 pub mod report;

@@ -37,6 +37,11 @@ struct ReasonLabel {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct OutcomeLabel {
+    outcome: &'static str,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct TypeLabel {
     r#type: &'static str,
 }
@@ -92,6 +97,7 @@ struct Inner {
     sources_unplaced: Gauge,
     cluster_version: Gauge,
     epoch: Family<SubtaskLabel, Gauge>,
+    webhook_requests: Family<OutcomeLabel, Counter>,
     failover_seconds: Seconds,
     leader_gap_seconds: Seconds,
     access_denied: Counter,
@@ -164,6 +170,11 @@ impl MasterMetrics {
                 "leader_gap_seconds",
                 "time without a leader before this master was elected",
                 m.leader_gap_seconds.0.clone(),
+            );
+            registry.register(
+                "webhook_requests",
+                "requests to the webhook, by outcome: sent, retried or dropped",
+                m.webhook_requests.clone(),
             );
             registry.register("cluster_version", "highest version that all masters support", m.cluster_version.clone());
             registry.register(
@@ -256,6 +267,10 @@ impl MasterMetrics {
 
     pub fn leaderless(&self, took: Duration) {
         self.inner.leader_gap_seconds.0.observe(took.as_secs_f64());
+    }
+
+    pub(crate) fn webhook_request(&self, outcome: &'static str) {
+        self.inner.webhook_requests.get_or_create(&OutcomeLabel { outcome }).inc();
     }
 
     pub fn access_denied(&self) {

@@ -28,6 +28,8 @@ pub struct Options {
     /// The masters' `raft.profile`. The default here is `wan`: at the heartbeat rate of `lan`, three idle, unoptimised
     /// masters take 40 % of a core, and a busy machine causes elections.
     pub raft_profile: &'static str,
+    /// Further sections of every master's configuration file.
+    pub master_sections: String,
     /// Added to every worker's flags.
     pub worker_args: Vec<String>,
     /// Added to every master's flags.
@@ -46,6 +48,7 @@ impl Default for Options {
             n_masters: 3,
             n_workers: 2,
             raft_profile: "wan",
+            master_sections: String::new(),
             worker_args: Vec::new(),
             master_args: Vec::new(),
             worker_env: Vec::new(),
@@ -81,7 +84,7 @@ impl Cluster {
     pub async fn start(folder: &Path, mut options: Options) -> Result<Self> {
         fs::create_dir_all(folder).context("make the cluster's folder")?;
         let config = folder.join("masters.toml");
-        fs::write(&config, format!("[raft]\nprofile = \"{}\"\n", options.raft_profile))?;
+        fs::write(&config, format!("[raft]\nprofile = \"{}\"\n{}", options.raft_profile, options.master_sections))?;
         options.master_args.push(format!("--config={}", config.display()));
         let mut masters = BTreeMap::new();
         for i in 1..=options.n_masters {

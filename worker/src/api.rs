@@ -33,6 +33,14 @@ impl Worker for WorkerService {
         Ok(Response::new(GetCfgResponse { result: true, msg: String::new(), cfg: self.config.to_toml() }))
     }
 
+    async fn list_copy_progress(
+        &self,
+        request: Request<pb::ListCopyProgressRequest>,
+    ) -> Result<Response<pb::ListCopyProgressResponse>, Status> {
+        let tables = self.board.copy_progress(&request.get_ref().task);
+        Ok(Response::new(pb::ListCopyProgressResponse { result: true, msg: String::new(), tables }))
+    }
+
     async fn show_refused_rows(
         &self,
         request: Request<ShowRefusedRowsRequest>,

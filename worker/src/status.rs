@@ -4,6 +4,8 @@
 //! never asks a busy or hanging worker. Values that must grow while nothing happens (the lag, the age of a pause) are
 //! stored as points in time and computed when they are read ([`wire`]). So they also grow when a unit hangs.
 
+pub(crate) mod bottleneck;
+pub(crate) mod recent_ddls;
 pub mod refused_row;
 pub mod view;
 mod wire;
@@ -17,10 +19,10 @@ use dm_model::{Epoch, SubtaskId, UnixMillis};
 use dm_proto::{pb, session};
 use tokio::sync::Notify;
 
-use self::refused_row::RefusedRows;
 pub use self::view::{
     DetachedState, DetachedTable, LoadView, Pause, ProgressView, StatusView, SyncView, TableView, UnitView,
 };
+use self::{recent_ddls::RecentDdls, refused_row::RefusedRows};
 use crate::{assignment::Former, counters::SubtaskMetrics};
 
 /// The status of one subtask. Cheap to clone; all clones are the same status.
@@ -29,6 +31,7 @@ pub struct StatusCell {
     view: Arc<Mutex<StatusView>>,
     metrics: Arc<SubtaskMetrics>,
     refused_rows: RefusedRows,
+    recent_ddls: RecentDdls,
     urgent: Arc<Notify>,
 }
 
@@ -53,6 +56,10 @@ impl StatusCell {
     /// The rows that `show-refused-row` prints.
     pub fn refused_rows(&self) -> &RefusedRows {
         &self.refused_rows
+    }
+
+    pub(crate) fn recent_ddls(&self) -> &RecentDdls {
+        &self.recent_ddls
     }
 
     /// What is counted for `/metrics`.
@@ -103,6 +110,7 @@ impl Board {
             view: Arc::new(Mutex::new(view)),
             metrics: Arc::default(),
             refused_rows: RefusedRows::default(),
+            recent_ddls: RecentDdls::default(),
             urgent: Arc::clone(&self.urgent),
         };
         cells.insert(id, cell.clone());
@@ -135,7 +143,17 @@ impl Board {
 
     /// All reports, as a heartbeat sends them.
     pub fn reports(&self, now: UnixMillis) -> Vec<session::SubtaskReport> {
-        self.views().into_iter().map(|(id, view)| wire::report(&id, &view, now)).collect()
+        let report = |(id, cell): (SubtaskId, StatusCell)| session::SubtaskReport {
+            recent_ddls: cell.recent_ddls.list(now).into_iter().map(Into::into).collect(),
+            ..wire::report(&id, &cell.read(), now)
+        };
+        self.cells().into_iter().map(report).collect()
+    }
+
+    /// All tables in the full copies of a task. A heartbeat has only the first few.
+    pub fn copy_progress(&self, task: &str) -> Vec<pb::CopyProgress> {
+        let cells = self.cells().into_iter().filter(|(id, _)| id.task.as_str() == task);
+        cells.flat_map(|(id, cell)| wire::copy_progress(&id, &cell.read())).collect()
     }
 
     /// Errors that concern a whole source. Sources without an error are left out.

@@ -8,4 +8,5 @@ pub mod logging;
 pub mod master;
 pub mod server_tls;
 mod toml_file;
+pub mod webhook;
 pub mod worker;

@@ -26,6 +26,8 @@ pub enum Measured<'a> {
     Silent(Duration),
     /// It connects to the servers and takes the target over.
     Starting,
+    /// The worker gives it up, because it is stopped or moves.
+    Ending,
     /// Paused or stopped by an operator.
     Paused,
     Finished,
@@ -53,8 +55,11 @@ pub fn explain(measured: &Measured<'_>) -> Bottleneck {
                 .advise("Check its process and host. The source moves to another worker after `keepalive-ttl`.")
                 .suggest(NextCommand::ListWorkers)
         }
-        Measured::Starting => Bottleneck::new(Cause::Measuring, "The worker is connecting to the source and the target."),
-        Measured::Paused => Bottleneck::new(Cause::Paused, "An operator has paused the task.")
+        Measured::Starting => {
+            Bottleneck::new(Cause::Measuring, "The worker is connecting to the source and the target.")
+        }
+        Measured::Ending => Bottleneck::new(Cause::Measuring, "The worker is releasing the subtask."),
+        Measured::Paused => Bottleneck::new(Cause::Paused, "An operator has paused the task, or has not started it.")
             .advise("Resume it before the source purges its binlog.")
             .suggest(NextCommand::Resume),
         Measured::Finished => Bottleneck::new(Cause::None, "The full copy is complete."),

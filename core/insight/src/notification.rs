@@ -8,7 +8,8 @@ use crate::{
 };
 
 /// Chats show `text`, and ignore the other fields.
-pub const DEFAULT_TEMPLATE: &str = r#"{"text": "{{text}}", "id": "{{id}}", "event": "{{event}}", "task": "{{task}}", "time": "{{time}}"}"#;
+pub const DEFAULT_TEMPLATE: &str =
+    r#"{"text": "{{text}}", "id": "{{id}}", "event": "{{event}}", "task": "{{task}}", "time": "{{time}}"}"#;
 
 const PLACEHOLDERS: [&str; 6] = ["text", "id", "event", "task", "time", "action"];
 
@@ -31,7 +32,8 @@ impl Template {
     /// # Errors
     /// It is not JSON, or has an unknown placeholder.
     pub fn parse(text: &str) -> Result<Self, TemplateError> {
-        serde_json::from_str::<Value>(text).map_err(|it| TemplateError::Syntax { line: it.line(), column: it.column() })?;
+        serde_json::from_str::<Value>(text)
+            .map_err(|it| TemplateError::Syntax { line: it.line(), column: it.column() })?;
         let is_known = text.split("{{").skip(1).all(|part| split_placeholder(part).is_some());
         is_known.then(|| Self(text.to_owned())).ok_or(TemplateError::Placeholder)
     }
@@ -39,7 +41,10 @@ impl Template {
     /// The body for an event. `time` is the event's time in RFC 3339.
     pub fn render(&self, timeline: &Timeline, event: &Event, time: &str) -> String {
         let task = timeline.task().as_str();
-        let is_good_news = matches!(event.kind, EventKind::Resumed | EventKind::Finished | EventKind::Removed | EventKind::ReadyForCutover);
+        let is_good_news = matches!(
+            event.kind,
+            EventKind::Resumed | EventKind::Finished | EventKind::Removed | EventKind::ReadyForCutover
+        );
         let action = if is_good_news { "resolve" } else { "trigger" };
         let (text, id) = (chat_text(task, event), timeline.id_of(event));
         let values: [&str; PLACEHOLDERS.len()] = [&text, &id, event.kind.as_str(), task, time, action];
@@ -67,7 +72,8 @@ fn chat_text(task: &str, event: &Event) -> String {
         (EventKind::ReadyForCutover, "cutover --dry-run"),
     ];
     let command = commands.iter().find(|(kind, _)| *kind == event.kind);
-    let next = command.map(|(_, command)| format!(" Run: dmctl {command} {}", shell_argument(task))).unwrap_or_default();
+    let next =
+        command.map(|(_, command)| format!(" Run: dmctl {command} {}", shell_argument(task))).unwrap_or_default();
     // Names come from the source, and chats read `<!channel>`, `<url|label>` and `@all` as markup.
     event.text.replace('<', "‹").replace('@', "@\u{200b}") + &next
 }
@@ -82,7 +88,8 @@ mod tests {
     fn a_hostile_name_stays_inside_its_string() {
         let timeline = Timeline::new(TaskName::parse("shop").unwrap(), UnixMillis(0));
         let text = "\"}\\\n{{id}} <!channel>".to_owned();
-        let event = Event { number: 1, time: UnixMillis(0), kind: EventKind::Resumed, source: None, text, is_unsent: true };
+        let event =
+            Event { number: 1, time: UnixMillis(0), kind: EventKind::Resumed, source: None, text, is_unsent: true };
         let template = Template::parse(r#"{"a": {"b": "{{ action }}: {{text}}"}}"#).unwrap();
         let body: Value = serde_json::from_str(&template.render(&timeline, &event, "")).unwrap();
         assert_eq!(body["a"]["b"], "resolve: \"}\\\n{{id}} ‹!channel>");

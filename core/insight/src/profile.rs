@@ -30,7 +30,7 @@ pub struct Probe {
     /// Transactions that wait for the commit of another one.
     pub n_dependent: usize,
     pub n_appliers_busy: usize,
-    /// `worker-count`.
+    /// The most that may be open.
     pub n_appliers: usize,
     pub is_ddl_running: bool,
     /// The age of the oldest target transaction in flight.

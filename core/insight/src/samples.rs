@@ -115,14 +115,17 @@ mod tests {
     #[test]
     fn a_sample_has_the_highest_lag_and_a_failover_is_no_spike() {
         let mut sampler = Sampler::default();
-        for (now_ms, epoch, n_rows, lag) in [(0, 1, 100, 0), (1_000, 1, 130, 9), (2_000, 2, 9_000, 1), (3_000, 2, 9_020, 0)] {
+        for (now_ms, epoch, n_rows, lag) in
+            [(0, 1, 100, 0), (1_000, 1, 130, 9), (2_000, 2, 9_000, 1), (3_000, 2, 9_020, 0)]
+        {
             let throughput = Throughput { run: (Epoch(epoch), UnitKind::Sync), n_rows, n_bytes: n_rows * 7 };
             sampler.record(SeriesId(1), Some(lag), Some(throughput));
             sampler.record(SeriesId(2), None, None);
             assert!(sampler.take_frames(now_ms, 5_000).is_empty());
         }
         let frames = sampler.take_frames(5_000, 5_000);
-        let samples = decode(&frames[0]).map(|(id, it)| (id.0, it.lag_seconds, it.rows_per_second, it.bytes_per_second));
+        let samples =
+            decode(&frames[0]).map(|(id, it)| (id.0, it.lag_seconds, it.rows_per_second, it.bytes_per_second));
         assert_eq!(Vec::from_iter(samples), [(1, Some(9), 10, 70), (2, None, 0, 0)]);
         assert!(sampler.take_frames(10_000, 5_000).is_empty());
     }

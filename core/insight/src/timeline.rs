@@ -94,7 +94,8 @@ impl Timeline {
             }
             self.sources.insert(seen.source.clone(), mark);
         }
-        if let Some((kind, text)) = self.condition(subtasks, debounce, now).filter(|(kind, _)| *kind != self.condition) {
+        if let Some((kind, text)) = self.condition(subtasks, debounce, now).filter(|(kind, _)| *kind != self.condition)
+        {
             self.condition = kind;
             self.push(now, kind, None, &text);
         }
@@ -107,21 +108,28 @@ impl Timeline {
     /// burst of them displaces no error. Unsent events go last.
     pub fn prune(&mut self, max_bytes: usize) {
         while self.events.iter().map(|event| EVENT_BYTES + event.text.len()).sum::<usize>() > max_bytes {
-            let are_most_ddls = self.events.iter().filter(|it| it.kind == EventKind::Ddl).count() * 2 > self.events.len();
+            let are_most_ddls =
+                self.events.iter().filter(|it| it.kind == EventKind::Ddl).count() * 2 > self.events.len();
             let may_go = |it: &Event| if are_most_ddls { it.kind == EventKind::Ddl } else { !it.is_unsent };
             self.events.remove(self.events.iter().position(may_go).unwrap_or(0));
         }
     }
 
     /// `None` while the task is between two conditions.
-    fn condition(&self, subtasks: &[Observation], debounce: &mut Debounce, now: UnixMillis) -> Option<(EventKind, String)> {
+    fn condition(
+        &self,
+        subtasks: &[Observation],
+        debounce: &mut Debounce,
+        now: UnixMillis,
+    ) -> Option<(EventKind, String)> {
         let is_paused = debounce.has_lasted(Signal::Paused, subtasks.iter().any(|it| it.health == Health::Paused), now);
         let is_running = debounce.has_lasted(Signal::Running, subtasks.iter().all(Observation::makes_progress), now);
         let task = &self.task;
         if subtasks.is_empty() {
             Some((EventKind::Removed, format!("Task {task} was stopped and removed.")))
         } else if let Some((source, _)) = self.sources.iter().find(|(_, mark)| mark.is_stopped()) {
-            let error = self.events.iter().rfind(|it| it.kind == EventKind::Error && it.source.as_ref() == Some(source));
+            let error =
+                self.events.iter().rfind(|it| it.kind == EventKind::Error && it.source.as_ref() == Some(source));
             let error = error.map_or("", |event| &event.text);
             Some((EventKind::Stopped, format!("Task {task} has stopped on source {source}. {error}")))
         } else if is_paused {
@@ -137,15 +145,18 @@ impl Timeline {
 
     fn observe_findings(&mut self, subtasks: &[Observation], debounce: &mut Debounce, now: UnixMillis) {
         let task = self.task.clone();
-        let mut all = |signal, test: fn(&Observation) -> bool| debounce.has_lasted(signal, subtasks.iter().all(test), now);
+        let mut all =
+            |signal, test: fn(&Observation) -> bool| debounce.has_lasted(signal, subtasks.iter().all(test), now);
 
         let suspended = subtasks.iter().find_map(|it| Some((it.suspended_table.as_ref()?, &it.source)));
-        let text = suspended.map(|(table, source)| format!("Task {task} has stopped replicating {table} of source {source}."));
+        let text =
+            suspended.map(|(table, source)| format!("Task {task} has stopped replicating {table} of source {source}."));
         let is_over = all(Signal::NoSuspendedTable, |it| it.makes_progress() && it.suspended_table.is_none());
         self.latch(EventKind::TableSuspended, text, is_over, now);
 
         let different = subtasks.iter().find(|it| it.validation == ValidationState::Different);
-        let text = different.map(|it| format!("Task {task} has found differences between source {} and the target.", it.source));
+        let text = different
+            .map(|it| format!("Task {task} has found differences between source {} and the target.", it.source));
         let is_over = all(Signal::NoDifferences, |it| {
             it.makes_progress() && !matches!(it.validation, ValidationState::Pending | ValidationState::Different)
         });
@@ -153,10 +164,12 @@ impl Timeline {
 
         let is_ready = all(Signal::Ready, |it| it.health == Health::Running && it.missing_for_cutover().is_none());
         let is_validated = subtasks.iter().all(|it| it.validation == ValidationState::Valid);
-        let proof = if is_validated { "validation has found no difference" } else { "the cutover will compare the rows" };
+        let proof =
+            if is_validated { "validation has found no difference" } else { "the cutover will compare the rows" };
         let text = is_ready.then(|| format!("Task {task} is ready for cutover: it has caught up, and {proof}."));
         // Readiness is announced again only after bad news, not after every peak of the lag.
-        let is_over = self.condition == EventKind::Stopped || self.raised.iter().any(|it| *it != EventKind::ReadyForCutover);
+        let is_over =
+            self.condition == EventKind::Stopped || self.raised.iter().any(|it| *it != EventKind::ReadyForCutover);
         self.latch(EventKind::ReadyForCutover, text, is_over, now);
     }
 

@@ -7,6 +7,7 @@
 
 mod decide;
 mod forecast;
+mod grid;
 mod members;
 mod refusal;
 mod unlock;

@@ -24,7 +24,7 @@ pub use self::error::Error;
 pub use self::history::History;
 pub use self::join::{Conflict, join};
 pub use self::locks::Locks;
-pub use self::operator::{DdlKind, LockView, Mode, Shard, Unlock};
+pub use self::operator::{DdlKind, DdlProgress, Grid, LockView, Mode, Shard, Unlock};
 pub use self::protocol::{
     Announcement, Execution, LockAnswer, Member, MemberState, MergedTable, Record, ShardReport, TableDefId, Verdict,
 };

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 use crate::group::{Group, Members, TaskSettings};
-use crate::operator::{DataLoss, LockView, Mode, Unlock, shortened};
+use crate::operator::{DataLoss, Grid, LockView, Mode, Unlock, shortened};
 use crate::protocol::{LockAnswer, Member, MemberState, MergedTable, ShardReport};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,6 +123,11 @@ impl Locks {
     /// Sorted by target.
     pub fn list(&self) -> Vec<LockView> {
         self.groups.values().filter_map(Group::view).cloned().collect()
+    }
+
+    /// The grid of each lock in [`list`](Self::list).
+    pub fn grids(&self) -> Vec<Grid> {
+        self.groups.values().filter_map(|group| group.grid(&self.task)).collect()
     }
 
     /// Checks that no lock keeps `binlog skip|replace|inject` at this position of the source from taking effect.

@@ -59,6 +59,31 @@ pub struct LockView {
     pub workaround: Unlock,
 }
 
+/// The shards of a merged table against its pending DDLs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Grid {
+    pub target: TableName,
+    /// The statements of each DDL, truncated if long.
+    pub ddls: Vec<Vec<String>>,
+    /// Each shard with its progress in each of `ddls`.
+    pub shards: Vec<(Shard, Vec<DdlProgress>)>,
+    /// Sources whose shards are not known.
+    pub missing_sources: Vec<SourceId>,
+}
+
+/// How far one shard is with one DDL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DdlProgress {
+    /// The shard ran the DDL at this time, and is suspended.
+    Waiting(UnixMillis),
+    /// The shard has run the DDL, and is replicated.
+    Passed,
+    /// The shard has not run the DDL. If another one waits at it, this is since when.
+    Awaited(Option<UnixMillis>),
+    /// The shard needs a new copy or its source is gone, so nobody waits for it.
+    Excluded,
+}
+
 /// An operator's decision about a lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Unlock {

@@ -1,12 +1,13 @@
 //! `query-status`: a summary of all tasks, or everything about one; once, or again and again with `--watch`.
+//! `explain` prints only the part about bottlenecks.
 
 use std::time::Duration;
 
 use anyhow::Result;
 use console::Term;
-use dm_proto::pb::{QueryStatusListRequest, QueryStatusListResponse};
+use dm_proto::pb::{ExplainRequest, QueryStatusListRequest, QueryStatusListResponse};
 
-use super::{CommandOutput, connect, rpc};
+use super::{CommandOutput, connect, rpc, suggest_task};
 use crate::{app::Globals, args::QueryStatus, files, out, suggestion::did_you_mean, summary, view};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,6 +36,17 @@ pub(super) async fn run(globals: &Globals, args: QueryStatus) -> Result<CommandO
         }
         tokio::time::sleep(WATCH_INTERVAL).await;
     }
+}
+
+pub(super) async fn explain(globals: &Globals, task: Option<&str>) -> Result<CommandOutput> {
+    let task = task.map(files::task_name).transpose()?.unwrap_or_default();
+    let mut master = connect(globals).await?;
+    let response = rpc(master.explain(ExplainRequest { task: task.clone(), sources: globals.sources.clone() }).await)?;
+    if !response.result {
+        suggest_task(&mut master, &task).await;
+    }
+    let json = CommandOutput::json(&response, "pb.ExplainResponse", response.result)?;
+    Ok(json.or_view(globals, || view::explain::render(&response)))
 }
 
 async fn once(globals: &Globals, args: &QueryStatus, name: &str) -> Result<CommandOutput> {

@@ -88,7 +88,7 @@ fn detached_tables(sync: &SyncStatus) -> impl Iterator<Item = String> {
 }
 
 fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
-    let mut notes = Vec::new();
+    let mut notes = Vec::from_iter(subtask.explanation.as_ref().and_then(super::explain::note));
     for it in &subtask.duplicate_rows {
         notes.push(notable(format!("rows replaced or ignored by the full copy of {}: {}", it.table, count(it.rows))));
     }
@@ -102,7 +102,8 @@ fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
         let n_pending = sync.pending_table_commands;
         notes.extend((n_pending > 0).then(|| format!("pending table commands: {n_pending}")));
         let runs = |ddl: &&String| sync.unresolved_groups.iter().all(|group| !group.dd_ls.contains(ddl));
-        notes.extend(sync.blocking_dd_ls.iter().filter(runs).map(|ddl| format!("DDL under way: {ddl}")));
+        let is_new = |ddl: &&String| subtask.explanation.as_ref().is_none_or(|it| !it.summary.contains(ddl.as_str()));
+        notes.extend(sync.blocking_dd_ls.iter().filter(runs).filter(is_new).map(|ddl| format!("DDL under way: {ddl}")));
         notes.extend(sync.prepared_transactions.iter().map(|xid| format!("prepared XA transaction {xid}")));
         notes.extend(
             (sync.diverged_rows > 0).then(|| {

@@ -1,5 +1,6 @@
 //! `shard-ddl-lock`: lists the locks from the state. How far a missing source is comes from its newest heartbeat.
 
+pub(crate) mod grid;
 pub(crate) mod unlock;
 
 use std::collections::{BTreeMap, BTreeSet};

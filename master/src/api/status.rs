@@ -1,7 +1,12 @@
 //! `query-status`: made from the newest reports in memory and from the state. Workers are never asked.
 
+pub(crate) mod copy_progress;
+pub(crate) mod explain;
+pub(crate) mod timeline;
+
 use std::collections::{BTreeMap, BTreeSet};
 
+use dm_insight::explain::Measured;
 use dm_model::{SourceId, SubtaskId, TaskName};
 use dm_proto::pb::{self, sub_task_status::Status as Body};
 use dm_shard::{DdlKind, LockView, Locks, Shard};
@@ -144,6 +149,8 @@ fn of_source(
 
 /// What the owner has reported under the present epoch, or else what the state knows.
 pub(super) fn of_subtask(state: &State, subtask: &Subtask, reported: Option<Reported>) -> pb::SubTaskStatus {
+    let explained =
+        |measured| Some(dm_proto::insight::explanation(&subtask.id, dm_insight::explain::explain(&measured)));
     let is_present = |reported: &Reported| {
         subtask.finished || subtask.owner.is_some_and(|owner| owner.epoch == reported.report.epoch)
     };
@@ -153,7 +160,11 @@ pub(super) fn of_subtask(state: &State, subtask: &Subtask, reported: Option<Repo
         let report_age_ms = i64::try_from(at.elapsed().as_millis()).unwrap_or(i64::MAX);
         // A finished subtask is not reported any more, so its report does not grow old.
         let report_age_ms = if subtask.finished { 0 } else { report_age_ms };
-        return pb::SubTaskStatus { report_age_ms, ..status.into_message() };
+        let mut status = pb::SubTaskStatus { report_age_ms, ..status.into_message() };
+        if report_age_ms > SILENCE_MS {
+            status.explanation = explained(Measured::Silent(at.elapsed()));
+        }
+        return status;
     }
     let stage = state.shown_stage(&subtask.id).unwrap_or(dm_model::Stage::New);
     let unit = subtask.progress.as_ref().map_or(pb::UnitType::InvalidUnit, |progress| progress.unit.into());
@@ -161,17 +172,19 @@ pub(super) fn of_subtask(state: &State, subtask: &Subtask, reported: Option<Repo
         DesiredStage::Paused => Some(pb::ProcessResult::canceled()),
         DesiredStage::Running | DesiredStage::Stopped => None,
     };
-    let msg = match (&subtask.owner, subtask.finished) {
-        (_, true) => "the full copy is complete",
-        (Some(_), false) => NO_REPORT,
-        (None, false) => "waiting for a dm-worker",
+    let (msg, measured) = match (&subtask.owner, subtask.finished) {
+        (_, true) => ("the full copy is complete", Measured::Finished),
+        (Some(_), false) => (NO_REPORT, Measured::Unreported),
+        (None, false) => ("waiting for a dm-worker", Measured::Unassigned),
     };
+    let is_paused = subtask.desired_stage != DesiredStage::Running && !subtask.finished;
     pb::SubTaskStatus {
         name: subtask.id.task.to_string(),
         stage: pb::Stage::from(stage).into(),
         unit: unit.into(),
         result,
         status: Some(Body::Msg(msg.to_owned())),
+        explanation: explained(if is_paused { Measured::Paused } else { measured }),
         ..pb::SubTaskStatus::default()
     }
 }

@@ -86,6 +86,7 @@ impl Error {
             | Self::Backup(_)
             | Self::Broken(_)
             | Self::ReadFile { .. }
+            | Self::Webhook { .. }
             | Self::Tls(_)
             | Self::Listen { .. }
             | Self::ListenApi(_)

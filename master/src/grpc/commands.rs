@@ -73,6 +73,10 @@ commands! {
     ShowDDLLocks   Reader   read  show_ddl_locks(ShowDdlLocksRequest) -> ShowDdlLocksResponse         = locks::show;
     UnlockDDLLock  Operator write unlock_ddl_lock(UnlockDdlLockRequest) -> UnlockDdlLockResponse      = unlock::unlock;
     OperateTable   Operator write operate_table(OperateTableRequest) -> OperateTableResponse          = table::operate;
+    Explain        Reader   read  explain(ExplainRequest) -> ExplainResponse                          = status::explain::list;
+    GetTimeline    Reader   read  get_timeline(GetTimelineRequest) -> GetTimelineResponse             = status::timeline::get;
+    GetShardGrid   Reader   read  get_shard_grid(GetShardGridRequest) -> GetShardGridResponse         = locks::grid::get;
+    ListCopyProgress Reader write list_copy_progress(ListCopyProgressRequest) -> ListCopyProgressResponse = status::copy_progress::list;
 
     // differences, repairs and the report contain row values, so readers get only the status
     StartValidation Operator write start_validation(StartValidationRequest) -> StartValidationResponse = validation::control::start;

@@ -39,6 +39,7 @@ fn subtask(message: wire::SubtaskReport) -> Option<ObservedSubtask> {
         unsettled: message.unsettled,
         consumed_operators: message.consumed_operators.into_iter().map(|id| OperatorId(Revision(id))).collect(),
         start_time_consumed: message.start_time_consumed,
+        recent_ddls: message.recent_ddls.into_iter().map(Into::into).collect(),
         shown: message.status.map(PassedOn::new),
         ..ObservedSubtask::new(id, Epoch(message.epoch))
     })

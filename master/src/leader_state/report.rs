@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use dm_insight::timeline::ReplicatedDdl;
 use dm_model::{BinlogPosition, Epoch, Revision, SourceId, Stage, SubtaskId, UnitKind};
 use dm_proto::{PassedOn, pb};
 use dm_state::record::{Chunks, OperatorId, WatermarkRecord};
@@ -42,6 +43,7 @@ pub struct ObservedSubtask {
     /// Binlog operators that are used up.
     pub consumed_operators: Vec<OperatorId>,
     pub start_time_consumed: bool,
+    pub recent_ddls: Vec<ReplicatedDdl>,
     /// The whole status, for `query-status`.
     pub shown: Option<PassedOn<pb::SubTaskStatus>>,
 }
@@ -63,6 +65,7 @@ impl ObservedSubtask {
             unsettled: false,
             consumed_operators: Vec::new(),
             start_time_consumed: false,
+            recent_ddls: Vec::new(),
             shown: None,
         }
     }

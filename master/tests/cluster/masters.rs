@@ -73,6 +73,7 @@ impl Masters {
                 name: name.clone(),
                 master_addr: api.clone(),
                 advertise_addr: api.clone(),
+                webhook: None,
                 peer_addr: peer.clone(),
                 advertise_peer_addr: peer,
                 data_dir: folder.path().join(name.as_str()),

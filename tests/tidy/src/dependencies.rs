@@ -66,6 +66,7 @@ pub const LAWS: &[Law] = &[
             "dm-expression",
             "dm-checkpoint",
             "dm-fence",
+            "dm-insight",
             "dm-shard",
             "dm-model",
             "dm-ddl",

@@ -13,7 +13,7 @@ use crate::{
         MetricValue,
         series::{NameOrigin, Series, SeriesKind, TS, TSW},
     },
-    status::{DetachedState, LoadView, StatusView, SyncView},
+    status::{DetachedState, LoadView, StatusView, SyncView, bottleneck},
 };
 
 /// Values of the labels beside `task`, `source_id` and `worker`, and the value.
@@ -183,6 +183,12 @@ pub(super) const READ: &[ReadSeries] = &[
         |view, _| of_validated(view, |validated, synced| (file_number(synced) - file_number(validated)).max(0.0)),
     ),
     // ours
+    view(
+        "worker_bottleneck",
+        "1 for the cause that `dmctl explain` currently reports",
+        &["task", "source_id", "cause"],
+        |view, now| states([(&[bottleneck::of(view, now).cause.as_str()], 1)]),
+    ),
     view(
         "validator_tables",
         "source tables by the state of their comparison",

@@ -1,7 +1,8 @@
 //! The values of a subtask's status.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use dm_insight::profile::Profile;
 use dm_model::{BinlogPosition, Epoch, Location, Stage, TableName, UnitKind, UnixMillis, error::Report};
 
 use crate::assignment::Former;
@@ -37,8 +38,8 @@ pub struct LoadView {
     pub eta_seconds: Option<u64>,
     /// The oldest snapshot position: replication begins there.
     pub location: Location,
-    /// The first tables of the list: those that are being copied, then those that wait, then those that are done.
-    pub tables: Vec<TableView>,
+    /// All tables: first those that are being copied, then those that wait, then those that are done.
+    pub tables: Arc<[TableView]>,
 }
 
 /// One table of the full copy.
@@ -50,6 +51,10 @@ pub struct TableView {
     pub finished_bytes: u64,
     pub chunks_done: u64,
     pub chunks_total: u64,
+    /// How long this run has copied the table.
+    pub elapsed_seconds: u64,
+    /// At the table's average rate in this run.
+    pub eta_seconds: Option<u64>,
 }
 
 /// Progress of replication.
@@ -83,6 +88,12 @@ pub struct SyncView {
     /// DDLs that the target executes now, with how long they have run and how to end them.
     pub running_ddls: Vec<String>,
     pub detached: Vec<DetachedTable>,
+    /// What the main stream has waited for recently.
+    pub profile: Arc<Profile>,
+    /// The main stream's last timer tick; `None` while that stream does not run.
+    pub probed_at: Option<UnixMillis>,
+    /// The age at which the source purges binlog files.
+    pub binlog_retention: Option<Duration>,
 }
 
 /// A source table that the main stream does not replicate at present.

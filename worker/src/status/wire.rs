@@ -34,6 +34,7 @@ pub(super) fn report(id: &SubtaskId, view: &StatusView, now: UnixMillis) -> sess
         desired_revision: view.desired_revision,
         error_position: view.error_at.as_ref().map(|at| format!("{}:{}", at.file, at.offset)).unwrap_or_default(),
         unsettled: view.unsettled,
+        recent_ddls: Vec::new(),
     }
 }
 
@@ -71,6 +72,7 @@ fn status(id: &SubtaskId, view: &StatusView, now: UnixMillis) -> pb::SubTaskStat
         report_age_ms: 0,
         duplicate_rows: duplicate_rows(view),
         copy_blocked_on: view.copy_blocked_on.clone(),
+        explanation: Some(dm_proto::insight::explanation(id, super::bottleneck::of(view, now))),
         status,
     }
 }
@@ -123,6 +125,31 @@ fn table(table: &TableView) -> pb::TableProgress {
         finished_chunks: to_i64(table.chunks_done),
         total_chunks: to_i64(table.chunks_total),
     }
+}
+
+pub(super) fn copy_progress(id: &SubtaskId, view: &StatusView) -> Vec<pb::CopyProgress> {
+    let message = |table: &TableView| {
+        let (state, eta_seconds) = if table.chunks_done == table.chunks_total {
+            ("done", 0)
+        } else if table.finished_rows > 0 || table.chunks_done > 0 {
+            ("copying", table.eta_seconds.filter(|_| moves(view)).map_or(-1, to_i64))
+        } else {
+            ("waiting", -1)
+        };
+        pb::CopyProgress {
+            source: id.source.to_string(),
+            table: table.table.to_string(),
+            state: state.to_owned(),
+            finished_rows: to_i64(table.finished_rows),
+            estimate_total_rows: to_i64(table.total_rows),
+            finished_bytes: to_i64(table.finished_bytes),
+            finished_chunks: to_i64(table.chunks_done),
+            total_chunks: to_i64(table.chunks_total),
+            elapsed_seconds: to_i64(table.elapsed_seconds),
+            eta_seconds,
+        }
+    };
+    view.load().into_iter().flat_map(|load| load.tables.iter()).map(message).collect()
 }
 
 /// In DM's form. 100 % is shown only when everything is complete.
@@ -178,6 +205,7 @@ fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
         detached_table_count: to_i64(sync.detached.len() as u64),
         // the leader fills it in
         pending_table_commands: 0,
+        binlog_retention_seconds: sync.binlog_retention.map(|retention| retention.as_secs()),
     }
 }
 

@@ -36,6 +36,9 @@ impl master::ResolvedMaster {
             RaftProfile::Wan => "wan",
         };
         file.set("raft", Table::from_iter([("profile".to_owned(), Value::from(profile))]));
+        if self.webhook.is_some() {
+            file.set("webhook", Table::from_iter([("url".to_owned(), Value::from("******"))]));
+        }
         file.0.to_string()
     }
 }

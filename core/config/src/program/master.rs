@@ -14,6 +14,7 @@ use super::{
     logging::{LogOptions, RawLog},
     server_tls::{RawTls, TlsPaths},
     toml_file::{self, Keys, TomlProblem},
+    webhook::{self, WebhookConfig},
 };
 use crate::{Error, Warning, duration::GoDuration};
 
@@ -61,6 +62,8 @@ pub struct Config {
     pub secret_key_path: Option<String>,
     /// Raft timing.
     pub raft: Option<Raft>,
+    /// Notifies a chat or a pager. Use the same settings on all masters.
+    pub webhook: Option<WebhookConfig>,
 }
 
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
@@ -113,6 +116,7 @@ pub struct ResolvedMaster {
     pub v1_sources_path: Option<String>,
     pub secret_key_path: Option<String>,
     pub raft_profile: RaftProfile,
+    pub webhook: Option<WebhookConfig>,
 }
 
 /// How a master without data gets into its cluster. One that has data ignores this.
@@ -194,6 +198,12 @@ const KEYS: Keys = Keys {
         "v1-sources-path",
         "secret-key-path",
         "raft.profile",
+        "webhook.url",
+        "webhook.authorization",
+        "webhook.template",
+        "webhook.events",
+        "webhook.ssl-ca",
+        "webhook.proxy",
     ],
     ignored: &[
         ("max-txn-ops", NO_ETCD),
@@ -219,7 +229,10 @@ impl Config {
 
     pub fn from_toml(text: &str) -> Result<(Self, Vec<Warning>), Error> {
         toml_file::parse(text, &KEYS).map_err(|problem| match problem {
-            TomlProblem::Syntax(source) => Error::MasterToml { source },
+            TomlProblem::Syntax(mut source) => {
+                source.set_input(Some(&webhook::mask(text)));
+                Error::MasterToml { source }
+            }
             TomlProblem::UnknownKeys(keys) => Error::MasterUnknown { keys },
         })
     }
@@ -310,6 +323,7 @@ impl Config {
             v1_sources_path: set(self.v1_sources_path),
             secret_key_path: set(self.secret_key_path),
             raft_profile: RaftProfile::parse(profile)?,
+            webhook: self.webhook,
         })
     }
 }

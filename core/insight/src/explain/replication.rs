@@ -12,6 +12,8 @@ use crate::{
 
 /// A smaller lag needs no explanation: binlog timestamps have whole seconds.
 const NORMAL_LAG: Duration = Duration::from_secs(3);
+/// A stream never blocks on I/O, so it misses its probes for this long only while it computes or waits for a CPU.
+const PROBE_OVERDUE: Duration = Duration::from_secs(3);
 /// A target transaction of this age is blocked rather than slow.
 const STALL: Duration = Duration::from_secs(5);
 /// Above these averages the target is the cause even if transactions also wait for each other.
@@ -27,6 +29,8 @@ pub struct Replication<'a> {
     /// Of the tables that are not detached.
     pub lag: Option<Duration>,
     pub profile: &'a Profile,
+    /// The time since the stream's last probe.
+    pub probe_age: Duration,
     /// A description of a DDL that the target is executing.
     pub running_ddl: Option<&'a str>,
     /// What the binlog reader waits for.
@@ -51,9 +55,9 @@ impl Replication<'_> {
     pub(super) fn explain(&self) -> Bottleneck {
         let mut detached = self.detached.iter().map(|group| self.explain_detached(group));
         let bottleneck = match self.lag {
-            Some(lag) if lag < NORMAL_LAG => detached
-                .next()
-                .unwrap_or_else(|| Bottleneck::new(Cause::None, "Replication keeps up with the source.")),
+            Some(lag) if lag < NORMAL_LAG => {
+                detached.next().unwrap_or_else(|| Bottleneck::new(Cause::None, "Replication keeps up with the source."))
+            }
             Some(lag) => with_trend(self.explain_wait(), lag, self.profile.trend),
             None => self.explain_wait(),
         };
@@ -65,7 +69,8 @@ impl Replication<'_> {
             return Bottleneck::new(Cause::Source, format!("The source does not answer: {error}."))
                 .advise("Check the source, and the network between it and the worker.");
         }
-        let Some((wait, percent)) = self.profile.wait else {
+        let overloaded = (self.probe_age >= PROBE_OVERDUE).then_some((Wait::Decoder, 100));
+        let Some((wait, percent)) = overloaded.or(self.profile.wait) else {
             let is_shrinking = matches!(self.profile.trend, Trend::Shrinking { .. });
             let cause = if is_shrinking { Cause::CatchingUp } else { Cause::Measuring };
             return Bottleneck::new(cause, "No single bottleneck stands out.");
@@ -86,7 +91,8 @@ impl Replication<'_> {
                 Bottleneck::new(Cause::WorkerCpu, summary).advise(advice).suggest(NextCommand::ListWorkers)
             }
             Wait::Source => {
-                let summary = format!("The source has more binlog, but the worker waits for it {percent} % of the time.");
+                let summary =
+                    format!("The source has more binlog, but the worker waits for it {percent} % of the time.");
                 Bottleneck::new(Cause::Source, summary)
                     .advise("Check the source's disk and CPU, and the bandwidth between the source and the worker.")
             }
@@ -100,9 +106,8 @@ impl Replication<'_> {
     fn explain_detached(&self, group: &DetachedGroup<'_>) -> Bottleneck {
         let DetachedGroup { cause, oldest, age, n_others } = *group;
         let others = if n_others > 0 { format!(" (and {n_others} more)") } else { String::new() };
-        let has_been = |state: &str| {
-            Bottleneck::new(cause, format!("For {}, {oldest}{others} has been {state}.", duration(age)))
-        };
+        let has_been =
+            |state: &str| Bottleneck::new(cause, format!("For {}, {oldest}{others} has been {state}.", duration(age)));
         match cause {
             Cause::SuspendedTables => has_been("suspended")
                 .advise("Fix the cause that `query-status` shows, then run `table resume` or `table copy`.")
@@ -110,9 +115,8 @@ impl Replication<'_> {
             Cause::ShardLock => has_been("waiting at a shard DDL")
                 .advise("Run the DDL on the shards that the lock waits for.")
                 .suggest(NextCommand::ListLocks),
-            Cause::Ddl => {
-                has_been(&format!("waiting for {}", self.running_ddl.unwrap_or("a DDL in the target"))).advise(DDL_ADVICE)
-            }
+            Cause::Ddl => has_been(&format!("waiting for {}", self.running_ddl.unwrap_or("a DDL in the target")))
+                .advise(DDL_ADVICE),
             other => has_been(other.title()),
         }
     }
@@ -127,12 +131,14 @@ fn explain_target(profile: &Profile) -> Bottleneck {
     let names: Vec<String> = profile.tables.iter().map(ToString::to_string).collect();
     let tables = if names.is_empty() { "the task's tables".to_owned() } else { names.join(", ") };
     let busy = format!("with {n_appliers_busy} of {n_appliers} appliers busy");
-    let scale = if n_appliers_busy * 2 > n_appliers { " If the target has spare capacity, raise `worker-count`." } else { "" };
+    let scale =
+        if n_appliers_busy * 2 > n_appliers { " If the target has spare capacity, raise `worker-count`." } else { "" };
     // The times of a transaction are known only when it ends, so they say nothing about one that is far older.
     let per_transaction = (times.commits + times.statements).div_f64(times.n_commits.max(1) as f64);
     let is_outlier = oldest_batch_age > per_transaction * 4 && oldest_batch_age >= STALL;
     if is_outlier || times.n_rows == 0 {
-        let summary = format!("A transaction on {tables} has been running in the target for {}.", duration(oldest_batch_age));
+        let summary =
+            format!("A transaction on {tables} has been running in the target for {}.", duration(oldest_batch_age));
         Bottleneck::new(Cause::TargetStalled, summary)
             .advise("Check that the target is reachable, and look for lock waits and table scans in its process list.")
     } else if profile.is_serialized && !is_slow {

@@ -22,7 +22,15 @@ fn profile(phases: &[(u64, Probe, Binlog)], lag_at: fn(Duration) -> Duration) ->
 }
 
 fn lagging(profile: &Profile) -> Replication<'_> {
-    Replication { lag: Some(secs(60)), profile, running_ddl: None, blocked_on: None, source_error: None, detached: vec![] }
+    Replication {
+        lag: Some(secs(60)),
+        profile,
+        probe_age: Duration::ZERO,
+        running_ddl: None,
+        blocked_on: None,
+        source_error: None,
+        detached: vec![],
+    }
 }
 
 fn cause(phases: &[(u64, Probe, Binlog)]) -> Cause {
@@ -36,7 +44,14 @@ fn reading(reader: ReaderState) -> Probe {
 fn backlog(statements_ms: u64, commit_ms: u64) -> Probe {
     let (statements, commits) = (Duration::from_millis(statements_ms), Duration::from_millis(commit_ms));
     let times = TargetTimes { statements, commits, n_commits: 1, n_rows: 100 };
-    Probe { last_read: 900, oldest_uncommitted: Some(1), n_ready: 800, n_appliers_busy: 16, times, ..reading(ReaderState::Decoding) }
+    Probe {
+        last_read: 900,
+        oldest_uncommitted: Some(1),
+        n_ready: 800,
+        n_appliers_busy: 16,
+        times,
+        ..reading(ReaderState::Decoding)
+    }
 }
 
 fn serial(probe: Probe) -> Probe {
@@ -61,6 +76,12 @@ fn the_last_stage_with_a_queue_is_the_cause() {
     ] {
         assert_eq!(cause(&[(12, probe.clone(), Binlog::HasMore)]), expected, "{probe:?}");
     }
+}
+
+#[test]
+fn a_worker_that_is_too_busy_to_probe_is_busy() {
+    let stale = profile(&[(12, reading(ReaderState::Starved), Binlog::HasMore)], |now| now);
+    assert_eq!(Replication { probe_age: secs(4), ..lagging(&stale) }.explain().cause, Cause::WorkerCpu);
 }
 
 #[test]

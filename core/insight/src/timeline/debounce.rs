@@ -29,7 +29,7 @@ impl Debounce {
         let needed_ms = match signal {
             Signal::Unassigned(_) => 30_000,
             Signal::Ready => 10_000,
-            // `stop-task` pauses before it removes.
+            // Some commands pause a task for a moment.
             Signal::Paused => 2_000,
             Signal::Recovered(_) | Signal::Running | Signal::NoSuspendedTable | Signal::NoDifferences => 3_000,
         };

@@ -40,7 +40,12 @@ pub enum Health {
     Paused,
     Finished,
     /// `position` distinguishes two refused DDLs with the same code.
-    Failed { code: i32, position: String, message: String, is_retried: bool },
+    Failed {
+        code: i32,
+        position: String,
+        message: String,
+        is_retried: bool,
+    },
 }
 
 /// How far the comparison of source and target is.

@@ -50,7 +50,8 @@ impl SourceMark {
         events.extend(seen.ddls.iter().filter_map(|ddl| Some((ddl.time, EventKind::Ddl, self.observe_ddl(ddl)?))));
         events.extend(self.observe_health(seen, debounce, now).map(|text| (now, EventKind::Error, text)));
         if let Some(outage) = &mut self.outage {
-            outage.is_stop |= now.0 - outage.since.0 >= RETRY_GRACE_MS && seen.health != Health::Unknown && !seen.makes_progress();
+            outage.is_stop |=
+                now.0 - outage.since.0 >= RETRY_GRACE_MS && seen.health != Health::Unknown && !seen.makes_progress();
         }
         events
     }
@@ -79,7 +80,8 @@ impl SourceMark {
 
     /// Returns the text of an error, unless it repeats the previous one of the same outage.
     fn observe_health(&mut self, seen: &Observation, debounce: &mut Debounce, now: UnixMillis) -> Option<String> {
-        let is_orphan = debounce.has_lasted(Signal::Unassigned(seen.source.clone()), seen.health == Health::Unassigned, now);
+        let is_orphan =
+            debounce.has_lasted(Signal::Unassigned(seen.source.clone()), seen.health == Health::Unassigned, now);
         let has_recovered = debounce.has_lasted(Signal::Recovered(seen.source.clone()), seen.makes_progress(), now);
         let (error_hash, text, is_stop) = match &seen.health {
             Health::Failed { code, position, message, is_retried } => {

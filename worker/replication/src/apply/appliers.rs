@@ -118,6 +118,11 @@ impl Appliers {
         &self.reached
     }
 
+    /// The most appliers that may be open.
+    pub(crate) fn n_max(&self) -> usize {
+        self.n_max.into()
+    }
+
     pub fn n_open(&self) -> usize {
         self.appliers.iter().filter(|applier| applier.work != ApplierWork::Opening).count()
     }

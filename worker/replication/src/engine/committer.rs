@@ -233,6 +233,12 @@ impl Committer {
         self.graph.len()
     }
 
+    /// The oldest uncommitted transaction, and how many unsent ones are ready and not ready.
+    pub(super) fn queues(&self) -> (Option<SequenceNumber>, usize, usize) {
+        let (n_unsent, n_ready) = (self.transactions.len() + self.postponed.len(), self.graph.ready.len());
+        (self.graph.nodes.keys().next().copied(), n_ready, n_unsent.saturating_sub(n_ready))
+    }
+
     pub(super) fn n_bytes(&self) -> usize {
         self.n_bytes
     }

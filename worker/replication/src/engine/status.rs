@@ -2,6 +2,7 @@
 //! and what the binlog reader is waiting for.
 
 use dm_fence::SequenceNumber;
+use dm_insight::profile::{Probe, ReaderState};
 use dm_model::{Location, TableName, UnixMillis, error::Report};
 
 use super::{Ending, Engine, Reached};
@@ -95,6 +96,27 @@ impl Engine {
     /// As in [`Engine::status`], but cheap.
     pub fn counters(&self) -> Counters {
         self.reader.counters().plus(self.committer.counters())
+    }
+
+    /// The state of the queues, for `explain`. The driver adds what only it knows: the times, and whether binlog events
+    /// are waiting.
+    pub fn probe(&self) -> Probe {
+        let (appliers, (oldest, n_ready, n_dependent)) = (self.committer.appliers(), self.committer.queues());
+        Probe {
+            reader: match self.blocked_on() {
+                None => ReaderState::Starved,
+                Some(Blocked::Memory | Blocked::TooFarAhead) => ReaderState::Throttled,
+                Some(_) => ReaderState::Blocked,
+            },
+            last_read: self.committer.watermark().last().0,
+            oldest_uncommitted: oldest.map(|number| number.0),
+            n_ready,
+            n_dependent,
+            n_appliers_busy: appliers.n_busy(),
+            n_appliers: appliers.n_max(),
+            is_ddl_running: appliers.n_with_ddls() > 0,
+            ..Probe::default()
+        }
     }
 
     pub(super) fn blocked_on(&self) -> Option<Blocked> {

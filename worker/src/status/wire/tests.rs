@@ -147,6 +147,8 @@ fn copying() -> LoadView {
                 finished_bytes: 9,
                 chunks_done: 1,
                 chunks_total: 2,
+                elapsed_seconds: 1,
+                eta_seconds: None,
             })
             .collect(),
         ..LoadView::default()

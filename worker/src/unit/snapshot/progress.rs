@@ -17,13 +17,21 @@ const WINDOW_MS: u64 = 10_000;
 const MIN_CHUNKS: u64 = 3;
 /// With fewer rows than this, no average size is computed.
 const MIN_ROWS: u64 = 20;
-/// The number of tables that are listed.
-const MAX_TABLES: usize = 20;
 
 #[derive(Debug, Default)]
 pub(super) struct CopyMeter {
     /// Times and bytes, oldest first.
     seen: VecDeque<(u64, u64)>,
+    timers: BTreeMap<TableName, TableTimer>,
+}
+
+/// When this run has copied a table.
+#[derive(Debug, Clone, Copy, Default)]
+struct TableTimer {
+    /// The rows of earlier runs.
+    n_rows_before: u64,
+    started_ms: u64,
+    elapsed_ms: u64,
 }
 
 impl CopyMeter {
@@ -47,6 +55,7 @@ impl CopyMeter {
         let total_rows = counts.tables.iter().map(|table| total_rows(table, estimated)).sum::<u64>().max(counts.n_rows);
         let total_bytes =
             counts.tables.iter().map(|table| total_bytes(table, estimated)).sum::<u64>().max(counts.n_bytes);
+        counts.tables.iter().for_each(|table| self.time(now_ms, table));
         LoadView {
             finished_bytes: counts.n_bytes,
             total_bytes,
@@ -59,7 +68,18 @@ impl CopyMeter {
             bps,
             eta_seconds: (bps > 0).then(|| total_bytes.saturating_sub(counts.n_bytes) / bps),
             location,
-            tables: tables(counts, estimated),
+            tables: tables(counts, estimated, &self.timers).into(),
+        }
+    }
+
+    fn time(&mut self, now_ms: u64, table: &TableCounts) {
+        match self.timers.get_mut(&table.table) {
+            Some(_) if table.n_chunks_done == table.n_chunks => {}
+            Some(timer) if table.n_rows > timer.n_rows_before => timer.elapsed_ms = now_ms - timer.started_ms,
+            Some(_) | None => {
+                let waiting = TableTimer { n_rows_before: table.n_rows, started_ms: now_ms, elapsed_ms: 0 };
+                self.timers.insert(table.table.clone(), waiting);
+            }
         }
     }
 }
@@ -91,7 +111,11 @@ fn scale(n: u64, numerator: u64, denominator: u64) -> u64 {
 }
 
 /// Tables being copied first, then those that wait, then those that are done.
-fn tables(counts: &Counts, estimated: &BTreeMap<TableName, (u64, u64)>) -> Vec<TableView> {
+fn tables(
+    counts: &Counts,
+    estimated: &BTreeMap<TableName, (u64, u64)>,
+    timers: &BTreeMap<TableName, TableTimer>,
+) -> Vec<TableView> {
     let rank = |table: &TableCounts| match table {
         table if table.n_chunks_done == table.n_chunks => 2,
         table if table.n_rows > 0 || table.n_chunks_done > 0 => 0,
@@ -99,15 +123,21 @@ fn tables(counts: &Counts, estimated: &BTreeMap<TableName, (u64, u64)>) -> Vec<T
     };
     let mut tables: Vec<&TableCounts> = counts.tables.iter().collect();
     tables.sort_by_key(|table| rank(table));
-    let view = |table: &TableCounts| TableView {
-        table: table.table.clone(),
-        finished_rows: table.n_rows,
-        total_rows: total_rows(table, estimated),
-        finished_bytes: table.n_bytes,
-        chunks_done: table.n_chunks_done,
-        chunks_total: table.n_chunks,
+    let view = |table: &TableCounts| {
+        let (timer, total_rows) = (timers.get(&table.table).copied().unwrap_or_default(), total_rows(table, estimated));
+        let (n_copied, n_left) = (table.n_rows.saturating_sub(timer.n_rows_before), total_rows - table.n_rows);
+        TableView {
+            table: table.table.clone(),
+            finished_rows: table.n_rows,
+            total_rows,
+            finished_bytes: table.n_bytes,
+            chunks_done: table.n_chunks_done,
+            chunks_total: table.n_chunks,
+            elapsed_seconds: timer.elapsed_ms / 1_000,
+            eta_seconds: (n_copied > 0 && n_left > 0).then(|| scale(timer.elapsed_ms, n_left, n_copied) / 1_000),
+        }
     };
-    tables.into_iter().take(MAX_TABLES).map(view).collect()
+    tables.into_iter().map(view).collect()
 }
 
 #[cfg(test)]
@@ -150,6 +180,7 @@ mod tests {
         let next = view(&mut meter, 2_000, vec![table("t", 20, 1)]);
         assert_eq!((next.total_rows, next.total_bytes), (100, 1_000), "bytes as they are written");
         assert_eq!((next.bps, next.eta_seconds), (100, Some(8)));
+        assert_eq!((next.tables[0].elapsed_seconds, next.tables[0].eta_seconds), (2, Some(8)));
         view(&mut meter, 11_000, vec![table("t", 20, 1)]);
         let still = view(&mut meter, 30_000, vec![table("t", 20, 1)]);
         assert_eq!((still.bps, still.eta_seconds), (0, None), "nothing moved for longer than the window");

@@ -355,7 +355,7 @@ impl ApplierTask {
         let notify = |ddl: RunningDdl| shared.running_ddls.begin(number, &piece, ddl);
         log_translation(&command.warnings);
         let targets = command.targets.iter().chain([&piece.target]).cloned();
-        shared.ddl_log.start(command.transaction, Some(&command.start), targets);
+        shared.ddl_log.start(command.transaction, &command.origin_sql, Some(&command.start), targets);
         let found = shared.intents.get(&(command.transaction, command.piece));
         let continuation = Continuation::of(found, &command.sql, command.n_pieces.saturating_sub(command.piece + 1));
         if continuation.gives_up_later_pieces {

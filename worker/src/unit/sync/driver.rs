@@ -26,8 +26,9 @@ use std::{
 };
 
 use dm_fence::{Intent, StreamId};
+use dm_insight::profile::Probe;
 use dm_model::{
-    TableName,
+    TableName, UnixMillis,
     error::{Report, Retry},
 };
 use dm_mysql::session_setup::foreign_key_checks;
@@ -55,6 +56,7 @@ use super::{
     ddl_log::DdlLog,
     running_ddls::DdlStatuses,
 };
+use crate::status::UnitView;
 use crate::unit::{
     end::{EarlyEnd, Failure, Stop, UnitEnd},
     ownership::Ownership,
@@ -170,7 +172,8 @@ impl Driver {
 
     async fn run(mut self, stop: Stop) {
         let outcome = self.turn_until_end(&stop).await;
-        self.show();
+        self.mark_probed(None);
+        self.show(None);
         let end = StreamEnd { outcome, refused: self.refused.take() };
         self.notify(StreamEvent::Ended(Box::new(end)));
         self.close().await;
@@ -206,7 +209,9 @@ impl Driver {
                 }
                 DriverEvent::Tick => {
                     self.feed(Input::Tick)?;
-                    self.show();
+                    let probe = self.meter.probe(self.engine.probe(), self.binlog.n_queued());
+                    self.show(Some(Box::new(probe)));
+                    self.mark_probed(Some(clock::wall()));
                 }
                 DriverEvent::Binlog(ConnectionEvent::OpenDue) => {
                     self.binlog.open(self.engine.stream_location().clone(), &self.tasks);
@@ -359,7 +364,7 @@ impl Driver {
                 Command::ReadRollbacks { start, server_uuid } => self.ask(Lookup::Rollbacks { start, server_uuid }),
                 Command::LeftOut { why } => tracing::warn!(%why, "DDL left out of the target"),
                 Command::FindPrepare(commit) => self.ask(Lookup::Prepare(commit)),
-                Command::Report(_) => self.show(),
+                Command::Report(_) => self.show(None),
                 Command::Drained => self.drained = true,
             }
         }
@@ -377,13 +382,26 @@ impl Driver {
         self.lookups.ask(lookup, &self.tasks);
     }
 
-    fn show(&self) {
+    fn show(&self, probe: Option<Box<Probe>>) {
         let waits = TargetWaits {
             running_ddls: self.appliers.running_ddls().texts(),
             long_ddls: self.engine.long_ddls(&self.appliers.running_ddls().older_than(LONG_DDL)),
             has_slow_batch: self.appliers.has_batch_older_than(LONG_DDL),
+            probe,
         };
         self.notify(StreamEvent::Status { status: Box::new(self.engine.status()), waits });
+    }
+
+    /// Writes to the status directly: the receiver of stream events may be waiting for the target, and that must not
+    /// look like a busy worker.
+    fn mark_probed(&self, time: Option<UnixMillis>) {
+        self.ownership.context.cell.update(|view| {
+            if let UnitView::Sync(sync) = &mut view.unit_view
+                && self.stream == StreamId::MAIN
+            {
+                sync.probed_at = time;
+            }
+        });
     }
 
     /// Waits until every task has ended. Appliers end when they have finished their present work, or when they are

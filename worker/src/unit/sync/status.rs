@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 
 use dm_fence::Resume;
+use dm_insight::profile::Profiler;
 use dm_model::{BinlogPosition, Location, UnixMillis};
 use dm_mysql::schema::BinlogFile;
 use dm_replication::engine::{Blocked, Counters, Status};
@@ -32,6 +33,7 @@ pub(super) struct Totals {
     last: Counters,
     /// The location at which replication last caught up; empty until it has.
     caught_up: Location,
+    pub(super) profiler: Profiler,
 }
 
 impl Totals {
@@ -41,6 +43,7 @@ impl Totals {
             seen: VecDeque::from([(now_ms, 0, 0)]),
             last: Counters::default(),
             caught_up: Location::default(),
+            profiler: Profiler::default(),
         }
     }
 
@@ -127,8 +130,9 @@ pub(super) fn show(
         },
         safe_mode: status.safe_mode,
         prepared: status.prepared.clone(),
-        running_ddls: Vec::new(),
-        detached: Vec::new(),
+        binlog_retention: source.retention,
+        probed_at: cell.sync().and_then(|sync| sync.probed_at),
+        ..SyncView::default()
     };
     let applied_until = applied_until(status, source, now, cell.progress.applied_until);
     // the lag left over from before a pause is not a valid sample

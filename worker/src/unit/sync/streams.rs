@@ -159,7 +159,7 @@ impl Streams {
             control,
             lock: LockWork::new(begin.control_rows.into_iter().skip(1).collect()),
             long_ddls: LongDdls::new(),
-            ddl_log: Arc::default(),
+            ddl_log: Arc::new(DdlLog::new(ownership.context.cell.recent_ddls().clone())),
             snapshots,
             copy: None,
             check: None,

@@ -65,6 +65,14 @@ impl BinlogConnection {
         matches!(self.state, State::Open(_))
     }
 
+    /// The number of messages that wait for the engine.
+    pub(super) fn n_queued(&self) -> usize {
+        match &self.state {
+            State::Closed { .. } => 0,
+            State::Open(events) => events.len(),
+        }
+    }
+
     /// Cancel safe.
     pub(super) async fn next(&mut self) -> ConnectionEvent {
         match &mut self.state {

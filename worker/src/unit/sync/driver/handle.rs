@@ -10,6 +10,7 @@ use std::sync::{
 };
 
 use dm_fence::SequenceNumber;
+use dm_insight::profile::Probe;
 use dm_model::TableName;
 use dm_replication::{
     apply::batch::Metadata,
@@ -46,6 +47,8 @@ pub(crate) struct TargetWaits {
     pub(crate) long_ddls: Vec<LongDdl>,
     /// Whether a batch has been in flight for at least `LONG_DDL`.
     pub(crate) has_slow_batch: bool,
+    /// Only in the status of a timer tick: the others follow a commit, and would bias the profile.
+    pub(crate) probe: Option<Box<Probe>>,
 }
 
 #[derive(Debug)]

@@ -9,6 +9,8 @@ use std::{
     time::Instant,
 };
 
+use dm_insight::profile::{Probe, ReaderState, TargetTimes};
+use dm_model::TableName;
 use dm_mysql::fence::TimedPart;
 use dm_replication::{apply::batch::Batch, engine::Counters};
 use dm_row::{
@@ -37,6 +39,10 @@ pub(super) struct Meter {
     busy_secs: f64,
     n_rows: u64,
     before: Counters,
+    probed_at: Instant,
+    /// The times since `probed_at`.
+    decoding_secs: f64,
+    target_times: TargetTimes,
 }
 
 /// Histograms that are used for every event, so they are looked up once.
@@ -100,6 +106,9 @@ impl Meter {
             busy_secs: 0.0,
             n_rows: 0,
             before: Counters::default(),
+            probed_at: Instant::now(),
+            decoding_secs: 0.0,
+            target_times: TargetTimes::default(),
         }
     }
 
@@ -139,6 +148,7 @@ impl Meter {
         if counters.n_ddls_skipped > before.n_ddls_skipped {
             self.metrics.observe("syncer_skip_binlog_duration", &["query"], took);
         }
+        self.decoding_secs += took;
         self.before = counters;
         self.idle_since = now;
     }
@@ -214,6 +224,7 @@ impl Meter {
             );
             self.busy_secs += took;
             self.n_rows += given.n_rows;
+            self.target_times.n_rows += given.n_rows;
             let n_appliers = (self.jobs.len() + 1) as f64;
             self.metrics.set("syncer_ideal_qps", &[], self.n_rows as f64 / self.busy_secs.max(1e-6) * n_appliers);
         }
@@ -221,8 +232,23 @@ impl Meter {
 }
 
 impl Meter {
+    /// Completes the engine's probe with the times since the previous one. `n_queued_events` wait for the engine.
+    pub(super) fn probe(&mut self, mut probe: Probe, n_queued_events: usize) -> Probe {
+        let interval = std::mem::replace(&mut self.probed_at, Instant::now()).elapsed();
+        let was_busy = std::mem::take(&mut self.decoding_secs) * 2.0 > interval.as_secs_f64();
+        if probe.reader == ReaderState::Starved && (was_busy || n_queued_events > 0) {
+            probe.reader = ReaderState::Decoding;
+        }
+        if let Some(oldest) = self.jobs.values().filter(|job| !job.is_ddl).min_by_key(|job| job.since) {
+            let counts = oldest.counts.iter().filter(|count| !count.table.is_empty());
+            probe.oldest_batch_rows = counts.map(|it| (TableName::new(&it.schema, &it.table), it.n)).collect();
+            probe.oldest_batch_age = oldest.since.elapsed();
+        }
+        Probe { times: std::mem::take(&mut self.target_times), ..probe }
+    }
+
     /// BEGIN is sent together with the first statements, so it has no time of its own.
-    fn spent(&self, spent: &Spent) {
+    fn spent(&mut self, spent: &Spent) {
         if let Some(writing) = spent.writing {
             observe(self.often.writing.as_ref(), writing.as_secs_f64());
         }
@@ -231,8 +257,15 @@ impl Meter {
         }
         for (part, took) in &spent.parts {
             let histogram = match part {
-                TimedPart::Statements => &self.often.statements,
-                TimedPart::Commit => &self.often.commit,
+                TimedPart::Statements => {
+                    self.target_times.statements += *took;
+                    &self.often.statements
+                }
+                TimedPart::Commit => {
+                    self.target_times.commits += *took;
+                    self.target_times.n_commits += 1;
+                    &self.often.commit
+                }
                 TimedPart::Rollback => &self.often.rollback,
             };
             observe(histogram.as_ref(), took.as_secs_f64());

@@ -260,7 +260,7 @@ impl Streams {
         self.lock.executing.insert(execution.target.clone(), Instant::now());
         if !pieces.is_empty() {
             let position = self.core.ddl_of(&execution).map(|ddl| &ddl.start.position);
-            self.ddl_log.start(transaction, position, [execution.target.clone()]);
+            self.ddl_log.start(transaction, &execution.statements.join("; "), position, [execution.target.clone()]);
         }
         let executed = async move {
             let outcome = run(&mut writer, &pieces, &intents, &shown).await;

@@ -4,9 +4,10 @@
 //! applied by a *catch-up stream* that rereads the binlog. A stream's `reached` is the position up to which it has
 //! committed everything.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use dm_fence::StreamId;
+use dm_insight::profile::{Binlog, Probe};
 use dm_model::error::{Report, Retry};
 use dm_replication::engine::Status;
 use dm_runtime::clock;
@@ -28,8 +29,9 @@ impl Streams {
         let n_rows = status.counters.n_rows_committed.saturating_sub(handle.status.counters.n_rows_committed);
         (handle.status, handle.waits) = (status, waits);
         if stream == StreamId::MAIN {
+            let probe = handle.waits.probe.take();
             self.tell_validator();
-            return self.show();
+            return self.show(probe);
         }
         let cell = &self.ownership.context.cell;
         cell.update(|view| view.n_rows_synced += n_rows);
@@ -44,7 +46,7 @@ impl Streams {
     }
 
     /// Updates the status that users and the leader see.
-    fn show(&mut self) {
+    fn show(&mut self, probe: Option<Box<Probe>>) {
         let Some(main) = self.running.main() else { return };
         let source = self.source_end.borrow().clone();
         let tables = SuspendedTables {
@@ -71,7 +73,14 @@ impl Streams {
         let (cell, totals) = (&self.ownership.context.cell, &mut self.totals);
         cell.update(|view| {
             status::show(view, &status, &source, clock::wall(), clock::monotonic_ms(), totals, cell.metrics());
+            if let Some(probe) = probe {
+                let is_read = source.location.is_empty() || status.read.has_reached(&source.location);
+                let binlog = if is_read { Binlog::Exhausted } else { Binlog::HasMore };
+                let lag = view.lag_ms(clock::wall()).map(Duration::from_millis);
+                totals.profiler.record(clock::monotonic_ms(), *probe, binlog, lag);
+            }
             if let UnitView::Sync(sync) = &mut view.unit_view {
+                sync.profile = Arc::new(totals.profiler.profile());
                 if !detached.is_empty() {
                     (sync.is_synced, sync.synced) = (false, status.reached.location.clone());
                     (sync.remaining_bytes, sync.remaining_seconds) = (None, None);

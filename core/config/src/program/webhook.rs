@@ -1,0 +1,38 @@
+//! The section `[webhook]` of a master's configuration. Its values are secrets, and are never printed.
+
+use std::fmt;
+
+use serde::Deserialize;
+
+/// The section as it is written. The master checks the values when it starts.
+#[derive(Clone, PartialEq, Eq, Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub struct WebhookConfig {
+    /// The `https` or `http` URL that gets a POST request for each event. Required.
+    pub url: String,
+    /// The value of the Authorization header, such as `Bearer TOKEN`. Default: none.
+    pub authorization: Option<String>,
+    /// The JSON body, with placeholders such as `{{text}}` in its strings. Default: an object with `text`, `id`,
+    /// `event`, `task` and `time`.
+    pub template: Option<String>,
+    /// The events to send, out of `stopped`, `paused`, `resumed`, `finished`, `removed`, `table-suspended`,
+    /// `differences` and `ready-for-cutover`. Default: all.
+    pub events: Option<Vec<String>>,
+    /// A PEM file with the certificate authorities to trust. Default: Mozilla's root certificates.
+    pub ssl_ca: Option<String>,
+    /// An HTTP proxy that supports CONNECT, as `http://host:port`. Default: none.
+    pub proxy: Option<String>,
+}
+
+impl fmt::Debug for WebhookConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("******")
+    }
+}
+
+/// Masks a file from the first mention of the webhook on, because a syntax error quotes its line. Offsets and line
+/// numbers are preserved.
+pub(super) fn mask(file: &str) -> String {
+    let (before, rest) = file.split_at(file.find("webhook").unwrap_or(file.len()));
+    before.chars().chain(rest.bytes().map(|byte| if byte == b'\n' { '\n' } else { '*' })).collect()
+}

@@ -1,0 +1,50 @@
+//! The shards of each merged table against its pending DDLs.
+
+use dm_model::TaskName;
+use dm_proto::{convert::lock_id, pb};
+use dm_shard::{DdlProgress, Grid};
+
+use crate::{
+    api::{ApiError, StateView},
+    context::Context,
+};
+
+pub(crate) fn get(
+    _context: &Context,
+    view: &StateView,
+    request: pb::GetShardGridRequest,
+) -> Result<pb::GetShardGridResponse, ApiError> {
+    let task = TaskName::parse(request.task.as_str()).ok().and_then(|name| view.state().task(&name));
+    let task = task.ok_or_else(|| ApiError::task_not_found(&request.task))?;
+    let grids = task.locks.iter().flat_map(|locks| locks.grids()).map(|grid| message(&task.name, grid)).collect();
+    Ok(pb::GetShardGridResponse { result: true, msg: view.note(), grids })
+}
+
+fn message(task: &TaskName, Grid { target, ddls, shards, missing_sources }: Grid) -> pb::ShardGrid {
+    let known = shards.into_iter().map(|(shard, progress)| pb::ShardGridRow {
+        source: shard.source.to_string(),
+        table: shard.table.to_string(),
+        cells: progress.into_iter().map(cell).collect(),
+    });
+    let unknown = missing_sources.iter().map(|source| pb::ShardGridRow {
+        source: source.to_string(),
+        table: String::new(),
+        cells: vec![cell(DdlProgress::Awaited(None)); ddls.len()],
+    });
+    pb::ShardGrid {
+        lock_id: lock_id(task, &target),
+        target: target.to_string(),
+        rows: known.chain(unknown).collect(),
+        columns: ddls.into_iter().map(|statements| pb::ShardGridColumn { statements }).collect(),
+    }
+}
+
+fn cell(progress: DdlProgress) -> pb::ShardGridCell {
+    let (state, since) = match progress {
+        DdlProgress::Waiting(since) => ("waiting", Some(since)),
+        DdlProgress::Passed => ("passed", None),
+        DdlProgress::Awaited(since) => ("awaited", since),
+        DdlProgress::Excluded => ("excluded", None),
+    };
+    pb::ShardGridCell { state: state.to_owned(), since_ms: since.map_or(0, |since| since.0) }
+}

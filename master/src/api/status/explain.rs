@@ -1,0 +1,34 @@
+//! `explain`: the explanations of `query-status`, without the rest.
+
+use dm_proto::pb::{self, sub_task_status::Status as Body};
+
+use crate::{
+    api::{ApiError, StateView},
+    context::Context,
+};
+
+pub(crate) fn list(
+    context: &Context,
+    view: &StateView,
+    request: pb::ExplainRequest,
+) -> Result<pb::ExplainResponse, ApiError> {
+    let status =
+        super::query(context, view, pb::QueryStatusListRequest { name: request.task, sources: request.sources })?;
+    let mut subtasks = Vec::new();
+    for response in status.sources {
+        let source = response.source_status.unwrap_or_default();
+        subtasks.extend(response.sub_task_status.into_iter().map(|status| pb::ExplainedSubtask {
+            task: status.name,
+            source: source.source.clone(),
+            worker: source.worker.clone(),
+            seconds_behind_master: if let Some(Body::Sync(sync)) = status.status {
+                sync.seconds_behind_master
+            } else {
+                -1
+            },
+            explanation: status.explanation,
+        }));
+    }
+    subtasks.sort_by(|one, other| one.task.cmp(&other.task));
+    Ok(pb::ExplainResponse { result: true, msg: status.msg, subtasks })
+}

@@ -1,0 +1,150 @@
+//! Observes all subtasks once a second, and writes their timelines and lag samples to the replicated state.
+//!
+//! If a write fails, the next round derives the same events again.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use dm_insight::{
+    samples::{self, Sampler, SeriesId},
+    timeline::{Debounce, EventKind, Observation, Timeline},
+};
+use dm_model::{Revision, TaskName, error::Chain};
+use dm_runtime::clock;
+use dm_state::{
+    Command, Rejection, State,
+    command::{DeleteMeta, PutMeta},
+};
+use tokio::{
+    sync::watch,
+    time::{MissedTickBehavior, interval},
+};
+use tracing::warn;
+
+use crate::{
+    cluster::history,
+    error::Error,
+    leader_state::{LeaderState, observation::observe},
+};
+
+const PERIOD: Duration = Duration::from_secs(1);
+/// The size of all events together, because every snapshot contains them, and the bounds of one task's share.
+const TOTAL_EVENT_BYTES: usize = 4 << 20;
+const MIN_EVENT_BYTES: usize = 2 << 10;
+const MAX_EVENT_BYTES: usize = 24 << 10;
+
+struct Recorder {
+    /// The kinds of event that go to the webhook.
+    notified: Vec<EventKind>,
+    sampler: Sampler,
+    /// By key.
+    timelines: BTreeMap<String, TrackedTimeline>,
+}
+
+#[derive(Default)]
+struct TrackedTimeline {
+    /// The stored value, which is decoded again only when its revision changes.
+    stored: Option<Timeline>,
+    revision: Option<Revision>,
+    debounce: Debounce,
+}
+
+/// Runs until the leadership ends. Publishes the keys of the timelines with unsent events to `outbox`.
+pub(super) async fn run(leading: Arc<LeaderState>, notified: Vec<EventKind>, outbox: watch::Sender<Vec<String>>) {
+    let mut recorder = Recorder { notified, sampler: Sampler::default(), timelines: BTreeMap::new() };
+    let mut ticks = interval(PERIOD);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let mut was_failing = false;
+    let rounds = async {
+        loop {
+            ticks.tick().await;
+            let failure = propose_all(&leading, recorder.round(&leading)).await;
+            if let Some(error) = failure.as_ref().filter(|_| !was_failing) {
+                warn!(error = %Chain(error), "cannot record the timeline");
+            }
+            was_failing = failure.is_some();
+            outbox.send_replace(recorder.unsent_keys());
+        }
+    };
+    leading.cancel.run_until_cancelled(rounds).await;
+}
+
+/// Returns the last error.
+async fn propose_all(leading: &LeaderState, commands: Vec<Command>) -> Option<Error> {
+    let mut failure = None;
+    for command in commands {
+        match leading.propose(command).await {
+            // The webhook's sender has changed the timeline meanwhile.
+            Ok(_) | Err(Error::Rejected(Rejection::MetaDiffers { .. })) => {}
+            Err(error) => failure = Some(error),
+        }
+    }
+    failure
+}
+
+impl Recorder {
+    fn round(&mut self, leading: &LeaderState) -> Vec<Command> {
+        let state = leading.cluster.local();
+        let mut observations: BTreeMap<&TaskName, Vec<Observation>> = BTreeMap::new();
+        for subtask in state.subtasks() {
+            let (seen, throughput) = observe(&state, subtask, leading.statuses.latest(&subtask.id));
+            if !subtask.finished {
+                self.sampler.record(SeriesId::new(&subtask.id, subtask.created), seen.lag_seconds, throughput);
+            }
+            observations.entry(&subtask.id.task).or_default().push(seen);
+        }
+        let mut commands = self.update_timelines(&state, observations);
+        commands.extend(self.update_samples(&state));
+        commands
+    }
+
+    fn update_timelines(
+        &mut self,
+        state: &State,
+        mut observations: BTreeMap<&TaskName, Vec<Observation>>,
+    ) -> Vec<Command> {
+        let mut tasks: BTreeMap<_, _> = history::timeline_keys(state).map(|key| (key.clone(), None)).collect();
+        tasks.extend(state.tasks().map(|task| (history::timeline_key(task), Some(task))));
+        self.timelines.retain(|key, _| tasks.contains_key(key));
+        let max_bytes = (TOTAL_EVENT_BYTES / tasks.len().max(1)).clamp(MIN_EVENT_BYTES, MAX_EVENT_BYTES);
+        let mut commands = Vec::new();
+        for (key, task) in tasks {
+            let tracked = self.timelines.entry(key.clone()).or_default();
+            let revision = state.meta(&key).map(|stored| stored.revision);
+            if tracked.revision != revision {
+                (tracked.stored, tracked.revision) = (history::timeline(state, &key), revision);
+            }
+            let mut timeline =
+                tracked.stored.clone().or_else(|| task.map(|it| Timeline::new(it.name.clone(), it.created_at)));
+            if let Some(timeline) = &mut timeline {
+                let subtasks = task.and_then(|task| observations.remove(&task.name)).unwrap_or_default();
+                timeline.observe(&subtasks, &mut tracked.debounce, clock::wall());
+                timeline.mark_sent(|event| !self.notified.contains(&event.kind));
+                timeline.prune(max_bytes);
+            }
+            match timeline.filter(|timeline| task.is_some() || timeline.next_unsent().is_some()) {
+                None => commands.push(Command::DeleteMeta(DeleteMeta { key })),
+                Some(timeline) if Some(&timeline) == tracked.stored.as_ref() => {}
+                Some(timeline) => commands.push(history::replace_timeline(state, &key, &timeline)),
+            }
+        }
+        commands
+    }
+
+    fn update_samples(&mut self, state: &State) -> Vec<Command> {
+        let now = clock::wall();
+        let frames = self.sampler.take_frames(clock::monotonic_ms(), samples::interval_ms(state.subtasks().len()));
+        let put = |(part_idx, value)| Command::PutMeta(PutMeta { key: history::frame_key(now, part_idx), value });
+        // One per round is faster than frames are added, and avoids a burst after a long outage.
+        let expired = history::frames(state).next().filter(|(_, time, _)| now.0 - time.0 > samples::RETENTION_MS);
+        let delete = expired.map(|(key, ..)| Command::DeleteMeta(DeleteMeta { key: key.clone() }));
+        frames.into_iter().enumerate().map(put).chain(delete).collect()
+    }
+
+    /// The timeline with the oldest unsent event comes first.
+    fn unsent_keys(&self) -> Vec<String> {
+        let unsent = self.timelines.iter().filter_map(|(key, it)| Some((it.stored.as_ref()?.next_unsent()?.time, key)));
+        let mut unsent = Vec::from_iter(unsent);
+        unsent.sort();
+        unsent.into_iter().map(|(_, key)| key.clone()).collect()
+    }
+}

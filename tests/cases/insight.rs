@@ -1,0 +1,10 @@
+//! `explain`, the timeline and the webhook, with real servers and processes.
+
+mod insight {
+    mod explain;
+    mod migration;
+    mod progress;
+    mod receiver;
+    mod slow_link;
+    mod webhook;
+}

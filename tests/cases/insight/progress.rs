@@ -1,0 +1,80 @@
+//! The console's data about tables: copy progress and the shard grid.
+
+use anyhow::{Result, ensure};
+use dm_proto::pb;
+use dm_tests::{gate::Gate, wait};
+
+use super::migration::{LIMIT, Migration, small_cluster};
+
+async fn with_tables(n_tables: u32) -> Result<Migration> {
+    let migration = Migration::prepare(small_cluster()).await?;
+    for n in 1..=n_tables {
+        migration
+            .source
+            .execute(&[&format!("CREATE TABLE shop.t{n} (id INT PRIMARY KEY, x INT) SELECT {n} AS id")])
+            .await?;
+    }
+    Ok(migration)
+}
+
+#[tokio::test]
+async fn every_table_of_a_copy_is_listed() -> Result<()> {
+    let migration = with_tables(25).await?;
+    migration.source.execute_as_root(&["SET GLOBAL binlog_expire_logs_seconds = 7200"]).await?;
+    // The gate is a trigger in the meta schema, which a first run creates.
+    migration.start_task("", "").await?;
+    migration.wait_cause("none").await?;
+    migration.dmctl(&["stop-task", "shop"]).await?;
+    migration.target.execute(&["DROP DATABASE shop"]).await?;
+    let gate = Gate::close_to_table(&migration.target, "shop", "orders").await?;
+    migration.dmctl(&["start-task", "--remove-meta", "task.yaml"]).await?;
+    wait::until("all tables but one", LIMIT, || async {
+        let request = pb::ListCopyProgressRequest { task: "shop".into() };
+        let tables = migration.client("master1").await?.list_copy_progress(request).await?.into_inner().tables;
+        let n_done = tables.iter().filter(|it| it.state == "done" && it.finished_rows == 1).count();
+        ensure!((tables.len(), n_done) == (26, 25) && tables[0].table == "`shop`.`orders`", "{tables:?}");
+        Ok(Some(()))
+    })
+    .await?;
+    migration.wait_cause("copy").await?;
+    gate.open().await?;
+    migration.wait_cause("none").await?;
+    let status = migration.dmctl(&["query-status", "shop"]).await?;
+    ensure!(status["sources"][0]["subTaskStatus"][0]["sync"]["binlogRetentionSeconds"] == "7200", "{status}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_grid_shows_who_has_run_which_ddl() -> Result<()> {
+    let migration = with_tables(3).await?;
+    let sections = "shard-mode: optimistic\nroutes: {r: {schema-pattern: shop, table-pattern: 't*', target-schema: shop, target-table: t}}";
+    migration.start_task("route-rules: [r]", sections).await?;
+    migration.wait_cause("none").await?;
+    let ddls = [
+        "ALTER TABLE shop.t1 ADD a INT, ADD b INT",
+        "ALTER TABLE shop.t2 ADD a INT, ADD b INT",
+        "ALTER TABLE shop.t1 RENAME COLUMN x TO y",
+    ];
+    migration.source.execute(&ddls).await?;
+    let grid = wait::until("the grid", LIMIT, || async {
+        let request = pb::GetShardGridRequest { task: "shop".into() };
+        let grid = migration
+            .client("master1")
+            .await?
+            .get_shard_grid(request)
+            .await?
+            .into_inner()
+            .grids
+            .pop()
+            .unwrap_or_default();
+        let states =
+            Vec::from_iter(grid.rows.iter().map(|row| Vec::from_iter(row.cells.iter().map(|it| it.state.as_str()))));
+        ensure!(states == [["passed", "waiting"], ["passed", "awaited"], ["awaited", "awaited"]], "{grid:?}");
+        Ok(Some(grid))
+    })
+    .await?;
+    ensure!(grid.columns[1].statements[0].contains("RENAME"), "{grid:?}");
+    ensure!(grid.rows.iter().all(|row| row.cells[1].since_ms > 0), "{grid:?}");
+    ensure!(migration.wait_cause("shard-lock").await?["command"] == "dmctl shard-ddl-lock shop");
+    Ok(())
+}
