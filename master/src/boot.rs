@@ -38,7 +38,7 @@ use crate::{
     cluster::Cluster,
     context::{Context, SESSION_TTL},
     error::Error,
-    grpc,
+    grpc, http,
     leader::{self, evict},
     metrics::MasterMetrics,
 };
@@ -241,6 +241,7 @@ fn start_server(
     tls: Option<Tls>,
 ) -> (tokio::task::JoinHandle<()>, Shutdown) {
     let router = grpc::routes(context).merge(serve::status_routes(metrics)).fallback(grpc::nobody_answers);
+    let router = router.merge(http::routes(context));
     let shutdown = Shutdown::new();
     let server = context.tasks.spawn("api", serve::serve_with(listener, router, tls, shutdown.clone()));
     (server, shutdown)

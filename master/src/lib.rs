@@ -14,6 +14,7 @@ pub mod error;
 pub mod flags;
 pub mod forward;
 mod grpc;
+mod http;
 pub mod leader;
 pub mod leader_state;
 pub mod metrics;
