@@ -22,7 +22,7 @@ use tracing::{debug, warn};
 
 mod connection_limit;
 
-use self::connection_limit::{Bounds, ConnectionSlot, Connections};
+use self::connection_limit::{Bounds, ConnectionSlot, Connections, Protocol};
 use crate::{
     Shutdown,
     metrics::Metrics,
@@ -75,11 +75,13 @@ pub fn status_routes(metrics: Metrics) -> Router {
 
 /// For unknown paths: 404 with a sentence, never an empty 200.
 pub async fn no_such_path(method: Method, uri: Uri) -> (StatusCode, String) {
-    let text = format!(
-        "there is nothing at {method} {}: this version answers GET /status and GET /metrics, and has `dmctl` for the rest\n",
-        uri.path()
-    );
-    (StatusCode::NOT_FOUND, text)
+    (StatusCode::NOT_FOUND, format!("there is nothing at {method} {}\n", uri.path()))
+}
+
+/// Whether a request is a gRPC call, as opposed to plain HTTP.
+pub fn is_grpc<B>(request: &hyper::Request<B>) -> bool {
+    let kind = request.headers().get(axum::http::header::CONTENT_TYPE);
+    request.version() == hyper::Version::HTTP_2 && kind.is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"))
 }
 
 /// Serves in plain text until drain or kill; see [`serve_with`].
@@ -151,12 +153,16 @@ async fn serve_within(bounds: Bounds, listener: TcpListener, router: Router, tls
         tokio::spawn(async move {
             let mark = |name: Option<PeerName>| {
                 let slot = Arc::clone(&slot);
-                service.map_request(move |mut request: hyper::Request<Incoming>| {
-                    slot.speaks();
+                tower::service_fn(move |mut request: hyper::Request<Incoming>| {
+                    let in_flight = slot.begin(if is_grpc(&request) { Protocol::Grpc } else { Protocol::Http });
                     if let Some(name) = &name {
                         request.extensions_mut().insert(name.clone());
                     }
-                    request
+                    let response = service.clone().oneshot(request);
+                    async move {
+                        let _in_flight = in_flight;
+                        response.await
+                    }
                 })
             };
             let serving = async {
@@ -176,7 +182,7 @@ async fn serve_within(bounds: Bounds, listener: TcpListener, router: Router, tls
             };
             tokio::select! {
                 () = kill.cancelled() => {}
-                () = slot.leave.cancelled() => debug!(%peer, "a silent connection made room for others"),
+                () = slot.leave.cancelled() => debug!(%peer, "an unused connection made room for others"),
                 () = silence(&slot) => debug!(%peer, limit = ?SPEAK_LIMIT, "a connection asked for nothing"),
                 result = serving => if let Err(error) = result {
                     debug!(%peer, %error, "connection ended");

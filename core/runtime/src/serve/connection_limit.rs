@@ -3,6 +3,9 @@
 //! A connection is silent until its first request. Silent ones are few and short-lived. When a flood of silent
 //! connections arrives, its own oldest ones are closed, so clients that send requests can still connect. This module
 //! has no clock: the caller closes connections that are still silent after [`super::SPEAK_LIMIT`].
+//!
+//! A full port also closes the HTTP connection that has been idle longest. gRPC connections, which carry the workers'
+//! sessions, and connections with a request in flight are never closed for another.
 
 use std::{
     collections::BTreeMap,
@@ -40,6 +43,10 @@ struct Inner {
 struct OpenConnection {
     peer: IpAddr,
     has_spoken: bool,
+    is_grpc: bool,
+    n_in_flight: usize,
+    /// The value of `next` when it arrived or last finished a request.
+    last_used: u64,
     leave: CancellationToken,
 }
 
@@ -52,6 +59,18 @@ pub(super) struct ConnectionSlot {
     pub(super) leave: CancellationToken,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Protocol {
+    Grpc,
+    Http,
+}
+
+/// Keeps a connection open until the response to a request is ready.
+pub(super) struct InFlight {
+    connections: Connections,
+    number: u64,
+}
+
 impl Connections {
     pub(super) fn new(bounds: Bounds) -> Self {
         Self { bounds, inner: Arc::default() }
@@ -62,16 +81,27 @@ impl Connections {
         let mut inner = self.lock();
         let n_from = inner.present.values().filter(|client| client.peer == peer).count();
         let n_silent = inner.present.values().filter(|client| !client.has_spoken).count();
-        let is_full = inner.present.len() >= self.bounds.all || n_silent >= self.bounds.silent;
         if n_from >= self.bounds.per_peer {
             inner.push_out(|client| client.peer == peer)?;
-        } else if is_full {
+        } else if n_silent >= self.bounds.silent {
+            inner.push_out(|client| !client.has_spoken)?;
+        } else if inner.present.len() >= self.bounds.all {
             inner.push_out(|_| true)?;
         }
         let number = inner.next;
         inner.next += 1;
         let leave = CancellationToken::new();
-        inner.present.insert(number, OpenConnection { peer, has_spoken: false, leave: leave.clone() });
+        inner.present.insert(
+            number,
+            OpenConnection {
+                peer,
+                has_spoken: false,
+                is_grpc: false,
+                n_in_flight: 0,
+                last_used: number,
+                leave: leave.clone(),
+            },
+        );
         drop(inner);
         Some(ConnectionSlot { connections: self.clone(), number, leave })
     }
@@ -82,9 +112,10 @@ impl Connections {
 }
 
 impl Inner {
-    /// Closes the oldest silent one of these.
+    /// Closes the one of these that has been unused longest.
     fn push_out(&mut self, may_go: impl Fn(&OpenConnection) -> bool) -> Option<()> {
-        let oldest = self.present.iter().find(|(_, client)| !client.has_spoken && may_go(client)).map(|(at, _)| *at)?;
+        let unused = self.present.iter().filter(|(_, it)| !it.is_grpc && it.n_in_flight == 0 && may_go(it));
+        let oldest = *unused.min_by_key(|(_, client)| client.last_used)?.0;
         self.present.remove(&oldest)?.leave.cancel();
         Some(())
     }
@@ -92,14 +123,27 @@ impl Inner {
 
 impl ConnectionSlot {
     /// The client sent a request, so it is not silent any more.
-    pub(super) fn speaks(&self) {
+    pub(super) fn begin(&self, protocol: Protocol) -> InFlight {
         if let Some(client) = self.connections.lock().present.get_mut(&self.number) {
             client.has_spoken = true;
+            client.is_grpc |= protocol == Protocol::Grpc;
+            client.n_in_flight += 1;
         }
+        InFlight { connections: self.connections.clone(), number: self.number }
     }
 
     pub(super) fn has_spoken(&self) -> bool {
         self.connections.lock().present.get(&self.number).is_some_and(|client| client.has_spoken)
+    }
+}
+
+impl Drop for InFlight {
+    fn drop(&mut self) {
+        let inner = &mut *self.connections.lock();
+        if let Some(client) = inner.present.get_mut(&self.number) {
+            client.n_in_flight -= 1;
+            client.last_used = inner.next;
+        }
     }
 }
 
@@ -122,7 +166,7 @@ mod tests {
 
     fn speaker(connections: &Connections, peer: IpAddr) -> ConnectionSlot {
         let slot = connections.arrive(peer).unwrap();
-        slot.speaks();
+        slot.begin(Protocol::Grpc);
         slot
     }
 
@@ -144,6 +188,17 @@ mod tests {
         assert!(connections.arrive(HERE).is_none());
         drop(places);
         assert!(connections.arrive(HERE).is_some());
+    }
+
+    #[test]
+    fn an_idle_http_connection_makes_room_and_a_busy_one_does_not() {
+        let connections = connections();
+        let _worker = speaker(&connections, HERE);
+        let [busy, idle] = [(); 2].map(|()| connections.arrive(HERE).unwrap());
+        let _request = busy.begin(Protocol::Http);
+        drop(idle.begin(Protocol::Http));
+        assert!(connections.arrive(HERE).is_some());
+        assert!(idle.leave.is_cancelled() && !busy.leave.is_cancelled());
     }
 
     #[test]
