@@ -37,7 +37,8 @@ const CHANGES: usize = 4096;
 
 /// Commands that may decide about thousands of shards. They are encoded and applied on a thread of their own, and
 /// without locking the state. Otherwise Raft's heartbeats would wait for them, and the leader could be deposed.
-pub(crate) const SLOW_KINDS: [&str; 4] = ["ReportShards", "UnlockShards", "CreateTask", "UpdateTask"];
+pub(crate) const SLOW_KINDS: [&str; 5] =
+    ["ReportShards", "UnlockShards", "CreateTask", "ReplaceSubtasks", "UpdateTask"];
 
 /// A revision that has changed something.
 #[derive(Debug, Clone, PartialEq, Eq)]

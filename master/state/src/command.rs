@@ -26,7 +26,7 @@ pub use crate::apply::{
     shard::{ReportShards, Sharding, UnlockShards},
     source::{DeleteSource, Expect, PutSource},
     table::PutTableCommands,
-    task::{ClearStartTime, CreateTask, DeleteSubtasks, NewSubtask, SetDesiredStage, UpdateTask},
+    task::{ClearStartTime, CreateTask, DeleteSubtasks, NewSubtask, ReplaceSubtasks, SetDesiredStage, UpdateTask},
 };
 
 /// The newest cluster version of this program. [`Command::since`] is never above it.
@@ -132,6 +132,7 @@ commands! {
     CreateTask           1  Refuse
     UpdateTask           1  Refuse
     DeleteSubtasks       1  Accept
+    ReplaceSubtasks      3  Refuse
     SetDesiredStage      1  Accept
     ClearStartTime       1  Refuse
     // ownership

@@ -91,6 +91,16 @@ fn command(kind: u8, a: usize, b: usize, c: usize, state: &State) -> Command {
             expect: if b == 0 { Expect::Absent } else { Expect::Any },
         }),
         14 => Command::DeleteSource(DeleteSource { source: source(a) }),
+        17 if b < 2 => Command::ReplaceSubtasks(ReplaceSubtasks {
+            remove: (0..b).map(source).collect(),
+            create: CreateTask {
+                task: task(a),
+                config: ConfigText::new("r"),
+                subtasks: vec![NewSubtask::new(source(c % 2))],
+                desired_stage,
+                sharding: None,
+            },
+        }),
         15..=17 => Command::CreateTask(CreateTask {
             task: task(a),
             config: ConfigText::new("y"),

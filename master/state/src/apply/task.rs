@@ -66,6 +66,14 @@ pub struct DeleteSubtasks {
     pub sources: Vec<SourceId>,
 }
 
+/// [`DeleteSubtasks`] and [`CreateTask`] in one step, so that a leader change between them cannot lose the task.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplaceSubtasks {
+    /// The sources whose subtasks are removed; may be none. No other subtask of `create` may exist.
+    pub remove: Vec<SourceId>,
+    pub create: CreateTask,
+}
+
 /// Sets the desired stage on the named sources, or on all when none is named, and always raises `desired_revision`. A
 /// stopped subtask whose source is placed gets an epoch at once. A finished subtask stays finished. Either all subtasks
 /// change or none. The reply has the new epochs.
@@ -201,6 +209,33 @@ impl Transition for DeleteSubtasks {
             Arc::make_mut(&mut change.state.tasks).remove(&self.task);
         }
         Ok(Reply::SubtasksDeleted(ids))
+    }
+}
+
+impl Transition for ReplaceSubtasks {
+    fn subject(&self) -> String {
+        self.create.subject()
+    }
+
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
+        // A rejected command changes nothing, so whatever could reject the creation is checked before the removal.
+        let task = self.create.task.clone();
+        if self.create.subtasks.is_empty() {
+            return Err(Rejection::NoSources { task });
+        }
+        for NewSubtask { source, .. } in &self.create.subtasks {
+            if !change.state.sources.contains_key(source) {
+                return Err(Rejection::SourceUnknown { source_id: source.clone() });
+            }
+            let exists = change.state.subtasks.contains_key(&SubtaskId::new(task.clone(), source.clone()));
+            if exists && !self.remove.contains(source) {
+                return Err(Rejection::SubtasksExist { task, sources: vec![source.clone()] });
+            }
+        }
+        if !self.remove.is_empty() {
+            DeleteSubtasks { task, sources: self.remove }.apply(change)?;
+        }
+        self.create.apply(change)
     }
 }
 

@@ -105,6 +105,11 @@ impl Subtask {
         self.operators.contains_key(&id) || self.table_commands.contains_key(&id)
     }
 
+    /// Whether it was created as stopped and has stayed so. No worker has owned it.
+    pub fn is_unstarted(&self) -> bool {
+        self.desired_stage == DesiredStage::Stopped && self.desired_revision == self.created
+    }
+
     /// Whether somebody may still write for it: its owner, or a former one that has not confirmed its end.
     pub fn may_be_written(&self) -> bool {
         self.owner.is_some() || self.unfenced.is_some()
