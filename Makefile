@@ -116,6 +116,20 @@ application: setup
 large-binlog: setup
 	DM_BINLOG_MB=4200 cargo test --locked --workspace --test sync large_file -- --test-threads 1 --nocapture
 
+# Schemathesis sends EXAMPLES generated requests to each operation of the HTTP API, and checks the responses against the
+# OpenAPI document. Needs python3 with venv.
+.PHONY: schemathesis
+EXAMPLES ?= 20
+SCHEMATHESIS_VERSION := 4.32.5
+SCHEMATHESIS_VENV := $(CACHE)/schemathesis-$(SCHEMATHESIS_VERSION)
+$(SCHEMATHESIS_VENV)/bin/schemathesis:
+	python3 -m venv $(SCHEMATHESIS_VENV)
+	$(SCHEMATHESIS_VENV)/bin/pip install --quiet schemathesis==$(SCHEMATHESIS_VERSION)
+schemathesis: setup $(SCHEMATHESIS_VENV)/bin/schemathesis
+	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test http_api
+	SCHEMATHESIS=$(SCHEMATHESIS_VENV)/bin/schemathesis DM_EXAMPLES=$(EXAMPLES) \
+		cargo test --locked --workspace --test http_api schemathesis:: -- --ignored --nocapture
+
 # Coverage-guided fuzzing of what reads foreign bytes, FUZZ_SECONDS (60) for each target.
 fuzz: setup
 	@sh worker/binlog/fuzz/run.sh

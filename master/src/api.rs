@@ -11,6 +11,7 @@ pub(crate) mod encrypt;
 mod error;
 pub(crate) mod locks;
 pub(crate) mod member;
+pub(crate) mod objects;
 mod password;
 pub(crate) mod placement;
 pub(crate) mod source;

@@ -63,6 +63,8 @@ pub struct BootOptions {
     pub data_dir: PathBuf,
     pub membership: InitialMembership,
     pub profile: Profile,
+    /// Whether the HTTP API and the console are served.
+    pub openapi: bool,
     pub secret_key: Option<SecretKey>,
     pub session_ttl: Duration,
     /// Between masters, workers and clients.
@@ -82,9 +84,6 @@ impl BootOptions {
             let TlsPaths { ca, cert, key, allowed_cn } = paths;
             Tls::load(tls::PemFiles { ca, cert, key, allowed_cn })
         });
-        if config.openapi {
-            warn!("`openapi` is not implemented yet in this version and stays off");
-        }
         let secret_key = match &config.secret_key_path {
             None => None,
             Some(path) => {
@@ -101,6 +100,7 @@ impl BootOptions {
             advertise_addr: config.advertise_addr,
             data_dir: config.data_dir.into(),
             membership: config.membership,
+            openapi: config.openapi,
             profile: match config.raft_profile {
                 RaftProfile::Lan => Profile::Lan,
                 RaftProfile::Fast => Profile::Fast,
@@ -169,7 +169,7 @@ impl RunningMaster {
         duties.spawn("leader", leader::supervise(context.clone(), stop_duties.clone()));
         duties.spawn("evict", evict::run(context.clone(), stop_duties.clone()));
         duties.spawn("metrics", publish_metrics(context.clone(), stop_duties.clone()));
-        let (server, server_shutdown) = start_server(&context, metrics, listener, options.tls.clone());
+        let (server, server_shutdown) = start_server(&context, metrics, listener, &options);
         info!(name = %options.name, api = %api_addr, peer = %context.cluster.node().peer_addr(), "dm-master runs");
         Ok(Self { context, shutdown, api_addr, duties, stop_duties, server, server_shutdown })
     }
@@ -238,12 +238,12 @@ fn start_server(
     context: &Context,
     metrics: Metrics,
     listener: TcpListener,
-    tls: Option<Tls>,
+    options: &BootOptions,
 ) -> (tokio::task::JoinHandle<()>, Shutdown) {
     let router = grpc::routes(context).merge(serve::status_routes(metrics)).fallback(grpc::nobody_answers);
-    let router = router.merge(http::routes(context));
+    let router = if options.openapi { router.merge(http::routes(context)) } else { router };
     let shutdown = Shutdown::new();
-    let server = context.tasks.spawn("api", serve::serve_with(listener, router, tls, shutdown.clone()));
+    let server = context.tasks.spawn("api", serve::serve_with(listener, router, options.tls.clone(), shutdown.clone()));
     (server, shutdown)
 }
 

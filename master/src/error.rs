@@ -19,6 +19,8 @@ pub enum Error {
     #[error(transparent)]
     Rejected(#[from] dm_state::Rejection),
     #[error(transparent)]
+    OpenApi(#[from] dm_openapi::Error),
+    #[error(transparent)]
     Propose(#[from] dm_raft::ProposeError),
     #[error(transparent)]
     Raft(#[from] dm_raft::Error),
@@ -168,6 +170,7 @@ impl Coded for Error {
             Self::Config(error) => error.code(),
             Self::Rejected(error) => error.code(),
             Self::Propose(error) => error.code(),
+            Self::OpenApi(error) => error.code(),
             Self::Raft(error) => error.code(),
             Self::Backup(error) => error.code(),
             Self::Broken(error) => error.code(),

@@ -78,6 +78,7 @@ struct Flags {
     rpc_rate_limit: Option<f64>,
     #[arg(long)]
     rpc_rate_burst: Option<u32>,
+    /// Serves the HTTP API and the console even if the configuration file has `openapi = false`
     #[arg(long)]
     openapi: bool,
     #[arg(long)]

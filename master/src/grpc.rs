@@ -43,13 +43,21 @@ pub(crate) fn routes(context: &Context) -> axum::Router {
     let session = SessionServer::new(service)
         .max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES)
         .max_encoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
-    Routes::new(master).add_service(meta).add_service(session).into_axum_router()
+    Routes::new(master)
+        .add_service(meta)
+        .add_service(session)
+        .into_axum_router()
+        .route_layer(axum::middleware::from_fn(only_grpc))
+}
+
+/// tonic accepts any content type, including those that a web page may send to another site.
+async fn only_grpc(request: axum::extract::Request, next: axum::middleware::Next) -> axum::response::Response {
+    if serve::is_grpc(&request) { next.run(request).await } else { nobody_answers(request).await }
 }
 
 /// Answers requests for unknown services. gRPC has a code for this, which its clients understand.
 pub(crate) async fn nobody_answers(request: axum::extract::Request) -> axum::response::Response {
-    let kind = request.headers().get(axum::http::header::CONTENT_TYPE);
-    if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
+    if serve::is_grpc(&request) {
         return Status::unimplemented("this dm-master does not know the service").into_http();
     }
     serve::no_such_path(request.method().clone(), request.uri().clone()).await.into_response()

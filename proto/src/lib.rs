@@ -9,6 +9,7 @@
 //! Compatibility: fields are only added, with new numbers; a removed field is reserved.
 
 pub mod convert;
+pub mod json;
 mod pass_through;
 mod shared_texts;
 pub mod validation;

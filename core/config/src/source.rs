@@ -176,7 +176,11 @@ fn no_effect(raw: &raw::Source) -> Vec<Warning> {
     let sets = |variable: &str| session().any(|name| name.eq_ignore_ascii_case(variable));
     let checks_at = raw.checker.as_ref().is_some_and(|checker| checker.check_interval.is_some());
     let given = [
-        ("enable: false", raw.enable == Some(false), "use `stop-task` or `pause-task` for the tasks of the source"),
+        (
+            "enable: false",
+            raw.enable == Some(false),
+            "dmctl starts tasks on the source all the same; only `/api/v1` refuses to",
+        ),
         (
             "enable-relay: true",
             raw.enable_relay == Some(true),

@@ -5,7 +5,7 @@ use dm_config::{redact, secret};
 use dm_model::{SourceId, TaskName};
 use dm_proto::pb::{CfgType, GetCfgRequest, GetCfgResponse, ListConfigsRequest, ListConfigsResponse};
 
-use super::{ApiError, StateView};
+use super::{ApiError, StateView, objects::templates};
 use crate::{context::Context, error::Error, leader_state::LeaderState};
 
 pub(crate) fn get(_context: &Context, view: &StateView, request: GetCfgRequest) -> Result<GetCfgResponse, ApiError> {
@@ -46,8 +46,12 @@ fn text(view: &StateView, request: &GetCfgRequest) -> Result<String, ApiError> {
             let source = view.state().source(&id);
             source.map(|source| source.config.as_str().to_owned()).ok_or(ApiError::ConfigNotFound { kind: "source" })
         }
-        // only the OpenAPI makes templates, and this version does not have it
-        CfgType::TaskTemplateType => Err(ApiError::ConfigNotFound { kind: "task template" }),
+        CfgType::TaskTemplateType => {
+            let template = templates::find(view.state(), &request.name);
+            Ok(dm_openapi::object::task::to_file(
+                &template.map_err(|_| ApiError::ConfigNotFound { kind: "task template" })?,
+            )?)
+        }
         CfgType::MasterType | CfgType::WorkerType | CfgType::InvalidType => Err(bad_name("kind of configuration")),
     }
 }

@@ -164,6 +164,7 @@ pub(super) fn of_subtask(state: &State, subtask: &Subtask, reported: Option<Repo
     let msg = match (&subtask.owner, subtask.finished) {
         (_, true) => "the full copy is complete",
         (Some(_), false) => NO_REPORT,
+        (None, false) if subtask.is_unstarted() => "created, but not started: `resume-task` starts it",
         (None, false) => "waiting for a dm-worker",
     };
     pb::SubTaskStatus {

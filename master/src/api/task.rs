@@ -4,6 +4,7 @@
 //! gets an epoch that belongs to nobody, and then the silent worker cannot write any more. If a target is gone for
 //! good, that is impossible. `stop-task --force` removes its subtasks nevertheless, and says so.
 
+pub(crate) mod lifecycle;
 pub(crate) mod refused_rows;
 mod start_position;
 pub(crate) mod start_task;
@@ -47,22 +48,24 @@ pub(crate) async fn operate(
     let _latch = context.latches.take(&task)?;
     let state = leading.read().await?;
     let ids = select(&state, &task, &request.sources)?;
-    let done = leading
-        .propose(Command::SetDesiredStage(SetDesiredStage {
-            task: task.clone(),
-            sources: ids.iter().map(|id| id.source.clone()).collect(),
-            desired_stage,
-        }))
-        .await?;
-    let elements = match desired_stage {
-        DesiredStage::Running => {
-            let outcomes = wait::until(leading, &ids, done.revision, Goal::Running).await;
-            wait::elements(&leading.cluster.local(), outcomes)
+    match desired_stage {
+        DesiredStage::Running => lifecycle::resume(context, leading, ids, pb::StartTaskRequest::default()).await,
+        DesiredStage::Paused => {
+            let (started, unstarted) = lifecycle::split(&state, ids);
+            let mut elements = pause(context, leading, &started).await?;
+            elements.extend(unstarted.iter().map(|id| wait::element(&state, id, Ok("not started yet".to_owned()))));
+            Ok(PerSource::new(elements))
         }
-        DesiredStage::Paused => pause(context, leading, &ids, done.revision).await?,
-        DesiredStage::Stopped => stop(context, leading, &ids, done.revision, Unfenced::of(&request)).await?,
-    };
-    Ok(PerSource::new(elements))
+        DesiredStage::Stopped => Ok(PerSource::new(stop(context, leading, &ids, Unfenced::of(&request)).await?)),
+    }
+}
+
+/// Sets the desired stage of subtasks of one task, which may be none. Returns the revision that workers must reach.
+async fn set_stage(leading: &LeaderState, ids: &[SubtaskId], desired_stage: DesiredStage) -> Result<Revision, Error> {
+    let Some(SubtaskId { task, .. }) = ids.first() else { return Ok(Revision::default()) };
+    let sources = ids.iter().map(|id| id.source.clone()).collect();
+    let set = SetDesiredStage { task: task.clone(), sources, desired_stage };
+    Ok(leading.propose(Command::SetDesiredStage(set)).await?.revision)
 }
 
 /// The named subtasks, or all of the task when no source is named.
@@ -97,12 +100,8 @@ impl Unfenced {
     }
 }
 
-async fn pause(
-    context: &Context,
-    leading: &Arc<LeaderState>,
-    ids: &[SubtaskId],
-    revision: Revision,
-) -> Result<Vec<SourceOutcome>, Error> {
+async fn pause(context: &Context, leading: &Arc<LeaderState>, ids: &[SubtaskId]) -> Result<Vec<SourceOutcome>, Error> {
+    let revision = set_stage(leading, ids, DesiredStage::Paused).await?;
     let state = leading.cluster.local();
     // without an owner it cannot run; it is paused as soon as the last epoch is fenced
     let owned: Vec<_> = ids.iter().filter(|id| is_answering(leading, &state, id)).cloned().collect();
@@ -113,20 +112,30 @@ async fn pause(
     revoke(context, leading, outcomes, Unfenced::Keep).await
 }
 
-async fn stop(
+/// Ends subtasks without deleting them.
+async fn halt(
     context: &Context,
     leading: &Arc<LeaderState>,
     ids: &[SubtaskId],
-    revision: Revision,
     unfenced: Unfenced,
 ) -> Result<Vec<SourceOutcome>, Error> {
+    let revision = set_stage(leading, ids, DesiredStage::Stopped).await?;
     let state = leading.cluster.local();
     let owned: Vec<_> = ids.iter().filter(|id| is_answering(leading, &state, id)).cloned().collect();
     let mut outcomes = wait::until(leading, &owned, revision, Goal::Ended).await;
     for id in ids.iter().filter(|id| !owned.contains(id)) {
         outcomes.insert(id.clone(), WaitOutcome::NotYet);
     }
-    let elements = revoke(context, leading, outcomes, unfenced).await?;
+    revoke(context, leading, outcomes, unfenced).await
+}
+
+async fn stop(
+    context: &Context,
+    leading: &Arc<LeaderState>,
+    ids: &[SubtaskId],
+    unfenced: Unfenced,
+) -> Result<Vec<SourceOutcome>, Error> {
+    let elements = halt(context, leading, ids, unfenced).await?;
     let has_stopped =
         |id: &&SubtaskId| elements.iter().any(|one| one.result.is_ok() && one.source == id.source.as_str());
     let stopped: Vec<SubtaskId> = ids.iter().filter(has_stopped).cloned().collect();

@@ -42,6 +42,7 @@ impl Error {
             Self::LockUnknown { .. } | Self::DifferenceUnknown { .. } => ErrorKind::NotFound,
             Self::RequestTooLarge { .. }
             | Self::PasswordKey { .. }
+            | Self::OpenApi(_)
             | Self::TableDef { .. }
             | Self::UnlockFlags { .. }
             | Self::Table { .. }

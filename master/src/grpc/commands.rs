@@ -17,7 +17,7 @@ use crate::{
         backup, binlog, binlog_schema, config, encrypt,
         locks::{self, unlock},
         member::{self, leader},
-        placement, source, status, table,
+        objects, placement, source, status, table,
         task::{self, refused_rows, start_task, update_task},
         validation,
     },
@@ -83,6 +83,19 @@ commands! {
     OperateValidationError Operator write operate_validation_error(OperateValidationErrorRequest) -> OperateValidationErrorResponse = validation::differences::operate;
     RepairValidation Operator write repair_validation(RepairValidationRequest) -> RepairValidationResponse = validation::differences::repair;
     ValidationReport Operator write validation_report(ValidationReportRequest) -> ValidationReportResponse = validation::report::create;
+
+    // the HTTP API
+    GetObjects Reader write get_objects(GetObjectsRequest) -> ObjectsResponse = objects::get;
+    PutTopology Operator write put_topology(PutTopologyRequest) -> ObjectsResponse = objects::put_topology;
+    PutSource Operator write put_source(PutSourceRequest) -> ObjectsResponse = objects::sources::put;
+    EnableSource Operator write enable_source(EnableSourceRequest) -> ObjectsResponse = objects::sources::enable;
+    ListSourceTables Operator write list_source_tables(ListSourceTablesRequest) -> ObjectsResponse = objects::sources::tables;
+    PutTask Operator write put_task(PutTaskRequest) -> ObjectsResponse = objects::tasks::put;
+    LaunchTask Operator write launch_task(LaunchTaskRequest) -> ObjectsResponse = task::lifecycle::launch;
+    DeleteTask Operator write delete_task(DeleteTaskRequest) -> ObjectsResponse = task::lifecycle::delete;
+    ListMigrateTargets Reader write list_migrate_targets(ListMigrateTargetsRequest) -> ObjectsResponse = objects::tasks::targets;
+    OperateTemplate Operator write operate_template(OperateTemplateRequest) -> ObjectsResponse = objects::templates::operate;
+    GetSubTaskCfg Reader read get_sub_task_cfg(GetSubTaskCfgRequest) -> GetSubTaskCfgResponse = objects::tasks::subtask_configs;
 
     // requests that are written by hand below, and those of other services
     @others {

@@ -81,10 +81,10 @@ fn source_responses(outcomes: Vec<SourceOutcome>) -> Vec<pb::CommonWorkerRespons
 
 /// Implements both traits for RPCs whose failure is only a text in `msg`.
 macro_rules! plain_responses {
-    (|$value:tt: $output:ty| $success:expr; $($request:ident => $response:ident,)*) => {$(
-        impl DmRequest for pb::$request {
+    (|$value:tt: $output:ty| $success:expr; $($($request:ident)|+ => $response:ident,)*) => {$(
+        $(impl DmRequest for pb::$request {
             type Response = pb::$response;
-        }
+        })+
 
         impl DmResponse for pb::$response {
             type Output = $output;
@@ -124,6 +124,10 @@ plain_responses! {
     DrainWorkerRequest => DrainWorkerResponse,
     EncryptRequest => EncryptResponse,
     GetCfgRequest => GetCfgResponse,
+    GetSubTaskCfgRequest => GetSubTaskCfgResponse,
+    GetObjectsRequest | PutTopologyRequest | PutSourceRequest | EnableSourceRequest | ListSourceTablesRequest
+        | PutTaskRequest | LaunchTaskRequest | DeleteTaskRequest | ListMigrateTargetsRequest | OperateTemplateRequest
+        => ObjectsResponse,
     ListConfigsRequest => ListConfigsResponse,
     ListMemberRequest => ListMemberResponse,
     OperateSourceRequest => OperateSourceResponse,

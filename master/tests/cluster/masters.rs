@@ -79,6 +79,7 @@ impl Masters {
                 membership: InitialMembership::Bootstrap(peers.clone()),
                 // on a busy machine there must be no unwanted election
                 profile: Profile::Wan,
+                openapi: true,
                 secret_key: None,
                 session_ttl,
                 tls: None,

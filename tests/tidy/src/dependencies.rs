@@ -52,6 +52,8 @@ pub const LAWS: &[Law] = &[
         ],
     ),
     law("dm-runtime", Io, &["dm-model"]),
+    // It does no I/O, but encodes protobuf messages, which a pure crate may not.
+    law("dm-openapi", Io, &["dm-model", "dm-rules", "dm-config", "dm-proto"]),
     law("dm-state", Pure, &["dm-model", "dm-shard"]),
     law("dm-raft", Io, &["dm-model", "dm-state", "dm-proto", "dm-runtime"]),
     law("dm-binlog", Pure, &["dm-model"]),
@@ -108,6 +110,7 @@ pub const LAWS: &[Law] = &[
             "dm-proto",
             "dm-mysql",
             "dm-runtime",
+            "dm-openapi",
             "dm-state",
             "dm-raft",
             "dm-validation",

@@ -51,7 +51,7 @@ pub struct Config {
     pub rpc_rate_limit: Option<f64>,
     /// Ignored: each worker holds one stream to the leader.
     pub rpc_rate_burst: Option<u32>,
-    /// Ignored: there is no HTTP API.
+    /// Serves the HTTP API and the console. Default: `true`.
     pub openapi: Option<bool>,
     /// Ignored: experimental settings of the original DM.
     pub experimental: Option<Experimental>,
@@ -66,7 +66,7 @@ pub struct Config {
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct Experimental {
-    /// Ignored: there is no HTTP API.
+    /// The older spelling of the top-level `openapi`. Default: `true`.
     pub openapi: Option<bool>,
 }
 
@@ -306,7 +306,7 @@ impl Config {
                 .map_or(Duration::from_secs(30), |d| d.0),
             rpc_rate_limit: rpc_rate_limit.unwrap_or(10.0),
             rpc_rate_burst: self.rpc_rate_burst.filter(|burst| *burst > 0).unwrap_or(40),
-            openapi: self.openapi.or(experimental).unwrap_or(false),
+            openapi: self.openapi.or(experimental).unwrap_or(true),
             v1_sources_path: set(self.v1_sources_path),
             secret_key_path: set(self.secret_key_path),
             raft_profile: RaftProfile::parse(profile)?,

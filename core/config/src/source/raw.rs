@@ -10,7 +10,7 @@ use crate::{db::raw::Db, duration::GoDuration};
 pub struct Source {
     /// The source's name in the cluster, at most 32 bytes. Required.
     pub source_id: Option<String>,
-    /// Ignored: use `pause-task` or `stop-task`.
+    /// If `false`, `/api/v1` starts no task on this source. dmctl ignores it. Default: `true`.
     pub enable: Option<bool>,
     /// Tracks progress by GTID, which allows a failover of the source. MySQL needs `gtid_mode=ON`. Default: `false`.
     pub enable_gtid: Option<bool>,

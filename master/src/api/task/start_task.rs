@@ -14,7 +14,7 @@ use dm_shard::Mode;
 use dm_state::{
     Command, Rejection, State,
     apply::member::RestoredTasks,
-    command::{BumpIncarnation, CreateTask, NewSubtask, Sharding},
+    command::{BumpIncarnation, CreateTask, NewSubtask, ReplaceSubtasks, Sharding},
     record::{ConfigText, DesiredStage, StartArguments},
 };
 use tracing::info;
@@ -44,7 +44,7 @@ pub(crate) struct CheckedTask {
     pub(crate) subtasks: Vec<SubtaskConfig>,
     start_time: Option<String>,
     /// Settings that have no effect, or will have none in later versions.
-    warnings: Vec<Warning>,
+    pub(super) warnings: Vec<Warning>,
 }
 
 /// The result of `start-task`.
@@ -60,9 +60,19 @@ pub(crate) async fn start(
     leading: &Arc<LeaderState>,
     request: pb::StartTaskRequest,
 ) -> Result<StartedTask, ApiError> {
-    let mut parsed = parse(context, &leading.read().await?, request.task, &request.start_time)?;
+    let parsed = parse(context, &leading.read().await?, request.task.clone(), &request.start_time)?;
+    let _latch = context.latches.take(&parsed.task.name)?;
+    Box::pin(start_latched(context, leading, parsed, request)).await
+}
+
+/// For a caller that holds the task's latch. Unstarted subtasks count as missing, and are replaced.
+pub(super) async fn start_latched(
+    context: &Context,
+    leading: &Arc<LeaderState>,
+    mut parsed: CheckedTask,
+    request: pb::StartTaskRequest,
+) -> Result<StartedTask, ApiError> {
     let task = parsed.task.name.clone();
-    let _latch = context.latches.take(&task)?;
     let state = leading.read().await?;
     let (sources, unknown) = wanted_sources(&parsed.task, &request.sources);
     let unknown: Vec<_> = unknown.into_iter().map(not_in_file).collect();
@@ -70,7 +80,7 @@ pub(crate) async fn start(
         return Ok(StartedTask { subtasks: PerSource::new(unknown), check_result: String::new() });
     }
     let new = new_subtasks(&state, &task, &sources, request.remove_meta)?;
-    let running = state.subtasks_of_task(&task).next();
+    let running = state.subtasks_of_task(&task).find(|subtask| !subtask.is_unstarted());
     if let Some(running) = running
         && config_of(context, &state, &running.id)?.shard_mode != parsed.task.shard_mode
     {
@@ -134,7 +144,13 @@ pub(crate) async fn start(
         desired_stage: DesiredStage::Running,
         sharding: sharding(&parsed.task),
     };
-    let done = leading.propose(Command::CreateTask(create)).await?;
+    let remove: Vec<_> = new.iter().filter(|id| state.subtask(id).is_some()).map(|id| id.source.clone()).collect();
+    let command = if remove.is_empty() {
+        Command::CreateTask(create)
+    } else {
+        Command::ReplaceSubtasks(ReplaceSubtasks { remove, create })
+    };
+    let done = leading.propose(command).await?;
     info!(%task, sources = new.len(), remove_meta = request.remove_meta, "task created");
     if start.is_some() && !parsed.task.mode.has_load() {
         // A search that fails belongs into the answer; one that only takes long is no failure.
@@ -168,7 +184,7 @@ pub(crate) async fn check(
         return Err(ApiError::PrecheckFailed { report: verdict.text() });
     }
     let ids = parsed.subtasks.iter().map(|subtask| subtask.id.clone());
-    let new: Vec<SubtaskId> = ids.filter(|id| state.subtask(id).is_none()).collect();
+    let new: Vec<SubtaskId> = ids.filter(|id| state.subtask(id).is_none_or(|it| it.is_unstarted())).collect();
     let flags = StartFlags {
         accepts_replay: request.accept_replay,
         discards_load: request.discard_load,
@@ -307,12 +323,8 @@ fn new_subtasks(
     sources: &BTreeSet<SourceId>,
     remove_meta: bool,
 ) -> Result<Vec<SubtaskId>, Error> {
-    let exists = |source: &SourceId| state.subtask(&SubtaskId::new(task.clone(), source.clone())).is_some();
-    let existing: Vec<SourceId> = if remove_meta {
-        state.subtasks_of_task(task).map(|subtask| subtask.id.source.clone()).collect()
-    } else {
-        sources.iter().filter(|source| exists(source)).cloned().collect()
-    };
+    let started = state.subtasks_of_task(task).filter(|it| !it.is_unstarted()).map(|it| it.id.source.clone());
+    let existing: Vec<SourceId> = started.filter(|source| remove_meta || sources.contains(source)).collect();
     if (remove_meta && !existing.is_empty()) || existing.len() == sources.len() {
         return Err(Rejection::SubtasksExist { task: task.clone(), sources: existing }.into());
     }

@@ -17,7 +17,7 @@ async fn answers_about_members() -> Result<()> {
         for command in ["config", "get-config"] {
             says(&dmctl.ok(&[command, kind, &format!("{kind}1")]).await?["cfg"], &[&addr, "secret.key", "log-level"])?;
         }
-        for path in ["/", "/api/v1/tasks", "/apis/v1alpha1/status/t", "/debug/pprof/"] {
+        for path in ["/nothing", "/debug/pprof/"] {
             let answer = http::get_within(SOON, &addr, path).await?;
             ensure!(answer.head.contains(" 404 ") && answer.body.contains("there is nothing at"), "{answer:?}");
         }

@@ -30,7 +30,7 @@ fn defaults_follow_from_the_address() {
     assert_eq!(master.rpc_timeout, Duration::from_secs(30));
     assert_eq!((master.rpc_rate_limit, master.rpc_rate_burst), (10.0, 40));
     assert_eq!(master.raft_profile, RaftProfile::Lan);
-    assert!(!master.openapi && master.tls.is_none());
+    assert!(master.openapi && master.tls.is_none());
 }
 
 #[test]
@@ -73,9 +73,9 @@ fn join_and_existing_are_other_ways_into_a_cluster() {
 
 #[test]
 fn profiles_and_openapi_are_read() {
-    let master = finish("master-addr = 'h:1'\n[raft]\nprofile = 'wan'\n[experimental]\nopenapi = true").unwrap();
+    let master = finish("master-addr = 'h:1'\n[raft]\nprofile = 'wan'\n[experimental]\nopenapi = false").unwrap();
     assert_eq!(master.raft_profile, RaftProfile::Wan);
-    assert!(master.openapi);
+    assert!(!master.openapi);
 }
 
 #[test]

@@ -1,0 +1,124 @@
+//! `/apis/v1alpha1`: the messages of the gRPC service as JSON. A new method is served without any code here.
+//!
+//! As in DM, a command that fails has status 200 and `result: false`.
+
+use std::sync::LazyLock;
+
+use dm_proto::json::{self, UnknownFields};
+use prost::Message;
+use prost_reflect::{DynamicMessage, MethodDescriptor};
+use serde_json::{Value, json};
+
+use crate::{Master, Request, Response, RpcError};
+
+const INVALID_ARGUMENT: i32 = 3;
+const NOT_FOUND: i32 = 5;
+
+const DM_ROUTES: [(&str, &str, &str); 11] = [
+    ("POST", "tasks", "StartTask"),
+    ("PUT", "tasks/{name}", "OperateTask"),
+    ("GET", "tasks/{name}", "GetCfg"),
+    ("GET", "subtasks/{name}", "GetSubTaskCfg"),
+    ("GET", "status/{name}", "QueryStatus"),
+    ("PUT", "sources", "OperateSource"),
+    ("GET", "members", "ListMember"),
+    ("DELETE", "members/{type}/{name}", "OfflineMember"),
+    ("PUT", "leader/{op}", "OperateLeader"),
+    ("PUT", "schema", "OperateSchema"),
+    ("PUT", "errors", "HandleError"),
+];
+
+pub(crate) struct Route {
+    pub(crate) method: &'static str,
+    pub(crate) path: String,
+    pub(crate) rpc: MethodDescriptor,
+    pub(crate) tag: &'static str,
+    pub(crate) unknown_fields: UnknownFields,
+}
+
+pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
+    let service = json::descriptors().get_service_by_name("pb.Master").expect("invariant: dm.proto defines it");
+    let of_dm = DM_ROUTES.iter().map(|(method, path, name)| Route {
+        method,
+        path: format!("/apis/v1alpha1/{path}"),
+        rpc: service.methods().find(|rpc| rpc.name() == *name).expect("invariant: a test builds the routes"),
+        tag: "v1alpha1",
+        unknown_fields: UnknownFields::Ignore,
+    });
+    // A backup is a binary file, and `/api/v1` already serves the commands for objects.
+    let served = service.methods().filter(|rpc| rpc.name() != "Backup" && rpc.output().name() != "ObjectsResponse");
+    let commands = served.map(|rpc| Route {
+        method: "POST",
+        path: format!("/apis/v1alpha1/commands/{}", rpc.name()),
+        rpc,
+        tag: "commands",
+        // A misspelled `dryRun` must not start a real cutover.
+        unknown_fields: UnknownFields::Refuse,
+    });
+    of_dm.chain(commands).collect()
+});
+
+impl Route {
+    /// dmctl's defaults for fields whose zero value would be unsafe or useless.
+    pub(crate) fn defaults(&self) -> &'static [(&'static str, u64)] {
+        if self.rpc.name() == "Cutover" { &[("quietMs", 5_000), ("timeoutMs", 600_000)] } else { &[] }
+    }
+
+    /// Otherwise the fields are query parameters.
+    pub(crate) fn has_body(&self) -> bool {
+        matches!(self.method, "POST" | "PUT")
+    }
+}
+
+pub(crate) async fn respond(master: &dyn Master, request: Request<'_>) -> Response {
+    match execute(master, request).await {
+        Ok(body) => Response::json_text(200, body),
+        Err(RpcError { grpc_code, http_status, message }) => {
+            Response::json(http_status, &json!({"error": message, "code": grpc_code, "message": message}))
+        }
+    }
+}
+
+async fn execute(master: &dyn Master, request: Request<'_>) -> Result<String, RpcError> {
+    let found = ROUTES.iter().find_map(|route| Some((route, request.matches(route.method, &route.path)?)));
+    let (route, path) = found.ok_or_else(|| RpcError {
+        grpc_code: NOT_FOUND,
+        http_status: 404,
+        message: request.unknown_operation(),
+    })?;
+    let message = parse(route, request, path).map_err(|message| RpcError {
+        grpc_code: INVALID_ARGUMENT,
+        http_status: 400,
+        message,
+    })?;
+    let mut texts = Vec::new();
+    for bytes in master.call(route.rpc.name(), message.encode_to_vec()).await? {
+        texts.push(json::render(&DynamicMessage::decode(route.rpc.output(), bytes.as_slice())?, "  "));
+    }
+    Ok(if route.rpc.is_server_streaming() { format!("[{}]", texts.join(", ")) } else { texts.concat() })
+}
+
+fn parse(route: &Route, request: Request<'_>, path: Vec<(String, String)>) -> Result<DynamicMessage, String> {
+    let (input, query) = (route.rpc.input(), request.query_pairs());
+    let mut fields = json!({});
+    if route.has_body() {
+        if route.unknown_fields == UnknownFields::Refuse && !query.is_empty() {
+            return Err("a command takes its fields in the body, not in the query".into());
+        }
+        fields = Some(request.json()?).filter(Value::is_object).ok_or("the body must be a JSON object")?;
+    } else {
+        for field in input.fields() {
+            let mut given = query.iter().filter(|(name, _)| name == field.name()).map(|(_, value)| value.as_str());
+            fields[field.name()] = if field.is_list() { given.collect() } else { json!(given.next()) };
+        }
+    }
+    for (name, value) in path {
+        fields[name] = value.into();
+    }
+    for &(name, default) in route.defaults() {
+        if fields[name].is_null() {
+            fields[name] = default.into();
+        }
+    }
+    json::parse(&input, &fields, route.unknown_fields)
+}

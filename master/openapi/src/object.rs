@@ -1,0 +1,76 @@
+//! DM's JSON objects for sources and tasks. The cluster stores configuration files, so objects are converted both ways.
+//!
+//! Conversions keep passwords and private keys. [`mask`] hides them before an object leaves the leader.
+
+mod connection;
+mod rules;
+pub mod source;
+pub mod task;
+mod yaml;
+
+use serde_json::Value;
+
+use crate::{Error, schema};
+
+pub(crate) const MASK: &str = "******";
+/// Where source and task objects have secrets, as JSON pointers.
+const SECRETS: [&str; 5] = [
+    "/password",
+    "/security/ssl_key_content",
+    "/target_config/password",
+    "/target_config/security/ssl_key_content",
+    "/source_config/full_migrate_conf/security/ssl_key_content",
+];
+
+/// Parses an object of a schema in the OpenAPI document, such as `Task`, and fills in its defaults.
+///
+/// # Errors
+/// 49001 if the text does not match the schema.
+pub fn parse(schema_name: &str, json: &[u8]) -> Result<Value, Error> {
+    let value = serde_json::from_slice(json).map_err(|error| Error::Invalid(format!("invalid JSON: {error}")))?;
+    schema::conform(&schema::reference(schema_name), &value, schema_name).map_err(Error::Invalid)
+}
+
+/// Replaces passwords, even empty ones, and private keys with `******`.
+pub fn mask(mut object: Value) -> Value {
+    for pointer in SECRETS {
+        if let Some(secret) = object.pointer_mut(pointer).filter(|it| pointer.ends_with("password") || **it != "") {
+            *secret = MASK.into();
+        }
+    }
+    object
+}
+
+/// Replaces each `******` with the secret of `stored`, which may be null.
+///
+/// # Errors
+/// 61002 if there is no such secret, or if a task's target has another address. Otherwise an operator could have the
+/// password sent to a server of their own.
+pub fn unmask(mut object: Value, stored: &Value) -> Result<Value, Error> {
+    let is_same_target =
+        ["host", "port"].iter().all(|key| object["target_config"][key] == stored["target_config"][key]);
+    for pointer in SECRETS {
+        if let Some(secret) = object.pointer_mut(pointer).filter(|it| **it == MASK) {
+            *secret = stored.pointer(pointer).filter(|_| is_same_target).ok_or(Error::MaskedSecret)?.clone();
+        }
+    }
+    Ok(object)
+}
+
+/// Removes the fields that are null, at any depth. DM leaves unset fields out.
+pub(crate) fn without_nulls(value: Value) -> Value {
+    match value {
+        Value::Object(fields) => {
+            fields.into_iter().filter(|(_, it)| !it.is_null()).map(|(name, it)| (name, without_nulls(it))).collect()
+        }
+        Value::Array(elements) => elements.into_iter().map(without_nulls).collect(),
+        scalar => scalar,
+    }
+}
+
+fn non_empty(text: &str) -> Option<&str> {
+    (!text.is_empty()).then_some(text)
+}
+
+#[cfg(test)]
+mod tests;

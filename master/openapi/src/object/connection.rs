@@ -1,0 +1,42 @@
+//! The connection fields that source objects and `target_config` share.
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use dm_config::db::raw::Db;
+use serde_json::{Value, json};
+
+use super::non_empty;
+use crate::schema::text;
+
+/// `from` or `target-database` of a file.
+pub(super) fn to_section(object: &Value) -> Value {
+    let security = &object["security"];
+    let pem = |key: &str| non_empty(text(&security[key])).map(|pem| STANDARD.encode(pem));
+    json!({
+        "host": object["host"],
+        "port": object["port"],
+        "user": object["user"],
+        "password": object["password"],
+        "session": object["session"],
+        "security": {
+            "ssl-ca-base64": pem("ssl_ca_content"),
+            "ssl-cert-base64": pem("ssl_cert_content"),
+            "ssl-key-base64": pem("ssl_key_content"),
+            "cert-allowed-cn": security["cert_allowed_cn"],
+        },
+    })
+}
+
+/// The fields for a section of a parsed file. An encrypted password stays encrypted.
+pub(super) fn from_section(section: &Db, default_port: u16) -> Value {
+    let db = section.resolve("", default_port, None, None).expect("invariant: parsing the file has resolved it");
+    let pem = |bytes: Option<Vec<u8>>| String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned();
+    let security = db.tls.map(|tls| {
+        json!({
+            "ssl_ca_content": pem(tls.ca_pem),
+            "ssl_cert_content": pem(tls.cert_pem),
+            "ssl_key_content": pem(tls.key_pem.map(|key| key.0)),
+            "cert_allowed_cn": tls.cert_allowed_cn,
+        })
+    });
+    json!({"host": db.host, "port": db.port, "user": db.user, "password": db.password.0, "security": security})
+}

@@ -1,0 +1,118 @@
+//! Converts between source objects and source files. An update keeps the keys for which the object has no field.
+
+use dm_config::SourceConfig;
+use dm_model::Flavor;
+use serde_json::{Value, json};
+
+use super::{MASK, connection, unmask, without_nulls, yaml};
+use crate::{Error, schema::entries};
+
+/// The object for a source, with its secrets.
+pub fn from_config(source: &SourceConfig) -> Value {
+    let mut object = json!({
+        "source_name": source.source_id.as_str(),
+        "enable": source.enable,
+        "enable_gtid": source.enable_gtid,
+        "flavor": source.flavor.map(flavor_name),
+        "purge": {
+            "interval": source.purge.interval_s,
+            "expires": source.purge.expires_h,
+            "remain_space": source.purge.remain_space_gib,
+        },
+        // No relay log runs, whatever the file says.
+        "relay_config": {
+            "enable_relay": false,
+            "relay_binlog_name": source.relay_binlog_name,
+            "relay_binlog_gtid": source.relay_binlog_gtid,
+            "relay_dir": source.relay_dir,
+        },
+    });
+    overlay(&mut object, &connection::from_section(&source.from, SourceConfig::DEFAULT_PORT));
+    without_nulls(object)
+}
+
+/// The file of a new source.
+///
+/// # Errors
+/// The object asks for a relay log, or has a masked secret.
+pub fn to_file(object: &Value) -> Result<String, Error> {
+    Ok(yaml::render(&keys_of_object(&unmask(object.clone(), &Value::Null)?)?))
+}
+
+/// `file` with the settings of `object`. A missing or masked password keeps its value. Comments are lost.
+///
+/// # Errors
+/// As [`to_file`], or `file` is invalid.
+pub fn update_file(file: &str, mut object: Value) -> Result<String, Error> {
+    let (stored, _) = SourceConfig::parse(file)?;
+    if object["password"].is_null() {
+        object["password"] = MASK.into();
+    }
+    let object = unmask(object, &from_config(&stored))?;
+    let (mut keys, mut changed) = (keys_of_file(file, &stored)?, keys_of_object(&object)?);
+    changed["from"]["session"] = keys["from"]["session"].clone();
+    if object["security"].is_object() {
+        for key in ["ssl-verify-identity", "ssl-skip-verify"] {
+            changed["from"]["security"][key] = keys["from"]["security"][key].clone();
+        }
+    }
+    overlay(&mut keys, &changed);
+    Ok(yaml::render(&keys))
+}
+
+/// `file` with another value of `enable`. Comments are lost.
+///
+/// # Errors
+/// `file` is invalid.
+pub fn with_enable(file: &str, enable: bool) -> Result<String, Error> {
+    let mut keys = keys_of_file(file, &SourceConfig::parse(file)?.0)?;
+    keys["enable"] = enable.into();
+    Ok(yaml::render(&keys))
+}
+
+pub(crate) fn flavor_name(flavor: Flavor) -> &'static str {
+    match flavor {
+        Flavor::MySql => "mysql",
+        Flavor::MariaDb => "mariadb",
+    }
+}
+
+fn keys_of_object(object: &Value) -> Result<Value, Error> {
+    let (purge, relay) = (&object["purge"], &object["relay_config"]);
+    if relay["enable_relay"] == true {
+        return Err(Error::NoRelay);
+    }
+    // Default values stay out of the file, where each precheck would warn that they have no effect.
+    let unless = |key: &str, default: i64| purge.get(key).filter(|value| **value != default);
+    Ok(json!({
+        "source-id": object["source_name"],
+        "enable": object["enable"],
+        "enable-gtid": object["enable_gtid"],
+        "flavor": object["flavor"],
+        "from": connection::to_section(object),
+        "purge": {
+            "interval": unless("interval", 3600),
+            "expires": unless("expires", 0),
+            "remain-space": unless("remain_space", 15),
+        },
+    }))
+}
+
+fn keys_of_file(file: &str, parsed: &SourceConfig) -> Result<Value, Error> {
+    // The parser's message may quote a password.
+    let unreadable =
+        |_| Error::Invalid("the source file cannot be rewritten; use `dmctl operate-source update`".into());
+    let mut keys = serde_saphyr::from_str(file).map_err(unreadable)?;
+    // Untyped YAML would turn a password such as `00123` into a number.
+    overlay(
+        &mut keys,
+        &json!({"source-id": parsed.source_id.as_str(), "from": parsed.from, "filters": parsed.filters}),
+    );
+    Ok(keys)
+}
+
+fn overlay(base: &mut Value, changes: &Value) {
+    for (key, value) in entries(changes) {
+        base[key] = value.clone();
+    }
+}

@@ -1,0 +1,83 @@
+//! Calls this master's gRPC service by method name, without a connection, on behalf of an HTTP client.
+
+use axum::Router;
+use dm_openapi::{BoxFuture, Master, RpcError};
+use futures::TryStreamExt;
+use prost::bytes::{Buf, BufMut};
+use tonic::{
+    Code, Extensions, Request, Status,
+    client::Grpc,
+    codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
+    metadata::MetadataMap,
+};
+
+pub(super) struct LocalMaster {
+    pub(super) service: Router,
+    /// The extensions of the HTTP request, which identify the client.
+    pub(super) caller: Extensions,
+}
+
+impl Master for LocalMaster {
+    fn call<'a>(&'a self, rpc: &'a str, request: Vec<u8>) -> BoxFuture<'a, Result<Vec<Vec<u8>>, RpcError>> {
+        Box::pin(async move { self.send(rpc, request).await.map_err(|status| to_error(&status)) })
+    }
+}
+
+impl LocalMaster {
+    async fn send(&self, rpc: &str, message: Vec<u8>) -> Result<Vec<Vec<u8>>, Status> {
+        let path = format!("/pb.Master/{rpc}").parse().map_err(|_| Status::unimplemented(rpc))?;
+        let request = Request::from_parts(MetadataMap::new(), self.caller.clone(), message);
+        // A router is always ready, and a unary response is a stream of one message.
+        let mut client = Grpc::new(self.service.clone()).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
+        client.server_streaming(request, path, Verbatim).await?.into_inner().try_collect().await
+    }
+}
+
+fn to_error(status: &Status) -> RpcError {
+    let http_status = match status.code() {
+        Code::Unauthenticated => 401,
+        Code::PermissionDenied => 403,
+        Code::NotFound => 404,
+        // There is no leader, or it was lost during the request.
+        Code::FailedPrecondition | Code::Unavailable | Code::Unknown | Code::Cancelled | Code::DeadlineExceeded => 503,
+        _ => 400,
+    };
+    RpcError { grpc_code: status.code().into(), http_status, message: status.message().to_owned() }
+}
+
+/// The codec for messages that are already encoded.
+struct Verbatim;
+
+impl Codec for Verbatim {
+    type Encode = Vec<u8>;
+    type Decode = Vec<u8>;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self
+    }
+}
+
+impl Encoder for Verbatim {
+    type Item = Vec<u8>;
+    type Error = Status;
+
+    fn encode(&mut self, message: Vec<u8>, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        buffer.put_slice(&message);
+        Ok(())
+    }
+}
+
+impl Decoder for Verbatim {
+    type Item = Vec<u8>;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Vec<u8>>, Status> {
+        Ok(Some(buffer.copy_to_bytes(buffer.remaining()).into()))
+    }
+}
