@@ -10,12 +10,17 @@ use dm_config::{
     master::LOCAL_ADDR,
     server_tls::{RawTls, TlsPaths},
 };
-use dm_runtime::tls::{self, Tls};
+use dm_runtime::{
+    tls::{self, Tls},
+    token::{self, Bearer},
+};
 
 use crate::{
     args::{CtlCommand, Output},
     help, out,
 };
+
+const TOKEN_ENV: &str = "DM_TOKEN";
 
 /// What every command gets.
 #[derive(Debug, Clone, Default)]
@@ -27,6 +32,7 @@ pub(crate) struct Globals {
     /// Values of the global `-s`.
     pub(crate) sources: Vec<String>,
     pub(crate) tls: Option<Tls>,
+    pub(crate) token: Option<Bearer>,
     /// The options from which the above was built; options of a line at the prompt override them.
     connection: Connection,
 }
@@ -72,6 +78,9 @@ struct App {
     /// Private key (PEM) of the client certificate
     #[arg(long, global = true)]
     ssl_key: Option<String>,
+    /// File with an access token; the variable DM_TOKEN can hold the token instead
+    #[arg(long, global = true)]
+    token_file: Option<String>,
     /// Act only on these source IDs, comma separated
     #[arg(short = 's', long = "source", value_delimiter = ',', global = true)]
     source: Vec<String>,
@@ -201,8 +210,20 @@ fn globals(app: &App, inherited: &Globals, environment: Option<String>) -> Resul
         output: Output::default(),
         sources,
         tls: resolved.tls.map(load).transpose()?,
+        token: bearer(app, inherited)?,
         connection,
     })
+}
+
+fn bearer(app: &App, inherited: &Globals) -> Result<Option<Bearer>, String> {
+    let token = match (&app.token_file, std::env::var(TOKEN_ENV).unwrap_or_default()) {
+        (Some(path), _) => {
+            token::parse(path, &std::fs::read_to_string(path).map_err(|error| format!("can't read {path}: {error}"))?)
+        }
+        (None, text) if text.is_empty() || inherited.token.is_some() => return Ok(inherited.token.clone()),
+        (None, text) => token::parse(TOKEN_ENV, &text),
+    };
+    Ok(Some(Bearer::new(&token.map_err(|error| error.to_string())?)))
 }
 
 fn read(path: &str) -> Result<Connection, String> {

@@ -1,5 +1,7 @@
 //! The commands and their arguments, as DM names them. The comments are what `--help` prints.
 
+pub(crate) mod access;
+pub(crate) mod concealed;
 pub(crate) mod migrate;
 pub(crate) mod validation;
 
@@ -79,6 +81,12 @@ pub(crate) enum CtlCommand {
     /// Compares source and target while the task runs, and repairs rows that differ
     #[command(subcommand)]
     Validation(validation::ValidationSubcommand),
+    /// Manages the roles of tokens and certificates
+    #[command(subcommand)]
+    Access(access::AccessSubcommand),
+    /// Shows who has changed something or exported secrets, newest first
+    #[command(after_help = "Examples:\n  dmctl audit\n  dmctl audit shop --search denied")]
+    Audit(access::AuditArgs),
     /// Encrypts a password for a source or task file
     #[command(after_help = "Examples:\n  dmctl encrypt\n  dmctl encrypt < password.txt")]
     Encrypt {

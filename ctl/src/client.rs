@@ -1,5 +1,7 @@
 //! Finds a master that answers. Any master accepts any request, so the first one that answers is used.
 
+pub(crate) mod local_token;
+
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Result, bail};
@@ -8,6 +10,7 @@ use dm_proto::pb::{ListMemberRequest, ListMemberResponse, master_client::MasterC
 use dm_runtime::{
     channel::{ChannelLimits, Dialer},
     tls::Tls,
+    token::{Bearer, TokenChannel},
 };
 use tokio::{
     task::JoinSet,
@@ -30,8 +33,9 @@ const HEAD_START: Duration = Duration::from_millis(100);
 pub(crate) async fn connect(
     addrs: &[String],
     tls: Option<Tls>,
+    bearer: Bearer,
     rpc_timeout: Duration,
-) -> Result<MasterClient<Channel>> {
+) -> Result<MasterClient<TokenChannel>> {
     let limits = ChannelLimits { connect: DIAL_LIMIT, keepalive: Duration::from_secs(10) };
     let dialer = Dialer::new(limits, tls).with_request_limit(rpc_timeout);
     let mut dials = JoinSet::new();
@@ -49,7 +53,7 @@ pub(crate) async fn connect(
         };
         match ended {
             Some(Ok((_, Ok(channel)))) => {
-                return Ok(MasterClient::new(channel)
+                return Ok(MasterClient::with_interceptor(channel, bearer)
                     .max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES)
                     .max_encoding_message_size(dm_proto::MAX_MESSAGE_BYTES));
             }
@@ -98,15 +102,15 @@ mod tests {
         tokio::spawn(serve(listener, status_routes(Metrics::new()), shutdown.clone()));
         let hung = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addrs = ["127.0.0.1:1".to_owned(), hung.local_addr().unwrap().to_string(), addr];
-        assert!(connect(&addrs, None, DIAL_LIMIT).await.is_ok());
-        assert!(connect(&addrs[..2], None, DIAL_LIMIT).await.is_err());
+        assert!(connect(&addrs, None, Bearer::default(), DIAL_LIMIT).await.is_ok());
+        assert!(connect(&addrs[..2], None, Bearer::default(), DIAL_LIMIT).await.is_err());
         shutdown.kill.cancel();
     }
 
     #[tokio::test]
     async fn when_nobody_answers_each_is_named_in_order() {
         let addrs = ["127.0.0.1:1".to_owned(), "127.0.0.1:2".to_owned()];
-        let text = connect(&addrs, None, DIAL_LIMIT).await.unwrap_err().to_string();
+        let text = connect(&addrs, None, Bearer::default(), DIAL_LIMIT).await.unwrap_err().to_string();
         let (first, second) = (text.rfind("127.0.0.1:1:").or(text.rfind("127.0.0.1:1")), text.rfind("127.0.0.1:2"));
         assert!(text.starts_with("can't connect to 127.0.0.1:1,127.0.0.1:2: ") && first < second, "{text}");
     }

@@ -1,5 +1,6 @@
 //! One file per group of commands; this one dispatches to them.
 
+mod access;
 mod backup;
 mod binlog;
 mod binlog_schema;
@@ -21,8 +22,8 @@ mod validation;
 
 use anyhow::{Context, Result, bail};
 use dm_proto::pb::{QueryStatusListRequest, TaskOp, master_client::MasterClient};
+use dm_runtime::token::TokenChannel;
 use prost::Message;
-use tonic::transport::Channel;
 
 use crate::{
     app::{self, Globals},
@@ -79,6 +80,8 @@ pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<Comman
         CtlCommand::UpdateTask(args) => task::update_task::run(globals, args).await,
         CtlCommand::QueryStatus(args) => query_status::run(globals, args).await,
         CtlCommand::OperateSource(args) => operate_source::run(globals, args).await,
+        CtlCommand::Access(command) => access::run(globals, command).await,
+        CtlCommand::Audit(args) => access::audit(globals, args).await,
         CtlCommand::ListMember(args) => member::list_member::run(globals, args).await,
         CtlCommand::OfflineMember(args) => member::offline_member::run(globals, args).await,
         CtlCommand::Config(command) => config::run(globals, command).await,
@@ -124,7 +127,7 @@ fn refuse(words: &[String]) -> Result<CommandOutput> {
 }
 
 /// After a refusal. It goes to standard error, because the answer must stay DM's.
-async fn suggest_task(client: &mut MasterClient<Channel>, typed: &str) {
+async fn suggest_task(client: &mut MasterClient<TokenChannel>, typed: &str) {
     let Ok(all) = rpc(client.query_status(QueryStatusListRequest::default()).await) else { return };
     let tasks = all.sources.iter().flat_map(|source| &source.sub_task_status).map(|subtask| subtask.name.as_str());
     if let Some(line) = did_you_mean(typed, tasks).strip_prefix('\n') {
@@ -132,8 +135,15 @@ async fn suggest_task(client: &mut MasterClient<Channel>, typed: &str) {
     }
 }
 
-async fn connect(globals: &Globals) -> Result<MasterClient<Channel>> {
-    let connected = client::connect(&globals.master_addrs, globals.tls.clone(), globals.rpc_timeout).await;
+async fn connect(globals: &Globals) -> Result<MasterClient<TokenChannel>> {
+    let local = if globals.token.is_none() && globals.tls.is_none() {
+        client::local_token::find(&globals.master_addrs)
+    } else {
+        None
+    };
+    let (addrs, bearer) =
+        local.unwrap_or_else(|| (globals.master_addrs.clone(), globals.token.clone().unwrap_or_default()));
+    let connected = client::connect(&addrs, globals.tls.clone(), bearer, globals.rpc_timeout).await;
     if connected.is_err() && !globals.names_master() {
         bail!(
             "--master-addr not provided, and no dm-master answers at {}\n\

@@ -25,6 +25,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
             "backup",
         ],
     ),
+    ("Control access", &["access", "audit"]),
     ("Tools", &["encrypt", "completion", "man"]),
 ];
 

@@ -46,7 +46,11 @@ pub fn main() -> ExitCode {
 }
 
 async fn run() -> ExitCode {
-    match app::parse(std::env::args().skip(1).collect()) {
+    let invocation = app::parse(args::concealed::arguments());
+    if matches!(invocation, CtlInvocation::Once(_, args::CtlCommand::Migrate(_))) {
+        args::concealed::conceal_logins();
+    }
+    match invocation {
         CtlInvocation::Print(text) => {
             out::print(&text);
             ExitCode::SUCCESS

@@ -1,5 +1,6 @@
 //! Answers as tables and text for people. Scripts get JSON, so the layout here may change at any time.
 
+pub(crate) mod access;
 pub(crate) mod binlog;
 pub(crate) mod cutover;
 pub(crate) mod error;

@@ -3,6 +3,7 @@
 //! A handler returns its result or an [`ApiError`]. An adapter such as `grpc` authorizes the caller, forwards to the
 //! leader, and renders errors. Requests and larger results are protobuf messages, used as plain data.
 
+pub(crate) mod access;
 pub(crate) mod backup;
 pub(crate) mod binlog;
 pub(crate) mod binlog_schema;

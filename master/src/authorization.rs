@@ -1,23 +1,20 @@
-//! Decides who may do what.
+//! Applies the rules of `dm-access` to requests (ADR 49).
 //!
-//! Every method of every service asks here before it reads the request. At present everybody who could connect may do
-//! everything; certificates decide who can connect (`cert-allowed-cn`). To add roles, write another [`Authority`]. The
-//! master to which the client speaks decides; a master that gets a forwarded request sees the certificate of the first
-//! master.
+//! The [`guard`] identifies the caller of every request, and each method of each service then requires a role. Both use
+//! this master's own state, so they work without a leader. The leader checks a forwarded request again.
 
-use std::{fmt, net::SocketAddr};
+pub mod guard;
+pub mod login;
+pub(crate) mod members;
 
-use axum::extract::ConnectInfo;
-use dm_runtime::serve::PeerName;
-use tonic::Extensions;
+pub use dm_access::Role;
+use dm_access::{Identity, Policy, forwarded::Client};
+use tonic::{Extensions, Request};
 
-/// Who may ask for something.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
-    /// Those who may only look: it changes nothing and hands out no password.
-    Reader,
-    Operator,
-}
+use crate::{context::Context, error::Error};
+
+/// The header with the signed client of a forwarded request.
+pub(crate) const CALLER_HEADER: &str = "dm-caller";
 
 /// Something that can be asked of a master. The table in `grpc::commands` has a constant for each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,65 +23,65 @@ pub struct Rpc {
     pub role: Role,
 }
 
-/// The client's identity, as far as the connection reveals it.
+/// Who has sent a request. The default has no role, even without rules.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Caller {
-    pub addr: Option<SocketAddr>,
-    /// The common name of its certificate. `None` without TLS.
-    pub name: Option<String>,
+    pub(crate) client: Client,
+    name: Option<String>,
+    role: Option<Role>,
+    has_session: bool,
 }
 
 impl Caller {
+    fn new(policy: &Policy<'_>, client: Client) -> Self {
+        let name = policy.name(&client.identity).map(str::to_owned);
+        Self { name, role: policy.role(&client.identity), client, has_session: false }
+    }
+
+    /// The caller that the guard has identified.
     pub fn of(extensions: &Extensions) -> Self {
-        Self {
-            addr: extensions.get::<ConnectInfo<SocketAddr>>().map(|info| info.0),
-            name: extensions.get::<PeerName>().map(|name| name.0.clone()),
-        }
+        extensions.get().cloned().unwrap_or_default()
     }
-}
 
-impl fmt::Display for Caller {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (&self.name, &self.addr) {
-            (Some(name), Some(addr)) => write!(f, "{name} at {addr}"),
-            (Some(name), None) => f.write_str(name),
-            (None, Some(addr)) => write!(f, "{addr}"),
-            (None, None) => f.write_str("somebody"),
-        }
+    /// This master on its own behalf, with the admin role.
+    pub fn master(context: &Context) -> Self {
+        let client = Client { identity: Identity::Master(context.name.to_string()), ..Client::default() };
+        Self::new(&context.access.policy(&context.cluster.local()), client)
     }
-}
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ApiAccess {
-    Granted,
-    Denied,
-}
-
-pub trait Authority: fmt::Debug + Send + Sync {
-    fn decide(&self, caller: &Caller, rpc: Rpc) -> ApiAccess;
-}
-
-/// Everybody who could connect may do everything.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct EveryoneAdmitted;
-
-impl Authority for EveryoneAdmitted {
-    fn decide(&self, _: &Caller, _: Rpc) -> ApiAccess {
-        ApiAccess::Granted
+    /// A request of this caller to a service in this process.
+    pub fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        request.extensions_mut().insert(self.clone());
+        request
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+    /// Whether to offer a command. Only [`Self::require`] authorizes it.
+    pub fn may(&self, rpc: Rpc) -> bool {
+        self.role.is_some_and(|role| role.includes(rpc.role))
+    }
 
-    #[test]
-    fn what_holds_passwords_is_not_for_readers() {
-        for rpc in [Rpc::QueryStatus, Rpc::GetCfg] {
-            assert_eq!(rpc.role, Role::Reader, "{}", rpc.name);
-        }
-        for rpc in [Rpc::Backup, Rpc::ListConfigs, Rpc::Encrypt, Rpc::StartTask, Rpc::Attach] {
-            assert_eq!(rpc.role, Role::Operator, "{}", rpc.name);
-        }
+    /// Checks the current rules, which may have changed since the request arrived.
+    ///
+    /// # Errors
+    /// The caller lacks the role of `rpc`.
+    pub fn require(&self, context: &Context, rpc: Rpc) -> Result<(), Error> {
+        let decision = context.access.policy(&context.cluster.local()).require(&self.client.identity, rpc.role);
+        Ok(decision.inspect_err(|_| context.metrics.access_denied())?)
+    }
+
+    /// The role when the request arrived; admin in a cluster without rules.
+    pub fn role(&self) -> Option<Role> {
+        self.role
+    }
+
+    /// The name of the token or certificate.
+    pub fn name(&self) -> Option<&str> {
+        self.name.as_deref()
+    }
+
+    /// Whether the caller was identified by the session cookie.
+    pub fn has_session(&self) -> bool {
+        self.has_session
     }
 }

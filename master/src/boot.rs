@@ -6,8 +6,9 @@
 
 pub mod join;
 
-use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
 
+use dm_access::{Digest, browser};
 use dm_config::{
     SecretKey,
     master::{InitialMembership, RaftProfile, ResolvedMaster},
@@ -23,7 +24,7 @@ use dm_runtime::{
     metrics::Metrics,
     serve,
     tls::{self, Tls},
-    version,
+    token, version,
 };
 use dm_state::command::COMMAND_VERSION;
 use tokio::{
@@ -34,9 +35,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::{
-    authorization::{Authority, EveryoneAdmitted},
+    authorization::guard::{self, Port},
     cluster::Cluster,
-    context::{Context, SESSION_TTL},
+    context::{Context, SESSION_TTL, access::AccessOptions},
     error::Error,
     grpc,
     leader::{self, evict},
@@ -67,7 +68,7 @@ pub struct BootOptions {
     pub session_ttl: Duration,
     /// Between masters, workers and clients.
     pub tls: Option<Tls>,
-    pub authority: Arc<dyn Authority>,
+    pub access: AccessOptions,
     /// The newest cluster version to announce: this program's own, or an older one in tests of upgrades.
     pub knows_version: u32,
     /// What `config master` shows.
@@ -93,6 +94,13 @@ impl BootOptions {
                 Some(SecretKey::parse(&text)?)
             }
         };
+        token::from_env(token::CLUSTER_TOKEN_ENV)?;
+        let access = AccessOptions {
+            admin_token: token::from_env(token::ADMIN_TOKEN_ENV)?.as_deref().map(Digest::of),
+            allowed_hosts: config.allowed_hosts,
+            web_addr: config.web_addr,
+            is_loopback: browser::is_loopback(&config.master_addr),
+        };
         Ok(Self {
             peer_addr: first_authority(&config.peer_urls),
             advertise_peer_addr: first_authority(&config.advertise_peer_urls),
@@ -109,7 +117,7 @@ impl BootOptions {
             secret_key,
             session_ttl: SESSION_TTL,
             tls: tls.transpose()?,
-            authority: Arc::new(EveryoneAdmitted),
+            access,
             knows_version: COMMAND_VERSION,
             config_text,
         })
@@ -148,6 +156,10 @@ impl RunningMaster {
         let listener = serve::listen(&options.master_addr).await?;
         let api_addr =
             listener.local_addr().map_err(|source| Error::Listen { addr: options.master_addr.clone(), source })?;
+        let web = match &options.access.web_addr {
+            Some(addr) => Some(serve::listen(addr).await?),
+            None => None,
+        };
         let metrics = Metrics::new();
         let master_metrics = MasterMetrics::default();
         master_metrics.register(&metrics);
@@ -161,15 +173,16 @@ impl RunningMaster {
             options.tls.clone(),
             master_metrics,
             Tasks::new(),
-            Arc::clone(&options.authority),
+            options.access.clone(),
             options.knows_version,
             options.config_text.clone(),
         );
         let (duties, stop_duties) = (Tasks::new(), CancellationToken::new());
         duties.spawn("leader", leader::supervise(context.clone(), stop_duties.clone()));
+        duties.spawn("audit", grpc::audit::drain_backlog(context.clone(), stop_duties.clone()));
         duties.spawn("evict", evict::run(context.clone(), stop_duties.clone()));
         duties.spawn("metrics", publish_metrics(context.clone(), stop_duties.clone()));
-        let (server, server_shutdown) = start_server(&context, metrics, listener, options.tls.clone());
+        let (server, server_shutdown) = start_server(&context, metrics, listener, web, options.tls.clone());
         info!(name = %options.name, api = %api_addr, peer = %context.cluster.node().peer_addr(), "dm-master runs");
         Ok(Self { context, shutdown, api_addr, duties, stop_duties, server, server_shutdown })
     }
@@ -238,10 +251,17 @@ fn start_server(
     context: &Context,
     metrics: Metrics,
     listener: TcpListener,
+    web: Option<TcpListener>,
     tls: Option<Tls>,
 ) -> (tokio::task::JoinHandle<()>, Shutdown) {
     let router = grpc::routes(context).merge(serve::status_routes(metrics)).fallback(grpc::nobody_answers);
     let shutdown = Shutdown::new();
+    if let Some(web) = web {
+        let (router, tls) =
+            (guard::protect(router.clone(), context, Port::Web), tls.as_ref().map(Tls::without_client_certificates));
+        context.tasks.spawn("web", serve::serve_with(web, router, tls, shutdown.clone()));
+    }
+    let router = guard::protect(router, context, Port::Main);
     let server = context.tasks.spawn("api", serve::serve_with(listener, router, tls, shutdown.clone()));
     (server, shutdown)
 }

@@ -1,5 +1,6 @@
 //! What all request handlers and duties of this process share. Cheap to clone; all clones are the same context.
 
+pub mod access;
 pub mod task_lock;
 
 use std::{
@@ -20,10 +21,12 @@ use dm_state::scheduler::Millis;
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
-use self::task_lock::Latches;
+use self::{
+    access::{Access, AccessOptions},
+    task_lock::Latches,
+};
 use crate::{
-    authorization::Authority, cluster::Cluster, error::Error, leader_state::LeaderState, metrics::MasterMetrics,
-    precheck::progress::Prechecks,
+    cluster::Cluster, error::Error, leader_state::LeaderState, metrics::MasterMetrics, precheck::progress::Prechecks,
 };
 
 /// How long a session may be silent. DM's `keepalive-ttl` of workers is 60 s, because nothing fences them. Ours can be
@@ -48,7 +51,7 @@ pub struct Shared {
     pub metrics: MasterMetrics,
     pub tasks: Tasks,
     /// Who may do what.
-    pub authority: Arc<dyn Authority>,
+    pub access: Access,
     /// The newest cluster version this program says it knows.
     pub knows_version: u32,
     /// What `config master` shows.
@@ -71,7 +74,7 @@ impl Context {
         tls: Option<Tls>,
         metrics: MasterMetrics,
         tasks: Tasks,
-        authority: Arc<dyn Authority>,
+        access: AccessOptions,
         knows_version: u32,
         config_text: String,
     ) -> Self {
@@ -86,7 +89,7 @@ impl Context {
                 latches: Latches::default(),
                 metrics,
                 tasks,
-                authority,
+                access: Access::new(access, tls.clone()),
                 knows_version,
                 config_text,
                 prechecks: Prechecks::default(),

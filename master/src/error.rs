@@ -47,8 +47,12 @@ pub enum Error {
         #[source]
         source: dm_runtime::channel::BadAddress,
     },
-    #[error("{caller} may not ask for {rpc}")]
-    Denied { caller: String, rpc: &'static str },
+    #[error(transparent)]
+    Denied(#[from] dm_access::Denial),
+    #[error(transparent)]
+    Token(#[from] dm_runtime::token::InvalidToken),
+    #[error("the command did not run, because its audit record cannot be written: {reason}")]
+    NotAudited { reason: String },
     #[error(
         "the key-value space is full: it has {n_bytes} bytes in {n_keys} keys, and may have {max_bytes} in {max_keys}"
     )]
@@ -235,8 +239,12 @@ impl Coded for Error {
             }
             Self::Forward { .. } => master(60301, Level::High, "Please check the leader's `advertise-addr`."),
             Self::RequestTooLarge { .. } => master(60302, Level::Medium, "Please split the task or the source file."),
-            Self::Denied { .. } => {
-                master(60315, Level::Medium, "Please use a certificate that is authorized for this command.")
+            Self::Denied(denial) => denial.code(),
+            Self::Token(_) => {
+                master(61036, Level::High, "Generate a token with `openssl rand -hex 32`, or unset the variable.")
+            }
+            Self::NotAudited { .. } => {
+                master(61037, Level::High, "Repeat the command when `dmctl list-member` shows a leader.")
             }
             Self::SpaceFull { .. } => master(
                 60319,

@@ -38,6 +38,12 @@ struct Flags {
     /// advertise address for client traffic
     #[arg(long)]
     advertise_addr: Option<String>,
+    /// second address for the console and the HTTP API, with tokens instead of client certificates
+    #[arg(long)]
+    web_addr: Option<String>,
+    /// further host names under which HTTP clients reach this master, comma separated
+    #[arg(long, value_delimiter = ',')]
+    allowed_hosts: Option<Vec<String>>,
     /// human-readable name for this DM-master member
     #[arg(long)]
     name: Option<String>,
@@ -253,6 +259,8 @@ fn with_command(
         name: flags.name,
         master_addr: flags.master_addr,
         advertise_addr: flags.advertise_addr,
+        web_addr: flags.web_addr,
+        allowed_hosts: flags.allowed_hosts,
         peer_urls: flags.peer_urls,
         advertise_peer_urls: flags.advertise_peer_urls,
         data_dir: flags.data_dir,

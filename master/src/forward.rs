@@ -7,14 +7,19 @@ use std::{sync::Arc, time::Duration};
 
 use dm_model::UnixMillis;
 use dm_raft::node::{LeaderHint, Leadership};
-use dm_runtime::channel::was_never_sent;
+use dm_runtime::{channel::was_never_sent, token::Bearer};
 use tokio::time::{Instant, timeout_at};
 use tonic::{
     Request, Status,
     metadata::{MetadataMap, MetadataValue},
 };
 
-use crate::{context::Context, error::Error, leader_state::LeaderState};
+use crate::{
+    authorization::{CALLER_HEADER, Caller},
+    context::Context,
+    error::Error,
+    leader_state::LeaderState,
+};
 
 /// Marks a forwarded request.
 pub const FORWARDED: &str = "dm-forwarded";
@@ -67,9 +72,11 @@ pub fn decide(leader: LeaderKnown, was_forwarded: bool) -> ForwardDecision {
     }
 }
 
-/// Marks a request as forwarded.
-pub(crate) fn marked<T>(request: T) -> Request<T> {
-    let mut request = Request::new(request);
+/// Marks a request as forwarded on behalf of `caller`.
+pub(crate) fn marked<T>(context: &Context, caller: &Caller, request: T) -> Request<T> {
+    let mut request = Bearer::of_cluster().authorize(Request::new(request));
+    let signed = caller.client.sign(&context.access.policy(&context.cluster.local()));
+    request.metadata_mut().insert(CALLER_HEADER, signed.parse().expect("invariant: it is hexadecimal"));
     request.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
     request
 }

@@ -3,6 +3,7 @@
 //! Without a leader a request is refused with an error code, except reads of status: these are answered from this
 //! master's own state, with a note. When a handler refuses something, the response has DM's text with its code.
 
+pub(crate) mod audit;
 mod cutover;
 mod member_config;
 mod meta;
@@ -14,7 +15,7 @@ use std::{sync::Arc, time::Duration};
 use axum::response::IntoResponse;
 use dm_proto::{
     meta::{meta_client::MetaClient, meta_server::MetaServer},
-    pb::{master_client::MasterClient, master_server::MasterServer},
+    pb::{audit_log_server::AuditLogServer, master_client::MasterClient, master_server::MasterServer},
     session::session_server::SessionServer,
 };
 use dm_runtime::serve;
@@ -23,7 +24,7 @@ use tonic::{Response, Status, metadata::MetadataMap, service::Routes, transport:
 
 use crate::{
     api::StateView,
-    authorization::{ApiAccess, Caller, Rpc},
+    authorization::{Caller, Rpc},
     context::Context,
     error::Error,
     forward::{self, LEADER_WAIT, RequestRoute, marked},
@@ -40,10 +41,11 @@ pub(crate) fn routes(context: &Context) -> axum::Router {
         .max_decoding_message_size(2 * MAX_REQUEST_BYTES)
         .max_encoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
     let meta = MetaServer::new(service.clone()).max_decoding_message_size(2 * MAX_REQUEST_BYTES);
+    let audit = AuditLogServer::new(service.clone());
     let session = SessionServer::new(service)
         .max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES)
         .max_encoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
-    Routes::new(master).add_service(meta).add_service(session).into_axum_router()
+    Routes::new(master).add_service(meta).add_service(audit).add_service(session).into_axum_router()
 }
 
 /// Answers requests for unknown services. gRPC has a code for this, which its clients understand.
@@ -90,14 +92,7 @@ fn no_leader() -> Status {
 impl ApiService {
     /// The first step of every request: whether this caller may ask for this.
     pub(crate) fn admit(&self, extensions: &tonic::Extensions, rpc: Rpc) -> Result<(), Status> {
-        let caller = Caller::of(extensions);
-        match self.context.authority.decide(&caller, rpc) {
-            ApiAccess::Granted => Ok(()),
-            ApiAccess::Denied => {
-                self.context.metrics.access_denied();
-                Err(Error::Denied { caller: caller.to_string(), rpc: rpc.name }.into())
-            }
-        }
+        Ok(Caller::of(extensions).require(&self.context, rpc)?)
     }
 
     pub(crate) async fn route(&self, metadata: &MetadataMap) -> Result<RequestRoute, Status> {
@@ -132,28 +127,55 @@ impl ApiService {
     }
 }
 
-/// A request that changes something is carried out by the leader or not at all. If it was forwarded and was certainly
-/// not carried out, because that leader is gone or does not lead any more, it is sent to the next leader.
+/// A request that changes something, or exports secrets: it runs on the leader and is audited.
 macro_rules! write {
-    ($self:ident, $request:ident, $rpc:expr, $method:ident, $handler:path) => {{
+    ($($argument:tt)*) => { on_leader!(true, $($argument)*) };
+}
+
+/// A request that only reads, but needs the leader.
+macro_rules! query {
+    ($($argument:tt)*) => { on_leader!(false, $($argument)*) };
+}
+
+/// The request is carried out by the leader or not at all. If it was forwarded and was certainly not carried out,
+/// because that leader is gone or does not lead any more, it is sent to the next leader.
+macro_rules! on_leader {
+    ($is_audited:literal, $self:ident, $request:ident, $rpc:expr, $method:ident, $handler:path) => {{
         let (metadata, extensions, request) = $request.into_parts();
-        $self.admit(&extensions, $rpc)?;
+        let (caller, method) = (Caller::of(&extensions), stringify!($method));
+        if $is_audited {
+            audit::admit(&$self.context, &caller, $rpc, method, &request)?;
+        } else {
+            caller.require(&$self.context, $rpc)?;
+        }
         check_size(&request)?;
         let mut retries = ForwardRetries::new(&metadata);
         loop {
             match $self.route(&metadata).await? {
                 RequestRoute::Here(leading) => {
+                    // this master may have caught up with newer rules while it became the leader
+                    caller.require(&$self.context, $rpc)?;
                     // a task of its own: what was begun is completed even if the client goes away
                     let context = $self.context.clone();
                     let blank = request.blank_response(&context.name);
-                    let work = async move { $handler(&context, &leading, request).await };
-                    return match $self.context.tasks.spawn(stringify!($method), work).await {
-                        Ok(result) => Ok(respond(blank, result)),
-                        Err(error) => Err(Error::Fatal { reason: error.to_string() }.into()),
+                    let work = async move {
+                        if !$is_audited {
+                            return respond(blank, $handler(&context, &leading, request).await);
+                        }
+                        let audit = match Audit::begin(&context, &caller, method, &request).await {
+                            Ok(audit) => audit,
+                            Err(error) => return respond(blank, Err(error.into())),
+                        };
+                        let response = respond(blank, $handler(&context, &leading, request).await);
+                        audit.finish(&context, audit::outcome(method, response.get_ref())).await;
+                        response
                     };
+                    let response = $self.context.tasks.spawn(method, work).await;
+                    return response.map_err(|error| Error::Fatal { reason: error.to_string() }.into());
                 }
                 RequestRoute::There(leader) => {
-                    match $self.master_at(&leader.api_addr)?.$method(marked(request.clone())).await {
+                    let request = marked(&$self.context, &caller, request.clone());
+                    match $self.master_at(&leader.api_addr)?.$method(request).await {
                         Err(status) if forward::is_not_done(&status) && retries.once_more(&$self.context).await => {}
                         answer => return answer,
                     }
@@ -185,7 +207,7 @@ macro_rules! read {
                     }
                     RequestRoute::There(leader) => {
                         let mut client = $self.master_at(&leader.api_addr)?;
-                        match client.$method(marked(request.clone())).await {
+                        match client.$method(marked(&$self.context, &Caller::of(&extensions), request.clone())).await {
                             Err(status) if is_unreachable(&status) => forward::pause(&$self.context).await,
                             answer => return Ok(StateLookup::Answer(answer)),
                         }
@@ -200,6 +222,8 @@ macro_rules! read {
             Ok(Err(status)) => return Err(status),
             Err(_) => $self.stale(asked.min(forward::leaderless_since(&$self.context.cluster.leadership().borrow()))),
         };
+        // the view may be newer than the rules that admitted the caller
+        $self.admit(&extensions, $rpc)?;
         Ok(respond(request.blank_response(&$self.context.name), $handler(&$self.context, &view, request)))
     }};
 }

@@ -46,6 +46,10 @@ async fn carry_out(asked: MasterInvocation) -> Result<(), Error> {
         MasterInvocation::Run(command) => {
             let shutdown = Shutdown::on_signals().map_err(|error| Error::Fatal { reason: error.to_string() })?;
             let master = RunningMaster::start(BootOptions::of_config(configure(*command)?)?, shutdown).await?;
+            if let Some(path) = std::env::var_os(dm_runtime::serve::READY_FILE_ENV) {
+                std::fs::write(path, "")
+                    .map_err(|error| Error::Fatal { reason: format!("cannot create the ready file: {error}") })?;
+            }
             return master.run().await;
         }
         MasterInvocation::Restore(command, asked) => {

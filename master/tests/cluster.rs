@@ -5,9 +5,9 @@ mod cluster {
     pub(crate) mod worker;
 }
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use dm_master::authorization::{ApiAccess, Authority, Caller, EveryoneAdmitted, Rpc};
+use dm_access::Digest;
 use dm_model::{SourceId, TaskName};
 use dm_proto::{
     meta::{CasRequest, GetRequest, PutRequest},
@@ -211,16 +211,6 @@ async fn names_are_kept_apart_and_the_key_value_space_is_one() {
     tokio::time::timeout(LIMIT, work).await.expect("within the limit");
 }
 
-/// Refuses everything.
-#[derive(Debug)]
-struct Closed;
-
-impl Authority for Closed {
-    fn decide(&self, _: &Caller, _: Rpc) -> ApiAccess {
-        ApiAccess::Denied
-    }
-}
-
 /// The path `/package.Service/Method` of every method in a protocol file.
 fn methods(file: &str) -> Vec<String> {
     let word = |line: &str, at: usize| line.split([' ', '(', ';', '{']).nth(at).unwrap_or_default().to_owned();
@@ -238,21 +228,18 @@ fn methods(file: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_method_asks_the_authority_first() {
+async fn every_method_for_clients_needs_a_role() {
     let work = async {
-        let mut masters = Masters::start_with(1, Duration::from_secs(5), Arc::new(Closed), |_| COMMAND_VERSION).await;
+        let mut masters =
+            Masters::start_with(1, Duration::from_secs(5), Some(Digest::of("t")), |_| COMMAND_VERSION).await;
         masters.wait_leader().await;
         let addr = masters.addresses()[0].clone();
-        let files = [
-            include_str!("../../proto/proto/dm.proto"),
-            include_str!("../../proto/proto/meta.proto"),
-            include_str!("../../proto/proto/session.proto"),
-        ];
+        let files = [include_str!("../../proto/proto/dm.proto"), include_str!("../../proto/proto/meta.proto")];
         let is_of_master = |method: &String| !method.starts_with("/pb.Worker/");
         let all: Vec<String> = files.into_iter().flat_map(methods).filter(is_of_master).collect();
-        assert!(all.len() >= 20 && all.contains(&"/dm.session.Session/Attach".to_owned()), "{all:?}");
+        assert!(all.len() >= 20 && all.contains(&"/dm.meta.Meta/Get".to_owned()), "{all:?}");
         for method in all {
-            assert_eq!(masters.ask(&addr, &method).await, Code::PermissionDenied, "{method}");
+            assert_eq!(masters.ask(&addr, &method).await, Code::Unauthenticated, "{method}");
         }
         assert_eq!(masters.ask(&addr, "/pb.Master/NoSuchMethod").await, Code::Unimplemented);
         masters.stop_all().await;
@@ -264,7 +251,7 @@ async fn every_method_asks_the_authority_first() {
 async fn what_an_old_master_does_not_know_is_refused_until_it_is_upgraded() {
     let work = async {
         let old = |at| if at == 2 { 1 } else { COMMAND_VERSION };
-        let mut masters = Masters::start_with(3, Duration::from_secs(5), Arc::new(EveryoneAdmitted), old).await;
+        let mut masters = Masters::start_with(3, Duration::from_secs(5), None, old).await;
         masters.wait_leader().await;
         let addr = masters.addresses()[0].clone();
         let worker = Worker::start("w1", masters.addresses());

@@ -32,6 +32,8 @@ pub struct Options {
     pub worker_args: Vec<String>,
     /// Added to every master's flags.
     pub master_args: Vec<String>,
+    /// Environment of masters.
+    pub master_env: Vec<(String, String)>,
     /// Environment of workers, for fail points.
     pub worker_env: Vec<(String, String)>,
     /// Added to the flags of every program: `--ssl-ca` and so on.
@@ -48,6 +50,7 @@ impl Default for Options {
             raft_profile: "wan",
             worker_args: Vec::new(),
             master_args: Vec::new(),
+            master_env: Vec::new(),
             worker_env: Vec::new(),
             tls_args: Vec::new(),
             first_worker_gid: None,
@@ -93,7 +96,13 @@ impl Cluster {
             workers.insert(format!("worker{i}"), free_port()?);
         }
         // whom to let in is no question of dmctl's
-        let dmctl_flags = options.tls_args.iter().filter(|flag| flag.starts_with("--ssl-")).cloned().collect();
+        let dmctl_flags = options
+            .tls_args
+            .iter()
+            .chain(&options.master_args)
+            .filter(|flag| flag.starts_with("--ssl-"))
+            .cloned()
+            .collect();
         let processes = BTreeMap::new();
         let mut cluster = Self { folder: folder.to_owned(), options, masters, workers, processes, dmctl_flags };
         for name in cluster.master_names() {
@@ -158,7 +167,7 @@ impl Cluster {
             format!("--initial-cluster={}", initial.join(",")),
         ];
         args.extend(self.options.tls_args.iter().chain(&self.options.master_args).cloned());
-        let process = Process::start(&self.folder, name, "dm-master", &args, &[])?;
+        let process = Process::start(&self.folder, name, "dm-master", &args, &self.options.master_env)?;
         self.processes.insert(name.to_owned(), process);
         Ok(())
     }
@@ -198,6 +207,11 @@ impl Cluster {
     /// Flags that are added to those of workers started from now on, in place of the present ones.
     pub fn worker_args(&mut self, args: Vec<String>) {
         self.options.worker_args = args;
+    }
+
+    /// The environment of masters started from now on.
+    pub fn master_env(&mut self, env: Vec<(String, String)>) {
+        self.options.master_env = env;
     }
 
     /// Flags of dmctl from now on, in place of those all programs share.

@@ -1,12 +1,14 @@
 //! The gRPC service on a worker's own port. It only shows the configuration and refused rows: all orders come
 //! through the session.
 
+use dm_access::Digest;
 use dm_config::worker::ResolvedWorker;
 use dm_model::SourceId;
 use dm_proto::pb::{
     self, GetCfgRequest, GetCfgResponse, ShowRefusedRowsRequest, ShowRefusedRowsResponse,
     worker_server::{Worker, WorkerServer},
 };
+use dm_runtime::token;
 use jiff::Timestamp;
 use tonic::{Request, Response, Status, service::Routes};
 
@@ -15,8 +17,17 @@ use crate::status::{
     refused_row::{ColumnLiteral, RefusedRow},
 };
 
-pub(crate) fn routes(config: &ResolvedWorker, board: Board) -> axum::Router {
-    Routes::new(WorkerServer::new(WorkerService { config: config.clone(), board })).into_axum_router()
+/// Callers must present `instance_uuid` as their token. Only the masters know it, and they check the user's role.
+pub(crate) fn routes(config: &ResolvedWorker, board: Board, instance_uuid: &str) -> axum::Router {
+    let expected = Some(Digest::of(instance_uuid));
+    let only_masters = move |request: Request<()>| {
+        let is_master = token::of_request(request.metadata()).map(Digest::of) == expected;
+        is_master
+            .then_some(request)
+            .ok_or_else(|| Status::permission_denied("only the masters of this worker's session may ask"))
+    };
+    Routes::new(WorkerServer::with_interceptor(WorkerService { config: config.clone(), board }, only_masters))
+        .into_axum_router()
 }
 
 struct WorkerService {

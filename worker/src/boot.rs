@@ -13,7 +13,7 @@ use dm_runtime::{
     metrics::Metrics,
     serve, telemetry,
     tls::{self, Tls},
-    version,
+    token, version,
 };
 use futures::FutureExt;
 use tokio_util::sync::CancellationToken;
@@ -43,6 +43,7 @@ pub fn start(file: Option<String>, flags: Config) -> Result<()> {
         .clone()
         .map(|TlsPaths { ca, cert, key, allowed_cn }| Tls::load(tls::PemFiles { ca, cert, key, allowed_cn }));
     let tls = tls.transpose().context("set up TLS")?;
+    token::from_env(token::CLUSTER_TOKEN_ENV)?;
     let secret_key = config.secret_key_path.as_deref().map(read_key).transpose()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the runtime")?;
     let ended = runtime.block_on(run(config, tls, secret_key));
@@ -94,6 +95,7 @@ async fn run(config: ResolvedWorker, tls: Option<Tls>, secret_key: Option<Secret
         advertise_addr: config.advertise_addr.clone(),
         keepalive_ttl: config.keepalive_ttl,
     };
+    let api = crate::api::routes(&config, board.clone(), &identity.instance_uuid);
     let session = session::SessionService::new(
         identity,
         config.join.clone(),
@@ -113,8 +115,7 @@ async fn run(config: ResolvedWorker, tls: Option<Tls>, secret_key: Option<Secret
         session.acted(),
         locks,
     );
-    let routes =
-        crate::api::routes(&config, board.clone()).merge(serve::status_routes(metrics)).fallback(serve::no_such_path);
+    let routes = api.merge(serve::status_routes(metrics)).fallback(serve::no_such_path);
     let http = tasks.spawn("http", serve::serve_with(listener, routes, tls, shutdown.clone()));
     let drained = CancellationToken::new();
     let asking = tasks

@@ -23,6 +23,7 @@ use dm_runtime::{
     channel::{self, Dialer},
     clock,
     tls::Tls,
+    token::Bearer,
     version,
 };
 use tokio::{
@@ -85,7 +86,7 @@ pub struct SessionService {
     join: Vec<String>,
     /// As the masters sent them last.
     masters: Vec<String>,
-    /// Addresses that belong to another cluster; each is logged once.
+    /// Addresses that belong to another cluster, or deny access; each is logged once.
     foreign: BTreeSet<String>,
     /// A master of our cluster has answered in this round of dialling.
     is_answered: bool,
@@ -279,7 +280,7 @@ impl SessionService {
         if outbox.send(WorkerMessage { body: Some(Up::Hello(hello)) }).await.is_err() {
             return Ok(None);
         }
-        let mut client = SessionClient::new(channel)
+        let mut client = SessionClient::with_interceptor(channel, Bearer::of_cluster())
             .max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES)
             .max_encoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
         let answer = timeout(ANSWER_LIMIT, async {
@@ -290,6 +291,9 @@ impl SessionService {
         let (first, stream) = match answer.await {
             Ok(Ok(answer)) => answer,
             Ok(Err(status)) => {
+                if status.code() == tonic::Code::PermissionDenied && self.foreign.insert(addr.to_owned()) {
+                    warn!(addr, reason = status.message(), "dm-master refuses this worker");
+                }
                 debug!(addr, %status, "attach failed");
                 return Ok(None);
             }

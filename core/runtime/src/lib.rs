@@ -12,6 +12,7 @@ pub mod shutdown;
 pub mod task;
 pub mod telemetry;
 pub mod tls;
+pub mod token;
 pub mod version;
 
 pub use shutdown::Shutdown;

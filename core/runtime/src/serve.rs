@@ -66,6 +66,10 @@ pub async fn listen(addr: &str) -> Result<TcpListener, ListenError> {
     TcpListener::bind(&full).await.map_err(|source| ListenError { addr: addr.to_owned(), source })
 }
 
+/// Names a file that dm-master creates once it has bound its ports. Until then, another user's process may be listening
+/// on them, so a parent must not send secrets.
+pub const READY_FILE_ENV: &str = "DM_READY_FILE";
+
 /// `/status` and `/metrics`, which both kinds of servers have.
 pub fn status_routes(metrics: Metrics) -> Router {
     Router::new()
@@ -149,7 +153,7 @@ async fn serve_within(bounds: Bounds, listener: TcpListener, router: Router, tls
         let (builder, watcher, kill) = (builder.clone(), graceful.watcher(), shutdown.kill.clone());
         let tls = tls.clone();
         tokio::spawn(async move {
-            let mark = |name: Option<PeerName>| {
+            let mark = |name: Option<PeerNames>| {
                 let slot = Arc::clone(&slot);
                 service.map_request(move |mut request: hyper::Request<Incoming>| {
                     slot.speaks();
@@ -168,7 +172,8 @@ async fn serve_within(bounds: Bounds, listener: TcpListener, router: Router, tls
                     }
                     Some(tls) => {
                         let stream = tls.accept(stream).await?;
-                        let service = TowerToHyperService::new(mark(tls::peer_name(&stream).map(PeerName)));
+                        let service =
+                            TowerToHyperService::new(mark(tls::peer_names(stream.get_ref().1).map(PeerNames)));
                         let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
                         watcher.watch(connection.into_owned()).await
                     }
@@ -191,9 +196,9 @@ async fn serve_within(bounds: Bounds, listener: TcpListener, router: Router, tls
     }
 }
 
-/// The common name of a caller's certificate, in the extensions of each of its requests. Absent without TLS.
+/// The names in a caller's certificate, in the extensions of each of its requests. Absent without TLS.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PeerName(pub String);
+pub struct PeerNames(pub Vec<String>);
 
 /// Resolves when a connection has not sent a request in time; never resolves otherwise.
 async fn silence(slot: &ConnectionSlot) {

@@ -27,11 +27,14 @@ pub use files::{PemFiles, TlsError};
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
 /// A peer that has not finished its handshake by then is closed.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
+/// The names of a certificate must fit into a header of a forwarded request.
+const MAX_NAMES: usize = 24;
 
 /// A process's TLS identity. Clones share it.
 #[derive(Debug, Clone)]
 pub struct Tls {
     inner: Arc<Inner>,
+    verifies_clients: bool,
 }
 
 #[derive(Debug)]
@@ -58,7 +61,12 @@ impl Tls {
         let stamp = files.stamp();
         let Loaded { server, client } = files.load()?;
         let state = TlsState { server, client, stamp, looked: Instant::now() };
-        Ok(Self { inner: Arc::new(Inner { files, state: Mutex::new(state) }) })
+        Ok(Self { inner: Arc::new(Inner { files, state: Mutex::new(state) }), verifies_clients: true })
+    }
+
+    /// The same identity for a port whose clients present tokens instead of certificates.
+    pub fn without_client_certificates(&self) -> Self {
+        Self { verifies_clients: false, ..self.clone() }
     }
 
     /// Finishes the handshake of an accepted connection.
@@ -66,7 +74,17 @@ impl Tls {
     /// # Errors
     /// The peer has no certificate, one of another authority, or does not use TLS.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<server::TlsStream<TcpStream>> {
-        let acceptor = TlsAcceptor::from(self.configs().0);
+        let mut config = self.configs().0;
+        if !self.verifies_clients {
+            let mut open = ServerConfig::builder_with_provider(Arc::clone(config.crypto_provider()))
+                .with_safe_default_protocol_versions()
+                .map_err(io::Error::other)?
+                .with_no_client_auth()
+                .with_cert_resolver(Arc::clone(&config.cert_resolver));
+            open.alpn_protocols.clone_from(&config.alpn_protocols);
+            config = Arc::new(open);
+        }
+        let acceptor = TlsAcceptor::from(config);
         limited(HANDSHAKE_LIMIT, acceptor.accept(stream)).await
     }
 
@@ -111,9 +129,12 @@ impl Tls {
     }
 }
 
-/// The common name that the other side's certificate gives.
-pub fn peer_name(stream: &server::TlsStream<TcpStream>) -> Option<String> {
-    client_name::common_name(stream.get_ref().1.peer_certificates()?.first()?)
+/// The common name of the other side's certificate, followed by its DNS and URI subject alternative names.
+pub fn peer_names(connection: &rustls::CommonState) -> Option<Vec<String>> {
+    let certificate = connection.peer_certificates()?.first()?;
+    let parsed = webpki::EndEntityCert::try_from(certificate).ok()?;
+    let alternatives = parsed.valid_dns_names().chain(parsed.valid_uri_names()).map(str::to_owned);
+    Some(common_name(certificate).into_iter().chain(alternatives).take(MAX_NAMES).collect())
 }
 
 async fn limited<T>(limit: Duration, handshake: impl Future<Output = io::Result<T>>) -> io::Result<T> {

@@ -6,6 +6,7 @@
 //! that is refused looks to Raft like an unreachable peer, and it tries again.
 
 pub(crate) mod client;
+pub(crate) mod gate;
 pub(crate) mod server;
 
 use std::{
@@ -18,7 +19,11 @@ use std::{
 };
 
 use dm_proto::{raft as pb, raft::raft_peer_client::RaftPeerClient};
-use dm_runtime::{channel, tls::Tls};
+use dm_runtime::{
+    channel,
+    tls::Tls,
+    token::{Bearer, TokenChannel},
+};
 use tonic::{
     Status,
     metadata::MetadataMap,
@@ -42,7 +47,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// So many callers are remembered: anybody could send invented addresses.
 const MAX_CALLERS: usize = 16;
 
-pub(crate) type PeerClient = RaftPeerClient<Channel>;
+pub(crate) type PeerClient = RaftPeerClient<TokenChannel>;
 
 /// Which connection to a peer. Heartbeats and votes have their own, so that they never wait behind entries or a
 /// snapshot.
@@ -209,7 +214,7 @@ impl Peers {
 }
 
 fn limited(channel: Channel) -> PeerClient {
-    RaftPeerClient::new(channel)
+    RaftPeerClient::with_interceptor(channel, Bearer::of_cluster())
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES)
 }

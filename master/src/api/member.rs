@@ -17,7 +17,8 @@ use tracing::info;
 
 use super::{ApiError, StateView, placement};
 use crate::{
-    cluster::client_address, context::Context, error::Error, forward::marked, leader::evict, leader_state::LeaderState,
+    authorization::Caller, cluster::client_address, context::Context, error::Error, forward::marked, leader::evict,
+    leader_state::LeaderState,
 };
 
 pub(crate) fn list(
@@ -219,7 +220,9 @@ async fn hand_over_and_offline(context: &Context, leading: &LeaderState, name: &
         Ok(Err(_)) | Err(_) => return Err(Error::LeadershipLost),
     };
     let request = pb::OfflineMemberRequest { r#type: "master".to_owned(), name: name.to_string() };
-    let answer = MasterClient::new(context.channel(&next)?).offline_member(marked(request)).await;
+    let answer = MasterClient::new(context.channel(&next)?)
+        .offline_member(marked(context, &Caller::master(context), request))
+        .await;
     match answer.map(tonic::Response::into_inner) {
         Ok(answer) if answer.result => Ok(()),
         Ok(answer) => Err(Error::RefusedElsewhere { text: answer.msg }),

@@ -6,6 +6,7 @@ use dm_proto::pb::{ListMemberRequest, master_client::MasterClient, members::Memb
 use dm_runtime::{
     channel::{ChannelLimits, Dialer},
     tls::Tls,
+    token::Bearer,
 };
 use tokio::time::timeout;
 use tracing::info;
@@ -33,8 +34,10 @@ pub(super) async fn peers_of(clients: &[String], tls: Option<Tls>) -> Result<Vec
 async fn ask(dialer: &Dialer, addr: &str) -> Result<Vec<String>, String> {
     let channel = dialer.connect(addr).await.map_err(|error| error.to_string())?;
     let request = ListMemberRequest { master: true, ..ListMemberRequest::default() };
-    let response =
-        MasterClient::new(channel).list_member(request).await.map_err(|status| status.message().to_owned())?;
+    let response = MasterClient::with_interceptor(channel, Bearer::of_cluster())
+        .list_member(request)
+        .await
+        .map_err(|status| status.message().to_owned())?;
     Ok(response
         .into_inner()
         .members

@@ -1,5 +1,6 @@
 //! Classifies errors for the adapters of the API.
 
+use dm_access::Denial;
 use dm_state::Rejection;
 
 use super::Error;
@@ -15,6 +16,8 @@ pub enum ErrorKind {
     NotFound,
     /// The current state of the cluster or of a database does not allow the request.
     Conflict,
+    /// The caller has no valid token.
+    Unauthenticated,
     /// The caller lacks the required role.
     PermissionDenied,
     /// A storage quota is used up.
@@ -37,7 +40,10 @@ impl Error {
             Self::Propose(error) if error.is_before_append() => ErrorKind::NotAccepted,
             Self::NoLeader { .. } | Self::ForwardedTwice => ErrorKind::NotAccepted,
             Self::Propose(_) | Self::LeadershipLost => ErrorKind::OutcomeUnknown,
-            Self::Denied { .. } => ErrorKind::PermissionDenied,
+            // The follower retries, because it may not have applied the first rule yet.
+            Self::Denied(Denial::Forwarder) | Self::NotAudited { .. } => ErrorKind::NotAccepted,
+            Self::Denied(Denial::Unauthenticated | Denial::Expired) => ErrorKind::Unauthenticated,
+            Self::Denied(_) => ErrorKind::PermissionDenied,
             Self::SpaceFull { .. } => ErrorKind::ResourceExhausted,
             Self::LockUnknown { .. } | Self::DifferenceUnknown { .. } => ErrorKind::NotFound,
             Self::RequestTooLarge { .. }
@@ -87,6 +93,7 @@ impl Error {
             | Self::Broken(_)
             | Self::ReadFile { .. }
             | Self::Tls(_)
+            | Self::Token(_)
             | Self::Listen { .. }
             | Self::ListenApi(_)
             | Self::Fatal { .. } => ErrorKind::Internal,
@@ -106,6 +113,7 @@ fn rejection_kind(rejection: &Rejection) -> ErrorKind {
             ErrorKind::InvalidArgument
         }
         Rejection::IndexNotAbove { .. }
+        | Rejection::Access(_)
         | Rejection::NotBootstrapped
         | Rejection::AlreadyBootstrapped { .. }
         | Rejection::ClusterVersionFalls { .. }

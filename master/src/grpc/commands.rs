@@ -2,26 +2,29 @@
 //! answers, and which function handles it. A new command needs its messages in `dm.proto`, a handler, a row
 //! here, and its `DmResponse`.
 
+use dm_access::audit::Outcome;
 use dm_proto::pb;
 use futures::{StreamExt, stream};
 use tonic::{Request, Response, Status};
 
 use super::{
-    ApiService, READ_LIMIT, StateLookup, check_size,
+    ApiService, READ_LIMIT, StateLookup,
+    audit::{self, Audit},
+    check_size,
     cutover::{self, CutoverStream},
     is_unreachable, marked, member_config, no_leader,
     response::{DmRequest, respond},
 };
 use crate::{
     api::{
-        backup, binlog, binlog_schema, config, encrypt,
+        access, backup, binlog, binlog_schema, config, encrypt,
         locks::{self, unlock},
         member::{self, leader},
         placement, source, status, table,
         task::{self, refused_rows, start_task, update_task},
         validation,
     },
-    authorization::{Role, Rpc},
+    authorization::{Caller, Role, Rpc},
     error::Error,
     forward::{self, ForwardRetries, RequestRoute},
 };
@@ -57,48 +60,51 @@ commands! {
     StartTask      Operator write start_task(StartTaskRequest) -> StartTaskResponse                   = start_task::start;
     UpdateTask     Operator write update_task(UpdateTaskRequest) -> UpdateTaskResponse                = update_task::update;
     OperateTask    Operator write operate_task(OperateTaskRequest) -> OperateTaskResponse             = task::operate;
-    CheckTask      Reader   write check_task(CheckTaskRequest) -> CheckTaskResponse                   = start_task::check;
-    CheckProgress  Reader   read  check_progress(CheckProgressRequest) -> CheckProgressResponse       = start_task::progress;
-    QueryStatus    Reader   read  query_status(QueryStatusListRequest) -> QueryStatusListResponse     = status::query;
-    OfflineMember  Operator write offline_member(OfflineMemberRequest) -> OfflineMemberResponse       = member::offline;
-    ListMember     Reader   read  list_member(ListMemberRequest) -> ListMemberResponse                = member::list;
-    ListConfigs    Operator write list_configs(ListConfigsRequest) -> ListConfigsResponse             = config::list;
+    CheckTask      Operator query check_task(CheckTaskRequest) -> CheckTaskResponse                   = start_task::check;
+    CheckProgress  Viewer   read  check_progress(CheckProgressRequest) -> CheckProgressResponse       = start_task::progress;
+    QueryStatus    Viewer   read  query_status(QueryStatusListRequest) -> QueryStatusListResponse     = status::query;
+    OfflineMember  Admin    write offline_member(OfflineMemberRequest) -> OfflineMemberResponse       = member::offline;
+    ListMember     Viewer   read  list_member(ListMemberRequest) -> ListMemberResponse                = member::list;
+    ListConfigs    Admin    write list_configs(ListConfigsRequest) -> ListConfigsResponse             = config::list;
+    ChangeAccess   Admin    write change_access(ChangeAccessRequest) -> ChangeAccessResponse          = access::change;
+    ListAccess     Admin    read  list_access(ListAccessRequest) -> ListAccessResponse                = access::list;
+    ListAudit      Viewer   read  list_audit(ListAuditRequest) -> ListAuditResponse                   = access::audit;
     HandleError    Operator write handle_error(HandleErrorRequest) -> HandleErrorResponse             = binlog::handle;
-    ShowRefusedRows Operator write show_refused_rows(ShowRefusedRowsRequest) -> ShowRefusedRowsResponse = refused_rows::show;
+    ShowRefusedRows Operator query show_refused_rows(ShowRefusedRowsRequest) -> ShowRefusedRowsResponse = refused_rows::show;
     OperateSchema  Operator write operate_schema(OperateSchemaRequest) -> OperateSchemaResponse       = binlog_schema::operate;
-    TransferLeader Operator write transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse    = leader::transfer;
+    TransferLeader Admin    write transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse    = leader::transfer;
     DrainWorker    Operator write drain_worker(DrainWorkerRequest) -> DrainWorkerResponse             = placement::drain;
     TransferSource Operator write transfer_source(TransferSourceRequest) -> TransferSourceResponse    = placement::transfer;
     Rebalance      Operator write rebalance(RebalanceRequest) -> RebalanceResponse                    = placement::rebalance;
-    ShowDDLLocks   Reader   read  show_ddl_locks(ShowDdlLocksRequest) -> ShowDdlLocksResponse         = locks::show;
+    ShowDDLLocks   Viewer   read  show_ddl_locks(ShowDdlLocksRequest) -> ShowDdlLocksResponse         = locks::show;
     UnlockDDLLock  Operator write unlock_ddl_lock(UnlockDdlLockRequest) -> UnlockDdlLockResponse      = unlock::unlock;
     OperateTable   Operator write operate_table(OperateTableRequest) -> OperateTableResponse          = table::operate;
 
-    // differences, repairs and the report contain row values, so readers get only the status
+    // differences, repairs and the report contain row values, so viewers get only the status
     StartValidation Operator write start_validation(StartValidationRequest) -> StartValidationResponse = validation::control::start;
     StopValidation Operator write stop_validation(StopValidationRequest) -> StopValidationResponse = validation::control::stop;
     UpdateValidation Operator write update_validation(UpdateValidationRequest) -> UpdateValidationResponse = validation::control::update;
-    GetValidationStatus Reader write get_validation_status(GetValidationStatusRequest) -> GetValidationStatusResponse = validation::status;
-    GetValidationError Operator write get_validation_error(GetValidationErrorRequest) -> GetValidationErrorResponse = validation::differences::show;
+    GetValidationStatus Viewer query get_validation_status(GetValidationStatusRequest) -> GetValidationStatusResponse = validation::status;
+    GetValidationError Operator query get_validation_error(GetValidationErrorRequest) -> GetValidationErrorResponse = validation::differences::show;
     OperateValidationError Operator write operate_validation_error(OperateValidationErrorRequest) -> OperateValidationErrorResponse = validation::differences::operate;
     RepairValidation Operator write repair_validation(RepairValidationRequest) -> RepairValidationResponse = validation::differences::repair;
-    ValidationReport Operator write validation_report(ValidationReportRequest) -> ValidationReportResponse = validation::report::create;
+    ValidationReport Operator query validation_report(ValidationReportRequest) -> ValidationReportResponse = validation::report::create;
 
     // requests that are written by hand below, and those of other services
     @others {
-        OperateSource Operator;
-        GetCfg        Reader;
-        ShowSource    Reader;
-        OperateLeader Operator;
+        OperateSource Admin;
+        GetCfg        Viewer;
+        ShowSource    Viewer;
+        OperateLeader Admin;
         // a backup contains passwords, and encrypting gives pairs of plain text and cipher text
-        Encrypt       Operator;
-        Backup        Operator;
-        Cutover       Operator;
-        MetaPut       Operator;
-        MetaCas       Operator;
-        MetaGet       Reader;
-        Attach        Operator;
-        AskLock       Operator;
+        Encrypt       Admin;
+        Backup        Admin;
+        Cutover       Admin;
+        MetaPut       Admin;
+        MetaCas       Admin;
+        MetaGet       Admin;
+        Attach        Worker;
+        AskLock       Worker;
     }
 
     @by_hand {
@@ -139,7 +145,7 @@ commands! {
         type CutoverStream = CutoverStream;
 
         async fn cutover(&self, request: Request<pb::CutoverRequest>) -> Result<Response<CutoverStream>, Status> {
-            self.admit(request.extensions(), Rpc::Cutover)?;
+            audit::admit(&self.context, &Caller::of(request.extensions()), Rpc::Cutover, "cutover", request.get_ref())?;
             check_size(request.get_ref())?;
             cutover::run(self.clone(), request).await
         }
@@ -147,8 +153,12 @@ commands! {
         type BackupStream = BackupStream;
 
         async fn backup(&self, request: Request<pb::BackupRequest>) -> Result<Response<BackupStream>, Status> {
-            self.admit(request.extensions(), Rpc::Backup)?;
-            let chunks = backup::backup(&self.context).await?;
+            let (context, caller) = (&self.context, Caller::of(request.extensions()));
+            audit::admit(context, &caller, Rpc::Backup, "backup", request.get_ref())?;
+            let chunks = backup::backup(context).await?;
+            // a follower has caught up by now, perhaps with newer rules
+            caller.require(context, Rpc::Backup)?;
+            Audit::begin(context, &caller, "backup", request.get_ref()).await?.finish(context, Outcome::Done).await;
             Ok(Response::new(stream::iter(chunks).map(Ok).boxed()))
         }
     }

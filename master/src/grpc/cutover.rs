@@ -1,15 +1,17 @@
 //! `cutover`: sends lines of progress and then one report. The work is a task of its own, so that it can undo its
 //! changes when the client goes away.
 
+use dm_access::audit::Outcome;
 use dm_proto::pb::{self, master_server::Master};
 use futures::{StreamExt, stream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Extensions, Request, Response, Status, metadata::MetadataMap};
 
-use super::ApiService;
+use super::{ApiService, audit::Audit};
 use crate::{
     api::ApiError,
+    authorization::{Caller, Rpc},
     cutover::{self, Command, CutoverJob, LeaderApi},
 };
 
@@ -25,10 +27,15 @@ pub(super) async fn run(
     let (_, caller, request) = request.into_parts();
     let unknown = ApiError::task_not_found(&request.task);
     let (tx, rx) = mpsc::channel(QUEUE);
-    let job = CutoverJob::new(&service.context, request, tx.clone()).await?.ok_or(unknown)?;
-    let tasks = service.context.tasks.clone();
-    tasks.spawn("cutover", async move {
+    let job = CutoverJob::new(&service.context, request.clone(), tx.clone()).await?.ok_or(unknown)?;
+    // A follower has caught up by now, perhaps with newer rules.
+    service.admit(&caller, Rpc::Cutover)?;
+    let context = service.context.clone();
+    let audit = Audit::begin(&context, &Caller::of(&caller), "cutover", &request).await?;
+    context.tasks.clone().spawn("cutover", async move {
         let report = cutover::run(&job, &AsCaller { service, caller }).await;
+        let code = report.obstacles.first().map_or(0, |obstacle| obstacle.code);
+        audit.finish(&context, if report.result { Outcome::Done } else { Outcome::Failed(code) }).await;
         let _gone = tx.send(pb::CutoverEvent { report: Some(report), ..Default::default() }).await;
     });
     Ok(Response::new(ReceiverStream::new(rx).map(Ok).boxed()))
@@ -68,8 +75,8 @@ impl LeaderApi for AsCaller {
     }
 
     async fn has_task(&self, task: &str) -> Result<bool, String> {
-        let response = body(self.service.list_configs(self.request(pb::ListConfigsRequest {})).await)?;
-        if response.result { Ok(response.tasks.contains_key(task)) } else { Err(response.msg) }
+        let state = self.service.context.cluster.read().await.map_err(|error| error.text())?;
+        Ok(state.tasks().any(|it| it.name.as_str() == task))
     }
 
     async fn execute(&self, command: Command) -> Result<(), String> {

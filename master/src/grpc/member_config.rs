@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dm_model::WorkerName;
 use dm_proto::pb::{CfgType, GetCfgRequest, GetCfgResponse, worker_client::WorkerClient};
 use tokio::time::timeout;
 use tonic::{Request, Status};
@@ -9,6 +10,7 @@ use tonic::{Request, Status};
 use super::ApiService;
 use crate::{
     api::ApiError,
+    authorization::{Caller, members::to_worker},
     forward::{marked, was_forwarded},
 };
 
@@ -17,7 +19,7 @@ const MEMBER_LIMIT: Duration = Duration::from_secs(5);
 
 /// The settings of a master or a worker. This needs no leader.
 pub(super) async fn get(service: &ApiService, request: Request<GetCfgRequest>) -> Result<GetCfgResponse, ApiError> {
-    let (metadata, _, request) = request.into_parts();
+    let (metadata, extensions, request) = request.into_parts();
     let (context, name, is_master) = (&service.context, request.name.clone(), request.r#type() == CfgType::MasterType);
     if is_master && name == context.name.as_str() {
         return Ok(GetCfgResponse { result: true, msg: String::new(), cfg: context.config_text.clone() });
@@ -34,10 +36,11 @@ pub(super) async fn get(service: &ApiService, request: Request<GetCfgRequest>) -
     }
     let ask = async {
         if is_master {
-            return service.master_at(&addr)?.get_cfg(marked(request)).await;
+            return service.master_at(&addr)?.get_cfg(marked(context, &Caller::of(&extensions), request)).await;
         }
         let channel = context.channel(&addr)?;
-        WorkerClient::new(channel).get_cfg(request).await
+        let worker = WorkerName::parse(name.as_str()).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        WorkerClient::new(channel).get_cfg(to_worker(&state, &worker, request)).await
     };
     match timeout(MEMBER_LIMIT, ask).await.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer"))) {
         Ok(response) => Ok(response.into_inner()),

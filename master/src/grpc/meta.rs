@@ -3,6 +3,7 @@
 //! If a client repeats a request, it gets the first answer again and nothing changes. The size is limited, because
 //! every snapshot contains it.
 
+use dm_access::audit::Outcome;
 use dm_proto::meta::{CasRequest, CasResponse, GetRequest, GetResponse, PutRequest, PutResponse, meta_server::Meta};
 use dm_state::{
     ClientId, ClientSeq, Command, Rejection, State,
@@ -11,9 +12,9 @@ use dm_state::{
 };
 use tonic::{Request, Response, Status, metadata::MetadataMap};
 
-use super::{ApiService, check_size, marked, no_leader};
+use super::{ApiService, audit::Audit, check_size, marked, no_leader};
 use crate::{
-    authorization::Rpc,
+    authorization::{Caller, Rpc},
     error::Error,
     forward::{self, ForwardRetries, RequestRoute},
 };
@@ -23,6 +24,8 @@ use crate::{
 const MAX_BYTES: u64 = 64 << 20;
 /// The rest is for requests that arrive at the same time.
 const MAX_CLIENT_KEYS: usize = MAX_KEYS - 4096;
+/// The masters keep their own data under these keys.
+const RESERVED_PREFIXES: [&str; 2] = ["dm/", "insight/"];
 
 fn client(client: &str, seq: u64) -> Option<(String, u64)> {
     (!client.is_empty()).then(|| (client.to_owned(), seq))
@@ -61,11 +64,11 @@ fn text(value: &[u8]) -> String {
 impl Meta for ApiService {
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
         let (metadata, extensions, request) = request.into_parts();
-        self.admit(&extensions, Rpc::MetaPut)?;
+        let caller = self.admit_to_key(&extensions, Rpc::MetaPut, &request.key)?;
         check_size(&request)?;
         let mut retries = ForwardRetries::new(&metadata);
         loop {
-            let outcome = self.try_put(&metadata, request.clone()).await;
+            let outcome = self.try_put(&metadata, &caller, request.clone()).await;
             let Err(status) = &outcome else { return outcome };
             let may_repeat = forward::is_not_done(status) || (!request.client.is_empty() && is_unsure(status));
             if forward::was_forwarded(&metadata) || !may_repeat || !retries.once_more(&self.context).await {
@@ -76,11 +79,11 @@ impl Meta for ApiService {
 
     async fn cas(&self, request: Request<CasRequest>) -> Result<Response<CasResponse>, Status> {
         let (metadata, extensions, request) = request.into_parts();
-        self.admit(&extensions, Rpc::MetaCas)?;
+        let caller = self.admit_to_key(&extensions, Rpc::MetaCas, &request.key)?;
         check_size(&request)?;
         let mut retries = ForwardRetries::new(&metadata);
         loop {
-            let outcome = self.try_cas(&metadata, request.clone()).await;
+            let outcome = self.try_cas(&metadata, &caller, request.clone()).await;
             let Err(status) = &outcome else { return outcome };
             let may_repeat = forward::is_not_done(status) || (!request.client.is_empty() && is_unsure(status));
             if forward::was_forwarded(&metadata) || !may_repeat || !retries.once_more(&self.context).await {
@@ -91,10 +94,10 @@ impl Meta for ApiService {
 
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
         let (metadata, extensions, request) = request.into_parts();
-        self.admit(&extensions, Rpc::MetaGet)?;
+        let caller = self.admit_to_key(&extensions, Rpc::MetaGet, &request.key)?;
         let mut retries = ForwardRetries::new(&metadata);
         loop {
-            let outcome = self.try_get(&metadata, request.clone()).await;
+            let outcome = self.try_get(&metadata, &caller, request.clone()).await;
             let Err(status) = &outcome else { return outcome };
             // a read may always be repeated
             let may_repeat = forward::is_not_done(status) || is_unsure(status);
@@ -106,32 +109,73 @@ impl Meta for ApiService {
 }
 
 impl ApiService {
-    async fn try_put(&self, metadata: &MetadataMap, request: PutRequest) -> Result<Response<PutResponse>, Status> {
+    fn admit_to_key(&self, extensions: &tonic::Extensions, rpc: Rpc, key: &str) -> Result<Caller, Status> {
+        self.admit(extensions, rpc)?;
+        if RESERVED_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
+            return Err(Error::BadArgument { what: "key: its prefix is reserved", text: key.to_owned() }.into());
+        }
+        Ok(Caller::of(extensions))
+    }
+
+    /// An open cluster does not audit these writes: they affect no migration, and probes send hundreds per second.
+    async fn audited<T>(
+        &self,
+        caller: &Caller,
+        method: &str,
+        request: &impl prost::Message,
+        write: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let context = &self.context;
+        if context.access.policy(&context.cluster.local()).is_open() {
+            return write.await;
+        }
+        let audit = Audit::begin(context, caller, method, request).await?;
+        let result = write.await;
+        let outcome = result.as_ref().map_or_else(|error| Outcome::Failed(error.report().code), |_| Outcome::Done);
+        audit.finish(context, outcome).await;
+        result
+    }
+
+    async fn try_put(
+        &self,
+        metadata: &MetadataMap,
+        caller: &Caller,
+        request: PutRequest,
+    ) -> Result<Response<PutResponse>, Status> {
         match self.route(metadata).await? {
             RequestRoute::Here(leading) => {
                 let client = client(&request.client, request.seq);
                 check_room(&leading.cluster.local(), client.as_ref(), &request.key, &request.value)?;
-                let command = Command::PutMeta(PutMeta { key: request.key, value: request.value.into_bytes() });
-                let done = leading.cluster.propose_for(client, command).await?;
+                let command =
+                    Command::PutMeta(PutMeta { key: request.key.clone(), value: request.value.clone().into_bytes() });
+                let done =
+                    self.audited(caller, "meta_put", &request, leading.cluster.propose_for(client, command)).await?;
                 Ok(Response::new(PutResponse { revision: done.revision.0 }))
             }
-            RequestRoute::There(leader) => self.meta_at(&leader.api_addr)?.put(marked(request)).await,
+            RequestRoute::There(leader) => {
+                self.meta_at(&leader.api_addr)?.put(marked(&self.context, caller, request)).await
+            }
             RequestRoute::Nowhere { .. } => Err(no_leader()),
         }
     }
 
-    async fn try_cas(&self, metadata: &MetadataMap, request: CasRequest) -> Result<Response<CasResponse>, Status> {
+    async fn try_cas(
+        &self,
+        metadata: &MetadataMap,
+        caller: &Caller,
+        request: CasRequest,
+    ) -> Result<Response<CasResponse>, Status> {
         match self.route(metadata).await? {
             RequestRoute::Here(leading) => {
                 let client = client(&request.client, request.seq);
                 check_room(&leading.cluster.local(), client.as_ref(), &request.key, &request.value)?;
                 let key = request.key.clone();
                 let command = Command::CasMeta(CasMeta {
-                    key: request.key,
-                    expect: request.expect.map(String::into_bytes),
+                    key: key.clone(),
+                    expect: request.expect.clone().map(String::into_bytes),
                     value: request.value.clone().into_bytes(),
                 });
-                match leading.cluster.propose_for(client, command).await {
+                match self.audited(caller, "meta_cas", &request, leading.cluster.propose_for(client, command)).await {
                     Ok(done) => Ok(Response::new(CasResponse {
                         swapped: true,
                         current: Some(request.value),
@@ -150,12 +194,19 @@ impl ApiService {
                     Err(error) => Err(error.into()),
                 }
             }
-            RequestRoute::There(leader) => self.meta_at(&leader.api_addr)?.cas(marked(request)).await,
+            RequestRoute::There(leader) => {
+                self.meta_at(&leader.api_addr)?.cas(marked(&self.context, caller, request)).await
+            }
             RequestRoute::Nowhere { .. } => Err(no_leader()),
         }
     }
 
-    async fn try_get(&self, metadata: &MetadataMap, request: GetRequest) -> Result<Response<GetResponse>, Status> {
+    async fn try_get(
+        &self,
+        metadata: &MetadataMap,
+        caller: &Caller,
+        request: GetRequest,
+    ) -> Result<Response<GetResponse>, Status> {
         match self.route(metadata).await? {
             RequestRoute::Here(leading) => {
                 let state = leading.read().await?;
@@ -165,7 +216,9 @@ impl ApiService {
                     revision: present.map_or(0, |present| present.revision.0),
                 }))
             }
-            RequestRoute::There(leader) => self.meta_at(&leader.api_addr)?.get(marked(request)).await,
+            RequestRoute::There(leader) => {
+                self.meta_at(&leader.api_addr)?.get(marked(&self.context, caller, request)).await
+            }
             RequestRoute::Nowhere { .. } => Err(no_leader()),
         }
     }

@@ -51,6 +51,7 @@ impl From<ApiError> for Status {
         let code = match error.kind() {
             ErrorKind::NotAccepted => Code::FailedPrecondition,
             ErrorKind::OutcomeUnknown => Code::Unknown,
+            ErrorKind::Unauthenticated => Code::Unauthenticated,
             ErrorKind::PermissionDenied => Code::PermissionDenied,
             ErrorKind::ResourceExhausted => Code::ResourceExhausted,
             // Clients know every rejection by the state machine as `InvalidArgument`.
@@ -120,6 +121,9 @@ plain_responses! {
 
 plain_responses! {
     |response: Self| response;
+    ChangeAccessRequest => ChangeAccessResponse,
+    ListAccessRequest => ListAccessResponse,
+    ListAuditRequest => ListAuditResponse,
     CheckTaskRequest => CheckTaskResponse,
     DrainWorkerRequest => DrainWorkerResponse,
     EncryptRequest => EncryptResponse,

@@ -3,13 +3,14 @@
 use dm_proto::session::{
     LeaderMessage, LockRequest, LockResponse, WorkerMessage, rejected::Reason, session_server::Session,
 };
+use futures::{StreamExt, stream::BoxStream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::ApiService;
 use crate::{
-    authorization::Rpc,
+    authorization::{Caller, Rpc},
     error::Error,
     forward::RequestRoute,
     leader::{
@@ -20,7 +21,7 @@ use crate::{
 
 #[tonic::async_trait]
 impl Session for ApiService {
-    type AttachStream = ReceiverStream<Result<LeaderMessage, Status>>;
+    type AttachStream = BoxStream<'static, Result<LeaderMessage, Status>>;
 
     async fn ask_lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
         self.admit(request.extensions(), Rpc::AskLock)?;
@@ -32,11 +33,15 @@ impl Session for ApiService {
     async fn attach(&self, request: Request<Streaming<WorkerMessage>>) -> Result<Response<Self::AttachStream>, Status> {
         self.admit(request.extensions(), Rpc::Attach)?;
         let (outbox, queue) = mpsc::channel(OUTBOX);
+        // Assignments contain passwords, so revoking a worker's role must also end its open stream.
+        let (context, caller) = (self.context.clone(), Caller::of(request.extensions()));
+        let checked = move |message| caller.require(&context, Rpc::Attach).map_err(Status::from).and(message);
+        let messages = ReceiverStream::new(queue).map(checked).boxed();
         let refusal = match self.route(request.metadata()).await? {
             RequestRoute::Here(leading) => {
                 let (context, inbox) = (self.context.clone(), request.into_inner());
                 self.context.tasks.spawn("session", worker_stream::serve(context, leading, inbox, outbox));
-                return Ok(Response::new(ReceiverStream::new(queue)));
+                return Ok(Response::new(messages));
             }
             RequestRoute::There(leader) => {
                 worker_stream::rejected(&self.context, Reason::NotLeader, format!("the leader is {}", leader.name))
@@ -45,6 +50,6 @@ impl Session for ApiService {
         };
         // the queue is new and has room
         let _ = outbox.try_send(Ok(refusal));
-        Ok(Response::new(ReceiverStream::new(queue)))
+        Ok(Response::new(messages))
     }
 }

@@ -4,6 +4,7 @@
 //! A command that cannot be carried out gets a [`Rejection`] as its reply. Then only the applied index changes, and for
 //! a client's request the remembered answer.
 
+pub mod access;
 pub mod assign;
 pub mod member;
 pub mod meta_kv;

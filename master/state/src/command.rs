@@ -16,6 +16,7 @@ use crate::{
 };
 
 pub use crate::apply::{
+    access::{ChangeAccess, PutAuditRecord},
     assign::{Assign, BeginMove, ConfirmFence, ExpireAndAssign, FenceOff, Place, Release},
     member::{Bootstrap, BumpIncarnation, RegisterMaster, RetireMaster, SetClusterVersion, SetEvicted},
     meta_kv::{CasMeta, DeleteMeta, PutMeta},
@@ -32,8 +33,8 @@ pub use crate::apply::{
 /// The newest cluster version of this program. [`Command::since`] is never above it.
 ///
 /// 1: the commands of the first release. 2: the orders of `drain-worker` and `rebalance`. 3: shard-DDL locks and
-/// table commands.
-pub const COMMAND_VERSION: u32 = 3;
+/// table commands. 4: access rules and the audit log.
+pub const COMMAND_VERSION: u32 = 4;
 
 /// The content of a log entry with a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,6 +120,9 @@ commands! {
     RegisterMaster       1  Accept
     RetireMaster         1  Accept
     SetEvicted           1  Accept
+    // both are bounded, and the commands that make room need an audit record
+    ChangeAccess         4  Accept
+    PutAuditRecord       4  Accept
     // workers and their sessions
     RegisterWorker       1  Accept
     RetireWorker         1  Accept

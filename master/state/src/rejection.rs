@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum Rejection {
+    #[error(transparent)]
+    Access(#[from] dm_access::RuleError),
     #[error("log index {index} is not above the last applied index {applied}")]
     IndexNotAbove { index: Revision, applied: Revision },
     #[error("cluster is not bootstrapped")]
@@ -135,6 +137,7 @@ impl Rejection {
             | Self::MetaDiffers { .. }
             | Self::TooLarge { .. }
             | Self::TooMany { .. }
+            | Self::Access(_)
             | Self::RequestForgotten { .. } => Retry::Never,
         }
     }
@@ -145,6 +148,7 @@ impl Coded for Rejection {
         let scheduler =
             |number, workaround| Code::new(number, Class::Scheduler, Scope::Internal, Level::Medium, workaround);
         let (number, workaround) = match self {
+            Self::Access(error) => return error.code(),
             Self::WorkerExists { .. } => {
                 (46003, "Please use another name, or take the known dm-worker off with `offline-member` first.")
             }

@@ -14,6 +14,7 @@ use std::{
     sync::Arc,
 };
 
+use dm_access::{Rules, audit};
 use dm_model::{MasterName, Revision, SessionId, SourceId, SubtaskId, TaskName, WorkerName};
 use serde::{Deserialize, Serialize};
 
@@ -42,6 +43,8 @@ pub struct State {
     /// The bytes of all keys and values in `meta`. It could be computed, but a leader needs it at every write.
     pub(crate) meta_bytes: u64,
     pub(crate) clients: Arc<clients::Clients>,
+    pub(crate) access: Arc<Rules>,
+    pub(crate) audit: Arc<audit::Log>,
 }
 
 /// A state as lists of records, sorted by key, as a snapshot contains it. Every record includes its own key.
@@ -60,9 +63,23 @@ pub struct Parts {
     pub subtasks: Vec<Subtask>,
     pub meta: Vec<(String, MetaValue)>,
     pub clients: Vec<ClientRequests>,
+    #[serde(default, skip_serializing_if = "Rules::is_empty")]
+    pub access: Rules,
+    #[serde(default, skip_serializing_if = "audit::Log::is_empty")]
+    pub audit: audit::Log,
 }
 
 impl State {
+    /// The roles of tokens and certificates.
+    pub fn access_rules(&self) -> &Rules {
+        &self.access
+    }
+
+    /// Who has run which command.
+    pub fn audit_log(&self) -> &audit::Log {
+        &self.audit
+    }
+
     /// The plain form, for a snapshot.
     pub fn to_parts(&self) -> Parts {
         Parts {
@@ -77,6 +94,8 @@ impl State {
             subtasks: self.subtasks.values().cloned().collect(),
             meta: self.meta.iter().map(|(key, value)| (key.clone(), value.clone())).collect(),
             clients: self.clients.to_list(),
+            access: (*self.access).clone(),
+            audit: (*self.audit).clone(),
         }
     }
 
@@ -97,6 +116,8 @@ impl State {
             meta_bytes: parts.meta.iter().map(|(key, value)| (key.len() + value.value.len()) as u64).sum(),
             meta: Arc::new(parts.meta.into_iter().collect()),
             clients: Arc::new(clients::Clients::of_list(parts.clients)),
+            access: Arc::new(parts.access),
+            audit: Arc::new(parts.audit),
         };
         if state.lengths() != lengths {
             return Err(Broken { invariant: Invariant::KeysUnique, object: "snapshot".to_owned() });

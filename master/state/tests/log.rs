@@ -7,6 +7,7 @@ mod reports;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dm_access::{Change, Digest, Role, audit::Record};
 use dm_model::{
     BinlogPosition, ClusterId, Epoch, Incarnation, Location, MasterName, Revision, SessionId, Stage, SubtaskId,
     UnitKind, UnixMillis,
@@ -30,7 +31,7 @@ type Seed = (u8, usize, usize, usize, Option<(u8, u64)>);
 
 fn seeds() -> impl Strategy<Value = Vec<Seed>> {
     let client = prop::option::weighted(0.2, (0..3u8, 1..40u64));
-    prop::collection::vec((0..47u8, 0..4usize, 0..4usize, 0..4usize, client), 1..120)
+    prop::collection::vec((0..49u8, 0..4usize, 0..4usize, 0..4usize, client), 1..120)
 }
 
 fn entry(seed: &Seed, state: &State, time: i64) -> Entry {
@@ -152,10 +153,21 @@ fn command(kind: u8, a: usize, b: usize, c: usize, state: &State) -> Command {
             subtask: id,
         }),
         38 => Command::PutMeta(PutMeta { key: a.to_string(), value: vec![b as u8] }),
+        47.. => access_command(a, b, state),
         40.. => shard_command(kind, a, b, state),
         _ if c == 0 => Command::DeleteMeta(DeleteMeta { key: a.to_string() }),
         _ => Command::CasMeta(CasMeta { key: a.to_string(), expect: Some(vec![b as u8]), value: vec![c as u8] }),
     }
+}
+
+fn access_command(a: usize, b: usize, state: &State) -> Command {
+    let change = match b {
+        _ if state.cluster().version < 4 => return Command::SetClusterVersion(SetClusterVersion { version: 4 }),
+        0 => return Command::PutAuditRecord(PutAuditRecord { record: Record { id: a as u64, ..Record::default() } }),
+        1 => Change::Revoke { name: a.to_string() },
+        _ => Change::Grant { name: a.to_string(), role: Role::Admin, token: None },
+    };
+    Command::ChangeAccess(ChangeAccess { changes: vec![change], key: Digest::default() })
 }
 
 fn shard_command(kind: u8, a: usize, b: usize, state: &State) -> Command {

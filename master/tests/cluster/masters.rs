@@ -1,12 +1,11 @@
 //! Masters on loopback ports, each with a folder of its own.
 
-use std::{collections::BTreeMap, net::TcpListener, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::TcpListener, time::Duration};
 
 use dm_config::master::InitialMembership;
 use dm_master::{
     BootOptions, Error, RunningMaster,
-    authorization::{Authority, EveryoneAdmitted},
-    context::Context,
+    context::{Context, access::AccessOptions},
 };
 use dm_model::MasterName;
 use dm_proto::{
@@ -52,14 +51,14 @@ fn free_addr() -> String {
 
 impl Masters {
     pub(crate) async fn start(n: usize, session_ttl: Duration) -> Self {
-        Self::start_with(n, session_ttl, Arc::new(EveryoneAdmitted), |_| COMMAND_VERSION).await
+        Self::start_with(n, session_ttl, None, |_| COMMAND_VERSION).await
     }
 
     /// `level`: the newest cluster version that each master says it knows, by its number from 1.
     pub(crate) async fn start_with(
         n: usize,
         session_ttl: Duration,
-        authority: Arc<dyn Authority>,
+        admin_token: Option<dm_access::Digest>,
         level: impl Fn(usize) -> u32,
     ) -> Self {
         let folder = tempfile::tempdir().unwrap();
@@ -82,7 +81,7 @@ impl Masters {
                 secret_key: None,
                 session_ttl,
                 tls: None,
-                authority: Arc::clone(&authority),
+                access: AccessOptions { admin_token, ..AccessOptions::default() },
                 knows_version: level(at),
                 config_text: String::new(),
             };

@@ -59,6 +59,7 @@ async fn a_terminal_gets_a_prompt_and_progress_bars() -> Result<()> {
     let mut terminal = Command::new("script")
         .args(["-qefc", &command, "/dev/null"])
         .envs([("TERM", "xterm"), ("DM_MASTER_ADDR", "")])
+        .env("XDG_STATE_HOME", shop.folder())
         .current_dir(shop.folder())
         .stdin(Stdio::piped())
         .stdout(File::create(&screen)?)

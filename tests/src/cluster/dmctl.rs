@@ -106,6 +106,8 @@ pub async fn run_program(program: &str, args: &[&str], input: &str, folder: &Pat
     let mut child = Command::new(binary(program)?)
         .args(args)
         .env_remove("DM_MASTER_ADDR")
+        .env_remove("DM_TOKEN")
+        .env("XDG_STATE_HOME", folder)
         .current_dir(folder)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

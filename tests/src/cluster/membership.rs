@@ -32,7 +32,7 @@ impl Cluster {
             format!("--join={}", others.join(",")),
         ];
         args.extend(self.options.tls_args.iter().chain(&self.options.master_args).cloned());
-        let process = Process::start(&self.folder, name, "dm-master", &args, &[])?;
+        let process = Process::start(&self.folder, name, "dm-master", &args, &self.options.master_env)?;
         self.masters.insert(name.to_owned(), place);
         self.processes.insert(name.to_owned(), process);
         Ok(())

@@ -26,6 +26,7 @@ const fn law(name: &'static str, purity: Purity, may_use: &'static [&'static str
 /// The table. Layers from the words at the bottom to the processes.
 pub const LAWS: &[Law] = &[
     law("dm-model", Pure, &[]),
+    law("dm-access", Pure, &["dm-model"]),
     law("dm-rules", Pure, &["dm-model"]),
     law("dm-config", Pure, &["dm-model", "dm-rules", "dm-expression"]),
     law("dm-ddl", Pure, &["dm-model", "dm-rules"]),
@@ -52,8 +53,8 @@ pub const LAWS: &[Law] = &[
         ],
     ),
     law("dm-runtime", Io, &["dm-model"]),
-    law("dm-state", Pure, &["dm-model", "dm-shard"]),
-    law("dm-raft", Io, &["dm-model", "dm-state", "dm-proto", "dm-runtime"]),
+    law("dm-state", Pure, &["dm-access", "dm-model", "dm-shard"]),
+    law("dm-raft", Io, &["dm-access", "dm-model", "dm-state", "dm-proto", "dm-runtime"]),
     law("dm-binlog", Pure, &["dm-model"]),
     law("dm-row", Pure, &["dm-expression", "dm-model", "dm-ddl", "dm-binlog"]),
     law("dm-snapshot", Pure, &["dm-fence", "dm-model", "dm-ddl", "dm-binlog", "dm-row"]),
@@ -100,6 +101,7 @@ pub const LAWS: &[Law] = &[
             "dm-model",
             "dm-rules",
             "dm-config",
+            "dm-access",
             "dm-ddl",
             "dm-translate",
             "dm-checkpoint",
@@ -121,6 +123,7 @@ pub const LAWS: &[Law] = &[
             "dm-model",
             "dm-rules",
             "dm-config",
+            "dm-access",
             "dm-ddl",
             "dm-translate",
             "dm-checkpoint",
@@ -142,7 +145,17 @@ pub const LAWS: &[Law] = &[
     law(
         "dmctl",
         Io,
-        &["dm-validation", "dm-model", "dm-config", "dm-ddl", "dm-migration", "dm-mysql", "dm-proto", "dm-runtime"],
+        &[
+            "dm-access",
+            "dm-validation",
+            "dm-model",
+            "dm-config",
+            "dm-ddl",
+            "dm-migration",
+            "dm-mysql",
+            "dm-proto",
+            "dm-runtime",
+        ],
     ),
 ];
 

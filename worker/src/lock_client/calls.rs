@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dm_model::{Epoch, SubtaskId};
 use dm_proto::session::{LockRequest, session_client::SessionClient};
+use dm_runtime::token::Bearer;
 use dm_shard::{LockAnswer, ShardReport};
 use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::{
@@ -98,7 +99,8 @@ pub async fn ask_leader(mut leader: watch::Receiver<Option<Channel>>, question: 
 }
 
 async fn call(channel: Channel, question: &LockQuestion) -> Result<Option<LockAnswer>, Status> {
-    let mut client = SessionClient::new(channel).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
+    let mut client = SessionClient::with_interceptor(channel, Bearer::of_cluster())
+        .max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
     let mut request = LockRequest {
         task: question.id.task.to_string(),
         source: question.id.source.to_string(),

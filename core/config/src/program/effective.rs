@@ -18,6 +18,8 @@ impl master::ResolvedMaster {
         file.set("name", self.name.as_str());
         file.set("master-addr", self.master_addr.as_str());
         file.set("advertise-addr", self.advertise_addr.as_str());
+        file.set("web-addr", self.web_addr.as_deref().unwrap_or_default());
+        file.set("allowed-hosts", self.allowed_hosts.clone());
         file.set("peer-urls", self.peer_urls.join(","));
         file.set("advertise-peer-urls", self.advertise_peer_urls.join(","));
         file.set("data-dir", self.data_dir.as_str());

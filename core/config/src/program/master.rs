@@ -33,6 +33,12 @@ pub struct Config {
     pub master_addr: Option<String>,
     /// The address at which dmctl and workers reach this master. Default: the value of `master-addr`.
     pub advertise_addr: Option<String>,
+    /// A second listen address for the console and the HTTP API. It always requires a token, and never a client
+    /// certificate. Default: none.
+    pub web_addr: Option<String>,
+    /// Host names under which browsers and HTTP clients reach this master without TLS, besides IP addresses, `localhost`
+    /// and the advertised addresses. Other names are refused to prevent DNS rebinding. Default: none.
+    pub allowed_hosts: Option<Vec<String>>,
     /// The listen URL for Raft traffic. Default: `http://127.0.0.1:8291`.
     pub peer_urls: Option<String>,
     /// The URL at which other masters reach this one. Default: the value of `peer-urls`.
@@ -100,6 +106,8 @@ pub struct ResolvedMaster {
     pub master_addr: String,
     /// `host:port` that clients and workers use.
     pub advertise_addr: String,
+    pub web_addr: Option<String>,
+    pub allowed_hosts: Vec<String>,
     /// URLs to listen on for other masters.
     pub peer_urls: Vec<String>,
     pub advertise_peer_urls: Vec<String>,
@@ -143,6 +151,8 @@ pub const LONG_FLAGS: &[&str] = &[
     "name",
     "master-addr",
     "advertise-addr",
+    "web-addr",
+    "allowed-hosts",
     "peer-urls",
     "advertise-peer-urls",
     "data-dir",
@@ -180,6 +190,8 @@ const KEYS: Keys = Keys {
         "name",
         "master-addr",
         "advertise-addr",
+        "web-addr",
+        "allowed-hosts",
         "peer-urls",
         "advertise-peer-urls",
         "data-dir",
@@ -231,6 +243,8 @@ impl Config {
         overlay(&mut self.name, flags.name);
         overlay(&mut self.master_addr, flags.master_addr);
         overlay(&mut self.advertise_addr, flags.advertise_addr);
+        overlay(&mut self.web_addr, flags.web_addr);
+        overlay(&mut self.allowed_hosts, flags.allowed_hosts);
         overlay(&mut self.peer_urls, flags.peer_urls);
         overlay(&mut self.advertise_peer_urls, flags.advertise_peer_urls);
         overlay(&mut self.data_dir, flags.data_dir);
@@ -297,6 +311,8 @@ impl Config {
             name,
             master_addr: bare,
             advertise_addr: advertise,
+            web_addr: set(self.web_addr),
+            allowed_hosts: self.allowed_hosts.unwrap_or_default(),
             peer_urls,
             advertise_peer_urls,
             membership,

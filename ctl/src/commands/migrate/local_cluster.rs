@@ -2,6 +2,8 @@
 //!
 //! They exit when their standard input is closed, so they never outlive dmctl. They get passwords only over gRPC. The
 //! lock on the state directory is released by the kernel, so nothing is stale after a crash or a reboot.
+//!
+//! Other users of the machine can reach the ports, so each run closes them with new tokens (ADR 49).
 
 use std::{
     env,
@@ -14,9 +16,14 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
+use dm_access::{new_token, session::link_token};
 use dm_migration::code::{LOCAL_CLUSTER, PORT_IN_USE, STATE_IN_USE, refusal};
 use dm_proto::pb::{ListMemberRequest, members::Member};
-use dm_runtime::shutdown::{DRAIN_LIMIT, EXIT_WITH_PARENT_ENV};
+use dm_runtime::{
+    serve::READY_FILE_ENV,
+    shutdown::{DRAIN_LIMIT, EXIT_WITH_PARENT_ENV},
+    token::{ADMIN_TOKEN_ENV, Bearer, CLUSTER_TOKEN_ENV},
+};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
@@ -30,7 +37,13 @@ use super::{
     login::{SOURCE_PASSWORD_ENV, TARGET_PASSWORD_ENV},
     submit::{self, Master},
 };
-use crate::{app::Globals, commands::connect};
+use crate::{
+    app::Globals,
+    args::concealed::ARGUMENTS_ENV,
+    client::local_token::{self, TokenFile, state_home},
+    commands::connect,
+    out,
+};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(40);
 /// Includes the expiry of a killed worker's session.
@@ -39,11 +52,16 @@ const START_TIMEOUT: Duration = Duration::from_secs(90);
 const PORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Holds the name of the task that the directory belongs to.
 const OWNER_FILE: &str = "task-name";
+/// Exists once the master has bound its port.
+const READY_FILE: &str = "master-ready";
 
 pub(super) struct LocalCluster {
     task: String,
     directory: PathBuf,
     port: u16,
+    admin_token: String,
+    cluster_token: String,
+    token_file: Option<TokenFile>,
     /// In the order of their start.
     children: Vec<Program>,
     _lock: File,
@@ -72,11 +90,29 @@ impl LocalCluster {
                 sleep(POLL_INTERVAL).await;
             }
         }
-        Ok(Self { task: task.to_owned(), directory, port, children: Vec::new(), _lock: lock })
+        Ok(Self {
+            task: task.to_owned(),
+            directory,
+            port,
+            admin_token: new_token(rand::random()),
+            cluster_token: new_token(rand::random()),
+            token_file: None,
+            children: Vec::new(),
+            _lock: lock,
+        })
     }
 
     pub(super) fn master_addr(&self) -> String {
         format!("127.0.0.1:{}", self.port)
+    }
+
+    pub(super) fn bearer(&self) -> Bearer {
+        Bearer::new(&self.admin_token)
+    }
+
+    /// A link that logs its visitor in to the console.
+    pub(super) fn console_url(&self) -> String {
+        format!("http://{}/dashboard/?token={}", self.master_addr(), link_token(&self.admin_token))
     }
 
     pub(super) fn directory(&self) -> &Path {
@@ -89,16 +125,33 @@ impl LocalCluster {
         let (name, addr) = (format!("migrate-{}", self.task), self.master_addr());
         // It has no peers, so any port will do for Raft.
         let flags = ["--name", &name, "--master-addr", &addr, "--peer-urls=127.0.0.1:0", "--data-dir=master"];
+        let ready = self.directory.join(READY_FILE);
+        if ready.exists() {
+            fs::remove_file(&ready).context("write to the state directory")?;
+        }
         self.spawn("dm-master", &flags)?;
+        // Somebody else may have taken the port since it was checked, and must not receive the token.
+        self.wait_until(async || ready.exists().then_some(())).await?;
+        self.token_file = Some(self.share_token()?);
         self.wait_until(async || {
             let mut master = connect(globals).await.ok()?;
-            // Another migration may have taken the port since it was checked.
-            let is_ours = |member: &Member| matches!(member, Member::Leader(leader) if leader.name == name);
-            let is_ready =
-                members(&mut master).await.iter().any(is_ours) && submit::stored_files(&mut master).await.is_ok();
-            is_ready.then_some(master)
+            submit::stored_files(&mut master).await.is_ok().then_some(master)
         })
         .await
+    }
+
+    /// Lets this user's other dmctl commands in.
+    fn share_token(&self) -> Result<TokenFile> {
+        if let Some(Ok(file)) = local_token::path(self.port).map(|path| TokenFile::create(path, &self.admin_token)) {
+            return Ok(file);
+        }
+        let path = self.directory.join("token");
+        out::complain(&format!(
+            "Warning: no writable home directory; other dmctl commands need --token-file {}
+",
+            path.display()
+        ));
+        TokenFile::create(path, &self.admin_token).context("write to the state directory")
     }
 
     /// Returns when the worker has a session.
@@ -135,7 +188,9 @@ impl LocalCluster {
         let (path, log) = (env::current_exe()?.with_file_name(name), self.directory.join(format!("{name}.log")));
         let file = File::options().create(true).append(true).open(&log).context("open the log file")?;
         let environment = env::vars_os().filter(|(key, _)| {
-            ![SOURCE_PASSWORD_ENV, TARGET_PASSWORD_ENV].iter().any(|it| key.to_string_lossy().starts_with(it))
+            ![ARGUMENTS_ENV, SOURCE_PASSWORD_ENV, TARGET_PASSWORD_ENV]
+                .iter()
+                .any(|it| key.to_string_lossy().starts_with(it))
         });
         let mut child = Command::new(&path)
             .args(flags)
@@ -143,6 +198,9 @@ impl LocalCluster {
             .env_clear()
             .envs(environment)
             .env(EXIT_WITH_PARENT_ENV, "1")
+            .env(READY_FILE_ENV, READY_FILE)
+            .env(ADMIN_TOKEN_ENV, &self.admin_token)
+            .env(CLUSTER_TOKEN_ENV, &self.cluster_token)
             .stdin(Stdio::piped())
             .stdout(file.try_clone()?)
             .stderr(file)
@@ -170,12 +228,6 @@ impl LocalCluster {
     }
 }
 
-/// As in the XDG Base Directory Specification.
-fn state_home() -> Option<PathBuf> {
-    let named = env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
-    named.or_else(|| Some(env::home_dir()?.join(".local/state")))
-}
-
 fn lock(directory: &Path, task: &str) -> Result<File> {
     let shown = directory.display();
     let unusable = |error: std::io::Error| {
@@ -196,6 +248,6 @@ fn lock(directory: &Path, task: &str) -> Result<File> {
 
 /// Empty if the master does not answer.
 async fn members(master: &mut Master) -> Vec<Member> {
-    let response = master.list_member(ListMemberRequest { leader: true, worker: true, ..Default::default() }).await;
+    let response = master.list_member(ListMemberRequest { worker: true, ..Default::default() }).await;
     response.into_iter().flat_map(|it| it.into_inner().members).filter_map(|it| it.member).collect()
 }

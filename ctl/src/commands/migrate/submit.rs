@@ -12,12 +12,12 @@ use dm_proto::pb::{
     ListConfigsRequest, ListConfigsResponse, OperateSourceRequest, OperateTaskRequest, SourceOp, StartTaskRequest,
     StartTaskResponse, TaskOp, UpdateTaskRequest, master_client::MasterClient,
 };
-use tonic::transport::Channel;
+use dm_runtime::token::TokenChannel;
 
 use super::screen::{Screen, printable};
 use crate::{commands::rpc, files::inline_tls, view};
 
-pub(super) type Master = MasterClient<Channel>;
+pub(super) type Master = MasterClient<TokenChannel>;
 
 pub(super) async fn stored_files(master: &mut Master) -> Result<ListConfigsResponse> {
     let response = rpc(master.list_configs(ListConfigsRequest {}).await)?;

@@ -4,8 +4,8 @@ use std::{io::IsTerminal, pin::pin, time::Duration};
 
 use anyhow::Result;
 use dm_proto::pb::{CheckProgressRequest, CheckTaskRequest, master_client::MasterClient};
+use dm_runtime::token::TokenChannel;
 use indicatif::{ProgressBar, ProgressStyle};
-use tonic::transport::Channel;
 
 use crate::{
     app::Globals,
@@ -36,7 +36,7 @@ pub(crate) async fn run(globals: &Globals, args: CheckTask) -> Result<CommandOut
 
 /// Waits for a request that runs the precheck. On a terminal, a bar shows how far it has come.
 pub(crate) async fn with_progress<T>(
-    mut master: MasterClient<Channel>,
+    mut master: MasterClient<TokenChannel>,
     file: &str,
     request: impl Future<Output = T>,
 ) -> T {

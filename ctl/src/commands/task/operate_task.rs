@@ -7,8 +7,8 @@ use dm_proto::pb::{
     CommonWorkerResponse, OperateTaskRequest, OperateTaskResponse, QueryStatusListRequest, TaskOp,
     master_client::MasterClient,
 };
+use dm_runtime::token::TokenChannel;
 use serde::Serialize;
-use tonic::transport::Channel;
 
 use crate::{
     app::Globals,
@@ -48,7 +48,7 @@ fn view(op: TaskOp, task: &str, response: &OperateTaskResponse) -> String {
     outcome::per_source(response.result, &response.msg, &response.sources, &done)
 }
 
-async fn operate(client: &mut MasterClient<Channel>, request: OperateTaskRequest) -> Result<OperateTaskResponse> {
+async fn operate(client: &mut MasterClient<TokenChannel>, request: OperateTaskRequest) -> Result<OperateTaskResponse> {
     rpc(client.operate_task(request).await)
 }
 
@@ -94,7 +94,7 @@ impl From<CommonWorkerResponse> for OneSource {
 
 async fn of_source(
     globals: &Globals,
-    client: &mut MasterClient<Channel>,
+    client: &mut MasterClient<TokenChannel>,
     op: TaskOp,
     source: &str,
     batch_size: usize,

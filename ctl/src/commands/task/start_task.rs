@@ -3,7 +3,7 @@
 use anyhow::Result;
 use dm_config::TaskConfig;
 use dm_proto::pb::{StartTaskRequest, StartTaskResponse, master_client::MasterClient};
-use tonic::transport::Channel;
+use dm_runtime::token::TokenChannel;
 
 use super::check_task::with_progress;
 use crate::{
@@ -47,7 +47,7 @@ pub(crate) fn output(globals: &Globals, task_text: &str, response: &StartTaskRes
 /// The plan for a takeover from DM is printed before the master may carry it out. It goes to standard error, because the answer
 /// must stay DM's.
 pub(crate) async fn start(
-    master: &MasterClient<Channel>,
+    master: &MasterClient<TokenChannel>,
     file: &str,
     request: StartTaskRequest,
 ) -> Result<StartTaskResponse> {

@@ -15,7 +15,7 @@ use openraft::{
 };
 use tokio::{net::TcpListener, sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
-use tonic::service::Routes;
+use tonic::service::{Routes, interceptor::InterceptedService};
 
 use super::{
     InitialCluster, Leadership, Listen, Node, NodeOptions, NodeStart, Shared, health, identity, leadership,
@@ -25,7 +25,7 @@ use crate::{
     disk::Disk,
     error::Error,
     log_store::{self, LogStore, StoreIdentity, writer},
-    network::{self, MAX_MESSAGE_BYTES, Peers, Traffic, client::Factory, server::PeerService},
+    network::{self, MAX_MESSAGE_BYTES, Peers, Traffic, client::Factory, gate::Gate, server::PeerService},
     snapshot_store::SnapshotStore,
     state_machine::{Machine, Raft},
     types::{MasterNode, TypeConfig},
@@ -352,10 +352,12 @@ async fn become_voter(raft: Raft, peers: Arc<Peers>, stop: CancellationToken) {
 
 /// Serves peers until `stop`. Then the remaining connections are dropped.
 async fn answer_peers(listener: TcpListener, service: PeerService, tls: Option<Tls>, stop: CancellationToken) {
+    let gate = Gate { applied: Arc::clone(&service.applied), has_tls: tls.is_some() };
     let service = RaftPeerServer::new(service)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let shutdown = Shutdown { drain: stop, kill: CancellationToken::new() };
     let _connections = shutdown.kill.clone().drop_guard();
-    serve::serve_peers(listener, Routes::new(service).into_axum_router(), tls, shutdown).await;
+    serve::serve_peers(listener, Routes::new(InterceptedService::new(service, gate)).into_axum_router(), tls, shutdown)
+        .await;
 }

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use super::select;
-use crate::{api::ApiError, context::Context, leader_state::LeaderState};
+use crate::{api::ApiError, authorization::members::to_worker, context::Context, leader_state::LeaderState};
 
 /// How long a worker may take to answer.
 const WORKER_LIMIT: Duration = Duration::from_secs(5);
@@ -42,6 +42,6 @@ async fn fetch(context: &Context, state: &State, id: &SubtaskId) -> Result<Vec<R
     let mut client =
         WorkerClient::new(context.channel(&worker.addr)?).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
     let request = ShowRefusedRowsRequest { task: id.task.to_string(), sources: vec![id.source.to_string()] };
-    let answer = timeout(WORKER_LIMIT, client.show_refused_rows(request)).await;
+    let answer = timeout(WORKER_LIMIT, client.show_refused_rows(to_worker(state, &worker.name, request))).await;
     Ok(answer.map_err(|_| Status::deadline_exceeded(format!("no answer from {}", worker.addr)))??.into_inner().rows)
 }

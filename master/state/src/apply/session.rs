@@ -119,7 +119,7 @@ impl Transition for RetireWorker {
 
 impl Transition for OpenSession {
     fn subject(&self) -> String {
-        format!("{} {}", self.worker, self.instance_uuid)
+        self.worker.to_string()
     }
 
     fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {

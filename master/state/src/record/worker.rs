@@ -21,7 +21,7 @@ pub struct Worker {
 pub struct Session {
     pub id: SessionId,
     pub worker: WorkerName,
-    /// Every start of the worker process has a new one.
+    /// Every start of the worker process has a new one. It is the token of the worker's port, so it is never displayed.
     pub instance_uuid: String,
     pub addr: String,
     /// The worker program's version text.

@@ -1,6 +1,10 @@
 //! Examples of every kind of command: one in which every field is set, and one for each choice inside it. In this order
 //! most of them are accepted.
 
+use dm_access::{
+    Change, Digest, Role,
+    audit::{Outcome, Record},
+};
 use dm_model::{
     BinlogPosition, ClusterId, Epoch, Flavor, GtidSet, Incarnation, Location, MasterName, Revision, SessionId,
     SourceId, Stage, SubtaskId, TaskName, UnitKind, WorkerName,
@@ -175,7 +179,17 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
     }
     all.push(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
     all.extend(super::shards::examples(fill));
+    all.push(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
+    all.extend(access(fill));
     all
+}
+
+fn access(fill: &Fill) -> [Command; 2] {
+    let key = Digest::of(&fill.text);
+    let changes = vec![Change::Grant { name: "ada".into(), role: Role::Admin, token: Some(key) }];
+    let record =
+        Record { id: fill.number, command: fill.text.clone(), outcome: Outcome::Failed(7), ..Record::default() };
+    [Command::ChangeAccess(ChangeAccess { changes, key }), Command::PutAuditRecord(PutAuditRecord { record })]
 }
 
 fn reports(fill: &Fill, epoch: Epoch) -> Vec<ProgressReport> {

@@ -26,6 +26,9 @@ pub(super) fn full(fill: &Fill) -> Parts {
     let time = UnixMillis(fill.number.cast_signed());
     let config = ConfigText::new(text());
     Parts {
+        // Omitted while empty, so that masters of version 3 can read the snapshot.
+        access: Default::default(),
+        audit: Default::default(),
         applied: revision,
         cluster: ClusterRecord {
             id: Some(ClusterId(text())),

@@ -1,0 +1,124 @@
+//! Decides about one request, from the replicated rules and the settings of one master.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{digest::Digest, error::Denial, role::Role, rules::Rules};
+
+/// What a caller has proved. Its role is looked up again for each decision.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum Identity {
+    /// Has no token where one is always required, so it has no role even without rules.
+    #[default]
+    Stranger,
+    Anonymous,
+    /// The common name, followed by the subject alternative names.
+    Certificate(Vec<String>),
+    /// The name of a token in the rules.
+    Token(String),
+    /// Holds `DM_ADMIN_TOKEN`.
+    AdminToken,
+    /// Holds `DM_CLUSTER_TOKEN`.
+    ClusterToken,
+    /// The named master, acting on its own behalf.
+    Master(String),
+}
+
+/// Everything that decisions depend on.
+#[derive(Debug, Clone, Copy)]
+pub struct Policy<'a> {
+    pub rules: &'a Rules,
+    pub admin_token: Option<Digest>,
+    pub cluster_token: Option<Digest>,
+    pub has_tls: bool,
+}
+
+impl Policy<'_> {
+    /// Whether every client is an admin, as in DM.
+    pub fn is_open(&self) -> bool {
+        self.rules.is_empty() && self.admin_token.is_none()
+    }
+
+    /// Whether workers and masters must prove their membership.
+    pub fn authenticates_members(&self) -> bool {
+        self.cluster_token.is_some() || (self.has_tls && !self.rules.is_empty())
+    }
+
+    /// The holder of a token; `None` if the token is unknown.
+    pub fn identify(&self, token: &str) -> Option<Identity> {
+        let digest = Some(Digest::of(token));
+        if digest == self.cluster_token {
+            return Some(Identity::ClusterToken);
+        }
+        if digest == self.admin_token {
+            return Some(Identity::AdminToken);
+        }
+        let (name, _) = self.rules.grants().iter().find(|(_, grant)| grant.token == digest)?;
+        Some(Identity::Token(name.clone()))
+    }
+
+    /// The role with which a caller runs commands.
+    pub fn role(&self, identity: &Identity) -> Option<Role> {
+        if self.is_open() && *identity != Identity::Stranger { Some(Role::Admin) } else { self.granted(identity) }
+    }
+
+    /// The caller's name for messages and the audit log.
+    pub fn name<'a>(&self, identity: &'a Identity) -> Option<&'a str> {
+        match identity {
+            Identity::Stranger | Identity::Anonymous => None,
+            Identity::Certificate(names) => {
+                self.rules.of_certificate(names).map(|(name, _)| name).or(names.first().map(String::as_str))
+            }
+            Identity::Token(name) | Identity::Master(name) => Some(name),
+            Identity::AdminToken => Some("admin token"),
+            Identity::ClusterToken => Some("cluster token"),
+        }
+    }
+
+    /// Whether the caller may run the commands of `needed`.
+    pub fn allows(&self, identity: &Identity, needed: Role) -> bool {
+        if needed.is_member() && !self.authenticates_members() {
+            return *identity != Identity::Stranger;
+        }
+        let role = if needed.is_member() { self.granted(identity) } else { self.role(identity) };
+        role.is_some_and(|role| role.includes(needed))
+    }
+
+    /// As [`Self::allows`].
+    ///
+    /// # Errors
+    /// What the caller lacks.
+    pub fn require(&self, identity: &Identity, needed: Role) -> Result<(), Denial> {
+        match self.name(identity) {
+            _ if self.allows(identity, needed) => Ok(()),
+            _ if needed.is_member() => Err(Denial::NotMember { needed }),
+            Some(name) => Err(Denial::Role { caller: format!("{name:?}"), needed }),
+            None => Err(Denial::Unauthenticated),
+        }
+    }
+
+    /// What remains exposed to those who can reach the cluster's ports.
+    pub fn warning(&self) -> Option<&'static str> {
+        if self.is_open() {
+            Some(
+                "No access rules: everybody who can connect may do everything. Run: dmctl access create-token NAME --role admin",
+            )
+        } else if !self.authenticates_members() {
+            Some(
+                "Workers and masters are not authenticated: anybody who can connect may join as one and obtain passwords. \
+                 Set DM_CLUSTER_TOKEN on all of them, or use TLS with access rules.",
+            )
+        } else {
+            None
+        }
+    }
+
+    fn granted(&self, identity: &Identity) -> Option<Role> {
+        match identity {
+            Identity::Stranger | Identity::Anonymous => None,
+            Identity::Certificate(names) => self.rules.of_certificate(names).map(|(_, role)| role),
+            Identity::Token(name) => self.rules.grants().get(name).filter(|it| it.token.is_some()).map(|it| it.role),
+            Identity::AdminToken | Identity::Master(_) => Some(Role::Admin),
+            Identity::ClusterToken => Some(Role::Master),
+        }
+    }
+}

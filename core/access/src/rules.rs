@@ -1,0 +1,94 @@
+//! The replicated access rules. They are either empty or name an admin.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{digest::Digest, error::RuleError, role::Role};
+
+/// Every request with a token scans the rules.
+const MAX_RULES: usize = 1000;
+
+/// The roles of tokens and certificates, which share one namespace.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Rules {
+    grants: BTreeMap<String, Grant>,
+    /// Signs forwarded callers. It is set with the first rule.
+    pub(crate) key: Option<Digest>,
+}
+
+/// The rule for one name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grant {
+    pub role: Role,
+    /// `None` if the name is a certificate's.
+    pub token: Option<Digest>,
+}
+
+/// One edit of the rules.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change {
+    /// Adds a token, or sets the role of a certificate name.
+    Grant {
+        name: String,
+        role: Role,
+        token: Option<Digest>,
+    },
+    Revoke {
+        name: String,
+    },
+    /// Removes all rules.
+    Clear,
+}
+
+impl Rules {
+    /// Whether there is no rule.
+    pub fn is_empty(&self) -> bool {
+        self.grants.is_empty()
+    }
+
+    /// All rules by name.
+    pub fn grants(&self) -> &BTreeMap<String, Grant> {
+        &self.grants
+    }
+
+    /// The first of a certificate's names that has a rule, and its role.
+    pub fn of_certificate<'a>(&self, names: &'a [String]) -> Option<(&'a str, Role)> {
+        names.iter().find_map(|name| {
+            self.grants.get(name).filter(|grant| grant.token.is_none()).map(|grant| (name.as_str(), grant.role))
+        })
+    }
+
+    /// The rules after all `changes`. `key` must be random; it is used if these are the first rules.
+    ///
+    /// # Errors
+    /// A name is invalid, taken or unknown, or no admin would remain.
+    pub fn changed(&self, changes: &[Change], key: Digest) -> Result<Self, RuleError> {
+        let mut rules = Self { grants: self.grants.clone(), key: self.key.or(Some(key)) };
+        for change in changes {
+            match change {
+                Change::Grant { name, role, token } => rules.grant(name, Grant { role: *role, token: *token })?,
+                Change::Revoke { name } => {
+                    rules.grants.remove(name).ok_or_else(|| RuleError::Unknown { name: name.clone() })?;
+                }
+                Change::Clear => return Ok(Self::default()),
+            }
+        }
+        if rules.grants.values().any(|grant| grant.role == Role::Admin) { Ok(rules) } else { Err(RuleError::NoAdmin) }
+    }
+
+    fn grant(&mut self, name: &str, grant: Grant) -> Result<(), RuleError> {
+        let invalid = |reason: &str| Err(RuleError::Invalid { reason: reason.to_owned() });
+        if name.is_empty() || name.len() > 255 || name.contains(char::is_control) {
+            return invalid("a name must have 1 to 255 bytes and no control characters");
+        }
+        if grant.token.is_some() && grant.role.is_member() {
+            return invalid("a token's role must be viewer, operator or admin; members use DM_CLUSTER_TOKEN");
+        }
+        match self.grants.insert(name.to_owned(), grant) {
+            Some(old) if old.token.or(grant.token).is_some() => Err(RuleError::Exists { name: name.to_owned() }),
+            None if self.grants.len() > MAX_RULES => invalid(&format!("at most {MAX_RULES} rules are allowed")),
+            Some(_) | None => Ok(()),
+        }
+    }
+}

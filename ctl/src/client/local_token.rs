@@ -1,0 +1,56 @@
+//! The token of a running `dmctl migrate`, in a private file where the same user's other dmctl commands find it.
+//!
+//! Each run has a new token, so a file that is left behind grants nothing.
+
+use std::{
+    env,
+    fs::{self, DirBuilder, File},
+    io::{self, Write},
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+};
+
+use dm_runtime::token::Bearer;
+
+/// A token file, which is removed on drop.
+pub(crate) struct TokenFile(PathBuf);
+
+impl TokenFile {
+    /// Writes a file that only this user can read.
+    pub(crate) fn create(path: PathBuf, token: &str) -> io::Result<Self> {
+        DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(Path::new(".")))?;
+        // An existing file would keep its permissions, and might be a symbolic link.
+        let _absent = fs::remove_file(&path);
+        writeln!(File::options().write(true).create_new(true).mode(0o600).open(&path)?, "{token}")?;
+        Ok(Self(path))
+    }
+}
+
+impl Drop for TokenFile {
+    fn drop(&mut self) {
+        let _absent = fs::remove_file(&self.0);
+    }
+}
+
+/// Where the token for a loopback port is kept; `None` without a home directory.
+pub(crate) fn path(port: u16) -> Option<PathBuf> {
+    Some(state_home()?.join(format!("dm/tokens/{port}")))
+}
+
+/// The address and token of this user's migration at `addrs`. The address is always 127.0.0.1, because `localhost` may
+/// resolve to ::1, where another user can listen on the same port.
+pub(crate) fn find(addrs: &[String]) -> Option<(Vec<String>, Bearer)> {
+    let [addr] = addrs else { return None };
+    let (_, port) = addr
+        .trim_start_matches("http://")
+        .rsplit_once(':')
+        .filter(|(host, _)| ["127.0.0.1", "localhost"].contains(host))?;
+    let token = fs::read_to_string(path(port.parse().ok()?)?).ok()?;
+    Some((vec![format!("127.0.0.1:{port}")], Bearer::new(token.trim())))
+}
+
+/// As in the XDG Base Directory Specification.
+pub(crate) fn state_home() -> Option<PathBuf> {
+    let named = env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    named.or_else(|| Some(env::home_dir()?.join(".local/state")))
+}

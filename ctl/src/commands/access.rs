@@ -1,0 +1,47 @@
+//! `access` and `audit`.
+
+use anyhow::Result;
+use dm_proto::pb::{AccessOp, ChangeAccessRequest, ListAccessRequest, ListAuditRequest};
+
+use super::{CommandOutput, connect, rpc};
+use crate::{
+    app::Globals,
+    args::access::{AccessSubcommand, AuditArgs},
+    view,
+};
+
+pub(super) async fn run(globals: &Globals, command: AccessSubcommand) -> Result<CommandOutput> {
+    let (done, op, name, role) = match command {
+        AccessSubcommand::List => return list(globals).await,
+        AccessSubcommand::CreateToken { name, role } => (
+            format!("Created the {role} token {name}. Store it now; it cannot be shown again."),
+            AccessOp::CreateToken,
+            name,
+            role,
+        ),
+        AccessSubcommand::Grant { name, role } => {
+            (format!("Certificate {name} has the {role} role."), AccessOp::GrantCertificate, name, role)
+        }
+        AccessSubcommand::Revoke { name } => (format!("Revoked {name}."), AccessOp::RevokeAccess, name, String::new()),
+        AccessSubcommand::Disable { .. } => {
+            ("Removed all rules.".to_owned(), AccessOp::ClearAccess, String::new(), String::new())
+        }
+    };
+    let response = rpc(connect(globals).await?.change_access(ChangeAccessRequest { op: op.into(), name, role }).await)?;
+    let json = CommandOutput::json(&response, "pb.ChangeAccessResponse", response.result)?;
+    Ok(json.or_view(globals, || view::access::change(&response, &done)))
+}
+
+async fn list(globals: &Globals) -> Result<CommandOutput> {
+    let response = rpc(connect(globals).await?.list_access(ListAccessRequest {}).await)?;
+    let json = CommandOutput::json(&response, "pb.ListAccessResponse", response.result)?;
+    Ok(json.or_view(globals, || view::access::rules(response)))
+}
+
+pub(super) async fn audit(globals: &Globals, AuditArgs { task, search, limit }: AuditArgs) -> Result<CommandOutput> {
+    let request =
+        ListAuditRequest { task: task.unwrap_or_default(), search: search.unwrap_or_default(), offset: 0, limit };
+    let response = rpc(connect(globals).await?.list_audit(request).await)?;
+    let json = CommandOutput::json(&response, "pb.ListAuditResponse", response.result)?;
+    Ok(json.or_view(globals, || view::access::audit(response)))
+}

@@ -1,0 +1,90 @@
+//! `access` and `audit`.
+
+use dm_access::{Change, Digest, Role, RuleError, audit::Record, members, new_token};
+use dm_proto::pb::{self, AccessOp};
+use dm_state::{Command, Rejection, command::ChangeAccess};
+
+use super::{ApiError, StateView, backup};
+use crate::{authorization::members::with_certificates, context::Context, leader_state::LeaderState};
+
+const DEFAULT_LIMIT: u32 = 50;
+
+pub(crate) async fn change(
+    context: &Context,
+    leading: &LeaderState,
+    request: pb::ChangeAccessRequest,
+) -> Result<pb::ChangeAccessResponse, ApiError> {
+    let token = if request.op() == AccessOp::CreateToken { new_token(rand::random()) } else { String::new() };
+    let change = parse(context, &request, &token).map_err(Rejection::from)?;
+    let state = leading.read().await?;
+    let members = with_certificates(context, &state).await;
+    let members::Plan { changes, mut notes } =
+        members::plan(state.access_rules(), change, &members).map_err(Rejection::from)?;
+    leading
+        .propose(Command::ChangeAccess(ChangeAccess { changes, key: Digest::of(&new_token(rand::random())) }))
+        .await?;
+    if context.access.policy(&state).is_open() && request.op() != AccessOp::ClearAccess {
+        notes.push("Access control is now on: every client needs a token or a certificate with a role.".to_owned());
+    }
+    notes.extend(context.access.policy(&context.cluster.local()).warning().map(str::to_owned));
+    Ok(pb::ChangeAccessResponse { result: true, msg: String::new(), token, notes })
+}
+
+fn parse(context: &Context, request: &pb::ChangeAccessRequest, token: &str) -> Result<Change, RuleError> {
+    let invalid = |reason: &str| RuleError::Invalid { reason: reason.to_owned() };
+    let role =
+        Role::parse(&request.role).ok_or_else(|| invalid("the roles are viewer, operator, admin, worker and master"));
+    let name = request.name.clone();
+    match request.op() {
+        AccessOp::CreateToken => Ok(Change::Grant { name, role: role?, token: Some(Digest::of(token)) }),
+        AccessOp::GrantCertificate if context.is_encrypted => Ok(Change::Grant { name, role: role?, token: None }),
+        AccessOp::GrantCertificate => Err(invalid("clients have no certificates without TLS; use create-token")),
+        AccessOp::RevokeAccess => Ok(Change::Revoke { name }),
+        AccessOp::ClearAccess => Ok(Change::Clear),
+        AccessOp::InvalidAccessOp => Err(invalid("the operation is missing")),
+    }
+}
+
+pub(crate) fn list(
+    context: &Context,
+    view: &StateView,
+    _: pb::ListAccessRequest,
+) -> Result<pb::ListAccessResponse, ApiError> {
+    let policy = context.access.policy(view.state());
+    let rules = policy.rules.grants().iter().map(|(name, grant)| pb::AccessRule {
+        name: name.clone(),
+        kind: if grant.token.is_some() { "token" } else { "certificate" }.to_owned(),
+        role: grant.role.to_string(),
+    });
+    let admin_token =
+        policy.admin_token.map(|_| format!("Master {} accepts its DM_ADMIN_TOKEN as an admin.", context.name));
+    let notes = admin_token.into_iter().chain(policy.warning().map(str::to_owned)).collect();
+    Ok(pb::ListAccessResponse { result: true, msg: view.note(), rules: rules.collect(), notes })
+}
+
+pub(crate) fn audit(
+    _: &Context,
+    view: &StateView,
+    request: pb::ListAuditRequest,
+) -> Result<pb::ListAuditResponse, ApiError> {
+    let found = view.state().audit_log().search(&request.task, &request.search);
+    let total = u32::try_from(found.len()).unwrap_or(u32::MAX);
+    let limit = if request.limit == 0 { DEFAULT_LIMIT } else { request.limit };
+    let records = found.into_iter().skip(request.offset as usize).take(limit as usize).map(message).collect();
+    Ok(pb::ListAuditResponse { result: true, msg: view.note(), records, total })
+}
+
+fn message(record: &Record) -> pb::AuditRecord {
+    pb::AuditRecord {
+        time_ms: record.time.0,
+        time: backup::time(record.time),
+        caller: record.caller.clone(),
+        role: record.role.map(|role| role.to_string()).unwrap_or_default(),
+        address: record.address.clone(),
+        interface: record.interface.as_str().to_owned(),
+        command: record.command.clone(),
+        task: record.task.clone(),
+        outcome: record.outcome.as_str().to_owned(),
+        error_code: record.outcome.code(),
+    }
+}

@@ -1,0 +1,232 @@
+//! The first step of every request on a master's client ports, before its body is read.
+//!
+//! It refuses cross-site writes and unknown host names, and adds the [`Caller`] to the request's extensions. HTTP
+//! requests need at least the viewer role here; gRPC methods check their own roles.
+
+use std::{borrow::Cow, net::SocketAddr, time::Duration};
+
+use axum::{
+    Router,
+    extract::{ConnectInfo, Request, State},
+    http::{HeaderValue, Method, StatusCode, Version, header, request::Parts},
+    middleware::{self, Next},
+    response::{IntoResponse, Redirect, Response},
+};
+use dm_access::{Denial, Identity, Role, audit::Interface, browser, forwarded::Client, session};
+use dm_runtime::{clock, serve::PeerNames, token};
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use tokio::time::timeout;
+
+use super::{CALLER_HEADER, Caller, login};
+use crate::{context::Context, error::Error};
+
+/// Probes and Prometheus use any host name and no token.
+const MONITORING_PATHS: [&str; 2] = ["/status", "/metrics"];
+/// These reveal nothing about the cluster.
+const PUBLIC_PATHS: [&str; 6] =
+    ["/", "/favicon.ico", "/dashboard/login", "/dashboard/logout", "/api/v1/docs", "/api/v1/dm.json"];
+/// How long a follower tries to learn of a rule that was created a moment ago.
+const CATCH_UP_LIMIT: Duration = Duration::from_secs(1);
+
+/// A port for clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Port {
+    /// `master-addr`.
+    Main,
+    /// `web-addr`: only the console and the HTTP API, and only with a token.
+    Web,
+}
+
+/// Puts the guard in front of all routes of `router`, and of its fallback.
+pub fn protect(router: Router, context: &Context, port: Port) -> Router {
+    router.layer(middleware::from_fn_with_state((context.clone(), port), guard))
+}
+
+async fn guard(State((context, port)): State<(Context, Port)>, request: Request, next: Next) -> Response {
+    let (mut head, body) = request.into_parts();
+    let visit = Visit { context: &context, port, head: &head };
+    if !visit.is_served() {
+        return (StatusCode::NOT_FOUND, "this port serves only the console and the HTTP API\n").into_response();
+    }
+    if visit.has_unknown_credentials() {
+        let _without_leader = timeout(CATCH_UP_LIMIT, context.cluster.read()).await;
+    }
+    if let Err(denial) = visit.check_browser() {
+        return visit.refuse(denial);
+    }
+    if let Some(response) = visit.follow_link() {
+        return response;
+    }
+    match visit.caller() {
+        Ok(caller) => head.extensions.insert(caller),
+        Err(denial) => return visit.refuse(denial),
+    };
+    next.run(Request::from_parts(head, body)).await
+}
+
+/// The head of one request.
+struct Visit<'a> {
+    context: &'a Context,
+    port: Port,
+    head: &'a Parts,
+}
+
+impl Visit<'_> {
+    /// A value that is not ASCII must not count as absent.
+    fn header(&self, name: &str) -> Option<&str> {
+        self.head.headers.get(name).map(|value| value.to_str().unwrap_or("?"))
+    }
+
+    fn is_under(&self, prefix: &str) -> bool {
+        self.head.uri.path().strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    }
+
+    fn is_monitoring(&self) -> bool {
+        MONITORING_PATHS.contains(&self.head.uri.path())
+    }
+
+    fn is_public(&self) -> bool {
+        self.is_monitoring() || self.is_under("/dashboard/assets") || PUBLIC_PATHS.contains(&self.head.uri.path())
+    }
+
+    fn is_served(&self) -> bool {
+        self.port == Port::Main
+            || ["/", "/status", "/dashboard", "/api", "/apis"].iter().any(|path| self.is_under(path))
+    }
+
+    /// The path has precedence, so that a content type cannot exempt an HTTP route from the checks.
+    fn interface(&self) -> Interface {
+        let is_grpc = self.head.version == Version::HTTP_2
+            && self.header("content-type").is_some_and(|kind| kind.starts_with("application/grpc"));
+        if self.is_under("/dashboard") {
+            Interface::Console
+        } else if is_grpc && !self.is_under("/api") && !self.is_under("/apis") {
+            Interface::Grpc
+        } else {
+            Interface::Http
+        }
+    }
+
+    fn bearer(&self) -> Option<&str> {
+        token::of_header(self.header("authorization")?)
+    }
+
+    fn token_holder(&self) -> Option<Identity> {
+        let token = self.bearer()?;
+        self.context.access.policy(&self.context.cluster.local()).identify(token)
+    }
+
+    fn connection(&self) -> Identity {
+        match (self.port, self.head.extensions.get::<PeerNames>()) {
+            (Port::Web, _) => Identity::Stranger,
+            (Port::Main, Some(names)) => Identity::Certificate(names.0.clone()),
+            (Port::Main, None) => Identity::Anonymous,
+        }
+    }
+
+    fn has_unknown_credentials(&self) -> bool {
+        if self.is_monitoring() || self.token_holder().is_some() {
+            return false;
+        }
+        let logs_in =
+            self.link_token().is_some() || (self.is_under("/dashboard/login") && self.head.method == Method::POST);
+        let lacks_rule =
+            || self.context.access.policy(&self.context.cluster.local()).role(&self.connection()).is_none();
+        logs_in || self.bearer().is_some() || (self.head.extensions.get::<PeerNames>().is_some() && lacks_rule())
+    }
+
+    fn check_browser(&self) -> Result<(), Denial> {
+        let host = self.head.uri.authority().map(|it| it.as_str()).or(self.header("host")).unwrap_or_default();
+        if !self.head.method.is_safe()
+            && browser::is_cross_site(self.header("sec-fetch-site"), self.header("origin"), host)
+        {
+            return Err(Denial::CrossSite);
+        }
+        // A rebound page fails certificate validation, has no token, and cannot speak HTTP/2 without TLS.
+        let cannot_be_rebound =
+            self.context.is_encrypted || self.interface() == Interface::Grpc || self.token_holder().is_some();
+        if cannot_be_rebound || self.is_monitoring() {
+            return Ok(());
+        }
+        let (state, options) = (self.context.cluster.local(), &self.context.access.options);
+        let own = options.allowed_hosts.iter().chain(&options.web_addr).chain([&self.context.advertise_addr]);
+        let known = own.chain(state.masters().map(|master| &master.addresses.client)).map(String::as_str);
+        if browser::is_known_host(host, known) {
+            Ok(())
+        } else {
+            Err(Denial::UnknownHost { host: format!("{host:.255}") })
+        }
+    }
+
+    fn caller(&self) -> Result<Caller, Denial> {
+        let (state, interface) = (self.context.cluster.local(), self.interface());
+        let policy = self.context.access.policy(&state);
+        let cookie =
+            (interface == Interface::Console).then(|| login::cookie(self.context, &self.head.headers)).flatten();
+        let session = cookie.map(|cookie| session::verify(&policy, &cookie, clock::wall()));
+        let identity = self.token_holder().or_else(|| session.clone()?.ok()).unwrap_or_else(|| self.connection());
+        let peer = self.head.extensions.get::<ConnectInfo<SocketAddr>>();
+        let address = peer.map(|peer| peer.0.ip().to_canonical().to_string()).unwrap_or_default();
+        let mut client = Client { identity, address, interface };
+        if interface == Interface::Grpc {
+            if let Some(header) = self.header(CALLER_HEADER) {
+                client = client.on_behalf_of(&policy, header)?;
+            }
+        } else if !self.is_public() {
+            let lost_session = session.clone().and_then(Result::err);
+            policy.require(&client.identity, Role::Viewer).map_err(|denial| lost_session.unwrap_or(denial))?;
+        }
+        Ok(Caller { has_session: matches!(session, Some(Ok(_))), ..Caller::new(&policy, client) })
+    }
+
+    fn link_token(&self) -> Option<Cow<'_, str>> {
+        let query = self.head.uri.query().filter(|_| self.head.method == Method::GET && self.is_under("/dashboard"))?;
+        Some(percent_decode_str(query.split('&').find_map(|pair| pair.strip_prefix("token="))?).decode_utf8_lossy())
+    }
+
+    /// Exchanges the token in a link for a cookie, and removes it from the address bar.
+    fn follow_link(&self) -> Option<Response> {
+        Some(match login::log_in(self.context, &self.link_token()?) {
+            Ok(cookie) => ([(header::SET_COOKIE, cookie)], Redirect::to(&self.page())).into_response(),
+            Err(_) => self.redirect_to_login("&reason=invalid"),
+        })
+    }
+
+    /// The page to return to after logging in. A form is not submitted again.
+    fn page(&self) -> String {
+        let pairs = self.head.uri.query().unwrap_or_default().split('&');
+        let query = pairs.filter(|pair| !pair.starts_with("token=")).collect::<Vec<_>>().join("&");
+        match (self.head.method.is_safe(), query.is_empty()) {
+            (false, _) => "/dashboard/".to_owned(),
+            (true, true) => self.head.uri.path().to_owned(),
+            (true, false) => format!("{}?{query}", self.head.uri.path()),
+        }
+    }
+
+    fn redirect_to_login(&self, reason: &str) -> Response {
+        let location = format!("/dashboard/login?next={}{reason}", utf8_percent_encode(&self.page(), NON_ALPHANUMERIC));
+        Redirect::to(&location).into_response()
+    }
+
+    fn refuse(&self, denial: Denial) -> Response {
+        self.context.metrics.access_denied();
+        let error = Error::from(denial.clone());
+        match (self.interface(), denial) {
+            (Interface::Grpc, _) => tonic::Status::from(error).into_http(),
+            (Interface::Console, Denial::Expired) => self.redirect_to_login("&reason=expired"),
+            (Interface::Console, Denial::Unauthenticated | Denial::Role { .. }) => self.redirect_to_login(""),
+            (Interface::Console, _) => (StatusCode::FORBIDDEN, error.text()).into_response(),
+            (Interface::Http, denial) => {
+                let body = serde_json::json!({ "error_msg": error.text(), "error_code": error.report().code });
+                let mut response =
+                    (StatusCode::FORBIDDEN, [(header::CONTENT_TYPE, "application/json")], body.to_string())
+                        .into_response();
+                if denial == Denial::Unauthenticated {
+                    *response.status_mut() = StatusCode::UNAUTHORIZED;
+                    response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+                }
+                response
+            }
+        }
+    }
+}

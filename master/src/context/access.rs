@@ -1,0 +1,64 @@
+//! The access settings of this process, and its audit records that are not replicated yet.
+
+use std::{
+    collections::VecDeque,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use dm_access::{
+    Digest, Policy,
+    audit::{Outcome, Record},
+};
+use dm_runtime::{tls::Tls, token};
+use dm_state::State;
+
+/// Further records are only in the log file.
+const MAX_BACKLOG: usize = 1000;
+/// Denied requests may not crowd out the others.
+const MAX_BACKLOG_DENIED: usize = 100;
+
+/// The settings that are not replicated.
+#[derive(Debug, Clone, Default)]
+pub struct AccessOptions {
+    /// From `DM_ADMIN_TOKEN`.
+    pub admin_token: Option<Digest>,
+    pub allowed_hosts: Vec<String>,
+    pub web_addr: Option<String>,
+    /// Whether `master-addr` is reachable only from this machine.
+    pub is_loopback: bool,
+}
+
+/// What access control needs besides the replicated state.
+pub struct Access {
+    pub options: AccessOptions,
+    pub tls: Option<Tls>,
+    backlog: Mutex<VecDeque<Record>>,
+}
+
+impl Access {
+    pub(super) fn new(options: AccessOptions, tls: Option<Tls>) -> Self {
+        Self { options, tls, backlog: Mutex::default() }
+    }
+
+    /// Combines these settings with the rules in `state`.
+    pub fn policy<'a>(&self, state: &'a State) -> Policy<'a> {
+        Policy {
+            rules: state.access_rules(),
+            admin_token: self.options.admin_token,
+            cluster_token: token::of_cluster().map(Digest::of),
+            has_tls: self.tls.is_some(),
+        }
+    }
+
+    /// Keeps a record for later replication, if there is room.
+    pub(crate) fn defer(&self, record: Record) {
+        let mut backlog = self.backlog();
+        if backlog.len() < if record.outcome == Outcome::Denied { MAX_BACKLOG_DENIED } else { MAX_BACKLOG } {
+            backlog.push_back(record);
+        }
+    }
+
+    pub(crate) fn backlog(&self) -> MutexGuard<'_, VecDeque<Record>> {
+        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,222 @@
+//! Describes any request and its result for the audit log, by protobuf reflection.
+//!
+//! A string field is hidden unless it is listed here, so a new field cannot leak a password, a statement or a row value.
+
+use std::sync::LazyLock;
+
+use dm_access::audit::Outcome;
+use prost::Message;
+use prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, MethodDescriptor, Value};
+use serde::Deserialize;
+
+/// Fields that are shown as arguments. For a task or source file, that is only its name.
+const ARGUMENTS: &[&str] = &["task", "taskName", "name", "config", "source", "sourceID", "worker", "ID", "key"];
+/// String fields that are shown as flags, as all numbers and switches are.
+const FLAGS: &[&str] = &[
+    "sources",
+    "database",
+    "table",
+    "type",
+    "role",
+    "mode",
+    "budget",
+    "skip",
+    "startTime",
+    "binlogPos",
+    "binlogGTID",
+    "workerName",
+    "replaceOwner",
+];
+/// Operations that only read.
+const LISTINGS: &[&str] = &["handle-error list", "operate-schema get-schema"];
+/// dmctl's spelling of a method and its operation. The first matching prefix is replaced.
+const SPELLINGS: &[(&str, &str)] = &[
+    ("operate-task pause", "pause-task"),
+    ("operate-task resume", "resume-task"),
+    ("operate-task delete", "stop-task"),
+    ("operate-source start-source", "operate-source create"),
+    ("operate-source update-source", "operate-source update"),
+    ("operate-source stop-source", "operate-source stop"),
+    ("operate-schema set-schema", "binlog-schema update"),
+    ("operate-schema remove-schema", "binlog-schema delete"),
+    ("operate-table suspend-table", "table suspend"),
+    ("operate-table resume-table", "table resume"),
+    ("operate-table copy-table", "table copy"),
+    ("operate-leader evict-leader-op", "operate-leader evict"),
+    ("operate-leader cancel-evict-leader-op", "operate-leader cancel-evict"),
+    ("operate-validation-error ignore-err-op", "validation ignore-error"),
+    ("operate-validation-error resolve-err-op", "validation resolve-error"),
+    ("operate-validation-error clear-err-op", "validation clear-error"),
+    ("start-validation", "validation start"),
+    ("stop-validation", "validation stop"),
+    ("update-validation", "validation update"),
+    ("repair-validation", "validation repair"),
+    ("change-access create-token", "access create-token"),
+    ("change-access grant-certificate", "access grant"),
+    ("change-access revoke-access", "access revoke"),
+    ("change-access clear-access", "access disable"),
+    ("rebalance rebalance-", "rebalance "),
+    ("unlock-ddl-lock", "shard-ddl-lock unlock"),
+    ("handle-error", "binlog"),
+    ("list-configs", "config export"),
+];
+
+pub(super) struct Summary {
+    pub(super) command: String,
+    pub(super) task: String,
+}
+
+/// Describes an encoded request of `method`, such as `operate_task`. `None` if it neither writes nor exports secrets.
+pub(super) fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
+    let mut verb = method.replace('_', "-");
+    let (mut arguments, mut flags, mut task) = (Vec::new(), Vec::new(), String::new());
+    let message = descriptor(method).and_then(|method| DynamicMessage::decode(method.input(), request).ok());
+    for (field, value) in message.iter().flat_map(DynamicMessage::fields) {
+        let Some(text) = shown(&field, value) else { continue };
+        match field.name() {
+            // A dry run of a cutover exports password hashes.
+            "dryRun" if method != "cutover" => return None,
+            "op" => verb = format!("{verb} {text}"),
+            name if ARGUMENTS.contains(&name) => {
+                if name.starts_with("task") || (name == "name" && method.ends_with("_task")) {
+                    task.clone_from(&text);
+                } else if let ("ID", Some((owner, _))) = (name, text.split_once("-`")) {
+                    owner.clone_into(&mut task);
+                }
+                arguments.push(text);
+            }
+            name => flags.push(format!("--{} {text}", kebab_case(name)).trim_end().to_owned()),
+        }
+    }
+    if LISTINGS.contains(&verb.as_str()) {
+        return None;
+    }
+    let spelled = SPELLINGS.iter().find_map(|(from, to)| Some(format!("{to}{}", verb.strip_prefix(from)?)));
+    // A long list must not push a switch out of a truncated record.
+    flags.sort_by_key(String::len);
+    Some(Summary { command: [vec![spelled.unwrap_or(verb)], arguments, flags].concat().join(" "), task })
+}
+
+/// A command has failed if its response, or the part for any source, has `result: false`.
+pub(crate) fn outcome(method: &str, response: &impl Message) -> Outcome {
+    let bytes = response.encode_to_vec();
+    let message = descriptor(method).and_then(|method| DynamicMessage::decode(method.output(), &bytes[..]).ok());
+    message.as_ref().and_then(first_failure).unwrap_or(Outcome::Done)
+}
+
+/// The outcome for an error text in DM's format.
+fn failure(text: &str) -> Outcome {
+    let code = text.strip_prefix("[code=").and_then(|rest| rest.split(':').next()?.parse().ok());
+    Outcome::Failed(code.unwrap_or_default())
+}
+
+fn first_failure(message: &DynamicMessage) -> Option<Outcome> {
+    if !message.get_field_by_name("result")?.as_bool()? {
+        return Some(failure(message.get_field_by_name("msg").as_deref().and_then(Value::as_str).unwrap_or_default()));
+    }
+    message.get_field_by_name("sources")?.as_list()?.iter().filter_map(Value::as_message).find_map(first_failure)
+}
+
+fn descriptor(method: &str) -> Option<MethodDescriptor> {
+    static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
+        DescriptorPool::decode(dm_proto::DESCRIPTORS).expect("invariant: the build wrote valid descriptors")
+    });
+    let (service, method) =
+        method.strip_prefix("meta_").map_or(("pb.Master", method), |method| ("dm.meta.Meta", method));
+    let name = method.replace('_', "");
+    POOL.get_service_by_name(service)?.methods().find(|method| method.name().eq_ignore_ascii_case(&name))
+}
+
+fn shown(field: &FieldDescriptor, value: &Value) -> Option<String> {
+    match value {
+        Value::Bool(is_set) => Some(if *is_set { "" } else { "false" }.to_owned()),
+        Value::U64(number) => Some(number.to_string()),
+        Value::EnumNumber(number) => Some(kebab_case(field.kind().as_enum()?.get_value(*number)?.name())),
+        Value::String(text) if is_file(field, text) => {
+            Some(name_in_file(text).unwrap_or_else(|| "(invalid file)".to_owned()))
+        }
+        Value::String(text) if ARGUMENTS.contains(&field.name()) || FLAGS.contains(&field.name()) => Some(text.clone()),
+        Value::List(items) => Some(items.iter().map(|item| shown(field, item)).collect::<Option<Vec<_>>>()?.join(",")),
+        _ => None,
+    }
+}
+
+/// DM calls both a task's name and its file `task`.
+fn is_file(field: &FieldDescriptor, text: &str) -> bool {
+    match field.name() {
+        "config" => true,
+        "task" => {
+            matches!(field.parent_message().name(), "StartTaskRequest" | "UpdateTaskRequest")
+                || text.contains(['\n', '{'])
+        }
+        _ => false,
+    }
+}
+
+fn name_in_file(text: &str) -> Option<String> {
+    #[derive(Deserialize)]
+    struct File {
+        #[serde(alias = "source-id")]
+        name: String,
+    }
+    serde_saphyr::from_str::<File>(text).ok().map(|file| file.name)
+}
+
+fn kebab_case(name: &str) -> String {
+    let mut text = String::new();
+    for (at, letter) in name.char_indices() {
+        text.extend((letter.is_uppercase() && name[..at].ends_with(char::is_lowercase)).then_some('-'));
+        text.push(letter.to_ascii_lowercase());
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_proto::pb;
+
+    use super::*;
+
+    fn command(method: &str, request: impl Message) -> String {
+        of_request(method, &request.encode_to_vec())
+            .map(|it| format!("{} [{}]", it.command, it.task))
+            .unwrap_or_default()
+    }
+
+    #[test]
+    fn files_and_statements_are_hidden() {
+        let start = |task: &str| {
+            command("start_task", pb::StartTaskRequest { task: task.into(), remove_meta: true, ..Default::default() })
+        };
+        assert_eq!(start("name: shop\ntarget-database: {password: hush}"), "start-task shop --remove-meta [shop]");
+        assert!(!start("hush").contains("hush"));
+        let binlog = |op: pb::ErrorOp| {
+            command(
+                "handle_error",
+                pb::HandleErrorRequest {
+                    op: op.into(),
+                    task: "shop".into(),
+                    sqls: vec!["hush".into()],
+                    ..Default::default()
+                },
+            )
+        };
+        assert_eq!(binlog(pb::ErrorOp::Replace), "binlog replace shop [shop]");
+        assert_eq!(binlog(pb::ErrorOp::List), "");
+        let unlock = |dry_run| {
+            command(
+                "unlock_ddl_lock",
+                pb::UnlockDdlLockRequest { id: "a-b-`d`.`t`".into(), dry_run, ..Default::default() },
+            )
+        };
+        assert_eq!([unlock(false), unlock(true)], ["shard-ddl-lock unlock a-b-`d`.`t` [a-b]", ""]);
+    }
+
+    #[test]
+    fn a_failure_on_one_source_is_a_failure() {
+        let sources = vec![pb::CommonWorkerResponse { msg: "[code=38033:class=x]".into(), ..Default::default() }];
+        let response = pb::OperateTaskResponse { result: true, ..Default::default() };
+        assert_eq!(outcome("operate_task", &response), Outcome::Done);
+        assert_eq!(outcome("operate_task", &pb::OperateTaskResponse { sources, ..response }), Outcome::Failed(38033));
+    }
+}
