@@ -39,7 +39,7 @@ use crate::{
     cluster::Cluster,
     context::{Context, SESSION_TTL, access::AccessOptions},
     error::Error,
-    grpc,
+    grpc, http,
     leader::{self, evict},
     metrics::MasterMetrics,
 };
@@ -255,6 +255,7 @@ fn start_server(
     tls: Option<Tls>,
 ) -> (tokio::task::JoinHandle<()>, Shutdown) {
     let router = grpc::routes(context).merge(serve::status_routes(metrics)).fallback(grpc::nobody_answers);
+    let router = router.merge(http::routes(context));
     let shutdown = Shutdown::new();
     if let Some(web) = web {
         let (router, tls) =
