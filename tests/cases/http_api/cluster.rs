@@ -51,3 +51,29 @@ async fn the_api_can_be_switched_off() -> Result<()> {
     assert_eq!(api.curl("GET tasks", &[]).await?.0, 404);
     Ok(())
 }
+
+#[tokio::test]
+async fn roles_and_the_audit_log_apply() -> Result<()> {
+    let (mut api, databases) = Api::with_task().await?;
+    let dmctl = api.cluster.dmctl();
+    let token = |answer: serde_json::Value| answer["token"].as_str().map(str::to_owned).context("token");
+    let admin = token(dmctl.ok(&["access", "create-token", "ada", "--role", "admin"]).await?)?;
+    let file = api.cluster.folder().join("token");
+    std::fs::write(&file, admin)?;
+    let dmctl = dmctl.with_flags(vec![format!("--token-file={}", file.display())]);
+    api.expect(401, "GET tasks", NO_BODY).await?;
+
+    for (role, status) in [("viewer", 403), ("operator", 201)] {
+        let secret = token(dmctl.ok(&["access", "create-token", role, "--role", role]).await?)?;
+        api.curl_flags = vec!["-H".into(), format!("Authorization: Bearer {secret}")];
+        api.expect(status, "POST tasks", &json!({"task": databases.task_object("second")})).await?;
+        api.expect(403, "POST /apis/v1alpha1/commands/ListConfigs", NO_BODY).await?;
+        api.expect(403, "DELETE sources/s1?force=true", NO_BODY).await?;
+        assert_eq!(api.get("tasks/shop?with_status=true").await?["target_config"]["password"], "******");
+    }
+    let log = api.expect(200, "POST /apis/v1alpha1/commands/ListAudit", &json!({"task": "second"})).await?;
+    let record =
+        log["records"].as_array().and_then(|all| all.iter().find(|it| it["caller"] == "operator")).context("record")?;
+    assert!(record["command"] == "create-task second" && record["interface"] == "http", "{log}");
+    Ok(())
+}
