@@ -3,6 +3,7 @@
 //! A handler returns its result or an [`ApiError`]. An adapter such as `grpc` authorizes the caller, forwards to the
 //! leader, and renders errors. Requests and larger results are protobuf messages, used as plain data.
 
+pub(crate) mod access;
 pub(crate) mod backup;
 pub(crate) mod binlog;
 pub(crate) mod binlog_schema;
@@ -11,6 +12,7 @@ pub(crate) mod encrypt;
 mod error;
 pub(crate) mod locks;
 pub(crate) mod member;
+pub(crate) mod objects;
 mod password;
 pub(crate) mod placement;
 pub(crate) mod source;

@@ -10,6 +10,7 @@
 
 pub mod convert;
 pub mod insight;
+pub mod json;
 mod pass_through;
 mod shared_texts;
 pub mod validation;

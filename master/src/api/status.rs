@@ -175,6 +175,9 @@ pub(super) fn of_subtask(state: &State, subtask: &Subtask, reported: Option<Repo
     let (msg, measured) = match (&subtask.owner, subtask.finished) {
         (_, true) => ("the full copy is complete", Measured::Finished),
         (Some(_), false) => (NO_REPORT, Measured::Unreported),
+        (None, false) if subtask.is_unstarted() => {
+            ("created, but not started: `resume-task` starts it", Measured::Paused)
+        }
         (None, false) => ("waiting for a dm-worker", Measured::Unassigned),
     };
     let is_paused = subtask.desired_stage != DesiredStage::Running && !subtask.finished;

@@ -16,6 +16,7 @@ use crate::{
 };
 
 pub use crate::apply::{
+    access::{ChangeAccess, PutAuditRecord},
     assign::{Assign, BeginMove, ConfirmFence, ExpireAndAssign, FenceOff, Place, Release},
     member::{Bootstrap, BumpIncarnation, RegisterMaster, RetireMaster, SetClusterVersion, SetEvicted},
     meta_kv::{CasMeta, DeleteMeta, PutMeta},
@@ -26,14 +27,14 @@ pub use crate::apply::{
     shard::{ReportShards, Sharding, UnlockShards},
     source::{DeleteSource, Expect, PutSource},
     table::PutTableCommands,
-    task::{ClearStartTime, CreateTask, DeleteSubtasks, NewSubtask, SetDesiredStage, UpdateTask},
+    task::{ClearStartTime, CreateTask, DeleteSubtasks, NewSubtask, ReplaceSubtasks, SetDesiredStage, UpdateTask},
 };
 
 /// The newest cluster version of this program. [`Command::since`] is never above it.
 ///
 /// 1: the commands of the first release. 2: the orders of `drain-worker` and `rebalance`. 3: shard-DDL locks and
-/// table commands.
-pub const COMMAND_VERSION: u32 = 3;
+/// table commands. 4: access rules, the audit log and unstarted tasks.
+pub const COMMAND_VERSION: u32 = 4;
 
 /// The content of a log entry with a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,6 +120,9 @@ commands! {
     RegisterMaster       1  Accept
     RetireMaster         1  Accept
     SetEvicted           1  Accept
+    // both are bounded, and the commands that make room need an audit record
+    ChangeAccess         4  Accept
+    PutAuditRecord       4  Accept
     // workers and their sessions
     RegisterWorker       1  Accept
     RetireWorker         1  Accept
@@ -132,6 +136,7 @@ commands! {
     CreateTask           1  Refuse
     UpdateTask           1  Refuse
     DeleteSubtasks       1  Accept
+    ReplaceSubtasks      4  Refuse
     SetDesiredStage      1  Accept
     ClearStartTime       1  Refuse
     // ownership

@@ -7,9 +7,9 @@ use dm_proto::pb::{CopyProgress, ListCopyProgressRequest, ListCopyProgressRespon
 use dm_state::record::Worker;
 use futures::future::join_all;
 use tokio::time::timeout;
-use tonic::Status;
+use tonic::{Request, Status};
 
-use crate::{api::ApiError, context::Context, leader_state::LeaderState};
+use crate::{api::ApiError, authorization::members::to_worker, context::Context, leader_state::LeaderState};
 
 /// The console polls this, so a worker that hangs must not hold up the page.
 const WORKER_LIMIT: Duration = Duration::from_secs(1);
@@ -30,7 +30,9 @@ pub(crate) async fn list(
         }
     }
     let workers = Vec::from_iter(workers.into_values());
-    let answers = join_all(workers.iter().map(|worker| fetch(context, worker, request.clone()))).await;
+    let answers =
+        join_all(workers.iter().map(|worker| fetch(context, worker, to_worker(&state, &worker.name, request.clone()))))
+            .await;
     let (mut tables, mut errors) = (Vec::new(), Vec::new());
     for (worker, answer) in workers.iter().zip(answers) {
         match answer {
@@ -44,7 +46,7 @@ pub(crate) async fn list(
 async fn fetch(
     context: &Context,
     worker: &Worker,
-    request: ListCopyProgressRequest,
+    request: Request<ListCopyProgressRequest>,
 ) -> Result<Vec<CopyProgress>, Status> {
     let mut client =
         WorkerClient::new(context.channel(&worker.addr)?).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
