@@ -1,5 +1,7 @@
 //! The commands and their arguments, as DM names them. The comments are what `--help` prints.
 
+pub(crate) mod access;
+pub(crate) mod concealed;
 pub(crate) mod migrate;
 pub(crate) mod validation;
 
@@ -39,6 +41,12 @@ pub(crate) enum CtlCommand {
     /// Shows the progress, replication lag and errors of tasks
     #[command(after_help = "Examples:\n  dmctl query-status\n  dmctl query-status shop --watch")]
     QueryStatus(QueryStatus),
+    /// Explains why a task is slow, and what to do
+    #[command(after_help = "Examples:\n  dmctl explain\n  dmctl explain shop -s mysql-01")]
+    Explain {
+        /// Task name, or the path of its task file [default: all tasks]
+        task: Option<String>,
+    },
     /// Creates, updates, removes or lists sources
     #[command(after_help = "Examples:\n  \
         dmctl operate-source --print-sample-config > source.yaml\n  \
@@ -79,6 +87,12 @@ pub(crate) enum CtlCommand {
     /// Compares source and target while the task runs, and repairs rows that differ
     #[command(subcommand)]
     Validation(validation::ValidationSubcommand),
+    /// Manages the roles of tokens and certificates
+    #[command(subcommand)]
+    Access(access::AccessSubcommand),
+    /// Shows who has changed something or exported secrets, newest first
+    #[command(after_help = "Examples:\n  dmctl audit\n  dmctl audit shop --search denied")]
+    Audit(access::AuditArgs),
     /// Encrypts a password for a source or task file
     #[command(after_help = "Examples:\n  dmctl encrypt\n  dmctl encrypt < password.txt")]
     Encrypt {

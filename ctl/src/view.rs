@@ -1,8 +1,10 @@
 //! Answers as tables and text for people. Scripts get JSON, so the layout here may change at any time.
 
+pub(crate) mod access;
 pub(crate) mod binlog;
 pub(crate) mod cutover;
 pub(crate) mod error;
+pub(crate) mod explain;
 mod layout;
 pub(crate) mod locks;
 pub(crate) mod members;

@@ -10,6 +10,8 @@
 
 pub mod convert;
 pub mod error_text;
+pub mod insight;
+pub mod json;
 mod pass_through;
 mod shared_texts;
 pub mod validation;

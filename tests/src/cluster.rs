@@ -28,10 +28,14 @@ pub struct Options {
     /// The masters' `raft.profile`. The default here is `wan`: at the heartbeat rate of `lan`, three idle, unoptimised
     /// masters take 40 % of a core, and a busy machine causes elections.
     pub raft_profile: &'static str,
+    /// Further sections of every master's configuration file.
+    pub master_sections: String,
     /// Added to every worker's flags.
     pub worker_args: Vec<String>,
     /// Added to every master's flags.
     pub master_args: Vec<String>,
+    /// Environment of masters.
+    pub master_env: Vec<(String, String)>,
     /// Environment of workers, for fail points.
     pub worker_env: Vec<(String, String)>,
     /// Added to the flags of every program: `--ssl-ca` and so on.
@@ -46,8 +50,10 @@ impl Default for Options {
             n_masters: 3,
             n_workers: 2,
             raft_profile: "wan",
+            master_sections: String::new(),
             worker_args: Vec::new(),
             master_args: Vec::new(),
+            master_env: Vec::new(),
             worker_env: Vec::new(),
             tls_args: Vec::new(),
             first_worker_gid: None,
@@ -81,7 +87,7 @@ impl Cluster {
     pub async fn start(folder: &Path, mut options: Options) -> Result<Self> {
         fs::create_dir_all(folder).context("make the cluster's folder")?;
         let config = folder.join("masters.toml");
-        fs::write(&config, format!("[raft]\nprofile = \"{}\"\n", options.raft_profile))?;
+        fs::write(&config, format!("[raft]\nprofile = \"{}\"\n{}", options.raft_profile, options.master_sections))?;
         options.master_args.push(format!("--config={}", config.display()));
         let mut masters = BTreeMap::new();
         for i in 1..=options.n_masters {
@@ -93,7 +99,13 @@ impl Cluster {
             workers.insert(format!("worker{i}"), free_port()?);
         }
         // whom to let in is no question of dmctl's
-        let dmctl_flags = options.tls_args.iter().filter(|flag| flag.starts_with("--ssl-")).cloned().collect();
+        let dmctl_flags = options
+            .tls_args
+            .iter()
+            .chain(&options.master_args)
+            .filter(|flag| flag.starts_with("--ssl-"))
+            .cloned()
+            .collect();
         let processes = BTreeMap::new();
         let mut cluster = Self { folder: folder.to_owned(), options, masters, workers, processes, dmctl_flags };
         for name in cluster.master_names() {
@@ -158,7 +170,7 @@ impl Cluster {
             format!("--initial-cluster={}", initial.join(",")),
         ];
         args.extend(self.options.tls_args.iter().chain(&self.options.master_args).cloned());
-        let process = Process::start(&self.folder, name, "dm-master", &args, &[])?;
+        let process = Process::start(&self.folder, name, "dm-master", &args, &self.options.master_env)?;
         self.processes.insert(name.to_owned(), process);
         Ok(())
     }
@@ -198,6 +210,11 @@ impl Cluster {
     /// Flags that are added to those of workers started from now on, in place of the present ones.
     pub fn worker_args(&mut self, args: Vec<String>) {
         self.options.worker_args = args;
+    }
+
+    /// The environment of masters started from now on.
+    pub fn master_env(&mut self, env: Vec<(String, String)>) {
+        self.options.master_env = env;
     }
 
     /// Flags of dmctl from now on, in place of those all programs share.

@@ -29,7 +29,10 @@ const MAX_KEYS: usize = 16;
 const IDLE_LIMIT: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
-pub(super) struct Cache<T>(Mutex<HashMap<String, (Instant, watch::Sender<Slot<T>>)>>);
+pub(super) struct Cache<T>(Mutex<Slots<T>>);
+
+/// Each slot has the time of its last use.
+type Slots<T> = HashMap<String, (Instant, watch::Sender<Slot<T>>)>;
 
 struct Slot<T> {
     fetched: Fetched<T>,
@@ -78,7 +81,7 @@ impl<T: Clone + Default + Send + Sync + 'static> Cache<T> {
         slot
     }
 
-    fn slots(&self) -> MutexGuard<'_, HashMap<String, (Instant, watch::Sender<Slot<T>>)>> {
+    fn slots(&self) -> MutexGuard<'_, Slots<T>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -68,10 +68,10 @@ impl Cutovers {
 async fn follow(events: impl Stream<Item = tonic::Result<pb::CutoverEvent>>, update: impl Fn(&dyn Fn(&mut Run))) {
     let mut events = std::pin::pin!(events);
     while let Some(Ok(event)) = events.next().await {
-        update(&|run| run.push(event.clone()));
+        update(&|run: &mut Run| run.push(event.clone()));
         if event.report.is_some() {
             return;
         }
     }
-    update(&|run| run.end = Some(Err(Failure::cutover_interrupted().text)));
+    update(&|run: &mut Run| run.end = Some(Err(Failure::cutover_interrupted().text)));
 }

@@ -14,6 +14,7 @@ use super::{
     logging::{LogOptions, RawLog},
     server_tls::{RawTls, TlsPaths},
     toml_file::{self, Keys, TomlProblem},
+    webhook::{self, WebhookConfig},
 };
 use crate::{Error, Warning, duration::GoDuration};
 
@@ -33,6 +34,12 @@ pub struct Config {
     pub master_addr: Option<String>,
     /// The address at which dmctl and workers reach this master. Default: the value of `master-addr`.
     pub advertise_addr: Option<String>,
+    /// A second listen address for the console and the HTTP API. It always requires a token, and never a client
+    /// certificate. Default: none.
+    pub web_addr: Option<String>,
+    /// Host names under which browsers and HTTP clients reach this master without TLS, besides IP addresses, `localhost`
+    /// and the advertised addresses. Other names are refused to prevent DNS rebinding. Default: none.
+    pub allowed_hosts: Option<Vec<String>>,
     /// The listen URL for Raft traffic. Default: `http://127.0.0.1:8291`.
     pub peer_urls: Option<String>,
     /// The URL at which other masters reach this one. Default: the value of `peer-urls`.
@@ -51,7 +58,7 @@ pub struct Config {
     pub rpc_rate_limit: Option<f64>,
     /// Ignored: each worker holds one stream to the leader.
     pub rpc_rate_burst: Option<u32>,
-    /// Ignored: there is no HTTP API.
+    /// Serves the HTTP API and the console. Default: `true`.
     pub openapi: Option<bool>,
     /// Ignored: experimental settings of the original DM.
     pub experimental: Option<Experimental>,
@@ -61,12 +68,14 @@ pub struct Config {
     pub secret_key_path: Option<String>,
     /// Raft timing.
     pub raft: Option<Raft>,
+    /// Notifies a chat or a pager. Use the same settings on all masters.
+    pub webhook: Option<WebhookConfig>,
 }
 
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct Experimental {
-    /// Ignored: there is no HTTP API.
+    /// The older spelling of the top-level `openapi`. Default: `true`.
     pub openapi: Option<bool>,
 }
 
@@ -100,6 +109,8 @@ pub struct ResolvedMaster {
     pub master_addr: String,
     /// `host:port` that clients and workers use.
     pub advertise_addr: String,
+    pub web_addr: Option<String>,
+    pub allowed_hosts: Vec<String>,
     /// URLs to listen on for other masters.
     pub peer_urls: Vec<String>,
     pub advertise_peer_urls: Vec<String>,
@@ -113,6 +124,7 @@ pub struct ResolvedMaster {
     pub v1_sources_path: Option<String>,
     pub secret_key_path: Option<String>,
     pub raft_profile: RaftProfile,
+    pub webhook: Option<WebhookConfig>,
 }
 
 /// How a master without data gets into its cluster. One that has data ignores this.
@@ -143,6 +155,8 @@ pub const LONG_FLAGS: &[&str] = &[
     "name",
     "master-addr",
     "advertise-addr",
+    "web-addr",
+    "allowed-hosts",
     "peer-urls",
     "advertise-peer-urls",
     "data-dir",
@@ -180,6 +194,8 @@ const KEYS: Keys = Keys {
         "name",
         "master-addr",
         "advertise-addr",
+        "web-addr",
+        "allowed-hosts",
         "peer-urls",
         "advertise-peer-urls",
         "data-dir",
@@ -194,6 +210,12 @@ const KEYS: Keys = Keys {
         "v1-sources-path",
         "secret-key-path",
         "raft.profile",
+        "webhook.url",
+        "webhook.authorization",
+        "webhook.template",
+        "webhook.events",
+        "webhook.ssl-ca",
+        "webhook.proxy",
     ],
     ignored: &[
         ("max-txn-ops", NO_ETCD),
@@ -219,7 +241,10 @@ impl Config {
 
     pub fn from_toml(text: &str) -> Result<(Self, Vec<Warning>), Error> {
         toml_file::parse(text, &KEYS).map_err(|problem| match problem {
-            TomlProblem::Syntax(source) => Error::MasterToml { source },
+            TomlProblem::Syntax(mut source) => {
+                source.set_input(Some(&webhook::mask(text)));
+                Error::MasterToml { source }
+            }
             TomlProblem::UnknownKeys(keys) => Error::MasterUnknown { keys },
         })
     }
@@ -231,6 +256,8 @@ impl Config {
         overlay(&mut self.name, flags.name);
         overlay(&mut self.master_addr, flags.master_addr);
         overlay(&mut self.advertise_addr, flags.advertise_addr);
+        overlay(&mut self.web_addr, flags.web_addr);
+        overlay(&mut self.allowed_hosts, flags.allowed_hosts);
         overlay(&mut self.peer_urls, flags.peer_urls);
         overlay(&mut self.advertise_peer_urls, flags.advertise_peer_urls);
         overlay(&mut self.data_dir, flags.data_dir);
@@ -297,6 +324,8 @@ impl Config {
             name,
             master_addr: bare,
             advertise_addr: advertise,
+            web_addr: set(self.web_addr),
+            allowed_hosts: self.allowed_hosts.unwrap_or_default(),
             peer_urls,
             advertise_peer_urls,
             membership,
@@ -306,10 +335,11 @@ impl Config {
                 .map_or(Duration::from_secs(30), |d| d.0),
             rpc_rate_limit: rpc_rate_limit.unwrap_or(10.0),
             rpc_rate_burst: self.rpc_rate_burst.filter(|burst| *burst > 0).unwrap_or(40),
-            openapi: self.openapi.or(experimental).unwrap_or(false),
+            openapi: self.openapi.or(experimental).unwrap_or(true),
             v1_sources_path: set(self.v1_sources_path),
             secret_key_path: set(self.secret_key_path),
             raft_profile: RaftProfile::parse(profile)?,
+            webhook: self.webhook,
         })
     }
 }

@@ -11,11 +11,7 @@ use crate::{
 };
 
 pub(super) fn render(task: &Task, setup: &Setup, past: &Past) -> Markup {
-    let current = Step::Current(task.state().look().0.min(if task.state() == State::Paused {
-        Tone::Neutral
-    } else {
-        Tone::Busy
-    }));
+    let current = Step::Current(task.state().look().0);
     let is_copied = !setup.copies
         || task.subtasks.iter().all(|it| it.status.unit() == UnitType::Sync || it.status.stage() == Stage::Finished);
     let is_cut_over = task.state() == State::Paused && past.is_cut_over();
@@ -57,7 +53,7 @@ pub(super) fn render(task: &Task, setup: &Setup, past: &Past) -> Markup {
     };
     let way_back = if setup.is_reverse { (current, "This task".into()) } else { (Step::Pending, "Optional".into()) };
     let stages = [
-        Some(("Check", (Step::Done, "Passed".to_owned()))),
+        Some(("Check", (Step::Done, "Complete".to_owned()))),
         Some(("Copy", copy)),
         setup.replicates.then_some(("Catch up", catch_up)),
         Some(("Validate", validate)),
