@@ -46,7 +46,10 @@ pub(super) fn render(frame: &Frame, task: &Task, past: &Past, run: Option<&Run>)
                 p { "The cutover is complete. Stop the task when the application uses the target." }
                 (ui::fixes(frame, &[Action::on_task(&verbs::STOP, task.name)]))
             } @else {
-                @if verdict == "Ready" { p.message { "The target has caught up, and validation has found no differences." } }
+                @if verdict == "Ready" { p.message { 
+                    "The target has caught up"
+                    @if task.is_valid() { ", and validation has found no differences." } @else { ". The cutover will compare its rows first." }
+                } }
                 ul.lines { @for line in missing { li { (ui::prose(line)) } } }
                 p.muted { "Begin with a dry run: it checks everything that can be checked while the application writes." }
                 (ui::fixes(frame, &[Action::on_task(&verbs::REHEARSE, task.name), Action::on_task(&verbs::CUTOVER, task.name).with("edit", "on")]))

@@ -22,22 +22,27 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> 
     } else {
         ui::command(&format!("dmctl explain {}", quoted(task.name)))
     };
-    let body = html! { @for it in listing.page(&shown) { (lane(it, setup, past)) } (listing.pager(shown.len())) };
+    let body = html! { @for it in listing.page(&shown) { (lane(frame, it, setup, past)) } (listing.pager(shown.len())) };
     ui::card("pipeline", "Pipeline", tools, body)
 }
 
-fn lane(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
+fn lane(frame: &Frame, subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
     let (source, sync) = (&subtask.source.source, subtask.sync());
     let explanation = subtask.status.explanation.clone().unwrap_or_default();
     let sample = past.timeline.series.iter().find(|it| it.source == *source).and_then(|it| it.samples.last());
     let read = subtask.load().map(|it| it.bps).or(sample.map(|it| it.bytes_per_second)).unwrap_or(-1);
     let written = sync.map(|it| it.recent_rps).or(sample.map(|it| it.rows_per_second)).unwrap_or(-1);
     let runs = !subtask.is_paused() && subtask.staleness().is_none();
+    let limit = match subtask.errors().first().map(|error| error.err_scope.as_str()) {
+        Some("upstream") => "source",
+        Some("downstream") => "target",
+        _ => explanation.component.as_str(),
+    };
     let node = |component: &str, name: &str, detail: Markup| {
-        let is_limit = explanation.component == component;
+        let is_limit = limit == component;
         html! {
             div.node.(subtask.state.look().0.min(Tone::Warn)) data-node=(component) data-bottleneck[is_limit] {
-                small { span { (component) } @if is_limit { b { @if runs { "Bottleneck" } @else { "Blocked here" } } } }
+                small { span { (component) } @if is_limit { b { @if subtask.state == State::ShardDdl { "Shards wait" } @else if runs { "Bottleneck" } @else { "Blocked here" } } } }
                 strong title=(name) { (name) }
                 span { (detail) }
             }
@@ -46,7 +51,10 @@ fn lane(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
     html! {
         div.lane data-key=(source) data-source=(source) data-cause=(explanation.cause) {
             div.flow {
-                (node("source", source, html! { (setup.sources.get(source).map_or("", String::as_str)) }))
+                (node("source", source, html! {
+                    (setup.sources.get(source).map_or("", String::as_str))
+                    @if let Some(seconds) = binlog_left(frame, subtask) { ", " (duration(seconds)) " of binlog retention left" }
+                }))
                 div.pipe.moving[runs && read > 0] { @if read >= 0 { (bytes(read)) "/s" } }
                 (node("worker", if subtask.has_worker { subtask.source.worker.as_str() } else { "None" }, html! {
                     @if let Some(sync) = sync { (sync.busy_appliers) " of " (plural(sync.open_appliers, "applier")) " busy" }
@@ -68,6 +76,14 @@ fn lane(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
             ul.lines.muted { @for note in explanation.notes.iter().chain(&notes(subtask)) { li { (ui::prose(note)) } } }
         }
     }
+}
+
+/// Seconds until the source may purge a binlog that the subtask or one of its detached tables still needs.
+fn binlog_left(frame: &Frame, subtask: &Subtask) -> Option<i64> {
+    let sync = subtask.sync().filter(|it| it.seconds_behind_master >= 0 && subtask.staleness().is_none())?;
+    let detached = sync.detached_tables.iter().filter_map(|it| it.since.parse::<jiff::Timestamp>().ok());
+    let age = detached.map(|since| frame.now_ms / 1000 - since.as_second()).fold(sync.seconds_behind_master, i64::max);
+    Some((i64::try_from(sync.binlog_retention_seconds?).ok()? - age).max(0))
 }
 
 fn notes(subtask: &Subtask) -> Vec<String> {
