@@ -5,6 +5,7 @@
 //! closes its store. All of that happens within the limit for draining.
 
 pub mod join;
+pub mod restore;
 
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
 

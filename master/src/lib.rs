@@ -20,7 +20,6 @@ pub mod leader;
 pub mod leader_state;
 pub mod metrics;
 pub mod precheck;
-pub mod restore;
 mod tables;
 
 pub use boot::{BootOptions, RunningMaster};

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use dm_config::{logging::LogOptions, master::ResolvedMaster};
 use dm_master::{
     BootOptions, Error, RunningMaster,
+    boot::restore,
     flags::{self, MasterInvocation, RunCommand},
-    restore,
 };
 use dm_model::error::Chain;
 use dm_runtime::{Shutdown, telemetry};

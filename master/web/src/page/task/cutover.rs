@@ -46,7 +46,7 @@ pub(super) fn render(frame: &Frame, task: &Task, past: &Past, run: Option<&Run>)
                 p { "The cutover is complete. Stop the task when the application uses the target." }
                 (ui::fixes(frame, &[Action::on_task(&verbs::STOP, task.name)]))
             } @else {
-                @if verdict == "Ready" { p.message { 
+                @if verdict == "Ready" { p.message {
                     "The target has caught up"
                     @if task.is_valid() { ", and validation has found no differences." } @else { ". The cutover will compare its rows first." }
                 } }

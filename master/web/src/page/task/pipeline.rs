@@ -22,7 +22,8 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> 
     } else {
         ui::command(&format!("dmctl explain {}", quoted(task.name)))
     };
-    let body = html! { @for it in listing.page(&shown) { (lane(frame, it, setup, past)) } (listing.pager(shown.len())) };
+    let body =
+        html! { @for it in listing.page(&shown) { (lane(frame, it, setup, past)) } (listing.pager(shown.len())) };
     ui::card("pipeline", "Pipeline", tools, body)
 }
 
