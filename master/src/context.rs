@@ -1,5 +1,6 @@
 //! What all request handlers and duties of this process share. Cheap to clone; all clones are the same context.
 
+pub mod access;
 pub mod task_lock;
 
 use std::{
@@ -21,10 +22,12 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
-use self::task_lock::Latches;
+use self::{
+    access::{Access, AccessOptions},
+    task_lock::Latches,
+};
 use crate::{
-    authorization::Authority, cluster::Cluster, error::Error, leader_state::LeaderState, metrics::MasterMetrics,
-    precheck::progress::Prechecks,
+    cluster::Cluster, error::Error, leader_state::LeaderState, metrics::MasterMetrics, precheck::progress::Prechecks,
 };
 
 /// How long a worker may go without a heartbeat. The original DM's `keepalive-ttl` of workers is 60 s, because nothing
@@ -49,7 +52,7 @@ pub struct Shared {
     pub metrics: MasterMetrics,
     pub tasks: Tasks,
     /// Who may do what.
-    pub authority: Arc<dyn Authority>,
+    pub access: Access,
     /// The newest cluster version this program says it knows.
     pub knows_version: u32,
     /// What `config master` shows.
@@ -80,7 +83,7 @@ impl Context {
         tls: Option<Tls>,
         metrics: MasterMetrics,
         tasks: Tasks,
-        authority: Arc<dyn Authority>,
+        access: AccessOptions,
         knows_version: u32,
         config_text: String,
     ) -> Self {
@@ -95,7 +98,7 @@ impl Context {
                 latches: Latches::default(),
                 metrics,
                 tasks,
-                authority,
+                access: Access::new(access, tls.clone()),
                 knows_version,
                 config_text,
                 prechecks: Prechecks::default(),

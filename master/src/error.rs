@@ -19,6 +19,8 @@ pub enum Error {
     #[error(transparent)]
     Rejected(#[from] dm_state::Rejection),
     #[error(transparent)]
+    OpenApi(#[from] dm_openapi::Error),
+    #[error(transparent)]
     Propose(#[from] dm_raft::ProposeError),
     #[error(transparent)]
     Raft(#[from] dm_raft::Error),
@@ -47,8 +49,12 @@ pub enum Error {
         #[source]
         source: dm_runtime::channel::BadAddress,
     },
-    #[error("{caller} may not ask for {rpc}")]
-    Denied { caller: String, rpc: &'static str },
+    #[error(transparent)]
+    Denied(#[from] dm_access::Denial),
+    #[error(transparent)]
+    Token(#[from] dm_runtime::token::InvalidToken),
+    #[error("the command did not run, because its audit record cannot be written: {reason}")]
+    NotAudited { reason: String },
     #[error(
         "the key-value space is full: it has {n_bytes} bytes in {n_keys} keys, and may have {max_bytes} in {max_keys}"
     )]
@@ -138,6 +144,8 @@ pub enum Error {
     RefusedElsewhere { text: String },
     #[error("dm-master has no secret key: `secret-key-path` is not set")]
     NoSecretKey,
+    #[error("`webhook.{key}` is not valid: {reason}")]
+    Webhook { key: &'static str, reason: String },
     #[error("no dm-master of `join` answered: {tried}")]
     NobodyToJoin { tried: String },
     #[error("cannot read {path}")]
@@ -170,6 +178,7 @@ impl Coded for Error {
             Self::Config(error) => error.code(),
             Self::Rejected(error) => error.code(),
             Self::Propose(error) => error.code(),
+            Self::OpenApi(error) => error.code(),
             Self::Raft(error) => error.code(),
             Self::Backup(error) => error.code(),
             Self::Broken(error) => error.code(),
@@ -237,8 +246,12 @@ impl Coded for Error {
             }
             Self::Forward { .. } => master(60306, Level::High, "Please check the leader's `advertise-addr`."),
             Self::RequestTooLarge { .. } => master(60316, Level::Medium, "Please split the task or the source file."),
-            Self::Denied { .. } => {
-                master(60315, Level::Medium, "Please use a certificate that is authorized for this command.")
+            Self::Denied(denial) => denial.code(),
+            Self::Token(_) => {
+                master(61036, Level::High, "Generate a token with `openssl rand -hex 32`, or unset the variable.")
+            }
+            Self::NotAudited { .. } => {
+                master(61037, Level::High, "Repeat the command when `dmctl list-member` shows a leader.")
             }
             Self::SpaceFull { .. } => master(
                 60319,
@@ -338,6 +351,9 @@ impl Coded for Error {
             Self::Evicted { .. } => master(60314, Level::Low, "Please use `operate-leader cancel-evict` first."),
             Self::RefusedElsewhere { .. } => master(60313, Level::Medium, "Please repeat the request."),
             Self::NoSecretKey => master(11127, Level::High, "Please set `secret-key-path` on all dm-masters."),
+            Self::Webhook { .. } => {
+                master(61060, Level::High, "Correct the section `[webhook]` in the master's configuration file.")
+            }
             Self::NobodyToJoin { .. } => {
                 master(60307, Level::High, "Please check `join`: client addresses of running dm-masters.")
             }

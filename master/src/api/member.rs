@@ -17,7 +17,8 @@ use tracing::info;
 
 use super::{ApiError, StateView, placement};
 use crate::{
-    cluster::client_address, context::Context, error::Error, forward::marked, leader::evict, leader_state::LeaderState,
+    authorization::Caller, cluster::client_address, context::Context, error::Error, forward::marked, leader::evict,
+    leader_state::LeaderState,
 };
 
 pub(crate) fn list(
@@ -48,9 +49,10 @@ pub(crate) fn list(
 }
 
 fn leader(context: &Context) -> pb::ListLeaderMember {
+    let term = context.cluster.node().stats().term;
     match context.cluster.leader() {
-        Some(leader) => pb::ListLeaderMember { msg: String::new(), name: leader.name, addr: leader.api_addr },
-        None => pb::ListLeaderMember { msg: "no leader".to_owned(), ..pb::ListLeaderMember::default() },
+        Some(leader) => pb::ListLeaderMember { msg: String::new(), name: leader.name, addr: leader.api_addr, term },
+        None => pb::ListLeaderMember { msg: "no leader".to_owned(), term, ..pb::ListLeaderMember::default() },
     }
 }
 
@@ -62,6 +64,7 @@ fn masters(context: &Context, state: &State, named: &dyn Fn(&str) -> bool) -> pb
             || Some(node) == stats.leader
             || stats.heard.get(&node).copied().flatten().is_some_and(|ago| ago < limit)
     };
+    let log_lag = |node: u64| i64::try_from(stats.last_log?.saturating_sub((*stats.replicated.get(&node)?)?)).ok();
     let url = |addr: &str| if addr.is_empty() { Vec::new() } else { vec![format!("http://{addr}")] };
     let mut masters: Vec<pb::MasterInfo> = context
         .cluster
@@ -74,6 +77,8 @@ fn masters(context: &Context, state: &State, named: &dyn Fn(&str) -> bool) -> pb
             pb::MasterInfo {
                 member_id: member.node.to_string(),
                 alive: is_alive(member.node),
+                learner: !member.voter,
+                log_lag: log_lag(member.node).unwrap_or(-1),
                 peer_ur_ls: url(&member.master.raft_addr),
                 client_ur_ls: url(&client),
                 name: member.master.name,
@@ -219,7 +224,9 @@ async fn hand_over_and_offline(context: &Context, leading: &LeaderState, name: &
         Ok(Err(_)) | Err(_) => return Err(Error::LeadershipLost),
     };
     let request = pb::OfflineMemberRequest { r#type: "master".to_owned(), name: name.to_string() };
-    let answer = MasterClient::new(context.channel(&next)?).offline_member(marked(request)).await;
+    let answer = MasterClient::new(context.channel(&next)?)
+        .offline_member(marked(context, &Caller::master(context), request))
+        .await;
     match answer.map(tonic::Response::into_inner) {
         Ok(answer) if answer.result => Ok(()),
         Ok(answer) => Err(Error::RefusedElsewhere { text: answer.msg }),
