@@ -27,7 +27,11 @@ pub(super) async fn get(call: &Call<'_>) -> Outcome {
 }
 
 pub(super) async fn update(call: &Call<'_>) -> Outcome {
-    if (call.body["schema_source"] == "sql") == text(&call.body["sql_content"]).trim().is_empty() {
+    let is_valid = match (text(&call.body["schema_source"]), call.body["sql_content"].as_str()) {
+        ("sql", sql) => sql.is_some_and(|sql| !sql.trim().is_empty()),
+        (_, sql) => sql.is_none(),
+    };
+    if !is_valid {
         return Err(
             Error::Invalid("sql_content is required with schema_source sql, and not allowed otherwise".into()).into()
         );
