@@ -8,7 +8,6 @@ pub(crate) mod backup;
 pub(crate) mod binlog;
 pub(crate) mod binlog_schema;
 pub(crate) mod config;
-pub(crate) mod encrypt;
 mod error;
 pub(crate) mod locks;
 pub(crate) mod member;

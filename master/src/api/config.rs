@@ -3,7 +3,9 @@
 
 use dm_config::{redact, secret};
 use dm_model::{SourceId, TaskName};
-use dm_proto::pb::{CfgType, GetCfgRequest, GetCfgResponse, ListConfigsRequest, ListConfigsResponse};
+use dm_proto::pb::{
+    CfgType, EncryptRequest, EncryptResponse, GetCfgRequest, GetCfgResponse, ListConfigsRequest, ListConfigsResponse,
+};
 
 use super::{ApiError, StateView, objects::templates};
 use crate::{context::Context, error::Error, leader_state::LeaderState};
@@ -31,6 +33,13 @@ pub(crate) async fn list(
     let sources = state.sources().map(|it| export(it.id.as_str(), it.config.as_str())).collect::<Result<_, _>>()?;
     let tasks = state.tasks().map(|it| export(it.name.as_str(), it.config.as_str())).collect::<Result<_, _>>()?;
     Ok(ListConfigsResponse { result: true, msg: String::new(), sources, tasks })
+}
+
+/// Encrypts a password for a configuration file. Any master can do it, because all have the same key.
+pub(crate) fn encrypt(context: &Context, request: &EncryptRequest) -> Result<EncryptResponse, ApiError> {
+    let key = context.secret_key.as_ref().ok_or(Error::NoSecretKey)?;
+    let ciphertext = secret::encrypt(key, rand::random(), &request.plaintext);
+    Ok(EncryptResponse { result: true, msg: String::new(), ciphertext })
 }
 
 fn text(view: &StateView, request: &GetCfgRequest) -> Result<String, ApiError> {

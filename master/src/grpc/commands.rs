@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     api::{
-        access, backup, binlog, binlog_schema, config, encrypt,
+        access, backup, binlog, binlog_schema, config,
         locks::{self, unlock},
         member::{self, leader},
         objects, placement, source, status, table,
@@ -142,7 +142,7 @@ commands! {
         async fn encrypt(&self, request: Request<pb::EncryptRequest>) -> Result<Response<pb::EncryptResponse>, Status> {
             self.admit(request.extensions(), Rpc::Encrypt)?;
             check_size(request.get_ref())?;
-            Ok(respond(pb::EncryptResponse::default(), encrypt::encrypt(&self.context, request.get_ref())))
+            Ok(respond(pb::EncryptResponse::default(), config::encrypt(&self.context, request.get_ref())))
         }
 
         async fn operate_leader(
