@@ -8,7 +8,7 @@ use dm_config::{
     duration::GoDuration,
     flags::normalize_args,
     logging::RawLog,
-    master::{Config, LONG_FLAGS, ResolvedMaster},
+    master::{Config, LONG_FLAGS, RawRpc, ResolvedMaster},
     server_tls::RawTls,
 };
 
@@ -267,9 +267,7 @@ fn with_command(
         initial_cluster: flags.initial_cluster,
         initial_cluster_state: flags.initial_cluster_state,
         join: flags.join,
-        rpc_timeout,
-        rpc_rate_limit: flags.rpc_rate_limit,
-        rpc_rate_burst: flags.rpc_rate_burst,
+        rpc: RawRpc { rpc_timeout, rpc_rate_limit: flags.rpc_rate_limit, rpc_rate_burst: flags.rpc_rate_burst },
         openapi: flags.openapi.then_some(true),
         experimental: None,
         v1_sources_path: flags.v1_sources_path,

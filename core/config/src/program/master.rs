@@ -26,6 +26,8 @@ pub struct Config {
     pub log: RawLog,
     #[serde(flatten)]
     pub tls: RawTls,
+    #[serde(flatten)]
+    pub rpc: RawRpc,
     /// The master's name, unique in the cluster. Default: dm-master-HOSTNAME.
     pub name: Option<String>,
     /// The listen address for dmctl, workers and metrics. Must be set with `join`, `initial-cluster` or
@@ -51,12 +53,6 @@ pub struct Config {
     pub initial_cluster_state: Option<String>,
     /// Comma-separated client addresses of a running cluster to join. Excludes `initial-cluster`. Default: none.
     pub join: Option<String>,
-    /// Ignored: each worker holds one stream to the leader.
-    pub rpc_timeout: Option<GoDuration>,
-    /// Ignored: each worker holds one stream to the leader.
-    pub rpc_rate_limit: Option<f64>,
-    /// Ignored: each worker holds one stream to the leader.
-    pub rpc_rate_burst: Option<u32>,
     /// Ignored: there is no HTTP API.
     pub openapi: Option<bool>,
     /// Ignored: experimental settings of the original DM.
@@ -82,6 +78,18 @@ pub struct Raft {
     /// Election timeouts: `lan` for one data centre, `wan` for several, `fast` for one rack with fast disks. Default:
     /// `lan`.
     pub profile: Option<String>,
+}
+
+/// The limits of the original DM for requests to workers.
+#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub struct RawRpc {
+    /// Ignored: each worker holds one stream to the leader.
+    pub rpc_timeout: Option<GoDuration>,
+    /// Ignored: each worker holds one stream to the leader.
+    pub rpc_rate_limit: Option<f64>,
+    /// Ignored: each worker holds one stream to the leader.
+    pub rpc_rate_burst: Option<u32>,
 }
 
 /// How long the masters wait for each other's answers, depending on the network between them.
@@ -222,9 +230,9 @@ impl Config {
         const NO_REQUESTS: &str =
             "masters send no orders to workers' ports: each worker holds one stream to the leader";
         Warning::no_effects([
-            ("rpc-timeout", self.rpc_timeout.is_some(), NO_REQUESTS),
-            ("rpc-rate-limit", self.rpc_rate_limit.is_some(), NO_REQUESTS),
-            ("rpc-rate-burst", self.rpc_rate_burst.is_some(), NO_REQUESTS),
+            ("rpc-timeout", self.rpc.rpc_timeout.is_some(), NO_REQUESTS),
+            ("rpc-rate-limit", self.rpc.rpc_rate_limit.is_some(), NO_REQUESTS),
+            ("rpc-rate-burst", self.rpc.rpc_rate_burst.is_some(), NO_REQUESTS),
             ("v1-sources-path", self.v1_sources_path.is_some(), "clusters of DM 1.0 are not upgraded"),
         ])
     }
@@ -251,9 +259,9 @@ impl Config {
         overlay(&mut self.initial_cluster, flags.initial_cluster);
         overlay(&mut self.initial_cluster_state, flags.initial_cluster_state);
         overlay(&mut self.join, flags.join);
-        overlay(&mut self.rpc_timeout, flags.rpc_timeout);
-        overlay(&mut self.rpc_rate_limit, flags.rpc_rate_limit);
-        overlay(&mut self.rpc_rate_burst, flags.rpc_rate_burst);
+        overlay(&mut self.rpc.rpc_timeout, flags.rpc.rpc_timeout);
+        overlay(&mut self.rpc.rpc_rate_limit, flags.rpc.rpc_rate_limit);
+        overlay(&mut self.rpc.rpc_rate_burst, flags.rpc.rpc_rate_burst);
         overlay(&mut self.openapi, flags.openapi);
         overlay(&mut self.experimental, flags.experimental);
         overlay(&mut self.v1_sources_path, flags.v1_sources_path);
@@ -303,7 +311,7 @@ impl Config {
         )?;
         let experimental = self.experimental.and_then(|experimental| experimental.openapi);
         let profile = self.raft.and_then(|raft| raft.profile).unwrap_or_default();
-        let rpc_rate_limit = self.rpc_rate_limit.filter(|limit| limit.is_finite() && *limit > 0.0);
+        let rpc_rate_limit = self.rpc.rpc_rate_limit.filter(|limit| limit.is_finite() && *limit > 0.0);
         Ok(ResolvedMaster {
             log: self.log.finish()?,
             tls,
@@ -317,11 +325,12 @@ impl Config {
             advertise_peer_urls,
             membership,
             rpc_timeout: self
+                .rpc
                 .rpc_timeout
                 .filter(|timeout| !timeout.0.is_zero())
                 .map_or(Duration::from_secs(30), |d| d.0),
             rpc_rate_limit: rpc_rate_limit.unwrap_or(10.0),
-            rpc_rate_burst: self.rpc_rate_burst.filter(|burst| *burst > 0).unwrap_or(40),
+            rpc_rate_burst: self.rpc.rpc_rate_burst.filter(|burst| *burst > 0).unwrap_or(40),
             openapi: self.openapi.or(experimental).unwrap_or(false),
             v1_sources_path: set(self.v1_sources_path),
             secret_key_path: set(self.secret_key_path),
