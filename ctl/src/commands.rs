@@ -158,6 +158,9 @@ async fn connect(globals: &Globals) -> Result<MasterClient<TokenChannel>> {
 fn rpc<T>(answer: std::result::Result<tonic::Response<T>, tonic::Status>) -> Result<T> {
     match answer {
         Ok(response) => Ok(response.into_inner()),
+        Err(status) if matches!(status.code(), tonic::Code::Unauthenticated | tonic::Code::PermissionDenied) => {
+            bail!("{}", status.message())
+        }
         Err(status) => {
             Err(anyhow::anyhow!("{} (rpc: {:?})", status.message(), status.code())).context("request failed")
         }

@@ -63,7 +63,7 @@ async fn a_viewer_sees_no_secret(shop: &Shop) -> Result<()> {
     let owner = shop.dmctl().at(format!("localhost:{}", shop.port));
     create_token(&owner, "ada", "admin").await?;
     let viewer = with_token(&owner, shop.folder(), &create_token(&owner, "vi", "viewer").await?)?;
-    shop.target.execute(&["ALTER TABLE shop.users ADD CHECK (id < 3)"]).await?;
+    shop.target.execute(&["ALTER TABLE shop.users MODIFY name VARCHAR(5)"]).await?;
     shop.source.execute(&["INSERT INTO shop.users VALUES (3, 's3cret row')"]).await?;
     let shown = || async { Ok(output(&owner, "show-refused-row shop").await?.contains("s3cret row").then_some(())) };
     wait::until("the refused row", LIMIT, shown).await?;

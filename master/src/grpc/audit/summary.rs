@@ -57,6 +57,10 @@ const SPELLINGS: &[(&str, &str)] = &[
     ("change-access clear-access", "access disable"),
     ("rebalance rebalance-", "rebalance "),
     ("unlock-ddl-lock", "shard-ddl-lock unlock"),
+    ("put-task create-object", "create-task"),
+    ("put-task update-object", "update-task"),
+    ("launch-task", "start-task"),
+    ("put-source", "operate-source update"),
     ("handle-error", "binlog"),
     ("list-configs", "config export"),
 ];
