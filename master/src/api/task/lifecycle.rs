@@ -132,6 +132,9 @@ pub(super) async fn resume(
     arguments: pb::StartTaskRequest,
 ) -> Result<PerSource, ApiError> {
     let state = leading.read().await?;
+    if let Some(id) = ids.first() {
+        super::direction::check_resume(&state, &id.task)?;
+    }
     let (started, unstarted) = split(&state, ids);
     let mut done = PerSource::default();
     for (file, ids) in by_file(&state, &unstarted) {
