@@ -24,6 +24,7 @@ use dm_translate::Translator;
 
 use crate::{
     apply::safe_mode::SafeModeReason,
+    /// Which target tables are fed by several source tables.
     merges::Merges,
     source::{binlog_operator::Operator, xa::Xid},
     table_stream::TableStream,
@@ -71,6 +72,7 @@ pub struct Config {
     /// `None`: `online-ddl: false`, and ghost tables are treated like any other.
     pub online_ddl: Option<OnlineDdl>,
     pub merges: Merges,
+    /// The stored `binlog skip`, `replace` and `inject` commands.
     pub operators: Vec<Operator>,
 }
 
@@ -81,6 +83,7 @@ impl Config {
             flavor: self.flavor,
             servers: &self.translator.servers,
             collations: &self.charsets.collations,
+            // A shard's DROP, or a filtered one, may not have been executed in the target.
             may_keep_dropped: self.merges.is_sharded || !self.event_filter.is_empty(),
         }
     }
@@ -176,6 +179,7 @@ impl Start {
     /// GTIDs that may be after the location, and that the source must have: those of committed transactions, and those of
     /// the snapshots that the stream has to find.
     pub fn gtids_ahead(&self) -> Vec<GtidSet> {
+        // The full copy's newest snapshot matters only if some table's changes are filtered against the copy.
         let copy = self.copied.timeline.newest().filter(|_| !self.copied.filters.is_empty());
         let snapshots = copy.into_iter().chain(self.role.before_copy.as_ref().map(|it| &it.snapshot));
         let positions = snapshots.filter_map(|it| it.location.gtid.as_ref().map(GtidSet::to_position));
@@ -196,6 +200,7 @@ pub struct StreamRole {
     pub sent_ddls: BTreeSet<SequenceNumber>,
     /// The DDLs of which an earlier stream has sent or finished a statement, with their GTIDs.
     pub begun_ddls: BTreeMap<SequenceNumber, Option<String>>,
+    /// The tables to compare with the source, because a DDL has generated values for their rows.
     pub to_check: crate::table_check::TablesToCheck,
 }
 

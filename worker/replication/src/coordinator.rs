@@ -73,8 +73,10 @@ pub struct Coordinator {
     waits: BTreeMap<TableName, String>,
     /// Running DDLs, each with its statement and the tables that wait for its end.
     ddl_waits: BTreeMap<SequenceNumber, (String, BTreeSet<TableName>)>,
+    /// Restart counts and backoff of shards whose rows the target rejected.
     retries: BTreeMap<TableName, Retries>,
     copies: BTreeMap<TableName, Attempts>,
+    /// Pending comparisons with the source, after a DDL such as adding an AUTO_INCREMENT column generated values.
     checks: BTreeMap<TableName, Check>,
     /// Counts commits and changes to the state of table copies.
     revision: u64,
@@ -104,6 +106,7 @@ impl Coordinator {
     /// Records committed metadata. Rows must arrive in commit order; table definitions may arrive in any order.
     pub fn committed(&mut self, metadata: Metadata) {
         self.revision += 1;
+        // An entry with an empty table name describes a database.
         for entry in metadata.table_defs.into_iter().filter(|entry| !entry.table.table.is_empty()) {
             let table = Spelling::new(&self.config).of_table(&entry.table);
             Arc::make_mut(&mut self.history).note(table.clone(), entry.from_sequence_number, entry.existence);
@@ -179,7 +182,8 @@ impl Coordinator {
 
     fn fk_groups(&self) -> FkGroups {
         let (config, merged) = (&self.config, self.merged_targets());
-        // Cascades are only applied to shards whose rows have extracted columns.
+        // Foreign keys tie tables together if the target checks them (`parent_keys`) or DM replays their cascades. In a
+        // merged table DM does so only if columns filled by the route (`extracted`) identify the shard's rows.
         let is_connected = |(table, _): &(&TableName, &Table)| {
             let routed = config.router.route_table(table, config.source.as_str());
             config.parent_keys || routed.is_ok_and(|it| !it.extracted.is_empty() || !merged.contains(&it.table))
@@ -199,6 +203,7 @@ impl Coordinator {
         let suspend = |table: TableName| {
             let old = self.rows.get(&table);
             let Some(stream) = self.stream_of(&table) else { return old.cloned() };
+            // The table has what its stream committed, plus what earlier streams committed for it.
             let mut progress = TableProgress::of_stream(closed.get(&stream)?);
             if let Some(old) = old {
                 progress = progress.union(&old.progress);
@@ -225,6 +230,7 @@ impl Coordinator {
     pub fn forget_returned(&mut self, main_watermark: SequenceNumber) -> bool {
         let n_before = self.rows.len();
         self.rows.retain(|_, row| row.is_detached() || row.progress.last() > main_watermark);
+        // With no table behind, no stream will ask again which tables existed before the watermark.
         if self.rows.is_empty() && self.history.has_old_entries() {
             Arc::make_mut(&mut self.history).forget_up_to(main_watermark);
         }

@@ -64,9 +64,10 @@ pub struct Engine {
     /// says that everything read until now is committed, so that no committed-above set ever mixes numbers from the
     /// logs of two servers.
     is_settling: bool,
-    /// See [`Input::ReadUntil`].
+    /// Reading pauses after this transaction, so that two streams can meet there. Set by [`Input::ReadUntil`].
     limit: Option<SequenceNumber>,
-    /// See [`StreamRole::combines`].
+    /// Everything readable goes into one batch, so that a duplicate-key INSERT and the later DELETE of its row cancel
+    /// out ([`StreamRole::combines`]).
     combines: bool,
     ending: Ending,
     /// `Drained` was not polled yet.
@@ -77,6 +78,7 @@ pub struct Engine {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Ending {
     Running,
+    /// The driver has requested a clean stop: nothing more is read, and what was read is committed.
     Draining,
     /// What was read before the error is committed first.
     Stopping(Box<RunError>),
@@ -86,7 +88,9 @@ enum Ending {
 impl Engine {
     /// An engine that continues after `start.resume`. Nothing happens before the first input.
     pub fn new(mut config: Config, mut start: Start) -> Self {
-        // This comes first, because it needs the table names as they are stored.
+        // `stored` tracks the source table definitions saved in the target, in order to delete obsolete ones. It keeps
+        // the DROP records of the `unseen` tables, which the task's other sources would otherwise assume to exist. It
+        // needs the names as they are stored, so it is built before `correct_start` normalizes their letter case.
         let stored = SchemaVersions::new(&start.table_defs).keeping_drops_of(&config.merges.unseen);
         Spelling::new(&config).correct_start(&mut start);
         if start.role.combines {
@@ -119,6 +123,7 @@ impl Engine {
             self.read();
             self.complete_postponed();
             self.commit_what_was_read();
+            // A detached table resumes at an older position, and needs the table definitions of that time.
             self.committer.keeps_history = self.reader.detached.is_in_use();
             // A stream that `combines` all changes into one batch sends nothing while it can still read more.
             if !(self.combines && self.wants_events()) {
@@ -137,6 +142,7 @@ impl Engine {
         outcome
     }
 
+    /// Delivers an input to the part of the reader or committer that it concerns.
     fn pass_on(&mut self, input: Input) -> Result<(), RunError> {
         match input {
             Input::StreamStarted { location, server_uuid } => return self.stream_started(&location, server_uuid),
@@ -199,6 +205,7 @@ impl Engine {
         self.committer.validate()
     }
 
+    /// Handles a new binlog connection. If it leads to another server, reading pauses until everything is committed.
     fn stream_started(&mut self, location: &Location, server_uuid: String) -> Result<(), RunError> {
         self.committer.set_server(&server_uuid);
         let low_watermark = self.committer.watermark().low_watermark();
@@ -206,6 +213,8 @@ impl Engine {
         Ok(())
     }
 
+    /// Handles the result of a *piece*, one target statement of a source DDL. The reader discards its cached
+    /// definitions of the changed tables, and after the last piece releases the rows that waited for the DDL.
     fn ddl_done(&mut self, transaction: SequenceNumber, piece: u32, outcome: DdlOutcome) -> Result<(), RunError> {
         let Some(step) = self.committer.ddl_done(transaction, piece, outcome)? else { return Ok(()) };
         if let Some(part) = step.executed {
@@ -242,13 +251,14 @@ impl Engine {
         }
     }
 
+    /// Moves finished transactions from the reader to the committer, which sends them at its next `dispatch`.
     fn commit_what_was_read(&mut self) {
         for read in self.reader.take_reads() {
             self.committer.accept(read);
         }
     }
 
-    /// Why no event may be read at the moment because of limited space.
+    /// Why no event may be read now: a source failover, the position in `limit`, or too much uncommitted work.
     fn limit_reached(&self) -> Option<Blocked> {
         if self.is_settling {
             return Some(Blocked::TooFarAhead);
@@ -259,6 +269,8 @@ impl Engine {
         self.committer.limit_reached(self.reader.n_bytes())
     }
 
+    /// When to write a progress row without replicated rows. A stop or a failover waits for that write, so then it is
+    /// sent as soon as everything is committed.
     fn idle_progress(&self) -> IdleProgress {
         match self.ending {
             Ending::Running if !self.is_settling => IdleProgress::EveryFewSeconds,
@@ -283,7 +295,7 @@ impl Engine {
     fn end_if_settled(&mut self) -> Result<(), RunError> {
         match &self.ending {
             Ending::Running | Ending::Ended => Ok(()),
-            // A postponed transaction with an error stays in flight for ever.
+            // A transaction whose rows do not fit the table after a DDL never commits, so wait only for earlier ones.
             Ending::Stopping(stop) if self.reader.failed().is_some_and(|it| self.committer.is_settled_before(it)) => {
                 Err((**stop).clone())
             }

@@ -71,6 +71,7 @@ pub(crate) enum Verdict {
 /// The source's definitions as of the event that is being read, as far as statements have needed them.
 #[derive(Debug, Default)]
 pub(crate) struct Tracer {
+    /// The consequences of each effect that was looked up, or why they cannot be determined.
     known: BTreeMap<Effect, Result<BTreeSet<Effect>, Refusal>>,
     asked: Option<Effect>,
     /// Tables that are not replicated, and were created after the last trigger or foreign key. A later DROP of such a
@@ -115,6 +116,7 @@ impl Tracer {
         }
         let object = effect.object().clone();
         let is_write = matches!(effect, Effect::Write(..));
+        // The source shows only current definitions. After a later DROP TRIGGER, for example, they are incomplete.
         let is_redefined = later.iter().flat_map(|it| it.removed.iter()).any(|removed| hides(removed, &effect));
         let found = match current {
             Consequences::Known(effects) if !is_redefined => Ok(effects),
@@ -130,6 +132,7 @@ impl Tracer {
     pub(crate) fn follow(&mut self, statement: Option<&Statement>, schema: &str, config: &Config) {
         use StatementKind::{AlterView, CreateTable, CreateView, DropView, Function, Procedure, Trigger};
         let adds_foreign_key = |it: &Statement| it.tables.iter().any(|table| table.role == TableRole::ForeignKeyParent);
+        // A new trigger or foreign key may give consequences to any write, so forget everything.
         let Some(statement) = statement.filter(|it| it.kind != Trigger && !adds_foreign_key(it)) else {
             *self = Self::default();
             return;
@@ -146,6 +149,7 @@ impl Tracer {
                 Removed::View(_) | Removed::Routine(_) | Removed::Trigger(_) => {}
             }
         }
+        // A new table has no triggers. With IF NOT EXISTS (`is_guarded`), the table may be an old one.
         if statement.kind == CreateTable && !statement.is_guarded() {
             let table = statement.tables.first().map(|it| it.qualified(schema));
             self.plain_tables.extend(table.filter(|it| !config.block_allow.allows_table(it)));
@@ -158,6 +162,7 @@ fn is_checksum_table(table: &TableName) -> bool {
     table.schema == "percona" && table.table == "checksums"
 }
 
+/// Normalizes the letter case of the name, according to the source's `lower_case_table_names`.
 fn spelled(effect: &Effect, config: &Config) -> Effect {
     let name = Spelling::new(config).of_table(effect.object());
     match effect {

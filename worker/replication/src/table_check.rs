@@ -26,6 +26,7 @@ impl Unchecked {
         Self { committed, own: TablesToCheck::new() }
     }
 
+    /// Takes the stored list, and drops the entries of `own` that it now covers.
     pub(crate) fn notify(&mut self, committed: TablesToCheck) {
         self.own.retain(|table, ddl| committed.get(table).is_none_or(|reported| reported < ddl));
         self.committed = committed;
@@ -39,6 +40,7 @@ impl Unchecked {
         ddl: SequenceNumber,
         mut renumbers: impl FnMut(&Piece) -> bool,
     ) -> BTreeSet<TableName> {
+        // Whether each name holds unverified rows after the pieces so far, as in `RENAME TABLE a TO tmp, tmp TO b`.
         let mut changed: BTreeMap<TableName, bool> = BTreeMap::new();
         for piece in pieces {
             let Some(table) = piece.target() else { continue };

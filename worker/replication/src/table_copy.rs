@@ -120,6 +120,7 @@ impl DueTable {
     /// `known`: the tables of this source. `others_have`: another source has a table with the target's name.
     pub fn target_kind(&self, config: &Config, known: &BTreeSet<TableName>, others_have: bool) -> TargetKind {
         let (table, target) = (&self.row.table, &self.target.table);
+        // Whether another source's rules lead to this target: never, by an unrouted table of that name, or by a route.
         let in_other_sources = match config.merges.others.way_to(target) {
             Reachability::None => false,
             // A table is added to all sources at once, and the others may not have stored it yet.
@@ -154,6 +155,7 @@ impl DueTable {
         if self.row.is_to_repair() {
             return self.method_of_repair(config, found);
         }
+        // The table is new to the task, so no operator has agreed to delete rows that its target already has.
         let is_added = matches!(self.row.reason.state, TableState::Copy { is_added: true, .. });
         match (found.kind, self.row.reason.rows, found.source) {
             (TargetKind::Own, Rows::None | Rows::Unknown, _) if is_added && !found.is_target_empty => {
@@ -192,6 +194,7 @@ impl DueTable {
             written.column(name).is_some_and(|(_, it)| !it.left_out)
                 || self.target.extracted.iter().any(|(it, _)| it.eq_ignore_ascii_case(name))
         };
+        // The columns of the unique key by which rows are matched.
         let key = now.identity().unwrap_or_default();
         let obstacle = if found.kind != TargetKind::Own {
             Some("other tables share its target")
@@ -235,12 +238,14 @@ impl DueTable {
         }
     }
 
+    /// Whether the task's event filter replicates this kind of statement for the table.
     fn keeps(&self, config: &Config, event: EventName) -> bool {
         let table = &self.row.table;
         config.event_filter.evaluate(&table.schema, &table.table, Some(event), None) == FilterDecision::Keep
     }
 
-    /// The source's table definition as it is stored. Columns that an operator has kept from the target stay out of it.
+    /// The definition to store after the copy: `now`, keeping the `left_out` marks of the stored one. They mark columns
+    /// that the target may lack, because their ADD COLUMN was skipped or replaced.
     pub fn to_store(&self, now: &Table) -> Table {
         let mut table_def = now.clone();
         for column in &mut table_def.columns {
@@ -250,6 +255,7 @@ impl DueTable {
         table_def
     }
 
+    /// The input for mapping the copied rows to the target's columns.
     pub fn spec<'a>(&'a self, config: &Config, source_table_def: &'a Table, target_table_def: &'a Table) -> Spec<'a> {
         Spec {
             source: &self.row.table,

@@ -42,7 +42,7 @@ pub enum TargetRows {
     Replicated,
     /// The keys as of the table's progress. Other columns may have any value.
     Keys,
-    /// As `Keys`, and the progress rows of the copy's stream count, too.
+    /// As `Keys`, while a stream replays key changes up to the copy's snapshot. What it has committed counts too.
     Replaying,
     None,
     /// The rows listed by the batches in `dm_table_copy`.

@@ -38,6 +38,7 @@ pub(crate) struct Transaction {
     pub src_ts: Option<UnixMillis>,
     /// Set for XA PREPARE, XA COMMIT and XA ROLLBACK.
     pub xa: Option<StoredEvents>,
+    /// At an XA COMMIT: its row events, saved for lagging tables that may resume after the XA PREPARE.
     pub archived: Option<Box<ArchivedEvents>>,
     /// Set for a DDL that only writes to the meta tables.
     pub metadata: Option<Box<Metadata>>,
@@ -60,7 +61,8 @@ impl Transaction {
         keys
     }
 
-    /// Every key of every change, sorted, without duplicates.
+    /// Every key of every change, sorted, without duplicates. The XID is a key too, so that XA COMMIT waits for its XA
+    /// PREPARE.
     pub(crate) fn keys(&self) -> Vec<u64> {
         let mut keys: Vec<u64> = self.changes.iter().flat_map(|change| change.keys().iter().copied()).collect();
         keys.extend(self.xa.as_ref().map(|stored| stored.xid().key()));
@@ -230,6 +232,7 @@ impl Intake {
         &mut self.kept
     }
 
+    /// Adds a row change. `uses`: its target schema and table, whose DDLs it must not overtake.
     pub(crate) fn push(&mut self, change: RowChange, uses: [Resource; 2], safe: bool) {
         self.safe |= safe;
         self.n_bytes += change.n_bytes();

@@ -53,7 +53,8 @@ struct ApplierState {
     gtids: Vec<Gtid>,
 }
 
-/// The committed-above sets in progress rows from before this engine.
+/// What earlier runs committed above the low watermark: the highest sequence number, and the GTIDs. New progress rows
+/// repeat these GTIDs until the watermark reaches `last`, so that they can still be checked after a failover.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Inherited {
     last: SequenceNumber,
@@ -107,6 +108,7 @@ impl Appliers {
                 None => inherited = Some(Inherited { last, gtids: gtids.clone() }),
             }
         }
+        // A new subtask's start location is in no row yet. `sent` then stays `None`, so that it is written at once.
         let is_stored = rows
             .iter()
             .any(|row| row.low_watermark == reached.low_watermark && row.low_watermark_location == reached.location);
@@ -182,6 +184,7 @@ impl Appliers {
         }
     }
 
+    /// Allocates the ID by which a target transaction is matched with its acknowledgement.
     pub fn batch(&mut self) -> BatchId {
         self.next_batch += 1;
         BatchId(self.next_batch)
@@ -234,6 +237,7 @@ impl Appliers {
     pub fn finish(&mut self, applier: u16) {
         let Some(state) = self.appliers.get_mut(usize::from(applier)) else { return };
         state.work = ApplierWork::Free;
+        // Acknowledgements arrive in any order, and an older watermark must not replace a newer one.
         if let Some(reached) =
             state.promised.take().filter(|reached| reached.low_watermark >= self.reached.low_watermark)
         {

@@ -34,7 +34,7 @@ pub struct BatchId(pub u64);
 #[derive(Debug, Clone, Default)]
 pub struct Metadata {
     pub table_defs: Vec<StoredTableDef>,
-    /// Tables that leave the stream.
+    /// Tables whose changes are skipped from here on, each with the position from which it will catch up later.
     pub suspended: Vec<TableStream>,
 }
 
@@ -46,8 +46,9 @@ pub struct Batch {
     pub table_defs: Vec<StoredTableDef>,
     /// Events of XA transactions that it stores and deletes, in this order.
     pub xa: Vec<StoredEvents>,
+    /// Events of committed XA transactions, saved for lagging tables that may resume after the XA PREPARE.
     pub archived: Vec<ArchivedEvents>,
-    /// Tables that leave the stream.
+    /// Tables that this commit records as suspended, such as a shard that waits at its ALTER for the other shards.
     pub suspended: Vec<TableStream>,
     /// The changes in the order in which they must take effect, in runs; all changes of a run are written in the same
     /// way.
@@ -75,6 +76,7 @@ impl Run {
         let mut statements = Vec::new();
         for changes in self.changes.chunk_by(stand_together) {
             let children = changes.first().and_then(RowChange::children);
+            // `only`: the full copy already includes the parent's change, so only its cascade (`walk`) is written.
             if !children.is_some_and(|children| children.only) {
                 statements.extend(sqlgen::statements(&changes.iter().collect::<Vec<_>>(), mode));
             }
@@ -156,7 +158,7 @@ pub struct DdlCommand {
     pub done: Progress,
     /// Stored in the same transaction.
     pub table_defs: Vec<StoredTableDef>,
-    /// Deleted in the same transaction.
+    /// Saved table definitions that no restart needs any more, deleted in the same transaction.
     pub obsolete: Vec<ObsoleteVersions>,
     pub start: BinlogPosition,
     pub end: BinlogPosition,

@@ -52,7 +52,7 @@ pub(crate) struct DdlScope {
 }
 
 impl DdlScope {
-    /// The scope of a DDL that has no statements yet.
+    /// The scope of a DDL that has no statements yet. It already waits for earlier DDLs whose dependencies are unknown.
     pub(crate) fn new(dialect: Dialect) -> Self {
         let subjects = vec![(DdlSubject::Everything, Access::Shared), (DdlSubject::UnknownForeignKeys, Access::After)];
         Self { dialect, subjects, stops_rows: false, adds_foreign_key: false }
@@ -80,6 +80,7 @@ impl DdlScope {
         }
     }
 
+    /// Adds a table, and orders the DDL against CREATE DATABASE and DROP DATABASE of its schema.
     pub(crate) fn add_table(&mut self, table: &TableName, access: Access) {
         let table = lower(&table.schema, &table.table);
         self.add(DdlSubject::Schema(table.schema.clone()), Access::Shared);
@@ -110,6 +111,8 @@ impl DdlScope {
         })
     }
 
+    /// Adds a database DDL. A plain CREATE or a change of the default charset lets rows continue. Anything else, such
+    /// as DROP or `ALTER DATABASE … READ ONLY` (the word `ONLY`), takes the whole schema.
     fn add_schema_ddl(&mut self, statement: &Statement, database: &Database, schema: &str) {
         let schema = schema.to_lowercase();
         let sets_charset = database.charset.is_some() || database.collation.is_some();
@@ -119,6 +122,7 @@ impl DdlScope {
             self.add(DdlSubject::SchemaCreation(schema), Access::Exclusive);
         } else if statement.kind == StatementKind::AlterDatabase && sets_charset && !has_word(statement, "ONLY") {
             self.add(DdlSubject::SchemaCreation(schema.clone()), Access::After);
+            // MySQL's ALTER DATABASE waits for running DDL in the database, and meanwhile blocks all queries there.
             if self.dialect.alters_schema_under_lock() {
                 self.add(DdlSubject::Schema(schema.clone()), Access::Exclusive);
             }
@@ -156,6 +160,7 @@ impl DdlScope {
             || has(|it| {
                 matches!(it, Change::ConvertCharset { charset: None, .. } | Change::Options(_) | Change::NotModelled)
             });
+        // A DDL that may take a CHECK name must wait for those that may free one; the latter can run concurrently.
         let moves_table = renames_table && tables.iter().any(|table| table.schema != tables[0].schema);
         let takes_check_name = moves_table || (has_word(statement, "CONSTRAINT") && has_word(statement, "CHECK"));
         let frees_check_name = renames_table
@@ -196,6 +201,7 @@ fn only_adds_indexes(body: &Body) -> bool {
     };
     let adds_index = |change: &Change| match change {
         Change::AddConstraint(Constraint::Index(def)) => refuses_no_row(def),
+        // An ALGORITHM or LOCK clause.
         other => *other == Change::Hint,
     };
     match body {

@@ -54,11 +54,13 @@ pub(crate) struct GraphNode {
     /// Uncommitted predecessors.
     pub(crate) n_waiting: usize,
     pub(crate) successors: Vec<SequenceNumber>,
+    /// It was sent to the target, possibly in the same batch as its predecessors, and must not become ready again.
     taken: bool,
     keys: Vec<u64>,
     uses: Vec<(Resource, Access)>,
 }
 
+/// The uncommitted users of a resource: the last exclusive one, and the shared ones after it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 struct Holders {
     exclusive: Option<SequenceNumber>,
@@ -152,6 +154,7 @@ impl Graph {
         let mut before: Vec<SequenceNumber> = Vec::new();
         for key in &keys {
             match self.last_writer.get(key) {
+                // The transaction itself, or a later one by hash collision. Waiting for either could deadlock.
                 Some(writer) if *writer >= transaction => {}
                 writer => {
                     before.extend(writer);

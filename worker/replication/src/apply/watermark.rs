@@ -53,7 +53,7 @@ struct CommittedRun {
     end: Option<TransactionEnd>,
 }
 
-/// Where the source's binlog continues after a transaction, relative to the beginning of its run.
+/// The binlog position after a source transaction, with the GTIDs that the watermark gains by advancing to it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct TransactionEnd {
     number: SequenceNumber,
@@ -75,7 +75,7 @@ impl TransactionEnd {
         Some(Self { number, position, gtids, src_ts })
     }
 
-    /// This position, relative to the beginning of the run in which `before` ends.
+    /// Adds the GTIDs of the preceding run, which ends at `before`, when two runs are merged.
     fn behind(self, before: Self) -> Self {
         let gtids = match (before.gtids, self.gtids) {
             (Some(mut gtids), Some(later)) => {
@@ -209,6 +209,7 @@ impl Watermark {
         let Some(pending) = self.pending.remove(&transaction) else { return };
         let mut run = CommittedRun { last: transaction, end: TransactionEnd::new(transaction, pending) };
         let mut first = transaction;
+        // Merge with the adjacent runs: committing 5 joins 3-4 and 6-7 into 3-7.
         if let Some((next, behind)) = self.committed.remove_entry(&transaction.next()) {
             debug_assert!(next > transaction);
             run = join(run, behind);
@@ -225,7 +226,8 @@ impl Watermark {
     }
 
     /// The source's binlog advanced to `position` without a transaction (another file, an ignored event between
-    /// transactions).
+    /// transactions). This extends the end of the newest transaction, so the watermark gets there only when everything
+    /// before is committed.
     pub fn pass(&mut self, position: BinlogPosition) {
         if self.last == self.low_watermark {
             self.location.position = position;
@@ -250,6 +252,7 @@ impl Watermark {
         let Some(end) = run.end.take() else { return };
         let last = run.last;
         self.committed.remove(&first);
+        // Committed slices of an unfinished source transaction stay above the watermark.
         if last > end.number {
             self.committed.insert(end.number.next(), CommittedRun { last, end: None });
         }

@@ -61,6 +61,7 @@ impl CatchUpPlanner<'_> {
         let is_passed = |row: &&TableStream| {
             has_several_orders && !includes(row.progress.gtids.as_ref(), start.location.gtid.as_ref())
         };
+        // Such tables and their partners wait for another stream. If that includes the oldest, no start suits them all.
         let postponed = self.bonds().of(ready.iter().copied().filter(is_passed).map(|row| &row.table));
         if postponed.contains(&oldest.table) {
             let why = "the source has failed over, and it has no common start with the tables that it needs".to_owned();
@@ -114,11 +115,14 @@ impl CatchUpPlanner<'_> {
     }
 
     /// The graph of partners that must start in one stream. It omits pairs whose wait is unnecessary or could deadlock.
+    /// `FkGroups` serves as a plain undirected graph, whose `of` returns all connected tables. `by_keys` has the real
+    /// foreign keys.
     fn bonds(&self) -> FkGroups {
         let by_keys = LazyCell::new(|| self.coordinator.fk_groups());
         let waits_for_schema = |row: &&TableStream| {
             self.coordinator.copy_planner().schema_before_copy(std::slice::from_ref(&row.table)).is_some()
         };
+        // Tables whose copy cannot start before a pending DDL of their schema, which might drop the copy.
         let late_copies: BTreeSet<&TableName> = self
             .coordinator
             .rows()
@@ -127,6 +131,7 @@ impl CatchUpPlanner<'_> {
             .map(|row| &row.table)
             .collect();
         let binds = |(row, partner): &(&TableStream, &TableName)| match row.reason.state {
+            // Waiting for a schema is one-way; `held_back` handles it.
             _ if is_schema(partner) => false,
             TableState::AtMultiTableDdl => true,
             // Such a copy waits for its schema, which may wait for the other table.

@@ -89,6 +89,7 @@ impl Check {
         Self { ddl, since: None, last: None, wait: Wait::Answer(None), pauses: PAUSES }
     }
 
+    /// Advances `wait` by at most one state, and returns whether the check's next step may run.
     fn is_due(
         &mut self,
         has_main_passed: impl Fn(&Location) -> bool,
@@ -150,6 +151,7 @@ impl Coordinator {
             let check = self.checks.get_mut(&table)?;
             check.since.get_or_insert(now);
             let Some(target) = target.filter(|_| !is_refused) else { return Some(CheckStep::End(table, check.ddl)) };
+            // Start over if the table is detached, or a DDL has changed it since the comparison.
             if !is_in_main || check.last.as_ref().is_some_and(|(compared, _)| *compared != version) {
                 *check = Check { since: check.since, ..Check::new(check.ddl) };
             }
@@ -164,6 +166,8 @@ impl Coordinator {
                     return Some(CheckStep::End(table, check.ddl));
                 }
                 Some(CheckResult::Different) => {
+                    // Only a table with its own target and no foreign-key ties is copied automatically. `unrepaired`
+                    // suspends the others for an operator.
                     let state = match self.fk_group(std::slice::from_ref(&table)).len() {
                         _ if self.merged_targets().contains(&target) => {
                             unrepaired(&table, "too many rows differ, and other tables share its target")
@@ -190,6 +194,7 @@ impl Coordinator {
         None
     }
 
+    /// Records a result. `check_step` acts on it once the main stream has caught up with the source again.
     pub fn compared(&mut self, comparison: &Comparison, result: CheckResult, now: UnixMillis) {
         let Some(check) = self.checks.get_mut(&comparison.table) else { return };
         let pause =

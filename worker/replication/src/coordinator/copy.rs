@@ -116,8 +116,9 @@ impl TableStream {
         give_up_binlog(self, TableState::Copy { can_resume, is_added: false, is_repair: false });
     }
 
-    /// Whether the copy may be abandoned. Rows with only their keys must not remain unnoticed in a merged table. A
-    /// table under repair is never merged.
+    /// Whether the copy may be abandoned. A copy may first replay only key changes (`Keys`, `Replaying`), which leaves
+    /// other columns wrong; such rows must not remain unnoticed in a merged table. A *repair*, a copy that DM started
+    /// itself after a comparison, never concerns a merged table.
     fn can_give_up_copy(&self) -> bool {
         self.is_to_repair()
             || (self.is_to_copy() && !matches!(self.reason.rows, TargetRows::Keys | TargetRows::Replaying))
@@ -131,6 +132,7 @@ impl Coordinator {
         self.revision += u64::from(self.copies.remove(table).is_some());
     }
 
+    /// Records a failed copy and starts the backoff. `Error::ROWS` means that the target rejected rows.
     pub fn copy_failed(&mut self, fk_group: &[TableName], error: &Report, now: UnixMillis) {
         self.revision += 1;
         for table in fk_group.iter().filter(|it| self.rows.get(it).is_some_and(TableStream::is_to_copy)) {
@@ -212,7 +214,8 @@ impl Coordinator {
         rows: &mut Vec<TableStream>,
     ) -> bool {
         let Some(row) = self.rows.get(table) else { return false };
-        // A new shard with an old definition is copied when its definition fits. Other tables are never copied unasked.
+        // The lock has rejected a new shard (no `before`), for example one created with an outdated definition. It is
+        // copied automatically once its definition fits, unless other tables would have to be copied with it.
         if let (TableState::AtShardDdl(ddl), Verdict::NeedsCopy { reason }) = (&row.reason.state, verdict)
             && ddl.before.is_none()
             && self.copy_planner().copy_fk_group(table).len() == 1
@@ -231,6 +234,7 @@ impl Coordinator {
         attempts.membership = match (&mut attempts.membership, verdict) {
             (JoinState::Joined(_), Verdict::NeedsCopy { .. }) => return false,
             (JoinState::Joining { table_def, number: own, .. }, Verdict::Skip { number }) if *own == *number => {
+                // End the backoff, so that the copy starts at once.
                 attempts.wait.1 = attempts.wait.0;
                 JoinState::Joined(table_def.clone())
             }

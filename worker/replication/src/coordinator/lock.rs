@@ -58,6 +58,8 @@ impl Coordinator {
             let Some(target) = self.target_of(table) else { continue };
             let table_def = stored.table_def.as_deref();
             let mut id = |table_def| identify(table_def, &mut recent, &mut report.table_defs);
+            // A shard at a DDL reports its old definition and announces the new one. A shard that cannot resume from
+            // the binlog reports that it needs a copy.
             let (table_def, state) = match self.rows.get(table).map(|row| (&row.reason.state, row.reason.since)) {
                 Some((TableState::AtShardDdl(ddl), since)) => {
                     let announcement = Announcement {
@@ -104,11 +106,13 @@ impl Coordinator {
         let mut changes = LockChanges::default();
         for (target, version) in answer.versions {
             if self.versions.insert(target.clone(), version) != Some(version) {
+                // The merged table has changed, so rows that it rejected may fit now.
                 self.retries.clear();
                 changes.changed.push(target);
             }
         }
         for (table, verdict) in answer.verdicts {
+            // A shard that is to be copied also asks the lock, to have its current definition accepted.
             if self.take_verdict_for_copy(&table, &verdict, &mut changes.passed) {
                 continue;
             }
@@ -117,6 +121,7 @@ impl Coordinator {
                 (Verdict::Skip { number }, Some(TableState::AtShardDdl(ddl))) if ddl.number.0 == number => {
                     changes.passed.extend(row.map(|row| row.clone().with_state(TableState::Ready)));
                 }
+                // An outdated or repeated verdict.
                 (Verdict::Skip { .. }, _) | (Verdict::NeedsCopy { .. }, Some(TableState::NeedsCopy(_))) => {}
                 (Verdict::NeedsCopy { reason }, _) => drop(changes.require_copy.insert(table, reason)),
                 (Verdict::Suspend { reason }, _) => drop(self.waits.insert(table, reason)),
@@ -149,6 +154,7 @@ impl Coordinator {
             changes.refused.push(execution.target);
             return;
         }
+        // Store a new execution before it runs, or clear the error of one that is retried.
         if !is_same || known.is_some_and(|known| known.refusal.is_some()) {
             let target = execution.target.clone();
             changes.merged.push(MergedTable { target, record, executing: Some(execution.clone()), refusal: None });
@@ -166,6 +172,7 @@ impl Coordinator {
         MergedTable { target, record, executing: Some(execution), refusal }
     }
 
+    /// Records that this state of a merged table is now stored in the target.
     pub fn merged_committed(&mut self, merged: MergedTable) {
         self.revision += 1;
         if merged.refusal.is_some() {

@@ -92,6 +92,7 @@ impl Coordinator {
             // For example, the catch-up stream's binlog was purged. The main stream can continue without it.
             return suspend(self.tables_of(stream).map(|row| row.table.clone()).collect());
         };
+        // The source may have freed the constraint name by a DDL on a lagging table, which the target has not seen yet.
         let partners =
             if kind == RefusalKind::NameInUse { self.behind_in_schemas(stream, &tables) } else { Vec::new() };
         if !partners.is_empty() {

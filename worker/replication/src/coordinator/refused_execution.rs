@@ -43,12 +43,14 @@ impl Coordinator {
                 let span = EventSpan { start: ddl.start.clone(), end: ddl.end.clone() };
                 RunError::of_ddl_report(report(message), span, &sql)
             }
+            // The lock ordered the statements on its own, so there is no binlog position for a `binlog` command.
             None => RunError::nowhere(report(format!("{message}: {sql}")).with_workaround(WITHOUT_EVENT)),
         };
         Some(error.about(execution.member.clone()))
     }
 
-    /// The `binlog` commands for an execution. One without statements has none: an unlock may have skipped it.
+    /// The `binlog skip`, `replace` and `inject` commands at the position of the shard's DDL. They do not apply to an
+    /// execution without statements, which `shard-ddl-lock unlock` may already have skipped.
     pub fn operators_for<'a>(&self, execution: &Execution, operators: &'a Operators) -> OperatorMatch<'a> {
         let ddl = self.ddl_of(execution).filter(|_| !execution.statements.is_empty());
         ddl.map(|ddl| operators.at(&ddl.start.position, &ddl.transaction_start)).unwrap_or_default()

@@ -27,7 +27,8 @@ pub enum Command {
     OpenApplier { applier: u16 },
     /// One target transaction on a free applier; answer `Ack` or `ApplierFailed`.
     Run { applier: u16, batch: Batch },
-    /// A transaction that only brings the applier's progress row up to date; answer `Ack` or `ApplierFailed`.
+    /// A transaction that only brings the applier's progress row up to date; answer `Ack` or `ApplierFailed`. It also
+    /// saves the source table definitions in `table_defs`, and deletes the `obsolete` ones.
     IdleProgress {
         applier: u16,
         batch: BatchId,
@@ -38,18 +39,22 @@ pub enum Command {
     /// Write the intent, execute the DDL, and mark it done; answer `DdlDone` or `ApplierFailed`. Boxed because it is
     /// large and rare.
     Ddl(Box<DdlCommand>),
-    /// One transaction with `done` and the table definitions; answer `DdlDone` (piece 0) or `ApplierFailed`.
+    /// Commit the progress and source table definitions of a DDL that has no statement left to execute; answer
+    /// `DdlDone` or `ApplierFailed`.
     SkipDdl(Box<SkipDdl>),
     /// Read a source table's definition, then the log of the server `server_uuid` from `from` to its end; answer
     /// `SourceTable`. Asked once until answered. An empty table name stands for the defaults of the schema.
     ReadSource { table: TableName, from: Location, server_uuid: String },
-    /// Read the source's definitions behind an effect of a statement, then the log as for `ReadSource`; answer `Consequences`.
+    /// For a statement-format event such as `INSERT INTO t …`: read the source's triggers, views and routines to find
+    /// what else `effect` (here the write to `t`) writes or calls. Then read the log as for `ReadSource`; answer
+    /// `Consequences`.
     ReadConsequences { effect: Effect, from: Location, server_uuid: String },
     /// Read a target table's definition; answer `TargetTable`. Asked once until answered.
     ReadTarget { table: TableName },
     /// Check whether another source of the task feeds this target object; answer `Sharing`. Asked once until answered.
     ReadSharing { object: TargetObject },
-    /// Read the events of a committed XA transaction once the main stream has archived them; answer `Archived`.
+    /// For a reader that catches up lagging tables and may have started after the XA PREPARE: read the transaction's
+    /// row events, once the main reader has saved them in the target; answer `Archived`.
     ReadArchived { number: SequenceNumber, xid: Xid },
     /// Give the transaction that begins here in the log of this server to a [`RollbackSearch`](super::RollbackSearch); answer
     /// `Rollbacks`. Asked once until answered.
@@ -58,7 +63,8 @@ pub enum Command {
     LeftOut { why: String },
     /// Have the validator compare a source table. Replication does not depend on the result.
     Compare(TableName),
-    /// Run a [`PrepareSearch`](super::PrepareSearch) over the source's binlog; answer `Prepared`.
+    /// Run a [`PrepareSearch`](super::PrepareSearch) over the source's binlog; answer `Prepared`. Needed for an XA
+    /// COMMIT whose XA PREPARE, which has the rows, was not stored.
     FindPrepare(UnknownCommit),
     /// The newest acknowledged watermark, at most once a second. It may be ignored, because the next one replaces it.
     Report(Reached),

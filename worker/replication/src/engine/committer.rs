@@ -53,14 +53,14 @@ pub(super) struct Committer {
     appliers: Appliers,
     /// Table definitions that the next commit stores.
     unsaved: Vec<StoredTableDef>,
-    /// By applier: the pieces of DDLs that are not slow yet, with their start and the unsaved table definitions that
-    /// they store.
+    /// By applier: a DDL piece that started only recently, with its start time and the definitions that it took from
+    /// `unsaved`. If the piece turns out to be slow, they are queued again so that another applier stores them sooner.
     fresh_pieces: BTreeMap<u16, (UnixMillis, Vec<StoredTableDef>)>,
-    /// The table definitions that the target has already.
+    /// Which versions of the source's table definitions are saved in the target, or are being saved by an applier.
     stored: SchemaVersions,
-    /// Another stream may still need old table definitions.
+    /// Old table definitions must not be deleted, because a lagging table may resume at an earlier binlog position.
     pub(super) keeps_history: bool,
-    /// The tables that each applier is suspending.
+    /// By applier: the tables that its running batch records as suspended, so that they can catch up later.
     suspending: BTreeMap<u16, Vec<TableStream>>,
     /// Committed table definitions and suspensions that `take_committed` has not returned yet.
     committed: Metadata,
@@ -79,7 +79,8 @@ struct Clock {
 }
 
 impl Committer {
-    /// An event may end this many transactions before the space for their committed-above set is checked again.
+    /// Headroom in `limit_reached`, which runs only between events: one row event may cut a large transaction into
+    /// several separately numbered *slices*.
     const SLICES_PER_EVENT: u64 = 64;
 
     pub(super) fn new(config: Arc<Config>, start: &Start, stored: SchemaVersions) -> Self {
@@ -122,6 +123,7 @@ impl Committer {
         }
     }
 
+    /// Adds a transaction to the watermark and, if it has work, to the graph. `uses` lists its tables and schemas.
     fn register(&mut self, numbered: Numbered) {
         let Numbered { number, boundary, src_ts, work } = numbered;
         let outcome = match &work {
@@ -133,7 +135,9 @@ impl Committer {
         match work {
             Work::Nothing => {}
             Work::Rows { transaction, uses } => {
-                // The order of inserts matters if they are written as REPLACE, or if the target checks foreign keys.
+                // In TiDB, transactions that only insert under a key need not wait for each other (`Relaxed`). Their
+                // order does matter if they are written as REPLACE (`safe`), or if the target checks foreign keys
+                // (`parent_keys`).
                 let Config { dialect, mode, parent_keys, .. } = *self.config;
                 let mut relaxed = Relaxed::default();
                 if dialect == Dialect::TiDb && !(transaction.safe || mode.safe || parent_keys) {
@@ -155,6 +159,7 @@ impl Committer {
         }
     }
 
+    /// Replaces the placeholder of a postponed transaction with its row changes, once the DDL is over.
     fn complete(&mut self, number: SequenceNumber, transaction: Transaction) {
         let Some(n_bytes) = self.postponed.remove(&number) else { return };
         self.n_bytes = self.n_bytes.saturating_sub(n_bytes) + transaction.n_bytes;
@@ -165,6 +170,7 @@ impl Committer {
     /// Why no event may be read at the moment because of limited space. `n_bytes`: memory used by the transaction that
     /// is being read.
     pub(super) fn limit_reached(&self, n_bytes: usize) -> Option<Blocked> {
+        // The committed-above set must fit into a progress row, in whatever order the waiting transactions commit.
         let span = self.watermark.last().0 - self.watermark.low_watermark().0 + Self::SLICES_PER_EVENT;
         let n_waiting = self.watermark.n_pending() as u64 + Self::SLICES_PER_EVENT;
         if CommittedAbove::max_bytes(n_waiting, span) > CommittedAbove::MAX_BYTES as u64 {
@@ -213,6 +219,8 @@ impl Committer {
         self.appliers.finish(applier);
     }
 
+    /// The saved table definitions that no restart from `low_watermark` needs. The transaction that writes this
+    /// watermark deletes them. Each is returned only once.
     fn take_obsolete(&mut self, low_watermark: SequenceNumber) -> Vec<ObsoleteVersions> {
         if self.keeps_history { Vec::new() } else { self.stored.take_obsolete(low_watermark) }
     }
@@ -222,6 +230,7 @@ impl Committer {
         self.appliers.set_server(uuid, self.watermark.last());
     }
 
+    /// The newest watermark that is durable in a progress row. `watermark` is the one in memory, and may be ahead.
     pub(super) fn reached(&self) -> &Reached {
         self.appliers.reached()
     }
@@ -265,6 +274,8 @@ impl Committer {
     }
 }
 
+/// The transaction's size for batching. Storing or deleting XA events counts as a row, and so does an empty
+/// transaction, because batches start only when rows are ready.
 fn load(transaction: &Transaction) -> TransactionLoad {
     let n_rows = transaction.changes.len() + usize::from(transaction.xa.is_some());
     TransactionLoad::Rows { n_rows: n_rows.max(1), n_bytes: transaction.n_bytes }

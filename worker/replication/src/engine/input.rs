@@ -46,26 +46,29 @@ pub enum Input {
     /// [`LookAhead`](super::LookAhead) found between the asked position and the log's end after the table definition
     /// was read.
     SourceTable { table: TableName, table_def: Option<Table>, later: Vec<LaterStatement> },
-    /// Answer to `ReadConsequences`; `later` is as in `SourceTable`. Late and repeated ones are ignored.
+    /// Answer to `ReadConsequences`: the further writes and calls that `effect`, a write or call of a statement-format
+    /// event, causes through triggers, views or routines. `later` is as in `SourceTable`. Late and repeated ones are
+    /// ignored.
     Consequences { effect: Effect, current: Consequences, later: Vec<LaterStatement> },
     /// Answer to `ReadTarget`: the table definition in the target now, `None` when there is no such table.
     TargetTable { table: TableName, table_def: Option<Table> },
-    /// Answer to `ReadSharing`. Late and repeated ones are ignored.
+    /// Answer to `ReadSharing`: whether another source also writes to `object`. Late and repeated ones are ignored.
     Sharing { object: TargetObject, is_shared: bool },
-    /// Answer to `ReadRollbacks`. Late ones are ignored.
+    /// Answer to `ReadRollbacks`: the ROLLBACK statements inside the transaction at `start`. Late ones are ignored.
     Rollbacks { start: BinlogPosition, server_uuid: String, found: Vec<Rollback> },
     /// Answer to `Ddl` and `SkipDdl`. Late and repeated ones are ignored, by transaction and piece.
     DdlDone { transaction: SequenceNumber, piece: u32, outcome: DdlOutcome },
     /// The rules of `binlog skip|replace|inject` from now on; they replace all earlier ones. Events that were already
     /// read are not evaluated again.
     Operators(Vec<Operator>),
-    /// Answer to `ReadArchived`; `None` when the main stream has passed the transaction without its events.
+    /// Answer to `ReadArchived`: the row events of an XA transaction, which the main stream saved for catch-up streams.
+    /// `None` if the main stream has passed the XA COMMIT without saving them.
     Archived { number: SequenceNumber, events: Option<Vec<u8>> },
-    /// Answer to `FindPrepare`.
+    /// Answer to `FindPrepare`: the prepared XA transactions that a search of the binlog before `commit` found.
     Prepared { commit: UnknownCommit, found: PreparedTransactions },
     /// Begin no source transaction after this one. `None` removes the limit.
     ReadUntil(Option<SequenceNumber>),
-    /// These tables are back in the main stream, with these table definitions. Only valid while reading is held.
+    /// These tables are back in the main stream, with these definitions. Only valid while `ReadUntil` pauses reading.
     Returned(Vec<StoredTableDef>),
     /// For a catch-up stream: how far the main stream has committed, and the rows of `dm_table_stream` and the history of all
     /// tables as of then or later. Without it, it stops at the DDL of its tables' schemas, and of tables that may share a target.
@@ -73,9 +76,11 @@ pub enum Input {
     /// For a catch-up stream, before each `MainWatermark`, once the main stream knows of foreign keys: the detached
     /// tables, each with the sequence number at which it resumes.
     Behind(Vec<(TableName, SequenceNumber)>),
-    /// The target table is merged, and another stream or worker may have changed it. Twice: it is read once more.
+    /// Several shards feed this target table, and another stream or worker may have altered it. Each such input makes
+    /// the engine read its definition again.
     MergedTarget(TableName),
-    /// All of `dm_table_check`, after every change.
+    /// The tables to compare with the source because a DDL generated values for their rows: all of `dm_table_check`,
+    /// sent after every change.
     ToCheck(crate::table_check::TablesToCheck),
     /// Time has passed. Needed at least once a second for idle progress and reports.
     Tick,

@@ -22,7 +22,9 @@ use crate::{
     tables::table_list::FirstEvents,
 };
 
-/// `None` for statements that change no table and remove no definition.
+/// Parses a statement into *pieces*, its single operations: `DROP TABLE a, b` has two. `is_guarded` records an IF
+/// EXISTS or IF NOT EXISTS, and `removed` the objects that it removes, including views, triggers and routines. `None`
+/// for a statement that changes no table and removes no object.
 fn later_statement(text: &Text, end: BinlogPosition, config: &Config) -> Option<LaterStatement> {
     let parsed = text.statement(config);
     let is_guarded = parsed.as_ref().is_ok_and(Statement::is_guarded);
@@ -33,6 +35,7 @@ fn later_statement(text: &Text, end: BinlogPosition, config: &Config) -> Option<
         Ok(_) => Ok(Vec::new()),
         Err(error) => Err(error),
     };
+    // Spell out the TIMESTAMP attributes that the session's `explicit_defaults_for_timestamp` implies.
     let rule = text.session.timestamps;
     let pieces = pieces.and_then(|all| all.iter().map(|piece| piece.with_timestamps(rule, None)).collect());
     Some(LaterStatement {
@@ -105,7 +108,8 @@ impl LookAhead {
                     self.at = BinlogPosition::new(rotate.file_name()?, rotate.position);
                     return Ok(());
                 }
-                // The server has nothing more to send.
+                // The server has nothing more to send. Beyond 4 GiB, the 32-bit offsets in headers may never show that
+                // `until` was reached.
                 Body::Heartbeat(_) if self.until.offset > u64::from(u32::MAX) => self.at = self.until.clone(),
                 Body::MariaDbGtid(event) => self.is_deferred = event.defers_statement(),
                 Body::Query(query) if !query.is_begin() && !query.is_commit() && !self.is_deferred => {
@@ -162,7 +166,7 @@ impl LookAhead {
     }
 }
 
-/// Reads one transaction from its first event on. It must not be compressed.
+/// Finds the ROLLBACK and ROLLBACK TO SAVEPOINT statements of one uncompressed transaction, from its first event on.
 #[derive(Debug)]
 pub struct RollbackSearch {
     config: Arc<Config>,
@@ -184,7 +188,7 @@ impl RollbackSearch {
         let is_over = match header.event_type {
             EventType::XID | EventType::XA_PREPARE | EventType::TRANSACTION_PAYLOAD => true,
             event_type if matters(event_type) => match &self.decoder.decode(raw)?.body {
-                // The transaction before it had no end.
+                // After rows, this starts a new binlog file: the transaction was cut off, as by a crash of the source.
                 Body::FormatDescription(_) => self.has_rows,
                 Body::Query(query) => query.is_commit() || self.statement(&Text::of(query, &header, &self.config)),
                 _ => false,
@@ -209,7 +213,7 @@ impl RollbackSearch {
     }
 }
 
-/// DDL is never inside a compressed transaction: it commits by itself.
+/// Whether a scan for statements must decode this event type. Compressed transactions never contain DDL.
 fn matters(event_type: EventType) -> bool {
     matches!(
         event_type,

@@ -74,15 +74,18 @@ pub(super) struct Ddl {
     pub(super) table_resources: Vec<Resource>,
     /// For CREATE, ALTER or DROP DATABASE: the statement kind and the source database.
     pub(super) schema: Option<(StatementKind, String)>,
+    /// The target objects on which it conflicts with other DDLs, and whether it blocks row changes.
     pub(super) scope: DdlScope,
     /// How many bytes of events were read before it.
     pub(super) n_bytes_read: u64,
     pub(super) warnings: Vec<String>,
     pub(super) origin_sql: String,
+    /// The source's session variables, such as `sql_mode`, with which the statements run.
     pub(super) session: DdlSession,
     pub(super) span: EventSpan,
     pub(super) gtid: Option<Gtid>,
     pub(super) src_ts: Option<UnixMillis>,
+    /// The source table definitions that are saved in the target when the DDL commits.
     pub(super) table_defs: Vec<StoredTableDef>,
 }
 
@@ -104,9 +107,11 @@ pub(super) struct Part {
     pub(super) target_schemas: Vec<String>,
     /// How to determine after a crash whether the statement has run.
     pub(super) effect: DdlEffect,
+    /// Whether the statement's result depends on the session's time zone.
     pub(super) zone_use: ZoneUse,
     /// Server errors that mean that the statement already had its effect.
     pub(super) ignorable: &'static [u16],
+    /// What to report if the target answers that it does not support the statement.
     pub(super) if_unsupported: Option<dm_translate::Unsupported>,
     /// The number of following statements that run only if the target rejects this one.
     pub(super) n_fallbacks: u32,

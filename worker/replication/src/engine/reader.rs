@@ -71,9 +71,11 @@ pub(super) struct Reader {
     /// Events that were received and not handled yet.
     backlog: Backlog,
     table_maps: TableMaps,
+    /// The binlog position (`stream`), the open transaction's rows (`intake`), and what is committed (`numbering`).
     pub(super) cursor: Cursor,
     /// The tables that the main binlog reader does not apply, because they are suspended, catching up or being copied.
     pub(super) detached: DetachedTables,
+    /// Routes and target table definitions (`catalog`), and source table definitions (`table_defs`).
     pub(super) schemas: Schemas,
     /// Numbers finished transactions and queues them for the target.
     pub(super) sequencer: Sequencer,
@@ -85,7 +87,9 @@ pub(super) struct Reader {
     overlap: OverlapFilter,
     /// Determines whether a statement-format event can have changed a replicated table.
     pub(super) tracer: Tracer,
+    /// What the next event waits for.
     blocked_on: Option<Blocked>,
+    /// The source timestamp of the newest data event, for the replication lag.
     last_ts: Option<UnixMillis>,
     counters: Counters,
     /// Requests to the *driver*, the caller that does all I/O. Methods such as `source_table` receive the replies.
@@ -99,6 +103,7 @@ impl Reader {
             // A table without a route stops the run at its first row.
             config.router.route_table(table, config.source.as_str()).ok().map(|routed| routed.table)
         });
+        // Which tables existed at which transaction.
         let history = History::of(&table_defs);
         let table_defs = TableDefs::new(table_defs, resume.low_watermark, config.case_sensitive);
         let cursor = Cursor::new(&config, resume);
@@ -136,11 +141,13 @@ impl Reader {
         let known = self.cursor.stream.server_uuid();
         let is_other = !known.is_empty() && known != server_uuid;
         if is_other {
+            // File positions are meaningless on another server, so a failover requires GTIDs.
             if location.gtid.is_none() {
                 let error = Error::OtherServer { expected: known.to_owned(), found: server_uuid };
                 return Err(RunError::nowhere(error::Report::of(&error, error::Retry::Never)));
             }
-            // A new run finds out whether the replay is over.
+            // `replay` is the binlog range that the original DM may have applied before this task took over. If it
+            // cannot be located on this server, restart: the new run determines whether the range was already passed.
             if self.config.replay.as_ref().is_some_and(|replay| !replay.fits(&server_uuid)) {
                 return Err(RunError::nowhere(error::Report::of(&Error::ReplayElsewhere, error::Retry::Backoff)));
             }
@@ -148,6 +155,7 @@ impl Reader {
         }
         self.backlog = Backlog::new(self.config.flavor);
         self.blocked_on = None;
+        // A DDL that was being handled is read again, so its lookups no longer count as complete.
         self.schemas.table_defs.found.complete_for = None;
         self.table_maps.clear();
         self.sequencer.rewind(&mut self.cursor);
@@ -173,6 +181,7 @@ impl Reader {
         let Some(raw) = next else { return Ok(Turn::Idle) };
         let outcome = self.event(raw);
         self.schemas.move_questions_to(&mut self.questions);
+        // Save newly derived table definitions for the next run, but only for tables that this reader applies.
         let mut learned = self.schemas.table_defs.take_unsaved();
         learned.retain(|entry| self.detached.has_table(&entry.table));
         if !learned.is_empty() {
@@ -191,6 +200,8 @@ impl Reader {
         self.questions.pop_front()
     }
 
+    /// Receives a table's current source definition and the DDL logged after the waiting event. The definition at the
+    /// event is derived from both. The DDL also reveals foreign keys that have been dropped since.
     pub(super) fn source_table(
         &mut self,
         table: TableName,
@@ -203,11 +214,13 @@ impl Reader {
         self.schemas.table_defs.answer(table, table_def, &later);
     }
 
+    /// Receives a target table's definition (`None`: no such table), and retries the rows that waited for one.
     pub(super) fn target_table(&mut self, table: TableName, table_def: Option<dm_ddl::table::Table>) {
         self.schemas.catalog.answer(table, table_def);
         self.sequencer.pending.wake();
     }
 
+    /// Receives whether another source of the task also writes to this target table or database.
     pub(super) fn sharing_reported(&mut self, object: TargetObject, is_shared: bool) {
         self.schemas.sharing.answer(object, is_shared);
     }
@@ -222,17 +235,18 @@ impl Reader {
         outcome
     }
 
-    /// These tables have returned to the main stream.
+    /// Resumes applying these tables, with these definitions, after a second binlog reader has caught them up.
     pub(super) fn take_back(&mut self, tables: Vec<StoredTableDef>) {
         self.detached.take_back(&self.cursor, &mut self.schemas, tables);
         self.sequencer.pending.wake();
     }
 
-    /// See [`DetachedTables::own_table_defs`].
+    /// The current definitions of the tables that this reader is catching up, for the main reader's `take_back`.
     pub(super) fn own_table_defs(&mut self) -> Vec<StoredTableDef> {
         self.detached.own_table_defs(&self.cursor, &mut self.schemas)
     }
 
+    /// Receives the result of searching older binlog for the XA PREPARE of `commit`.
     pub(super) fn prepare_found(&mut self, commit: &UnknownCommit, found: PreparedTransactions) {
         self.xa.end_search(commit, found, self.blocked_on == Some(Blocked::Prepare));
     }
@@ -241,11 +255,13 @@ impl Reader {
         self.operators = Operators::new(operators);
     }
 
+    /// Discards the cached definition of a target table that another shard's DDL may have altered.
     pub(super) fn merged_target_changed(&mut self, table: TableName) {
         self.schemas.catalog.merged_target_changed(table);
         self.sequencer.pending.wake();
     }
 
+    /// The first transaction that waited for a DDL and whose rows do not fit the altered table.
     pub(super) fn failed(&self) -> Option<SequenceNumber> {
         self.sequencer.pending.failed()
     }
@@ -301,7 +317,9 @@ impl Reader {
             Blocked::Archived => self.xa.has_archived(),
             Blocked::Rollbacks => !self.sequencer.rollbacks.waits_for_rollbacks(&self.cursor),
             Blocked::Prepare => !self.xa.is_searching(),
+            // A reader that is catching up waits at such a DDL until the main reader has passed it.
             Blocked::SchemaDdl(_) => self.detached.has_main_passed_ddl(&self.cursor),
+            // The engine checks these itself, before it calls the reader.
             Blocked::OtherStream | Blocked::Memory | Blocked::TooFarAhead | Blocked::Ending => true,
         }
     }

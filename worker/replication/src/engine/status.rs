@@ -70,12 +70,12 @@ pub struct Counters {
     pub n_target_transactions: u64,
     pub n_ddls_executed: u64,
     pub n_ddls_skipped: u64,
-    /// Transactions that a former owner had committed above its watermark.
+    /// Transactions that were read again and skipped, because an earlier run had committed them out of order.
     pub n_transactions_resumed: u64,
 }
 
 impl Counters {
-    /// Adds the counts of both halves. No number is counted by both except that of skipped DDLs.
+    /// Adds the counters of two parts of the engine, such as the reader and the committer.
     pub(super) fn plus(&self, other: &Self) -> Self {
         Self {
             n_events: self.n_events + other.n_events,
@@ -159,25 +159,25 @@ pub struct Lag {
 /// What reading waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Blocked {
-    /// The answer to `ReadSource`.
+    /// The table's definition from the source (`ReadSource`).
     SourceTableDef(TableName),
-    /// The answer to `ReadConsequences` about this table, view or routine.
+    /// What a statement-format event changes indirectly through this table, view or routine (`ReadConsequences`).
     Consequences(TableName),
-    /// The answer to `ReadTarget`.
+    /// The table's definition from the target (`ReadTarget`).
     TargetTableDef(TableName),
-    /// The answer to `ReadSharing`.
+    /// Whether another source of the task writes to this target table or database (`ReadSharing`).
     OtherSources(TargetObject),
     /// A DDL in flight changes the target table of the next row event.
     Ddl(TableName),
-    /// The answer to `ReadArchived`.
+    /// The row events of an XA transaction, which the main binlog reader saves for lagging tables (`ReadArchived`).
     Archived,
-    /// The answer to `ReadRollbacks`.
+    /// A scan of a large transaction for ROLLBACK statements, before it is committed in parts (`ReadRollbacks`).
     Rollbacks,
-    /// The answer to `FindPrepare`.
+    /// A search of older binlog for the XA PREPARE of an XA COMMIT (`FindPrepare`).
     Prepare,
     /// The next DDL is about this table or its schema, and the main stream has to pass it first.
     SchemaDdl(TableName),
-    /// The limit of `ReadUntil` is reached.
+    /// The reader is paused by `ReadUntil`, to meet another binlog reader of the subtask or to stay behind it.
     OtherStream,
     /// Too many bytes are in flight.
     Memory,

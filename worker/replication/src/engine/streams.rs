@@ -51,13 +51,16 @@ impl Engine {
         self.committer.long_ddls(appliers, self.blocked_on().as_ref(), self.reader.counters().n_bytes)
     }
 
-    /// What was committed since the last call.
+    /// The source table definitions and table suspensions that were committed since the last call. Transactions that
+    /// skip these tables' rows no longer have to wait for the suspension to be saved.
     pub fn take_committed(&mut self) -> Metadata {
         let committed = self.committer.take_committed();
         committed.suspended.iter().for_each(|row| self.reader.detached.saved(&row.table));
         committed
     }
 
+    /// Whether the reader is between transactions and has reached the limit of `ReadUntil`. A stream that prepares a
+    /// table copy also stops at the binlog position of the copy's snapshot.
     pub(super) fn is_at_limit(&self) -> bool {
         self.limit.is_some_and(|limit| {
             self.last_read() >= limit || self.reader.detached.has_reached_snapshot(&self.reader.cursor)

@@ -33,6 +33,7 @@ impl Xid {
     /// The transaction that `XA PREPARE`, `XA COMMIT` or `XA ROLLBACK` of a binlog names; `None` where the text has another form.
     pub(crate) fn of_statement(sql: &str) -> Option<Self> {
         let named = sql.trim().trim_end_matches(';');
+        // The XID starts one character before the first quote, at the `X` of `X'6162'`.
         let at = named.find(['\'', '0'])?;
         let mut parts = named.get(at.saturating_sub(1)..)?.split(',');
         let gtrid = bytes(parts.next()?)?;

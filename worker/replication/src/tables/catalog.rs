@@ -83,6 +83,7 @@ impl Catalog {
         Self { needs_only_keys: true, ..Self::default() }
     }
 
+    /// Routes a source table and caches the result. From then on the table counts as existing, until `source_gone`.
     pub fn route(&mut self, config: &Config, source: &TableName) -> Result<Route, Error> {
         if let Some(route) = self.routes.get(source) {
             return Ok(route.clone());
@@ -230,6 +231,7 @@ impl Catalog {
         self.mappings.get(source)
     }
 
+    /// Builds the mapping between two definitions, and caches it for rows with the table map `map`.
     pub fn compile(
         &mut self,
         config: &Config,

@@ -82,7 +82,8 @@ impl Sharing {
 #[derive(Debug, Clone, Default)]
 pub struct SourceTables {
     pub stored: BTreeMap<TableName, Existence>,
-    /// [`Merges::unseen`]. If the subtask is behind, it has still to create some of them, and may do so at any moment.
+    /// Tables that the source had when its subtask started, and that had no stored definition. A lagging subtask may
+    /// not have reached their CREATE TABLE yet, but can at any moment, so they count as existing.
     pub unseen: Vec<TableName>,
 }
 
@@ -108,7 +109,7 @@ impl<'a> OtherTargets<'a> {
             let mut all: BTreeMap<&TableName, Existence> =
                 tables.unseen.iter().map(|table| (table, Existence::Exists)).collect();
             for (table, existence) in &tables.stored {
-                // After a DROP that was left out, the source may create the table again.
+                // The stored state wins, except that an `unseen` table with `RowsLeft` may have been created again.
                 if *existence != Existence::RowsLeft || !all.contains_key(table) {
                     all.insert(table, *existence);
                 }

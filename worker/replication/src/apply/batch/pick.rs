@@ -31,6 +31,7 @@ impl Graph {
     /// Takes the next batch from the ready transactions; they count as sent. Empty when nothing is ready.
     pub fn batch(&mut self, limit: Limit) -> Vec<SequenceNumber> {
         let mut batch = Vec::new();
+        // `n_ahead` counts each waiting transaction's predecessors in this batch. With all of them, it is a *follower*.
         let mut followers: BTreeSet<SequenceNumber> = BTreeSet::new();
         let mut n_ahead: BTreeMap<SequenceNumber, usize> = BTreeMap::new();
         let (mut n_rows, mut n_bytes) = (0, 0);

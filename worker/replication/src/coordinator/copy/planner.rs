@@ -42,7 +42,8 @@ impl Coordinator {
 impl<'a> CopyPlanner<'a> {
     /// Which rows the target holds of a table that was newly added to the allow list.
     pub fn rows_of_added(&self, table: &TableName) -> TargetRows {
-        // The target may hold stale rows from a time when the table was part of the task.
+        // The target may hold stale rows from a time when the table was part of the task. A stored definition shows
+        // that, unless it only comes from the initial table list. `Inserted` rows are from an interrupted copy.
         if self.coordinator.table_defs.get(table).is_some_and(|row| !row.is_only_listed())
             || self.coordinator.rows.get(table).is_some_and(|row| row.reason.rows == TargetRows::Inserted)
         {
@@ -73,6 +74,7 @@ impl<'a> CopyPlanner<'a> {
     pub fn copy_step(&self, running: Option<&[TableName]>, now: UnixMillis) -> Option<CopyStep> {
         let can_give_up =
             |table: &TableName| self.coordinator.rows.get(table).is_some_and(TableStream::can_give_up_copy);
+        // A DROP DATABASE waits for this table, so copying it is pointless.
         if let Some((_, table)) = self.awaited_by_schemas().find(|(_, table)| can_give_up(table)) {
             return Some(CopyStep::GiveUp(table.clone()));
         }
@@ -94,6 +96,7 @@ impl<'a> CopyPlanner<'a> {
             return Some(if left.is_empty() { CopyStep::GiveUp(schema.clone()) } else { CopyStep::Mark(left) });
         }
         let fk_group = running.is_none().then(|| self.due_fk_group(now))??;
+        // A table without a target is no longer replicated.
         if let Some(table) = fk_group.iter().find(|table| self.coordinator.target_of(table).is_none()) {
             return Some(CopyStep::GiveUp(table.clone()));
         }
@@ -107,6 +110,8 @@ impl<'a> CopyPlanner<'a> {
             let postponed = self.without_repair(table, None).filter(|_| must_wait).map(Box::new);
             return Some(postponed.map_or_else(|| CopyStep::Start(vec![table.clone()]), CopyStep::Postpone));
         }
+        // The whole group must be marked before the copy starts. While it waits for a schema, mark only the tables that
+        // hold up that schema's DROP DATABASE.
         let mut others: Vec<TableName> = fk_group.iter().filter(|it| !is_asked_for(it)).cloned().collect();
         if self.schema_before_copy(&fk_group).is_some() {
             others.retain(|table| self.is_before_its_drop(table));
@@ -166,6 +171,7 @@ impl<'a> CopyPlanner<'a> {
         let is_due = |it: &Attempts| !it.needs_operator() && !(it.wait.0..it.wait.1).contains(&now);
         let rows = self.coordinator.rows().filter(|row| row.is_to_copy() && !row.reason.is_paused);
         let due = rows.map(|row| &row.table).filter(|table| self.coordinator.copies.get(table).is_none_or(is_due));
+        // Tables that wait for a schema come last; the others go by the end of their backoff (`wait.1`).
         let waits = |table| self.schema_before_copy(std::slice::from_ref(table)).is_some();
         Some(self.copy_fk_group(
             due.min_by_key(|table| (waits(table), self.coordinator.copies.get(table).map(|it| it.wait.1)))?,
@@ -253,6 +259,7 @@ impl<'a> CopyPlanner<'a> {
         Ok(order)
     }
 
+    /// Whether the block-allow list now excludes the name. A tool table stays as long as its schema is allowed.
     fn has_left_task(&self, name: &TableName) -> bool {
         let rules = &self.coordinator.config.block_allow;
         let follows_schema = is_schema(name) || self.is_tool_table(name);
@@ -268,6 +275,7 @@ impl<'a> CopyPlanner<'a> {
             .is_some_and(|it| it.kind(&table.table) != dm_rules::online_ddl::TableKind::Real)
     }
 
+    /// Why the table's copy is waiting: it failed, or the shard-DDL lock has not accepted the table's definition.
     pub fn copy_wait(&self, table: &TableName) -> Option<CopyWait<'a>> {
         let attempts = self.coordinator.copies.get(table)?;
         match (&attempts.error, &attempts.membership) {

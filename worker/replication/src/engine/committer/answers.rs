@@ -32,6 +32,7 @@ impl Committer {
                 self.n_bytes = self.n_bytes.saturating_sub(sent.n_bytes);
                 self.counters.n_rows_committed += sent.n_rows as u64;
             }
+            // This transaction only recorded progress, so there is nothing to release.
             Some(ApplierWork::Idle { batch: its }) if its == batch => {}
             Some(
                 ApplierWork::Batch(_)
@@ -84,8 +85,9 @@ impl Committer {
         if let DdlOutcome::Refused(report) = outcome {
             return Err(RunError::of_ddl_report(report, ddl.span.clone(), &ddl.origin_sql).about(ddl.tables.clone()));
         }
+        // `None` if there was no statement, or if the target rejected it and its fallbacks run next.
         let done = ddl.pieces.get(piece as usize).filter(|_| outcome == DdlOutcome::Committed).cloned();
-        // After the last piece, a command without a statement commits the DDL.
+        // Success skips the fallbacks. If they were the last pieces, a command without a statement commits the DDL.
         let next = piece + 1 + done.as_ref().map_or(0, |part| part.n_fallbacks);
         let is_last = piece as usize + 1 >= ddl.pieces.len();
         self.counters.n_target_transactions += 1;

@@ -49,7 +49,8 @@ impl Committer {
         self.report(now);
     }
 
-    /// Other appliers store the table definitions that a slow piece would only store at its end.
+    /// A piece takes the `unsaved` definitions along, but commits them only when its DDL ends, perhaps hours later. So
+    /// a slow piece is removed from `fresh_pieces`, and its definitions are queued again for another applier.
     fn note_slow_pieces(&mut self, now: UnixMillis) {
         self.fresh_pieces.retain(|_, (since, table_defs)| {
             let is_slow = ms_since(*since, now) >= Self::SLOW_DDL_MS;
@@ -60,18 +61,21 @@ impl Committer {
         });
     }
 
+    /// Whether definitions wait to be saved while a slow piece, one that is not in `fresh_pieces`, is running.
     fn has_table_defs_beside_slow_piece(&self) -> bool {
         !self.unsaved.is_empty() && self.appliers.n_with_ddls() > self.fresh_pieces.len()
     }
 
-    /// The next owner must derive the same steps for a DDL, so the underlying table definition is stored before the
-    /// first step runs.
+    /// Whether DDLs must wait until table definitions are saved. How an ALTER is split into pieces depends on the
+    /// table's definition before it, and after a crash between two pieces the next owner must split it the same way.
     fn steps_wait_for_table_defs(&self) -> bool {
         let is_soon_done = |applier: &u16| {
             self.fresh_pieces.contains_key(applier)
                 || !matches!(self.appliers.work(*applier), Some(ApplierWork::Ddl { .. }))
         };
+        // Definitions that appliers are writing now. Those of a slow piece were queued again, and do not count here.
         let sent = self.stored.sent().filter(|(applier, _)| is_soon_done(applier)).map(|(_, table_def)| table_def);
+        // Definitions under the number of an uncommitted DDL are its result, not its input, and are not waited for.
         self.graph.has_ready_solo()
             && self.ddls.values().any(|ddl| ddl.pieces.len() > 1)
             && self.unsaved.iter().chain(sent).any(|it| !self.ddls.contains_key(&it.from_sequence_number))
@@ -96,8 +100,8 @@ impl Committer {
         true
     }
 
-    /// Sends a piece of a DDL to its applier. The last piece contains the transaction's number and the table
-    /// definitions.
+    /// Sends a piece of a DDL to its applier. Only the last piece records the DDL as committed, and saves the table
+    /// definitions that result from it.
     pub(super) fn start_piece(&mut self, applier: u16, transaction: SequenceNumber, piece: u32) {
         let Some(ddl) = self.ddls.get(&transaction) else { return };
         let n_pieces = ddl.pieces.len() as u32;
@@ -110,6 +114,7 @@ impl Committer {
         if is_last {
             table_defs.extend(ddl.table_defs.iter().cloned());
         }
+        // The same commit deletes the saved definitions that no restart from this watermark needs.
         let obsolete = self.take_obsolete(done.low_watermark);
         self.stored.send(applier, &table_defs);
         let Some(ddl) = self.ddls.get(&transaction) else { return };
@@ -140,6 +145,7 @@ impl Committer {
                 gtid: ddl.gtid.clone(),
                 src_ts: ddl.src_ts,
             })),
+            // No statement is left to execute, but the progress and the definitions must still be committed.
             None => Command::SkipDdl(Box::new(SkipDdl {
                 applier,
                 transaction,
@@ -154,7 +160,8 @@ impl Committer {
         self.commands.push_back(command);
     }
 
-    /// The first applier takes whatever is ready. Others only take a full batch, or rows that have waited.
+    /// Sends a batch if that is worthwhile. With no batch running, any ready row is enough; otherwise it takes a
+    /// quarter of `batch_rows`, or rows that have waited for `LINGER_MS`.
     fn start_batch(&mut self, now: UnixMillis) -> bool {
         let Some(applier) = self.appliers.free() else { return false };
         let limits = &self.config.limits;
@@ -196,6 +203,8 @@ impl Committer {
         let (n_rows, n_bytes) = (batch.n_rows, batch.n_bytes);
         let progress = self.appliers.start(applier, ApplierWork::Batch(batch), marks, src_ts, &self.watermark);
         let mut runs: Vec<Run> = Vec::new();
+        // Metadata that commits with the rows: events of prepared XA transactions to store or delete (`xa`), events of
+        // committed ones that lagging tables will need (`archived`), and tables whose replication is `suspended`.
         let (mut xa, mut archived, mut suspended) = (Vec::new(), Vec::new(), Vec::new());
         for (_, transaction) in transactions {
             archived.extend(transaction.archived.map(|events| *events));
@@ -204,13 +213,15 @@ impl Committer {
                 suspended.extend(metadata.suspended);
             }
             if let Some(stored) = transaction.xa {
+                // An XA PREPARE and its COMMIT in the same batch cancel out, so the events are not stored.
                 crate::source::xa::follow(&mut xa, stored);
             }
             if transaction.changes.is_empty() {
                 continue;
             }
             let mode = if transaction.safe { WriteMode::SAFE } else { self.config.mode };
-            // Cascades in the target change rows that no conflict key covers, so changes must not be reordered.
+            // If the target checks foreign keys (`parent_keys`), its cascades change rows that no conflict key covers.
+            // So each change gets its own statement, in source order.
             let mode = if self.config.parent_keys { WriteMode { safe: mode.safe, ..WriteMode::SINGLE } } else { mode };
             match runs.last_mut() {
                 Some(run) if run.mode == mode => run.changes.extend(transaction.changes),
@@ -278,6 +289,7 @@ impl Committer {
         self.commands.push_back(Command::Report(self.appliers.reached().clone()));
     }
 
+    /// Reports the newest durable watermark if it has changed, at most once per `report_ms`.
     fn report(&mut self, now: UnixMillis) {
         let is_due = self.clock.report_at.is_none_or(|last| ms_since(last, now) >= self.config.limits.report_ms);
         if is_due && self.clock.reported.as_ref() != Some(self.appliers.reached()) {

@@ -25,6 +25,7 @@ struct Behind<'a> {
     ddls: Vec<&'a Ddl>,
     /// The graph resources that row changes of these DDLs' tables use.
     resources: BTreeSet<Resource>,
+    /// Row changes are among the waiting transactions.
     has_rows: bool,
     /// Some waiting transactions do not involve these tables.
     has_strangers: bool,
@@ -48,15 +49,19 @@ impl Committer {
         // While rows are being written, their commit may end the wait as well.
         let is_stuck = matches!(blocked, Some(Blocked::Memory | Blocked::TooFarAhead | Blocked::Ddl(_)))
             && self.appliers.n_with_batches() == 0;
+        // A DDL explains the stall if rows queue behind it, or if the reader waits for a table that it changes.
+        // `stops_rows` is false for a DDL that allows concurrent writes, such as a plain ADD INDEX in TiDB.
         let is_cause = |behind: &Behind<'_>| {
             let changes = |ddl: &&Ddl, table| ddl.scope.stops_rows && ddl.targets().any(|it| it == table);
             behind.has_rows || matches!(blocked, Some(Blocked::Ddl(t)) if behind.ddls.iter().any(|it| changes(it, t)))
         };
+        // A running DDL that is not long yet may be the cause too. If nothing explains the stall, all are blamed.
         let has_cause = all.iter().any(|(.., behind)| is_cause(behind)) || all.len() < self.appliers.n_with_ddls();
         // If ready work finds no connection because long DDLs occupy them, one DDL is chosen to give up its own.
         let lacks_applier = all.len() == self.appliers.n_with_ddls()
             && ((self.graph.has_ready_solo() && !self.appliers.has_room_for_ddl())
                 || (self.graph.n_ready_rows() > 0 && self.appliers.are_all_with_ddls()));
+        // Prefer a DDL that has tables to suspend, and among those one whose rows are blocked anyway.
         let frees_applier = all.iter().min_by_key(|(_, ddl, _)| (ddl.tables.is_empty(), !ddl.scope.stops_rows));
         let frees_applier = frees_applier.map(|(number, ..)| *number).filter(|_| lacks_applier);
         let max_ahead = Self::MAX_READ_AGAIN.saturating_mul(self.config.limits.memory_bytes as u64);
@@ -96,6 +101,8 @@ impl Committer {
                 behind.has_strangers |= !self.graph.uses_any(number, &behind.resources);
                 continue;
             };
+            // A DDL with unknown dependencies (`is_guessed`) is ordered against others only as a precaution, and a
+            // database DDL concerns other tables too. Neither joins the group merely because it waits.
             let is_dependent = dependent.contains(&number) && !ddl.scope.is_guessed() && ddl.schema.is_none();
             if number == first || is_dependent || ddl.tables.iter().any(|table| tables.contains(table)) {
                 behind.ddls.push(ddl);
@@ -111,7 +118,8 @@ impl Committer {
 
     /// The tables to suspend: those of the running DDL and of the DDLs that depend on it.
     fn leaving(&self, running: &Ddl, behind: &Behind<'_>) -> Vec<TableName> {
-        // Another stream keeps a table's position behind the DDL only if that names the table or its schema.
+        // If the running DDL names no table or schema, suspend nothing: another stream would not know that the tables
+        // have to wait for it.
         let keeps_position = |_: &&TableName| !running.tables.is_empty();
         let tables: BTreeSet<&TableName> =
             behind.ddls.iter().flat_map(|ddl| &ddl.tables).filter(keeps_position).collect();

@@ -60,9 +60,11 @@ impl Reader {
         }
     }
 
+    /// Decodes and handles one event, and updates the position and the counters.
     fn decoded(&mut self, raw: &Raw) -> Result<Flow, RunError> {
         let event = self.backlog.decode(raw).map_err(|cause| self.cursor.error(&Error::Decode(cause)))?;
         let is_inner = matches!(raw, Raw::Inner(..));
+        // Whether the event advances the offset. A rotation sets the position itself, in `body`.
         let moves = match &event.body {
             Body::Rotate(_) => false,
             // This is the last event of a fresh MySQL binlog file. Without GTIDs, only the position shows that
@@ -70,6 +72,7 @@ impl Reader {
             Body::PreviousGtids(_) => self.cursor.stream.read().gtid.is_none(),
             _ => event.moves_position(),
         };
+        // A commit with neither an offset nor a GTID leaves no location to resume from.
         if event.header.log_pos == 0 && ends_transaction(&event.body) && self.cursor.stream.read().gtid.is_none() {
             return Err(self.cursor.error(&Error::NoPosition));
         }
@@ -80,6 +83,7 @@ impl Reader {
             self.counters.n_bytes += bytes.len() as u64;
             self.last_ts = time_of_data(&event).or(self.last_ts);
         }
+        // An event between transactions has nothing to apply, so the checkpoint may move past it.
         if matches!(flow, Flow::Done) && moves && !is_inner && self.cursor.stream.transaction().is_none() {
             let position = self.cursor.stream.pass();
             self.sequencer.pass(&self.cursor, position);
@@ -130,9 +134,12 @@ impl Reader {
                 }
                 Ok(Flow::Done)
             }
+            // The rows of an XA transaction are saved, and handled at its XA COMMIT.
             Body::Rows(rows) if self.cursor.is_xa() => self.xa_handler().keep_rows(rows, raw).map(|()| Flow::Done),
             Body::Rows(rows) => {
-                // MySQL logs a rollback only beside changes that it cannot undo, and does not compress such a transaction.
+                // A committed slice cannot be undone, so before the first cut the transaction is scanned for ROLLBACK
+                // statements. Inner events need no scan: MySQL logs a rollback only beside changes that it cannot undo,
+                // and does not compress such a transaction.
                 let cuts_slice = || self.table_maps.cuts_slice(&self.cursor, rows);
 if matches!(raw, Raw::Outer(_)) && let Some(blocked) = self.sequencer.rollbacks.look_for_rollbacks(&self.cursor, &mut self.questions, cuts_slice) { return Ok(Flow::Wait(blocked)); }
 Flow::after(self.rows_handler().handle(rows, src_ts))
@@ -166,6 +173,8 @@ Flow::after(self.rows_handler().handle(rows, src_ts))
         Ok(())
     }
 
+    /// MariaDB's GTID event also stands for BEGIN or XA START, and flags the start or rollback of a two-phase ALTER
+    /// (`defers_statement`), whose statement must be skipped.
     fn announce_mariadb(&mut self, event: &MariaDbGtid<'_>) -> Result<(), RunError> {
         self.announce(Some(Gtid::MariaDb(event.id)))?;
         if event.opens_transaction() {

@@ -25,9 +25,9 @@ use crate::{
 pub struct PrepareSearch {
     config: Arc<Config>,
     commit: UnknownCommit,
-    /// The event at the COMMIT's position is that COMMIT.
+    /// The scan has seen the expected XA COMMIT at its position, which shows that it reads the right binlog.
     is_confirmed: bool,
-    /// From the files that were read to their end.
+    /// The undecided transactions from the files that were scanned completely.
     found: PreparedTransactions,
     /// XIDs whose PREPARE in an older file must be ignored.
     settled: BTreeSet<Xid>,
@@ -135,7 +135,7 @@ impl PrepareSearch {
         Ok(())
     }
 
-    /// True when the event is one of those that a COMMIT executes.
+    /// Tracks where XA transactions begin and end. Returns true if the event must be saved for replay at XA COMMIT.
     fn follow(&mut self, event: &Event<'_>) -> Result<bool, Error> {
         let file = &mut self.file;
         match &event.body {
@@ -150,7 +150,7 @@ impl PrepareSearch {
             }
             Body::Query(query) if query.sql.starts_with(b"XA ") => self.statement(&String::from_utf8_lossy(&query.sql)),
             Body::TableMap(map) if file.open.is_some() => {
-                // The COMMIT reports a table without a route.
+                // `Ok(None)`: not replicated. After a routing error the rows are kept, so that their replay reports it.
                 let target = Catalog::default().target_of(&self.config, &TableName::new(map.schema, map.table));
                 let is_replicated = !matches!(target, Ok(None));
                 file.tables.insert(map.table_id, is_replicated);
@@ -172,6 +172,8 @@ impl PrepareSearch {
                 self.is_confirmed = xid == self.commit.xid
             }
             (Some("COMMIT" | "ROLLBACK"), Some(xid)) => {
+                // This decides a PREPARE in an older file, which must then be ignored. For the wanted XID, any earlier
+                // decision rules out the older files.
                 if self.file.undecided.get(&xid).is_none() || xid == self.commit.xid {
                     self.file.decided.insert(xid.clone());
                 }

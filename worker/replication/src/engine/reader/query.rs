@@ -25,6 +25,8 @@ impl Reader {
     pub(super) fn query(&mut self, query: &Query<'_>, header: &Header) -> Result<Flow, RunError> {
         let src_ts = source_time(header);
         if query.is_begin() {
+            // Usually a GTID event has begun the transaction. BEGIN does so if there was none, or if the previous
+            // transaction was left unfinished.
             if self.cursor.stream.transaction().is_none() || self.cursor.stream.is_open() {
                 self.begin_transaction(None)?;
             }
@@ -42,6 +44,7 @@ impl Reader {
         let at = self.operators.at(self.cursor.stream.event_start(), self.cursor.stream.transaction_start());
         let (before, instead) = (at.before.to_vec(), at.instead.cloned());
         let parsed = text.statement(&self.config);
+        // `CREATE TABLE … SELECT` (`fills_by_query`) writes rows too. A skipped or replaced statement is not checked.
         if let Ok(statement) = &parsed
             && (statement.kind == StatementKind::Dml || statement.fills_by_query())
             && instead.is_none()
@@ -49,10 +52,13 @@ impl Reader {
         {
             return Ok(Flow::Wait(blocked));
         }
+        // Discard the cached triggers, views and routines that this statement may have changed.
         self.tracer.follow(parsed.as_ref().ok(), &text.schema, &self.config);
+        // The DDL pipeline also handles unparsable statements, and every statement with an operator's command.
         let is_ddl = parsed.as_ref().map_or(true, |statement| statement.treatment() == Treatment::Ddl);
         if is_ddl || instead.is_some() || !before.is_empty() {
             if parsed.as_ref().is_ok_and(|it| it.kind == StatementKind::Savepoint) {
+                // This savepoint statement goes uncounted, so the results of a scan for later rollbacks do not apply.
                 self.sequencer.rollbacks.miss_savepoint();
             }
             let event = DdlEvent::new(&text, parsed, &before, instead.as_ref());
@@ -87,6 +93,7 @@ impl Reader {
             }
             StatementKind::XaCommit => return self.xa_handler().commit_prepared(&text.sql, header),
             StatementKind::XaRollback => return self.xa_handler().roll_back_prepared(&text.sql, header),
+            // Views are not replicated. Their names are recorded so that later DDL does not mistake them for tables.
             StatementKind::CreateView => {
                 for view in &statement.tables {
                     let schema = view.schema.clone().unwrap_or_else(|| text.schema.clone());
@@ -99,6 +106,7 @@ impl Reader {
         Ok(Flow::Done)
     }
 
+    /// Applies nothing. Outside a transaction the statement still takes a number, so that the checkpoint advances.
     fn skipped_statement(&mut self, header: &Header) -> Result<Flow, RunError> {
         self.sequencer.end_statement(&mut self.cursor, &mut self.detached, source_time(header)).map(|()| Flow::Done)
     }
@@ -121,6 +129,7 @@ impl Reader {
         }
         let error = match (self.tracer.trace(statement, &text.schema, &self.config), filtered) {
             (Verdict::Ignore, _) => return Ok(Flow::Done),
+            // Ask the source what this write or call (`effect`) triggers in turn, and then trace again.
             (Verdict::LookUp(effect), _) => {
                 let blocked = Blocked::Consequences(effect.object().clone());
                 let (from, server_uuid) =

@@ -62,7 +62,7 @@ enum Admission {
 /// An event whose rows must be decoded and filtered individually.
 #[derive(Clone, Copy)]
 struct Admitted {
-    /// Its position among the snapshot positions.
+    /// The event's binlog position relative to the snapshots from which the full copy read the tables.
     position: Rank,
     /// The original DM may have written the rows, so they need safe mode.
     is_replayed: bool,
@@ -92,6 +92,7 @@ impl RowsPlan {
 struct SelectedRow<'a> {
     old: Option<&'a [Value<'a>]>,
     new: Option<&'a [Value<'a>]>,
+    /// The foreign-key actions on child rows, such as `ON DELETE CASCADE`, which the binlog omits.
     children: Option<Box<Children>>,
     /// The change may already be in the target, so it is written idempotently (safe mode).
     safe: bool,
@@ -118,6 +119,7 @@ pub(super) struct RowsHandler<'a> {
 
 impl RowsHandler<'_> {
     pub(super) fn handle(&mut self, rows: &Rows<'_>, src_ts: Option<UnixMillis>) -> Result<(), Interrupt> {
+        // A dummy event has no table and no rows; it only ends a statement.
         if rows.is_dummy() {
             self.table_maps.statement_end();
             return Ok(());
@@ -126,6 +128,7 @@ impl RowsHandler<'_> {
         match table {
             Ok(table) => {
                 let source = TableName::new(table.schema.as_str(), table.name.as_str());
+                // After a source failover, sequence number and GTID must agree on whether this change is committed.
                 self.detached.check_table_order(self.cursor, &source)?;
                 self.table_rows(rows, &table, &source, src_ts).map_err(|error| error.about([source]))?
             }
@@ -146,10 +149,12 @@ impl RowsHandler<'_> {
         source: &TableName,
         src_ts: Option<UnixMillis>,
     ) -> Result<(), Interrupt> {
+        // Skip the rows if another stream applies the table, or has already committed every slice that they span.
         let is_elsewhere = |number| !self.detached.applies(source, number);
         if is_elsewhere(self.cursor.number())
             && (!self.detached.has_table(source) || slices_of(self.cursor, rows, table).all(is_elsewhere))
         {
+            // The transaction must not commit before the table's suspension does, or a crash would lose these rows.
             self.detached.pass(source);
             self.count_only(rows, table, src_ts)?;
         } else if let Some(routed) = self.keeps(source, rows.kind)? {
@@ -205,6 +210,7 @@ impl RowsHandler<'_> {
         if is_done(self.cursor.number()) && slices_of(self.cursor, rows, table).all(is_done) {
             return Ok(Admission::Done);
         }
+        // In a task that took over from the original DM, that tool may already have applied this change.
         let is_replayed = match self.cursor.written_by_dm(self.config, &routed.source) {
             Written::Yes => return Ok(Admission::Filtered),
             Written::Maybe => true,
@@ -218,6 +224,7 @@ impl RowsHandler<'_> {
             self.cursor.error(&Error::OverlapFilter { table: routed.source.clone(), source: cause.into() })
         })?;
         let is_parent = self.is_parent(rows, routed, position)?;
+        // The full copy read the whole table after this change. A parent row is still needed for its cascades.
         if !is_parent && self.overlap.holds_all(&routed.source, &routed.target, position) {
             return Ok(Admission::Filtered);
         }
@@ -237,6 +244,7 @@ impl RowsHandler<'_> {
 
     fn decode_rows(&mut self, event: RowsEvent<'_>, plan: &RowsPlan) -> Result<(), RunError> {
         let RowsEvent { rows, table, routed, src_ts } = event;
+        // Row images may omit columns (`binlog_row_image=MINIMAL`). That is an error only if a needed one is missing.
         let reader = rows.reader_without(&table.plan, |column| plan.can_do_without(rows.kind, column));
         let mut reader = reader.map_err(|cause| match cause {
             dm_binlog::Error::PartialImage { .. } => {
@@ -285,6 +293,7 @@ impl RowsHandler<'_> {
             .overlap
             .applies(&routed.source, &routed.target, plan.admitted.position, old, new)
             .map_err(|source| self.cursor.error(&Error::OverlapFilter { table: routed.source.clone(), source }))?;
+        // A *walk* is the sequence of statements that replays the foreign-key actions of this row on its children.
         let walk = match (&plan.parent, old) {
             (Some(parent), Some(old)) => self.cascades().walk(parent, old, new)?,
             (None, _) | (_, None) => None,
@@ -296,6 +305,7 @@ impl RowsHandler<'_> {
             Some(applies) => (old.filter(|_| applies.old), new.filter(|_| applies.new), applies.safe),
         };
         let safe = safe || plan.admitted.is_replayed;
+        // With `only`, the cascade runs but the parent row itself is not written.
         let children = |only| walk.map(|walk| Box::new(Children { walk, only }));
         match (kept_old, kept_new) {
             // The full copy has the change of the row itself, but its children may have been copied earlier.
@@ -323,6 +333,7 @@ impl RowsHandler<'_> {
                 self.cursor.intake.push(change.with_children(children), routed.uses, safe);
             }
             RowConversion::Later(table_def) => {
+                // Keep the raw row until the DDL is over. `postpone` sets `at`, its index among the changes.
                 let row = PostponedRow {
                     at: 0,
                     row: rows.keep(row_at.0, row_at.1),
@@ -357,13 +368,15 @@ impl RowsHandler<'_> {
         Ok(Some(filter))
     }
 
-    /// Safe mode needs a key to find the row that is there already.
+    /// Whether possibly applied rows may be written again: safe mode needs a key to find the existing row, unless the
+    /// operator has accepted the risk (`is_accepted`).
     fn may_repeat(&self, way: &RowConversion) -> bool {
         matches!(way, RowConversion::Now(mapping) if mapping.has_row_key())
             || self.config.replay.as_ref().is_some_and(|replay| replay.is_accepted)
     }
 
-    /// Counts one row; if the slice is full, in the next one.
+    /// Counts one row; if the slice is full, in the next one. An XA transaction (`whole`) is never cut, so its rows are
+    /// not counted.
     fn count_one(&mut self, n_bytes: u64, src_ts: Option<UnixMillis>) -> Result<(), RunError> {
         if self.cursor.stream.transaction().is_some_and(|transaction| transaction.whole) {
             return Ok(());

@@ -94,6 +94,7 @@ pub(super) fn slices_of(
     rows: &Rows<'_>,
     table: &dm_binlog::MappedTable,
 ) -> impl Iterator<Item = SequenceNumber> {
+    // Count the rows on a copy of the slice's counters, to see how many cuts they would cause.
     let mut preview = cursor.intake.preview();
     for n_bytes in readable(rows, table) {
         preview.count_row(n_bytes);
@@ -105,6 +106,7 @@ pub(super) fn slices_of(
 /// The sizes of all rows that can be read; an event without any counts as one row.
 pub(super) fn readable(rows: &Rows<'_>, table: &dm_binlog::MappedTable) -> Vec<u64> {
     let whole = vec![rows.data_bytes() as u64];
+    // Only sizes matter here, so the row images may lack any column.
     let Ok(mut reader) = rows.reader_without(&table.plan, |_| true) else { return whole };
     let (mut before, mut after) = (Vec::new(), Vec::new());
     let mut sizes = Vec::new();

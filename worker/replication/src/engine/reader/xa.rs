@@ -66,6 +66,7 @@ impl XaState {
         matches!(self.lookup, Search::Asked(_))
     }
 
+    /// Receives the archived events for the XA COMMIT with this number; `None` if the main stream saved none.
     pub(in crate::engine) fn archived(&mut self, number: SequenceNumber, events: Option<Vec<u8>>) {
         self.from_archive = Some((number, events));
     }
@@ -99,7 +100,7 @@ impl XaHandler<'_> {
         if self.is_replicated(&table)? { self.keep(raw) } else { Ok(()) }
     }
 
-    /// Which rows of these tables are replicated is decided when they take effect.
+    /// Saves a row event of a replicated table. Row filters are applied later, at XA COMMIT.
     pub(super) fn keep_rows(&mut self, rows: &Rows<'_>, raw: &Raw) -> Result<(), RunError> {
         let table =
             self.table_maps.get(rows.table_id).map(|table| TableName::new(table.schema.as_str(), table.name.as_str()));
@@ -109,6 +110,7 @@ impl XaHandler<'_> {
                 self.xa.left_out.insert(table);
                 false
             }
+            // A dummy event has no table map, but is needed because it ends the statement.
             Err(_) => rows.is_dummy(),
         };
         if is_kept {
@@ -124,6 +126,7 @@ impl XaHandler<'_> {
         Ok(self.schemas.replicated(self.cursor, table)?.is_some())
     }
 
+    /// Appends the event to the open XA transaction's buffer. Fails if all undecided ones exceed the memory limit.
     fn keep(&mut self, raw: &Raw) -> Result<(), RunError> {
         let kept = self.backlog.keep(raw, self.cursor.intake.kept());
         kept.map_err(|cause| self.cursor.error(&Error::Decode(cause)))?;
@@ -137,6 +140,7 @@ impl XaHandler<'_> {
     /// `XA PREPARE`: stores the preceding rows, which take effect when `xid` is committed.
     pub(super) fn prepare(&mut self, xid: Xid, src_ts: Option<UnixMillis>) -> Result<(), RunError> {
         let mut events = std::mem::take(self.cursor.intake.kept());
+        // Record the omitted tables: if one is added to the task before the COMMIT, the saved events are incomplete.
         for table in std::mem::take(&mut self.xa.left_out) {
             xa::note_left_out(&mut events, &table);
         }
@@ -188,6 +192,7 @@ impl XaHandler<'_> {
         Ok(Some(events))
     }
 
+    /// Replays the events. The main stream also deletes the stored copy, and archives them if any table is detached.
     fn commit_events(&mut self, xid: Xid, events: &Arc<[u8]>, header: &Header) -> Flow {
         if self.detached.stream() == StreamId::MAIN {
             if self.detached.is_in_use() {
@@ -203,12 +208,15 @@ impl XaHandler<'_> {
     /// A catch-up stream takes the events from the main stream.
     fn commit_archived(&mut self, xid: Xid, sql: &str, header: &Header) -> Result<Flow, RunError> {
         let number = self.cursor.number();
+        // None of this stream's tables needs the transaction. It may have rows of a table that was just suspended, so
+        // `pass_all` makes it wait until all suspensions are committed.
         if !self.detached.tables().any(|table| self.detached.applies(table, number)) {
             self.detached.pass_all();
             return self.skip(header);
         }
         match self.xa.from_archive.take().filter(|(answered, _)| *answered == number) {
             Some((_, Some(events))) => Ok(self.replay(events, header)),
+            // The main stream archived nothing for this COMMIT.
             Some((_, None)) => {
                 // The event is read again if it has to wait for a search.
                 let flow = self.commit_unknown(xid, sql, header)?;
@@ -238,6 +246,7 @@ impl XaHandler<'_> {
         let (end, server_uuid) = (self.cursor.stream.event_end().clone(), self.cursor.stream.server_uuid().to_owned());
         let commit = UnknownCommit { xid, end, server_uuid };
         match &self.xa.lookup {
+            // The search is over and did not find the PREPARE.
             Search::Answered(answered) if *answered == commit => {
                 return Err(self.cursor.ddl_error(&Error::XaUnknown { xid: commit.xid }, sql));
             }

@@ -45,11 +45,13 @@ impl Cursor {
         self.number() == self.numbering.handed_over.next()
     }
 
-    /// A GTID does not say which slices are committed. So another MySQL server's slices are refused among committed
-    /// numbers, unless their transaction is the first after the watermark and the only one that was begun.
+    /// After a MySQL failover: whether it is uncertain which slices of this transaction are committed. All slices share
+    /// one GTID, so GTIDs cannot confirm their numbers. They are certain only if this is the first transaction after
+    /// the low watermark, and no other has commits above it.
     pub(super) fn has_ambiguous_slices(&self) -> bool {
         let (transaction, Numbering { resume, elsewhere, .. }) = (self.intake.transaction_first(), &self.numbering);
         let is_alone = || {
+            // `read`: all GTIDs up to and including this transaction. `named`: the GTIDs of `committed_above`.
             let (read, named) = (self.stream.span().end.gtid, &resume.committed_above_gtid);
             transaction == resume.low_watermark.next()
                 && resume.committed_above.contains(transaction)
@@ -60,10 +62,13 @@ impl Cursor {
         is_among_committed && !is_alone()
     }
 
+    /// The last number of the newest source transaction that was read completely.
     pub(in crate::engine) fn last_read(&self) -> SequenceNumber {
         SequenceNumber(self.intake.transaction_first().0.saturating_sub(1))
     }
 
+    /// Whether reading can pause here. After a reconnect inside a large transaction none is open, but its first slices
+    /// are already handed over, so it must be finished first.
     pub(in crate::engine) fn is_between_transactions(&self) -> bool {
         self.stream.transaction().is_none() && !self.numbering.is_handed_over(self.number())
     }
@@ -118,7 +123,7 @@ pub(in crate::engine) struct Numbering {
     resume: Resume,
     /// The newest transaction that was passed to the committer.
     handed_over: SequenceNumber,
-    /// Transactions up to this one may have been cut from another server's log.
+    /// Numbers up to this one may have been assigned from the previous server's binlog. 0 without a failover.
     elsewhere: SequenceNumber,
 }
 

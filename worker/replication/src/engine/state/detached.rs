@@ -45,7 +45,8 @@ pub(in crate::engine) struct DetachedTables {
     main_watermark: Option<Reached>,
     /// What all streams had stored when this one began, or when it got `main_watermark`.
     history: Arc<History>,
-    /// In a catch-up stream: [`Input::Behind`](crate::engine::Input::Behind). `rows` lacks tables that have left later.
+    /// In a catch-up stream: the detached tables, each with its next transaction, as last reported. It also has tables
+    /// that were detached after `rows` was filled.
     behind: Vec<(TableName, SequenceNumber)>,
     /// The source has foreign keys, or a DDL has added one.
     has_foreign_keys: bool,
@@ -96,17 +97,17 @@ impl DetachedTables {
         self.has_foreign_keys = true;
     }
 
-    /// Handles [`Input::Behind`](crate::engine::Input::Behind), which implies that the source has foreign keys.
+    /// Replaces the list of lagging tables. It is only sent if the source has foreign keys.
     pub(in crate::engine) fn set_behind(&mut self, tables: Vec<(TableName, SequenceNumber)>) {
         (self.behind, self.has_foreign_keys) = (tables, true);
     }
 
-    /// Whether the DDL is among [`StreamRole::sent_ddls`].
+    /// Whether an earlier stream sent a statement of this DDL that the target may still be executing.
     pub(in crate::engine) fn was_sent(&self, ddl: SequenceNumber) -> bool {
         self.sent_ddls.contains(&ddl)
     }
 
-    /// Whether the DDL is among [`StreamRole::begun_ddls`].
+    /// Whether an earlier stream sent or finished any statement of this DDL.
     pub(in crate::engine) fn was_begun(&self, ddl: SequenceNumber) -> bool {
         self.begun_ddls.contains_key(&ddl)
     }
@@ -167,11 +168,13 @@ impl DetachedTables {
         self.waits_for.clear();
     }
 
+    /// The table's suspension is committed, so transactions that skip its rows no longer wait for it.
     pub(in crate::engine) fn saved(&mut self, table: &TableName) {
         self.unsaved.remove(table);
     }
 
-    /// Takes the rows of other streams' tables. The coordinator may not have heard yet of this stream's suspensions.
+    /// In a catch-up stream: records the main stream's progress, and refreshes the rows of other streams' tables. Rows
+    /// that name this stream are not taken over, because the sender may not know its latest suspensions yet.
     pub(in crate::engine) fn main_has_reached(
         &mut self,
         reached: Reached,
@@ -187,10 +190,12 @@ impl DetachedTables {
         (self.main_watermark, self.history) = (Some(reached), history);
     }
 
+    /// Drops the rows of tables that are back in the main stream, once it has committed everything that they record.
     pub(in crate::engine) fn forget_returned(&mut self, low_watermark: SequenceNumber) {
         self.rows.retain(|_, row| row.is_detached() || row.progress.last() > low_watermark);
     }
 
+    /// Notes whether the progress of one of this stream's tables was counted on another server than `uuid`.
     pub(in crate::engine) fn set_server(&mut self, uuid: &str) {
         let mut own = self.rows.values().filter(|row| row.stream() == Some(self.stream));
         self.has_other_order |= own.any(|row| row.progress.may_disagree_with(uuid));
@@ -219,8 +224,9 @@ impl DetachedTables {
         self.waits_for.insert(resource);
     }
 
-    /// After a failover: what is committed of the tables for which all transactions must keep their numbers, also those
-    /// that do not change them. The row of a returned table is removed by number, and GTIDs say nothing about slices.
+    /// After a failover: the progress of the tables for which every transaction must keep its number, even one that
+    /// does not change them. These are tables back in the main stream, whose rows are removed by number, and tables
+    /// with out-of-order commits still ahead, which may be slices that GTIDs cannot identify.
     fn fixed_orders(&self, cursor: &Cursor) -> impl Iterator<Item = &TableProgress> {
         let first = cursor.intake.transaction_first();
         let is_fixed = move |row: &&TableStream| {
@@ -268,7 +274,8 @@ impl DetachedTables {
         }
     }
 
-    /// The table leaves this stream before transaction `since`: the DDL that is being read, or the one after it.
+    /// Stops applying the table from transaction `since` on: the DDL being read, or the transaction after it. Returns
+    /// the row to commit, from which a catch-up stream later resumes the table.
     pub(in crate::engine) fn suspend(
         &mut self,
         cursor: &Cursor,
@@ -279,9 +286,11 @@ impl DetachedTables {
         src_ts: Option<UnixMillis>,
     ) -> TableStream {
         let mut progress = TableProgress { since, ..TableProgress::at(cursor.read_point()) };
+        // The DDL counts as done for the table, so its GTID is included.
         if since > cursor.number() {
             progress.gtids = cursor.stream.span().end.gtid;
         }
+        // An earlier run may have committed later transactions out of order. They must not be applied again.
         let resumed = cursor.numbering.committed();
         if resumed.last() >= since {
             progress = progress.union(&resumed);
@@ -296,7 +305,8 @@ impl DetachedTables {
         row
     }
 
-    /// Whether the table's row names this stream, also if its changes in this transaction are committed.
+    /// Whether the table's row names this stream, also if its changes in this transaction are committed. A table
+    /// without a row belongs to the main stream. `u64::MAX` stands for a transaction that cannot be committed yet.
     pub(in crate::engine) fn has_table(&self, table: &TableName) -> bool {
         self.applies(table, SequenceNumber(u64::MAX))
     }
@@ -316,6 +326,7 @@ impl DetachedTables {
             self.rows.remove(&entry.table);
             schemas.catalog.source_changed(&entry.table);
             targets.extend(schemas.target_name(&entry.table));
+            // The table was dropped or renamed while it was detached.
             if entry.existence.is_over() {
                 schemas.catalog.source_gone(&entry.table);
             }
@@ -326,8 +337,8 @@ impl DetachedTables {
         targets.iter().for_each(|target| schemas.catalog.target_changed(target));
     }
 
-    /// Checks that a begun DDL still has the same sequence number. Its intents are keyed by that number, so otherwise
-    /// it would run twice, and another DDL would be mistaken for it.
+    /// Checks that a begun DDL still has the same sequence number. The target records its progress under that number,
+    /// so otherwise it would run twice, and another DDL would be mistaken for it.
     pub(in crate::engine) fn check_begun_ddls(&self, cursor: &Cursor) -> Result<(), RunError> {
         let (begun, transaction) = (&self.begun_ddls, cursor.number());
         let Some(gtid) = cursor.stream.change_position().gtid.filter(|_| !begun.is_empty()).map(Gtid::to_string) else {
@@ -335,7 +346,7 @@ impl DetachedTables {
         };
         let known = begun.get(&transaction).and_then(Option::as_ref);
         let is_other = known.is_some_and(|own| *own != gtid);
-        // A DDL inside a transaction has the GTID of its other slices.
+        // This GTID was begun under a later number. That is normal inside a transaction, whose slices share a GTID.
         let is_early = !cursor.stream.is_open()
             && known.is_none()
             && begun.range(transaction..).any(|(_, own)| own.as_ref() == Some(&gtid));
@@ -345,6 +356,7 @@ impl DetachedTables {
         Ok(())
     }
 
+    /// Whether a stream that prepares a table copy has read up to the binlog position of the copy's snapshot.
     pub(in crate::engine) fn has_reached_snapshot(&self, cursor: &Cursor) -> bool {
         self.before_copy.as_ref().is_some_and(|it| it.is_reached(cursor.stream.server_of_read(), cursor.stream.read()))
     }

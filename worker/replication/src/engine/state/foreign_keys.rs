@@ -93,7 +93,7 @@ impl ForeignKeys {
         self.children.iter()
     }
 
-    /// The table may have foreign keys, and its definition may be unknown.
+    /// Makes the next `refresh_cascades` look up the table's foreign keys, unless its definition is known.
     pub(in crate::engine) fn look_up_again(&mut self, table: TableName) {
         self.dropped.insert(table);
         self.version = None;
@@ -103,6 +103,9 @@ impl ForeignKeys {
     /// DDL backwards, so that renames lead to the names at this position.
     pub(in crate::engine) fn look_ahead(&mut self, later: &[LaterStatement]) {
         for piece in foreign_keys::pieces(later).rev() {
+            // A later DROP FOREIGN KEY, or a rename to a known child, marks a child. Other DDL only hides whether the
+            // table had keys: DROP TABLE, or an ALTER that both copies and renames it, which loses them in MariaDB and
+            // MySQL 5.7 (`may_lose_foreign_keys`).
             if foreign_keys::may_drop_key(piece) || piece.renamed_to().is_some_and(|to| self.children.contains(&to)) {
                 self.children.extend(piece.target());
             } else if piece.kind() == StatementKind::DropDatabase {
@@ -149,14 +152,17 @@ impl ForeignKeys {
         answer: &SourceTableDef,
         target: Option<&Table>,
     ) -> Result<Arc<Table>, RunError> {
-        // The keys of a later table with this name say nothing of a dropped one.
+        // After a later `DROP TABLE t; CREATE TABLE t …`, `children` may list `t` for the new table's keys. The source
+        // no longer shows those of the old one (`Hidden`).
         let is_other_table = answer.lineage.is_dropped && answer.foreign_keys == KeysThen::Hidden;
         let had_keys = self.children.contains(&routed.source) && !is_other_table;
         let foreign_keys = match (answer.foreign_keys.known(target), target) {
             (Some(keys), _) => keys.to_vec(),
+            // The target has no keys, or fewer than the source certainly had, so it cannot supply the dropped ones.
             (_, Some(target)) if !answer.foreign_keys.may_be_those_of(target) && had_keys && self.config.cascades => {
                 let table = routed.source.clone();
                 return Err(cursor.error(&match &answer.foreign_keys {
+                    // A later `DROP CONSTRAINT c`, for example, does not say whether `c` was a foreign key.
                     KeysThen::MayBeDropped { doubtful, .. } => {
                         let names: BTreeSet<&str> = doubtful.iter().filter_map(|key| key.name.as_deref()).collect();
                         Error::ConstraintUnknown { table, names: Vec::from_iter(names).join(" or ") }
@@ -174,7 +180,8 @@ impl ForeignKeys {
         Ok(Arc::new(Table { foreign_keys, ..table_def.clone() }))
     }
 
-    /// A key of the target table, with the source table whose route leads to its parent.
+    /// Translates a foreign key of the target table to source names: with a route from `shop` to `dw`,
+    /// `REFERENCES dw.users` becomes `shop.users`. An unknown parent is an error only if DM must replay cascades.
     fn in_source_names(
         &self,
         cursor: &Cursor,
@@ -191,7 +198,7 @@ impl ForeignKeys {
             None if self.config.cascades && key.changes_rows() => {
                 return Err(cursor.error(&Error::ParentUnknown { table: child.source.clone(), parent: target }));
             }
-            // The key only keeps DDLs in their order, and that goes by the names in the target.
+            // Without cascades the key only orders DDLs, by target names. Any table routed to the parent will do.
             None => {
                 let same_name = key.parent(&child.source);
                 let shards = schemas.catalog.shards_of(&target).map(|routed| routed.source.clone());
@@ -237,6 +244,7 @@ pub(in crate::engine) struct ForeignKeyResolver<'a> {
 impl ForeignKeyResolver<'_> {
     /// These tables and all that have to stay in one stream with them, as of the DDL that is being read.
     pub(in crate::engine) fn fk_group(&mut self, tables: &[TableName]) -> Result<BTreeSet<TableName>, Interrupt> {
+        // `parent_keys`: the target checks foreign keys itself. `cascades`: DM replays their actions.
         if self.config.parent_keys {
             return Ok(FkGroups::by_foreign_keys(self.config, self.schemas.table_defs.tables()).of(tables));
         }
@@ -298,16 +306,20 @@ impl ForeignKeyResolver<'_> {
         let Knowledge::Answered(answer) = self.schemas.table_defs.knowledge(table) else {
             return Err(self.schemas.ask_source(self.cursor, table).into());
         };
+        // A later CREATE TABLE IF NOT EXISTS leaves open whether the table exists here. It may if there is no complete
+        // table list (`is_listed`), if the list names it, or if this stream does not track it.
         let may_exist = || {
             !self.config.merges.is_listed
                 || self.schemas.table_defs.without_table_def().any(|(name, _)| name == table)
                 || !self.detached.applies(table, self.cursor.number())
         };
-        // Its keys would make it a shard of its target before it exists.
+        // A table that does not exist yet gets no keys. Otherwise it would already count as feeding its target.
         if answer.lineage.is_created_later || (answer.lineage.may_be_created_later && !may_exist()) {
             self.keep_looked_up(table, Arc::default());
             return Ok(());
         }
+        // The current source definition is valid here if no DDL has changed its columns since. Otherwise, and for
+        // dropped indexes or foreign keys, consult the target table, which has not seen the later DDL.
         let certain = answer.now.as_ref().filter(|_| matches!(answer.since, Since::Unchanged));
         let mut target = None;
         if certain.is_none() || answer.foreign_keys.needs_target() || answer.lineage.changes_keys() {
@@ -337,7 +349,8 @@ impl ForeignKeyResolver<'_> {
         Ok(())
     }
 
-    /// The answer is about this position, and must not be used for later rows.
+    /// Keeps a definition only for its foreign keys. Discards the answer, which is not valid for later rows, and the
+    /// cached route, which would count as evidence that the table exists.
     fn keep_looked_up(&mut self, table: &TableName, table_def: Arc<Table>) {
         self.schemas.table_defs.forget(table);
         self.schemas.catalog.source_gone(table);
@@ -360,6 +373,8 @@ impl ForeignKeyResolver<'_> {
             let keeps =
                 |event| matches!(self.config.event_filter.evaluate_dml(&routed.source, event), FilterDecision::Keep);
             let (deletes, updates) = (keeps(EventName::Delete), keeps(EventName::Update));
+            // If a key column has a binary collation only in the target, cascades must still compare as the source
+            // does.
             let comparison = |column: &String| self.config.translator.comparison_of_key(&link.table_def, column);
             let comparisons = link.key.columns.iter().map(comparison).collect();
             links.push(Link {
@@ -390,6 +405,7 @@ impl ForeignKeyResolver<'_> {
     /// extracted column (a source, schema or table name added by the route) distinguishes its rows.
     fn without_unmarked_shards(&mut self, mut links: Vec<Link>) -> Result<Vec<Link>, Blocked> {
         let merges = &self.config.merges;
+        // Collect each child's extracted columns, and ask whether other sources write to its target.
         let mut marks = ShardMarks::default();
         let mut waits_for = None;
         for link in &links {
@@ -403,6 +419,7 @@ impl ForeignKeyResolver<'_> {
         if let Some(blocked) = waits_for {
             return Err(blocked);
         }
+        // Find all tables of this source that are routed to the children's targets.
         let mut shards: BTreeMap<TableName, Vec<&TableName>> =
             links.iter().map(|link| (link.target.clone(), Vec::new())).collect();
         let unknown = self.schemas.table_defs.without_table_def().map(|(name, _)| name);

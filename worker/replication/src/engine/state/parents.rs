@@ -37,6 +37,7 @@ pub(super) fn source_of<'a>(
         true => config.router.route_table(name, "").is_ok_and(|to| lower(&to.table) == lower(parent)),
         false => lower(name) == lower(parent),
     };
+    // Candidates: the tables met so far, those that the source listed, and those that later DDL changes.
     let names = seen.cloned().chain(config.views.tables().cloned()).chain(pieces(later).flat_map(changed_tables));
     let mut found: BTreeSet<_> = names.map(|it| Spelling::new(config).of_table(&it)).filter(leads_there).collect();
     // DROP DATABASE does not name its tables. If a database that is dropped later could have held the parent, assume a
@@ -51,8 +52,9 @@ pub(super) fn source_of<'a>(
     match (found.pop_first(), found.is_empty()) {
         // If the table gets this name later, the target is newer than the position.
         (Some(only), true) => Some(only).filter(|only| !gets_name_later(only, later)),
+        // Several source tables are routed to `parent`.
         (Some(_), false) => None,
-        // The source has no such table, and a later one can only have this name.
+        // The parent does not exist in the source. Unless a route leads to it, it can only be created under this name.
         (None, _) => {
             let is_routed = config.router.way_to(parent, &config.block_allow) == Reachability::Route;
             (!is_routed && leads_there(parent)).then(|| parent.clone())
@@ -62,12 +64,15 @@ pub(super) fn source_of<'a>(
 
 /// Whether a table of this source schema can have this target.
 fn may_lead_from(schema: &str, target: &TableName, config: &Config) -> bool {
+    // Ask the router whether anything could reach `target` if only this schema were replicated.
     let rule = block_allow::Rule { do_dbs: vec![schema.to_owned()], ..block_allow::Rule::default() };
     let is_apart = |only: BlockAllowList| config.router.way_to(target, &only) == Reachability::None;
     config.block_allow.allows_schema(schema)
         && !BlockAllowList::compile(&rule, CaseSensitivity::Insensitive).is_ok_and(is_apart)
 }
 
+/// Whether the first later DDL on this name is `RENAME TABLE other TO table`, so that the name is still unused here.
+/// MariaDB's ALTER or RENAME with IF EXISTS (`may_find_no_table`) proves nothing, and is ignored.
 fn gets_name_later(table: &TableName, later: &[LaterStatement]) -> bool {
     let first = pieces(later).find(|piece| changed_tables(piece).contains(table) && !piece.may_find_no_table());
     first.is_some_and(|it| it.renamed_to().as_ref() == Some(table) && it.target().as_ref() != Some(table))

@@ -62,7 +62,8 @@ impl PendingWork {
         self.postponed.holds(target)
     }
 
-    /// See [`RunningDdls::last_other_before`].
+    /// The last transaction before `number` that is not an uncommitted DDL. A table definition from before a DDL is
+    /// saved under it, because under a DDL's number it would count as that DDL's result.
     pub(in crate::engine) fn last_other_before(&self, number: SequenceNumber) -> Option<SequenceNumber> {
         self.running_ddls.last_other_before(number)
     }
@@ -72,7 +73,8 @@ impl PendingWork {
         self.failed
     }
 
-    /// True when the target's table definition for the next rows does not exist yet.
+    /// Whether the table's next rows must be postponed: a DDL on its target is uncommitted, or they would overtake
+    /// postponed rows of an earlier transaction or of the current one.
     pub(in crate::engine) fn is_postponed(&self, cursor: &Cursor, routed: &Routed) -> bool {
         self.changes_any(&routed.uses)
             || self.postponed.holds(&routed.target)
@@ -97,6 +99,7 @@ impl PendingWork {
             if failed.is_some_and(|failed| number > failed) || running_ddls.change_before(number, &routed.uses) {
                 return false;
             }
+            // An error means that the definition is being fetched; `wake` is called when it arrives.
             schemas.target_table_def(&routed.target).is_ok()
         });
         let mut last: Option<(PostponedRow, Arc<Mapping>)> = None;
@@ -115,7 +118,8 @@ impl PendingWork {
     }
 }
 
-/// `last`: the mapping of the last row, which is used for all rows with the same table definition.
+/// Maps the postponed rows of one transaction; fails if a target table does not exist. `last` caches the previous row's
+/// column mapping for rows with the same table definition.
 fn complete(
     config: &Config,
     schemas: &Schemas,
@@ -139,6 +143,7 @@ fn complete(
         _ => {
             let target = match schemas.catalog.target(&row.routed.target) {
                 TargetKnowledge::Known(Some(target)) => target,
+                // Not reached: the caller has fetched the definitions, and a missing table was reported above.
                 TargetKnowledge::Known(None) | TargetKnowledge::Asked | TargetKnowledge::Unknown => Arc::default(),
             };
             let mapping = catalog::build(config, &row.routed, &row.table_def, &target)?;

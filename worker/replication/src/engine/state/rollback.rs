@@ -79,6 +79,7 @@ impl Rollbacks {
         self.rollbacks_of_transaction(cursor).is_some_and(|it| it.found.is_none())
     }
 
+    /// Receives the result of the scan. A result for another transaction or server is ignored.
     pub(in crate::engine) fn rollbacks_reported(
         &mut self,
         start: &BinlogPosition,
@@ -93,6 +94,7 @@ impl Rollbacks {
     /// A slice ends: removes the rows that a later statement undoes. Returns that rollback.
     pub(super) fn roll_back_ahead(&self, cursor: &mut Cursor, schemas: &Schemas) -> Result<Option<Rollback>, RunError> {
         let found = self.rollbacks_of_transaction(cursor).and_then(|it| it.found.as_deref());
+        // For example, the slice ends between `SAVEPOINT a` and `ROLLBACK TO a`: the rows since `a` are dropped now.
         let coming = found.filter(|_| self.are_savepoints_counted).and_then(|all| self.savepoints.coming(all));
         coming
             .map(|rollback| roll_back(cursor, schemas, self.savepoints.point_of(rollback)).map(|()| rollback))
@@ -126,6 +128,7 @@ impl Rollbacks {
 /// # Errors
 /// 60028: some of it remains in the source, or is already being written to the target.
 fn roll_back(cursor: &mut Cursor, schemas: &Schemas, savepoint: Savepoint) -> Result<(), RunError> {
+    // `None`: the savepoint lies in an earlier slice, which was already passed on for commit.
     let Some(mut changed) = cursor.intake.changed_since(savepoint) else {
         return Err(cursor.error(&Error::RolledBackTooLate));
     };

@@ -15,14 +15,19 @@ pub(super) struct RunningDdls {
 }
 
 impl RunningDdls {
+    /// Registers a DDL. It changes the resources that it uses exclusively, and only depends on the others.
     pub(super) fn begin(&mut self, transaction: SequenceNumber, uses: &[(Resource, Access)]) {
         let changed = uses.iter().filter(|(_, access)| *access == Access::Exclusive).map(|(resource, _)| *resource);
         self.changes.insert(transaction, changed.collect());
     }
 
-    /// The last transaction before this one that is not a running DDL. `None` if only running DDLs precede it.
+    /// The last transaction before this one that is not a running DDL. `None` if only running DDLs precede it. A table
+    /// definition from before a DDL is saved under this number, because under a DDL's number it would count as that
+    /// DDL's result.
     pub(super) fn last_other_before(&self, transaction: SequenceNumber) -> Option<SequenceNumber> {
         let found = (0..transaction.0).rev().map(SequenceNumber).find(|number| !self.changes.contains_key(number));
+        // Numbers start at 1, and 0 stands for the state at the start of replication. That is the state before
+        // transaction 1, but not before a later one, which running DDLs precede.
         found.filter(|number| number.0 > 0 || transaction.0 == 1)
     }
 

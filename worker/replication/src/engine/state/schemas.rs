@@ -44,6 +44,7 @@ impl Schemas {
     pub(in crate::engine) fn new(config: &Arc<Config>, table_defs: TableDefs, role: &StreamRole) -> Self {
         let mut schemas = Self {
             config: Arc::clone(config),
+            // A reader that prepares a table copy maps only key columns, because the copy overwrites the others.
             catalog: if role.before_copy.is_some() { Catalog::for_keys() } else { Catalog::default() },
             table_defs,
             sharing: Sharing::default(),
@@ -52,6 +53,8 @@ impl Schemas {
             questions: VecDeque::new(),
         };
         schemas.route_known_tables();
+        // `unseen` tables were in the source at startup, but have no stored definition. Without a complete stored table
+        // list (`is_listed`), assume that they exist at this position too.
         for table in config.merges.unseen.iter().filter(|_| !config.merges.is_listed) {
             // A table without a route stops the run at its first change.
             let _route = schemas.route(table);
@@ -86,6 +89,7 @@ impl Schemas {
         self.target_of(table).ok().flatten()
     }
 
+    /// As `route`, with `None` for a table that is not replicated, and the current binlog position in errors.
     pub(in crate::engine) fn replicated(
         &mut self,
         cursor: &Cursor,
@@ -110,7 +114,7 @@ impl Schemas {
         parts.iter().any(|part| part.target_schemas.contains(&target.schema) || part.targets.contains(&target))
     }
 
-    /// The catalog has to know each table that exists, also one without rows in this run.
+    /// Routes every existing table, even one without rows in this run, so that the catalog knows which share a target.
     pub(super) fn route_known_tables(&mut self) {
         let listed = self.table_defs.without_table_def().filter(|(_, existence)| *existence == Existence::Exists);
         for table in self.table_defs.tables().map(|(name, _)| name).chain(listed.map(|(name, _)| name)) {
@@ -119,6 +123,7 @@ impl Schemas {
         }
     }
 
+    /// The cached definition, or `None` if the target has no such table. If nothing is cached, requests it once.
     pub(in crate::engine) fn target_table_def(
         &mut self,
         table: &TableName,
@@ -176,8 +181,8 @@ impl Schemas {
         self.take_table_defs_until(cursor.number());
     }
 
-    /// Loads the stored definitions up to `transaction`, including those from other streams, because this stream does
-    /// not track the DROP of a detached table.
+    /// Activates the stored definitions up to `transaction`, and updates the catalog. They include those that other
+    /// binlog readers stored for lagging tables: only so does this reader learn that one was dropped (`is_over`).
     pub(super) fn take_table_defs_until(&mut self, transaction: SequenceNumber) {
         for (table, existence) in self.table_defs.begin(transaction) {
             self.catalog.source_changed(&table);

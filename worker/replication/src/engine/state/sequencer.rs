@@ -36,12 +36,13 @@ pub(in crate::engine) struct Sequencer {
     pub(in crate::engine) rollbacks: Rollbacks,
     pub(in crate::engine) pending: PendingWork,
     /// The GTID of the open transaction, if slices of it were already passed on: it must be read to its end.
+    /// `Some(None)` if it has no GTID.
     cut: Option<Option<Gtid>>,
     /// The undecided XA transactions, as of the last transaction that was queued.
     prepared: PreparedTransactions,
     /// How the current transaction changes `prepared`.
     xa_change: Option<StoredEvents>,
-    /// The events of the XA transaction that it commits, if other streams need them.
+    /// At an XA COMMIT: its row events, to be saved for lagging tables, whose reader may start after the XA PREPARE.
     to_archive: Option<Box<ArchivedEvents>>,
     counters: Counters,
     queue: VecDeque<Read>,
@@ -89,7 +90,7 @@ impl Sequencer {
         self.to_archive = Some(Box::new(events));
     }
 
-    /// See [`PendingWork::complete_postponed`].
+    /// Maps and queues the postponed transactions whose DDL has finished. Fails if a row does not fit the new table.
     pub(in crate::engine) fn complete_postponed(
         &mut self,
         config: &Config,
@@ -117,7 +118,8 @@ impl Sequencer {
         Ok(())
     }
 
-    /// Checks the number of a source transaction that ends with the current event, unless it has slices.
+    /// At the end of a source transaction, fails if its GTID contradicts what earlier runs recorded under its number,
+    /// as may happen after a failover. Slices are checked in `check_slices`, and MariaDB's commits in `begin`.
     pub(in crate::engine) fn check_order(&self, cursor: &Cursor, detached: &DetachedTables) -> Result<(), RunError> {
         detached.check_begun_ddls(cursor)?;
         let is_whole = cursor.number() == cursor.intake.transaction_first();
@@ -139,6 +141,7 @@ impl Sequencer {
         let gtid = cursor.stream.transaction().and_then(|transaction| transaction.gtid.clone());
         self.check_slices(cursor, detached)?;
         detached.check_begun_ddls(cursor)?;
+        // A committed slice cannot be undone, so drop the rows now that a later ROLLBACK TO SAVEPOINT will undo.
         let coming = self.rollbacks.roll_back_ahead(cursor, schemas)?;
         self.cut = Some(gtid.clone());
         let (number, collected) = cursor.intake.cut();
@@ -157,14 +160,16 @@ impl Sequencer {
         Ok(())
     }
 
-    /// The log advanced between transactions.
+    /// Lets the checkpoint move past an event between transactions, such as a rotation. Does nothing after a reconnect
+    /// while slices that were already handed over have yet to be reread.
     pub(in crate::engine) fn pass(&mut self, cursor: &Cursor, position: BinlogPosition) {
         if cursor.is_next_to_hand_over() {
             self.queue.push_back(Read::Passed(position));
         }
     }
 
-    /// Numbers a DDL.
+    /// Numbers a DDL. Inside a transaction, as in `CREATE TABLE … SELECT`, it becomes a slice, and the rows follow. A
+    /// DDL that is reread after a reconnect is not handed over again.
     pub(in crate::engine) fn end_ddl(
         &mut self,
         cursor: &mut Cursor,
@@ -212,6 +217,8 @@ impl Sequencer {
         let end = cursor.stream.event_end().clone();
         let is_in_safe_mode = self.safe_mode.covers(number, &end, src_ts);
         let Collected { changes, postponed, n_bytes, mut uses, safe: has_replayed_changes } = rows;
+        // If rows of a newly suspended table were skipped, the transaction must wait until the suspension is committed,
+        // or a crash would lose them. With such extra `uses`, even an empty transaction is scheduled.
         let n_own = uses.len();
         if !cursor.numbering.was_committed(number) {
             uses.extend(detached.uses());
@@ -266,6 +273,7 @@ impl Sequencer {
         }
         self.rewind(cursor);
         self.rollbacks.begin_transaction(cursor);
+        // After a failover, number and GTID must agree on what is committed, for the reader and for detached tables.
         cursor.numbering.check_domain(cursor.number(), gtid).map_err(|error| cursor.error(&error))?;
         detached.check_fixed_orders(cursor, gtid)
     }

@@ -37,6 +37,7 @@ pub(super) struct Parent {
 struct Referred {
     name: String,
     index: usize,
+    /// How to render the column's values as SQL literals.
     plan: LiteralPlan,
 }
 
@@ -62,6 +63,8 @@ impl CascadePlanner<'_> {
         let cascades = self.foreign_keys.cascades();
         let may_act = |link: &Arc<Link>| {
             let copied = |link: &Link| self.copied(link, position);
+            // A child that was copied after the event may have descendants that were copied before it. `reach` lists
+            // the tables that an action still has to change; if it fails, `walk` reports the error.
             let reaches_older = |it| !cascades.reach(&link.child, &it, copied).is_ok_and(|it| it.targets.is_empty());
             copied(link) != CopyTime::After || link.possible_actions().any(reaches_older)
         };
@@ -71,6 +74,8 @@ impl CascadePlanner<'_> {
     /// Resolves the columns that foreign keys reference. The table's definition must be known.
     pub(super) fn parent(&self, routed: &Routed, position: Rank) -> Result<Parent, RunError> {
         let table = &routed.source;
+        // Some tables lag behind the others. A cascade is correct only if all tables connected by foreign keys are at
+        // the same position, so this binlog reader must apply them all.
         if self.detached.is_in_use() {
             let mut fk_group = self.foreign_keys.fk_groups().of([table]).into_iter();
             if let Some(other) = fk_group.find(|it| !self.detached.has_table(it)) {
@@ -111,6 +116,8 @@ impl CascadePlanner<'_> {
         };
         let cascades = Arc::clone(self.foreign_keys.cascades());
         let reach = cascades.reach(&parent.table, &action, |link| self.copied(link, parent.position));
+        // Undecidable: for example, a grandchild was copied before this DELETE and the child after it, so the child
+        // rows that lead to the grandchild's are gone.
         let reach = reach.map_err(|Undecidable(table)| self.cursor.error(&Error::FkGroupApart { table }))?;
         if reach.targets.is_empty() {
             return Ok(None);
@@ -132,8 +139,11 @@ impl CascadePlanner<'_> {
     /// Whether the step may change rows that the original DM wrote later, and that the replay does not write again.
     fn may_hit_newer_rows(&self, step: &CascadeStep) -> bool {
         match self.cursor.written_by_dm(self.config, &step.link.child) {
+            // The operator has accepted the risk.
             _ if self.config.replay.as_ref().is_some_and(|replay| replay.is_accepted) => false,
             Written::No => false,
+            // The child's later row events are replayed and repair a wrongly matched row. That fails if the step
+            // cascades further (`reads`), or sets a non-NULL value or a unique column (`can_replay`).
             Written::Maybe => !step.reads.is_empty() || !step.link.can_replay(&step.action),
             Written::Yes => true,
         }
@@ -151,6 +161,7 @@ impl CascadePlanner<'_> {
         }
     }
 
+    /// The wanted referenced columns of `row`, as names and SQL literals. `None` stands for NULL.
     fn literals(
         &self,
         parent: &Parent,

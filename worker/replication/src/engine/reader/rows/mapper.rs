@@ -120,6 +120,7 @@ impl RowMapper<'_> {
                 return Err(self.schemas.ask_source(self.cursor, &routed.source).into());
             }
         };
+        // Foreign keys may have to be taken from the target table, so wait while a DDL there renames their parent.
         if let Some(blocked) = self.foreign_keys.renamed_parent(self.schemas, self.pending, &routed.source) {
             return Err(blocked.into());
         }
@@ -152,7 +153,7 @@ impl RowMapper<'_> {
             return Ok(Arc::clone(table_def));
         }
         let wait = Err(Blocked::Ddl(routed.target.clone()));
-        // A row also conflicts with its parents' rows, whose keys are not known either.
+        // If the target checks foreign keys, a row must be ordered against its parent rows, which needs the mapping.
         if self.config.parent_keys {
             return wait;
         }
@@ -160,9 +161,11 @@ impl RowMapper<'_> {
         let table_def = match self.schemas.table_defs.knowledge(&routed.source) {
             Knowledge::Known(table_def) if fits(&table_def) => table_def,
             Knowledge::Answered(answer) => {
+                // `None`: try without the target's definition, which the running DDL is changing.
                 let Ok(table_def) = answer.table_def(&routed.source, map, None, self.config.history_settings()) else {
                     return wait;
                 };
+                // After a later DROP FOREIGN KEY, for example, only the target still shows the keys to cascade on.
                 if self.config.cascades && answer.foreign_keys.needs_target() {
                     return wait;
                 }
@@ -174,6 +177,7 @@ impl RowMapper<'_> {
                 self.schemas.table_defs.learn(&routed.source, Arc::clone(&table_def), self.cursor.number());
                 table_def
             }
+            // The tracked definition does not match the rows. It is derived again after the DDL.
             Knowledge::Known(_) => return wait,
             Knowledge::Asked | Knowledge::Unknown => return Err(self.schemas.ask_source(self.cursor, &routed.source)),
         };
@@ -182,6 +186,7 @@ impl RowMapper<'_> {
     }
 }
 
+/// Whether two table map events describe the same columns, so that one mapping serves both.
 fn is_same_map(a: &dm_binlog::MappedTable, b: &dm_binlog::MappedTable) -> bool {
     a.columns == b.columns && a.metadata.names == b.metadata.names && a.metadata.unsigned == b.metadata.unsigned
 }
