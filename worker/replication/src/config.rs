@@ -24,7 +24,6 @@ use dm_translate::Translator;
 
 use crate::{
     apply::safe_mode::SafeModeReason,
-    /// Which target tables are fed by several source tables.
     merges::Merges,
     source::{binlog_operator::Operator, xa::Xid},
     table_stream::TableStream,
@@ -71,6 +70,7 @@ pub struct Config {
     pub limits: Limits,
     /// `None`: `online-ddl: false`, and ghost tables are treated like any other.
     pub online_ddl: Option<OnlineDdl>,
+    /// Which target tables are fed by several source tables.
     pub merges: Merges,
     /// The stored `binlog skip`, `replace` and `inject` commands.
     pub operators: Vec<Operator>,

@@ -20,7 +20,7 @@ impl Spelling {
         Self::with_case(config.case_sensitive)
     }
 
-    /// See [`Config::case_sensitive`].
+    /// `case_sensitive`: names stay as they are (`lower_case_table_names=0`). Otherwise they are lowercased.
     pub fn with_case(case_sensitive: bool) -> Self {
         Self { case_sensitive }
     }

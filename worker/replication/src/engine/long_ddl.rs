@@ -18,6 +18,7 @@ pub struct LongDdl {
     pub tables: Vec<TableName>,
     /// The stream cannot read further events until the DDL finishes.
     pub stops_reading: bool,
-    /// Other tables wait for it now, or would wait for a long time if its tables left later.
+    /// Other tables wait for the DDL, or the stream is far past it. Suspending tables makes the stream reread the
+    /// binlog from the DDL on, so a later suspension would delay the others even more.
     pub holds_back_others: bool,
 }

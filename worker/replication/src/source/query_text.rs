@@ -25,6 +25,7 @@ pub fn decode(sql: &[u8], collation: Option<u16>, context: &ParseContext) -> (St
     } else {
         match charset.decode(sql) {
             None => (String::from_utf8_lossy(sql).into_owned(), false),
+            // One character per byte: a single-byte charset such as latin1.
             Some(text) if !text.is_ascii() && text.chars().count() == sql.len() => with_ascii_spaces(&text, context),
             Some(text) => (text.into_owned(), true),
         }

@@ -28,6 +28,7 @@ struct Suspension {
     source: String,
     table: TableName,
     began: UnixMillis,
+    /// The table's first uncommitted transaction. `committed_above` lists the later ones that are committed.
     since: SequenceNumber,
     committed_above: CommittedAbove,
 }
@@ -35,6 +36,7 @@ struct Suspension {
 impl EmptyTarget {
     /// `detached`: the rows of all sources of the task.
     pub fn new(detached: &[(String, TableStream)], last_batches: BTreeMap<String, u64>) -> Self {
+        // Leave out shards that may still write: a binlog reader applies them, or a copy is under way (`Partial`).
         let writes = |row: &TableStream| {
             row.stream().is_some() || (row.reason.rows == TargetRows::Partial && !row.reason.is_paused)
         };

@@ -27,6 +27,7 @@ impl Fit {
         };
         let translate = |source: &Table| {
             let mut table = config.translator.table_def(source).unwrap_or_else(|| source.clone());
+            // `left_out`: the column's ADD COLUMN was skipped or replaced, so it must not be added now.
             table.columns.retain(|column| source.column(&column.name).is_none_or(|(_, it)| !it.left_out));
             for key in &mut table.foreign_keys {
                 key.set_parent(&due.target.table, &route(key.parent(&due.row.table)));
@@ -77,6 +78,7 @@ impl Fit {
         if before.default_charset() != now.default_charset()
             || (before.collation.is_some() && before.collation != now.collation)
         {
+            // The table's default changes. Existing columns must keep their charsets instead of inheriting the new one.
             wanted.columns = (0..wanted.columns.len()).map(|at| written_out(&wanted, at)).collect();
             (wanted.charset, wanted.collation) = (now.charset.clone(), now.collation.clone());
         }
@@ -104,6 +106,7 @@ fn is_same(one: &Table, other: &Table) -> bool {
     one.clauses_to(other).is_ok_and(|clauses| clauses.is_empty())
 }
 
+/// The column at index `at`, with the charset and collation that it inherits from the table made explicit.
 fn written_out(table: &Table, at: usize) -> Column {
     let (charset, collation) =
         (table.column_charset(at).map(str::to_owned), table.column_collation(at).map(str::to_owned));

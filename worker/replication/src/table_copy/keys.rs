@@ -32,7 +32,9 @@ pub fn give_up_binlog(row: &mut TableStream, state: TableState) {
 }
 
 /// Whether the piece preserves all key values. If the definition `before` is unknown, any column may be part of a key.
+/// A *piece* is a single operation of a DDL statement.
 pub(crate) fn are_kept_by(piece: &Piece, before: Option<&Table>) -> bool {
+    // Whether the keys survive if column `name` becomes `new`; `None` if it is dropped or renamed.
     let becomes = |name: &str, new: Option<&Column>| {
         before.is_some_and(|before| {
             key_columns(before)
@@ -52,6 +54,7 @@ pub(crate) fn are_kept_by(piece: &Piece, before: Option<&Table>) -> bool {
         _ => true,
     };
     match &piece.statement().body {
+        // ALTER IGNORE deletes rows with duplicate keys.
         Body::AlterTable(alter) => !alter.ignore && piece.alter_changes().all(keeps),
         _ => matches!(piece.kind(), StatementKind::CreateTable | StatementKind::CreateIndex | StatementKind::DropIndex),
     }
@@ -61,6 +64,7 @@ pub(super) fn are_kept(before: &Table, after: &Table) -> bool {
     key_columns(before).all(|old| after.column(&old.name).is_some_and(|(_, new)| keeps_values(old, new)))
 }
 
+/// The columns of all unique indexes that can identify a row.
 fn key_columns(table: &Table) -> impl Iterator<Item = &Column> {
     table
         .identity_indexes()

@@ -50,13 +50,14 @@ impl Stored<'_> {
     /// Whether the full copy has stored all tables, so that the binlog need not be read. `now`: the source's tables.
     pub fn is_listed_by(&self, copy: FullCopy<'_>, spelling: Spelling, now: &[TableName]) -> bool {
         let gone = self.seem_gone(spelling);
+        // The timeline lists the copy's snapshots, and is empty if there was no copy.
         copy.copied.timeline.oldest().is_some()
             && copy.has_same_rules
             && !now.iter().any(|table| gone.contains(&spelling.of_table(table)))
     }
 
-    /// The tables that are stored as gone at the watermark. That may be wrong: earlier versions stored the same for a
-    /// table definition that was not known, and nobody follows a table while the rules leave it out.
+    /// The tables that are stored as dropped or renamed at the watermark. They may exist nevertheless: earlier releases
+    /// stored an unknown definition the same way, and a CREATE TABLE is not recorded while the rules exclude the table.
     fn seem_gone(&self, spelling: Spelling) -> BTreeSet<TableName> {
         let mut rows = newest(spelling, self.table_defs);
         rows.retain(|table, row| {
@@ -101,10 +102,12 @@ impl FirstEvents {
                 self.schemas.entry(schema.to_owned()).or_insert(shown);
             }
             let (own, new_name) = (piece.target(), piece.renamed_to());
+            // RENAME TABLE also renames views, which are not listed.
             if own.as_ref().zip(new_name.as_ref()).is_some_and(|(from, to)| views.has_renamed(from, to)) {
                 continue;
             }
             for table in changed_tables(piece) {
+                // A name that a CREATE or RENAME introduces did not exist before (`Gone`).
                 let is_new = match own.as_ref() == Some(&table) {
                     true => piece.kind() == StatementKind::CreateTable,
                     false => new_name.as_ref() == Some(&table),
@@ -114,6 +117,7 @@ impl FirstEvents {
         }
     }
 
+    /// Records the first evidence about a table. An earlier CREATE or DROP of its database takes precedence.
     fn note(&mut self, table: TableName, shown: Existence) {
         let shown = self.schemas.get(&table.schema).copied().unwrap_or(shown);
         self.tables.entry(table).or_insert(shown);
@@ -143,6 +147,7 @@ impl FirstEvents {
             Existence::Gone | Existence::RowsLeft => false,
         };
         let row = |(table, existence)| {
+            // A correction must supersede the entry that says gone. Other entries apply from the start.
             let from = if gone.contains(&table) { stored.low_watermark } else { SequenceNumber(0) };
             StoredTableDef::without_table_def(table, from, existence)
         };
@@ -181,8 +186,9 @@ pub fn without_table_def(config: &Config, now: &[TableName], stored: Stored<'_>)
     let newest = newest(spelling, stored.table_defs);
     let is_there = |table: &TableName| match newest.get(table) {
         Some(row) if row.table_def.is_some() || row.from_sequence_number > stored.low_watermark => false,
-        // A lock has to wait for every table that may be a shard.
+        // In a sharded task `MayExist` counts too, because a shard DDL has to wait for every possible shard.
         Some(row) => row.existence == Existence::Exists || (config.merges.is_sharded && !row.existence.is_over()),
+        // A table that a complete list does not name is created later.
         None => !config.merges.is_listed,
     };
     now.iter().map(|table| spelling.of_table(table)).filter(|it| is_replicated(config, it) && is_there(it)).collect()

@@ -56,6 +56,7 @@ impl PostponedTransaction {
         let mut changes: Vec<RowChange> = Vec::with_capacity(known.len() + rows.len());
         let mut known = known.into_iter();
         let mut n_known = 0;
+        // Restore the binlog order: `row.at` is the number of already computed changes that precede the row.
         for row in rows {
             changes.extend(known.by_ref().take(row.at - n_known));
             n_known = row.at;

@@ -22,6 +22,7 @@ const QUOTING: [u64; 3] = [0, SqlMode::ANSI_QUOTES.0, SqlMode::ANSI_QUOTES.0 | S
 /// Whether the text could be a different statement under settings other than the event's `collation` and `context`.
 pub(crate) fn is_ambiguous(sql: &[u8], collation: Option<u16>, context: &ParseContext) -> bool {
     let has_backslash = sql.contains(&b'\\');
+    // Readings can differ only at a backslash, or at a backtick that may be the second byte of a character.
     if !has_backslash && !sql.windows(2).any(|it| matches!(it, [0x80..=0xff, b'`'])) {
         return false;
     }
@@ -30,6 +31,7 @@ pub(crate) fn is_ambiguous(sql: &[u8], collation: Option<u16>, context: &ParseCo
     let (logged_spans, logged_tables) = (spans(&logged, &context), tables(&logged, &context).unwrap_or_default());
     // This begins a comment in some charsets, and could hide the very quote that makes a reading impossible.
     let may_have_comment = sql.windows(3).any(|it| matches!(it, [b'-', b'-', 0x80..=0xff]));
+    // Tokenize under every other mode and charset, and look for a valid reading with different quoted ranges.
     let mut modes = QUOTING.into_iter().flat_map(|it| [it, it | SqlMode::NO_BACKSLASH_ESCAPES.0]).map(SqlMode);
     modes.any(|sql_mode| {
         let context = ParseContext { sql_mode, ..context };
