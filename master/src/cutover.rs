@@ -24,6 +24,7 @@ mod privileges;
 mod proof;
 mod read_only;
 mod reverse;
+mod spot_checks;
 mod undo;
 mod watch;
 
@@ -35,17 +36,21 @@ use tokio::time::{Instant, sleep};
 
 pub(crate) use self::job::{Command, CutoverJob, LeaderApi};
 use self::{
+    handover::Verified,
     inventory::Inventory,
     lock::Lock,
     objects::Objects,
     obstacle::{Failure, Obstacle, require_none},
     proof::Proof,
+    read_only::Switch,
     undo::UndoLog,
     watch::Watch,
 };
 
 /// The pause between two requests for a status.
 const POLL: Duration = Duration::from_millis(100);
+/// How often a table must be seen empty on one side only. Replication lag makes a busy queue look like that at times.
+const N_PROBES: usize = 8;
 
 /// Runs all steps. The report has what was found until the first step that failed. Must not be cancelled.
 pub(crate) async fn run(job: &CutoverJob, leader: &impl LeaderApi) -> CutoverReport {
@@ -53,7 +58,7 @@ pub(crate) async fn run(job: &CutoverJob, leader: &impl LeaderApi) -> CutoverRep
     match Box::pin(Lock::take(job)).await {
         Ok(lock) => tokio::select! {
             biased;
-            never = Box::pin(lock.hold()) => match never {},
+            never = Box::pin(lock.hold(job)) => match never {},
             never = Box::pin(proof::keep_urgent(job)) => match never {},
             () = Box::pin(complete_or_undo(job, leader, &mut report)) => {}
         },
@@ -90,16 +95,18 @@ async fn steps(
     undo: &mut UndoLog<'_>,
     report: &mut CutoverReport,
 ) -> Result<(), Failure> {
-    let proof = job.interruptible(Box::pin(prepare(job, leader, report))).await?;
+    let (proof, planned) = job.interruptible(Box::pin(prepare(job, leader, report))).await?;
     if job.request.dry_run {
         return Ok(());
     }
     let began = Instant::now();
+    let schedulers: Vec<usize> = planned.running_events.into_keys().filter(|_| job.request.set_read_only).collect();
     if job.request.set_read_only {
+        read_only::switch_schedulers(job, &schedulers, Switch::Off, undo).await?;
         read_only::set_in_sources(job, undo).await?;
     }
-    let (inventory, objects) = job.interruptible(Box::pin(verify(job, leader, &proof, report))).await?;
-    Box::pin(handover::run(job, leader, &inventory, &objects, undo, report)).await?;
+    let verified = job.interruptible(Box::pin(verify(job, leader, &proof, report))).await?;
+    Box::pin(handover::run(job, leader, verified, &schedulers, undo, report)).await?;
     if job.request.set_read_only {
         report.read_only_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
     }
@@ -107,7 +114,11 @@ async fn steps(
 }
 
 /// Everything that can be checked while the application writes. A dry run does no more than this.
-async fn prepare(job: &CutoverJob, leader: &impl LeaderApi, report: &mut CutoverReport) -> Result<Proof, Failure> {
+async fn prepare(
+    job: &CutoverJob,
+    leader: &impl LeaderApi,
+    report: &mut CutoverReport,
+) -> Result<(Proof, Objects), Failure> {
     let watch = Watch::begin(job).await?;
     report.sources = watch.positions();
     job.say("checking replication, tables and objects");
@@ -116,6 +127,9 @@ async fn prepare(job: &CutoverJob, leader: &impl LeaderApi, report: &mut Cutover
     let objects = plan_objects(job, &inventory, report).await?;
     report.warnings = [inventory.warnings(), objects.warnings(job), duplicates::warnings(job).await?].concat();
     report.warnings.extend(objects.send_account_script(job).await);
+    report.warnings.extend(objects.compare_existing(job).await?);
+    report.warnings.extend(spot_checks::missing_unique_keys(&inventory));
+    report.warnings.extend(privileges::rollback_warning(job).await?);
     obstacles.extend(privileges::obstacles(job, &inventory, &objects).await?);
     obstacles.extend(reverse::obstacle(job, &inventory, &objects).await?);
     obstacles.extend(objects.obstacles(job));
@@ -137,22 +151,41 @@ async fn prepare(job: &CutoverJob, leader: &impl LeaderApi, report: &mut Cutover
         job.say("checking the results of validation");
         proof.wait(job, &watch).await?;
         report.tables = proof::tables(job, &inventory).await?;
-        require_none(&of_tables(job, report))?;
+        require_none(&of_tables(job, &proof, report))?;
+    }
+    if !job.request.recompare && obstacles.is_empty() {
+        report.warnings.extend(proof::age_warning(job).await?);
+        Box::pin(require_none_emptied(job, leader, &inventory)).await?;
     }
     if job.request.set_read_only && !job.request.dry_run {
         // Changes have piled up during the scans.
         require_none(&wait_for_target(job, leader, &Watch::begin(job).await?).await)?;
     }
-    Ok(proof)
+    Ok((proof, objects))
+}
+
+/// Fails if a table that counts as equal stays empty on one side while replication catches up.
+async fn require_none_emptied(job: &CutoverJob, leader: &impl LeaderApi, inventory: &Inventory) -> Result<(), Failure> {
+    let results = proof::tables(job, inventory).await?;
+    let mut suspects: Vec<_> = inventory.tables.values().zip(&results).collect();
+    for _ in 0..N_PROBES {
+        suspects = spot_checks::one_sided(job, suspects).await?;
+        if suspects.is_empty() {
+            return Ok(());
+        }
+        require_none(&wait_for_target(job, leader, &Watch::begin(job).await?).await)?;
+    }
+    let names: Vec<String> = suspects.iter().map(|(table, _)| table.name.to_string()).collect();
+    Err(Obstacle::Emptied { tables: names.join(", ") }.into())
 }
 
 /// Proves that the writes have ended and that the target has them all, and raises the counters.
-async fn verify(
-    job: &CutoverJob,
+async fn verify<'a>(
+    job: &'a CutoverJob,
     leader: &impl LeaderApi,
     proof: &Proof,
     report: &mut CutoverReport,
-) -> Result<(Inventory, Objects), Failure> {
+) -> Result<Verified<'a>, Failure> {
     let mut watch = Watch::begin(job).await?;
     wait_for_quiet(job, &mut watch).await?;
     job.say("waiting until the last changes are applied and validated");
@@ -164,13 +197,13 @@ async fn verify(
     require_none(reverse::obstacle(job, &inventory, &objects).await?.as_slice())?;
     proof.wait(job, &watch).await?;
     report.tables = proof::tables(job, &inventory).await?;
-    require_none(&of_tables(job, report))?;
+    require_none(&of_tables(job, proof, report))?;
     report.counters = counters::raise(job, &inventory).await?;
     require_none(&watch.look().await?)?;
     require_none(&wait_for_target(job, leader, &watch).await)?;
     report.sources = watch.positions();
     report.warnings.extend(watch.warnings());
-    Ok((inventory, objects))
+    Ok(Verified { inventory, objects, watch })
 }
 
 async fn plan_objects(job: &CutoverJob, inventory: &Inventory, report: &mut CutoverReport) -> Result<Objects, Failure> {
@@ -218,12 +251,12 @@ async fn wait_for_target(job: &CutoverJob, leader: &impl LeaderApi, watch: &Watc
     }
 }
 
-fn of_tables(job: &CutoverJob, report: &CutoverReport) -> Vec<Obstacle> {
+fn of_tables(job: &CutoverJob, proof: &Proof, report: &CutoverReport) -> Vec<Obstacle> {
     let count = |result| report.tables.iter().filter(|table| table.result() == result).count();
     let (n_different, n_not_compared) = (count(TableResult::Different), count(TableResult::NotCompared));
     let obstacles = [
         report.tables.is_empty().then_some(Obstacle::NoTables),
-        (n_different > 0).then_some(Obstacle::Different { n_tables: n_different }),
+        (n_different > 0).then_some(Obstacle::Different { n_tables: n_different, is_cut_over: proof.is_cut_over() }),
         (n_not_compared > 0 && !job.request.accept_incomplete)
             .then_some(Obstacle::Incomplete { n_tables: n_not_compared }),
     ];

@@ -118,6 +118,10 @@ pub enum Error {
     BadArgument { what: &'static str, text: String },
     #[error("task {task} only copies, so it can neither validate continuously nor repair rows")]
     CopyOnly { task: String },
+    #[error(
+        "the task was cut over, so a repair would destroy the application's writes to the target (to abandon the cutover: {statement})"
+    )]
+    CutOver { statement: String },
     #[error("the task has no difference with ID {id} to which the command applies")]
     DifferenceUnknown { id: u64 },
     #[error("the changes of source {source_id} are not being validated")]
@@ -278,6 +282,11 @@ impl Coded for Error {
             Self::BadOperation { .. } | Self::BadArgument { .. } => {
                 master(60303, Level::Medium, "Please correct the command.")
             }
+            Self::CutOver { .. } => master(
+                60969,
+                Level::High,
+                "If the application uses the target, run `stop-task`. If it uses the source again, run that statement in the target and repeat the repair.",
+            ),
             Self::CopyOnly { .. } => master(
                 60940,
                 Level::Medium,

@@ -8,5 +8,7 @@ mod objects;
 mod proof;
 #[path = "cutover/reverse.rs"]
 mod reverse;
+#[path = "cutover/safeguards.rs"]
+mod safeguards;
 #[path = "cutover/undo.rs"]
 mod undo;

@@ -4,6 +4,7 @@
 
 pub mod account;
 pub mod counter;
+pub mod grant;
 pub mod object;
 pub mod rollback_plan;
 pub mod routes;

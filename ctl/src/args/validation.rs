@@ -36,7 +36,7 @@ pub(crate) enum ValidationSubcommand {
     /// Accepts a difference, also when it is found again
     #[command(after_help = "Examples:\n  dmctl validation ignore-error shop 7")]
     IgnoreError(DifferenceChoice),
-    /// Declares a difference resolved; it is reopened if it is found again
+    /// Declares a difference resolved; all rows are compared again, which may reopen it
     #[command(after_help = "Examples:\n  dmctl validation resolve-error shop 7")]
     ResolveError(DifferenceChoice),
     /// Deletes the record of a difference; if it was unresolved, all rows are compared again

@@ -76,10 +76,18 @@ pub(super) async fn run(globals: &Globals, args: Cutover) -> Result<CommandOutpu
 impl Received {
     /// Returns the report if this is the last event.
     fn add(&mut self, event: CutoverEvent, directory: &Path, task: &str) -> Result<Option<CutoverReport>> {
-        let script = event.script.map(|it| (format!("{task}-{}.sql", it.name), it.text));
-        let validation = event.validation.map(|it| (format!("{task}-validation.html"), view::report::html(&it)));
-        for (name, text) in script.into_iter().chain(validation) {
-            let path = directory.join(printable(&name).replace('/', "%2F"));
+        let path_of = |name: &str| directory.join(printable(&format!("{task}-{name}")).replace('/', "%2F"));
+        let script = event.script.map(|it| (path_of(&format!("{}.sql", it.name)), it.text));
+        let validation = event.validation.map(|it| {
+            // The report of an earlier cutover is evidence for an audit.
+            let (mut path, mut number) = (path_of("validation.html"), 1_u64);
+            while path.symlink_metadata().is_ok() {
+                number += 1;
+                path = path_of(&format!("validation-{number}.html"));
+            }
+            (path, view::report::html(&it))
+        });
+        for (path, text) in script.into_iter().chain(validation) {
             write_private(&path, &text).with_context(|| format!("write {} (see --script-dir)", path.display()))?;
             self.files.insert(path.display().to_string());
         }

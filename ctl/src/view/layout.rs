@@ -32,6 +32,11 @@ pub(super) fn page(parts: impl IntoIterator<Item = String>) -> String {
     escape_controls(&text, &["\n", "\t", "\x1b[0m", "\x1b[1m", "\x1b[31m", "\x1b[32m", "\x1b[33m"])
 }
 
+/// For text with names from a server: [`page`] would let their line breaks and colours pass.
+pub(super) fn one_line(text: impl AsRef<str>) -> String {
+    escape_controls(text.as_ref(), &[])
+}
+
 /// Escapes each control character that does not begin one of the `allowed` sequences.
 pub(super) fn escape_controls(text: &str, allowed: &[&str]) -> String {
     let mut escaped = String::with_capacity(text.len());

@@ -5,7 +5,7 @@ use serde_json::{Deserializer, Value};
 
 use super::{
     error,
-    layout::{bad, good, list, notable, page},
+    layout::{bad, good, list, notable, one_line, page},
 };
 use crate::precheck::HEADER;
 
@@ -50,12 +50,12 @@ fn of_check(check: &Value, severity: &str) -> Vec<String> {
     for group in findings.chunk_by(|a, b| a["instruction"] == b["instruction"]) {
         texts.extend(group.iter().map(|finding| {
             let parts = ["short_error", "self", "other"].into_iter().filter_map(|key| finding[key].as_str());
-            server.into_iter().chain(parts).collect::<Vec<_>>().join(": ")
+            server.into_iter().chain(parts).map(one_line).collect::<Vec<_>>().join(": ")
         }));
         if let (Some(last), Some(fix)) =
             (texts.last_mut(), group[0]["instruction"].as_str().or(check["instruction"].as_str()))
         {
-            *last = format!("{last}\n{}", fix.replacen(" run: ", " run:\n  ", 1));
+            *last = format!("{last}\n{}", one_line(fix).replacen(" run: ", " run:\n  ", 1));
         }
     }
     texts

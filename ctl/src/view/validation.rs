@@ -8,7 +8,7 @@ use indicatif::HumanCount;
 
 use super::{
     error,
-    layout::{bad, good, list, notable, page, table},
+    layout::{bad, good, list, notable, one_line, page, table},
     outcome::DRY_RUN,
 };
 
@@ -50,7 +50,7 @@ pub(super) fn notes(validator: &ValidationStatus) -> Vec<String> {
     }
     let mut notes = vec![text];
     let waiting = validator.comparison.iter().filter(|it| !it.waiting.is_empty());
-    notes.extend(waiting.map(|it| format!("validation waits for {}", it.waiting)));
+    notes.extend(waiting.map(|it| format!("validation waits for {}", one_line(&it.waiting))));
     let cutover = [&validator.cutover_binlog_pos, &validator.cutover_binlog_gtid];
     notes.extend(cutover.iter().filter(|it| !it.is_empty()).map(|it| format!("validation has not reached {it}")));
     notes.extend(validator.result.iter().flat_map(|it| &it.errors).map(error::of_parts));
@@ -76,7 +76,7 @@ pub(crate) fn status(response: &pb::GetValidationStatusResponse) -> String {
     });
     // DM's stage of a table is `Running` also after its comparison, so only tables with a note are of interest.
     let tables = response.table_statuses.iter().filter(|it| !it.message.is_empty()).map(|it| {
-        [it.source.as_str(), it.src_table.as_str(), it.stage().as_str_name(), it.message.as_str()].map(str::to_owned)
+        [it.source.as_str(), it.src_table.as_str(), it.stage().as_str_name(), it.message.as_str()].map(one_line)
     });
     let remarks = response
         .validators
@@ -100,7 +100,8 @@ pub(crate) fn differences(task: &str, response: &pb::GetValidationErrorResponse)
     }
     let items = response.error.iter().map(|it| {
         let pb::ValidationError { id, source, src_table, key, src_data, dst_data, .. } = it;
-        let (finding, state) = (finding(it), state(it));
+        let [src_table, key, src_data, dst_data] = [src_table, key, src_data, dst_data].map(one_line);
+        let [finding, state] = [finding(it), state(it)].map(one_line);
         format!("ID {id}: {src_table} on {source}, {key}: {finding}; {state}\nSource: {src_data}\nTarget: {dst_data}")
     });
     let next = format!("To preview the repairs, run: dmctl validation repair {task} --all --dry-run");
@@ -116,10 +117,10 @@ pub(crate) fn repairs(request: &pb::RepairValidationRequest, response: &pb::Repa
     let rows = response
         .repairs
         .iter()
-        .map(|it| [&it.id, &it.table, &it.key, &it.action, &it.columns.join(", ")].map(String::clone));
+        .map(|it| [&it.id, &it.table, &it.key, &it.action, &it.columns.join(", ")].map(one_line));
     let copies = response.table_copies.iter().map(|it| {
-        let quoted = shlex::try_quote(&it.table).unwrap_or_default();
-        format!("{}: {}\ndmctl table copy {task} {quoted} -s {}", it.table, it.reason, it.source)
+        let quoted = one_line(shlex::try_quote(&it.table).unwrap_or_default());
+        format!("{}: {}\ndmctl table copy {task} {quoted} -s {}", one_line(&it.table), one_line(&it.reason), it.source)
     });
     let outcome = if response.repairs.is_empty() {
         "There are no single rows to repair.".to_owned()

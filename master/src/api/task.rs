@@ -53,7 +53,11 @@ pub(crate) async fn operate(
     let state = leading.read().await?;
     let ids = select(&state, &task, &request.sources)?;
     match desired_stage {
-        DesiredStage::Running => lifecycle::resume(context, leading, ids, pb::StartTaskRequest::default()).await,
+        DesiredStage::Running => {
+            let warning = Box::pin(direction::cutover_warning(context, &state, &ids)).await.unwrap_or_default();
+            let done = lifecycle::resume(context, leading, ids, pb::StartTaskRequest::default()).await?;
+            Ok(PerSource { note: warning + &done.note, ..done })
+        }
         DesiredStage::Paused => {
             let (started, unstarted) = lifecycle::split(&state, ids);
             let mut elements = pause(context, leading, &started).await?;

@@ -1,14 +1,17 @@
 //! The steps of a cutover that change the servers and the task.
 //!
 //! Triggers are created only while the task is paused, and events only after it is stopped. Stopping it is the last step
-//! that can fail the cutover.
+//! whose failure undoes the cutover.
 //!
 //! They run once the target is verified, just before the application moves to it. `Objects` are views and stored
 //! programs, each planned as a `Creation`. The *reverse task* (`--reverse`) replicates from the target back to the
 //! source. Changes record their inverse in the `UndoLog`, which runs after a failure.
 
 use dm_model::error::Chain;
-use dm_mysql::inspector::Inspector;
+use dm_mysql::{
+    inspector::Inspector,
+    validation::{Setting, ValidationStore},
+};
 use dm_proto::pb::{CutoverEvent, CutoverReport};
 use dm_validation::cutover::object::{Creation, Kind};
 
@@ -18,20 +21,31 @@ use super::{
     job::{Command, CutoverJob, JobSource, LeaderApi},
     lag,
     objects::Objects,
-    obstacle::{Failure, Obstacle},
-    read_only, reverse,
+    obstacle::{Failure, Obstacle, require_none},
+    read_only::{self, Switch},
+    reverse,
     undo::{self, Undo, UndoLog},
+    watch::Watch,
 };
 use crate::error::Error;
 
+/// The state in which the target was found equal to the sources.
+pub(super) struct Verified<'a> {
+    pub(super) inventory: Inventory,
+    pub(super) objects: Objects,
+    pub(super) watch: Watch<'a>,
+}
+
+/// `schedulers`: the indexes of the sources whose event scheduler the cutover has switched off.
 pub(super) async fn run(
     job: &CutoverJob,
     leader: &impl LeaderApi,
-    inventory: &Inventory,
-    objects: &Objects,
+    mut verified: Verified<'_>,
+    schedulers: &[usize],
     undo: &mut UndoLog<'_>,
     report: &mut CutoverReport,
 ) -> Result<(), Failure> {
+    let (inventory, objects, watch) = (&verified.inventory, &verified.objects, &mut verified.watch);
     let task = &job.request.task;
     if job.stops_task() {
         // `validation report` needs the task.
@@ -58,16 +72,23 @@ pub(super) async fn run(
         }
     }
     let rollback_plan = if job.request.reverse {
-        reverse::start(job, leader, inventory, objects, undo).await?
+        require_none(&watch.look().await?)?;
+        let plan = reverse::start(job, leader, inventory, objects, undo).await?;
+        // The events are disabled now, and a rollback needs the scheduler.
+        read_only::switch_schedulers(job, schedulers, Switch::On, undo).await?;
+        plan
     } else {
         advice::rollback_plan(job, inventory).await?
     };
+    Box::pin(record_completion(job, undo)).await?;
+    require_none(&watch.look().await?)?;
     report.warnings.extend(read_only::clear_in_target(job, undo).await?);
     job.require_uninterrupted()?;
     if job.stops_task() {
         job.say(format!("stopping task {task}"));
         undo::retry(|| undo::stop(leader, task)).await.map_err(|reason| Obstacle::NotPaused { reason })?;
         job.send(CutoverEvent { committed: true, ..CutoverEvent::default() }).await;
+        report_late_writes(watch, report).await;
     }
     if job.request.create_objects {
         start_events(job, &events, objects, report).await;
@@ -76,6 +97,36 @@ pub(super) async fn run(
     report.next_steps = advice::next_steps(job, report);
     report.rollback_plan = Some(rollback_plan);
     Ok(())
+}
+
+/// Forbids repairs from now on. The record of an earlier cutover outlasts the undo of this one.
+async fn record_completion(job: &CutoverJob, undo: &mut UndoLog<'_>) -> Result<(), Failure> {
+    let mut is_first = true;
+    for source in &job.sources {
+        let mut store = ValidationStore::connect(&source.config).await?;
+        if std::mem::take(&mut is_first) && !store.settings().await?.is_cut_over {
+            undo.push(Undo::Execute(job.target.clone(), store.abandon_cutover_sql())).await;
+        }
+        store.set(Setting::CutoverCompleted).await?;
+    }
+    Ok(())
+}
+
+/// The last look, when nothing can be undone any more. It precedes the target's events, whose writes the reverse task
+/// brings to the source.
+async fn report_late_writes(watch: &mut Watch<'_>, report: &mut CutoverReport) {
+    match watch.look().await {
+        Ok(obstacles) => {
+            for obstacle in obstacles {
+                if let Obstacle::Written { id, what } = obstacle {
+                    report.obstacles.push(Obstacle::WrittenLate { id, what }.to_message());
+                } else {
+                    report.warnings.push(obstacle.to_string());
+                }
+            }
+        }
+        Err(error) => report.warnings.push(format!("the last check for writes has failed: {}", Chain(&error))),
+    }
 }
 
 async fn pause(job: &CutoverJob, leader: &impl LeaderApi, undo: &mut UndoLog<'_>) -> Result<(), Obstacle> {

@@ -25,6 +25,8 @@ use crate::{context::Context, error::Error, leader::fence::config_of};
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// InnoDB refreshes its list of transactions only if nobody has read it for 100 ms.
 const MIN_QUIET_TIME: Duration = Duration::from_millis(200);
+/// The reverse task creates this database in the source, which is no write by the application.
+const REVERSE_META_SCHEMA: &str = "dm_meta";
 
 /// What a cutover asks of the leader, whichever master that is at the moment.
 pub(crate) trait LeaderApi: Sync {
@@ -53,6 +55,7 @@ pub(crate) struct CutoverJob {
     pub(super) sources: Vec<JobSource>,
     pub(super) target: DbConfig,
     pub(super) secret_key: Option<SecretKey>,
+    pub(super) lock_lost: CancellationToken,
     skipped: Vec<Wildcard>,
     shutdown: CancellationToken,
     progress: mpsc::Sender<pb::CutoverEvent>,
@@ -83,7 +86,16 @@ impl CutoverJob {
         });
         let skipped = skipped.collect::<Result<_, _>>()?;
         let (secret_key, shutdown) = (context.secret_key.clone(), context.cutovers.interrupt.clone());
-        Ok(Some(Self { request, sources, target, secret_key, skipped, shutdown, progress }))
+        Ok(Some(Self {
+            request,
+            sources,
+            target,
+            secret_key,
+            lock_lost: CancellationToken::new(),
+            skipped,
+            shutdown,
+            progress,
+        }))
     }
 
     /// Tells the operator what happens. A client that does not read misses lines.
@@ -102,17 +114,21 @@ impl CutoverJob {
         let _gone = self.progress.send(event).await;
     }
 
-    /// Drops `work` when the client goes away or the master shuts down.
+    /// Drops `work` when the client goes away, the lock is lost or the master shuts down.
     pub(super) async fn interruptible<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
         tokio::select! {
             biased;
             () = self.progress.closed() => Err(Obstacle::Interrupted.into()),
             () = self.shutdown.cancelled() => Err(Obstacle::Interrupted.into()),
+            () = self.lock_lost.cancelled() => Err(Obstacle::LockLost.into()),
             outcome = work => outcome,
         }
     }
 
     pub(super) fn require_uninterrupted(&self) -> Result<(), Obstacle> {
+        if self.lock_lost.is_cancelled() {
+            return Err(Obstacle::LockLost);
+        }
         if self.progress.is_closed() || self.shutdown.is_cancelled() { Err(Obstacle::Interrupted) } else { Ok(()) }
     }
 
@@ -180,7 +196,7 @@ impl JobSource {
 
 impl writes::Scope for JobSource {
     fn has_schema(&self, schema: &str) -> bool {
-        self.rules.block_allow.allows_schema(schema)
+        schema != REVERSE_META_SCHEMA && self.rules.block_allow.allows_schema(schema)
     }
 
     fn has_table(&self, table: &TableName) -> bool {

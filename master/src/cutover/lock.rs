@@ -17,6 +17,9 @@ const WAIT: Duration = Duration::from_secs(5);
 /// The server frees the lock of a master whose host has vanished after this timeout.
 const LEASE: &str = "SET wait_timeout = 60";
 const RENEWAL: Duration = Duration::from_secs(5);
+/// How Galera refuses `GET_LOCK`: in MariaDB, and in Percona's strict mode.
+const NOT_SUPPORTED: u16 = 1235;
+const PROHIBITED: u16 = 1105;
 
 /// Released when it is dropped. A dry run holds nothing.
 pub(super) struct Lock(Option<Inspector>);
@@ -28,17 +31,18 @@ impl Lock {
         match session.user_lock(&format!("dm-{}", reverse_source_id(&job.request.task)), WAIT).await {
             Ok(true) => Ok(Self(Some(session))),
             Ok(false) => Err(Obstacle::Concurrent.into()),
-            // Galera refuses GET_LOCK.
-            Err(error) if error.number().is_some() => Ok(Self(None)),
+            Err(error) if matches!(error.number(), Some(NOT_SUPPORTED | PROHIBITED)) => Ok(Self(None)),
             Err(error) => Err(error.into()),
         }
     }
 
-    pub(super) async fn hold(self) -> Infallible {
+    /// Interrupts the cutover if the lock is lost.
+    pub(super) async fn hold(self, job: &CutoverJob) -> Infallible {
         if let Some(mut session) = self.0 {
             while session.execute(LEASE).await.is_ok() {
                 sleep(RENEWAL).await;
             }
+            job.lock_lost.cancel();
         }
         std::future::pending().await
     }

@@ -36,6 +36,12 @@ pub(super) struct Objects {
     pub(super) disabled_events: Vec<Object>,
     /// A message for each source whose user cannot list some kinds of objects.
     pub(super) hidden: Vec<String>,
+    /// By source index, the events that `read_only` may not stop: the scheduler runs, and there is no `super_read_only`.
+    pub(super) running_events: BTreeMap<usize, Vec<String>>,
+    /// What the target has already, with its entry there.
+    existing: Vec<(Creation, Object)>,
+    /// The quoted definers of all migrated objects.
+    definers: BTreeSet<String>,
     missing_definers: BTreeSet<String>,
     lacks_event_scheduler: bool,
     /// `None` for TiDB, which accepts the password hashes of both flavors.
@@ -60,7 +66,13 @@ impl Objects {
             objects.hidden.extend(hidden_kinds(&server.grants().await?, &databases).map(|(kinds, privileges)| {
                 format!("source {} may have {kinds} that its user cannot list without {privileges}", source.id())
             }));
+            let events = listed.iter().filter(|it| it.kind == Kind::Event && it.is_active);
+            let events: Vec<String> = events.map(|it| it.name.to_string()).collect();
+            if !events.is_empty() && runs_events_when_read_only(&mut server).await? {
+                objects.running_events.insert(source_idx, events);
+            }
             for object in listed {
+                objects.definers.insert(object.quoted_definer());
                 let definition = server.definition(&object).await?;
                 let mut creation = Creation::new(object, definition, &routes, server.facts().flavor);
                 if target.facts().is_tidb && creation.object.kind != Kind::View {
@@ -69,10 +81,12 @@ impl Objects {
                 objects.active.extend(creation.object.is_active.then(|| creation.clone()));
                 match existing.get(&(creation.object.kind, inventory.key(&creation.name))) {
                     None => objects.add_missing(creation),
-                    Some(&found) if creation.object.is_active && !found.is_active => {
-                        objects.disabled_events.push(found.clone())
+                    Some(&found) => {
+                        objects
+                            .disabled_events
+                            .extend((creation.object.is_active && !found.is_active).then(|| found.clone()));
+                        objects.existing.push((creation, found.clone()));
                     }
-                    Some(_) => {}
                 }
             }
             objects.routes.push(routes);
@@ -123,7 +137,27 @@ impl Objects {
         let scheduler = self
             .lacks_event_scheduler
             .then(|| "no event runs in the target until you set `event_scheduler`".to_owned());
-        self.problems().filter(|_| !needs_all(job)).chain(scheduler).collect()
+        let advice = match (job.request.set_read_only, job.request.reverse) {
+            (false, _) => "run SET GLOBAL event_scheduler = OFF there, or add --set-read-only",
+            (true, false) => "the cutover sets `event_scheduler` to OFF there; set it to ON if you go back",
+            (true, true) => "the cutover suspends `event_scheduler` there until they are disabled",
+        };
+        let events = self.running_events.iter().map(|(source_idx, names)| {
+            let (id, names) = (job.sources[*source_idx].id(), names.join(", "));
+            format!("events of source {id} may write despite `read_only` ({names}): {advice}")
+        });
+        self.problems().filter(|_| !needs_all(job)).chain(scheduler).chain(events).collect()
+    }
+
+    /// A warning about the objects that the target defines differently.
+    pub(super) async fn compare_existing(&self, job: &CutoverJob) -> Result<Option<String>, Error> {
+        let (mut target, mut titles) = (job.connect_target().await?, BTreeSet::new());
+        for (creation, found) in &self.existing {
+            if creation.differs_from(target.definition(found).await?) {
+                titles.insert(creation.title());
+            }
+        }
+        Ok(naming("the target keeps these objects, although SHOW CREATE differs from the source", titles))
     }
 
     pub(super) fn obstacles(&self, job: &CutoverJob) -> Vec<Obstacle> {
@@ -145,7 +179,7 @@ impl Objects {
         for (source, routes) in job.sources.iter().zip(&self.routes) {
             let reason = match accounts(source, self.target_flavor).await {
                 Ok(Some(accounts)) => {
-                    scripts.add(accounts, routes, &self.missing_names());
+                    scripts.add(accounts, routes, &self.missing_names(), &self.definers);
                     continue;
                 }
                 Ok(None) => "its user lacks SELECT on `mysql`.*".to_owned(),
@@ -154,6 +188,8 @@ impl Objects {
             warnings.push(format!("the accounts of source {} are not in the script: {reason}", source.id()));
         }
         job.send_script("accounts", script::render(&scripts.accounts)).await;
+        let reduced = "the accounts script limits grants to the migrated databases, so these accounts lose privileges";
+        warnings.extend(naming(reduced, scripts.reduced));
         if scripts.n_locked > 0 {
             warnings.push(
                 "the target cannot use the source's password hashes, so the accounts script creates locked accounts"
@@ -175,6 +211,15 @@ impl Objects {
             None => self.missing.push(new),
         }
     }
+}
+
+fn naming(what: &str, names: BTreeSet<String>) -> Option<String> {
+    (!names.is_empty()).then(|| format!("{what}: {}", Vec::from_iter(names).join(", ")))
+}
+
+async fn runs_events_when_read_only(server: &mut Inspector) -> Result<bool, Error> {
+    let can_stop_all = server.read_only_variables().await?.iter().any(|(name, _)| *name == "super_read_only");
+    Ok(!can_stop_all && server.is_on("event_scheduler").await?)
 }
 
 fn needs_all(job: &CutoverJob) -> bool {

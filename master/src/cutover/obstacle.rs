@@ -18,7 +18,7 @@ pub(super) enum Obstacle {
     #[error("the task is paused, and the target does not have everything from source {id}: {missing}")]
     Paused { id: SourceId, missing: String },
     #[error("tables that differ: {n_tables}")]
-    Different { n_tables: usize },
+    Different { n_tables: usize, is_cut_over: bool },
     #[error("tables that were not compared: {n_tables}")]
     Incomplete { n_tables: usize },
     #[error("the sources show no table that the task migrates")]
@@ -31,8 +31,8 @@ pub(super) enum Obstacle {
     NotPaused { reason: String },
     #[error("source {id} is not validated: {missing}")]
     NotValidated { id: SourceId, missing: String },
-    #[error("cannot change `read_only` on {server}: {reason}")]
-    NotSwitched { server: String, reason: String },
+    #[error("cannot change `{variable}` on {server}: {reason}")]
+    NotSwitched { variable: &'static str, server: String, reason: String },
     #[error("cannot create all objects in the target: {reason}")]
     NotCreated { reason: String },
     #[error("cannot start the reverse task: {reason}")]
@@ -45,6 +45,12 @@ pub(super) enum Obstacle {
     Concurrent,
     #[error("DM's user in {server} lacks {privileges}")]
     Unprivileged { server: String, privileges: String },
+    #[error("source {id} was written to while the task was being stopped: {what}")]
+    WrittenLate { id: SourceId, what: String },
+    #[error("these tables are empty on one side only, although their last scan found no difference: {tables}")]
+    Emptied { tables: String },
+    #[error("the cutover has lost the connection that holds its lock in the source")]
+    LockLost,
 }
 
 /// What has ended a cutover: at least one obstacle or error.
@@ -63,13 +69,20 @@ pub(super) fn require_none(obstacles: &[Obstacle]) -> Result<(), Failure> {
 impl Coded for Obstacle {
     fn code(&self) -> Code {
         let (number, workaround) = match self {
-            Self::Written { .. } => (60540, "Stop the application, and set `read_only` in the source."),
+            Self::Written { .. } => (
+                60540,
+                "Stop the application, and set `read_only` in the source. That stops neither administrators nor their events: end their sessions, and run SET GLOBAL event_scheduler = OFF.",
+            ),
             Self::Uncommitted { .. } => (60541, "Commit the transaction or roll it back, or KILL its connection."),
             Self::Behind { .. } => (60542, "Wait until `query-status` shows no lag, or give a longer `--timeout`."),
             Self::Paused { .. } => (60543, "Correct any error that `query-status` shows, and run `resume-task`."),
-            Self::Different { .. } => (
+            Self::Different { is_cut_over: true, .. } => (
                 60544,
-                "Run `dmctl validation repair TASK --all`. If a table differs on purpose, add `--skip schema.table --accept-incomplete`.",
+                "After a completed cutover, the application's writes to the target are differences: do not repair them, and run `stop-task`. If you have abandoned that cutover, `resume-task` says how to go on.",
+            ),
+            Self::Different { is_cut_over: false, .. } => (
+                60544,
+                "Unless the application already writes to the target, run `dmctl validation repair TASK --all`. If a table differs on purpose, add `--skip schema.table --accept-incomplete`.",
             ),
             Self::Incomplete { .. } => {
                 (60545, "Remove the reasons, or check these tables yourself and add `--accept-incomplete`.")
@@ -88,14 +101,20 @@ impl Coded for Obstacle {
                 60960,
                 "Add `--recompare`, or run `dmctl validation start TASK --mode full` and wait for its first round.",
             ),
-            Self::NotSwitched { .. } => {
-                (60961, "Grant the privilege for SET GLOBAL read_only, or set the variable yourself.")
-            }
+            Self::NotSwitched { .. } => (60961, "Grant the privilege for SET GLOBAL, or set the variable yourself."),
             Self::NotCreated { .. } => {
                 (60962, "Remove the cause, or add `--accept-incomplete` and adapt the objects script.")
             }
             Self::NotReversed { .. } => (60963, "Remove the cause, or cut over without `--reverse`."),
             Self::NotUndone { .. } => (60964, "Run that step yourself, and then `resume-task` if the task is paused."),
+            Self::WrittenLate { .. } => (
+                60970,
+                "All other steps are complete. Read the source's binlog from the reported position, apply what the target lacks, and then move the application.",
+            ),
+            Self::Emptied { .. } => (60971, "Add `--recompare`."),
+            Self::LockLost => {
+                (60972, "Check that no other cutover of the task has run meanwhile, and repeat the command.")
+            }
             Self::Interrupted => (60965, "Repeat the command."),
             Self::Concurrent => (60966, "Wait until it has ended, or interrupt its dmctl."),
             Self::Unprivileged { .. } => (60967, "Grant these privileges, or omit the flag that needs them."),

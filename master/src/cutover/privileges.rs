@@ -21,11 +21,17 @@ pub(super) async fn obstacles(
     objects: &Objects,
 ) -> Result<Vec<Obstacle>, Error> {
     let mut obstacles = Vec::new();
-    for source in &job.sources {
+    for (source_idx, source) in job.sources.iter().enumerate() {
         let mut server = source.connect().await?;
         let (grants, mut missing) = (server.grants().await?, Vec::new());
         if job.request.set_read_only && server.read_only_variables().await?.iter().any(|(_, is_on)| !is_on) {
             missing.extend(for_read_only(&grants, server.facts(), "SYSTEM_VARIABLES_ADMIN"));
+        }
+        if job.request.set_read_only
+            && objects.running_events.contains_key(&source_idx)
+            && !grants.has_globally("SUPER")
+        {
+            missing.push("SUPER".to_owned());
         }
         if job.request.reverse {
             let shards = inventory.tables.values().flat_map(|table| &table.shards);
@@ -54,6 +60,18 @@ pub(super) async fn obstacles(
     }
     obstacles.extend(obstacle("the target".to_owned(), missing));
     Ok(obstacles)
+}
+
+/// A warning if the rollback command could not set and override `read_only` in the present target.
+pub(super) async fn rollback_warning(job: &CutoverJob) -> Result<Option<String>, Error> {
+    if !job.request.reverse {
+        return Ok(None);
+    }
+    let mut target = job.connect_target().await?;
+    let grants = target.grants().await?;
+    let needed = ["SYSTEM_VARIABLES_ADMIN", "CONNECTION_ADMIN"].into_iter();
+    let missing = needed.filter_map(|it| for_read_only(&grants, target.facts(), it)).collect();
+    Ok(obstacle("the target".to_owned(), missing).map(|it| format!("the rollback command will fail while {it}")))
 }
 
 /// The missing global privileges for creating `objects`. See "Stored Object Access Control" and "Stored Program Binary

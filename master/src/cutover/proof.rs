@@ -10,7 +10,9 @@ use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 use dm_model::{Location, error::Chain};
 use dm_mysql::validation::{Selection, Setting, ValidationStore};
 use dm_proto::pb::{self, TableResult};
+use dm_runtime::clock;
 use dm_validation::record::{ChangeCounts, DifferenceState, Mode, Status, TableState};
+use jiff::SignedDuration;
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -34,6 +36,8 @@ struct Validator {
     min_round: u64,
     /// The subtask is paused or finished, so no worker validates it.
     is_idle: bool,
+    /// An earlier cutover has completed.
+    is_cut_over: bool,
 }
 
 /// Keeps the validators in mode `full` without a budget, until the future is dropped.
@@ -56,11 +60,19 @@ impl Proof {
         let mut validators = Vec::new();
         for source in &job.sources {
             let mut store = ValidationStore::connect(&source.config).await?;
-            let min_round =
-                if job.request.recompare { store.request_round().await? } else { store.settings().await?.min_round };
-            validators.push(Validator { min_round, is_idle: lag::is_idle(source, &status) });
+            let settings = store.settings().await?;
+            let min_round = if job.request.recompare { store.request_round().await? } else { settings.min_round };
+            validators.push(Validator {
+                min_round,
+                is_idle: lag::is_idle(source, &status),
+                is_cut_over: settings.is_cut_over,
+            });
         }
         Ok(Self(validators))
+    }
+
+    pub(super) fn is_cut_over(&self) -> bool {
+        self.0.iter().any(|validator| validator.is_cut_over)
     }
 
     pub(super) fn has_idle_subtask(&self) -> bool {
@@ -158,6 +170,18 @@ async fn compare_idle(job: &CutoverJob, source: &JobSource) -> Result<(), Failur
     let peers = job.sources.iter().filter(|it| it.id() != source.id()).map(|it| it.config.clone()).collect();
     let compared = Box::pin(dm_validator::compare_idle(source.config.clone(), peers)).await;
     compared.map_err(|error| Obstacle::NotValidated { id: source.id().clone(), missing: error.message }.into())
+}
+
+/// A warning with the age of the oldest scan on which the results rest.
+pub(super) async fn age_warning(job: &CutoverJob) -> Result<Option<String>, Failure> {
+    let mut times = Vec::new();
+    for source in &job.sources {
+        times.extend(ValidationStore::connect(&source.config).await?.status().await?.oldest_comparison);
+    }
+    Ok(times.into_iter().min().map(|oldest| {
+        let age = SignedDuration::from_secs(clock::wall().0.saturating_sub(oldest.0).max(0) / 1000);
+        format!("the oldest table scan began {age:#} ago: only --recompare finds what others have changed in the target since")
+    }))
 }
 
 /// The result of each target table, which is the worst of its shards'.

@@ -1,4 +1,4 @@
-//! Switches `read_only` and `super_read_only`. Only a variable that the cutover has changed is restored.
+//! Switches `read_only`, `super_read_only` and `event_scheduler`. Only what the cutover has changed is restored.
 //!
 //! With `--set-read-only`, `dmctl cutover` stops writes to the sources and allows them in the target. Each change
 //! records its inverse in the `UndoLog`, which runs if the cutover fails.
@@ -30,6 +30,20 @@ pub(super) async fn set_in_sources(job: &CutoverJob, undo: &mut UndoLog<'_>) -> 
     Ok(())
 }
 
+/// Switches the event scheduler of the sources with these indexes. The events keep their status, so the target gets
+/// them enabled.
+pub(super) async fn switch_schedulers(
+    job: &CutoverJob,
+    sources: &[usize],
+    to: Switch,
+    undo: &mut UndoLog<'_>,
+) -> Result<(), Obstacle> {
+    for &source_idx in sources {
+        switch(&job.sources[source_idx].config.from, "event_scheduler", to, undo).await?;
+    }
+    Ok(())
+}
+
 pub(super) async fn switch(
     server: &DbConfig,
     variable: &'static str,
@@ -43,6 +57,7 @@ pub(super) async fn switch(
     let inverse = Undo::Execute(server.clone(), format!("SET GLOBAL {variable} = {old}"));
     let outcome = undo.execute(server, &format!("SET GLOBAL {variable} = {new}"), inverse).await;
     outcome.map_err(|error| Obstacle::NotSwitched {
+        variable,
         server: format!("{}:{}", server.host, server.port),
         reason: Chain(&error).to_string(),
     })

@@ -58,7 +58,8 @@ async fn the_scripts_of_a_hostile_source_only_create_its_objects() -> Result<()>
     migrate_library(env, "maria", &env.maria).await?;
     let hostile = [
         "USE lib",
-        "CREATE VIEW `v``;\nCREATE DATABASE owned;\x1b[2J` AS SELECT ';0;\nCREATE DATABASE owned;' AS a",
+        "CREATE VIEW `v``;\nCREATE DATABASE owned;` AS SELECT ';0;\nCREATE DATABASE owned;' AS a",
+        "CREATE VIEW `w\x1b[2J\x1b[32m` AS SELECT 1",
         "CREATE PROCEDURE quoted() DO '\nDELIMITER ;\n;0;\nCREATE DATABASE owned;\n\\\\! touch owned'",
         "CREATE USER `';CREATE DATABASE owned;#`",
         "CREATE PROCEDURE stacked() DO 1",
@@ -69,6 +70,7 @@ async fn the_scripts_of_a_hostile_source_only_create_its_objects() -> Result<()>
     env.maria.execute_as_root(&[&["SET sql_log_bin = 0"][..], &ACCOUNTS, &hostile].concat()).await?;
     let text = env.shown("cutover lib --quiet-time 200ms").await?;
     ensure!(text.contains("is ready") && !text.contains('\x1b') && text.contains("`bracket` is skipped"), "{text}");
+    ensure!(text.contains(r";\nCREATE") && !env.file("lib-objects.sql")?.contains('\x1b'), "{text}");
     run_scripts(env).await?;
     env.target.execute(&["CALL moved.quoted()", "CREATE DATABASE owned"]).await?;
     the_application_works(&env.target).await

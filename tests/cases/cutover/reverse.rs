@@ -21,6 +21,7 @@ async fn objects_move_from_mysql_and_back_and_there_again() -> Result<()> {
         ensure!(server.number(&format!("SELECT COUNT(*) FROM {db}.audit")).await? == n_books);
     }
     ensure!(env.file("lib-validation.html")?.contains("audit"));
+    ensure!(env.file("lib-validation.html")? != env.file("lib-validation-2.html")?);
     let original = env.cluster.dmctl().json(&["start-task", "given.yaml"]).await?;
     ensure!(original.to_string().contains("60968"), "{original}");
     env.cutover("lib-back --dry-run", &[]).await?;

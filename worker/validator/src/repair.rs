@@ -110,6 +110,9 @@ impl Repairer {
 
     /// Pauses replication once.
     async fn attempt(&mut self, entry: &Arc<Entry>, ids: &[u64]) -> Result<Vec<(u64, Outcome)>> {
+        if self.store.settings().await?.is_cut_over {
+            return Ok(ids.iter().map(|id| (*id, Outcome::Refused("the task was cut over".to_owned()))).collect());
+        }
         let (mut lane, subtask) = (self.job.context.scan_lane().await?, &self.job.context.subtask);
         let misfit = |id: u64| (id, Outcome::Refused(Refusal::Definition.as_str().to_owned()));
         // All shards are read, because a key does not determine whose row it is.

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dm_validation::cutover::grant::matches_pattern;
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{Error, Result};
@@ -215,20 +216,6 @@ fn split_outside_parentheses(text: &str) -> Vec<String> {
 
 fn unquote(object: &str) -> String {
     object.chars().filter(|c| !matches!(c, '`' | '"' | '\'')).collect()
-}
-
-/// Grants on schemas are patterns: `%`, `_`, and `\` before either.
-fn matches_pattern(pattern: &str, schema: &str) -> bool {
-    fn go(pattern: &[char], text: &[char]) -> bool {
-        match pattern {
-            [] => text.is_empty(),
-            ['%', rest @ ..] => (0..=text.len()).any(|skip| go(rest, &text[skip..])),
-            ['_', rest @ ..] => !text.is_empty() && go(rest, &text[1..]),
-            ['\\', c @ ('%' | '_'), rest @ ..] | [c, rest @ ..] => text.first() == Some(c) && go(rest, &text[1..]),
-        }
-    }
-    let chars = |text: &str| text.chars().collect::<Vec<_>>();
-    go(&chars(pattern), &chars(schema))
 }
 
 #[cfg(test)]

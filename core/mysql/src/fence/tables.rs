@@ -148,7 +148,7 @@ const COLUMNS: [(&str, &str); 15] = [
         VALIDATION,
         "task VARCHAR(128), source VARCHAR(64),
   mode VARCHAR(16), budget INT UNSIGNED, is_stopped BOOL NOT NULL DEFAULT 0, min_round BIGINT UNSIGNED NOT NULL DEFAULT 0,
-  urgent_until BIGINT NOT NULL DEFAULT 0, cutover MEDIUMTEXT,
+  urgent_until BIGINT NOT NULL DEFAULT 0, cutover MEDIUMTEXT, is_cut_over BOOL NOT NULL DEFAULT 0,
   epoch BIGINT UNSIGNED NOT NULL DEFAULT 0, status MEDIUMTEXT,
   PRIMARY KEY (task, source)",
     ),

@@ -52,10 +52,15 @@ pub struct Object {
 }
 
 impl Object {
+    /// The definer as an account name in SQL.
+    pub fn quoted_definer(&self) -> String {
+        let (user, host) = self.definer.rsplit_once('@').unwrap_or((self.definer.as_str(), "%"));
+        format!("{}@{}", quote_identifier(user), quote_identifier(host))
+    }
+
     /// ALTER EVENT with `clause`. It names the definer, because the current user would otherwise become the definer.
     pub fn alter_event(&self, clause: &str) -> String {
-        let (user, host) = self.definer.rsplit_once('@').unwrap_or((self.definer.as_str(), "%"));
-        format!("ALTER DEFINER = {}@{} EVENT {} {clause}", quote_identifier(user), quote_identifier(host), self.name)
+        format!("ALTER DEFINER = {} EVENT {} {clause}", self.quoted_definer(), self.name)
     }
 }
 
@@ -130,6 +135,17 @@ impl Creation {
     /// Kind and name in the target, as in DROP.
     pub fn title(&self) -> String {
         format!("{} {}", self.object.kind.keyword(), self.name)
+    }
+
+    /// Whether the target's definition has another text, apart from comments, spacing, quoting, the object's own
+    /// database and an event's status. False if either is unreadable.
+    pub fn differs_from(&self, existing: Definition) -> bool {
+        let existing = Self::new(self.object.clone(), existing, &Routes::default(), self.flavor);
+        let [own, other] = [self, &existing].map(|it| {
+            let sql = it.definition.sql.replacen("PRESERVE DISABLE", "PRESERVE ENABLE", 1);
+            sql.replace(|c: char| c == '`' || c.is_whitespace(), "").replace(&format!("{}.", self.name.schema), "")
+        });
+        !own.is_empty() && !other.is_empty() && own != other
     }
 
     /// Whether it uses one of these objects of the target.

@@ -49,6 +49,9 @@ impl Routes {
         if tokens.iter().enumerate().any(|(idx, token)| confuses_client(token.kind, text(idx))) {
             return Err("it has a name or backslash that is not safe in a script");
         }
+        if sql.contains(|c: char| c.is_control() && !c.is_whitespace()) {
+            return Err("it has a control character, which is not safe in a script");
+        }
         let name = |idx: usize| identifier(tokens.get(idx)?.kind, text(idx));
         let (mut routed, mut copied) = (Routed::default(), 0);
         for (idx, token) in tokens.iter().enumerate() {

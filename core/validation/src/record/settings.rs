@@ -91,4 +91,6 @@ pub struct Settings {
     pub is_urgent: bool,
     /// Set by `validation update`. The validator only shows it in its status.
     pub cutover: Option<Location>,
+    /// A cutover has completed. The target may be newer than the source, so nothing may be repaired.
+    pub is_cut_over: bool,
 }

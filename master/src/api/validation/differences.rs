@@ -66,16 +66,21 @@ pub(crate) async fn operate(
     check_ids(&mut all, named).await?;
     let mut msg = "";
     for Records { store, config, .. } in &mut all {
-        let n_rows = if let Some((state, note)) = mark {
-            store.mark(unresolved, state, note).await?
-        } else {
-            // Deleting the evidence must not produce the verdict `valid`.
-            if !store.differences(unresolved, 1).await?.is_empty() {
-                store.request_round().await?;
-                msg = "Unresolved differences were deleted, so the verdict is incomplete until the next round ends.";
-            }
-            store.clear(named).await?
+        // Only a comparison may produce the verdict `valid`.
+        let needs_round =
+            request.op() != ValidationErrOp::IgnoreErrOp && !store.differences(unresolved, 1).await?.is_empty();
+        if needs_round {
+            store.request_round().await?;
+        }
+        let n_rows = match mark {
+            Some((state, note)) => store.mark(unresolved, state, note).await?,
+            None => store.clear(named).await?,
         };
+        if needs_round {
+            // The first request covers a crash, but its round may have passed the rows before they were changed.
+            store.request_round().await?;
+            msg = "The rows are compared again, so the verdict is incomplete until the next round ends.";
+        }
         info!(subtask = %config.id, op, n_rows, "differences changed by an operator");
     }
     Ok(pb::OperateValidationErrorResponse { result: true, msg: msg.to_owned() })
@@ -90,6 +95,11 @@ pub(crate) async fn repair(
     let ids = (!request.all).then_some(request.ids.as_slice());
     let open = Selection { ids, states: Some(&DifferenceState::OPEN), ..Selection::default() };
     let mut all = Records::of_task(context, leading, &request.task_name, &request.sources).await?;
+    for Records { store, .. } in &mut all {
+        if store.settings().await?.is_cut_over {
+            return Err(Error::CutOver { statement: store.abandon_cutover_sql() }.into());
+        }
+    }
     check_ids(&mut all, open).await?;
     let (mut listing, mut table_copies) = (Listing::<pb::RowRepair>::default(), Vec::new());
     for records in &mut all {

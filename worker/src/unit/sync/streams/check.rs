@@ -105,16 +105,19 @@ async fn compare(
     Comparison { table, is_merged, .. }: Comparison,
 ) -> Result<CheckResult, Report> {
     let state = ownership.validator.compare(table.clone()).await;
+    let failed = |error: dm_mysql::Error| Report::of(&error, error.retry());
+    let mut store = ValidationStore::connect(&ownership.config).await.map_err(failed)?;
+    let is_cut_over = store.settings().await.map_err(failed)?.is_cut_over;
     match state.map_err(|_| Report::new(BUG, Retry::Backoff, "the validator ended unexpectedly"))? {
         None => return Ok(CheckResult::NotInSource),
+        // A repair or a new copy would destroy the application's writes to the target.
+        Some(_) if is_cut_over => return Ok(CheckResult::Reported),
         Some(record::TableState::Compared) => {}
         // Shards have different columns while a DDL is rolled out. The common ones were compared.
         Some(record::TableState::NotCompared(_)) if is_merged => {}
         // A table that is not proven equal needs a repair or an operator.
         Some(_) => return Ok(CheckResult::Different),
     }
-    let failed = |error: dm_mysql::Error| Report::of(&error, error.retry());
-    let mut store = ValidationStore::connect(&ownership.config).await.map_err(failed)?;
     // The validator has the source's spelling of the name.
     let tables = store.tables().await.map_err(failed)?;
     let names = || tables.iter().map(|it| &it.source);
