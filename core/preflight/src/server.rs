@@ -1,0 +1,121 @@
+//! A connection to a source or the target, whose errors name the server.
+
+use std::collections::BTreeSet;
+
+use dm_config::db::DbConfig;
+use dm_migration::code::{LOGIN_REFUSED, UNREACHABLE, refusal};
+use dm_model::{
+    TableName,
+    error::{Report, Retry},
+};
+use dm_mysql::{
+    Connector, Product, Purpose, ServerFacts,
+    inspector::Inspector,
+    privileges::{self, Grants},
+    schema::TableEntry,
+};
+
+/// `ER_ACCESS_DENIED_ERROR` and `ER_ACCESS_DENIED_NO_PASSWORD_ERROR`.
+const ACCESS_DENIED: [u16; 2] = [1045, 1698];
+
+/// A server that has accepted the login.
+pub struct Server {
+    /// For messages: `the source db1:3306`.
+    pub(crate) title: String,
+    inspector: Inspector,
+    config: DbConfig,
+}
+
+/// The servers of a migration, with the sources in its order.
+pub struct Servers {
+    pub sources: Vec<Server>,
+    pub target: Server,
+}
+
+impl Server {
+    /// Logs in. `title` names the server in messages.
+    ///
+    /// # Errors
+    /// [`LOGIN_REFUSED`] or [`UNREACHABLE`].
+    pub async fn connect(title: String, config: DbConfig) -> Result<Self, Report> {
+        match Inspector::connect(&config).await {
+            Ok(inspector) => Ok(Self { title, inspector, config }),
+            Err(error) if error.number().is_some_and(|number| ACCESS_DENIED.contains(&number)) => {
+                Err(refusal(LOGIN_REFUSED, format!("{title} refused the login: {}", cause(&error))))
+            }
+            Err(error) => Err(refusal(UNREACHABLE, format!("cannot connect to {title}: {}", cause(&error)))),
+        }
+    }
+
+    /// The server's version and settings at the time of the login.
+    pub fn facts(&self) -> &ServerFacts {
+        self.inspector.facts()
+    }
+
+    /// For example `MySQL 8.4.2`. It may contain any text that the server has sent.
+    pub fn product(&self) -> String {
+        let facts = self.facts();
+        let (major, minor, patch) = facts.version_number;
+        match facts.product() {
+            Product::MySql => format!("MySQL {major}.{minor}.{patch}"),
+            Product::MariaDb => format!("MariaDB {major}.{minor}.{patch}"),
+            Product::TiDb => format!("TiDB {}", facts.version.rsplit("TiDB-").next().unwrap_or_default()),
+        }
+    }
+
+    /// The first column of a query's result, without NULLs.
+    pub(crate) async fn column(&mut self, sql: &str) -> Result<Vec<String>, Report> {
+        let mut values = Vec::new();
+        let first = |row: &[Option<&[u8]>]| {
+            values.extend(row.first().copied().flatten().map(|value| String::from_utf8_lossy(value).into_owned()));
+        };
+        self.inspector.read_rows(sql, first).await.map_err(|error| self.failed(&error))?;
+        Ok(values)
+    }
+
+    pub(crate) async fn has_rows(&mut self, table: &TableName) -> Result<bool, Report> {
+        Ok(!self.column(&format!("SELECT 1 FROM {table} LIMIT 1")).await?.is_empty())
+    }
+
+    /// The base tables that the user can see.
+    ///
+    /// # Errors
+    /// [`UNREACHABLE`].
+    pub async fn tables(&mut self) -> Result<Vec<TableEntry>, Report> {
+        let entries = self.inspector.tables().await.map_err(|error| self.failed(&error))?;
+        Ok(entries.into_iter().filter(TableEntry::is_table).collect())
+    }
+
+    /// The tables that have a primary key, or a unique key of NOT NULL columns.
+    ///
+    /// # Errors
+    /// [`UNREACHABLE`].
+    pub async fn tables_with_key(&mut self) -> Result<BTreeSet<TableName>, Report> {
+        const SQL: &str = "SELECT table_schema, table_name FROM information_schema.statistics WHERE non_unique = 0 \
+                           GROUP BY table_schema, table_name, index_name HAVING MAX(nullable) = ''";
+        let mut tables = BTreeSet::new();
+        let add = |row: &[Option<&[u8]>]| {
+            if let [Some(database), Some(table)] = row {
+                tables.insert(TableName::new(String::from_utf8_lossy(database), String::from_utf8_lossy(table)));
+            }
+        };
+        self.inspector.read_rows(SQL, add).await.map_err(|error| self.failed(&error))?;
+        Ok(tables)
+    }
+
+    pub(crate) async fn grants(&self) -> Result<Grants, Report> {
+        let read =
+            async { privileges::grants(&mut Connector::new(&self.config, Purpose::Check).connect().await?).await };
+        read.await.map_err(|error| self.failed(&error))
+    }
+
+    fn failed(&self, error: &dm_mysql::Error) -> Report {
+        refusal(UNREACHABLE, format!("a query failed on {}: {}", self.title, cause(error)))
+    }
+}
+
+fn cause(error: &dm_mysql::Error) -> String {
+    let report = Report::of(error, Retry::Never);
+    let text = if report.raw_cause.is_empty() { report.message } else { report.raw_cause };
+    text.split(" (os error").next().unwrap_or_default().to_owned()
+}
