@@ -6,12 +6,14 @@
 mod action;
 mod cache;
 mod cutover;
+mod drafts;
 mod failure;
 mod login;
 mod pages;
 mod state;
 mod task;
 mod visit;
+mod wizard;
 
 use axum::{
     Router,
@@ -33,6 +35,7 @@ pub(crate) fn routes(context: &Context) -> Router {
         .route("/dashboard", home())
         .route("/dashboard/", get(pages::overview))
         .route("/dashboard/task", get(task::show))
+        .route("/dashboard/new", get(wizard::show).post(wizard::submit))
         .route("/dashboard/cluster", get(pages::cluster))
         .route("/dashboard/history", get(pages::history))
         .route("/dashboard/action", get(action::confirm).post(action::execute))

@@ -1,4 +1,4 @@
-//! The error codes of `dmctl migrate`.
+//! The error codes of `dmctl migrate` and of the console's wizard.
 
 use dm_model::error::{Class, Code, Level, Report, Retry, Scope};
 
@@ -59,6 +59,15 @@ pub const LOCAL_CLUSTER: Code = code(
     60865,
     "Keep dm-master and dm-worker beside dmctl, and read their logs in the state directory. The same command resumes the migration.",
 );
+/// Patterns cannot express the tables that were selected in the wizard.
+pub const AMBIGUOUS_NAME: Code =
+    code(61101, "Select all or none of the names that differ only in case or punctuation, or write a task file.");
+/// The cluster has a task or a source with a name that the wizard needs.
+pub const NAME_IN_USE: Code =
+    code(61102, "Choose another task name. `dmctl operate-source stop` removes the sources of a stopped task.");
+/// The user of a source sees no table outside the system databases.
+pub const NO_SOURCE_TABLES: Code =
+    code(61103, "Check the address, and grant the user the SELECT privilege on the databases to migrate.");
 
 /// An error with the code's general fix, which [`Report::with_workaround`] can replace with a specific one.
 pub fn refusal(code: Code, message: impl Into<String>) -> Report {

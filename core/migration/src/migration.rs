@@ -125,7 +125,14 @@ impl Migration {
         Ok(())
     }
 
-    fn by_target<'a>(&self, selected: &'a [Vec<TableName>]) -> Result<BTreeMap<TableName, Vec<&'a TableName>>, Report> {
+    /// As [`target_tables`](Self::target_tables), each with its source tables.
+    ///
+    /// # Errors
+    /// Two merge rules match one table.
+    pub fn by_target<'a>(
+        &self,
+        selected: &'a [Vec<TableName>],
+    ) -> Result<BTreeMap<TableName, Vec<&'a TableName>>, Report> {
         let mut by_target: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (source, tables) in self.sources.iter().zip(selected) {
             for table in tables {
@@ -175,7 +182,7 @@ fn parse_urls(texts: &[String]) -> Result<Vec<DatabaseUrl>, Report> {
     (1..).zip(texts).map(parse).collect()
 }
 
-fn safe_name(text: &str) -> String {
+pub(crate) fn safe_name(text: &str) -> String {
     let safe = text.chars().filter(|c| c.is_ascii_alphanumeric() || "_-".contains(*c));
     match safe.take(MAX_NAME_BYTES).collect::<String>().trim_matches(['_', '-']) {
         "" => "migration".to_owned(),

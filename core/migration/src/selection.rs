@@ -135,3 +135,8 @@ pub(crate) fn wildcard(text: &str) -> Result<Wildcard, Report> {
 pub(crate) fn is_name(text: &str) -> bool {
     !text.is_empty() && !text.contains(['*', '?', '['])
 }
+
+/// A pattern that matches a name. Characters with a meaning in the options become `?`, so it may match similar names too.
+pub(crate) fn pattern_of(name: &str) -> String {
+    name.replace(|c: char| "*[~.,=".contains(c) || c.is_control(), "?")
+}

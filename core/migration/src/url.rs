@@ -7,7 +7,7 @@
 use dm_config::{SourceConfig, db::Password};
 use percent_encoding::percent_decode_str;
 
-const TLS_FILES: [&str; 3] = ["ssl-ca", "ssl-cert", "ssl-key"];
+pub(crate) const TLS_FILES: [&str; 3] = ["ssl-ca", "ssl-cert", "ssl-key"];
 
 /// A server and the login to it. `Debug` hides the password.
 #[derive(Debug, Clone, PartialEq, Eq)]

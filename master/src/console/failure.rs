@@ -39,6 +39,21 @@ impl Failure {
         Self::new(StatusCode::CONFLICT, code, "the cutover was interrupted".to_owned())
     }
 
+    pub(super) fn unknown_draft() -> Self {
+        let code = Code::new(
+            61100,
+            Class::DmMaster,
+            Scope::Internal,
+            Level::Low,
+            "Choose New migration in the list of tasks. Behind a load balancer, use sticky sessions.",
+        );
+        Self::new(
+            StatusCode::NOT_FOUND,
+            code,
+            "this draft has expired, or belongs to another user or master".to_owned(),
+        )
+    }
+
     fn new(status: StatusCode, code: Code, message: String) -> Self {
         Self { status, text: Report::new(code, Retry::Never, message).to_string() }
     }

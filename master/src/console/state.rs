@@ -1,4 +1,4 @@
-//! What the console of one master keeps in memory. None of it depends on the caller.
+//! What the console of one master keeps in memory. Only the drafts depend on the caller.
 
 use std::{
     sync::{
@@ -12,7 +12,7 @@ use dm_proto::pb::{self, master_server::Master};
 use dm_runtime::clock;
 use dm_web::status::LastKnown;
 
-use super::{cache::Cache, cutover::Cutovers, failure::Failure};
+use super::{cache::Cache, cutover::Cutovers, drafts::Drafts, failure::Failure};
 use crate::{authorization::Caller, context::Context, grpc::ApiService};
 
 /// The status is also fetched while no page is open, because people open the console after something has broken.
@@ -26,6 +26,7 @@ pub(super) struct Console {
     /// Contains row values.
     pub(super) differences: Cache<pb::GetValidationErrorResponse>,
     pub(super) cutovers: Cutovers,
+    pub(super) drafts: Drafts,
     last_known: Mutex<LastKnown>,
     /// When a leader last sent the status of all tasks, or else when this master started.
     confirmed_ms: AtomicI64,
@@ -39,6 +40,7 @@ impl Console {
             copies: Cache::default(),
             differences: Cache::default(),
             cutovers: Cutovers::default(),
+            drafts: Drafts::default(),
             last_known: Mutex::default(),
             confirmed_ms: AtomicI64::new(clock::wall().0),
         });
@@ -71,6 +73,7 @@ async fn keep_fresh(console: Weak<Console>) {
         let Some(console) = console.upgrade() else { return };
         let _retried_next_time = console.status(&Caller::master(&console.api.context), "").await;
         console.tables.forget_idle();
+        console.drafts.forget_idle();
         console.copies.forget_idle();
         console.differences.forget_idle();
     }

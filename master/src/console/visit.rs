@@ -63,6 +63,7 @@ impl Visit {
             user: caller.name().map(user),
             warning: login::warning(context),
             leaderless_since_ms: context.cluster.leader().is_none().then(|| self.console.confirmed_ms()),
+            may_migrate: caller.may(Rpc::OperateSource),
             allows: Box::new(move |request| caller.may(rpc_of(request))),
         }
     }

@@ -155,6 +155,11 @@ impl PrecheckResult {
         Self { checks: Vec::new(), limits: FindingLimits::default(), is_skipped: true }
     }
 
+    /// All checks with all their findings, whatever the limits.
+    pub fn checks(&self) -> &[Check] {
+        &self.checks
+    }
+
     pub fn is_passed(&self) -> bool {
         self.count(CheckState::Fail) == 0
     }

@@ -46,6 +46,7 @@ fn measure(title: &str, query: &str, mut render: impl FnMut(&Frame) -> String) -
         user: None,
         warning: None,
         leaderless_since_ms: None,
+        may_migrate: true,
         allows: Box::new(|_| true),
     };
     let mut rounds = [(); N_ROUNDS].map(|()| {

@@ -21,6 +21,8 @@ pub struct Frame {
     pub warning: Option<&'static str>,
     /// If no leader answers: when one last did.
     pub leaderless_since_ms: Option<i64>,
+    /// Whether the caller's role allows the wizard.
+    pub may_migrate: bool,
     /// Whether the caller's role allows a request. This only hides buttons; the API enforces roles.
     pub allows: Box<dyn Fn(&Request) -> bool + Send + Sync>,
 }

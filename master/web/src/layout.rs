@@ -23,7 +23,8 @@ static ASSET_VERSION: LazyLock<u64> = LazyLock::new(|| {
 });
 
 /// The links of the navigation: text, page, and the other page that belongs to it.
-const SECTIONS: [(&str, &[&str]); 3] = [("Tasks", &["", "task"]), ("Cluster", &["cluster"]), ("History", &["history"])];
+const SECTIONS: [(&str, &[&str]); 3] =
+    [("Tasks", &["", "task", "new"]), ("Cluster", &["cluster"]), ("History", &["history"])];
 
 /// How a page behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

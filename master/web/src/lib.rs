@@ -20,6 +20,7 @@ pub mod status;
 mod tests;
 pub mod ui;
 pub mod url;
+pub mod wizard;
 
 /// The files below `/dashboard/assets/`: name, media type and contents.
 pub const ASSETS: [(&str, &str, &str); 3] = [

@@ -19,6 +19,7 @@ fn frame(query: &str) -> Frame {
         user: None,
         warning: None,
         leaderless_since_ms: None,
+        may_migrate: true,
         allows: Box::new(|_| true),
     }
 }

@@ -32,9 +32,9 @@ pub fn render(frame: &Frame, status: &pb::QueryStatusListResponse) -> String {
     let urgent = &tasks[..tasks.partition_point(|task| task.state().needs_attention())];
     let subtitle = format!("{} on {}", plural(tasks.len(), "task"), plural(status.sources.len(), "source"));
     let body = html! {
-        (layout::heading("Tasks", subtitle, ""))
+        (layout::heading("Tasks", subtitle, new_migration(frame)))
         @if tasks.is_empty() {
-            div.card { (first_steps()) }
+            div.card { (first_steps(frame)) }
         } @else {
             (totals(&tasks, urgent.len()))
             @if !urgent.is_empty() { (attention(frame, urgent)) }
@@ -45,9 +45,18 @@ pub fn render(frame: &Frame, status: &pb::QueryStatusListResponse) -> String {
     layout::document(frame, Kind::Live, &title, body)
 }
 
-fn first_steps() -> Markup {
+fn new_migration(frame: &Frame) -> Markup {
+    html! {
+        @if frame.may_migrate && frame.leaderless_since_ms.is_none() {
+            a.button.primary href=(Url::new("new")) data-new { "New migration" }
+        }
+    }
+}
+
+fn first_steps(frame: &Frame) -> Markup {
     let hint = html! {
         p { "A task copies tables from MySQL or MariaDB, and keeps the target up to date until you cut over." }
+        (new_migration(frame))
         (ui::command("dmctl start-task task.yaml"))
     };
     ui::empty("No tasks yet", hint)

@@ -1,0 +1,187 @@
+//! The last two steps: the findings of the checks, what goes where, the task file, and the same as a dmctl command.
+
+use dm_migration::{
+    Migration, Passwords, Request,
+    draft::{Draft, reworded},
+};
+use dm_model::{TableName, error::Report};
+use dm_proto::error_text;
+use maud::{Markup, html};
+
+use super::{Step, Wizard};
+use crate::{
+    action::quoted,
+    format::{self, count, plural},
+    ui::{self, Tone, listing::Listing},
+    url::Url,
+};
+
+/// Every table can have a finding.
+const MAX_FINDINGS: usize = 50;
+/// A longer list of shards is folded.
+const MAX_OPEN_SHARDS: usize = 4;
+
+/// What would be started. It contains no secret.
+#[derive(Debug, Clone)]
+pub struct Review {
+    /// Errors come first.
+    pub findings: Vec<Finding>,
+    name: String,
+    task_file: String,
+    command: String,
+    /// Each target table with its source tables.
+    routes: Vec<(String, Vec<String>)>,
+}
+
+/// A warning or an error of a check.
+#[derive(Debug, Clone)]
+pub struct Finding {
+    pub is_error: bool,
+    /// 0 if it has none.
+    pub code: i32,
+    pub text: String,
+    /// Advice. Any lines after the first are SQL.
+    pub fix: String,
+}
+
+impl Finding {
+    /// From an error in DM's text form, or any other message.
+    pub fn parse(text: &str) -> Self {
+        let error = error_text::parse_or_plain(text);
+        let text = if error.raw_cause.is_empty() { error.message } else { [error.message, error.raw_cause].join(": ") };
+        Self { is_error: true, code: error.err_code, text, fix: error.workaround }
+    }
+
+    fn render(&self) -> Markup {
+        let (tone, severity) = if self.is_error { (Tone::Bad, "Error") } else { (Tone::Warn, "Warning") };
+        let (advice, sql) = self.fix.split_once('\n').unwrap_or((self.fix.as_str(), ""));
+        let sql: Vec<&str> = sql.lines().map(str::trim).collect();
+        html! {
+            div.pad.finding data-finding=(severity) {
+                div { (ui::badge(tone, severity)) }
+                div.stack {
+                    p.message { (ui::prose(&self.text)) @if self.code != 0 { " " span.tag data-error=(self.code) { "Error " (self.code) } } }
+                    p.muted { (ui::prose(advice)) }
+                    @if !sql.is_empty() { (ui::code(&sql.join("\n"))) }
+                }
+            }
+        }
+    }
+}
+
+impl From<Report> for Finding {
+    fn from(report: Report) -> Self {
+        Self::parse(&reworded(report).to_string())
+    }
+}
+
+impl Review {
+    /// Describes the `migration` of a draft, still without findings. `master_addrs` is the value of `--master-addr`.
+    ///
+    /// # Errors
+    /// The merge rules do not fit the selected tables.
+    pub fn new(draft: &Draft, migration: &Migration, master_addrs: &str) -> Result<Self, Report> {
+        let of_source = |idx: usize| draft.selected().filter(|it| it.1.sources.contains(&idx)).map(|it| it.0).collect();
+        let selected: Vec<Vec<TableName>> = (0..draft.sources.len()).map(of_source).collect();
+        migration.check_selection(&selected)?;
+        let show = |name: &TableName| format::table(&name.to_string());
+        let routes = migration.by_target(&selected)?.into_iter();
+        Ok(Self {
+            findings: Vec::new(),
+            name: migration.name.clone(),
+            task_file: migration.files(Passwords::Omit).task,
+            command: command(&draft.request(), master_addrs),
+            routes: routes.map(|(target, tables)| (show(&target), tables.into_iter().map(show).collect())).collect(),
+        })
+    }
+
+    pub(super) fn render(&self, wizard: &Wizard, url: &Url) -> Markup {
+        let n_errors = self.findings.iter().filter(|it| it.is_error).count();
+        let verdict = match (n_errors, self.findings.len()) {
+            (0, 0) => ui::badge(Tone::Good, "Passed"),
+            (0, n_warnings) => ui::badge(Tone::Good, &format!("Passed with {}", plural(n_warnings, "warning"))),
+            _ => ui::badge(Tone::Bad, &plural(n_errors, "error")),
+        };
+        let again = html! { (verdict) button.button.primary[n_errors > 0] form="start" name="do" value="check" { "Check again" } };
+        let findings = html! {
+            @if self.findings.is_empty() { p.pad.muted { "Binlog settings, privileges and table definitions are suitable, and no target table has rows." } }
+            @for finding in self.findings.iter().take(MAX_FINDINGS) { (finding.render()) }
+            @if self.findings.len() > MAX_FINDINGS { p.pad.muted { "… and " (count(self.findings.len() - MAX_FINDINGS)) " more" } }
+        };
+        let until = if wizard.draft.copy_only {
+            "and then finishes."
+        } else {
+            "and then replicates every change until you cut over."
+        };
+        html! {
+            (ui::card("checks", "Precheck", again, findings))
+            (self.routes(url))
+            details.card.pad { summary { "Task file and dmctl command" } div.stack { (ui::code(&self.task_file)) (ui::command(&self.command)) } }
+            form.stack id="start" method="post" action=(wizard.url(Step::Review)) {
+                input type="hidden" name="revision" value=(wizard.revision);
+                p data-effect {
+                    "Task " strong { (self.name) } " copies into " (plural(self.routes.len(), "table")) " at "
+                    strong { (wizard.draft.target.address) } ", " (until)
+                }
+                div.buttons.ends {
+                    a.button href=(wizard.url(Step::Routes)) data-back { "Back" }
+                    @if n_errors == 0 { button.button.primary name="do" value="start" data-next { "Start the migration" } }
+                }
+            }
+        }
+    }
+
+    pub(super) fn render_started(&self) -> Markup {
+        let note = |text: &str| html! { span.muted { (text) } };
+        html! {
+            (ui::notice(Tone::Good, html! {
+                div.toolbar {
+                    div { strong { "Task " (self.name) " has started." } p { "It keeps running when you close this page." } }
+                    a.button.primary href=(Url::task(&self.name, "")) data-next { "Watch the task" }
+                }
+            }))
+            (ui::card("command", "The same in a terminal", note("Asks for the passwords"), html! { div.pad { (ui::command(&self.command)) } }))
+            (ui::card("file", "Task file", note("Without the password"), html! { div.pad { (ui::code(&self.task_file)) } }))
+        }
+    }
+
+    fn routes(&self, url: &Url) -> Markup {
+        let listing = Listing::new(url);
+        let mut shown: Vec<_> = self.routes.iter().collect();
+        shown.retain(|(target, tables)| listing.matches(tables.iter().chain([target]).map(String::as_str)));
+        shown.sort_by_key(|(_, tables)| tables.len() == 1);
+        let table = html! {
+            table.routes {
+                thead { tr { th { "Target table" } th { "From" } } }
+                tbody { @for (target, tables) in listing.page(&shown) {
+                    tr data-route=(target) {
+                        th scope="row" { (target) " " @if tables.len() > 1 { span.tag { (plural(tables.len(), "shard")) } } }
+                        td.wide data-label="From" {
+                            @if tables.len() > MAX_OPEN_SHARDS {
+                                details { summary { (tables[0]) " and " (count(tables.len() - 1)) " more" } (tables[1..].join(", ")) }
+                            } @else { (tables.join(", ")) }
+                        }
+                    }
+                } }
+            }
+            (listing.pager(shown.len()))
+        };
+        ui::card("routes", "What goes where", listing.search("Search tables"), table)
+    }
+}
+
+fn command(request: &Request, master_addrs: &str) -> String {
+    let mut lines = vec![format!("dmctl migrate --master-addr={}", quoted(master_addrs))];
+    lines.extend(request.urls.iter().map(|url| quoted(url)));
+    let lists = [
+        ("tables", request.tables.join(",")),
+        ("exclude", request.exclude.join(",")),
+        ("name", request.name.clone().unwrap_or_default()),
+    ];
+    let options = lists.into_iter().chain(request.merge.iter().map(|rule| ("merge", rule.clone())));
+    lines.extend(
+        options.filter(|(_, value)| !value.is_empty()).map(|(flag, value)| format!("--{flag}={}", quoted(&value))),
+    );
+    lines.extend(request.copy_only.then(|| "--copy-only".to_owned()));
+    lines.join(" \\\n    ")
+}

@@ -1,0 +1,69 @@
+//! The third step: merges, the target database, and the task's name and mode.
+
+use maud::{Markup, html};
+
+use super::{Job, Step, Wizard, default_button};
+use crate::{
+    format::plural,
+    ui::{
+        self,
+        form::{checkbox, field},
+    },
+    url::{Params, Url},
+};
+
+pub(super) fn render(wizard: &Wizard) -> Markup {
+    let (draft, proposals) = (&wizard.draft, wizard.draft.proposals());
+    let merges = html! {
+        div.pad.stack {
+            p.muted {
+                @if proposals.is_empty() { "No merge is proposed for these names." }
+                @else { "These names look like shards. Shards need the same columns, and keys that are unique across all of them." }
+            }
+            @for it in &proposals {
+                label.check.choice {
+                    input type="checkbox" name="merge" value=(it.pattern) checked[draft.accepted.contains(&it.pattern)];
+                    span {
+                        "Merge " strong { (it.shards) } " into " strong { (it.target) }
+                        small { (plural(it.n_tables, "table")) " · " span.mono { (it.rule()) } }
+                    }
+                }
+            }
+            details open[!draft.rules.is_empty()] {
+                summary { "Your own rules" }
+                (field("One rule on each line", "PATTERN=database.table, or PATTERN=database.* to keep the table names.", html! {
+                    textarea name="rules" rows="3" placeholder="shop_*.orders_*=shop.orders" spellcheck="false" { (draft.rules) }
+                }))
+            }
+        }
+    };
+    let task = html! {
+        div.pad.stack {
+            div.fields {
+                (field("Task name", "Optional. By default, the name of the database.", html! { input name="task" value=(draft.name); }))
+                (field("Target database", "Optional. All tables go into this database.", html! { input name="database" value=(draft.target_database); }))
+            }
+            (checkbox("copy-only", draft.copy_only, html! { "Copy only" small { "Finish after the full copy, and do not replicate later changes." } }))
+        }
+    };
+    html! {
+        form.stack method="post" action=(wizard.url(Step::Routes)) {
+            (default_button())
+            (ui::card("merges", "Merge shards", "", merges))
+            (ui::card("options", "Task", "", task))
+            div.buttons.ends {
+                button.button name="do" value="back" { "Back" }
+                button.button.primary data-next { "Check and review" }
+            }
+        }
+    }
+}
+
+pub(super) fn submit(wizard: &mut Wizard, form: &Params) -> Url {
+    let draft = &mut wizard.draft;
+    draft.accepted = form.iter().filter(|it| it.0 == "merge").map(|it| it.1.to_owned()).collect();
+    [draft.rules, draft.name, draft.target_database] =
+        ["rules", "task", "database"].map(|it| form.get(it).trim().to_owned());
+    draft.copy_only = form.has("copy-only");
+    if form.get("do") == "back" { wizard.url(Step::Tables) } else { wizard.begin(Job::Check) }
+}
