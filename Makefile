@@ -159,6 +159,15 @@ bench-ha: setup
 bench-console: setup
 	cargo run --locked -p dm-web --example large_pages
 
+# Photographs every screen of the browser tests into the cache, and copies those that the manual shows to docs/images.
+.PHONY: screenshots
+SCREENSHOTS := overview-light-1280 task-dark-1600 error-light-1280 shards-light-1280 wizard-review-light-1280
+screenshots: setup
+	mkdir -p $(CACHE)/screenshots
+	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test browser
+	DM_SCREENSHOTS=$(CACHE)/screenshots cargo test --locked --workspace --test browser -- --test-threads 1
+	cp $(SCREENSHOTS:%=$(CACHE)/screenshots/%.png) docs/images/
+
 # Installs optimised programs into PREFIX/bin. RocksDB is copied from the cache into PREFIX/lib/dm instead of being compiled.
 .PHONY: install uninstall
 PREFIX ?= $(shell test -w /usr/local/bin -a -w /usr/local/lib && echo /usr/local || echo "$$HOME/.local")

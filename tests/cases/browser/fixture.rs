@@ -1,0 +1,113 @@
+//! Two sources with four shards of `orders`, a target, a cluster without tasks, and a browser.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use dm_tests::{
+    MariaDb, Server,
+    cluster::{Cluster, Options},
+    config_text, wait,
+};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::{chromium::LIMIT, page::Page};
+
+pub(crate) const SOURCES: [&str; 2] = ["db-eu", "db-us"];
+
+pub(crate) struct Fixture {
+    /// Asks a follower, if there is one.
+    pub(crate) page: Page,
+    pub(crate) cluster: Cluster,
+    pub(crate) sources: [Server; 2],
+    pub(crate) target: Server,
+    _folder: TempDir,
+}
+
+impl Fixture {
+    pub(crate) async fn start(n_masters: usize) -> Result<Self> {
+        let (eu, us, target) = tokio::try_join!(MariaDb::start(), MariaDb::start(), MariaDb::start())?;
+        for (server, shard) in [(&eu, 1), (&eu, 2), (&us, 3), (&us, 4)] {
+            create_table(server, &format!("shop_0{shard}"), "orders", shard * 1000, 250).await?;
+        }
+        let folder = tempfile::tempdir()?;
+        let options = Options { n_masters, n_workers: n_masters.min(2), ..Options::default() };
+        let mut cluster = Cluster::start(folder.path(), options).await?;
+        let leader = cluster.wait_leader(LIMIT).await?;
+        let master = cluster.master_names().into_iter().find(|name| *name != leader).unwrap_or(leader);
+        let page = Page::start(&cluster.master_addr(&master)?).await?;
+        Ok(Self { page, cluster, sources: [eu, us], target, _folder: folder })
+    }
+
+    /// Runs a command that must succeed. Its words have no quotes.
+    pub(crate) async fn dmctl(&self, line: &str) -> Result<Value> {
+        self.cluster.dmctl().ok(&line.split(' ').collect::<Vec<_>>()).await
+    }
+
+    /// The status of a task's first subtask according to dmctl.
+    pub(crate) async fn subtask(&self, task: &str) -> Result<Value> {
+        Ok(self.dmctl(&format!("query-status {task}")).await?["sources"][0]["subTaskStatus"][0].take())
+    }
+
+    pub(crate) async fn create_sources(&self) -> Result<()> {
+        for (id, server) in SOURCES.into_iter().zip(&self.sources) {
+            let file = config_text::source(id, &config_text::database(server.port()), true);
+            fs::write(self.cluster.folder().join("source.yaml"), file)?;
+            self.dmctl("operate-source create source.yaml").await?;
+        }
+        Ok(())
+    }
+
+    /// Migrates the databases that begin with `name` into the database `name`, and waits until the page shows `state`.
+    pub(crate) async fn start_task(&self, name: &str, sources: &[&str], state: &str) -> Result<()> {
+        let mut file = config_text::task_head(name, "all", &config_text::database(self.target.port()));
+        file += if sources.len() > 1 { "shard-mode: pessimistic\nmysql-instances:\n" } else { "mysql-instances:\n" };
+        for id in sources {
+            file +=
+                &format!("  - {{source-id: {id}, block-allow-list: b, route-rules: [r], validator-config-name: v}}\n");
+        }
+        file += &format!(
+            "block-allow-list: {{b: {{do-dbs: ['{name}*']}}}}\nvalidators: {{v: {{mode: full, budget: 100%}}}}\n\
+             routes: {{r: {{schema-pattern: '{name}*', target-schema: {name}}}}}\n"
+        );
+        fs::write(self.cluster.folder().join("task.yaml"), file)?;
+        self.dmctl("start-task task.yaml").await?;
+        self.until_state(name, state).await
+    }
+
+    pub(crate) async fn until_state(&self, task: &str, state: &str) -> Result<()> {
+        self.page.text(&format!("[data-task={task}][data-state='{state}']")).await.map(drop)
+    }
+
+    /// Waits until the target has that many rows in `table WHERE …`.
+    pub(crate) async fn until_rows(&self, rows: &str, n_rows: u64) -> Result<()> {
+        wait::until(rows, LIMIT, || async {
+            let n_found = self.target.number(&format!("SELECT COUNT(*) FROM {rows}")).await?;
+            ensure!(n_found == n_rows, "{n_found} rows instead of {n_rows}");
+            Ok(Some(()))
+        })
+        .await
+    }
+}
+
+pub(crate) async fn create_table(
+    server: &Server,
+    database: &str,
+    name: &str,
+    first_id: u32,
+    n_rows: u32,
+) -> Result<()> {
+    let statements = [
+        format!("CREATE DATABASE IF NOT EXISTS {database}"),
+        format!("CREATE TABLE {database}.{name} (id INT PRIMARY KEY, amount INT, note VARCHAR(200))"),
+        format!(
+            "INSERT INTO {database}.{name} SELECT seq + {first_id} - 1, seq * 7 % 900, 'open' FROM {database}.seq_1_to_{n_rows}"
+        ),
+    ];
+    server.execute(&statements.each_ref().map(String::as_str)).await
+}
+
+/// The strings at a JSON pointer in each item of a list.
+pub(crate) fn strings(list: &Value, pointer: &str) -> Vec<String> {
+    list.as_array().into_iter().flatten().filter_map(|item| Some(item.pointer(pointer)?.as_str()?.to_owned())).collect()
+}

@@ -1,0 +1,117 @@
+//! An operator's work, from a shard DDL to the cutover. Each screen is compared with dmctl, each effect with the servers.
+
+use anyhow::{Result, ensure};
+
+use crate::{chromium::LIMIT, fixture::*, page::Page};
+
+#[tokio::test]
+async fn a_shard_ddl_waits_until_all_shards_have_run_it() -> Result<()> {
+    let it = Box::pin(Fixture::start(1)).await?;
+    let page = &it.page;
+    it.create_sources().await?;
+    page.open("").await?;
+    it.start_task("shop", &SOURCES, "Replicating").await?;
+    page.follow("[data-task=shop] a").await?;
+    page.follow("[data-tab=shards]").await?;
+    let ddls = [1, 2, 3, 4].map(|shard| format!("ALTER TABLE shop_0{shard}.orders CHANGE note `<xss>` VARCHAR(200)"));
+    let ddls = ddls.each_ref().map(String::as_str);
+    it.sources[0].execute(&ddls[..2]).await?;
+    page.text("[data-shard*=shop_02] [data-cell=waiting]").await?;
+    page.text("[data-shard*=shop_04] [data-cell=awaited]").await?;
+    let locks = it.dmctl("shard-ddl-lock").await?["locks"].take();
+    assert_eq!(page.all("[data-lock]", "dataset.lock").await?, strings(&locks, "/ID"));
+    assert_eq!(page.all("tr:has([data-cell=waiting])", "dataset.shard").await?, strings(&locks[0]["arrived"], ""));
+    page.audit("shard-ddl").await?;
+
+    it.sources[1].execute(&ddls[2..]).await?;
+    page.text("[data-empty]").await?;
+    it.until_rows("shop.orders WHERE `<xss>` = 'open'", 1000).await?;
+    it.page.finish().await
+}
+
+#[tokio::test]
+async fn an_error_is_fixed_a_row_is_repaired_and_a_new_leader_cuts_over() -> Result<()> {
+    let mut it = Box::pin(Fixture::start(2)).await?;
+    create_table(&it.sources[0], "billing", "invoices", 1, 100).await?;
+    it.create_sources().await?;
+    it.page.open("").await?;
+    it.start_task("billing", &SOURCES[..1], "Replicating").await?;
+    Box::pin(skip_ddl(&it)).await?;
+    Box::pin(repair(&it)).await?;
+    Box::pin(transfer_leader(&mut it)).await?;
+    Box::pin(cut_over(&it)).await?;
+
+    it.page.follow("nav [href$=history]").await?;
+    assert_eq!(
+        it.page.all("[data-audit] th", "textContent").await?,
+        strings(&it.dmctl("audit").await?["records"], "/command")
+    );
+    it.page.audit("history").await?;
+    it.page.finish().await
+}
+
+/// A damaged row makes the target refuse a new constraint.
+async fn skip_ddl(it: &Fixture) -> Result<()> {
+    let page = &it.page;
+    page.follow("[data-task=billing] a").await?;
+    it.target.execute(&["UPDATE billing.invoices SET note = '<xss>' WHERE id = 7"]).await?;
+    it.sources[0]
+        .execute(&[
+            "ALTER TABLE billing.invoices ADD CONSTRAINT is_open CHECK (note = 'open')",
+            "DELETE FROM billing.invoices WHERE id = 1",
+        ])
+        .await?;
+    let shown = page.text("[data-problem=Error] [data-error]").await?;
+    assert_eq!(shown, format!("Error {}", it.subtask("billing").await?["result"]["errors"][0]["ErrCode"]));
+    page.follow("[data-action='binlog skip']").await?;
+    ensure!(page.text("[data-statement]").await?.contains("is_open"));
+    assert_eq!(it.subtask("billing").await?["stage"], "Paused");
+    confirm(page, "skip").await?;
+    it.until_rows("billing.invoices", 99).await
+}
+
+async fn repair(it: &Fixture) -> Result<()> {
+    let page = &it.page;
+    page.open("task?name=billing&tab=differences").await?;
+    it.dmctl("validation start billing --again").await?;
+    let shown = page.text("[data-difference][data-state=open]").await?;
+    let listed = it.dmctl("validation show-error billing").await?["error"].take();
+    assert_eq!(page.all("[data-difference]", "dataset.difference").await?, strings(&listed, "/id"));
+    ensure!(shown.contains("<xss>") && shown.contains(&strings(&listed, "/key")[0]), "{shown}");
+    page.follow("[data-action='validation repair']").await?;
+    confirm(page, "repair").await?;
+    it.until_rows("billing.invoices WHERE note = 'open'", 99).await
+}
+
+async fn transfer_leader(it: &mut Fixture) -> Result<()> {
+    let page = &it.page;
+    page.follow("nav [href$=cluster]").await?;
+    let old = it.cluster.wait_leader(LIMIT).await?;
+    page.text(&format!("[data-master={old}][data-state=Leader]")).await?;
+    page.follow("[data-action=transfer-leader]").await?;
+    confirm(page, "transfer").await?;
+    let new = it.cluster.wait_leader(LIMIT).await?;
+    assert_ne!(new, old);
+    page.open("cluster").await?;
+    page.text(&format!("[data-master={new}][data-state=Leader]")).await.map(drop)
+}
+
+async fn cut_over(it: &Fixture) -> Result<()> {
+    let page = &it.page;
+    page.open("task?name=billing&tab=cutover").await?;
+    page.follow("[data-readiness=Ready] [data-action=cutover]").await?;
+    page.click("[name=set-read-only]").await?;
+    page.audit("cutover-options").await?;
+    page.follow("[data-review]").await?;
+    confirm(page, "cutover").await?;
+    page.text("[data-cutover=Succeeded]").await?;
+    assert_eq!(it.subtask("billing").await?["stage"], "Paused");
+    assert_eq!(it.sources[0].number("SELECT @@read_only").await?, 1);
+    page.audit("cutover-done").await
+}
+
+async fn confirm(page: &Page, name: &str) -> Result<()> {
+    page.text("[data-effect]").await?;
+    page.audit(&format!("confirm-{name}")).await?;
+    page.follow("[data-confirm]").await
+}
