@@ -33,7 +33,8 @@ pub(crate) const DDLS: [&str; 4] = [
     "ALTER TABLE altered ADD c INT NOT NULL DEFAULT 7 FIRST; CREATE INDEX i ON hot (n)",
     "ALTER TABLE altered MODIFY c BIGINT NOT NULL DEFAULT 8; ALTER TABLE hot ADD note VARCHAR(9) AFTER id",
     "CREATE TABLE fresh LIKE altered; RENAME TABLE altered TO stale, fresh TO altered; DROP TABLE stale",
-    "ALTER TABLE altered DROP c; TRUNCATE altered; DROP INDEX i ON hot; ALTER TABLE hot DROP note",
+    // Without the rebuild, MariaDB keeps each dropped column until the row size exceeds its limit.
+    "ALTER TABLE altered DROP c, FORCE; TRUNCATE altered; DROP INDEX i ON hot; ALTER TABLE hot DROP note, FORCE",
 ];
 
 /// `$a` and `$b` are keys, and `$n` is any number.
