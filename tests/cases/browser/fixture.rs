@@ -71,7 +71,9 @@ impl Fixture {
              routes: {{r: {{schema-pattern: '{name}*', target-schema: {name}}}}}\n"
         );
         fs::write(self.cluster.folder().join("task.yaml"), file)?;
-        self.dmctl("start-task task.yaml").await?;
+        // On a busy machine, the answer may come before the workers have started.
+        let answer = self.cluster.dmctl().json(&["start-task", "task.yaml"]).await?;
+        ensure!(answer["result"] == true, "{answer:#}");
         self.until_state(name, state).await
     }
 
