@@ -51,7 +51,11 @@ impl Console {
     /// `query-status` of one task, or of all if `task` is empty, with the last known reports in place of missing ones.
     pub(super) async fn status(&self, caller: &Caller, task: &str) -> Result<pb::QueryStatusListResponse, Failure> {
         let request = pb::QueryStatusListRequest { name: task.to_owned(), sources: Vec::new() };
-        let mut status = self.api.query_status(caller.request(request)).await?.into_inner();
+        let mut status = self.api.query_status(caller.request(request.clone())).await?.into_inner();
+        // One slow answer of a busy leader is not an outage.
+        if status.result && !status.msg.is_empty() && self.api.context.cluster.leader().is_some() {
+            status = self.api.query_status(caller.request(request)).await?.into_inner();
+        }
         let (mut last_known, now_ms) =
             (self.last_known.lock().unwrap_or_else(PoisonError::into_inner), clock::wall().0);
         if task.is_empty() && status.result && status.msg.is_empty() {

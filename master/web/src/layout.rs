@@ -93,6 +93,8 @@ fn navigation(frame: &Frame, kind: Kind) -> Markup {
             @if kind == Kind::Live {
                 @if frame.param("live") == "off" {
                     a.pulse.neutral href=(here.with("live", "")) title="Resume updates" { "Frozen" }
+                } @else if frame.leaderless_since_ms.is_some() {
+                    a.pulse.warn href=(here.with("live", "off")) title="Freeze this page" { "Stale" }
                 } @else {
                     a.pulse.good href=(here.with("live", "off")) title="Freeze this page" { "Live" }
                 }

@@ -86,6 +86,7 @@ fn a_workaround_becomes_commands_for_the_failed_statement() {
             "dmctl binlog replace shop 'DROP TABLE `d`.`t`' -s s1 --binlog-pos bin.000007:812",
             "dmctl table copy shop <table> -s s1",
             "dmctl resume-task shop -s s1",
+            "dmctl binlog skip shop -s s1 --binlog-pos bin.000007:812",
         ]
     );
 }

@@ -37,11 +37,12 @@ async fn a_task_is_paused_resumed_and_stopped() -> Result<()> {
 async fn a_refused_ddl_is_skipped_once_and_the_next_is_replaced() -> Result<()> {
     let it = Box::pin(Fixture::start(1)).await?;
     let client = &it.client;
-    let ddls = ["ALTER TABLE app.`<xss>` ADD first_one INT", "ALTER TABLE app.`<xss>` ADD second_one INT"];
-    it.target.execute(&["ALTER TABLE app.`<xss>` ADD first_one TEXT, ADD second_one TEXT"]).await?;
+    let ddls =
+        ["ALTER TABLE app.`<xss>` ADD UNIQUE first_one (v(9))", "ALTER TABLE app.`<xss>` ADD UNIQUE second_one (v(8))"];
+    it.target.execute(&["UPDATE app.`<xss>` SET v = 'same'"]).await?;
     it.source.execute(&ddls).await?;
-    let overview = client.until(OVERVIEW, "data-problem=\"Error\"").await?;
-    let skip = client.click(&overview, "binlog skip").await?;
+    let first = client.until(&tab(""), "data-action=\"binlog skip\"").await?;
+    let skip = client.click(&first, "binlog skip").await?;
     skip.expect(&["data-risk", "first_one", "dmctl binlog skip"])?;
     client.confirm(&skip).await?;
 
@@ -50,10 +51,10 @@ async fn a_refused_ddl_is_skipped_once_and_the_next_is_replaced() -> Result<()> 
     // An outdated confirmation must not skip the second statement.
     client.submit(&skip, "data-confirm", &[]).await?;
     let form = client.click(&second, "binlog replace").await?;
-    let typed = [("statements", "ALTER TABLE app.`<xss>`\r\nMODIFY second_one INT DEFAULT 77")];
+    let typed = [("statements", "ALTER TABLE app.`<xss>`\r\nADD INDEX replaced (v(8))")];
     client.confirm(&client.submit(&form, "data-review", &typed).await?).await?;
     let replaced =
-        "SELECT COUNT(*) FROM information_schema.columns WHERE table_schema = 'app' AND column_default = '77'";
+        "SELECT COUNT(*) FROM information_schema.statistics WHERE table_schema = 'app' AND index_name = 'replaced'";
     dm_tests::wait::until("the replacement", LIMIT, || async {
         Ok((it.target.number(replaced).await? == 1).then_some(()))
     })

@@ -48,7 +48,12 @@ async fn unreachable_databases_leave_the_last_results() -> Result<()> {
     let mut it = Box::pin(Fixture::start(1)).await?;
     it.client.until(&tab("tables"), "app.shard_1").await?;
     it.source.kill();
-    it.client.until(&tab(""), "data-since").await?.expect(&["data-workaround", "data-action=\"resume-task\""])?;
+    it.client.until(OVERVIEW, "data-problem=\"Retrying\"").await?;
+    it.client.until(&tab(""), "Connection refused").await?.expect(&[
+        REPORTED,
+        "when the source last answered",
+        "data-action=\"resume-task\"",
+    ])?;
     it.target.freeze()?;
     it.client.until(&tab("tables"), "Showing the tables as of").await?.expect(&["app.shard_1"])?;
     for path in TABS.map(tab) {

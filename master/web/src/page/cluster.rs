@@ -97,7 +97,7 @@ fn master(frame: &Frame, master: &pb::MasterInfo, leader: &str) -> Markup {
     };
     html! {
         tr data-key=(master.name) data-master=(master.name) data-state=(role) {
-            th scope="row" { (master.name) }
+            th scope="row" title=(master.name) { (master.name) }
             td data-label="Role" { (ui::badge(tone, role)) }
             td.mono data-label="Address" { @for url in &master.client_ur_ls { (url.trim_start_matches("http://")) } }
             td data-label="Log lag" { @match master.log_lag { ..=-1 => { (UNKNOWN) } 1 => { "1 entry" } lag => { (count(lag)) " entries" } } }
@@ -115,7 +115,7 @@ fn worker(frame: &Frame, worker: &pb::WorkerInfo) -> Markup {
     };
     html! {
         tr data-key=(worker.name) data-worker=(worker.name) data-state=(state) {
-            th scope="row" { (worker.name) }
+            th scope="row" title=(worker.name) { (worker.name) }
             td data-label="State" { (ui::badge(tone, state)) }
             td.mono data-label="Address" { (worker.addr) }
             td data-label="Sources" {

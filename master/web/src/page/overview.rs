@@ -64,13 +64,18 @@ fn first_steps(frame: &Frame) -> Markup {
 
 fn totals(tasks: &[Task], n_urgent: usize) -> Markup {
     let (lag, slowest) = tasks.iter().map(|task| (task.lag(), task.name)).max().unwrap_or((-1, ""));
+    let lag_note = match tasks[..n_urgent].iter().filter(|task| task.lag() < 0 && !task.is_copying()).count() {
+        0 if lag > 0 => format!("in {slowest}"),
+        0 => "behind the source".to_owned(),
+        n_unknown => format!("unknown for {}", plural(n_unknown, "task")),
+    };
     let rate: i64 = tasks.iter().map(|task| task.rate().max(0)).sum();
     let copy_rate = format::bytes(tasks.iter().map(|task| task.copied(|it| it.bps)).sum());
     let n_copying = tasks.iter().filter(|task| task.is_copying()).count();
     html! {
         dl.stats id="totals" {
             (ui::stat("Need attention", count(n_urgent), format!("of {}", plural(tasks.len(), "task"))))
-            (ui::stat("Highest lag", duration(lag), if lag > 0 { slowest } else { "" }))
+            (ui::stat("Highest lag", duration(lag), lag_note))
             (ui::stat("Replication", count(rate), "rows per second"))
             (ui::stat("Full copies", count(n_copying), if n_copying > 0 { format!("at {copy_rate}/s") } else { "under way".into() }))
         }
@@ -138,6 +143,7 @@ fn list(frame: &Frame, tasks: &[Task]) -> Markup {
 fn row(task: &Task) -> Markup {
     let first = &task.subtasks[0];
     let (waits_for, actor) = match (task.state(), &first.status.explanation) {
+        (State::Error, _) => ("a fix of the error", "operator"),
         (State::Differences, _) => ("a repair", "operator"),
         (State::ValidationFailing, _) => ("validation", "operator"),
         (State::Replicating | State::Finished | State::Unknown, _) | (_, None) => (UNKNOWN, ""),

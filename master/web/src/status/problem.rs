@@ -36,7 +36,7 @@ pub(crate) struct Problem<'a> {
     pub(crate) actions: Vec<Action>,
     /// A page with the details.
     pub(crate) link: Option<(&'static str, Url)>,
-    /// Positive if the worker will retry.
+    /// Positive if the worker will retry, negative if it will not, and 0 unless the error has paused the subtask.
     pub(crate) retry_seconds: i64,
 }
 
@@ -58,21 +58,21 @@ impl<'a> Problem<'a> {
     }
 }
 
-/// The actions that a workaround names, in its order, and `fallback` unless it is among them. They take their task,
-/// source and table from `scope`.
+/// The actions that a workaround names, in its order; also `fallback`, and skip and replace for a failed statement.
+/// They take their task, source and table from `scope`.
 pub(crate) fn suggested(
     error: &pb::ProcessError,
     scope: &[(&str, &str)],
     fallback: Option<&'static Verb>,
 ) -> Vec<Action> {
     let mut verbs: Vec<_> = SUGGESTIBLE.iter().filter_map(|it| Some((error.workaround.find(it.name)?, *it))).collect();
-    verbs.sort_by_key(|(at, _)| *at);
-    // Where a statement can be skipped, it can also be replaced.
-    if error.workaround.contains(SKIP.name) && !error.workaround.contains(REPLACE.name) {
-        verbs.push((usize::MAX, &REPLACE));
-    }
-    let fallback = fallback.filter(|verb| !error.workaround.contains(verb.name));
     let parts = Parts::of(error);
+    let is_unnamed = |verb: &&Verb| !error.workaround.contains(verb.name);
+    verbs.extend(fallback.filter(is_unnamed).map(|verb| (error.workaround.find("resume").unwrap_or(usize::MAX), verb)));
+    if !parts.statement.is_empty() {
+        verbs.extend([&SKIP, &REPLACE].into_iter().filter(is_unnamed).map(|verb| (usize::MAX, verb)));
+    }
+    verbs.sort_by_key(|(at, _)| *at);
     // With the position, a click on an outdated page cannot affect a later statement.
     let position = parts.position.trim_matches(['(', ')']).replace(", ", ":");
     let action = |verb: &'static Verb| {
@@ -87,7 +87,7 @@ pub(crate) fn suggested(
             _ => action,
         }
     };
-    verbs.into_iter().map(|(_, verb)| verb).chain(fallback).map(action).collect()
+    verbs.into_iter().map(|(_, verb)| verb).map(action).collect()
 }
 
 /// The statements of a complete `binlog replace` command in a workaround.
@@ -102,12 +102,14 @@ fn of_subtask<'a>(subtask: &Subtask<'a>) -> Vec<Problem<'a>> {
     let scope = [("task", subtask.status.name.as_str()), ("source", source)];
     let retry_seconds = subtask.status.resumes_in_seconds;
     let state = if retry_seconds < 0 { State::Error } else { State::Retrying };
-    let failed = |state, error: &pb::ProcessError, verb| {
-        Problem::of_error(state, error.clone(), suggested(error, &scope, Some(verb)))
+    let shards = || ("Show shards", Url::task(&subtask.status.name, "shards"));
+    let failed = |state, error: &pb::ProcessError, fallback| Problem {
+        link: error.workaround.contains("shard-ddl-lock").then(shards),
+        ..Problem::of_error(state, error.clone(), suggested(error, &scope, fallback))
     };
-    let errors = subtask.errors().iter().map(|error| Problem { retry_seconds, ..failed(state, error, &RESUME) });
+    let errors = subtask.errors().iter().map(|error| Problem { retry_seconds, ..failed(state, error, Some(&RESUME)) });
     let of_validation = subtask.validation_errors().iter().filter(|_| subtask.errors().is_empty());
-    let of_validation = of_validation.map(|error| failed(State::ValidationFailing, error, &VALIDATE));
+    let of_validation = of_validation.map(|error| failed(State::ValidationFailing, error, None));
     let tables = subtask.detached().iter().filter_map(|table| {
         let (verb, what) = match table.state() {
             DetachedState::Suspended => (&RESUME_TABLE, "is suspended"),

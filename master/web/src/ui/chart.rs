@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use super::Tone;
 use crate::format;
 
-const N_STEPS: i64 = 120;
+const N_STEPS: i64 = 60;
 
 /// What a chart shows of a task's sources.
 #[derive(Debug, Clone, Copy)]
@@ -76,7 +76,7 @@ impl Chart {
         let step_ms = span_ms / N_STEPS;
         // Aligned steps keep the shape of the line from one update to the next.
         let start_ms = (now_ms / step_ms + 1 - N_STEPS) * step_ms;
-        let reach_ms = step_ms.max(2 * timeline.interval_ms);
+        let reach_ms = step_ms.max(timeline.interval_ms * 3 / 2);
         let value = |time_ms| measure.between(&timeline.series, time_ms - reach_ms, time_ms);
         let points = (0..=N_STEPS).map(|step| (step, value(start_ms + step * step_ms))).collect();
         Self { measure, start_ms, step_ms, points }

@@ -33,7 +33,7 @@ fn lane(frame: &Frame, subtask: &Subtask, setup: &Setup, past: &Past) -> Markup 
     let sample = past.timeline.series.iter().find(|it| it.source == *source).and_then(|it| it.samples.last());
     let read = subtask.load().map(|it| it.bps).or(sample.map(|it| it.bytes_per_second)).unwrap_or(-1);
     let written = sync.map(|it| it.recent_rps).or(sample.map(|it| it.rows_per_second)).unwrap_or(-1);
-    let runs = !subtask.is_paused() && subtask.staleness().is_none();
+    let runs = subtask.errors().is_empty() && !subtask.is_paused() && subtask.staleness().is_none();
     let limit = match subtask.errors().first().map(|error| error.err_scope.as_str()) {
         Some("upstream") => "source",
         Some("downstream") => "target",
@@ -70,8 +70,8 @@ fn lane(frame: &Frame, subtask: &Subtask, setup: &Setup, past: &Past) -> Markup 
                     }
                 }))
             }
-            // A failure has its own panel.
-            @if subtask.state > State::Retrying {
+            // These problems have their own panels.
+            @if subtask.state > State::Retrying && subtask.state != State::Slow {
                 p data-explanation { (ui::prose(&explanation.summary)) " " span.muted { (ui::prose(&explanation.advice)) } }
             }
             ul.lines.muted { @for note in explanation.notes.iter().chain(&notes(subtask)) { li { (ui::prose(note)) } } }

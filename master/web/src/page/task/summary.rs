@@ -6,7 +6,7 @@ use super::{Past, Setup, pipeline, stages, timeline};
 use crate::{
     format::{bytes, count, duration, plural},
     frame::Frame,
-    status::{State, Subtask, Task, problem::Problem},
+    status::{Subtask, Task, problem::Problem},
     ui,
     url::Url,
 };
@@ -48,7 +48,7 @@ fn problem(frame: &Frame, problem: &Problem, past: &Past) -> Markup {
             header {
                 h2 { (state) @if !problem.source.is_empty() { " on " (problem.source) } }
                 div.tools {
-                    @if let (Some(began), State::Error | State::Retrying) = (began, problem.state) { span data-since { "Began " (frame.age(began.time_ms)) " ago" } }
+                    @if let Some(began) = began.filter(|_| problem.retry_seconds != 0) { span data-since { "Began " (frame.age(began.time_ms)) " ago" } }
                     @if problem.retry_seconds > 0 { span { "Next attempt in " (duration(problem.retry_seconds)) } }
                     @if let Some((text, url)) = &problem.link { a.button href=(url) { (text) } }
                 }
@@ -77,7 +77,9 @@ fn figures(frame: &Frame, task: &Task, past: &Past) -> Markup {
         Some(last) if task.lag() < 0 => format!("was {}, {} ago", duration(last.lag_seconds), frame.age(last.time_ms)),
         _ => "behind the source".to_owned(),
     };
+    let lacks_source = task.subtasks.iter().any(|it| it.source.result.as_ref().is_some_and(|it| !it.errors.is_empty()));
     let backlog_note = match task.time_left() {
+        _ if lacks_source => "when the source last answered".to_owned(),
         ..0 => "of binlog to apply".to_owned(),
         seconds => format!("applied in about {}", duration(seconds)),
     };
@@ -88,7 +90,7 @@ fn figures(frame: &Frame, task: &Task, past: &Past) -> Markup {
         @if task.compared(|it| it.total_tables) == 0 {
             (ui::stat("Differences", count(-1), "nothing compared yet"))
         } @else {
-            (ui::stat("Differences", count(task.n_differences()), format!("in {}", stages::compared_tables(task))))
+            (ui::stat("Differences", count(task.n_differences()), format!("{} compared", stages::compared_tables(task))))
         }
     }
 }

@@ -73,7 +73,10 @@ pub(super) fn list(frame: &Frame, events: &[Event]) -> Markup {
             @for event in events {
                 li data-event=(event.kind) {
                     span.pulse.(event.tone) { (event.kind) }
-                    p { (ui::prose(&event.text)) @if !event.origin.is_empty() { " " span.tag { (event.origin) } } }
+                    p {
+                        @if event.kind == "DDL" { span.mono { (event.text) } } @else { (ui::prose(&event.text)) }
+                        @if !event.origin.is_empty() { " " span.tag { (event.origin) } }
+                    }
                     span.muted title=(format::time(event.time_ms, "%F %T UTC")) { (frame.age(event.time_ms)) " ago" }
                 }
             }
