@@ -129,3 +129,9 @@ fn values_are_formatted_for_people() {
     assert_eq!(["`a`.`b`", "`a.b`.`c`"].map(format::table), ["a.b", "`a.b`.`c`"]);
     assert_eq!(["no worker", "s1 waits", "🦀", "é"].map(format::sentence), ["No worker", "s1 waits", "🦀", "é"]);
 }
+
+#[test]
+fn a_quoted_statement_is_one_piece_of_code() {
+    let html = crate::ui::prose("`ALTER TABLE `a`.`b` ADD KEY (`c`)` failed in `<d>`").into_string();
+    assert_eq!(html, "<code>ALTER TABLE a.b ADD KEY (c)</code> failed in <code>&lt;d&gt;</code>");
+}

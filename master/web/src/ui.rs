@@ -145,8 +145,21 @@ pub fn prose(text: &str) -> Markup {
     if text.matches('`').count() % 2 == 1 || text.contains("``") || text.contains(" '") {
         return html! { (text) };
     }
-    let text = text.replace("`.`", ".");
-    html! { @for (idx, part) in text.split('`').enumerate() { @if idx % 2 == 1 { code { (part) } } @else { (part) } } }
+    // Plain and backticked parts alternate. A backticked statement can contain backticked names.
+    let (mut parts, mut part, mut depth) = (Vec::new(), String::new(), 0);
+    for character in text.replace("`.`", ".").chars() {
+        if character != '`' {
+            part.push(character);
+            continue;
+        }
+        let opens = depth == 0 || (depth == 1 && part.ends_with([' ', '(', ',']));
+        if depth == 0 || (depth == 1 && !opens) {
+            parts.push(std::mem::take(&mut part));
+        }
+        depth += if opens { 1 } else { -1 };
+    }
+    parts.push(part);
+    html! { @for (idx, part) in parts.iter().enumerate() { @if idx % 2 == 1 { code { (part) } } @else { (part) } } }
 }
 
 /// An error in DM's text form, or any other message, as a notice.

@@ -4,6 +4,8 @@ use anyhow::{Result, ensure};
 
 use crate::{chromium::LIMIT, fixture::*, page::Page};
 
+const ADD_KEY: &str = "ALTER TABLE billing.invoices ADD UNIQUE one_each (amount)";
+
 #[tokio::test]
 async fn a_shard_ddl_waits_until_all_shards_have_run_it() -> Result<()> {
     let it = Box::pin(Fixture::start(1)).await?;
@@ -50,21 +52,16 @@ async fn an_error_is_fixed_a_row_is_repaired_and_a_new_leader_cuts_over() -> Res
     it.page.finish().await
 }
 
-/// A damaged row makes the target refuse a new constraint.
+/// A damaged row makes the target refuse a new unique key.
 async fn skip_ddl(it: &Fixture) -> Result<()> {
     let page = &it.page;
     page.follow("[data-task=billing] a").await?;
-    it.target.execute(&["UPDATE billing.invoices SET note = '<xss>' WHERE id = 7"]).await?;
-    it.sources[0]
-        .execute(&[
-            "ALTER TABLE billing.invoices ADD CONSTRAINT is_open CHECK (note = 'open')",
-            "DELETE FROM billing.invoices WHERE id = 1",
-        ])
-        .await?;
+    it.target.execute(&["UPDATE billing.invoices SET amount = 14, note = '<xss>' WHERE id = 7"]).await?;
+    it.sources[0].execute(&[ADD_KEY, "DELETE FROM billing.invoices WHERE id = 1"]).await?;
     let shown = page.text("[data-problem=Error] [data-error]").await?;
     assert_eq!(shown, format!("Error {}", it.subtask("billing").await?["result"]["errors"][0]["ErrCode"]));
     page.follow("[data-action='binlog skip']").await?;
-    ensure!(page.text("[data-statement]").await?.contains("is_open"));
+    ensure!(page.text("[data-statement]").await?.contains("one_each"));
     assert_eq!(it.subtask("billing").await?["stage"], "Paused");
     confirm(page, "skip").await?;
     it.until_rows("billing.invoices", 99).await
@@ -80,7 +77,8 @@ async fn repair(it: &Fixture) -> Result<()> {
     ensure!(shown.contains("<xss>") && shown.contains(&strings(&listed, "/key")[0]), "{shown}");
     page.follow("[data-action='validation repair']").await?;
     confirm(page, "repair").await?;
-    it.until_rows("billing.invoices WHERE note = 'open'", 99).await
+    it.until_rows("billing.invoices WHERE note = 'open'", 99).await?;
+    it.target.execute(&[ADD_KEY]).await
 }
 
 async fn transfer_leader(it: &mut Fixture) -> Result<()> {

@@ -1,7 +1,7 @@
 //! From addresses to a running task.
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{Server, process::binary};
+use dm_tests::{Server, ServerOptions, Version, certificates::Authority, process::binary};
 use tokio::process::Command;
 
 use crate::{fixture::*, page::Page};
@@ -139,6 +139,50 @@ async fn a_draft_needs_the_admin_role_and_belongs_to_its_author() -> Result<()> 
         }
         page.follow("[data-logout]").await?;
     }
+    it.page.finish().await
+}
+
+#[tokio::test]
+#[ignore = "needs TiDB"]
+async fn numbered_tables_go_from_mysql_with_tls_into_tidb() -> Result<()> {
+    let mut it = Box::pin(Fixture::start(1)).await?;
+    let authority = Authority::create(it.cluster.folder(), "ca")?;
+    let signed = authority.sign("server", &["127.0.0.1"])?;
+    let options = ServerOptions::default()
+        .with(format!("--ssl-cert={}", signed.cert.display()))
+        .with(format!("--ssl-key={}", signed.key.display()));
+    it.sources[0] = Server::start(Version::MYSQL_8_4, options).await?;
+    it.target = Server::start(Version::TIDB, ServerOptions::default()).await?;
+    let statements = [
+        "CREATE DATABASE shop",
+        "CREATE TABLE shop.orders_9 (id INT PRIMARY KEY)",
+        "CREATE TABLE shop.orders_10 LIKE shop.orders_9",
+        "CREATE TABLE shop.log (id INT UNIQUE)",
+        "INSERT INTO shop.orders_9 VALUES (1)",
+        "CREATE USER app IDENTIFIED BY 's3cret' REQUIRE SSL",
+        "GRANT ALL ON *.* TO app",
+    ];
+    it.sources[0].execute_as_root(&statements).await?;
+    let page = &it.page;
+    page.open("new").await?;
+    enter(page, "source1", &it.sources[0], "s3cret").await?;
+    page.click("#source1 summary").await?;
+    page.fill("source1-ca", &[std::fs::read_to_string(authority.ca())?.as_str()]).await?;
+    page.fill("target-address", &[format!("127.0.0.1:{}", it.target.port()).as_str(), "dm", Server::DM_PASSWORD])
+        .await?;
+    page.follow(NEXT).await?;
+    assert_eq!(page.text("[data-pick=shop] .badge").await?, "1 without a key");
+    page.click("[data-pick=shop] label").await?;
+    page.follow(NEXT).await?;
+    page.click(".choice").await?;
+    page.follow(NEXT).await?;
+    page.text("[data-finding=Warning]").await?;
+    page.audit("wizard-warnings").await?;
+    page.follow("[value=start]").await?;
+    compare_with_dmctl(&it).await?;
+    it.until_rows("shop.orders", 1).await?;
+    it.sources[0].execute(&["INSERT INTO shop.orders_10 VALUES (2)"]).await?;
+    it.until_rows("shop.orders", 2).await?;
     it.page.finish().await
 }
 

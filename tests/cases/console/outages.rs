@@ -5,8 +5,8 @@ use nix::sys::signal::Signal;
 
 use crate::fixture::*;
 
-/// Only a worker's report has the number of appliers.
-const REPORTED: &str = " busy</span>";
+/// Only a worker's report has the binlog position.
+const REPORTED: &str = "at mysql-bin.";
 
 #[tokio::test]
 async fn without_a_leader_pages_have_the_last_state_and_no_buttons() -> Result<()> {

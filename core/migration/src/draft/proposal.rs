@@ -52,7 +52,7 @@ pub(super) fn find(tables: &[Counted], target_database: Option<&str>) -> Vec<Pro
             proposals.push(Proposal {
                 pattern: format!("{}.{pattern}", databases.pattern),
                 target: format!("{target}.{table}"),
-                shards: if first == last { first } else { format!("{first} … {last}") },
+                shards: if first == last { format!("{first} of all sources") } else { format!("{first} … {last}") },
                 n_tables: tables.iter().map(|(_, n_sources)| n_sources).sum(),
             });
         };

@@ -78,6 +78,8 @@ pub(super) fn submit(wizard: &mut Wizard, url: &Url, form: &Params) -> Url {
     }
     if ["all", "none"].contains(&command) {
         for item in items(&before, &searched) {
+            // Clears a partial selection first.
+            select(&mut wizard.draft, database, item.name, false);
             select(&mut wizard.draft, database, item.name, command == "all");
         }
     }

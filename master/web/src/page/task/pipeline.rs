@@ -58,7 +58,7 @@ fn lane(frame: &Frame, subtask: &Subtask, setup: &Setup, past: &Past) -> Markup 
                 }))
                 div.pipe.moving[runs && read > 0] { @if read >= 0 { (bytes(read)) "/s" } }
                 (node("worker", if subtask.has_worker { subtask.source.worker.as_str() } else { "None" }, html! {
-                    @if let Some(sync) = sync { (sync.busy_appliers) " of " (plural(sync.open_appliers, "applier")) " busy" }
+                    @if let Some(sync) = sync.filter(|_| !subtask.is_paused()) { (sync.busy_appliers) " of " (plural(sync.open_appliers, "applier")) " busy" }
                     @else { (subtask.state.look().1) }
                 }))
                 div.pipe.moving[runs && written > 0] { @if written >= 0 { (count(written)) " rows/s" } }
