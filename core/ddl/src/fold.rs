@@ -17,6 +17,7 @@ pub enum Fold {
     Bytes,
     /// Strings are compared by code point, ignoring trailing spaces. `narrow` is as in `Classes`.
     Bin { narrow: bool },
+    /// Each character is replaced by its equivalence class, from the lookup table `id`.
     Classes {
         id: classes::Id,
         /// The charset has no characters beyond U+FFFF: a server in non-strict mode stores `?` for them.
@@ -46,6 +47,8 @@ impl Fold {
             "bin" | "nopad_bin" if is_unicode => return Self::Bin { narrow },
             _ => {}
         }
+        // Related collations share one lookup table, and all Unicode charsets use that of utf8mb4. A table with the
+        // prefix `mariadb:` overrides the common one.
         let coarse = coarser(rest);
         let name = match (is_unicode, coarse.starts_with("uca1400")) {
             (true, true) => coarse,

@@ -258,7 +258,8 @@ impl Piece {
         Ok(Self { statement: parse(sql, self.statement.context())? })
     }
 
-    /// As [`sibling`](Self::sibling), for text that was printed from a table definition.
+    /// As [`sibling`](Self::sibling), for text that was printed from a table definition. Its strings use backslash
+    /// escapes, and are converted if the session has NO_BACKSLASH_ESCAPES.
     ///
     /// # Errors
     /// The text cannot be parsed.
@@ -277,6 +278,7 @@ impl Piece {
         }
     }
 
+    /// The text with each byte range replaced. `edits` must be sorted, and must not overlap.
     pub(crate) fn edited(&self, edits: &[(Span, String)]) -> String {
         let source = &self.statement.source;
         source.slice_with(0..source.lexed.tokens.len(), edits)

@@ -146,6 +146,7 @@ impl Tracker {
         changed
     }
 
+    /// Applies the piece to the tables or the database that it names, but not to their child tables.
     fn apply_to_named(&mut self, piece: &Piece) -> Vec<TableName> {
         let statement = piece.statement();
         let names: Vec<TableName> = piece.tables().map(|(_, name)| name).collect();
@@ -179,7 +180,7 @@ impl Tracker {
             },
             (Body::AlterTable(_), Some(name)) => {
                 if !piece.is_modelled() {
-                    // A partition that becomes a table, or a table that becomes a partition.
+                    // MariaDB's CONVERT PARTITION … TO TABLE creates the other table, and CONVERT TABLE removes it.
                     for (_, partner) in piece.tables().filter(|(role, _)| *role == TableRole::ExchangePartner) {
                         self.remove(&partner);
                     }
@@ -220,6 +221,7 @@ impl Tracker {
         }
         let table = if let Some(source) = like {
             self.table(source).cloned().map(|mut table| {
+                // CREATE TABLE … LIKE does not copy foreign keys.
                 table.foreign_keys.clear();
                 table
             })
@@ -252,6 +254,7 @@ impl Tracker {
         match old {
             Some(mut entry) => {
                 if let Some(table) = &mut entry.table {
+                    // Generated names change with the table: `t_ibfk_1` becomes `u_ibfk_1`.
                     table.foreign_keys.iter_mut().for_each(|key| key.follow_table(&from.table, &to.table));
                     // Parent tables stay in their databases when the child moves to another one.
                     table.foreign_keys.iter_mut().for_each(|key| key.set_parent(to, &key.parent(from)));
@@ -259,11 +262,13 @@ impl Tracker {
                 self.tables.insert(self.key(to), TrackedTable { name: to.clone(), table: entry.table });
                 vec![from.clone(), to.clone()]
             }
+            // The renamed table is not tracked, so whatever was known under its new name is forgotten.
             None => replaced.map(|_| to.clone()).into_iter().collect(),
         }
     }
 
     fn alter(&mut self, name: &TableName, names: &[TableName], piece: &Piece) -> Vec<TableName> {
+        // `changes_of` omits the clauses that IF EXISTS or IF NOT EXISTS turned into no-ops.
         let changes = self.table(name).map_or_else(|| piece.alter_changes().collect(), |table| piece.changes_of(table));
         let mut changed = self.change(name, &changes, piece);
         let new_name = changes.iter().rev().find_map(|change| match change {
@@ -278,6 +283,7 @@ impl Tracker {
         changed
     }
 
+    /// Applies ALTER clauses to a known table, which becomes stale if their effect cannot be computed.
     fn change(&mut self, name: &TableName, changes: &[&Change], piece: &Piece) -> Vec<TableName> {
         let flavor = piece.statement().source.context.flavor;
         let key = self.key(name);

@@ -31,6 +31,7 @@ impl Alter<'_> {
         {
             return (written, sql_mode);
         }
+        // Otherwise print from the definitions alone. That text escapes strings with backslashes.
         (self.print(&History::default()), sql_mode & !SqlMode::NO_BACKSLASH_ESCAPES.0)
     }
 
@@ -67,7 +68,7 @@ impl Alter<'_> {
                 (Definition::Column(_), None) => format!("MODIFY COLUMN {text}"),
             });
         }
-        // Indexes and generated columns are dropped before the columns that they use.
+        // Reversed, so that indexes and generated columns are dropped before the columns that they use.
         let all: Vec<String> = dropped.into_iter().rev().chain(clauses).chain(self.options()).collect();
         if all.is_empty() { all } else { vec![format!("ALTER TABLE {} {}", self.target, all.join(", "))] }
     }
@@ -99,6 +100,7 @@ impl Alter<'_> {
 
 /// The table definition after the statements. `None` if they do not fit the table, or their effect is not known.
 pub(crate) fn follow(target: &TableName, from: &Table, statements: &[String], sql_mode: u64) -> Option<Table> {
+    // The tracker simulates DDL on in-memory definitions. `true` makes table names case-sensitive.
     let mut tracker = Tracker::new(true);
     tracker.put(target.clone(), from.clone());
     for sql in statements {
@@ -107,11 +109,13 @@ pub(crate) fn follow(target: &TableName, from: &Table, statements: &[String], sq
         }
     }
     let mut reached = tracker.table(target).cloned()?;
-    // The flags that mark implicit indexes would not reach the worker that executes the next statements.
+    // Clear the marks on indexes that a foreign key created implicitly. They are not sent to workers, and the lock must
+    // plan with the definition that a worker sees.
     reached.forget_implicit_keys();
     Some(reached)
 }
 
+/// Parses a statement into single operations (*pieces*). MariaDB is recognized by its versioned comments.
 pub(crate) fn parse(target: &TableName, sql: &str, sql_mode: u64) -> Option<Vec<Piece>> {
     let flavor = if sql.contains("/*M!") { Flavor::MariaDb } else { Flavor::MySql };
     pieces(sql, &ParseContext { sql_mode: SqlMode(sql_mode), flavor, ..ParseContext::default() }, &target.schema).ok()

@@ -106,6 +106,7 @@ impl ShardClass<'_> {
             let columns = (0..after.columns.len()).map(|at| print::column(&after.written_out(at)));
             return ("join", columns.chain(after.unique_keys().map(print::index)).collect());
         };
+        // `switch` describes, in a canonical spelling, the changes that all shards must make together.
         if ddl.is_switch() {
             return ("switch", ddl.switch.iter().cloned().collect());
         }

@@ -100,6 +100,7 @@ pub(crate) fn is_json(column: &Column) -> bool {
         || (column.data_type == DataType::LongText && column.collation.as_deref() == Some("utf8mb4_bin"))
 }
 
+/// Compares what cannot be widened: ZEROFILL, AUTO_INCREMENT and the expression of a generated column.
 fn is_same_kind(one: &Column, other: &Column) -> bool {
     let generated = |column: &Column| {
         column.generated.as_ref().map(|it| (plain_words(&it.expression, SqlMode::default()), it.stored))
@@ -138,10 +139,11 @@ fn covers_type(wide: &Column, narrow: &Column) -> bool {
     }
 }
 
+/// Whether `wide` is a TEXT or BLOB type with room for the longest value of `narrow`.
 fn large_type_covers(wide: &Column, narrow: &Column) -> bool {
     let width = narrow.charset.as_deref().and_then(max_bytes_per_char).unwrap_or(4);
     let needed = match &narrow.data_type {
-        // MySQL refuses such a default for TEXT and BLOB.
+        // TEXT and BLOB cannot replace this column, because MySQL refuses a literal default for them.
         DataType::VarChar { .. } | DataType::VarBinary { .. } if narrow.default.is_some() => None,
         DataType::VarChar { n_chars } => Some(u64::from(*n_chars) * u64::from(width)),
         DataType::VarBinary { n_bytes } => Some(u64::from(*n_bytes)),

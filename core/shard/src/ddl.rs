@@ -63,6 +63,8 @@ impl AnalyzedDdl {
             ddl.switch.insert(format!("{} becomes {}", ElementKey::column(old), ElementKey::column(new)));
         }
         for element in ElementKey::all(after, before) {
+            // Ignore columns that the SQL does not name, unless a clause such as CONVERT TO CHARACTER SET may change
+            // any.
             if matches!(element, ElementKey::Column(_)) && !text.named.contains_key(&element) && text.opaque.is_empty()
             {
                 continue;
@@ -116,6 +118,8 @@ impl AnalyzedDdl {
     /// Classifies the changes that belong to no column or index: constraints, the engine and partitions.
     fn read_table(&mut self, text: &Text, before: &Table, after: &Table, merged: &Table) {
         text.opaque.iter().for_each(|clause| self.add_opaque(clause.clone()));
+        // Dropping a unique key shows as an index change, but dropping a CHECK or foreign key does not. A foreign key
+        // is described by its columns, because its name differs between shards.
         for name in
             text.dropped_constraints.iter().filter(|it| before.index(it).is_none() || before.foreign_key(it).is_some())
         {
@@ -132,7 +136,8 @@ impl AnalyzedDdl {
         }
     }
 
-    /// `old` and `merged` are what the shard and the target have under the element's old name.
+    /// Determines whether the change of one element is a switch or may truncate values. `old` and `merged` are what the
+    /// shard and the target have under the element's old name.
     fn read_change(
         &mut self,
         text: &Text,
@@ -142,6 +147,7 @@ impl AnalyzedDdl {
         merged: &Definition,
     ) {
         let ElementChange { element, after, .. } = change;
+        // In `DROP c, ADD c INT` or `RENAME COLUMN c TO d, ADD c INT`, `c` is a new column under an old name.
         let is_vacated =
             text.dropped.contains(element) || self.renames.iter().any(|it| ElementKey::column(&it.0) == *element);
         if let Some(new) = after.as_column().filter(|_| text.added.contains(element) && (old.is_absent() || is_vacated))
@@ -149,6 +155,7 @@ impl AnalyzedDdl {
             return self.read_added(element, new, old);
         }
         let joins = |one: &Definition, other: &Definition| element.join(one, other).is_some();
+        // The target fits only the new definition, so it has already been altered.
         if !joins(merged, old) && joins(merged, after) {
             return;
         }
@@ -160,14 +167,17 @@ impl AnalyzedDdl {
         let looks_same = column::is_same(old, new) && self.origin(element) == *element;
         let is_moved = looks_same && old.data_type == new.data_type && text.moved.contains(element);
         self.reorders |= is_moved;
-        // TINYINT(1) is a boolean for many clients.
+        // Definitions omit some details, so only the original SQL can apply them: the digits of FLOAT(7,2), JSON versus
+        // LONGTEXT in MariaDB, and the width of TINYINT(1), which many clients treat as a boolean.
         let may_change_width = looks_same && new.data_type == DataType::TinyInt;
         if column::has_hidden_details(new) || (!is_moved && (column::is_json(new) || may_change_width)) {
             self.add_opaque(text.plain(written));
         }
+        // Making a TIMESTAMP NOT NULL may replace NULLs with the current time, even in strict mode.
         if old.nullable && !new.nullable && matches!(new.data_type, DataType::Timestamp { .. }) {
             self.cut.insert(element.clone());
         }
+        // Without strict mode, narrowing a column truncates values instead of failing.
         if !column::covers(new, old) && sql_mode & STRICT == 0 {
             self.cut.insert(element.clone());
         }

@@ -43,7 +43,9 @@ pub(crate) struct Draft<'a> {
 #[derive(Debug, Clone)]
 pub(crate) struct TargetStatements<'a> {
     pub(crate) kind: DdlKind,
+    /// The shard whose DDL caused the statements. Its worker runs them.
     pub(crate) owner: Option<&'a Shard>,
+    /// The target's definition before the statements.
     pub(crate) from: Table,
     pub(crate) statements: Vec<String>,
     pub(crate) sql_mode: u64,
@@ -90,9 +92,11 @@ impl<'a> Draft<'a> {
         Self { target, writers, undefined: Vec::new(), record, run: None }
     }
 
-    /// Drops or narrows in the target what no shard needs any more. For the elements in `forced`, only the shards'
-    /// actual definitions count, whatever they have announced.
+    /// Drops or narrows in the target what no shard needs any more. Normally each shard must have *announced* that
+    /// through a DDL, so a filtered `DROP COLUMN` drops nothing. For the elements that an operator has `forced`, the
+    /// shards' actual definitions suffice.
     pub(crate) fn contract(&mut self, forced: &BTreeSet<ElementKey>) {
+        // A shard with an unknown definition may still need everything.
         if !self.undefined.is_empty() {
             return;
         }
@@ -105,6 +109,8 @@ impl<'a> Draft<'a> {
                 }
             }
             let (element, current) = (&rollout.element, rollout.element.of(&from));
+            // `may_contract`: some DDL has asked to drop or narrow the element. `covers` ensures that what the shards
+            // still need is narrower than what the target has.
             if rollout.may_contract
                 && let Some(needed) = rollout.needed(&current, &rollout.parties(&self.writers))
                 && !needed.is_same(&current)
@@ -117,7 +123,8 @@ impl<'a> Draft<'a> {
         self.generate(from, DdlKind::Contract, None);
     }
 
-    /// Drops the keys that have stayed only for a foreign key, if another key serves it now.
+    /// Drops an index that no shard has any more, and that the target kept only because a foreign key needed it
+    /// (`is_missed`), once another index serves that foreign key.
     fn drop_replaced_keys(&mut self) {
         let Record { table_def, history, .. } = &mut self.record;
         for element in history.rollouts.iter().map(|it| &it.element) {
@@ -142,6 +149,7 @@ impl<'a> Draft<'a> {
             let (current, parties) = (rollout.element.of(table_def), rollout.parties(&self.writers));
             !self.undefined.is_empty() || parties.is_empty() || parties.iter().any(|it| !it.announced.is_same(&current))
         });
+        // `released` lists which shards have passed a change in pessimistic mode. Forget changes that all have passed.
         history
             .released
             .retain(|(_, shards)| self.writers.keys().chain(&self.undefined).any(|it| !shards.contains(it)));

@@ -44,6 +44,7 @@ impl ElementKey {
         columns.chain(indexes).filter(|it| seen.insert(it.clone())).collect()
     }
 
+    /// The element's definition in `table`, with a column's inherited charset and collation made explicit.
     pub(crate) fn of(&self, table: &Table) -> Definition {
         let found = match self {
             Self::Column(name) => table.column(name).map(|(at, _)| Definition::Column(Box::new(table.written_out(at)))),
@@ -82,10 +83,12 @@ impl ElementKey {
             }
             (column @ Definition::Column(_), _) | (_, column @ Definition::Column(_)) => Some(column.clone()),
             (Definition::Index(index), Definition::Index(other)) if is_same_key(index, other) => Some(one.clone()),
+            // Differing indexes are left out, but differing primary keys are a conflict.
             _ => (one == other || *self != Self::index("PRIMARY")).then_some(Definition::Absent),
         }
     }
 
+    /// Whether `wide` accepts every row that `narrow` accepts.
     pub(crate) fn covers(&self, wide: &Definition, narrow: &Definition) -> bool {
         self.join(wide, narrow).is_some_and(|joined| joined.is_same(wide))
     }

@@ -64,7 +64,9 @@ struct RunningExecution {
 /// What an operator has asked for, until it is done.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 struct Orders {
+    /// Shards that have to stop until they are copied again.
     require_copy: BTreeSet<Shard>,
+    /// Waiting DDLs that `shard-ddl-lock unlock` has forced to run.
     execute: BTreeSet<Ticket>,
     /// The elements to drop or narrow once all shards in `require_copy` have stopped.
     contract: BTreeSet<ElementKey>,
@@ -76,19 +78,23 @@ impl Group {
         Self { target, members, record: None, running: None, orders, verdicts, view: None }
     }
 
-    /// Applies this group's part of a source's report. Returns whether anything is new.
+    /// Applies this group's part of a source's report: its shards, and the lock state that its worker has `stored` in
+    /// the target. Returns whether anything is new.
     pub(crate) fn on_report(&mut self, source: &SourceId, mut members: Members, stored: Option<MergedTable>) -> bool {
         let old = self.members.remove(source).unwrap_or_default();
+        // Carry over which shards have written rows, which a report does not say.
         members.remember(&old);
         let is_changed = members != old;
-        // The assumed record is the join of the definitions that were known.
+        // The assumed record was derived from the shard definitions known then. Discard it if more are known now.
         self.record.take_if(|it| it.version == 0 && members.n_undefined() < old.n_undefined());
-        // A table may be marked `NeedsCopy` and copied again between two reports.
+        // An order to stop is done when the shard reports `NeedsCopy`. That state may fall between two reports, so it
+        // is also done when a former member is waiting to join again.
         let still_writes = |new: &MemberEntry| {
             new.state != MemberActivity::NeedsCopy
                 && (new.has_joined() || old.get(&new.shard).is_some_and(|it| !it.has_joined()))
         };
         self.orders.require_copy.retain(|it| it.source != *source || members.get(it).is_some_and(still_writes));
+        // An order to run a DDL is done when the shard no longer waits at it.
         self.orders.execute.retain(|it| {
             it.shard.source != *source || members.get(&it.shard).and_then(MemberEntry::ticket) == Some(it)
         });
@@ -101,8 +107,10 @@ impl Group {
     /// Adds this group's execution and verdicts for `source` to the answer.
     pub(crate) fn answer(&self, task: &TaskSettings, source: &SourceId, answer: &mut LockAnswer) {
         let running = self.running.as_ref().filter(|it| it.source == *source && !task.gone.contains(source));
+        // An execution is abandoned if the target refused it and its shard no longer waits for it.
         answer.executions.extend(running.filter(|it| !self.is_abandoned(it)).map(|it| it.execution.clone()));
         let Some(members) = self.members.get(source) else { return };
+        // A new version tells the worker to reread the merged table's definition.
         if self.n_members() > 1 || self.version() > 0 {
             answer.versions.push((self.target.clone(), self.version()));
         }

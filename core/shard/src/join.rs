@@ -50,6 +50,8 @@ pub(crate) fn join_definitions(element: &ElementKey, all: &[&Definition]) -> Res
     Err((all.iter().position(|other| element.join(other, all[at]).is_none()).unwrap_or(0), at))
 }
 
+/// Joins one column or index across `tables`. Also reports a conflict if a unique-key column differs in collation, or
+/// if only some tables have an AUTO_INCREMENT column.
 fn join_element(element: &ElementKey, tables: &[&Table], joined: &Table) -> Result<Definition, Conflict> {
     let all: Vec<Definition> = tables.iter().map(|table| element.of(table)).collect();
     let conflict = |(one, other): (usize, usize)| Conflict {

@@ -77,6 +77,7 @@ impl Locks {
             return;
         }
         self.sources.insert(source.clone(), Some((epoch, report.version)));
+        // A source that was silent or gone affects every group, even those in which its report changes nothing.
         let was_detached = self.task.silent.remove(source) | self.task.gone.remove(source);
         for (id, table) in report.table_defs {
             self.task.table_defs.entry(id).or_insert_with(|| Arc::new(table));
@@ -156,7 +157,8 @@ impl Locks {
         Ok(sentences)
     }
 
-    /// Refuses a state in which the target drops data that it would otherwise keep.
+    /// Simulates the coming decisions with the unlock (`next`) and without it, and fails if the unlock makes the target
+    /// drop additional columns or rows.
     fn check_drops(&self, next: &Self) -> Result<(), Error> {
         for (name, old) in &self.groups {
             let Some(new) = next.groups.get(name).filter(|new| *new != old) else { continue };

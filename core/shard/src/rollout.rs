@@ -58,6 +58,7 @@ impl Rollout {
         Self { element, base, variants: Vec::new(), stale: BTreeSet::new(), may_contract: false, shown: None }
     }
 
+    /// Records that the shard's DDL has given the element this definition. `text` is its SQL in that DDL.
     pub(crate) fn announce(&mut self, shard: &Shard, definition: &Definition, text: Option<&String>) {
         for variant in &mut self.variants {
             variant.shards.remove(shard);
@@ -76,6 +77,7 @@ impl Rollout {
 
     /// Treats the actual definition of a shard that has written rows as its announced one.
     pub(crate) fn announce_actual(&mut self, shard: &Shard, table: &Table) {
+        // The shard may have written values to the column. `announce` clears the mark if it still has the column.
         if !self.is_filled(shard) {
             self.stale.insert(shard.clone());
         }
@@ -92,7 +94,7 @@ impl Rollout {
         self.variant_of(shard).map_or(&self.base, |at| &self.variants[at].definition)
     }
 
-    /// See [`Party::is_filled`].
+    /// Whether the shard lacks the column, and all its rows in the target have the column's default.
     pub(crate) fn is_filled(&self, shard: &Shard) -> bool {
         matches!(self.element, ElementKey::Column(_))
             && self.announced(shard).is_absent()
@@ -103,6 +105,7 @@ impl Rollout {
         self.variants.iter().filter(|it| it.definition.is_same(definition)).find_map(|it| it.text.as_deref())
     }
 
+    /// Groups the writers by announced definition, table definition and staleness, so each case is examined once.
     pub(crate) fn parties<'a>(&self, writers: &Writers<'a>) -> Vec<Party<'a>> {
         let mut parties = BTreeMap::new();
         for (&shard, &(id, table)) in writers {
@@ -126,6 +129,8 @@ impl Rollout {
     pub(crate) fn needed(&self, current: &Definition, parties: &[Party<'_>]) -> Option<Definition> {
         let mut all: Vec<&Definition> = parties.iter().flat_map(|it| [&it.announced, &it.actual]).collect();
         all.dedup();
+        // The result is wide enough for everything in `all`, and takes its default and comment from the first entry.
+        // While some shards have yet to add the column, their rows rely on the current default, so it must stay.
         let is_awaited = parties.iter().any(|it| it.is_filled) && all.iter().any(|it| !it.is_absent());
         if !self.may_contract || is_awaited || all.is_empty() {
             all.insert(0, current);
@@ -134,6 +139,7 @@ impl Rollout {
             all.swap(0, at);
         }
         let needed = join_definitions(&self.element, &all).ok()?;
+        // The target keeps its collation while any of these definitions has it.
         let has_collation = all.iter().any(|it| !it.is_absent() && !it.differs_in_collation(current));
         Some(match (needed, current) {
             (Definition::Column(mut new), Definition::Column(old)) if has_collation && new.charset == old.charset => {

@@ -60,6 +60,7 @@ impl<'a> AlterPlanner<'a> {
         let Body::AlterTable(alter) = &self.ddl.piece.statement().body else { return Ok(Vec::new()) };
         let table = table_of(self.ddl.piece);
         let mut statements = Vec::new();
+        // Only MariaDB has ALTER IGNORE. If the target cannot use it, the duplicate rows are deleted beforehand.
         let keeps_ignore = self.ddl.keeps_ignore();
         if alter.ignore && !keeps_ignore {
             self.warnings.insert("ALTER IGNORE runs as ALTER without strict mode".to_owned());
@@ -70,6 +71,8 @@ impl<'a> AlterPlanner<'a> {
         let guard = if alter.if_exists { "/*M! IF EXISTS */ " } else { "" };
         let head = format!("ALTER {ignore}TABLE {guard}{table}");
 
+        // `main` is the ALTER itself. The other clauses each run as a statement before or after it; `last` is a RENAME
+        // TO that was split off. If the RENAME stays in `main`, later statements need the new name.
         let Clauses { mut earlier, mut main, mut later, last } =
             translate_clauses(self.ddl, self.warnings, self.doubts)?;
         let new_name = self.ddl.piece.renamed_to().filter(|_| last.is_empty());
@@ -97,6 +100,8 @@ impl<'a> AlterPlanner<'a> {
         match joined(&main) {
             text if text.is_empty() => {}
             text if self.ddl.servers.is_to_tidb() => {
+                // Parse the translated ALTER, name its foreign keys as the source did, correct what TiDB would
+                // interpret differently, and add the fallback if TiDB may reject the result.
                 let whole = self.ddl.piece.sibling(&format!("{head} {text}"))?;
                 let whole = self.keys.with_foreign_keys(self.ddl, self.warnings, &whole, target)?.unwrap_or(whole);
                 let corrected = Corrector::new(self.ddl, &whole, self.warnings).corrected(self.keys)?;
@@ -136,7 +141,8 @@ impl<'a> AlterPlanner<'a> {
         Ok((!is_same).then(|| joined(&all)))
     }
 
-    /// The clause that removes AUTO_INCREMENT from a column before a generated column begins to use it.
+    /// The clause that removes AUTO_INCREMENT from a column before a generated column begins to use it, which only
+    /// MariaDB allows.
     fn remove_auto_increment(&mut self) -> Result<Option<String>, Refusal> {
         let loses = |it: &&Column| {
             self.ddl.mapping.loses_auto_increment(self.ddl.after, it)

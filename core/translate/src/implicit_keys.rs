@@ -27,8 +27,8 @@ impl ImplicitKeys {
         Self { replaced, added }
     }
 
-    /// For TiDB: gives a temporary name to each replaced key whose name the ALTER needs. Returns the clauses that do
-    /// so. Afterwards `before` is the table that the ALTER finds.
+    /// For TiDB: gives a temporary name to each replaced index whose name the ALTER reuses. Returns the RENAME INDEX
+    /// clauses, and applies them to `before`, the table's definition before the ALTER.
     pub(crate) fn free_names(&mut self, before: &mut Table, after: &Table) -> Vec<String> {
         let mut clauses = Vec::new();
         for at in 0..self.replaced.len() {
@@ -52,7 +52,7 @@ impl ImplicitKeys {
         all.filter(|(_, new)| !self.replaced.iter().any(|old| old.has_parts_of(new)))
     }
 
-    /// The new implicit key with the same columns. TiDB keeps the old one instead.
+    /// The new implicit index on the same columns as `replaced`. TiDB does not build it, but reuses the old index.
     fn successor(&self, replaced: &Index) -> Option<&Index> {
         self.added.iter().filter_map(|added| added.implicit_key.as_ref()).find(|new| replaced.has_parts_of(new))
     }
@@ -76,7 +76,8 @@ impl ImplicitKeys {
             }
         }
         for (name, key) in self.to_build() {
-            // If a key of the source has the name, that is the implicit key itself, or TiDB has refused the whole ALTER.
+            // TiDB has named the index after its foreign key. If the source has an index of that name too, nothing is
+            // renamed: either the name is right, or it collided and the fallback has run.
             if after.is_some_and(|table| table.index(name).is_none()) {
                 renames.push(rename(name, &key.name));
             }

@@ -38,7 +38,8 @@ impl<'a> Rewrite<'a> {
         self.warnings.insert(text.into());
     }
 
-    /// As [`in_target`](crate::mapping::Mapping::in_target), with the warning or the refusal for a substitute.
+    /// Returns the target's collation for a source collation. A substitute causes a warning, or an error under
+    /// `collation_compatible: strict`. `old` is the collation before the ALTER, which limits TiDB's choices.
     fn choose(&mut self, collation: &str, old: Option<&str>) -> Result<String, Refusal> {
         let chosen = self.ddl.mapping.in_target(collation, old);
         match self.ddl.mapping.policy() {
@@ -59,6 +60,8 @@ impl<'a> Rewrite<'a> {
             return Ok(None);
         };
         let chosen = self.choose(&meant, old)?;
+        // The collation that the target would infer from the unedited text; `None` if that is uncertain. MariaDB
+        // accepts names without a charset, such as `uca1400_ai_ci`.
         let understood = match collation {
             Some(name) if of_collation(name).is_none() && self.ddl.servers.is_to_mariadb() => Some(meant),
             Some(name) => Some(standard_name(name)),

@@ -57,7 +57,8 @@ impl<'a> SourceDdl<'a> {
         self.sql_mode().is_strict() && !self.piece.is_alter_ignore()
     }
 
-    /// Whether the target executes an ALTER IGNORE as it is.
+    /// Whether the target executes an ALTER IGNORE as it is. Only MariaDB can, and it deletes the same duplicates only
+    /// if no key column has a binary substitute collation.
     pub(crate) fn keeps_ignore(&self) -> bool {
         self.piece.is_alter_ignore() && self.servers.is_to_mariadb() && self.any_key_collation().is_none()
     }
@@ -116,8 +117,8 @@ impl<'a> SourceDdl<'a> {
         Unsupported::cannot(self.servers.target.product, &what, page)
     }
 
-    /// Whether TiDB converts each value for the new type. It then builds the column's keys again, in any collation but
-    /// gbk's.
+    /// Whether TiDB rewrites every value for the new type, as for a shorter VARCHAR. It then also rebuilds the column's
+    /// indexes, so they do not block a collation change. Always false for GBK and the other `gb` charsets.
     pub(crate) fn rewrites_values(&self, old: &Column, new: &Column) -> bool {
         let collations = [self.collation_before(old), self.collation_after(new)];
         let (from, to) = (self.mapping.type_in_target(self.before, old), self.mapping.type_in_target(self.after, new));
@@ -132,6 +133,7 @@ impl<'a> SourceDdl<'a> {
     /// Whether the column's collation changes in the target.
     pub(crate) fn gets_other_collation(&self, old: &Column, new: &Column) -> bool {
         let is_converted = self.piece.alter_changes().any(|it| matches!(it, Change::ConvertCharset { .. }));
+        // Key columns may get a binary collation instead of the nearest substitute. CONVERT TO gives it to all columns.
         let of_new_key =
             if is_converted { self.any_key_collation() } else { self.mapping.key_collation(self.after, new) };
         let of_old_key = self.mapping.key_collation(self.before, old);
@@ -173,6 +175,7 @@ impl<'a> SourceDdl<'a> {
             is_affected |= new.data_type == DataType::Json || (self.gets_other_collation(old, new) && !is_rebuilt);
             name.clone_from(&new.name);
         }
+        // An index also blocks a change that makes it exceed the target's key length limit (`shortened`).
         is_affected
             || (self.mapping.shortened(after, &renamed).is_some() && self.mapping.shortened(before, key).is_none())
     }

@@ -114,14 +114,16 @@ impl Translator {
     /// source's definition. `target`: the table's definition in the target.
     pub fn needs_table_def(&self, piece: &Piece, target: &Table) -> bool {
         let has_unnamed = piece.added_foreign_keys().iter().any(|key| key.name.is_none());
+        // TiDB would generate another foreign key name, or needs an index recreated that the ALTER does not mention.
         (self.servers.is_to_tidb() && (has_unnamed || needs_keys_added_again(piece, target)))
             || target.leaves_key_names_open(piece)
             || self.needs_table_def_for_rows(piece, target)
     }
 
-    /// As [`needs_table_def`](Self::needs_table_def), without the keys.
+    /// Whether the source's definition is needed to get the same row values; indexes and their names are ignored.
     pub fn needs_table_def_for_rows(&self, piece: &Piece, target: &Table) -> bool {
         let values = ValueCheck::new(self.source_ddl(piece, None, None));
+        // Under PAD_CHAR_TO_FULL_LENGTH, changing CHAR to VARCHAR keeps the padding, but only in the source.
         let is_padded = |old: &str, new: &Column| {
             target.column(old).is_some_and(|(_, old)| values.padded_in_source(old, new).is_some())
         };
@@ -213,6 +215,7 @@ impl Translator {
         let Some(plain) = text.map(|text| piece.sibling(&text)).transpose()? else {
             return Ok(Translation::of(None, warnings));
         };
+        // `named` spells out the names and indexes that the source generated for foreign keys.
         let steps = match keys.with_foreign_keys(ddl, &mut warnings, &plain, target)? {
             None => vec![Step::of(plain)],
             Some(named) if self.servers.is_to_tidb() => vec![Step::of(named)],
@@ -246,6 +249,8 @@ impl Translator {
                 own_errors: &[],
             }));
         }
+        // Resolve MariaDB's IF EXISTS and IF NOT EXISTS (*guards*) for other targets, which may leave no clause.
+        // `with_final_columns` merges clauses such as `ADD c INT, ALTER c SET DEFAULT 1`.
         let piece = match self.servers.target.product {
             Product::MariaDb => Some(piece.clone()),
             Product::MySql | Product::TiDb if self.servers.leaves_mariadb() => {
@@ -257,11 +262,14 @@ impl Translator {
         let piece = without_version_comments(&piece, self.servers.target.product)?;
         let (after, keys) = piece.table_def_after(subject.before, subject.schema).unzip();
         let (mut keys, mut before) = (ImplicitKeys::new(keys.unwrap_or_default()), subject.before.cloned());
+        // The source silently drops a foreign key's implicit index when another replaces it. TiDB does not, so the old
+        // index is renamed first if its name is reused.
         let temporary_renames = match (&mut before, &after) {
             (Some(before), Some(after)) if self.servers.is_to_tidb() => keys.free_names(before, after),
             _ => Vec::new(),
         };
         let ddl = self.source_ddl(&piece, before.as_ref(), after.as_ref());
+        // Columns that the target stores in another type or charset, and would therefore convert differently.
         let converted = ConvertedColumns::new(ddl);
         let rebuild = |conversions: &Conversions| {
             Rebuild::new(&piece, subject, after.as_ref(), conversions, |create| {
@@ -276,7 +284,8 @@ impl Translator {
         let doubts: Vec<Doubt> = ValueCheck::new(ddl).doubt().into_iter().chain(doubts).collect();
         let (texts, last_doubt) = match planned {
             Ok(texts) => (texts, converted.conversion_check()),
-            // The rebuild, too, may only be offered for values that have passed their check.
+            // The ALTER cannot run, but a rebuild is only correct if the doubts find nothing. So run them first, and
+            // then a query that always fails and offers the rebuild.
             Err(Refusal::Unsupported(reason)) if converting.is_possible() && !doubts.is_empty() => {
                 (Vec::new(), Some(Doubt { reason, stops_if: StopsIf::Always }))
             }
@@ -288,14 +297,16 @@ impl Translator {
             piece.sibling(text).map(|piece| Step { n_fallbacks: *n_fallbacks, ..Step::of(piece) })
         };
         let changes = self.with_unnamed_checks(texts.iter().map(step).collect::<Result<_, _>>()?);
-        // An operator's statements have no fallback.
+        // `binlog replace` runs every statement that it is given, so offer the fallbacks without the attempts before
+        // them. `OwnResults` predicts whether the target could run them with its own conversions.
         let offered = changes.iter().filter(|step| step.n_fallbacks == 0).map(|step| &step.piece);
         let advice = if OwnResults::new(ddl).can_be_offered() {
             copy_again::advice_or_accept(&piece, offered)
         } else {
             copy_again::advice(&piece)
         };
-        // A check that is ignored leaves it to the ALTER to fail.
+        // For a repairable table a failed doubt may be ignored. Strict mode may then reject the ALTER itself, which
+        // should report the same reason and advice.
         let of_values = doubts.first().filter(|_| is_repairable && OwnResults::new(ddl).may_be_rejected());
         let of_values =
             of_values.map(|it| Unsupported { advice: advice.clone(), own_errors: &VALUE_REFUSED, ..it.reason.clone() });
@@ -311,14 +322,16 @@ impl Translator {
         if let Some(Doubt { reason, stops_if }) = last_doubt {
             check(stops_if, converting.offer(reason))?;
         }
-        // The values have passed all checks, so none needs an expression.
+        // A rebuild that is offered from here on can copy columns unconverted, because all doubts have passed.
         let mut rebuild = rebuild(&Conversions::new());
+        // Unless a DELETE step emulates ALTER IGNORE, the target may fail on rows that the source deleted.
         let has_deleted = changes.iter().any(|step| step.piece.statement().written_table().is_some());
         let of_rows = Duplicates::new(ddl).refused_by_ignore().filter(|_| !has_deleted).or(of_values);
         for step in changes {
             let in_tidb =
                 || self.servers.is_to_tidb().then(|| rebuild.offer(Unsupported::in_tidb(&step.piece, subject.before)));
             let if_unsupported = of_rows.clone().or_else(in_tidb);
+            // Track column renames, so that the rebuild offered at a later step uses the names that exist by then.
             if step.n_fallbacks == 0 {
                 rebuild.follow(&step.piece);
             }

@@ -24,6 +24,7 @@ pub(super) fn kind(name: &str, def: &ColumnDef, position: &ColumnPosition, befor
     if def.primary || def.unique || def.references.is_some() {
         return E::AlterTable;
     }
+    // `resolve` applies the table's charset, which decides, for example, the actual type of `TEXT(100)`.
     let Ok(new) = table.resolve(def) else { return E::ModifyColumn };
     if let Some(kind) = type_change::kind(old, &new) {
         return kind;

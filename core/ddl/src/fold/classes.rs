@@ -13,8 +13,7 @@
 use std::sync::OnceLock;
 
 static DATA: &[u8] = include_bytes!("classes.bin");
-/// More than the number of tables. The test that compares the data with the servers would otherwise not find the last
-/// ones.
+/// An upper bound for the number of tables in `classes.bin`. If it is too low, the test against real servers fails.
 const MAX_TABLES: usize = 256;
 static TABLES: [OnceLock<Option<Classes>>; MAX_TABLES] = [const { OnceLock::new() }; MAX_TABLES];
 
@@ -106,6 +105,8 @@ impl Classes {
         }
     }
 
+    /// Decodes one table. The file has a count and then the length-prefixed tables. Each table starts with the index of
+    /// a base table that it amends and with its `outside` class, both stored plus one, so that 0 means none.
     fn unpack(index: usize) -> Option<Self> {
         let mut bytes = ClassFileReader(DATA);
         let n_tables = bytes.number()? as usize;
@@ -168,6 +169,7 @@ fn jamo(syllable: u32) -> Vec<u32> {
     if tail == 0x11A7 { vec![lead, vowel] } else { vec![lead, vowel, tail] }
 }
 
+/// A reader positioned after the tables, at the list that maps collation names to table indexes.
 fn names() -> Option<ClassFileReader<'static>> {
     let mut bytes = ClassFileReader(DATA);
     for _ in 0..bytes.number()? {
@@ -200,6 +202,7 @@ impl<'a> ClassFileReader<'a> {
         None
     }
 
+    /// Reads a zigzag-encoded signed integer.
     fn signed(&mut self) -> Option<i32> {
         let number = self.number()?;
         Some((number >> 1) as i32 ^ -((number & 1) as i32))

@@ -24,10 +24,13 @@ pub struct CharsetDefaults {
     pub utf8mb4: Option<String>,
 }
 
-/// A collation in another clause, which the table option CHARSET does not replace by the charset's default.
+/// The table option CHARSET normally selects the charset's default collation. This says which other clause of the
+/// statement supplies the collation instead.
 #[derive(Clone, Copy)]
 enum KeptCollation<'a> {
+    /// `COLLATE utf8mb4_bin, CHARSET utf8mb4`.
     OfOption,
+    /// `CONVERT TO CHARACTER SET utf8mb4 COLLATE utf8mb4_bin, CHARSET utf8mb4`, with that collation.
     OfConversion(&'a str),
 }
 
@@ -42,6 +45,8 @@ impl Piece {
         let clauses = CharsetClauses::of(self);
         let options = clauses.charset_options();
         let kept = clauses.kept_collation().filter(|_| !self.names_schema_charset());
+        // Add the source's default collation to each `CHARSET utf8mb4` without one, except to a table option that gets
+        // its collation from another clause.
         if let Some(collation) = &defaults.utf8mb4 {
             let is_option = |token: &Token| options.binary_search_by_key(&token.span.start, |it| it.span.start).is_ok();
             let bare = bare_utf8mb4(source).filter(|token| kept.is_none() || !is_option(token));
@@ -192,6 +197,7 @@ impl<'a> CharsetClauses<'a> {
     }
 }
 
+/// The edit that appends `text` to a token.
 fn added(source: &TokenizedText, token: &Token, text: &str) -> (Span, String) {
     (token.span, format!("{}{text}", source.raw(token)))
 }

@@ -81,8 +81,8 @@ impl Piece {
         Ok(pieces(&self.edited(&edits), &self.statement.source.context, "")?.pop())
     }
 
-    /// Rewrites an ALTER of `own` for `other`, which has the same foreign keys under different names. `None` if the
-    /// ALTER drops no foreign key whose name differs.
+    /// Rewrites an ALTER of `own` for `other`, which has the same foreign keys under different names: a shard's `DROP
+    /// FOREIGN KEY t1_ibfk_1` may have to drop `t_ibfk_1` in the merged table. `None` if no name differs.
     pub fn with_foreign_keys_of(&self, own: &Table, other: &Table) -> Option<String> {
         let edit = |clause: &AlterClause| {
             let (Change::DropForeignKey { name } | Change::DropConstraint { name }) = &clause.change else {
@@ -102,8 +102,8 @@ impl Piece {
         (!edits.is_empty()).then(|| self.edited(&edits))
     }
 
-    /// The number of foreign keys that the statement defines; 0 if the statement or `before` reveals the storage
-    /// engine.
+    /// The number of foreign keys that the statement defines and that the source may have ignored, because the storage
+    /// engine is unknown. 0 if the statement or `before` names the engine, or the table has foreign keys.
     pub fn n_keys_without_engine(&self, before: Option<&Table>) -> usize {
         let found = Definitions::of(&self.statement.body, before);
         let is_shown = found.engine.is_some() || before.is_some_and(|table| !table.foreign_keys.is_empty());
@@ -127,12 +127,14 @@ impl Piece {
         let mut removed = Vec::new();
         let nothing = |run: Range<usize>| run.map(|at| (at, String::new()));
         if found.engine.map_or(unnamed, ForeignKeyFate::in_engine) == ForeignKeyFate::Kept {
+            // InnoDB keeps the foreign key. Only remove `b` from `CONSTRAINT a FOREIGN KEY b (…)`.
             for (_, run, _) in found.keys.iter().filter(|_| matches!(self.statement.body, Body::AlterTable(_))) {
                 let Some(at) = run.clone().find(|at| is(*at, "FOREIGN")) else { continue };
                 let has_both_names = is(at.saturating_sub(2), "CONSTRAINT") && is(at + 3, "(") && !is(at + 2, "(");
                 new.extend(nothing(at + 2..at + 3).filter(|_| has_both_names));
             }
         } else {
+            // Other engines: remove each foreign key, or replace it with the index that the source created for it.
             new.extend(found.attributes.iter().filter(|run| is(run.start, "REFERENCES")).cloned().flat_map(nothing));
             for (key, run, may_go) in &found.keys {
                 let has_index = found.has_index(key);

@@ -59,6 +59,7 @@ impl Piece {
         };
         let guards = alter.clauses.iter().filter(|it| !may_drop_check(it)).filter_map(|clause| rest.guard(clause));
         let mut edits: Vec<(Span, String)> = guards.map(|span| (span, String::new())).collect();
+        // In `ADD IF NOT EXISTS (a INT, b INT)`, remove the columns that already exist.
         let listed = alter.clauses.iter().flat_map(|clause| match &clause.change {
             Change::AddList { if_not_exists: true, elements } => elements.as_slice(),
             _ => &[],

@@ -47,7 +47,8 @@ impl Piece {
                 let altered = before.and_then(|table| table.altered(&changes, setting).ok());
                 let columns = alter.clauses.iter().filter_map(|clause| match &clause.change {
                     Change::AddColumn { def, .. } => Some(def.as_ref()),
-                    // Such a column may be in the primary key, where NULL is an error.
+                    // Without the table's definition, leave the column as written: it may be in the primary key, where
+                    // an added NULL would be an error.
                     Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. } => {
                         altered.is_some().then_some(def.as_ref())
                     }
@@ -73,7 +74,8 @@ impl Piece {
     }
 }
 
-/// The attributes to add after the column's type; `None` when the definition is complete.
+/// The attributes to add after the column's type; `None` when the definition is complete. `after` is the table after
+/// the statement, which shows the primary key and the first TIMESTAMP column.
 fn attributes(def: &ColumnDef, rule: Timestamps, after: Option<&Table>) -> Option<String> {
     let column = &def.column;
     let DataType::Timestamp { fsp } = column.data_type else { return None };

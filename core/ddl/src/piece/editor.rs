@@ -147,6 +147,7 @@ impl<'a> Editor<'a> {
         }
     }
 
+    /// The original text between a token and its predecessor; one space if it has a delimiter of a version comment.
     fn gap_before(&self, at: usize) -> &'a str {
         let Some([before, token]) = self.source.lexed.tokens.get(at.saturating_sub(1)..=at) else { return "" };
         let gap = self.source.text.get(before.span.end..token.span.start).unwrap_or_default();

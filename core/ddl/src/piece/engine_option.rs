@@ -42,6 +42,7 @@ pub(crate) fn edits(statement: &Statement) -> Vec<(Span, String)> {
             edits.push((value.span, "InnoDB".to_owned()));
             is_replaced = true;
         }
+        // Options of MyISAM and Aria. They are overwritten instead of removed, so that no comma is left dangling.
         let is_theirs = match word(source, token).as_str() {
             "ROW_FORMAT" => matches!(text.as_str(), "FIXED" | "PAGE"),
             "PAGE_CHECKSUM" | "TRANSACTIONAL" => true,

@@ -122,8 +122,9 @@ fn head(alter: &AlterTable, subject: &TableName) -> String {
 }
 
 impl Piece {
-    /// Applies an event filter. `keeps` is called once for each group of inseparable clauses, and the accepted clauses
-    /// stay in one statement. `None` if everything is filtered out.
+    /// Applies the task's event filter, which may reduce `ADD a INT, DROP b` to `ADD a INT`. `keeps` gets the event
+    /// kinds, such as `drop column`, of each group of inseparable clauses; they depend on the table's definition
+    /// `before` the statement. `None` if everything is filtered out.
     ///
     /// # Errors
     /// Those of the filter, and as [`parse`].
@@ -168,7 +169,8 @@ struct Split<'a> {
 }
 
 impl Split<'_> {
-    /// Replacements of all table names, and others, in text order.
+    /// The byte-range replacements that qualify all table and sequence names and resolve `sql_mode=ORACLE` types,
+    /// merged in text order with `more`. An edit in `more` overrides the one for the same table name.
     fn edits(&self, more: &[(Span, String)]) -> Vec<(Span, String)> {
         let mut edits: Vec<(Span, String)> = more.to_vec();
         edits.extend(oracle_types::edits(self.statement));
@@ -185,6 +187,7 @@ impl Split<'_> {
         edits
     }
 
+    /// The statement's text with all edits applied, and without surrounding semicolons.
     fn whole(&self, more: &[(Span, String)]) -> String {
         let source = &self.statement.source;
         let n_tokens = source.lexed.tokens.iter().rev().skip_while(|t| source.raw(t) == ";").count();
@@ -212,6 +215,7 @@ impl Split<'_> {
             return Err(Error::NoSchema { name: "DATABASE".to_owned() });
         }
         let quoted = quote_identifier(&name);
+        // ALTER DATABASE may omit the name. It is then inserted directly before the first option.
         let space = if database.name.is_none() { " " } else { "" };
         Ok(match self.statement.kind {
             StatementKind::DropDatabase => vec![format!("DROP DATABASE IF EXISTS {quoted}")],
@@ -235,6 +239,7 @@ impl Split<'_> {
             edits.push((position.span, format!("IF NOT EXISTS {name}")));
         }
         let tokens = &self.statement.source.lexed.tokens;
+        // Remove the START TRANSACTION that MySQL appends when it logs CREATE TABLE … SELECT.
         if let Some([first, .., last]) = create.start_transaction.clone().and_then(|run| tokens.get(run)) {
             edits.push((Span { start: first.span.start, end: last.span.end }, String::new()));
         }

@@ -30,7 +30,7 @@ impl Piece {
             Body::AlterTable(alter) => {
                 alter.clauses.iter().map(|clause| of_change(&clause.change)).max().unwrap_or(ZoneUse::Nothing)
             }
-            // Partition bounds may be timestamps.
+            // `tail` is the unparsed text after the columns. It includes partition bounds, which may be timestamps.
             Body::CreateTable(create) if !create.tail.is_empty() => ZoneUse::AnyTimestamp,
             Body::CreateTable(create) => {
                 let has_timestamp_value = create.elements.iter().any(|element| match element {

@@ -125,6 +125,7 @@ pub enum Change {
     },
     Options(Vec<TableOption>),
     Partition(PartitionChange),
+    /// TiDB's `TTL = …` or `REMOVE TTL`.
     Ttl {
         remove: bool,
     },
@@ -186,6 +187,7 @@ impl Parser<'_> {
                 continue;
             }
             let start = self.at;
+            // `if_exists` and `if_not_exists` record their tokens in `guard`, even where their result is unused.
             self.guard = None;
             let change = self.change()?;
             if self.at == start {
@@ -268,6 +270,7 @@ impl Parser<'_> {
                 self.at += 1;
                 Ok(Change::Inert)
             }
+            // TiDB's SET TIFLASH REPLICA, whose label list may contain commas.
             "SET" => {
                 while !self.ended() && !self.is_symbol(0, ';') {
                     self.skip_one()?;
@@ -438,6 +441,8 @@ impl Parser<'_> {
         self.token(n).is_none() || self.is_symbol(n, ',') || self.is_symbol(n, '.')
     }
 
+    /// Parses CONVERT TO CHARACTER SET, and MariaDB's conversions between a table and a partition. The other table of
+    /// those is recorded like that of an EXCHANGE PARTITION.
     fn convert(&mut self) -> Result<Change, Error> {
         self.at += 1;
         if self.take(&["TABLE"]) {

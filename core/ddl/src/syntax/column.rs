@@ -29,6 +29,7 @@ pub struct ColumnDef {
     pub explicit_null: bool,
     /// Whether the definition has `DEFAULT NULL`, which [`Column::default`] does not distinguish from no default.
     pub default_null: bool,
+    /// Which kind of inline CHECK it has, if any.
     pub(crate) checks: Checks,
     /// The last token of its type.
     pub(crate) type_end: Span,
@@ -38,9 +39,11 @@ pub struct ColumnDef {
     pub attribute_runs: Vec<Range<usize>>,
 }
 
-/// Our own keyword in stored table definitions for a column that the target may lack, see [`Column::left_out`].
+/// DM's own keyword in stored table definitions for [`Column::left_out`]: the target may lack the column, because an
+/// operator skipped or replaced its ADD COLUMN.
 pub(crate) const LEFT_OUT: &str = "DM_LEFT_OUT";
-/// Our own keyword in stored table definitions for [`Column::charset_guessed`].
+/// DM's own keyword in stored table definitions for [`Column::charset_guessed`]: the column's charset at that binlog
+/// position could not be determined.
 pub(crate) const CHARSET_GUESSED: &str = "DM_CHARSET_GUESSED";
 
 /// Words that end a DEFAULT or ON UPDATE value that is not in parentheses.
@@ -222,7 +225,7 @@ impl Parser<'_> {
             let start = self.at;
             let is_json = self.is_word(2, "JSON_VALID") && def.column.data_type == DataType::LongText;
             self.check()?;
-            // `CHECK (json_valid(name))` has seven tokens.
+            // MariaDB shows a JSON column as LONGTEXT with exactly `CHECK (json_valid(name))`, which has seven tokens.
             def.checks = def.checks.max(if is_json && self.at == start + 7 { Checks::Json } else { Checks::Any });
         } else if self.take_any(&["VISIBLE", "SIGNED", "COMPRESSED", "NOT SECONDARY"])
             || self.take(&["NOT", "SECONDARY"])
@@ -266,7 +269,8 @@ impl Parser<'_> {
         Ok(self.source.portable_slice(start..self.at))
     }
 
-    /// Notes the sequences in the expression from the token `start` to here.
+    /// Records the sequences, as in `NEXTVAL(s)`, between the token `start` and here, so that their names can be
+    /// qualified and routed like table names.
     fn note_sequences(&mut self, start: usize) {
         let mut scan = Parser::new(self.source);
         for at in start..self.at {
@@ -280,6 +284,7 @@ impl Parser<'_> {
     }
 
     fn generated(&mut self, def: &mut ColumnDef) -> Result<(), Error> {
+        // The period columns of a system-versioned table in MariaDB.
         if self.is_word(0, "ROW") && self.is_any(1, &["START", "END"]) {
             let expression = format!("ROW {}", self.raw(1).to_ascii_uppercase());
             self.at += 2;

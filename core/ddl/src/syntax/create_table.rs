@@ -91,6 +91,7 @@ impl Parser<'_> {
         Ok(())
     }
 
+    /// Whether the query of a CREATE TABLE … SELECT starts `ahead` tokens from here, possibly in parentheses.
     fn at_query(&self, ahead: usize) -> bool {
         // MySQL 5.7 has `(PARTITION BY … SELECT …)`.
         if self.is_symbol(0, '(') && self.is_word(1, "PARTITION") && self.is_word(2, "BY") {

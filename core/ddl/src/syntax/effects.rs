@@ -114,6 +114,7 @@ impl Statement {
             // A logged statement has changed something, so an empty result means that the scan missed it.
             return parser.effects(schema).filter(|effects| !effects.is_empty());
         }
+        // Skip the column definitions of CREATE TABLE … SELECT; only its query can call a routine.
         while !parser.ended() && !parser.is_any(0, &["SELECT", "VALUES"]) {
             parser.at += 1;
         }
@@ -176,6 +177,7 @@ impl Parser<'_> {
                 }
             } else if self.at_verb("UPDATE") {
                 write(&self.updated_tables(schema)?, Operation::Update);
+                // Rescan the statement's tokens for function calls.
                 self.at = start + 1;
             } else if self.at_verb("DELETE") {
                 write(&self.deleted_tables(schema)?, Operation::Delete);
@@ -197,7 +199,8 @@ impl Parser<'_> {
         previous.is_some_and(|token| texts.iter().any(|text| self.source.raw(token).eq_ignore_ascii_case(text)))
     }
 
-    /// False for a name, a string function, the event of a trigger, ON UPDATE and OR REPLACE.
+    /// Whether `verb` starts a statement here. False in `t.update`, `REPLACE(s, …)`, `BEFORE INSERT ON`, `ON UPDATE`
+    /// and `OR REPLACE`.
     fn at_verb(&self, verb: &str) -> bool {
         self.is_word(0, verb)
             && !self.follows(&[".", "@", "ON", "OR"])
@@ -229,6 +232,8 @@ impl Parser<'_> {
         self.qualified_name(schema)
     }
 
+    /// The tables whose columns an UPDATE assigns: only `a` in `UPDATE a JOIN b SET a.x = b.x`. Empty for `SELECT … FOR
+    /// UPDATE`.
     fn updated_tables(&mut self, schema: &str) -> Option<Vec<TableName>> {
         let may_be_lock = self.follows(&["FOR"]);
         self.skip_verb();
@@ -246,6 +251,7 @@ impl Parser<'_> {
         }
     }
 
+    /// The tables that lose rows: `a` in `DELETE FROM a`, `DELETE a FROM a JOIN b` and `DELETE FROM a USING a JOIN b`.
     fn deleted_tables(&mut self, schema: &str) -> Option<Vec<TableName>> {
         self.skip_verb();
         while self.take_any(&["QUICK", "LOW_PRIORITY", "IGNORE"]) {}

@@ -78,6 +78,7 @@ impl Parser<'_> {
             }
             let mut key = self.references(TableRole::ForeignKeyParent)?;
             (key.columns, key.if_not_exists) = (columns, if_not_exists);
+            // In `FOREIGN KEY k (a)` without a constraint name, `k` names the index, and in MariaDB the constraint too.
             key.index_name = own.clone().filter(|_| symbol.is_none());
             key.name = symbol.or(own.filter(|_| self.source.context.flavor == Flavor::MariaDb));
             return Ok(Constraint::ForeignKey(key));
@@ -117,6 +118,7 @@ impl Parser<'_> {
     fn index_rest(&mut self, kind: IndexKind) -> Result<IndexDef, Error> {
         let if_not_exists = self.if_not_exists();
         let mut name = String::new();
+        // TYPE is not reserved: it is the index name in `KEY type (a)`, but a keyword in `KEY TYPE BTREE (a)`.
         let at_type =
             self.is_any(0, &["USING", "TYPE"]) && !self.is_symbol(1, '(') && !self.is_any(1, &["USING", "TYPE"]);
         if !self.is_symbol(0, '(') && !at_type {

@@ -127,6 +127,7 @@ struct Lexer<'a> {
     at: usize,
     context: &'a ParseContext,
     out: Lexed,
+    /// The executable comment that is being read, as an index into `out.comments`.
     open: Option<u32>,
 }
 
@@ -218,6 +219,7 @@ impl Lexer<'_> {
             .is_some_and(|t| t.span.end == self.at && matches!(t.kind, TokenKind::Word | TokenKind::QuotedName))
     }
 
+    /// Reads a number, or an identifier that starts with digits, such as `1st` or the `2` in `db.2`.
     fn number_or_word(&mut self) {
         let start = self.at;
         let after_dot = self.out.tokens.last().is_some_and(|t| t.kind == TokenKind::Symbol('.') && t.span.end == start);
@@ -267,7 +269,8 @@ impl Lexer<'_> {
         }
     }
 
-    /// MariaDB's `[name]`. No target is put in this mode, so it is a symbol for the parser; its contents are never SQL.
+    /// Reads MariaDB's `[name]` under `sql_mode=MSSQL`. Target sessions never have this mode, so the whole name becomes
+    /// one symbol token: the parser neither accepts it as a name nor reads its contents as SQL.
     fn bracketed_name(&mut self) -> Result<(), Error> {
         let start = self.at;
         loop {
@@ -425,7 +428,8 @@ pub fn unquote_name(raw: &str) -> String {
     inner.replace(&format!("{quote}{quote}"), &quote.to_string())
 }
 
-/// A quoted token for the default `sql_mode`. In every other mode it still ends at the same quote.
+/// Rewrites a quoted token from `sql_mode` to the default mode. Escaped quotes become doubled quotes, so the token ends
+/// at the same place with and without NO_BACKSLASH_ESCAPES.
 pub(crate) fn requoted(raw: &str, kind: TokenKind, sql_mode: SqlMode) -> String {
     if kind == TokenKind::QuotedName {
         return dm_model::name::quote_identifier(&unquote_name(raw));

@@ -32,8 +32,9 @@ impl TokenizedText {
         self.slice_with(run, &[])
     }
 
-    /// As [`slice`](Self::slice), for text that a table definition keeps. Such text is printed into statements of other
-    /// sessions, where the contents of a string must not become SQL.
+    /// As [`slice`](Self::slice), for text that a table definition keeps, such as a default. That text may later run
+    /// under another `sql_mode`, so `'a\'b'` is rewritten to `'a''b'`: with NO_BACKSLASH_ESCAPES, the string would
+    /// otherwise end early.
     pub(crate) fn portable_slice(&self, run: Range<usize>) -> String {
         let tokens = self.lexed.tokens.get(run.clone()).unwrap_or_default().iter();
         let edits: Vec<(Span, String)> = tokens
@@ -89,6 +90,7 @@ impl TokenizedText {
 
 pub(crate) struct Parser<'a> {
     pub(crate) source: &'a TokenizedText,
+    /// The index of the next token. The `ahead` parameters are relative to it.
     pub(crate) at: usize,
     pub(crate) tables: Vec<TableRef>,
     pub(crate) sequences: Vec<TableRef>,

@@ -32,7 +32,8 @@ struct Conversion {
 impl Table {
     /// The table after all of one statement's changes, still under its old name.
     pub(crate) fn altered(&self, changes: &[&Change], setting: Setting<'_>) -> Result<Self, Unknown> {
-        // The foreign key may be known under another name. The table's other keys do not depend on that.
+        // The source has dropped a foreign key that this definition may have under another name, so it is unknown which
+        // remain. `altered_with_keys` tolerates that, because the indexes are the same either way.
         if changes.iter().any(|it| matches!(it, Change::DropForeignKey { name } if self.foreign_key(name).is_none())) {
             return Err(Unknown);
         }

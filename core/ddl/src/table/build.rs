@@ -49,6 +49,7 @@ impl Table {
         Ok(table)
     }
 
+    /// Collects the statement's indexes and foreign keys. Finishing the result names them as a server would.
     fn new_keys<'a>(&'a mut self, create: &CreateTable, name: &'a TableName) -> NewKeys<'a> {
         let mut keys = NewKeys::new(self, name, &[]);
         for element in &create.elements {
@@ -83,7 +84,8 @@ impl Table {
         }
     }
 
-    /// The column with everything that depends on the table's charset.
+    /// The column as the server stores it in this table. The effective charset determines the type of `TEXT(n)` and the
+    /// collation for the BINARY attribute, and the charset `binary` turns text types into binary ones.
     ///
     /// # Errors
     /// The column's effective definition cannot be determined.

@@ -115,6 +115,7 @@ fn differ(one: Option<&str>, other: Option<&str>) -> bool {
     one.zip(other).is_some_and(|(one, other)| plain(one) != plain(other))
 }
 
+/// The column's default in a canonical spelling, so that `1.5` equals `'1.50'`.
 fn default(column: &Column) -> Option<String> {
     let text = column.default.as_deref().filter(|text| !text.eq_ignore_ascii_case("NULL"))?;
     let value = match text.strip_prefix('\'').and_then(|text| text.strip_suffix('\'')) {

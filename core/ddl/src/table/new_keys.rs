@@ -31,6 +31,7 @@ pub struct AddedForeignKey {
 pub(super) struct NewKeys<'a> {
     pub(super) table: &'a mut Table,
     table_name: &'a TableName,
+    /// How many of the table's indexes existed before the statement. They come first.
     n_old: usize,
     /// The highest `n` so far in generated names of the form `<table>_ibfk_<n>`.
     last_number: u32,
@@ -88,7 +89,8 @@ impl<'a> NewKeys<'a> {
         self.table.foreign_keys.push(key);
     }
 
-    /// Only names the keys. No key is added for a foreign key, and none is dropped.
+    /// Finishes a table from SHOW CREATE TABLE, which already lists every index. Discards the implicit indexes that
+    /// `add_foreign_key` has added, and names the rest.
     pub(super) fn finish_as_shown(self) {
         let is_shown = |at: &usize| self.foreign_keys.iter().all(|(_, position)| position != at);
         for (_, mut index) in
@@ -140,7 +142,8 @@ fn is_dropped(all: &[Index], at: usize, n_old: usize) -> bool {
         let counts = idx > at || (idx < at && other.kind != IndexKind::Fulltext);
         counts && other.begins_with(key) && (!other.implicit || other.parts.len() > key.parts.len() || idx > at)
     };
-    // If the server has given the name of an old key to a new one, the old one was implicit.
+    // SHOW CREATE TABLE does not mark implicit indexes. But if the source accepted `ADD KEY k (a, b)` while `k (a)`
+    // existed, the old `k` must have been implicit.
     let takes_name =
         |idx: usize| all[idx].name.eq_ignore_ascii_case(&key.name) && all[idx] != *key && !is_dropped(all, idx, n_old);
     let was_implicit = || at < n_old && key.kind == IndexKind::Key && (n_old..all.len()).any(takes_name);

@@ -65,7 +65,7 @@ pub fn plain_words(text: &str, sql_mode: SqlMode) -> Vec<String> {
     without_parentheses(words.filter(|word| !["_utf8", "_utf8mb3", "_utf8mb4"].contains(&word.as_str())).collect())
 }
 
-/// `None` where the literal has no other spelling.
+/// The canonical spelling of a literal for this type, such as `1.5` for `'1.50'`. `None` to keep it as written.
 fn constant(literal: &str, data_type: &DataType) -> Option<String> {
     let text = literal.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\''));
     match data_type {
@@ -102,6 +102,7 @@ fn without_trailing_zeros(text: &str) -> &str {
 /// MySQL prints every operation in parentheses. A pair is removed if all operators in it bind more tightly than its
 /// neighbours.
 fn without_parentheses(words: Vec<String>) -> Vec<String> {
+    // A neighbour's precedence. Function names and unranked operators get the maximum, so their parentheses stay.
     let outside = |word: Option<&String>| match word.map(String::as_str) {
         None | Some("(" | ")" | "," | "when" | "then" | "else" | "end") => 0,
         Some(word) => precedence(word).filter(|it| *it > UNKNOWN).unwrap_or(u8::MAX),
@@ -128,6 +129,7 @@ fn without_parentheses(words: Vec<String>) -> Vec<String> {
     words.into_iter().zip(is_kept).filter_map(|(word, is_kept)| is_kept.then_some(word)).collect()
 }
 
+/// The precedence of operators that are not ranked here.
 const UNKNOWN: u8 = 1;
 const COMPARISON: u8 = 4;
 

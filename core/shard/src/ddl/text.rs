@@ -40,7 +40,8 @@ pub(crate) struct Text {
     /// Why the DDL is wrong for a merged table even if all shards run it.
     pub(super) danger: Option<&'static str>,
     statement_idx: usize,
-    /// Several statements change one column, and the steps between them may change values.
+    /// Several statements change one column. `MODIFY c INT` followed by `MODIFY c DECIMAL(9,2)` rounds its values,
+    /// which the final definition does not show.
     has_steps: bool,
 }
 
@@ -77,6 +78,7 @@ impl Text {
         words.join(" ")
     }
 
+    /// Records one operation. It is opaque if its effect on a table definition cannot be computed (`is_modelled`).
     fn piece(&mut self, target: &TableName, piece: &Piece) {
         if piece.tables().any(|(role, name)| role != TableRole::ForeignKeyParent && name != *target) {
             self.refuse(piece.text(), "it also changes another table");
@@ -133,13 +135,15 @@ impl Text {
                 self.add_opaque(&sql);
             }
             Change::Partition(PartitionChange::Exchange { .. }) => self.refuse(&sql, "it also changes another table"),
+            // DISCARD or IMPORT TABLESPACE. `Inert` clauses leave the table definition unchanged.
             Change::Inert | Change::Partition(PartitionChange::Other) if self.plain(&sql).ends_with(" tablespace") => {
                 self.refuse(&sql, "it would replace or remove the rows of all shards");
             }
             Change::Options(options) if options.iter().any(|it| matches!(it, TableOption::Other(_))) => {
                 self.add_opaque(&sql)
             }
-            // The table definitions show these, or they are the maintenance of one shard.
+            // Nothing to record: comparing the definitions reveals these changes, or they change nothing, like
+            // `ALGORITHM=INPLACE` and REBUILD PARTITION.
             Change::DropIndex { .. }
             | Change::DropPrimaryKey
             | Change::IndexVisibility { .. }
@@ -154,7 +158,7 @@ impl Text {
             | Change::Partition(_)
             | Change::Ttl { .. }
             | Change::NotModelled => self.add_opaque(&sql),
-            // The collation may be the default of each source.
+            // Omit the collation: sources may have different defaults, and their DDLs must still compare as equal.
             Change::ConvertCharset { charset, .. } => {
                 self.add_opaque(&format!("convert to {}", charset.as_deref().unwrap_or("default")));
             }
@@ -202,6 +206,7 @@ impl Text {
         self.opaque.insert(self.plain(sql));
     }
 
+    /// Marks the DDL as one that waits for an operator, who is shown `danger` as the reason.
     fn refuse(&mut self, sql: &str, danger: &'static str) {
         self.add_opaque(sql);
         self.danger = Some(danger);

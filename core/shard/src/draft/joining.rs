@@ -28,6 +28,7 @@ impl<'a> Draft<'a> {
         let (mut tables, mut positions) = (Vec::new(), BTreeMap::new());
         for &(id, table) in shards.values() {
             positions.entry(id).or_insert_with(|| {
+                // The target may lack a `left_out` column, because its ADD COLUMN was skipped or replaced.
                 let columns = table.columns.iter().filter(|it| !it.left_out).cloned().collect();
                 tables.push(Table { columns, ..table.clone() });
                 tables.len() - 1
@@ -43,6 +44,7 @@ impl<'a> Draft<'a> {
                 let fits = element.join(&draft.current(element), definition).is_some();
                 let rollout = draft.open(element);
                 rollout.announce(shard, definition, None);
+                // Make `dmctl shard-ddl-lock` show the conflict, although no DDL caused it.
                 if !fits {
                     rollout.shown = Some((Vec::new(), definition.clone()));
                 }
@@ -72,12 +74,15 @@ impl<'a> Draft<'a> {
             next.open(element);
             let current = self.current(element);
             let needed = element.join(&current, definition).unwrap_or_else(|| definition.clone());
+            // The column's default must not change while shards that lack the column rely on it.
             next.check_filler(element, &needed, authority)?;
             element.set(&mut next.record.table_def, needed, table);
         }
         for rollout in &mut next.record.history.rollouts {
             for waiter in cohort.waiters() {
                 let (shard, (_, table)) = (&waiter.ticket.shard, waiter.after);
+                // A shard that is copied again may have left values in a column that it no longer has.
+                // `announce_actual` records that too.
                 if waiter.has_written {
                     rollout.announce_actual(shard, table);
                 } else {
@@ -125,10 +130,13 @@ impl<'a> Draft<'a> {
         }
         let mut added =
             differences.iter().filter_map(|(_, own)| own.as_column()).filter(|it| merged.column(&it.name).is_none());
+        // Only lacking columns is fine. Lacking one and having another suggests a RENAME COLUMN.
         if let Some(lacked) = merged.columns.iter().find(|it| table.column(&it.name).is_none()) {
             let (added, lacked) = (ElementKey::column(&added.next()?.name), ElementKey::column(&lacked.name));
             return Some(format!("it has {added} and lacks {lacked}, which may be one column under two names"));
         }
+        // ADD COLUMN cannot be generated if the definition omits details, such as the digits of FLOAT(7,2), or if the
+        // other shards' rows would get no constant value (`filler`).
         let unknown = added.find(|it| column::has_hidden_details(it) || column::filler(it).is_none())?;
         Some(format!("the target can get {} only from the DDL of another shard", ElementKey::column(&unknown.name)))
     }

@@ -30,6 +30,7 @@ impl<'a> Draft<'a> {
         // Record the new definitions. A *class* is the part of the cohort with identical SQL and table definitions.
         let mut next = self.clone();
         let mut changed = Vec::new();
+        // For each element: whether its change concerns the target. Decided once, by the first class that changes it.
         let mut is_known = BTreeMap::new();
         for class in &cohort.classes {
             let (_, after) = class.waiters[0].after;
@@ -99,6 +100,8 @@ impl<'a> Draft<'a> {
         if column::filler(old) == column::filler(new) {
             return Ok(());
         }
+        // `filled` are the shards that lack the column. If an operator overrides the check, their rows no longer match
+        // the default, so they are marked `stale`.
         let filled = shards_of(&rollout.parties(&self.writers), |it| it.is_filled);
         if filled.is_empty() || authority == DdlAuthority::ByHand {
             self.open(element).stale.extend(filled);
@@ -128,8 +131,9 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// Adds to the record an element that the shards got without the lock, assuming that an operator has added it to
-    /// the target. If not, the target refuses the statement. Returns whether the change concerns the target.
+    /// Handles a DDL on an element that the lock's record lacks or has in a conflicting form, such as `MODIFY c` after
+    /// a filtered `ADD c`. Assumes that an operator has made the earlier change in the target, and updates the record;
+    /// if not, the target refuses the statement. Returns whether the change concerns the target.
     fn adopt(&mut self, class: &ShardClass<'_>, change: &ElementChange) -> bool {
         let ElementChange { element, before, after, .. } = change;
         let current = self.current(element);
@@ -144,6 +148,7 @@ impl<'a> Draft<'a> {
             element.set(&mut self.record.table_def, before.clone(), class.waiters[0].after.1);
             return true;
         }
+        // Dropping what the target does not have needs no change.
         !after.is_absent() || !current.is_absent()
     }
 
@@ -151,9 +156,11 @@ impl<'a> Draft<'a> {
     /// old values remain in the target.
     fn announce(&mut self, cohort: &Cohort<'_>, class: &ShardClass<'_>, change: &ElementChange) {
         let rollout = self.open(&change.element);
+        // Allow the target to lose its old definition if the DDL drops, narrows or renames the element.
         rollout.may_contract |= change.contracts() || class.ddl.origin(&change.element) != change.element;
         rollout.shown = Some((cohort.shown_statements(), change.after.clone()));
-        // SET DEFAULT does not announce a narrower type that a filter has hidden.
+        // `ALTER c SET DEFAULT` states no type (`text` is `None`). If a filtered MODIFY has narrowed `c` in the shard,
+        // keep the wider type, so that the filtered change does not reach the target this way.
         let keeps_type = change.after.as_column().is_some() && change.text.is_none() && !class.ddl.is_switch();
         for waiter in &class.waiters {
             if change.before.as_column().is_some() && change.after.is_absent() {
@@ -177,6 +184,7 @@ impl<'a> Draft<'a> {
         let current = self.current(element);
         let Some(rollout) = self.record.history.rollout(element) else { return Ok(current) };
         let mut parties = rollout.parties(&self.writers);
+        // Shards with an unknown definition are assumed to need what the target has.
         if !self.undefined.is_empty() {
             let shards = self.undefined.clone();
             parties.push(Party { announced: current.clone(), actual: current.clone(), is_filled: false, shards });
@@ -186,6 +194,7 @@ impl<'a> Draft<'a> {
         let needed = rollout.needed(&current, &parties);
         let needed =
             needed.or_else(|| of_cohort().all(|(_, it)| element.covers(&current, &it)).then(|| current.clone()));
+        // If the source truncated values, the target must become as narrow as the shard, to truncate them too.
         let is_cut = |needed: &Definition| {
             of_cohort().all(|(it, own)| !it.ddl.cut.contains(element) || element.covers(&own, needed))
         };
@@ -205,6 +214,7 @@ impl<'a> Draft<'a> {
             others,
             format!("The DDL waits because {element} is {after} in {shard} and {other} in {them}, and {why}."),
         )?;
+        // An operator has overridden the conflict: drop the rollout, and use the cohort's definition.
         self.close(element);
         Ok(after.clone())
     }
@@ -226,6 +236,7 @@ impl<'a> Draft<'a> {
         let (current, rollout) = (self.current(element), self.record.history.rollout(element));
         let is_new = current.is_absent();
         let is_filled = |shard: &Shard| is_new || rollout.is_some_and(|it| it.is_filled(shard));
+        // After a shard's `DROP c` and `ADD c`, the target still has its old values if other shards kept `c`.
         let stale = class.waiters.iter().map(|it| &it.ticket.shard).find(|it| !is_filled(it));
         let in_target = if is_new { next.current(element) } else { current };
         let (own, filler) = (column::filler(added), in_target.as_column().and_then(column::filler));
@@ -260,6 +271,7 @@ impl<'a> Draft<'a> {
             merged.comment.clone_from(&after.comment);
         }
         if (&before.charset, &before.collation) != (&after.charset, &after.collation) {
+            // Make inherited charsets explicit first, so that existing columns keep theirs.
             merged.columns = (0..merged.columns.len()).map(|at| merged.written_out(at)).collect();
             (merged.charset, merged.collation) = (after.charset.clone(), after.collation.clone());
         }
@@ -271,7 +283,7 @@ impl<'a> Draft<'a> {
         if !element.covers(after, before) {
             self.record.history.retired.push((element.clone(), before.clone()));
         }
-        // A renamed column stays as wide as it was.
+        // End the rollout even if the target's column is wider than the shards', so that a rename does not narrow it.
         let rollout = self.record.history.rollout(element);
         if rollout.is_some_and(|it| it.parties(&self.writers).iter().all(|party| party.announced.is_same(after))) {
             self.close(element);
@@ -279,7 +291,8 @@ impl<'a> Draft<'a> {
     }
 }
 
-/// An operator overrules the lock, but not shards that still write.
+/// Returns an obstacle unless `authority` overrides it. `shards` are those in conflict with the DDL: `Operator`
+/// overrides only if there are none, and `ByHand` always.
 fn stop(authority: DdlAuthority, shards: Vec<Shard>, reason: String) -> Result<(), CohortObstacle> {
     if authority == DdlAuthority::ByHand || (authority >= DdlAuthority::Operator && shards.is_empty()) {
         return Ok(());

@@ -32,7 +32,9 @@ impl<'a> Draft<'a> {
         let (ddl, first, to) = (cohort.ddl(), cohort.first(), &self.record.table_def);
         let alter = Alter { target: self.target, from: &from, to, renames: &ddl.renames };
         let generated = alter.statements(&self.record.history, first.sql_mode);
+        // A sole shard's DDL runs even if it changes no column or index, like `ALTER TABLE t FORCE`.
         let is_maintenance = authority == DdlAuthority::OnlyShard && ddl.changes.is_empty();
+        // The target already fits. Then a statement runs only to give it the shard's new column order.
         let is_optional = generated.0.is_empty() && !ddl.is_switch() && !is_maintenance;
         if is_optional && (!ddl.reorders || has_order_of(&from, first.after.1)) {
             return Ok(());
@@ -66,6 +68,7 @@ impl<'a> Draft<'a> {
                 "no shard's statement leads to a table that takes the rows of all shards",
             ));
         };
+        // Of `ADD a INT, DROP b`, only the ADD may be running now. Report that as an expansion.
         let kind = match ddl.kind() {
             DdlKind::Contract if changed.iter().any(|it| !it.covers(&it.of(&from), &it.of(to))) => DdlKind::Expand,
             kind => kind,

@@ -46,6 +46,8 @@ impl Group {
                 }
             }
         }
+        // An execution without statements can safely move from a gone source to another. One with statements may have
+        // run in part, so it waits for an operator.
         let is_orphan = |it: &RunningExecution| task.gone.contains(&it.source) && it.execution.statements.is_empty();
         if task.silent.is_empty() && self.running.as_ref().is_some_and(is_orphan) {
             self.running = self.next_attempt(task).or(self.running.take());
@@ -70,6 +72,7 @@ impl Group {
         mut draft: Draft<'_>,
         preferred: Option<&Shard>,
     ) -> Option<RunningExecution> {
+        // Stop tracking the columns and indexes (`rollouts`) in which the shards no longer differ.
         draft.settle();
         let Draft { mut record, run, .. } = draft;
         let owner = run.as_ref().and_then(|it| it.owner);
@@ -77,10 +80,14 @@ impl Group {
         record.version += 1;
         let history = &mut record.history;
         history.kind = run.as_ref().map(|it| it.kind);
+        // A ticket identifies a shard's wait at one DDL. Its permission to pass is kept only while it still waits
+        // there.
         history.passed.retain(|it| {
             !task.gone.contains(&it.shard.source) && self.entry(&it.shard).and_then(MemberEntry::ticket) == Some(it)
         });
         history.rollouts.iter_mut().for_each(|rollout| rollout.retain(|it| self.entry(it).is_some()));
+        // Gone sources miss this change. They stay `left_behind` until they return and their shards stop for a new
+        // copy.
         history.left_behind.retain(|source| self.present(task).any(|it| it.shard.source == *source && it.has_joined()));
         history.left_behind.extend(task.gone.iter().cloned());
         let (from, statements, sql_mode) =
@@ -114,7 +121,8 @@ impl Group {
         self.orders.require_copy.iter().all(|it| task.gone.contains(&it.source))
     }
 
-    /// A table with one shard and no stored record follows that shard, whose DDLs do not ask the lock.
+    /// Derives a record (version 0) from the shards' definitions while none is stored. For a single shard it is derived
+    /// anew each time, because that shard's DDLs alter the target without the lock.
     fn assume_record(&mut self, task: &TaskSettings) {
         let is_alone = self.n_members() <= 1;
         self.record.take_if(|it| it.version == 0 && is_alone);
@@ -123,12 +131,14 @@ impl Group {
         }
         let first = self.waiters(task).into_iter().min_by_key(|it| it.since);
         let mut shards = self.writers(task);
+        // No replicating shard has a known definition, so use those of stopped and gone shards.
         if shards.is_empty() {
             shards =
                 self.entries().filter_map(|it| Some((&it.shard, task.table_def(it.table_def.as_ref()?)?))).collect();
         }
         self.record = match first {
             None if is_alone || shards.is_empty() => None,
+            // Only new shards exist. The oldest defines the table, and passes at once if it is alone.
             Some(first) if shards.is_empty() => {
                 let mut record =
                     Draft::first_record(&self.target, &Writers::from([(&first.ticket.shard, first.after)]));
@@ -190,6 +200,7 @@ impl Group {
         cohort: &Cohort<'a>,
         waiting: &BTreeSet<&Shard>,
     ) -> Result<Draft<'a>, CohortObstacle> {
+        // A DDL that an operator has forced, or that can harm no other shard, is exempt from some checks.
         let authority =
             if self.are_orders_due(task) && cohort.waiters().any(|it| self.orders.execute.contains(it.ticket)) {
                 DdlAuthority::Operator
@@ -198,6 +209,7 @@ impl Group {
             } else {
                 DdlAuthority::Lock
             };
+        // Pessimistic mode waits for the other shards. `release` below records the pass, so latecomers need not wait.
         if task.mode == Mode::Pessimistic && authority == DdlAuthority::Lock {
             draft.check_turn(cohort, waiting)?;
         }

@@ -146,6 +146,7 @@ impl Group {
         self.entries().filter(|it| it.state != MemberActivity::NeedsCopy && !task.gone.contains(&it.shard.source))
     }
 
+    /// Each writer with the definition of its next rows: the one after its DDL if the lock has already let it pass.
     pub(super) fn writers<'a>(&'a self, task: &'a TaskSettings) -> Writers<'a> {
         let writers = self.present(task).filter_map(|entry| {
             let has_passed = entry.ticket().is_some_and(|it| self.has_passed(task, it));
@@ -161,6 +162,7 @@ impl Group {
             let MemberActivity::Waiting { ticket, text_idx, sql_mode, after, since, .. } = &entry.state else {
                 return None;
             };
+            // A dismissed shard has been ordered to stop until it is copied again.
             if self.has_passed(task, ticket) || self.dismissal(entry).is_some() {
                 return None;
             }

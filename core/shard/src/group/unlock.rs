@@ -29,7 +29,8 @@ impl Group {
         Ok(vec![needs_new_copy(shard)])
     }
 
-    /// `--action exec`: retries a refused execution, or forces a waiting DDL or a pending contraction.
+    /// `--action exec`: retries a refused execution, or forces a waiting DDL or a pending contraction. `member` selects
+    /// the shard whose DDL runs. `loss` is `Refused` without `--drop-data`.
     pub(crate) fn execute(
         &mut self,
         task: &TaskSettings,
@@ -56,6 +57,7 @@ impl Group {
             Some(cohort) => self.plan_ddl(&draft, cohort, &mut orders),
             None => plan_contract(&draft, &mut orders),
         };
+        // The shards merely differ, and there is nothing to run.
         if cohorts.is_empty() && effects.is_empty() {
             return self.force_remove(task);
         }
@@ -86,6 +88,7 @@ impl Group {
         self.check_unlock(task, member)?;
         let mut waiters = self.waiters(task);
         let running = match self.draft(task).filter(|_| self.running.is_none()) {
+            // An execution was refused or its source is gone: repeat it, without its statements.
             None => self.next_attempt(task),
             Some(mut draft) => {
                 waiters.retain(|it| member.is_none_or(|member| it.ticket.shard == *member));
@@ -109,6 +112,7 @@ impl Group {
         Ok(std::iter::once(NOTHING_RUNS.to_owned()).chain((!shards.is_empty()).then(|| goes_on(&shards))).collect())
     }
 
+    /// An unlock needs a listed lock (`view`), a report from every source, and no execution that is still in progress.
     fn check_unlock(&self, task: &TaskSettings, member: Option<&Shard>) -> Result<(), Error> {
         if self.view.is_none() {
             return Err(Error::NoLock(self.target.clone()));
@@ -130,8 +134,8 @@ impl Group {
         }
     }
 
-    /// Lets a cohort continue with the columns that another shard has added with different defaults, as DM does. `None`
-    /// if it waits for something else.
+    /// Handles `ADD c INT DEFAULT 2` after another shard (the *owner*) ran `ADD c INT DEFAULT 1`: the cohort continues
+    /// and the target keeps its values, as in the original DM. `None` if the cohort waits for something else.
     fn follow_owner<'a>(
         &self,
         task: &TaskSettings,
@@ -159,6 +163,8 @@ impl Group {
     /// Marks shards `NeedsCopy` until the cohort can pass.
     fn plan_ddl<'a>(&self, draft: &Draft<'a>, cohort: &Cohort<'a>, orders: &mut Orders) -> Vec<String> {
         orders.execute.extend(cohort.waiters().map(|it| it.ticket.clone()));
+        // If the target already has an added column from shards that get stopped, it is dropped first, so that the ADD
+        // fills it with the right values.
         let added = cohort.ddl().changes.iter().filter(|it| it.before.is_absent() && it.after.as_column().is_some());
         orders.contract.extend(added.map(|it| it.element.clone()));
         loop {
@@ -180,6 +186,8 @@ impl Group {
             };
             let n_before = orders.require_copy.len();
             orders.require_copy.extend(match obstacle.cause {
+                // A new shard that does not fit the target is stopped itself. Otherwise the shards that it waits for
+                // are.
                 WaitCause::TooNew | WaitCause::TooOld => cohort.shards(),
                 cause => draft.missing(&cohort, &cause, &BTreeSet::new()),
             });
@@ -198,6 +206,8 @@ fn plan_contract(draft: &Draft<'_>, orders: &mut Orders) -> Vec<String> {
         if element.of(&pending.record.table_def) != element.of(&draft.record.table_def) {
             orders.contract.insert(element.clone());
         } else if let Some((_, newest)) = rollout.shown.as_ref().filter(|_| sentences.is_empty()) {
+            // `newest` is the result of the last DDL. Stop the shards that do not fit it, provided that some shard
+            // does.
             let mut missing = shards_of(&rollout.parties(&draft.writers), |it| !element.covers(newest, &it.actual));
             let has_arrivals = missing.len() < draft.writers.len();
             missing.extend(draft.undefined.iter().copied().cloned());

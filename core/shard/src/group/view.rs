@@ -77,11 +77,13 @@ impl Group {
                     let (shards, sql) = (some_of(&other.shards()), shortened(&other.shown_statements().join("; ")));
                     format!("{}, and {shards} waits at another DDL: {sql}.", reason.trim_end_matches('.'))
                 });
+                // The shards' definitions conflict, so suggest detaching the one that waits.
                 if matches!(cause, WaitCause::Shards(_) | WaitCause::TooNew | WaitCause::TooOld) {
                     view.kind = DdlKind::Switch;
                     view.workaround = Unlock::TableGone(cohort.first().ticket.shard.clone());
                 }
-                // The DDL may be a mistake. Dropping the shard does not end its wait, because the DROP comes after it.
+                // Only a minority has run the DDL, so it may be a mistake. A DROP TABLE of the shard in the source
+                // would not end the wait, because replication of that shard has stopped before the DROP.
                 if *cause == WaitCause::Switch && view.arrived.len() < view.missing.len() {
                     view.reason += " If it is a mistake, detach the shards that have reached it; after `exec`, all others need a new copy.";
                     view.workaround = Unlock::TableGone(cohort.first().ticket.shard.clone());
@@ -114,6 +116,8 @@ impl Group {
         })
     }
 
+    /// Describes one differing column or index. `newest` is its definition after the last DDL; shards that have it
+    /// count as arrived. `may_contract` means that the target has yet to drop or narrow it.
     fn view_of_rollout(&self, draft: &Draft<'_>, rollout: &Rollout) -> Option<LockView> {
         let (element, (statements, newest)) = (&rollout.element, rollout.shown.as_ref()?);
         let parties = rollout.parties(&draft.writers);
@@ -148,6 +152,7 @@ impl Group {
             owner: Some(cohort.first().ticket.shard.source.clone()),
             arrived: cohort.shards(),
             since: Some(cohort.first().since),
+            // A DDL such as DROP PARTITION would also delete other shards' rows, so suggest skipping it.
             workaround: if cohort.ddl().removes_rows { Unlock::Skip { member: None } } else { EXECUTE },
             ..self.blank_view()
         }

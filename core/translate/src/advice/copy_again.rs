@@ -15,6 +15,8 @@ use dm_model::{TableName, shell_word};
 use crate::refusal::replace_command;
 use crate::text::table_of;
 
+/// The workaround text. It offers to drop the table and copy it anew and, where that suffices, to copy into the
+/// existing table.
 pub(crate) fn advice(alter: &Piece) -> String {
     let of_role = |wanted: TableRole| alter.tables().filter(move |(role, _)| *role == wanted).map(|(_, table)| table);
     let partner = || of_role(TableRole::ExchangePartner);
@@ -26,7 +28,7 @@ pub(crate) fn advice(alter: &Piece) -> String {
         .map(copy_command)
         .collect();
     let (replace, copies) = (replace_command(&drops), copies.join(" && "));
-    // A copy into the existing table changes neither its name nor its partitions.
+    // A copy into the existing table does not reproduce a RENAME or a partition change, so those need the DROP.
     let outlasts_copy = |change: &Change| match change {
         Change::Partition(change) => *change != PartitionChange::Truncate,
         other => matches!(other, Change::RenameTable { .. }),
@@ -47,6 +49,7 @@ pub(crate) fn advice(alter: &Piece) -> String {
 
 /// Advises a new copy or, alternatively, executing `steps` and accepting the values that the target computes.
 pub(crate) fn advice_or_accept<'a>(alter: &Piece, steps: impl Iterator<Item = &'a Piece>) -> String {
+    // Omit DML steps, such as the DELETE that emulates ALTER IGNORE: `binlog replace` does not accept them.
     let alters = steps.filter(|step| step.statement().written_table().is_none());
     let texts: Vec<String> = alters.map(|step| step.text().to_owned()).collect();
     if texts.is_empty() {

@@ -54,6 +54,7 @@ struct RebuildPlan {
     /// The names in the target.
     old: TableName,
     new: TableName,
+    /// Each column of the new table, with what the `INSERT … SELECT` selects for it.
     values: Vec<(String, ColumnOrigin)>,
     /// New columns whose values in existing rows only the source knows.
     left_out: Vec<String>,
@@ -65,7 +66,7 @@ enum ColumnOrigin {
 }
 
 impl Rebuild {
-    /// `translate` translates a CREATE TABLE.
+    /// `subject` has the table's old definition and its name in the target. `translate` translates a CREATE TABLE.
     pub(crate) fn new(
         alter: &Piece,
         subject: Subject<'_>,
@@ -73,6 +74,8 @@ impl Rebuild {
         conversions: &Conversions,
         translate: impl Fn(&Piece) -> Option<Piece>,
     ) -> Self {
+        // Copying all rows would be wrong after DROP PARTITION, or after IMPORT TABLESPACE, which is one of the `Inert`
+        // clauses that leave the definition unchanged.
         let may_change_rows =
             alter.clauses().iter().any(|it| matches!(it.change, Change::Partition(_) | Change::Inert));
         Self {
@@ -96,6 +99,7 @@ impl Rebuild {
         self.plan.is_some()
     }
 
+    /// Attaches the workaround to an error: the rebuild if there is one, otherwise `dmctl table copy`.
     pub(crate) fn offer(&self, reason: Unsupported) -> Unsupported {
         Unsupported {
             advice: self.plan.as_ref().map_or_else(|| self.copy_again.clone(), RebuildPlan::advice),
@@ -132,10 +136,12 @@ impl RebuildPlan {
         let is_left_out = |name: &str| left_out.iter().any(|it| it.eq_ignore_ascii_case(name));
         let mut table = Table { checks: Checks::None, ..after.clone() };
         table.columns.retain(|column| !is_left_out(&column.name));
+        // These are DM's own marks on a column, and must not be printed into the SQL.
         table.columns.iter_mut().for_each(|column| (column.left_out, column.charset_guessed) = (false, false));
         table
             .indexes
             .retain(|key| !key.parts.iter().any(|it| matches!(&it.on, IndexOn::Column(name) if is_left_out(name))));
+        // Qualify the parent table, because the new table may be in another database.
         for key in &mut table.foreign_keys {
             key.parent_schema.get_or_insert_with(|| name.schema.clone());
         }

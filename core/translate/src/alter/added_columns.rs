@@ -39,6 +39,7 @@ fn with_one_change_merged(piece: &Piece) -> Result<Option<Piece>, Error> {
                 at
             }
             Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. } => {
+                // Replace everything before the new column name, which is the token before the type.
                 editor.replace(clause.run.start..def.type_run.start - 1, "ADD");
                 added_at
             }
@@ -52,7 +53,8 @@ fn with_one_change_merged(piece: &Piece) -> Result<Option<Piece>, Error> {
     Ok(None)
 }
 
-/// The clause that adds a column of this name, if the table cannot have had one before.
+/// The clause that adds a column of this name. `None` if the ALTER also drops or renames a column of that name, because
+/// other clauses could then refer to the old one.
 fn only_addition<'a>(piece: &'a Piece, name: &str) -> Option<(usize, &'a ColumnDef)> {
     let frees_name = |change: &Change| match change {
         Change::DropColumn { name: old, .. } | Change::RenameColumn { from: old, .. } => old.eq_ignore_ascii_case(name),

@@ -64,6 +64,7 @@ impl<'a> Corrector<'a> {
     /// Applies all corrections, and parses the edited ALTER again.
     pub(super) fn corrected(mut self, keys: &ImplicitKeys) -> Result<Corrected, Refusal> {
         self.cover_foreign_keys();
+        // Drop or rename the indexes that the source dropped or named implicitly for its foreign keys.
         self.out.later.extend(keys.corrections(self.ddl.after).into_iter().map(|clause| (clause, 0)));
         self.name_keys();
         self.write_collations();
@@ -79,7 +80,7 @@ impl<'a> Corrector<'a> {
         for (at, key) in keys.iter().enumerate() {
             let is_equal = |other: &&&ForeignKey| other.columns.len() == key.columns.len() && serves(other, key);
             let has_key = self.ddl.before.is_some_and(|table| table.indexes.iter().any(|it| covers(it, key)));
-            // TiDB refuses a new key on such a column, so it cannot add one too many.
+            // TiDB refuses to index a column that the same ALTER defines, so no extra index can result.
             let is_changed = key.columns.iter().any(|name| defines(self.translated, name));
             let is_repeated = keys[..at].iter().any(|it| is_equal(&it));
             if has_key || is_changed || is_repeated || !has_other_key_for(self.translated, key) {
@@ -89,7 +90,8 @@ impl<'a> Corrector<'a> {
             let spare = quote_identifier(&spare_name(&list));
             self.out.earlier.push(format!("ADD INDEX {spare} ({list})"));
             self.out.undoing.push(format!("DROP INDEX {spare}"));
-            // Equal foreign keys share the key of the last one. TiDB refuses to drop the spare key if that is missing.
+            // Foreign keys on the same columns share one index, named after the last of them. If the spare index is the
+            // only one that serves them, TiDB refuses to drop it, and it gets that name instead.
             let last = keys.iter().rfind(is_equal).filter(|last| !has_other_key_for(self.translated, last));
             let name = last.and_then(|last| last.name.as_ref().or(last.columns.first()));
             self.out.later.push((format!("DROP INDEX IF EXISTS {spare}"), u32::from(name.is_some())));
@@ -103,12 +105,16 @@ impl<'a> Corrector<'a> {
         for (at, (clause, key)) in new_keys(self.translated).enumerate().filter(|(_, (_, key))| key.name.is_empty()) {
             let Some(open) = self.editor.find(clause.run.clone(), &["("]) else { continue };
             let before_name = self.editor.find(clause.run.start..open, &["USING"]).unwrap_or(open) - 1;
+            // `known` is the source's name for the index, if its definition is available. `first_choice` is the name
+            // without any collision: `a` for `ADD INDEX (a)`.
             let (known, first_choice) = (self.name_after(at), Table::default().free_index_name(key));
             match known {
+                // The name was free before the ALTER too, so it can simply be written out.
                 Some(name) if self.ddl.before.is_some_and(|it| it.free_index_name(key).eq_ignore_ascii_case(name)) => {
                     self.editor.append(before_name, &quote_identifier(name));
                     continue;
                 }
+                // No clause frees a candidate name, so TiDB generates the same one as the source.
                 None if !may_free_name(self.translated, &first_choice) => continue,
                 Some(_) | None => {}
             }
@@ -182,11 +188,13 @@ impl<'a> Corrector<'a> {
                     .unwrap_or_else(|| self.ddl.mapping.in_target(&own, None))
             });
             let Some(own) = own.filter(|own| charset_of(own) == charset_of(default)) else { continue };
+            // The column's indexes that exist in the target; `missing_kind` identifies unsupported ones.
             let keys: Vec<&Index> = after
                 .indexes
                 .iter()
                 .filter(|key| has(key, name) && self.ddl.mapping.missing_kind(key).is_none())
                 .collect();
+            // TiDB cannot drop a clustered primary key.
             if keys.iter().any(|key| key.kind == IndexKind::Primary) {
                 continue;
             }
@@ -304,7 +312,8 @@ fn option_collation(change: &Change) -> Option<&str> {
     options.iter().find_map(|it| if let TableOption::Collation(name) = it { Some(name.as_str()) } else { None })
 }
 
-/// The translation names the collation of every charset but `binary` and `DEFAULT`. TiDB changes no table to these.
+/// False for `binary` and `DEFAULT`, to which TiDB cannot convert a table. For any other charset, the translated ALTER
+/// names a collation.
 fn is_of_text(collation: &str) -> bool {
     of_collation(collation).is_some_and(|it| it != "binary")
 }

@@ -144,10 +144,12 @@ impl<'a> Whole<'a> {
         }
     }
 
+    /// Records a new column name. False if the original table has it, even if another clause frees it.
     fn add_name(&mut self, column: &str) -> bool {
         self.before.column(column).is_none() && self.named_columns.insert(column.to_lowercase())
     }
 
+    /// Records a MODIFY, CHANGE or RENAME COLUMN. False if TiDB may reject it.
     fn change(&mut self, old: &str, new: &str) -> bool {
         let column =
             |table: &'a Table, name| table.column(name).map(|(_, it)| (&it.data_type, it.unsigned, it.nullable));
@@ -166,6 +168,7 @@ impl<'a> Whole<'a> {
         self.add_name(new) && self.named_columns.insert(old.to_lowercase())
     }
 
+    /// Records the other columns that a definition refers to, in AFTER or in its generation expression.
     fn define(&mut self, column: &Column, position: &ColumnPosition) {
         if let ColumnPosition::After(other) = position {
             self.neighbours.insert(other.to_lowercase());
@@ -192,12 +195,14 @@ impl<'a> Whole<'a> {
         self.before.index(&name).is_none() && self.keys.insert(name.to_lowercase())
     }
 
+    /// False if the name is taken, or if the foreign key depends on an index that another clause adds or drops.
     fn add_foreign_key(&mut self, key: &ForeignKey) -> bool {
         let is_own = key.parent(&table_of(self.translated)) == table_of(self.translated);
         let parent_columns = if is_own { key.parent_columns.as_slice() } else { &[] };
         self.used_columns.extend(key.columns.iter().chain(parent_columns).map(|name| name.to_lowercase()));
         let name = key.name.as_deref().unwrap_or_default();
         // If the original table has no index for the foreign key, TiDB adds one, even if another clause does too.
+        // That is right only if the source created the same index, which `to_build` lists with its foreign key's name.
         let n_alike = self.after.foreign_keys.iter().filter(|it| it.columns.first() == key.columns.first()).count();
         let gets_own_key = n_alike == 1
             && self.before.index(name).is_none()
@@ -211,10 +216,11 @@ impl<'a> Whole<'a> {
             && (gets_own_key || self.keeps_key_for(&key.columns))
     }
 
+    /// False if a foreign key or an AUTO_INCREMENT column may need the index until another clause has replaced it.
     fn drop_key(&mut self, key: &Index) -> bool {
         let is_needed_for = |columns: &[String]| begins_with(key, columns) && !self.keeps_key_for(columns);
-        // The table definition does not show the foreign keys of other tables. If one needs the key, a new key replaces
-        // it.
+        // Foreign keys of other tables are not visible here. A new index with the same first column suggests that one
+        // of them needs this index.
         let own = columns(key);
         let is_added = |new: &&Index| !self.before.indexes.contains(new);
         let is_replaced = self.after.indexes.iter().filter(is_added).any(|new| columns(new).first() == own.first());
@@ -237,6 +243,7 @@ impl<'a> Whole<'a> {
         self.before.indexes.iter().any(|key| begins_with(key, columns) && !self.ddl.is_dropped(key))
     }
 
+    /// Whether a generated column or a functional index uses the column.
     fn is_computed_from(&self, column: &str) -> bool {
         let keys = self.before.indexes.iter().filter(|key| self.ddl.mapping.missing_kind(key).is_none());
         let mut generated = self.before.columns.iter().filter_map(|it| it.generated.as_ref());

@@ -69,7 +69,8 @@ impl<'a> StepPlan<'a> {
         Self { ddl, keys, warnings, steps: Vec::new(), column_renames: Vec::new(), key_renames: Vec::new() }
     }
 
-    /// The clauses of the whole ALTER and of its fallback, each with its [`n_fallbacks`](crate::Step::n_fallbacks).
+    /// Returns the clauses of each statement: the whole ALTER, then its steps if needed. The number is how many of the
+    /// following statements run only if TiDB rejects this one.
     pub(super) fn whole_or_steps(self, corrected: &Corrected) -> Result<Vec<(String, u32)>, Refusal> {
         let whole = text_of_clauses(&corrected.whole);
         if whole.is_empty() {
@@ -78,6 +79,7 @@ impl<'a> StepPlan<'a> {
         if !needs_fallback(self.ddl, self.keys, &corrected.whole) {
             return Ok(vec![(whole, 0)]);
         }
+        // `undoing` drops the temporary indexes that were added only for the attempt with the whole ALTER.
         let steps = [corrected.undoing.clone(), self.single_changes(&corrected.whole)?].concat();
         let is_split = steps.len() > 1 || corrected.whole.clauses().len() > 1;
         let attempt = is_split.then_some((whole, steps.len() as u32));
@@ -97,6 +99,7 @@ impl<'a> StepPlan<'a> {
                 Change::AddColumn { def, position: ColumnPosition::Same, .. }
                     if self.position_of_computed(&def.column).is_some() =>
                 {
+                    // In `ADD g INT AS (c + 1), ADD c INT`, `g` must be added last. AFTER restores its position.
                     let previous = self.position_of_computed(&def.column).unwrap_or_default();
                     self.steps.push((Phase::AddComputed, format!("{text} AFTER {}", quote_identifier(previous))));
                 }
@@ -206,7 +209,7 @@ impl<'a> StepPlan<'a> {
             let rename = self.key_renames.iter().position(|(from, _)| from.eq_ignore_ascii_case(&key.name));
             let kept = after.index(rename.map_or(&key.name, |at| &self.key_renames[at].1));
             let is_in_the_way = self.ddl.is_in_the_way(key, before, after);
-            // Where a new column takes the name, the source keeps the key. TiDB does not.
+            // After `DROP c, ADD c INT`, the source still has the index on `c`, whereas TiDB drops it.
             let is_gone = key.parts.iter().all(
                 |part| matches!(&part.on, IndexOn::Column(name) if self.ddl.piece.column_name_after(name).is_none()),
             );
@@ -215,7 +218,7 @@ impl<'a> StepPlan<'a> {
             }
             self.steps.push(drop_step(&key.name));
             self.key_renames.retain(|(from, _)| !from.eq_ignore_ascii_case(&key.name));
-            // A key that has lost all its columns is gone, and a new key may have its name.
+            // Otherwise an index that lost all its columns stays dropped: one with its name in `after` is a new index.
             let added = self.ddl.piece.added_columns();
             let is_added_again = !is_gone || added.iter().any(|name| has(key, name));
             if let Some(kept) = kept.filter(|_| is_added_again) {

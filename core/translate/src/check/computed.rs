@@ -26,7 +26,8 @@ pub enum ComputedValues {
 /// `None` if all servers give the rows the same values.
 pub(crate) fn values(ddl: SourceDdl<'_>) -> Option<ComputedValues> {
     let added = ddl.piece.added_definitions();
-    // Only 0 and NULL get a number, which an existing key hardly has.
+    // Making a column AUTO_INCREMENT renumbers only 0 and NULL. These are unlikely in the column that already
+    // identifies the rows (`identity`: the primary key, or a NOT NULL unique key).
     let is_key = |column: &Column| {
         ddl.before.is_some_and(|it| matches!(it.identity().as_deref(), Some([at]) if it.columns[*at] == *column))
     };
@@ -35,6 +36,8 @@ pub(crate) fn values(ddl: SourceDdl<'_>) -> Option<ComputedValues> {
     {
         return Some(ComputedValues::Numbers);
     }
+    // A *doubt* is a query that looks for values which the target may convert differently. For a repairable table a
+    // match need not stop the ALTER, so the table has to be compared afterwards.
     let has_check = ValueCheck::new(ddl).doubt().is_some();
     let is_unchecked = added.iter().any(|it| is_filled(ddl, it))
         || ddl.kept_columns().any(|(old, new)| is_recomputed(ddl, old, new))
@@ -45,9 +48,10 @@ pub(crate) fn values(ddl: SourceDdl<'_>) -> Option<ComputedValues> {
 /// Whether the values of a new column depend on the server or the session.
 fn is_filled(ddl: SourceDdl<'_>, column: &Column) -> bool {
     match column.default_value() {
-        // The binlog has the statement's timestamp.
+        // CURRENT_TIMESTAMP (normalized to `now`) is reproducible, because the binlog has the statement's timestamp.
         Some(DefaultValue::Expression(expression)) => expression != "now",
         Some(DefaultValue::Constant(_)) => {
+            // An ENUM or SET default is matched by collation, so only an exact member in strict mode is safe.
             let is_default = |member: &String| column.default == Some(format!("'{member}'"));
             members(column).is_some_and(|all| !(ddl.is_strict() && all.iter().any(is_default)))
                 || ddl.sql_mode().contains(SqlMode::EMPTY_STRING_IS_NULL)
@@ -56,7 +60,9 @@ fn is_filled(ddl: SourceDdl<'_>, column: &Column) -> bool {
     }
 }
 
-/// Values are matched with ENUM or SET members by collation. Only strict mode rules out equal members.
+/// Whether an existing column gets values that may depend on the server: from a new stored expression, AUTO_INCREMENT,
+/// or changed ENUM or SET members. Members are matched by collation, so even appending one is safe only in strict mode,
+/// which rejects duplicates.
 fn is_recomputed(ddl: SourceDdl<'_>, old: &Column, new: &Column) -> bool {
     let keeps = |now: &[String]| {
         members(old).is_some_and(|then| now == then || (ddl.is_strict() && now.starts_with(then)))
@@ -78,6 +84,8 @@ fn members(column: &Column) -> Option<&[String]> {
 
 /// Whether the target can execute the ALTER, and differing values can affect neither other rows nor a unique key.
 pub(crate) fn is_repairable(ddl: SourceDdl<'_>) -> bool {
+    // `doubtful` are the columns that may be converted differently. `StopsIf::Always` means that future rows would
+    // differ too, which no repair can fix.
     let (Some(after), Some(doubtful)) = (ddl.after, ValueCheck::new(ddl).doubtful_columns()) else { return false };
     let is_unique = |column: &Column| after.unique_keys().any(|key| uses(key, &column.name));
     let is_doubtful = |column: &Column| doubtful.iter().any(|(name, _)| *name == quote_identifier(&column.name));

@@ -38,6 +38,7 @@ impl<'a> ConvertedColumns<'a> {
         Some(Doubt { stops_if: found.reduce(StopsIf::or)?, reason: self.ddl.cannot_convert(&names.join("` or `")) })
     }
 
+    /// SQL that computes the source's new value from the target's old column. `None` if no such expression is known.
     fn converted(&self, old: &Column, new: &Column) -> Option<String> {
         let name = quote_identifier(&old.name);
         let is_uuid_bytes = |it: &DataType| matches!(it, DataType::Binary { .. }) && it.declared_length() == Some(16);

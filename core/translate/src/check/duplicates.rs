@@ -84,6 +84,7 @@ impl<'a> Duplicates<'a> {
         })
     }
 
+    /// The column's source collation, if the target replaces it and may therefore find different duplicates.
     fn lacking_collation(&self, column: &Column) -> Option<String> {
         // ENUM and SET are indexed by their numeric value, so the collation does not matter.
         let has_members = matches!(column.data_type, DataType::Enum { .. } | DataType::Set { .. });

@@ -53,7 +53,8 @@ impl<'a> OwnResults<'a> {
     /// Whether only strict mode can make the ALTER fail.
     pub(crate) fn can_be_tried(&self) -> bool {
         let (Some(before), Some(after)) = (self.ddl.before, self.ddl.after) else { return false };
-        // The target refuses the rows that the source has deleted.
+        // The source's ALTER IGNORE may have deleted rows that violate a constraint. A target that runs a plain ALTER
+        // (`keeps_ignore` is false) still has them, and would fail.
         let has_deleted = self.ddl.piece.is_alter_ignore()
             && !self.ddl.keeps_ignore()
             && (after.checks != Checks::None || !self.ddl.new_unique_keys().is_empty());
@@ -61,6 +62,8 @@ impl<'a> OwnResults<'a> {
             (!self.is_doubtful(old) || self.takes_other_values(after, new))
                 && (!self.ddl.servers.is_to_tidb() || self.tidb_converts(before, old, new))
         };
+        // Only MariaDB is expected to fill a new column from a default like UUID(), and TiDB cannot add an
+        // AUTO_INCREMENT column.
         let fills = |column: &Column| {
             let is_random = column.default.as_deref().is_some_and(is_volatile);
             (!is_random || self.ddl.servers.is_to_mariadb())

@@ -44,6 +44,7 @@ impl<'a> ValueCheck<'a> {
         Self { ddl }
     }
 
+    /// Combines all checks of the ALTER into one. `None` if it needs none.
     pub(crate) fn doubt(&self) -> Option<Doubt> {
         let ignored = self.ignored_checks().map(|found| ("the rows that a CHECK may refuse".to_owned(), found));
         let doubts = self.doubtful_defaults().chain(ignored).chain(self.doubtful_columns().unwrap_or_default());
@@ -68,9 +69,11 @@ impl<'a> ValueCheck<'a> {
             // Conversions from or to a substitute type or charset are checked by `ConvertedColumns`.
             let mut conditions =
                 if self.ddl.converts_otherwise(old, new) { Vec::new() } else { self.doubtful_conversions(old, new) };
+            // Strings that only the source truncates or stores with `?`, because the target's substitute is larger.
             conditions.extend(self.padded_in_source(old, new));
             conditions.extend(self.kept_by_substitute(old, new));
-            // The target may lack a column that an operator's statement has added.
+            // Copying the table can change dates even in columns that the ALTER does not name. A `left_out` column is
+            // not queried: its ADD COLUMN was skipped or replaced, so the target may lack it.
             if may_copy && !old.left_out {
                 conditions.extend(self.doubtful_dates(old));
             }
@@ -106,6 +109,7 @@ impl<'a> ValueCheck<'a> {
             Bit, Bytes, Date, DateTime, Decimal, Enum, Float, Integer, Json, Other, Set, Text, Time, Year,
         };
         let text = |test: &str| EqualValues::Where(format!("CONVERT({name} USING utf8mb4) {test}"));
+        // Matches values with only zeros after `fsp` fractional digits, for which rounding equals truncation.
         let has_digits = |fsp: u8| text(&format!("NOT REGEXP '[.]{}0*[1-9]'", ".".repeat(fsp.into())));
         match (TypeClass::of(old), TypeClass::of(new)) {
             // TiDB omits the ZEROFILL padding.
@@ -128,6 +132,7 @@ impl<'a> ValueCheck<'a> {
             (DateTime(from), DateTime(to)) | (Time(from), Time(to)) if from <= to => EqualValues::All,
             (DateTime(_), DateTime(_)) if self.rounds_as_source() => EqualValues::All,
             (DateTime(_), DateTime(to)) | (Time(_), Time(to)) => has_digits(to),
+            // Rounding the fraction could move such a value to the next day.
             (DateTime(_), Date) => text("NOT LIKE '% 23:59:59.%'"),
             // MySQL normalises JSON text, whereas MariaDB stores it verbatim.
             (Text, Json)
@@ -211,7 +216,7 @@ impl<'a> ValueCheck<'a> {
         {
             doubts.push(is_invalid_date(&text));
         }
-        // The target's session never has this mode.
+        // Dates such as 2020-00-15 survive in the target, whose session never has this mode.
         if mode.contains(SqlMode::NO_ZERO_IN_DATE) {
             doubts.push(format!("({text} LIKE '%-00%' AND {text} NOT LIKE '0000-00-00%')"));
         }

@@ -43,6 +43,7 @@ impl ImplicitKeys {
         target: Option<&TableName>,
     ) -> Result<Option<Piece>, Refusal> {
         let is_create = translated.clauses().is_empty();
+        // The same product generates the same names in a CREATE TABLE, provided that the table's name is the same.
         let is_alike = ddl.servers.source.product == ddl.servers.target.product
             && target.is_none_or(|it| it.table == table_of(translated).table);
         let has_unnamed = translated.added_foreign_keys().iter().any(|key| key.name.is_none());
@@ -65,6 +66,7 @@ impl ImplicitKeys {
                     let Some(added) = take(key).filter(|_| !(is_alike && is_create)) else { continue };
                     // TiDB would add an index for each foreign key, even if the index of a later one can enforce it.
                     let needs_key = is_create && ddl.servers.is_to_tidb() && added.implicit_key.is_some();
+                    // `CONSTRAINT fk FOREIGN KEY (p)` already determines both names, and needs no edit.
                     let is_said = key.name.is_some() && key.index_name.is_none() && !needs_key;
                     if let Some(open) = editor.find(run.clone(), &["("]).filter(|_| !is_said) {
                         editor.replace(run.start..open, head_of(ddl.servers, added, add, translated));

@@ -33,7 +33,8 @@ impl Mapping<'_> {
     }
 }
 
-/// Servers require the same collation on both sides of a foreign key, and for all columns of a FULLTEXT key.
+/// Whether the column is in a unique or foreign key, or shares a FULLTEXT index with such a column. Servers require the
+/// same collation on both sides of a foreign key, and for all columns of a FULLTEXT index.
 fn is_in_key(table: &Table, column: &str) -> bool {
     let identifies = |name: &str| {
         table.unique_keys().any(|key| uses(key, name))

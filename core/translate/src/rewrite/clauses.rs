@@ -134,12 +134,14 @@ impl ClauseRewrite<'_> {
                     }
                 }
                 let texts: Vec<String> = elements.iter().map(|it| self.rewrite.editor.text(it.run.clone())).collect();
+                // Split `ADD (a INT, b INT)` into single ADDs for TiDB, or if an element was removed from the list.
                 if !if_not_exists && (servers.is_to_tidb() || texts.iter().any(String::is_empty)) {
                     out.main.extend(texts.iter().filter(|it| !it.is_empty()).map(|text| format!("ADD {text}")));
                     self.rewrite.editor.remove(run);
                 }
             }
             Change::AddConstraint(constraint) => self.add_constraint(constraint, run)?,
+            // MariaDB's ADD VECTOR INDEX, which the parser does not analyze.
             Change::NotModelled if self.rewrite.editor.is(run.start + 1, &["VECTOR"]) => {
                 self.add_constraint(&Constraint::Other, run)?
             }
@@ -203,7 +205,9 @@ impl ClauseRewrite<'_> {
                 self.convert((charset.as_deref(), collation.as_deref()), run, out)?
             }
             Change::Partition(change) => self.partitions(change, run)?,
+            // ALGORITHM and LOCK: another product may not support the requested method for this change.
             Change::Hint if servers.source.product != servers.target.product => self.rewrite.editor.remove(run),
+            // `Inert` clauses do not change the table definition.
             Change::Inert
                 if servers.is_to_tidb()
                     && self.rewrite.editor.is(run.start, &["FORCE", "ENABLE", "DISABLE", "ORDER"]) =>
@@ -260,6 +264,7 @@ impl ClauseRewrite<'_> {
     fn add_column(&mut self, def: &ColumnDef, out: &mut Clauses) -> Result<(), Refusal> {
         self.rewrite.column(def, None)?;
         self.separate_constraints(def, out);
+        // TiDB cannot add a STORED generated column to an existing table.
         if let Some(run) =
             self.rewrite.find_attribute(def, &["GENERATED", "AS"]).filter(|_| self.ddl.servers.is_to_tidb())
             && self.rewrite.editor.is(run.end - 1, &["STORED", "PERSISTENT"])
@@ -267,12 +272,14 @@ impl ClauseRewrite<'_> {
             self.rewrite.warn(format!("the generated column `{}` is VIRTUAL instead of STORED", def.column.name));
             self.rewrite.editor.replace(run.end - 1..run.end, "VIRTUAL");
         }
+        // If the target allows no default for the type, the column starts as a VARCHAR, and a later MODIFY retypes it.
         out.later.extend(self.rewrite.default_of_added(def)?);
         Ok(())
     }
 
     fn change_column(&mut self, def: &ColumnDef, old: &str, out: &mut Clauses) -> Result<(), Refusal> {
         let old = self.ddl.before.and_then(|table| table.column(old)).map(|(_, column)| column);
+        // For example, UUID to BINARY(16): a target that stores UUIDs as CHAR(36) would get every value wrong.
         if let Some(old) = old.filter(|old| self.ddl.cannot_convert_any(old, &def.column)) {
             return Err(Refusal::Unsupported(self.ddl.cannot_convert(&old.name)));
         }
@@ -308,6 +315,7 @@ impl ClauseRewrite<'_> {
         Ok(())
     }
 
+    /// Translates `ALTER c SET DEFAULT value`. If the target does not support the value, the old default is removed.
     fn set_default(&mut self, name: &str, run: Range<usize>) -> Result<(), Refusal> {
         let Some(set) = self.rewrite.editor.find(run.clone(), &["SET"]) else { return Ok(()) };
         let column = self.ddl.column_after(name);
@@ -330,7 +338,8 @@ impl ClauseRewrite<'_> {
     /// Rewrites DROP CONSTRAINT for the specific kind of constraint. TiDB applies it only to checks, and MySQL 5.7
     /// lacks it.
     fn drop_constraint(&mut self, name: &str, run: Range<usize>, out: &mut Clauses) {
-        // MariaDB ignores this clause for a foreign key if it copies the table. MySQL refuses a name that a unique key has, too.
+        // A foreign key always gets DROP FOREIGN KEY: MariaDB ignores DROP CONSTRAINT for it when copying the table,
+        // and MySQL rejects it if a unique key has the same name.
         let is_foreign_key = self.ddl.before.is_some_and(|table| table.foreign_key(name).is_some());
         if !is_foreign_key && !self.ddl.servers.is_to_tidb() && !self.ddl.servers.target_lacks(Feature::Check) {
             return;
@@ -353,6 +362,7 @@ impl ClauseRewrite<'_> {
         }
     }
 
+    /// Translates dropping or altering a CHECK. MariaDB has neither DROP CHECK nor ALTER CHECK.
     fn change_check(&mut self, run: Range<usize>) {
         if self.ddl.servers.is_to_mariadb() && self.rewrite.editor.is(run.start, &["DROP"]) {
             self.rewrite.editor.replace(run.start + 1..run.start + 2, "CONSTRAINT IF EXISTS");
@@ -361,11 +371,13 @@ impl ClauseRewrite<'_> {
         }
     }
 
+    /// Whether another CONVERT TO follows this clause.
     fn has_conversion_behind(&self, clause: &AlterClause) -> bool {
         let mut behind = self.ddl.piece.clauses().iter().filter(|it| it.run.start > clause.run.start);
         behind.any(|it| matches!(it.change, Change::ConvertCharset { .. }))
     }
 
+    /// Translates CONVERT TO CHARACTER SET. `said` is the charset and the collation as written in the clause.
     fn convert(
         &mut self,
         said: (Option<&str>, Option<&str>),

@@ -19,6 +19,7 @@ use crate::text::write_collation;
 impl Rewrite<'_> {
     /// `old`: the column that the definition replaces.
     pub(super) fn column(&mut self, def: &ColumnDef, old: Option<&Column>) -> Result<(), Refusal> {
+        // `resolve` yields the column as the source stores it in this table, which may differ from what is written.
         let column = self.ddl.after.and_then(|table| table.resolve(def).ok()).unwrap_or_else(|| def.column.clone());
         let data_type = self.ddl.mapping.type_in_target(self.ddl.after, &column);
         if data_type != column.data_type {
@@ -30,9 +31,10 @@ impl Rewrite<'_> {
             let old = old.and_then(|old| self.ddl.collation_before(old));
             let said = (column.charset.as_deref(), column.collation.as_deref());
             let nearest = self.collation_to_write(said, old.as_deref())?;
+            // A key column gets a binary collation if the nearest substitute could make distinct values equal.
             let of_key = self.ddl.mapping.key_collation(self.ddl.after, &column);
             if let (Some(binary), Some(own)) = (&of_key, self.ddl.collation_after(&column)) {
-                // The policy may forbid a substitute.
+                // Fails if `collation_compatible: strict` forbids a substitute.
                 self.choose(&own, None)?;
                 let has_members = matches!(column.data_type, DataType::Enum { .. } | DataType::Set { .. });
                 let columns = if has_members { "with equal members" } else { "of unique and foreign keys" };
@@ -42,7 +44,8 @@ impl Rewrite<'_> {
                 self.write_collation(def, &collation);
             }
         } else if data_type.has_charset() {
-            // UUIDs and IP addresses must compare case-insensitively, as in the source.
+            // The substitute is a text type. UUIDs and IP addresses must compare case-insensitively, as in the source;
+            // LONGTEXT stands for MariaDB's JSON, which has a binary collation.
             self.write_collation(
                 def,
                 if data_type == DataType::LongText { "utf8mb4_bin" } else { "utf8mb4_general_ci" },
@@ -74,7 +77,7 @@ impl Rewrite<'_> {
                 return self.expression(run);
             }
             "CONSTRAINT" | "CHECK" => {
-                // MariaDB gives the check of a column the name of the column.
+                // Remove `CONSTRAINT name` for MariaDB, which names a column's CHECK after the column.
                 let check = self.editor.find(run.clone(), &["CHECK"]).filter(|_| servers.is_to_mariadb());
                 self.editor.remove(run.start..check.unwrap_or(run.start));
                 return self.check(run);
@@ -92,6 +95,7 @@ impl Rewrite<'_> {
             "NOT" if self.editor.is(run.start + 1, &["SECONDARY"]) => true,
             "NOT" | "NULL" => column.generated.is_some() && servers.is_to_mariadb(),
             "UNIQUE" => {
+                // Only MariaDB can have a unique key on a whole TEXT or BLOB.
                 let data_type = self.ddl.mapping.type_in_target(self.ddl.after, column);
                 !servers.is_to_mariadb() && (data_type.is_blob() || data_type.max_text_bytes().is_some())
             }

@@ -49,7 +49,8 @@ impl Rewrite<'_> {
         None
     }
 
-    /// The default of an added column. Returns a clause that has to follow in a statement of its own.
+    /// Translates the default of an added column. If the target does not accept it for this type, returns the MODIFY
+    /// that has to follow the ADD. Fails for an unsupported expression, because existing rows need its value.
     pub(super) fn default_of_added(&mut self, def: &ColumnDef) -> Result<Option<String>, Refusal> {
         let column = &def.column;
         let data_type = self.ddl.mapping.type_in_target(self.ddl.after, column);

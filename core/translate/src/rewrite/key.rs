@@ -37,6 +37,7 @@ impl<'a> Rewrite<'a> {
     }
 
     pub(super) fn check(&mut self, run: Range<usize>) -> Result<(), Refusal> {
+        // MariaDB has no ENFORCED keyword.
         let has_enforced = self.ddl.servers.is_to_mariadb() && self.editor.is(run.end - 1, &["ENFORCED"]);
         let context = self.ddl.piece.statement().context();
         if context.flavor == Flavor::MySql && context.version.is_some_and(|version| version < FIRST_MYSQL_WITH_CHECKS) {
@@ -73,7 +74,8 @@ impl<'a> Rewrite<'a> {
             self.editor.replace(run, print::index(&shortened));
             return Ok(());
         }
-        // Later statements use the name that the source has chosen, and the target might choose another one.
+        // Name an unnamed index as the source did, because a later DROP INDEX uses that name. TiDB may generate
+        // another, and so may any target if an omitted index leaves `a` free where the source chose `a_2`.
         let is_one_missing =
             self.ddl.after.iter().flat_map(|it| &it.indexes).any(|it| self.ddl.mapping.missing_kind(it).is_some());
         if let Some(name) = name.filter(|_| self.ddl.servers.is_to_tidb() || is_one_missing) {
@@ -84,6 +86,8 @@ impl<'a> Rewrite<'a> {
         self.expression(open..options)
     }
 
+    /// Translates the options after an index's column list. `IMPLICIT` is DM's own marker for an index that a foreign
+    /// key created, and no server accepts it.
     fn key_options(&mut self, run: Range<usize>) {
         for at in run {
             if self.editor.is(at, &["VISIBLE", "INVISIBLE", "IGNORED"]) {

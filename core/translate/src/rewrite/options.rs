@@ -77,9 +77,11 @@ impl Rewrite<'_> {
             }
         }
         let old = self.ddl.before.and_then(|table| self.ddl.mapping.table_collation(table));
+        // `None` if the options already select the right collation in the target.
         let written = self.collation_to_write((charset.as_deref(), collation.as_deref()), old.as_deref())?;
-        // `CHARSET utf8mb4, COLLATE x` received a second COLLATE when the source's defaults were made explicit. In an
-        // ALTER, TiDB evaluates each option separately.
+        // Merge the options into one clause if there are too many. DM may have added a second COLLATE to `CHARSET
+        // utf8mb4, COLLATE x` when it made the source's defaults explicit, and in an ALTER, TiDB evaluates each option
+        // separately.
         let is_tidb_alter = self.ddl.servers.is_to_tidb() && self.ddl.piece.kind() == StatementKind::AlterTable;
         let n_allowed = if is_tidb_alter { 1 } else { 2 };
         let single =

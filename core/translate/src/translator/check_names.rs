@@ -16,8 +16,8 @@ use dm_ddl::{Editor, Piece};
 use super::{Step, Translator};
 
 impl Translator {
-    /// Adds the last step once more without the names of its checks, as the fallback of all steps. They have to be one
-    /// statement and its fallbacks.
+    /// From MariaDB to MySQL: appends a final fallback, the last step without the names of its checks. Does nothing
+    /// unless `steps` is a single statement with its fallbacks.
     pub(super) fn with_unnamed_checks(&self, mut steps: Vec<Step>) -> Vec<Step> {
         let is_one_statement = steps.first().is_some_and(|first| first.n_fallbacks as usize + 1 == steps.len());
         let last =

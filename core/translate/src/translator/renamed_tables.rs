@@ -58,7 +58,8 @@ impl Translator {
                 let sql = format!("ALTER TABLE {} {clauses}", table.in_source[1]);
                 changes.extend(dm_ddl::pieces(&sql, piece.statement().context(), "")?.into_iter().map(Step::of));
             }
-            // In MySQL and MariaDB, another table of the schema may have the name. Then the foreign key keeps its old one.
+            // In MySQL and MariaDB, another table of the database may have the name. A fallback that does nothing
+            // absorbs that error, and the foreign key keeps its old name.
             if let ([change], false) = (changes.as_mut_slice(), self.servers.is_to_tidb()) {
                 change.n_fallbacks = 1;
                 let nothing = format!("SELECT COUNT(*) FROM {} WHERE FALSE", table.in_target[1]);
@@ -78,7 +79,8 @@ impl Translator {
         if self.servers.is_to_tidb() {
             return vec![add, drop];
         }
-        // If the key is implicit there, the new foreign key would replace it by one with another name.
+        // If the target created the foreign key's index implicitly, the ADD would replace it with one of another name.
+        // Recreating the index explicitly keeps its name.
         let own = Index::on_columns(IndexKind::Key, &key.columns);
         let alike = table.indexes.iter().filter(|it| it.implicit && own.begins_with(it));
         let kept = alike.map(|it| format!(", DROP INDEX {}, ADD {}", quote_identifier(&it.name), print::index(it)));

@@ -66,6 +66,8 @@ const PAUSES: Pauses = Pauses::new(Duration::from_millis(20), Duration::from_sec
 #[derive(Debug)]
 pub(super) enum ApplierJob {
     Run(Batch),
+    /// Advances the progress row without writing user rows. Also stores source table definitions, and deletes the
+    /// `obsolete` versions that no restart needs.
     IdleProgress {
         batch: BatchId,
         progress: Progress,
@@ -95,6 +97,7 @@ pub(super) struct Spent {
     pub(super) diverged: Option<Diverged>,
 }
 
+/// `is_name_in_use`: the target's error suggests that another table already has the name of a new constraint.
 #[derive(Debug)]
 pub(super) enum ApplierAnswer {
     Opened,
@@ -176,6 +179,8 @@ impl ApplierTask {
             () = shared.kill.cancelled() => {}
             () = &mut work => return,
         }
+        // The applier was killed. If it is only waiting for a DDL (`leave` returns true), keep its connection alive
+        // elsewhere: disconnecting could abort an ALTER that has run for hours.
         if let Some(ddl) = shared.running_ddls.of(number).filter(|_| waiting.leave()) {
             // if the receiver is gone, the applier is dropped and its connection closes
             let _ = shared.left_ddls.send(LeftDdl::new(ddl, number, Arc::clone(&shared), work));
@@ -270,6 +275,8 @@ impl ApplierTask {
     /// expected.
     async fn write(&mut self, batch: &Batch, written: Vec<Dml>) -> Result<(), NotCommitted> {
         let mut statements: Vec<SqlWrite> = table_defs::put(&self.shared.target, &batch.table_defs, &[]);
+        // A restart or a lagging table may resume after an XA PREPARE, which has the row events. So these are saved in
+        // the target: `xa` for transactions that are still prepared, `archived` for committed ones.
         statements.extend(batch.xa.iter().flat_map(|stored| self.put_events(stored)));
         let target = &self.shared.target;
         statements.extend(
@@ -362,6 +369,8 @@ impl ApplierTask {
         log_translation(&command.warnings);
         let targets = command.targets.iter().chain([&piece.target]).cloned();
         shared.ddl_log.start(command.transaction, Some(&command.start), targets);
+        // An intent exists if this piece was attempted before. It may be for other SQL, if an operator has run `binlog
+        // replace` since; `Continuation` determines what still applies.
         let found = shared.intents.get(&(command.transaction, command.piece));
         let continuation = Continuation::of(found, &command.sql, command.n_pieces.saturating_sub(command.piece + 1));
         if continuation.gives_up_later_pieces {
@@ -372,6 +381,7 @@ impl ApplierTask {
         let mut retry = TransactionRetries::new(None);
         let mut is_name_in_use = false;
         let outcome = loop {
+            // The target has already rejected this piece before a restart, so it is not sent again.
             if fallback.was_taken(&continuation) {
                 break DdlOutcome::FallBack;
             }
@@ -390,11 +400,13 @@ impl ApplierTask {
                 ApplierOutcome::Data { number, statement, error } => {
                     is_name_in_use = dm_mysql::error_number::may_be_name_in_use(number);
                     let report = report_of(&ApplierOutcome::Data { number, statement, error });
+                    // If the translator foresaw that the target may not support the statement, report its explanation.
                     break DdlOutcome::Refused(match &command.if_unsupported {
                         Some(reason) if reason.explains(number) => reason.to_report().with_cause(report.raw_cause),
                         Some(_) | None => report,
                     });
                 }
+                // It is unknown whether the statement ran, so an operator has to inspect the table.
                 ApplierOutcome::Undecided { statement } => {
                     break DdlOutcome::Refused(report_of(&ApplierOutcome::Undecided { statement }));
                 }
@@ -430,6 +442,7 @@ impl ApplierTask {
     /// Commits the progress and table definitions of a DDL for which no further statement runs.
     async fn skip(&mut self, skip: &SkipDdl) -> Result<ApplierAnswer, ApplierEnd> {
         log_translation(&skip.warnings);
+        // This piece is never sent, so its table, position and settings are placeholders.
         let piece = DdlPiece {
             transaction: skip.transaction,
             piece: skip.piece,
@@ -501,7 +514,8 @@ impl NotCommitted {
         };
         let Some(change) = batch.change_of(sql) else { return self.into_end(Some(batch.id)) };
         let (mut report, table) = (report_of(outcome), change.source().clone());
-        // An error at COMMIT does not identify a statement.
+        // Blame one row only if that is certain. An error at COMMIT (`Error::Query`) does not identify a statement, so
+        // it may stem from any row of the batch.
         if batch.n_rows == 1 || !matches!(error, dm_mysql::Error::Query { .. }) {
             shared.refused_rows.record(RefusedRow::of_change(change, cause_of(&report)));
             report.message = format!("the target refused a row of {table}: {}", report.message);
@@ -571,6 +585,8 @@ fn report_of(outcome: &ApplierOutcome) -> Report {
     report
 }
 
+/// Converts the engine's command to the statement and session settings that the connection executes. An empty table
+/// name stands for a database.
 fn piece(command: &DdlCommand, source_zone: &[String]) -> DdlPiece {
     let target = match (command.targets.first(), command.target_schemas.first()) {
         (Some(table), _) => table.clone(),

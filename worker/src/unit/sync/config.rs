@@ -34,7 +34,9 @@ pub(super) const BUG: Code = Code::new(
     "The applier's progress row and the engine disagree: resume the task, and report this with the log.",
 );
 
-/// The configuration of the engine for this target ownership.
+/// Builds the engine's configuration. `merges` says which target tables have several source tables, and `views` which
+/// source names are views. The caller fills in `has_condition` (the task has a `where`) and `replay` (changes that the
+/// original DM may have written).
 pub(super) fn engine(ownership: &Ownership, merges: Merges, views: Views) -> Result<Config, Failure> {
     let config = &ownership.config;
     let parent_keys = checks_foreign_keys(config);
@@ -118,7 +120,7 @@ pub(super) fn operators(wanted: &[Operator]) -> Vec<binlog_operator::Operator> {
         .collect()
 }
 
-/// Operators whose event is committed, because their position is before the watermark.
+/// The ids of the `binlog` commands that are no longer needed, because everything before `reached` is committed.
 pub(super) fn used_up(wanted: &[Operator], reached: &BinlogPosition) -> Vec<u64> {
     wanted.iter().filter(|operator| operator.position < *reached).map(|operator| operator.id).collect()
 }

@@ -92,11 +92,13 @@ pub(super) struct Driver {
     requests: mpsc::UnboundedReceiver<Request>,
     event_sender: mpsc::UnboundedSender<(StreamId, StreamEvent)>,
     last_read: Arc<AtomicU64>,
+    /// Notified when the reader has paused for a `ReadUntil` request.
     wants_held: Option<oneshot::Sender<ReaderPause>>,
     /// The tables that have caused the error which ends this run.
     refused: Option<(Vec<TableName>, RefusalKind)>,
     meter: Meter,
     divergence_log: DivergenceLog,
+    /// A drain was requested, so a broken binlog connection is not reopened.
     ending: bool,
     drained: bool,
 }
@@ -239,6 +241,8 @@ impl Driver {
         }
     }
 
+    /// Passes one input to the engine, and forwards the table definitions and table suspensions that are newly
+    /// committed. If the engine fails, remembers the responsible tables, so that the subtask can suspend only those.
     fn feed(&mut self, input: Input) -> Result<(), EarlyEnd> {
         let handled = self.engine.handle(clock::wall(), input);
         let committed = self.engine.take_committed();
@@ -256,6 +260,7 @@ impl Driver {
         let applier = from.applier;
         self.meter.answered(applier, &from.answer, &from.spent);
         if let Some(diverged) = &from.spent.diverged {
+            // An UPDATE or DELETE did not find its row, for example. Have the validator compare these tables.
             diverged.tables.iter().for_each(|table| self.ownership.validator.suspect(table.clone()));
             self.divergence_log.report(diverged, std::time::Instant::now());
             self.ownership.context.cell.update(|view| view.n_rows_diverged += diverged.n_rows);
@@ -268,6 +273,7 @@ impl Driver {
             }
             ApplierAnswer::DdlDone { transaction, piece, outcome, is_name_in_use } => {
                 let fed = self.feed(Input::DdlDone { transaction, piece, outcome });
+                // Refine the cause of a refused DDL: another table may have the name of its new constraint.
                 if let Some((_, kind @ RefusalKind::Ddl)) = self.refused.as_mut().filter(|_| is_name_in_use) {
                     *kind = RefusalKind::NameInUse;
                 }
@@ -312,6 +318,8 @@ impl Driver {
         match from {
             FromSource::Started { location, server_uuid } => {
                 crate::fail_point::pass("stream");
+                // After a source failover the original DM's positions are invalid, so the start has to be checked
+                // again.
                 if self.has_replay && server_uuid != self.ownership.source.facts.server_uuid {
                     let report = log_error::failed("the source is another server now", String::new(), Retry::Backoff);
                     return Err(EarlyEnd::TakeOverAgain(report));
@@ -319,6 +327,7 @@ impl Driver {
                 self.feed(Input::StreamStarted { location, server_uuid })
             }
             FromSource::Event(raw, permit) => {
+                // The permit limits how much the reader queues. Releasing it lets the reader continue.
                 drop(permit);
                 let since = self.meter.event(raw.len());
                 let fed = self.feed(Input::RawEvent(raw));
@@ -378,6 +387,8 @@ impl Driver {
         self.lookups.ask(lookup, &self.tasks);
     }
 
+    /// Publishes the stream's status. It includes the DDLs and batches that have run for `LONG_DDL`, so that the
+    /// subtask can suspend their tables and let the others continue.
     fn show(&self) {
         let waits = TargetWaits {
             running_ddls: self.appliers.running_ddls().texts(),

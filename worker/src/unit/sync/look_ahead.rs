@@ -54,6 +54,7 @@ impl LogAhead {
     /// The statements from `from` to the end of the binlog. `asked` is the UUID of the server that `from` refers to.
     pub(super) async fn statements(&mut self, from: &Location, asked: &str) -> Result<Vec<LaterStatement>, Report> {
         let (server_uuid, until) = (asked.to_owned(), self.end(asked).await?);
+        // Reuse the cached range if it contains `from`, and scan only what was logged after it.
         let is_start = |known: &ScannedRange| known.server_uuid == server_uuid && known.from <= from.position;
         let known = match self.known.take().filter(|known| is_start(known) && known.until >= from.position) {
             Some(mut known) => {
@@ -74,8 +75,9 @@ impl LogAhead {
         Ok(later)
     }
 
-    /// The first event for each table after `from`. `counted_in` is the UUID of the server that `from` refers to; empty
-    /// means the current one.
+    /// The first event for each table after `from`, which shows whether the table existed there: it did not if that
+    /// event is its CREATE TABLE. `counted_in` is the UUID of the server that `from` refers to; empty means the current
+    /// one.
     pub(super) async fn first_events(&self, from: &Location, counted_in: &str) -> Result<FirstEvents, Report> {
         let server = &self.source.facts.server_uuid;
         let end = self.end(server).await?;
@@ -93,6 +95,7 @@ impl LogAhead {
     /// Finds the rollbacks inside the transaction that begins at `start`.
     pub(super) async fn rollbacks(&self, start: BinlogPosition, server_uuid: String) -> Result<Input, Report> {
         let mut search = RollbackSearch::new(Arc::clone(&self.config));
+        // Called only to verify that the source is still the same server.
         self.end(&server_uuid).await?;
         let found = self.scan(Location::new(start.clone(), None), |raw| search.read(raw)).await?;
         Ok(Input::Rollbacks { start, server_uuid, found })

@@ -64,6 +64,7 @@ pub(super) async fn read(
     let (mut tries, mut pauses) = (0, PAUSES);
     loop {
         tries += 1;
+        // The outer error is a failed query. The inner one names a source that must start before the answer is known.
         match ask(target, others).await.map(|found| objects.iter().map(|object| found.share(object)).collect()) {
             Ok(Ok(all)) => return Ok(all),
             Ok(Err(source)) if tries >= TRIES_FOR_SOURCE => {

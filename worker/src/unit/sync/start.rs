@@ -83,12 +83,15 @@ pub(super) struct EngineStart {
     pub(super) table_defs: Vec<StoredTableDef>,
     /// The DDL intents of earlier owners, which the streams resume.
     pub(super) intents: Vec<Intent>,
+    /// Tables to compare with the source, because an ALTER may have given their rows other values in the target.
     pub(super) to_check: TablesToCheck,
+    /// What the full copy contains, so that binlog changes that it already includes are skipped.
     pub(super) copied: Copied,
     /// Changes that the original DM may have written before its checkpoint was imported.
     pub(super) replay: Option<Replay>,
     /// Prepared XA transactions that are neither committed nor rolled back, with their events.
     pub(super) prepared: Vec<(Xid, Vec<u8>)>,
+    /// Which target tables have several source tables.
     pub(super) merges: Merges,
     /// The source's tables that have foreign keys; empty unless replication applies their cascades.
     pub(super) children: Vec<TableName>,
@@ -130,9 +133,11 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
     let to_check = table_check::load(&mut conn, target).await?;
     let triggers = triggers::find(&mut conn, &targets, &ownership.takeover.facts).await;
     let _ = conn.disconnect().await;
+    // A trigger on a target table would fire for replicated rows, and make changes that the source did not make.
     if let Some(triggers) = triggers? {
         return Err(Failure::new(Report::of(&triggers, Retry::Never)).into());
     }
+    // Stored definitions prove an earlier run, so the missing location means that its progress rows were lost.
     if ownership.takeover.taken.resume.location.is_empty() && !table_defs.is_empty() {
         return Err(Failure::new(no_appliers()).into());
     }
@@ -153,6 +158,8 @@ pub(super) async fn find(ownership: &mut Ownership) -> Result<EngineStart, Early
     let prepared = stored.into_iter().map(|(xid, events)| (Xid::stored(xid), events)).collect();
     let mut rows = ownership.takeover.taken.rows.clone();
     let mut intents = ownership.takeover.taken.intents.clone();
+    // A reset reuses sequence numbers, so the old intents are dropped, and their DDLs are stopped if they may still
+    // run. DDLs of merged tables are numbered separately, from `FIRST_EXECUTION_NUMBER`, and are kept.
     let sent = if is_reset { discard_at_start_time(&mut intents, FIRST_EXECUTION_NUMBER) } else { Vec::new() };
     if let Some(row) = rows.first_mut() {
         for old in sent {
@@ -306,6 +313,7 @@ fn start_time_note(assignment: &Assignment) -> Option<String> {
     assignment.start_time.as_ref().map(|text| format!("{} {text}", assignment.created))
 }
 
+/// Chooses the start location, in the order of precedence that the module header gives.
 async fn choose(
     ownership: &Ownership,
     copy: Option<&FullCopy>,
@@ -322,6 +330,7 @@ async fn choose(
             // consistent manually. That does not hold for a copy that has just finished.
             let leaves_copy = copy.is_some_and(|copy| !copy.is_fresh);
             if let Some(copy) = copy.filter(|copy| copy.is_fresh) {
+                // Note in a MariaDB GTID set which of the copy's snapshots are still ahead, so that a restart knows it.
                 copy.copied.timeline.prepare_start(&mut location);
             }
             return Ok(First::Reset { location, leaves_copy, forgets_table_defs: leaves_copy || copy.is_none() });
@@ -336,7 +345,8 @@ async fn choose(
     let location = match &ownership.config.meta {
         Some(meta) => of_meta(ownership, meta).await?,
         None => {
-            // `start-task` has stored a position, unless the source had no binlog. Any other one would lose or repeat rows.
+            // Without `meta`, `start-task` stores a position unless the source has no binlog; `end_of_log` reports that
+            // case. Guessing a position here would lose or repeat rows.
             ownership.source.end_of_log().await?;
             let message = "the task has no `meta`, and the target has no checkpoint of it";
             return Err(Report::new(NO_START, Retry::Never, message).into());
@@ -375,7 +385,8 @@ async fn gtid_at(ownership: &Ownership, position: &BinlogPosition) -> Result<Opt
     Ok(GtidSet::parse(ownership.source.flavor, &text).ok().filter(|set| !set.is_empty()))
 }
 
-/// Writes the start location through the appliers' progress rows, under the fence.
+/// Writes the start location through the appliers' progress rows, under the fence. `has_used_one`: the target has a
+/// note of an earlier `--start-time`.
 async fn persist(
     ownership: &Ownership,
     rows: &mut [ProgressRow],
@@ -405,6 +416,7 @@ async fn persist(
             Ok(())
         }
         First::Reset { location, leaves_copy, forgets_table_defs } => {
+            // Numbering continues after the highest committed transaction, so that no watermark moves backwards.
             let highest = rows
                 .iter()
                 .map(|row| row.committed_above.last().unwrap_or(row.low_watermark).max(row.low_watermark))
@@ -413,7 +425,8 @@ async fn persist(
             for (idx, row) in rows.iter_mut().enumerate() {
                 let mut statements = Vec::new();
                 if idx == 0 {
-                    // with the first row: from here on a repetition would apply changes twice
+                    // Mark the start time as used together with the first new location. Otherwise a restart would
+                    // rewind again, and apply changes twice.
                     let used = wanted_time.clone().map(|text| Fact::StartTime(Some(text)));
                     statements.extend(used.map(|fact| task_fact::put(&ownership.target, &fact)));
                     statements.extend(leaves_copy.then(|| task_fact::put(&ownership.target, &Fact::CopyLeft)));
@@ -473,6 +486,8 @@ async fn write(
     with_writer(ownership, row, async |writer| writer.advance(progress, statements).await).await
 }
 
+/// Runs `work` on a temporary fenced connection, and updates `row`. The writer is *doubtful* if anything other than a
+/// plain commit happened, such as a lost answer.
 async fn with_writer(
     ownership: &Ownership,
     row: &mut ProgressRow,

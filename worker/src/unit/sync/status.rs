@@ -44,6 +44,7 @@ impl Totals {
         }
     }
 
+    /// Adds a sample, and drops those that are no longer needed to cover `WINDOW_MS`.
     fn look(&mut self, now_ms: u64, n_rows: u64, n_bytes: u64) {
         self.seen.push_back((now_ms, n_rows, n_bytes));
         while self.seen.len() > 2 && self.seen.get(1).is_some_and(|(at, ..)| at + WINDOW_MS <= now_ms) {
@@ -141,7 +142,7 @@ pub(super) fn show(
     cell.source_error = source.error.clone();
 }
 
-/// What the leader stores a copy of: only what acknowledged progress rows say.
+/// The progress that is reported to the DM-master leader. It includes only what the target has acknowledged.
 fn progress(status: &Status) -> ProgressView {
     ProgressView {
         low_watermark: status.reached.low_watermark.0,

@@ -85,11 +85,15 @@ pub(super) struct Streams {
     lock: LockWork,
     long_ddls: LongDdls,
     ddl_log: Arc<DdlLog>,
+    /// Opens snapshots of the source for `table copy`.
     snapshots: &'static dyn Snapshots,
     copy: Option<RunningCopy>,
+    /// The running *check*: a comparison with the source, after an ALTER for which the target computed row values.
     check: Option<RunningCheck>,
+    /// The validator's requests to pause the main stream while it repairs rows.
     holds: mpsc::Receiver<dm_validator::HoldRequest>,
-    /// What the main stream begins with, unless something has changed since.
+    /// The state loaded at startup, for the main stream's first run. Once it is used or outdated, the state is reloaded
+    /// from the target.
     first: Option<StoredStream>,
     running: RunningStreams,
     /// Each catch-up stream's current *round*: it reads as far as the main stream had read when the round began.
@@ -113,6 +117,7 @@ struct SourceContext {
 enum LoopEvent {
     Stream(StreamId, StreamEvent),
     Lock(LockEvent),
+    /// The leader has sent a new assignment, which may have new `binlog` commands.
     Desired,
     Repair(dm_validator::HoldRequest),
     Time,
@@ -135,6 +140,7 @@ impl Streams {
         });
         let mut control = Control::new(Arc::clone(&ownership), begin.control_rows.first().cloned());
         let (mut merged, mut last_command) = (Vec::new(), None);
+        // The control connection has progress rows only if tables may be detached, as in a sharded task.
         if !begin.control_rows.is_empty() {
             let (mut conn, target) = (control.connect().await?, &ownership.target);
             merged = merged_table::load(&mut conn, target).await?;
@@ -160,6 +166,7 @@ impl Streams {
             config,
             source: SourceContext { copied: begin.copied, children: begin.children, system_zone: begin.source_zone },
             control,
+            // The first row belongs to `control`. The others are for connections that alter merged tables.
             lock: LockWork::new(begin.control_rows.into_iter().skip(1).collect()),
             long_ddls: LongDdls::new(),
             ddl_log: Arc::default(),
@@ -188,6 +195,8 @@ impl Streams {
             outcome = Box::pin(self.turn_until_end()) => outcome,
         };
         let cell = self.ownership.context.cell.clone();
+        // After an error, statements in flight may finish while the error is already shown. If ownership is lost or
+        // must be renewed, the streams are killed instead.
         match &outcome {
             Err(EarlyEnd::End(UnitEnd::Failed(failure))) => {
                 Box::pin(view::show_until(self.close(), &failure.report, &cell)).await
@@ -277,6 +286,7 @@ impl Streams {
         let mut config = Config { operators: self.commands.operators(), ..(*self.config).clone() };
         config.limits.n_appliers = config.limits.n_appliers.min(u16::try_from(rows.len()).unwrap_or(u16::MAX));
         config.merges.targets = self.core.merged_at_start_of(role.stream);
+        // `Sent` statements may still be running in the target. `Open` ones do not count as begun.
         let sent_ddls = intents.iter().filter(|it| it.state == IntentState::Sent).map(|it| it.transaction).collect();
         let begun = intents.iter().filter(|it| it.state != IntentState::Open);
         let begun_ddls = begun.map(|it| (it.transaction, it.gtid.clone())).collect();
@@ -320,6 +330,7 @@ impl Streams {
         let Some(row) = rows.first_mut() else { return Ok(()) };
         let created = start::create_control_rows(&ownership, row).await?;
         self.control = Control::new(Arc::clone(&ownership), created.into_iter().next());
+        // As in `new`: the coordinator needs all table definitions, to keep tables with foreign keys together.
         let resume = self.close_stream(StreamId::MAIN).await?;
         let stored = self.control.load(StreamId::MAIN).await?.table_defs;
         let known = members::Known { resume: &resume, copied: &self.source.copied, table_defs: &stored, detached: &[] };

@@ -51,8 +51,10 @@ pub(super) const WRITER: u16 = 4;
 pub(super) struct CopyJob {
     pub(super) ownership: Arc<Ownership>,
     pub(super) config: Arc<Config>,
+    /// What the task's initial full copy contains.
     pub(super) copied: Copied,
     pub(super) snapshots: &'static dyn Snapshots,
+    /// The tables to copy from one snapshot, and the counts of failed attempts.
     pub(super) order: CopyOrder,
     pub(super) is_in_safe_mode: bool,
     /// Whoever holds this mutex can cancel the job between two transactions.
@@ -64,7 +66,8 @@ pub(super) struct CopyJob {
 #[derive(Debug)]
 pub(super) enum CopyEnd {
     Complete,
-    /// Nothing was written, and the table continues without its repair.
+    /// The copy was to repair differing values, but the source has dropped or renamed the table (`Method::Resume`).
+    /// Nothing was written, and the table resumes from the binlog.
     Unnecessary,
     /// These tables belong to the foreign-key group, too.
     NeedsParents(Vec<TableName>),
@@ -74,9 +77,11 @@ pub(super) enum CopyEnd {
 
 /// How one table is copied.
 struct TableCopyPlan {
+    /// The table's stored state (`row`), its target, and the definition that the lock has accepted (`joined`).
     due: DueTable,
     /// `None` if the table no longer exists in the source.
     source: Option<(TableEntry, Table)>,
+    /// Whether the target table is this table's `Own`, or shared with other shards.
     kind: TargetKind,
     method: Method,
     /// Rows that an earlier attempt inserted in batches above this number are still in the target, and have to be
@@ -85,6 +90,7 @@ struct TableCopyPlan {
 }
 
 impl TableCopyPlan {
+    /// The source's current definition, keeping the marks on columns whose ADD COLUMN was skipped in the target.
     fn table_def(&self) -> Option<Table> {
         self.source.as_ref().map(|(_, now)| self.due.to_store(now))
     }
@@ -101,6 +107,7 @@ impl CopyJob {
         let (mut missing, mut shards, mut begun) = (Vec::new(), Vec::new(), Vec::new());
         // Find what must happen first: parents that are missing from the group, and shards that have not joined.
         for plan in &mut plans {
+            // Once `begun` is written, the table can no longer abandon the copy and resume from its old position.
             if let TableState::Copy { can_resume, .. } = &mut plan.due.row.reason.state {
                 *can_resume = false;
             }
@@ -138,6 +145,7 @@ impl CopyJob {
             let state = self.state_after(plan, n_rows).await?;
             let (table, progress) = (plan.due.row.table.clone(), TableProgress::at(point.clone()));
             let mut row = TableStream::new(table, progress, state, clock::wall());
+            // A common partner makes the whole group resume in one stream.
             row.reason.partners.extend(fk_group.first().cloned());
             complete.push(self.put(&row));
             complete.extend(self.put_table_def(plan, &point));
@@ -145,13 +153,15 @@ impl CopyJob {
         drop(snapshot);
         self.write(&complete).await?;
         info!(tables = log_field::list(fk_group), location = %point.location, "tables are copied");
+        // Delete the records for undoing an interrupted copy. `u64::MAX` keeps all inserted rows.
         for plan in plans {
             self.remove_batches(plan, u64::MAX).await?;
         }
         Ok(())
     }
 
-    /// The table's state after the copy. After a repair, it depends on the target's row count.
+    /// The table's state after the copy. A `Repair` overwrites rows but does not delete those that the source lacks, so
+    /// an operator has to decide if the row counts differ.
     async fn state_after(&self, plan: &TableCopyPlan, n_rows: u64) -> Result<TableState, EarlyEnd> {
         if plan.method != Method::Repair {
             return Ok(TableState::Ready);
@@ -180,6 +190,7 @@ impl CopyJob {
     fn put_table_def(&self, plan: &TableCopyPlan, point: &ReadPoint) -> Vec<SqlWrite> {
         let (table, table_def) = (plan.due.row.table.clone(), plan.table_def().map(Arc::new));
         let mut stored = StoredTableDef::new(table, point.number, table_def);
+        // The source has dropped this shard, but its rows stay in the merged table.
         if plan.method == Method::Leave {
             stored.existence = dm_fence::Existence::RowsLeft;
         }
@@ -207,6 +218,7 @@ fn failed(error: Error) -> EarlyEnd {
     Report::from(error).into()
 }
 
+/// An error after which the copy is retried automatically.
 fn not_now(why: impl Into<String>) -> EarlyEnd {
     failed(Error::NotNow(why.into()))
 }

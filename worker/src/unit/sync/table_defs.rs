@@ -56,8 +56,9 @@ const UNREADABLE: Code = Code::new(
     "The definition has a form this version does not read: filter the table, or report the statement.",
 );
 
-/// For a statement-format event: reads the triggers, views and routines behind `effect` (a write or a call), and the
-/// binlog's statements from `from` on.
+/// For a statement-format event such as `INSERT INTO t …`, whose `effect` is a write to `t`: reads which triggers,
+/// views and routines it invokes, because they may write to other tables. Also returns the DDL logged after `from` (a
+/// location and its server's UUID), which may have changed them.
 pub(super) async fn consequences_of(
     reader: &mut TableDefReader,
     log: &mut LogAhead,
@@ -77,6 +78,8 @@ pub(super) async fn with_later_statements(
     table: &TableName,
     from: (&Location, &str),
 ) -> Result<(Option<Table>, Vec<LaterStatement>), Report> {
+    // A `FinalName` is the table's name after the scanned DDL, and a count of its changes. If two scans agree, the
+    // table did not change while it was read between them.
     let mut expected = FinalName::of(table, &[]);
     for _ in 0..READS_OF_CHANGING_TABLE {
         let table_def = reader.read(table).await?;
@@ -84,6 +87,7 @@ pub(super) async fn with_later_statements(
         let mut later = log.statements(from.0, from.1).await?;
         let found = FinalName::of(table, &later);
         if found == expected {
+            // After `RENAME TABLE t TO u`, the engine expects the definition of `u` on the last statement.
             if let Some(last) = later.last_mut() {
                 last.renamed_table = renamed.map(Arc::new);
             }
@@ -94,6 +98,8 @@ pub(super) async fn with_later_statements(
     Err(Report::new(CHANGING, Retry::Backoff, format!("the source changes {table} whenever its definition is read")))
 }
 
+/// Reads a target table's definition, with the names of its CHECK constraints. Fails for a storage engine that cannot
+/// roll back, such as MyISAM.
 pub(super) async fn of_target(reader: &mut TableDefReader, table: TableName) -> Result<Input, Report> {
     let with_checks = |text: String| -> Result<Table, Report> {
         let table_def = parse(&table, &text)?;
@@ -208,7 +214,7 @@ pub(super) async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<St
         .collect()
 }
 
-/// All rows of `dm_table_stream`.
+/// All rows of `dm_table_stream`, which holds the state and progress of tables that are suspended or catching up.
 pub(super) async fn load_tables(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<TableStream>, Failure> {
     let rows = table_stream::load(conn, target).await?;
     Ok(rows.into_iter().map(|(table, progress, reason)| TableStream { table, progress, reason }).collect())
@@ -240,8 +246,10 @@ pub(super) fn put(target: &FenceTarget, table_defs: &[StoredTableDef], obsolete:
             copied: None,
         };
         statements.push(table_def::put(target, &row));
+        // The ALTER may have given existing rows other values than in the source, so schedule a comparison.
         statements
             .extend(stored.needs_check.then(|| table_check::put(target, &stored.table, stored.from_sequence_number)));
+        // Record which target table may have rows that the source has removed, as after a skipped TRUNCATE.
         statements.extend(stored.kept_rows.as_deref().map(|kept| match kept {
             KeptRows::In(table) => kept_rows::put(target, table),
             KeptRows::Moved { from, to } => kept_rows::inherit(target, to, from),

@@ -83,6 +83,8 @@ impl TrailingCopy {
             Err(EarlyEnd::End(UnitEnd::Failed(failure))) => failure.report.retry == Retry::Never,
             Ok(_) | Err(_) => false,
         };
+        // Write no exit point if the subtask restarts by itself, or if a write with an unknown outcome may still take
+        // effect (the target is not *settled*).
         if !stays || !self.target.is_settled() {
             return;
         }
@@ -97,6 +99,8 @@ impl TrailingCopy {
         }
     }
 
+    /// Writes the checkpoint. The callbacks determine whether replication has passed all snapshots of the full copy,
+    /// and whether a gh-ost or pt-osc change is in progress.
     async fn write(&self, appliers: ApplierActivity) -> dm_mysql::Result<TrailingCopyOutcome> {
         let is_past_copy = |resume: &Resume| {
             let location = &resume.location;

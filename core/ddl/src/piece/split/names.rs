@@ -38,7 +38,8 @@ pub(super) fn runs<'a, 'b>(clauses: &'a [&'b AlterClause]) -> Vec<&'a [&'b Alter
     let last_primary_key = names.iter().rposition(|it| it.given.contains(&ElementName::PrimaryKey));
     let (mut runs, mut start, mut last) = (Vec::new(), 0, 0);
     for (at, own) in names.iter().enumerate() {
-        // Between two statements, an AUTO_INCREMENT column would have no key, which servers refuse.
+        // A run extends to the last clause that refers to a name which one of its clauses gives out. DROP PRIMARY KEY
+        // also stays with the new primary key, because servers refuse an AUTO_INCREMENT column without a key.
         let new_key = last_primary_key.filter(|_| own.taken.contains(&ElementName::PrimaryKey));
         let takers = own.given.iter().filter_map(|name| last_taker.get(name).copied());
         last = takers.chain(new_key).fold(last, usize::max);

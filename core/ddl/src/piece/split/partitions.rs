@@ -10,9 +10,11 @@ use crate::syntax::alter::{AlterClause, AlterTable, Change, PartitionChange};
 impl Split<'_> {
     /// The statements that do the same as the ALTER. `None` if it has no such clause.
     pub(super) fn partitions_in_steps(&self, alter: &AlterTable) -> Option<Vec<String>> {
+        // `what` returns the clauses other than ALGORITHM and LOCK.
         let [clause] = super::what(alter)[..] else { return None };
         match &clause.change {
-            // One missing partition must not keep the others from being dropped.
+            // `DROP PARTITION IF EXISTS p0, p1` becomes one statement per partition, so that a missing one does not
+            // keep the others from being dropped. Every second token is a comma.
             Change::Partition(PartitionChange::Drop { n_partitions: 2.. }) => {
                 let (head, names) = (head(alter, self.names.first()?), clause.guard.as_ref()?.end..clause.run.end);
                 Some(names.step_by(2).map(|at| format!("{head} DROP PARTITION IF EXISTS {}", self.word(at))).collect())

@@ -48,6 +48,7 @@ impl Parser<'_> {
         };
         if matches!(change, P::Add { .. } | P::Drop { .. }) {
             self.at += 2;
+            // Called for their side effect: they record the tokens of IF EXISTS or IF NOT EXISTS for the clause.
             let _is_guarded = self.if_exists() || self.if_not_exists();
         }
         self.skip_to_end()?;

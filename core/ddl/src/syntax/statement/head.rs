@@ -180,6 +180,7 @@ impl Parser<'_> {
         self.other_noun()
     }
 
+    /// Classifies CREATE, ALTER or DROP of the remaining object types, whose definitions are not parsed.
     fn other_noun(&mut self) -> Result<(Kind, Body), Error> {
         let kind = match self.raw(0).to_ascii_uppercase().as_str() {
             "TRIGGER" => Kind::Trigger,
@@ -214,6 +215,7 @@ impl Parser<'_> {
             _ => IndexKind::Key,
         };
         let start = self.at;
+        // Table definitions cannot represent these index types, so the statement's effect is marked as unknown below.
         let foreign = self.take_any(&["VECTOR", "COLUMNAR"]);
         self.take_any(&["UNIQUE", "FULLTEXT", "SPATIAL"]);
         if !self.take(&["INDEX"]) {

@@ -30,7 +30,8 @@ impl Table {
                     for option in options {
                         self.change_option(option)?;
                         has_collation |= matches!(option, TableOption::Collation(_));
-                        // Only a collation of the same statement outlasts the option, not the table's old one.
+                        // `CHARSET x` resets the collation to the default of `x`, unless this statement has already set
+                        // one.
                         if matches!(option, TableOption::Charset(_)) && !has_collation {
                             self.collation = None;
                         }
@@ -93,13 +94,15 @@ impl Table {
         if !relying.is_empty() {
             let Some(old) = self.default_charset().map(str::to_owned) else { return Err(Unknown) };
             let collation = self.collation.clone();
-            // If no collation is given, the collation may change even though the charset stays.
+            // Write the old default into these columns. Repeating the same charset also needs that if the table has an
+            // explicit collation, which the option may reset.
             if new != Some(old.as_str()) || collation.is_some() {
                 for idx in relying {
                     self.columns[idx].charset = Some(old.clone());
                     self.columns[idx].collation.clone_from(&collation);
                 }
             } else if matches!(option, TableOption::Collation(_)) {
+                // Only the collation is new. An explicit charset keeps these columns at its default collation.
                 for idx in relying {
                     self.columns[idx].charset = Some(old.clone());
                 }

@@ -37,7 +37,8 @@ pub(super) fn altered(
 ) -> Result<Vec<Slot>, Unknown> {
     let resolve = |definition: &Defined<'_>| {
         let Some(conversion) = conversion else { return next.resolve(definition.def) };
-        // MySQL would compute the type from the old and the new column, which is never intended.
+        // For `MODIFY c TEXT, CONVERT TO …`, MySQL derives the type from both the old and the new column. That is not
+        // reproduced here.
         let is_long = |data_type: &DataType| data_type.max_text_bytes().is_some() || data_type.is_blob();
         if is_long(&definition.def.column.data_type) && definition.old.is_some() && flavor == Flavor::MySql {
             return Err(Unknown);

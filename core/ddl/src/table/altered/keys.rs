@@ -17,7 +17,7 @@ use crate::table::{
     DataType, ForeignKey, Index, IndexKind, IndexOn, IndexPart, KeyChanges, Table, Unknown, max_bytes_per_char,
 };
 
-/// The column that an old key refers to by a name. Servers use the first one that had the name before or has it now.
+/// The column that an existing key means by `name`: the first that had this name before, or is added under it.
 fn slot_of<'a>(columns: &'a [Slot], name: &str) -> Option<&'a Slot> {
     columns.iter().find(|slot| slot.was.as_deref().unwrap_or(&slot.column.name).eq_ignore_ascii_case(name))
 }
@@ -52,6 +52,7 @@ fn kept_index(before: &Table, index: &Index, columns: &[Slot], changes: &[&Chang
             Change::DropConstraint { name } if before.key_of_constraint(name) == Some(index) => return None,
             Change::DropPrimaryKey if index.kind == IndexKind::Primary => return None,
             Change::RenameIndex { from, to } if is_own(from) => {
+                // A renamed index counts as explicit, so the server no longer drops it automatically.
                 (kept.name, kept.implicit) = (to.clone(), false);
             }
             Change::IndexVisibility { name, visible } if is_own(name) => kept.invisible = !visible,
@@ -68,7 +69,8 @@ fn kept_part(before: &Table, part: &IndexPart, columns: &[Slot], flavor: Flavor)
     let slot = slot_of(columns, name)?;
     let (idx, old) = before.column(name)?;
     let new = &slot.column.data_type;
-    // A new column under the name of a dropped one inherits its keys, with the length that they had.
+    // After `DROP c, ADD c VARCHAR(20)`, the new column inherits the old one's indexes with their key length: an index
+    // on an INT becomes `c(4)`.
     let prefix = match slot.was {
         None => part.prefix.or(length_in_keys(&old.data_type)),
         Some(_) if flavor == Flavor::MySql && matches!(old.data_type, DataType::Enum { .. } | DataType::Set { .. }) => {
@@ -191,7 +193,7 @@ fn add_of_column(keys: &mut NewKeys<'_>, def: &ColumnDef) -> Result<(), Unknown>
 
 fn add_constraint(keys: &mut NewKeys<'_>, before: &Table, constraint: &Constraint) -> Result<(), Unknown> {
     match constraint {
-        // IF NOT EXISTS also finds what the same statement drops.
+        // IF NOT EXISTS is evaluated on the old table: `DROP KEY k, ADD KEY IF NOT EXISTS k (a)` adds nothing.
         Constraint::Index(def) if def.if_not_exists && before.index(def.guarded_name()).is_some() => {}
         Constraint::ForeignKey(ForeignKey { if_not_exists: true, name: Some(name), .. })
             if before.foreign_key(name).is_some() => {}

@@ -27,6 +27,7 @@ impl ValueCheck<'_> {
                 let name = quote_identifier(&old.name);
                 Some(StopsIf::RowMatches(format!("NOT JSON_VALID(CONVERT({name} USING utf8mb4))")))
             }
+            // A new JSON column: unless existing rows get NULL, their value may be invalid JSON.
             None => (!new.nullable || new.default.is_some()).then_some(StopsIf::HasRows),
         };
         after.columns.iter().filter(is_json).filter_map(invalid).reduce(StopsIf::or)

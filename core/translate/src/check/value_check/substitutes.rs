@@ -31,6 +31,8 @@ impl ValueCheck<'_> {
         lost.into_iter().chain(self.is_cut(old, new, &to).filter(|_| !(keeps_charset && grows))).collect()
     }
 
+    /// A condition that matches strings which may exceed the source's new type. `None` if all fit, or if the target has
+    /// the same type and so truncates them too.
     fn is_cut(&self, old: &Column, new: &Column, collation: &str) -> Option<String> {
         let width = u64::from(max_bytes_per_char(charset_of(collation)).unwrap_or(4));
         let n_chars =

@@ -22,6 +22,7 @@ use crate::refusal::{Refusal, Unsupported};
 impl ClauseRewrite<'_> {
     pub(super) fn partitions(&mut self, change: &PartitionChange, run: Range<usize>) -> Result<(), Refusal> {
         self.rewrite.partition_options(run.clone());
+        // TRUNCATE PARTITION ALL removes every row, wherever it is stored.
         if let Some(table) =
             self.ddl.before.filter(|_| change.removes_rows() && !self.rewrite.editor.is(run.end - 1, &["ALL"]))
             && let Some(kind) = self.places_rows_otherwise(table, change)
@@ -29,6 +30,7 @@ impl ClauseRewrite<'_> {
             let what = format!("determine which rows the source has in a partition by {kind}");
             let reason =
                 Unsupported::cannot(self.ddl.servers.target.product, &what, "partitioned-table/#partitioning-types");
+            // EXCHANGE also brings in another table's rows, so an empty table does not make it safe.
             if matches!(change, PartitionChange::Exchange { .. }) {
                 return Err(Refusal::Unsupported(reason));
             }
@@ -61,8 +63,8 @@ impl ClauseRewrite<'_> {
             };
             columns = table.columns.iter().filter(is_in_key).collect();
         }
-        // With a binary collation the target accepts only the listed values. MariaDB may have a DEFAULT partition for
-        // all others.
+        // LIST partitioning is safe with a binary collation: a row either matches a listed value exactly or is
+        // rejected. With MariaDB it could land in a DEFAULT partition instead.
         let takes_only_listed = |it: &Column| {
             let is_list = plain_words(text, SqlMode::default()).get(2).is_some_and(|word| word == "list");
             let collation =

@@ -30,7 +30,8 @@ pub(super) enum Request {
     ReadUntil { limit: SequenceNumber, held: oneshot::Sender<ReaderPause> },
 }
 
-/// An event that a stream reports. Events arrive in order.
+/// An event that a stream reports. Events arrive in order. `Committed` carries the source table definitions and table
+/// suspensions that are now stored in the target.
 #[derive(Debug)]
 pub(crate) enum StreamEvent {
     Committed(Metadata),

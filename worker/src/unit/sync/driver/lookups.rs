@@ -35,15 +35,23 @@ use crate::unit::{
 /// Capacity of the channel from the lanes to the driver. A lane waits while it is full.
 const ANSWER_QUEUE: usize = 256;
 
-/// A question of the engine. The engine's commands document each one.
+/// A question of the engine. `server_uuid` identifies the server whose binlog a position refers to.
 #[derive(Debug)]
 pub(super) enum Lookup {
+    /// The table's current definition, and the DDL logged after `from`, to derive its definition at `from`.
     SourceTable { table: TableName, from: Location, server_uuid: String },
+    /// What else a statement-format `INSERT INTO t …` (the `effect`) writes or calls through triggers, views and
+    /// routines.
     Consequences { effect: Effect, from: Location, server_uuid: String },
+    /// The current definition of a target table.
     TargetTable { table: TableName },
+    /// Whether another source of the task also writes to this target table or database.
     Sharing(TargetObject),
+    /// The row events of an XA transaction, as saved in the target for readers that start after its XA PREPARE.
     Archived { number: SequenceNumber, xid: Xid },
+    /// The XA PREPARE, in older binlogs, of an XA COMMIT whose row events were never read.
     Prepare(UnknownCommit),
+    /// The rollbacks inside the large transaction at `start`, which is applied before its end is read.
     Rollbacks { start: BinlogPosition, server_uuid: String },
 }
 

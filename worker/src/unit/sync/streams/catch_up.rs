@@ -42,7 +42,10 @@ impl Streams {
         match (self.running.get(stream).is_some(), has_tables) {
             (true, true) => self.next_round(stream).await?,
             (true, false) => self.end(stream).await,
+            // The tables are already assigned to this stream, which was stopped, for example by a restart.
             (false, true) => self.open_catch_up(StreamRole { stream, ..StreamRole::default() }).await?,
+            // The stream is free: assign it suspended tables that can resume. With `combines` it applies their backlog
+            // as one batch, so that a duplicate-key INSERT and the later DELETE of its row cancel out.
             (false, false) => {
                 let Some(catch_up) = self.core.catch_up_planner().catch_up(stream, clock::wall()) else {
                     return Ok(());
@@ -78,6 +81,7 @@ impl Streams {
         }
     }
 
+    /// Once a round has finished, tries to return the tables if it was short, and otherwise starts the next round.
     async fn next_round(&mut self, stream: StreamId) -> Result<(), EarlyEnd> {
         let Some(round) = self.rounds.get_mut(&stream) else { return Ok(()) };
         let Ok(held) = round.held.try_recv() else { return Ok(()) };
@@ -86,6 +90,7 @@ impl Streams {
         let Some(main) = self.running.main() else { return Ok(()) };
         // The stream has stopped at a DDL that the main stream must pass first, so send it the main stream's progress.
         if let Some(handle) = self.running.get(stream).filter(|_| held.waits_for_main) {
+            // Sharded tasks with foreign keys also need to know which other tables lag, and how far.
             if let Some(behind) = self.core.behind(&main.status) {
                 handle.feed(behind);
             }
@@ -95,6 +100,7 @@ impl Streams {
         let can_meet = main.last_read() >= held.point.number && !held.waits_for_main;
         if is_near && can_meet {
             self.meet(stream, hold).await?;
+            // Let the main stream read again.
             self.running.feed_main(Input::ReadUntil(None));
         }
         if self.core.tables_of(stream).next().is_some() {
@@ -116,6 +122,7 @@ impl Streams {
         let Ok(Some((main, catch_up))) = timeout(hold, meeting).await else { return Ok(()) };
         // The stream may have suspended tables in the meantime.
         self.note_all();
+        // `None` unless both readers are at the same position and nothing after it is committed.
         if let Some(rows) = self.core.returned(stream, &main, &catch_up) {
             let n_tables = rows.len();
             self.commit(rows, Vec::new()).await?;
@@ -132,12 +139,16 @@ impl Streams {
         let (watermark, target) = (main.status.reached.low_watermark, &self.ownership.target);
         let mut statements = Vec::new();
         if self.core.forget_returned(watermark) {
+            // No stream will reread anything before `oldest`, so the XA events and the records of begun DDLs (intents)
+            // that were saved for that purpose can be deleted.
             let oldest =
                 self.running.oldest_detached(&self.core).map_or(watermark, |(number, _)| number.min(watermark));
             statements.push(table_stream::remove_returned(target, watermark));
             statements.push(prepared_xa::prune_archive(target, oldest));
             statements.push(stream::remove_intents(target, SequenceNumber(1), oldest));
         }
+        // A table is left behind if it waits at `RENAME TABLE a TO b, c TO d`, while another table of that DDL was
+        // copied again and is already past it.
         self.commit(self.core.catch_up_planner().left_behind(watermark), statements).await
     }
 }

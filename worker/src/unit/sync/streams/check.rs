@@ -73,7 +73,8 @@ impl Streams {
                 let error = if let TableState::Refused(report) = &state { Some(report.to_string()) } else { None };
                 warn!(%table, repairs = error.is_none(), error, "the table may have different values from its source");
                 self.begin_control().await?;
-                // A table that has reached a DDL in between keeps its reason, and is compared again later.
+                // Only a `Ready` table, which waits for nothing else, gets the new state. One that has stopped at a DDL
+                // meanwhile keeps waiting there, and is compared again later.
                 let change = |row: &mut TableStream| {
                     if row.reason.state == TableState::Ready {
                         row.reason.state = state.clone();
@@ -86,6 +87,7 @@ impl Streams {
         Ok(())
     }
 
+    /// Removes the pending comparison that the ALTER with sequence number `ddl` caused, and cancels it if it runs.
     pub(super) async fn end_check(&mut self, table: &TableName, ddl: SequenceNumber) -> Result<(), EarlyEnd> {
         self.control.write(&[table_check::remove(&self.ownership.target, table, ddl)]).await?;
         self.core.end_check(table, ddl);
@@ -100,6 +102,8 @@ impl Streams {
     }
 }
 
+/// Compares one table. For a shard of a merged table (`is_merged`), differing rows are repaired here, and the rest is
+/// left to the validation report (`Reported`).
 async fn compare(
     ownership: Arc<Ownership>,
     Comparison { table, is_merged, .. }: Comparison,
@@ -128,7 +132,8 @@ async fn compare(
     Ok(if is_equal { CheckResult::Equal } else { CheckResult::Different })
 }
 
-/// Has changed values repaired, and waits for the outcome. Only an operator has rows inserted or deleted.
+/// Asks the validator to repair rows whose values differ, and waits for it. Missing and extra rows are left to an
+/// operator.
 async fn repair_rows(store: &mut ValidationStore, open: Selection<'_>) -> dm_mysql::Result<()> {
     let found = store.differences(open, 2 * MAX_DIFFERENCES).await?;
     let ids: Vec<u64> =

@@ -58,6 +58,7 @@ impl RunningCopy {
         self.fk_group.contains(table).then(|| self.progress.borrow().clone())
     }
 
+    /// Cancels the copy, between two transactions if possible. Only then is its connection closed in an orderly way.
     pub(super) async fn end(mut self) {
         let between_writes = timeout(GRACE, self.writer.lock()).await.ok();
         self.task.shutdown().await;
@@ -89,6 +90,7 @@ impl Streams {
         let mut fk_group =
             table_def.ok().flatten().map(|it| self.core.copy_planner().parents_of(&table, &it)).unwrap_or_default();
         fk_group.push(table.clone());
+        // Records what the target already holds of this table, which determines how it is copied.
         let rows = self.core.copy_planner().rows_of_added(&table);
         let change = |row: &mut TableStream| {
             if row.table == table {
@@ -100,7 +102,8 @@ impl Streams {
         self.suspend(&fk_group, done, change).await
     }
 
-    /// `table resume`.
+    /// `table resume`. Abandons a copy that was refused before it began; otherwise lets the table catch up from its
+    /// binlog position. Has no effect on a table whose copy is running.
     pub(super) async fn resume_table(&mut self, table: &TableName, done: Vec<SqlWrite>) -> Result<(), EarlyEnd> {
         let mut rows = Vec::new();
         if self.copy.as_ref().is_none_or(|copy| !copy.fk_group.contains(table)) {
@@ -123,7 +126,9 @@ impl Streams {
         match self.core.copy_planner().copy_step(self.copy.as_ref().map(|copy| copy.fk_group.as_slice()), clock::wall())
         {
             Some(CopyStep::GiveUp(table)) => self.give_up_copy(&table).await?,
+            // The rest of the foreign-key group has to be copied from the same snapshot.
             Some(CopyStep::Mark(tables)) => self.suspend(&tables, Vec::new(), TableStream::mark_for_copy).await?,
+            // A copy that was to repair differing values is put off: the table resumes, and is compared again later.
             Some(CopyStep::Postpone(row)) => self.commit(vec![*row], Vec::new()).await?,
             Some(CopyStep::Start(fk_group)) => match self.core.copy_planner().copy_order(&fk_group) {
                 Ok(order) => self.start_copy(fk_group, order).await?,
@@ -137,10 +142,12 @@ impl Streams {
     async fn start_copy(&mut self, fk_group: Vec<TableName>, order: CopyOrder) -> Result<(), EarlyEnd> {
         let targets: Vec<TableName> = fk_group.iter().filter_map(|table| self.core.target_of(table)).collect();
         self.long_ddls.give_up(|target| targets.contains(target)).await;
-        // A DELETE keeps running after its client has disconnected, and must not remove the copied rows.
+        // A DELETE that was sent as a step of an earlier DDL keeps running after its client has disconnected. Revoke
+        // it, so that it cannot remove the copied rows.
         let revoked: Vec<_> = targets.iter().map(|it| stream::revoke_steps(&self.ownership.target, it)).collect();
         self.control.write(&revoked).await?;
-        // The copy's progress rows may still record what an earlier owner has replayed; save that before the reset.
+        // An interrupted copy may have been applying binlog changes (`Replaying`). Only the progress rows say how far
+        // it got, so save that before they are reset. A later step starts this copy.
         let replayed: Vec<TableName> =
             self.core.rows().filter(|it| it.reason.rows == TargetRows::Replaying).map(|it| it.table.clone()).collect();
         if !replayed.is_empty() {
@@ -184,10 +191,12 @@ impl Streams {
         self.end_copy_of(&fk_group).await?;
         match ended {
             Ok(CopyEnd::Complete) => {
+                // Freshly copied tables no longer need a pending comparison with the source.
                 for (table, ddl) in self.core.tables_to_check().into_iter().filter(|(it, _)| fk_group.contains(it)) {
                     self.end_check(&table, ddl).await?;
                 }
             }
+            // The source has dropped or renamed the table that the copy was to repair, so it resumes without one.
             Ok(CopyEnd::Unnecessary) => {
                 let rows =
                     fk_group.iter().filter_map(|table| self.core.copy_planner().without_repair(table, None)).collect();
@@ -206,6 +215,8 @@ impl Streams {
             Err(error) => {
                 warn!(tables = log_field::list(&fk_group), %error, "the copy of tables has failed");
                 self.core.copy_failed(&fk_group, &error, clock::wall());
+                // After a permanent error, a repair that has not changed any row is abandoned, and its table waits for
+                // an operator.
                 let refused = fk_group.iter().filter(|_| error.retry == Retry::Never);
                 let rows =
                     refused.filter_map(|table| self.core.copy_planner().without_repair(table, Some(&error))).collect();

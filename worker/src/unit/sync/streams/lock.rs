@@ -108,6 +108,7 @@ impl LockWork {
         }
         if is_changed {
             *revision = core.revision();
+            // The leader ignores a version that it has seen, so changed content needs a new one. 0 means never sent.
             let report = dm_shard::ShardReport { version: last.version, ..core.report() };
             if report != **last || report.version == 0 {
                 *last =
@@ -150,6 +151,7 @@ impl Streams {
                 self.lock.executing.remove(&execution.target);
                 let refusal = match outcome {
                     Ok(()) => None,
+                    // A check query before the ALTER found a row whose value the type change may convert differently.
                     Err(WriteRefusal::Data { number: dm_translate::VALUE_FOUND, .. }) => Some(
                         "the target may convert existing values differently from the sources: alter the table by hand, \
                          skip the DDL, and run `table copy` for each shard"
@@ -170,6 +172,7 @@ impl Streams {
     /// starts the executions.
     async fn on_answer(&mut self, answer: LockAnswer) -> Result<(), EarlyEnd> {
         let mut changes = self.core.on_answer(answer);
+        // Another worker may have altered these merged tables, so every stream rereads their definitions.
         changes.changed.into_iter().for_each(|target| self.running.feed_all(&Input::MergedTarget(target)));
         // A running DDL finishes first. The leader repeats any decision that still applies afterwards.
         changes.merged.retain(|merged| !self.lock.executing.contains_key(&merged.target));
@@ -179,11 +182,13 @@ impl Streams {
             warn!(tables = log_field::list(&tables), "shards are detached until they are copied again");
             let require_copy = |row: &mut TableStream| {
                 let why = changes.require_copy.get(&row.table).cloned().unwrap_or_default();
+                // The shard no longer resumes from the binlog, and the DDL at which it waits is never run.
                 give_up_binlog(row, TableState::NeedsCopy(why));
             };
             self.suspend(&tables, Vec::new(), require_copy).await?;
         }
-        // The leader accepts an unlock only after it has heard of the refusal, and a paused subtask sends no report.
+        // A DDL that the target refused pauses the subtask, but only once a report has carried the refusal: the leader
+        // needs it to accept `shard-ddl-lock unlock`, and a paused subtask sends no reports.
         let reported = &self.lock.report.1.merged_tables;
         if self.ownership.config.on_refused_ddl != OnRefused::Suspend
             && let Some(merged) =
@@ -228,6 +233,7 @@ impl Streams {
     /// written before each piece, show what an earlier attempt has done. A piece's *fallback* is the smaller statements
     /// that run if the target rejects it.
     async fn execute(&mut self, execution: Execution) -> Result<(), EarlyEnd> {
+        // A `binlog skip`, `replace` or `inject` at the position of the shard's DDL also applies to the merged table.
         let operators = Operators::new(self.commands.operators());
         let operators = self.core.operators_for(&execution, &operators);
         let (steps, warnings) = match merged_steps(&self.config, &execution, &operators) {
@@ -238,6 +244,7 @@ impl Streams {
             }
         };
         applier::log_translation(&warnings);
+        // An execution is not a source transaction, so its intents use a reserved number derived from the table name.
         let (transaction, session) = (execution_number(&execution.target), self.core.session_of(&execution));
         let pieces: Vec<_> = steps
             .into_iter()
@@ -288,6 +295,8 @@ impl Streams {
         self.store(Vec::new(), vec![self.core.executed(execution, refusal)]).await
     }
 
+    /// Commits the new states of shards (`rows`) and of merged tables together. A merged table without a pending
+    /// execution no longer needs its intents.
     async fn store(&mut self, rows: Vec<TableStream>, merged: Vec<MergedTable>) -> Result<(), EarlyEnd> {
         let (target, mut statements) = (&self.ownership.target, Vec::new());
         for merged in &merged {

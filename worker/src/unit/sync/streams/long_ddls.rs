@@ -55,7 +55,7 @@ impl LongDdls {
         }
     }
 
-    /// Adds the statements that no stream shows.
+    /// Adds to `query-status` the DDLs of left-behind appliers, unless a running stream already lists them.
     pub(super) fn show(&self, texts: &mut Vec<String>) {
         for ddl in &self.left {
             if !texts.iter().any(|text| text.starts_with(&ddl.shown.statement)) {
@@ -77,7 +77,8 @@ impl LongDdls {
         self.give_up(|_| true).await;
     }
 
-    /// Each new start of a stream adopts its DDL again. One applier is enough to wait for it.
+    /// Collects newly left-behind appliers, and drops the finished ones. A restarted stream *adopts* a running DDL,
+    /// that is, waits for it instead of sending it. Such a second waiter is dropped.
     fn receive(&mut self) {
         self.left.retain_mut(|ddl| !ddl.is_over());
         while let Ok(ddl) = self.left_rx.try_recv() {
@@ -104,13 +105,16 @@ impl Streams {
         self.follow_merged_tables().await
     }
 
+    /// Suspends the tables that the long DDLs of `stream` block, if the coordinator selects any. `is_main_awaited`: a
+    /// catch-up stream is waiting for the main stream's progress, and so for these DDLs too.
     async fn leave_stream(&mut self, stream: StreamId, is_main_awaited: bool) -> Result<(), EarlyEnd> {
         let Some(handle) = self.running.get(stream) else { return Ok(()) };
         let ddls = handle.waits.long_ddls.clone();
         if self.core.leaving(stream, &ddls, is_main_awaited).is_empty() {
             return Ok(());
         }
-        // This loads table definitions, which may reveal more foreign keys.
+        // Suspending needs the control connection. Creating it loads table definitions, which may reveal more foreign
+        // keys, so the tables are selected again.
         self.begin_control().await?;
         let mut tables = Vec::new();
         for wait in self.core.leaving(stream, &ddls, is_main_awaited) {
@@ -128,6 +132,7 @@ impl Streams {
         let is_held_up = self.running.handles().any(|handle| handle.waits.has_slow_batch);
         let may_be_locked = is_held_up && self.config.merges.is_sharded;
         let is_due = self.long_ddls.looked_at.is_none_or(|at| at.elapsed() >= LOOK_PAUSE);
+        // Poll only if a slow batch suggests a lock, or if suspended shards wait for a DDL to finish.
         if !is_due || !may_be_locked && self.long_ddls.awaited_merged.is_empty() {
             return Ok(());
         }
@@ -149,13 +154,14 @@ impl Streams {
         self.take_out(tables).await
     }
 
-    /// Tables that are suspended already stay as they are.
+    /// Suspends those of `tables` that a stream is still applying.
     async fn take_out(&mut self, mut tables: Vec<TableName>) -> Result<(), EarlyEnd> {
         tables.retain(|table| self.core.stream_of(table).is_some());
         if tables.is_empty() { Ok(()) } else { Box::pin(self.suspend(&tables, Vec::new(), |_| {})).await }
     }
 }
 
+/// Lets the tables resume whose `awaited` DDL is no longer `running`.
 fn end_waits(core: &mut Coordinator, awaited: &mut BTreeSet<SequenceNumber>, running: BTreeSet<SequenceNumber>) {
     awaited.difference(&running).for_each(|number| core.ddl_ended(*number));
     awaited.retain(|number| running.contains(number));

@@ -68,17 +68,20 @@ pub(super) async fn learn(
     let (mut target, mut learned) = (TableDefReader::new(ownership.target.connector().clone()), Vec::new());
     for (now, table) in unknown {
         let Ok(routed) = config.router.route_table(&table, config.source.as_str()) else { continue };
+        // The target's definition, without the columns that a route adds to hold the source, database or table name.
         let there = target.read(&routed.table).await?.map(|it| without_extracted_columns(&it, &routed.extracted));
         match SourceTableDef::new(&table, now, &later).table_def_without_rows(
             &table,
             there.as_ref(),
             config.history_settings(),
         ) {
+            // The table was created after the watermark, so the binlog will supply its CREATE TABLE.
             Ok(None) => {}
             Ok(table_def) => learned.push(StoredTableDef::new(table, resume.low_watermark, table_def)),
             Err(why) => {
                 warn!(%table, %why, "the table's definition cannot be determined yet");
-                // The lock has to know that the shard exists. Only a task with routes has listed its tables.
+                // The lock must wait for this shard even without a definition, so record that it exists. A task with
+                // routes has normally stored such an entry already.
                 if config.merges.is_sharded && begin.table_defs.iter().all(|it| spelling.of_table(&it.table) != table) {
                     learned.push(StoredTableDef::without_table_def(table, SequenceNumber(0), Existence::Exists));
                 }

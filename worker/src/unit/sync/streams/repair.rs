@@ -20,6 +20,7 @@ use crate::unit::{end::EarlyEnd, ownership::Ownership, target::writer::WriteRefu
 /// No repair begins after replication has been paused for this long, and none waits longer for the target.
 const LONGEST_HOLD: Duration = Duration::from_secs(5);
 
+/// Tells the validator, which compares source and target rows, that it may request pauses to repair rows.
 pub(super) fn offer(ownership: &Ownership, config: &Config) -> mpsc::Receiver<HoldRequest> {
     let (holds, requests) = mpsc::channel(1);
     let ends_in_2038 = config.translator.servers.target_lacks(Feature::LateTimestamp);
@@ -27,10 +28,13 @@ pub(super) fn offer(ownership: &Ownership, config: &Config) -> mpsc::Receiver<Ho
     requests
 }
 
-/// Fails only if the fence does, or the outcome of a write is unknown. The reader then stays paused until the takeover.
+/// Pauses the reader, commits the repairs that the validator sends, and resumes. Fails only if another worker has taken
+/// over the subtask (the *fence*), or the outcome of a write is unknown. The reader then stays paused.
 pub(super) async fn serve(streams: &mut Streams, request: HoldRequest) -> Result<(), EarlyEnd> {
-    // The first call stops the main stream. The validator then asks again.
+    // Repairs are written by the control connection. Creating it stops the main stream, so that request is dropped
+    // below, and the validator asks again.
     streams.begin_control().await?;
+    // A limit of 0 pauses the reader at its next transaction boundary.
     let Some(held) = streams.running.main().map(|main| main.read_until(SequenceNumber(0))) else { return Ok(()) };
     let deadline = Instant::now() + LONGEST_HOLD;
     if let Ok(Ok(_)) = timeout_at(deadline, held).await {

@@ -36,7 +36,9 @@ impl SuspendedTables<'_> {
         rows.map(|row| self.describe(row, held.get(&row.table), source)).chain(self.describe_checks(main)).collect()
     }
 
+    /// `held_by` is the partner that keeps this table from resuming, if there is one.
     fn describe(&self, row: &TableStream, held_by: Option<&TableName>, source: &SourceEnd) -> DetachedTable {
+        // A copy also waits while its database is detached: a pending DROP DATABASE would drop the copied table.
         let schema = || {
             self.core.copy_planner().schema_before_copy(std::slice::from_ref(&row.table)).filter(|it| **it != row.table)
         };

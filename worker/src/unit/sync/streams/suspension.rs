@@ -56,12 +56,13 @@ impl Streams {
                 return self.close_stream(stream).await.map(drop);
             }
             Reaction::Suspend { tables, state } => (tables, state, Vec::new()),
+            // These tables need no operator: they retry once `partners` have caught up or share their stream.
             Reaction::Follow { tables, partners } => (tables, TableState::Ready, partners),
             Reaction::Fail => return Err(failure.into()),
         };
         warn!(tables = log_field::list(&tables), error = %failure.report, "tables are suspended");
         self.close_stream(stream).await?;
-        // A table that has reached a DDL in between keeps its reason.
+        // Skip tables that the stream itself has suspended meanwhile, such as a shard that waits at a DDL.
         let tables: Vec<TableName> = tables.into_iter().filter(|it| self.core.stream_of(it) == Some(stream)).collect();
         let change = |row: &mut TableStream| {
             row.reason.state = state.clone();
@@ -76,6 +77,7 @@ impl Streams {
             info!(%table, action = action.as_str(), "command for a table");
             let table = Spelling::new(&self.config).of_table(&table);
             let created = self.ownership.context.assignment.created;
+            // Committed together with the command's effect, so that a restart does not execute it again.
             let done = vec![task_fact::put(&self.ownership.target, &Fact::TableCommand { created, id })];
             match action {
                 TableAction::Suspend => self.suspend(&[table], done, |row| row.reason.is_paused = true).await?,
@@ -88,8 +90,8 @@ impl Streams {
         Ok(())
     }
 
-    /// Takes tables and their foreign-key groups out of their streams. `change` is called with the row of each of
-    /// `tables`.
+    /// Takes tables and their foreign-key groups out of their streams. `change` edits the stored state of each of
+    /// `tables`, typically to say why it waits. `statements` are committed in the same transaction.
     pub(super) async fn suspend(
         &mut self,
         tables: &[TableName],
@@ -103,6 +105,8 @@ impl Streams {
                 self.core.fk_group(tables).iter().filter_map(|it| self.core.stream_of(it)).collect();
             let Some(stream) = streams.into_iter().find(|stream| !closed.contains_key(stream)) else { break };
             let resume = self.close_stream(stream).await?;
+            // Keep the records of unfinished DDLs (intents) for the tables' next stream. This stream will skip those
+            // DDLs, and would otherwise delete the records.
             statements.push(stream::detach_intents(&self.ownership.target, stream, resume.low_watermark));
             closed.insert(stream, resume);
         }
@@ -115,6 +119,7 @@ impl Streams {
     /// Stops a stream, prevents any further commit by it, and returns its committed progress.
     pub(super) async fn close_stream(&mut self, stream: StreamId) -> Result<Resume, EarlyEnd> {
         self.end(stream).await;
+        // The state that was cached at startup is outdated now.
         self.first = None;
         self.control.write(&[stream::close(&self.ownership.target, stream)]).await?;
         // The stream may not have reported its last commits, so reload them. Other streams report their own, in order.

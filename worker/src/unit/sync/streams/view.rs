@@ -36,7 +36,8 @@ impl Streams {
         cell.metrics().add("syncer_finished_rows_total", &[], n_rows);
     }
 
-    /// Reports what the target has. Must follow every write that detaches a table.
+    /// Tells the validator how far the target is up to date, and which tables lag, so that it does not mistake lag for
+    /// a difference. Must follow every write that detaches a table.
     pub(super) fn tell_validator(&self) {
         let location = self.running.main().map(|main| main.status.committed().clone()).unwrap_or_default();
         let detached = self.core.rows().filter(|row| row.is_detached()).map(|row| row.table.clone()).collect();

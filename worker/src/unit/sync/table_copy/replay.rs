@@ -30,10 +30,12 @@ use crate::unit::{
 };
 
 impl CopyJob {
+    /// The point up to which the main stream has committed everything, as stored in the target.
     pub(super) async fn main_watermark(&self) -> Result<ReadPoint, EarlyEnd> {
         let (mut conn, target) = (self.connect().await?, &self.ownership.target);
         let rows = stream::rows(&mut conn, target, StreamId::MAIN).await?;
-        // The main stream may just have left a DROP DATABASE to another stream.
+        // The watermark may be past a DROP DATABASE that was deferred to a catch-up stream. It would drop the copied
+        // table later, so the copy has to wait for it.
         for schema in table_defs::load_tables(&mut conn, target).await?.iter().filter(|row| row.is_schema_detached()) {
             let schema = &schema.table.schema;
             if self.order.tables.iter().any(|it| is_reached_by_schema(&self.config, schema, &it.row.table)) {
@@ -55,6 +57,7 @@ impl CopyJob {
         let (mut start, mut tables, mut statements) = (main, Vec::new(), Vec::new());
         for plan in plans {
             let mut row = plan.due.row.clone();
+            // This shard's old rows are found by key, so its missed changes are applied first, from its own position.
             if plan.method.replays() {
                 start = std::cmp::min_by_key(start, row.progress.start.clone(), |point| point.number);
                 row.reason.rows = TargetRows::Replaying;
@@ -77,6 +80,7 @@ impl CopyJob {
         // These tokens are never cancelled: the handle stops the stream.
         let stop = Stop { drain: CancellationToken::new(), kill: CancellationToken::new() };
         let mut handle = Driver::spawn(Arc::clone(&self.ownership), setup, &stop, event_sender);
+        // No limit by number: `limit` pauses the reader at the snapshot, and `held` then resolves.
         let mut held = handle.read_until(SequenceNumber(u64::MAX));
         let reached = loop {
             // A stream reports its end before it drops `held`.
@@ -95,7 +99,8 @@ impl CopyJob {
         };
         handle.close().await;
         let point = reached?.point;
-        // The source sends a transaction to replicas shortly before it becomes visible to snapshots.
+        // The source sends a transaction to replicas shortly before it becomes visible to snapshots. So replication may
+        // already be past the snapshot, and a new one is needed.
         if !limit.is_at(&point.source_uuid, &point.location)
             || plans.iter().any(|it| it.due.row.progress.last() > point.number)
         {
@@ -104,6 +109,7 @@ impl CopyJob {
         Ok(point)
     }
 
+    /// Configures the temporary stream. It uses the target connections numbered below `WRITER`, which writes the copy.
     async fn setup(&self, tables: Vec<TableStream>, limit: BeforeCopy) -> Result<Setup, EarlyEnd> {
         let (mut conn, target) = (self.connect().await?, &self.ownership.target);
         let mut rows = stream::rows(&mut conn, target, StreamId::TABLE_COPY).await?;
@@ -112,7 +118,7 @@ impl CopyJob {
         let _closed = conn.disconnect().await;
         // An empty fenced transaction proves that no other owner took over before the rows were read.
         self.write(&[]).await?;
-        // Children get their rows from the snapshot.
+        // Foreign-key cascades are not applied, because the child tables are copied from the same snapshot.
         let mut config = Config { cascades: false, safe_mode: Vec::new(), ..(*self.config).clone() };
         config.limits.n_appliers = config.limits.n_appliers.min(WRITER);
         let start = Start {
@@ -158,9 +164,10 @@ fn error_of(end: StreamEnd, plans: &[TableCopyPlan]) -> EarlyEnd {
         plan.method.replays() && tables.as_ref().is_none_or(|it| it.contains(&plan.due.row.table))
     };
     match (plans.iter().find(is_meant), kind) {
+        // No replayed table caused the error, so the main stream has to deal with that event.
         (None, _) => not_now(format!("the main stream has to pass this first: {why}")),
         (Some(_), Some(RefusalKind::DuplicateKey)) => not_now(format!("another shard has one of its keys: {why}")),
-        // The lock may have changed the target.
+        // Another shard's DDL may have altered the merged table meanwhile, so a retry may succeed.
         (Some(plan), Some(RefusalKind::Row)) => {
             failed(Error::Rows { table: plan.due.row.table.clone(), why, retry: Retry::Backoff })
         }

@@ -47,9 +47,13 @@ impl CopyJob {
         let (table, target) = (&plan.due.row.table, &plan.due.target);
         info!(%table, target = %target.table, method = plan.method.as_str(), "copying a table");
         self.notify(format!("it removes old rows of {table} from the target"));
+        // Undo the INSERTs of an interrupted attempt.
         self.remove_batches(plan, plan.void_batch).await?;
         let mut row = plan.due.row.clone();
         row.progress = TableProgress::at(point.clone());
+        // What a retry will find if this attempt is interrupted: an arbitrary part of the rows, the rows of the
+        // recorded batches, or the right keys with possibly old values. `Repair` overwrites an `Own` target with
+        // REPLACE.
         row.reason.rows = match plan.method {
             Method::Refill => TargetRows::Partial,
             Method::Insert => TargetRows::Inserted,
@@ -71,7 +75,7 @@ impl CopyJob {
         };
         let mut there = snapshot.ensure_target(table, target).await?;
         if plan.kind != TargetKind::Own {
-            // A shard that does not fit keeps its old rows.
+            // Fail before deleting anything if the shard's columns cannot be mapped to the merged table.
             self.compile(plan, &now, &there)?;
         }
         self.write(&[self.put(&row)]).await?;
@@ -96,6 +100,7 @@ impl CopyJob {
         written.and_then(|n_rows| read.map(|()| n_rows))
     }
 
+    /// Maps the source's columns to the target's, for generating the INSERTs. Fails if they are incompatible.
     fn compile(&self, plan: &TableCopyPlan, now: &Table, there: &Table) -> Result<Copy, EarlyEnd> {
         let spec = plan.due.spec(&self.config, now, there);
         let mapping = if self.config.merges.is_sharded { Mapping::of_shard(&spec) } else { Mapping::build(&spec) };
@@ -104,6 +109,8 @@ impl CopyJob {
         Ok(Copy::with_mapping(&spec, mapping.map_err(refused).map_err(failed)?))
     }
 
+    /// Commits each received group of INSERTs as one transaction. `conditions` are the WHERE conditions that match the
+    /// keys of their rows.
     async fn write_rows(
         &self,
         plan: &TableCopyPlan,
@@ -128,6 +135,7 @@ impl CopyJob {
             }
             statements.extend(inserts);
             if let Err(refusal) = self.try_write(&statements).await {
+                // Find the row that the target rejected, for `show-refused-row`.
                 if matches!(refusal, WriteRefusal::Data { .. })
                     && let Some(row) = refused_insert::find(&mut *self.writer.lock().await, mapping, &statements).await
                 {
@@ -158,6 +166,8 @@ impl CopyJob {
         Ok(())
     }
 
+    /// Deletes the table's old rows in chunks. `Unmarked` rows cannot be distinguished from those of other shards, so
+    /// they stay. `extracted` are the marking columns, which hold the source, database or table name.
     async fn delete_rows(&self, plan: &TableCopyPlan) -> Result<(), EarlyEnd> {
         let target = &plan.due.target;
         let condition = match plan.kind {

@@ -40,6 +40,7 @@ impl CopyJob {
             .into_iter()
             .map(|(source, table, progress, reason)| (source, TableStream { table, progress, reason }))
             .collect();
+        // Capture the shards' state before checking for emptiness. It is stored if a merged table turns out empty.
         let last_batches = table_copy::last_batches(&mut conn, fence).await?;
         let if_empty = EmptyTarget::new(&detached, last_batches);
         let (mut from, mut to) = (
@@ -54,6 +55,7 @@ impl CopyJob {
             let source = entries.remove(&due.row.table).zip(now);
             let is_detached_elsewhere =
                 detached.iter().any(|(source, row)| source != config.source.as_str() && row.table == target);
+            // If another source has not started yet, assume that it shares the target, so that its rows are safe.
             let others_have =
                 is_detached_elsewhere || others.share(&TargetObject::Table(target.clone())).unwrap_or(true);
             let kind = due.target_kind(config, &known, others_have);
@@ -72,7 +74,8 @@ impl CopyJob {
                 has_fk_group: self.order.tables.len() > 1,
             };
             let method = due.method(config, found).map_err(failed)?;
-            // With REPLACE another shard can take a key that this one still has.
+            // `Overwrite` deletes the shard's old rows by key. In safe mode, another shard's REPLACE may have taken
+            // over such a key, and its row would be deleted.
             if self.is_in_safe_mode && method == Method::Overwrite {
                 return Err(not_now("a shard is not copied again while the task writes in safe mode"));
             }
@@ -98,13 +101,16 @@ impl CopyJob {
         empty: Option<&EmptyTarget>,
     ) -> Result<u64, EarlyEnd> {
         let (fence, source) = (&self.ownership.target, self.config.source.as_str());
+        // Store the observation for the other shards: once this one is copied, the table is no longer empty.
         if let Some(empty) = empty {
             self.write(&[table_copy::put_empty(fence, &due.target.table, empty)]).await?;
         }
         let notes: Vec<EmptyTarget> = table_copy::load_empty(conn, fence, &due.target.table).await?;
+        // An earlier attempt was interrupted. Only its batches since the table was last empty still have rows.
         if due.row.reason.rows == TargetRows::Inserted {
             return Ok(notes.iter().map(|note| note.last_batch(source)).max().unwrap_or_default());
         }
+        // A note covers a shard that was suspended when the table was empty, and has written nothing since.
         if empty.is_some() || notes.iter().any(|note| note.covers(source, &due.row)) {
             due.row.reason.rows = TargetRows::None;
         }
