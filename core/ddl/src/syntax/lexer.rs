@@ -484,6 +484,8 @@ pub(crate) fn unquote_text(raw: &str, sql_mode: SqlMode) -> String {
                 Some('0') => out.push('\0'),
                 Some('b') => out.push('\u{8}'),
                 Some('Z') => out.push('\u{1a}'),
+                // The server keeps these two escapes for LIKE patterns.
+                Some(wildcard @ ('_' | '%')) => out.extend(['\\', wildcard]),
                 Some(other) => out.push(other),
                 None => {}
             }

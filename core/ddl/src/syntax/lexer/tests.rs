@@ -118,3 +118,8 @@ proptest! {
         let _ = crate::table::parse_create(&sql, context.sql_mode);
     }
 }
+
+#[test]
+fn escaped_wildcards_keep_their_backslash() {
+    assert_eq!(super::unquote_text(r"'a\_b\%c\d'", crate::SqlMode::default()), r"a\_b\%cd");
+}
