@@ -134,6 +134,7 @@ pub struct Leftover<'a> {
 /// Decides how a target table is prepared.
 pub fn clear(left: &Leftover<'_>) -> Clearing {
     let Some(target) = left.target else { return Clearing::Nothing };
+    // The target table matches the planned definition, but the source table was altered since.
     let was_made_from = left.then.is_some_and(|then| same_layout(then, target)) && !same_layout(left.now, target);
     match (left.is_partially_copied, left.is_empty) {
         (true, _) | (false, true) if was_made_from && left.is_alone => Clearing::Drop,
@@ -158,6 +159,8 @@ pub fn missing<'a>(
 ) -> Result<Vec<&'a TableName>, Unordered> {
     let is_gone_half_way = verdicts.values().any(Option::is_none);
     let is_kept = |name: &TableName| verdicts.get(name).is_none_or(|verdict| *verdict == Some(CopyDecision::GoesOn));
+    // An unfinished table has vanished and may have been renamed, or replication will start later, because all tables
+    // that were read at the oldest position are copied again.
     let is_forward = is_gone_half_way || ledger.timeline_of(is_kept)?.oldest() != ledger.timeline()?.oldest();
     let planned: BTreeSet<&TableName> = ledger.tables().collect();
     let unfinished = verdicts.iter().filter(|(_, verdict)| verdict.is_some());

@@ -111,7 +111,9 @@ pub fn must_replace(source: &Table, target: &Table, copied: PartiallyCopied) -> 
 
 /// True when the rest of a table may be read at a later snapshot position than the part that is [`PartiallyCopied`].
 pub fn may_go_on(source: &Table, target: &Table, copied: PartiallyCopied, checks_parents: bool) -> bool {
+    // Changes of shards would be replayed, which duplicates rows that have NULL in the unique key.
     let is_apart = copied.of_shards && row_identity(source, target) == RowIdentity::Some;
+    // The table's own changes would have to be replayed, but no key identifies every row.
     let is_mixed =
         copied.own && row_identity(source, target) != RowIdentity::All && is_tied(source, target, checks_parents);
     !is_apart && !is_mixed

@@ -1,7 +1,7 @@
 //! The full copy: copies the source's tables into the target from a consistent read *view* (exactly-once.md).
 //!
 //! Tables are split into key ranges, *chunks*. Their progress commits with their rows in `dm_snapshot_chunk`, which the
-//! *ledger* mirrors, so that another worker can continue. A *round* copies what is left with one view. Each view has a
+//! *ledger* mirrors, so that another worker can continue. A *round* copies the rest with one view. Each view has a
 //! binlog position, its *snapshot position*; the *timeline* orders them. Replication starts at the oldest, which is
 //! stored in the target's *progress rows*, and *filters* drop the changes that later views already included.
 //!
@@ -76,7 +76,7 @@ const REPORT_EVERY: Duration = Duration::from_millis(500);
 /// Copies what is not yet in the target, and returns at once when there is nothing. Afterwards the ownership has the
 /// [`FullCopy`] and the present progress rows.
 ///
-/// When it is drained, it ends after the transactions in flight with `UnitEnd::Drained`, and the next run continues.
+/// On a graceful stop, it finishes the transactions in flight and returns `UnitEnd::Drained`; the next run continues.
 /// When it is killed, it drops its connections, and what they had not committed is not in the target.
 pub async fn run(ownership: &mut Ownership, stop: &Stop) -> Result<(), EarlyEnd> {
     let (copy, rows) = tokio::select! {
@@ -100,15 +100,18 @@ struct SnapshotRun<'a> {
     known: BTreeMap<TableName, PlannedTable>,
     /// Tables that have changed in the source while they were read.
     changed: BTreeSet<TableName>,
-    /// How often the target has refused a transaction as too large.
+    /// How often the target has refused a transaction as too large. Later rounds then write smaller ones.
     n_shrinks: u32,
+    /// The progress row of each applier, as last read or written by this worker.
     rows: Vec<ProgressRow>,
     /// An applier's progress row in the target may be newer than `rows`, so a new takeover must read it.
     is_doubtful: bool,
-    /// The copy was *left*: replication was started at another position since. So the copy does not show which changes
-    /// from there on are in it.
+    /// Replication has left the copy behind, and its snapshot positions must be ignored. Either replication was
+    /// restarted at another position (`--start-time`, for example), where the binlog may have a different history, or
+    /// it has passed them all on MariaDB, whose GTIDs could seem older again after a failover.
     is_left: bool,
-    /// Some tables are behind the main stream, perhaps before the snapshot positions.
+    /// Some tables are *detached*: replication's main binlog reader skips them, for example because they are suspended.
+    /// They catch up later from their own positions, which may still be before the snapshot positions.
     has_detached_tables: bool,
 }
 
@@ -145,7 +148,7 @@ impl<'a> SnapshotRun<'a> {
         })
     }
 
-    /// Returns the progress rows as they are in the target now.
+    /// Runs rounds until all chunks are copied. Also returns the progress rows as they are in the target now.
     async fn run(mut self) -> Result<(FullCopy, Vec<ProgressRow>), EarlyEnd> {
         if !self.is_replicating() {
             self.ownership.context.cell.announce(|view| {
@@ -169,6 +172,7 @@ impl<'a> SnapshotRun<'a> {
                     if n_rounds >= MAX_ROUNDS {
                         let report = match error {
                             Some(error) => Report::of(&error, Retry::Backoff),
+                            // No error ended the round: source tables keep changing while they are copied.
                             None => Report::of(&Error::ListMoves, Retry::Backoff),
                         };
                         return Err(Failure::new(report).into());
@@ -205,7 +209,7 @@ impl<'a> SnapshotRun<'a> {
         self.is_left = facts.is_copy_left;
         for row in stored {
             let is_planned = locked(&self.ledger).tables().any(|table| *table == row.table);
-            // The oldest position of a table comes first: that is the one of the snapshot.
+            // Replication stores later versions of a definition too. The oldest comes first, and is the copy's.
             if is_planned && !row.create_sql.is_empty() && !self.known.contains_key(&row.table) {
                 let known = PlannedTable::read(&row)?;
                 self.known.insert(row.table, known);
@@ -225,20 +229,27 @@ impl<'a> SnapshotRun<'a> {
         !self.ownership.takeover.taken.resume.location.is_empty() || (!ledger.is_empty() && ledger.is_complete())
     }
 
-    /// Stores the location at which replication starts, unless one is stored already, and builds the filters.
+    /// Hands the completed copy over to replication: stores the location at which it starts, unless one is stored
+    /// already, and builds the filters. This also runs at every later start of the subtask, because the filters are
+    /// kept only in memory.
     async fn finish(mut self) -> Result<(FullCopy, Vec<ProgressRow>), EarlyEnd> {
         let resume = &self.ownership.takeover.taken.resume;
         let timeline = match self.is_left {
             true => Timeline::default(),
             false => locked(&self.ledger).timeline().map_err(Error::from)?,
         };
+        // Start at the oldest snapshot position. Without one (there were no tables, for example), use the position of
+        // this run's view or, if it opened none, the stored location.
         let begin = timeline.oldest().cloned().unwrap_or_else(|| locked(&self.estimated).view.clone());
         let mut location = if begin.location.is_empty() { resume.location.clone() } else { begin.location };
+        // MariaDB only: notes in the location's GTIDs which snapshot positions are still ahead.
         timeline.prepare_start(&mut location);
         if self.ownership.config.mode.has_sync() && location.is_empty() {
             return Err(Error::NoBinlog.into());
         }
         crate::fail_point::pass("copy-complete");
+        // Storing the location marks the copy as complete. No binlog transaction was applied, so the number of the last
+        // applied one (`low_watermark`) stays the same.
         if resume.location.is_empty() && !location.is_empty() {
             let mut writer = self.writer(0)?;
             let row = writer.row();
@@ -256,13 +267,16 @@ impl<'a> SnapshotRun<'a> {
             advanced.map_err(WriteRefusal::into_early_end)?;
         }
         let is_fresh = resume.location.is_empty();
+        // Where replication resumes, if it has run before.
         let next = ChangePosition {
             server: &resume.source_uuid,
             read: &resume.location,
             end: &resume.location.position,
             gtid: None,
         };
-        // A table that is detached now has left its stream after the copy was left.
+        // No filters are needed once replication is past the newest snapshot position (`timeline.is_passed`), unless a
+        // detached table may still replay older changes. With `is_left` none does: no table was detached when that flag
+        // was stored, so all were detached at later positions.
         let is_passed = !is_fresh && (self.is_left || !self.has_detached_tables) && timeline.is_passed(&next);
         let filters = if is_passed { Vec::new() } else { self.filters(&timeline).await? };
         let view = CopyMeter::default().view(0, &locked(&self.ledger).counts(), &BTreeMap::new(), location.clone());
@@ -278,8 +292,8 @@ impl<'a> SnapshotRun<'a> {
         Ok((FullCopy { location, copied, is_fresh }, self.rows))
     }
 
-    /// Builds the filters for changes that the copy already includes. Shards of one target table are evaluated
-    /// together, because they share its keys.
+    /// Builds the filters for changes that the copy already includes. Source tables with the same target table
+    /// (*shards*) are evaluated together, because they share its keys. A `Rank` is an index into the timeline.
     async fn filters(&self, timeline: &Timeline) -> Result<Vec<(TableName, TableFilter<Rank>)>, Error> {
         let ledger = locked(&self.ledger).clone();
         let source_id = self.ownership.context.id.source.as_str();
@@ -298,8 +312,10 @@ impl<'a> SnapshotRun<'a> {
                 };
                 copied.push(CopiedChunks { table_def, chunks: ledger.copied(table, timeline)? });
             }
+            // `there` is the target table's definition. It matters only if the chunks were read at several snapshot
+            // positions (`are_several`); otherwise the first source table's definition stands in for it.
             let there = if snapshot_positions::are_several(&copied) {
-                // Keys that only the target has count, too.
+                // A unique value may have moved between chunks in the meantime, also in a key that only the target has.
                 let to = match &mut to {
                     Some(to) => to,
                     to @ None => to.insert(self.target_conn().await?),
@@ -309,6 +325,7 @@ impl<'a> SnapshotRun<'a> {
                 None
             };
             let Some(there) = there.as_ref().or_else(|| copied.first().map(|table| table.table_def)) else { continue };
+            // Fails if the target has no key with which rows of different snapshot positions can be reconciled.
             let found = snapshot_positions::filters(there, checks_foreign_keys(&self.ownership.config), copied)
                 .map_err(|source| Error::Apart { target: target.clone(), source })?;
             filters.extend(shards.into_iter().zip(found).filter_map(|(table, filter)| Some((table, filter?))));
@@ -368,6 +385,7 @@ impl<'a> SnapshotRun<'a> {
         }
     }
 
+    /// Publishes in the subtask's status (`cell`) how many rows were replaced or ignored because of duplicate keys.
     fn show_duplicates(&self) {
         let duplicates = locked(&self.ledger).duplicates();
         self.ownership.context.cell.update(|view| view.duplicate_rows = duplicates);

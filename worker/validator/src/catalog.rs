@@ -83,6 +83,7 @@ impl Catalog {
         let mut shards: Vec<Shard> = own.iter().map(|(shard, ..)| shard.clone()).collect();
         for (peer, source_idx) in subtask.peers.iter().zip(1..) {
             let rules = peer.rules()?;
+            // Connect to a peer only if its rules could route a table to one of our targets (`way_to`).
             if own.iter().any(|(it, ..)| rules.router.way_to(&it.target, &rules.block_allow) != Reachability::None) {
                 let listed = list_shards(peer, source_idx, &kept, servers.sources.get(source_idx).await?).await?;
                 shards.extend(listed.into_iter().map(|(shard, ..)| shard));
@@ -97,6 +98,7 @@ impl Catalog {
         let folds = servers.sources.get(OWN).await?.facts().lower_case_table_names != 0;
         let mut catalog = Self::default();
         for (shard, n_rows, n_bytes) in own {
+            // Sources in the task file on which the task is not started. Their tables cannot be listed.
             let mut absent =
                 subtask.others.rules().iter().filter(|it| subtask.peers.iter().all(|peer| peer.id.source != it.source));
             let has_unknown_shards =
@@ -227,7 +229,7 @@ pub(crate) fn fold(name: &TableName) -> TableName {
     TableName::new(name.schema.to_lowercase(), name.table.to_lowercase())
 }
 
-/// Each with its estimated rows and bytes.
+/// The tables of one source that the task migrates (`taken_in`), each with its estimated rows and bytes.
 async fn list_shards(
     config: &SubtaskConfig,
     source_idx: usize,

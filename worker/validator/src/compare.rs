@@ -65,11 +65,13 @@ pub(crate) async fn judge(
     if differences.is_empty() {
         return Ok(outcomes);
     }
+    // An `Extra` row, which only the target has, may belong to a shard that was created or dropped meanwhile.
     let needs_all_shards = differences.iter().any(|it| it.kind == DifferenceKind::Extra);
     if needs_all_shards {
         await_former_shards(lane, comparison).await?;
     }
     Box::pin(verify_premises(lane, comparison, needs_all_shards)).await?;
+    // A shard was detached during the reads, so the target may merely have been behind.
     if count_detachments(lane, comparison).await? != n_detachments {
         return Err(Error::Stale);
     }
@@ -86,6 +88,8 @@ pub(crate) async fn judge(
     Ok(outcomes)
 }
 
+/// Runs `steps` and collects what they read for each key. `Unlogged` says which changes without a row event, such as
+/// foreign-key cascades, may have happened in the window.
 async fn observe(
     lane: &mut Lane<'_>,
     comparison: &Comparison,
@@ -120,6 +124,7 @@ async fn observe(
                     break;
                 }
             }
+            // Only cascades need a second read: they change rows without appearing in the window.
             Step::RereadSource if !plan.sources.iter().any(|reader| reader.side.table_def.has_cascades()) => {}
             Step::RereadSource => {
                 for isolation in [Isolation::Uncommitted, Isolation::Committed] {

@@ -88,6 +88,8 @@ pub(crate) async fn run(job: Job, from: Location) -> Result<()> {
         if is_thorough {
             (thorough_at, lane.servers.sources) = (Instant::now(), context.new_sources());
         }
+        // Read only as far as replication has applied this subtask's source (`OWN`). `unreached` is the previous pass's
+        // goal, if that pass hit its limits first.
         let end = match unreached.take() {
             Some(end) if !is_thorough => end,
             Some(_) | None => lane.await_replication(OWN).await?,
@@ -148,6 +150,7 @@ impl Follower {
             return Ok(());
         }
         let mut planned = entry.plan(entry.own_scope(), subtask, &mut lane.servers).await;
+        // Without a unique key, target rows cannot be attributed to one shard, so all shards are compared together.
         if entry.is_merged() && matches!(&planned, Ok(Ok(own)) if !own.plan.has_unique_key) {
             planned = entry.plan(Scope::AllShards, subtask, &mut lane.servers).await;
         }
@@ -157,6 +160,7 @@ impl Follower {
                 Ok(())
             }
             Err(error) if !concerns_table(&error) => Err(error),
+            // The table cannot be compared now. It stays out of `tables`, so `collect` skips it.
             Ok(_) | Err(_) => Ok(()),
         }
     }
@@ -220,6 +224,8 @@ impl Follower {
         self.job.send(Event::Followed { validated, processed, pending }).await;
     }
 
+    /// Whether comparing is pointless: the table is outside normal replication (*detached*), or is already known to
+    /// differ as a whole or not to be comparable (`given_up`).
     fn is_excluded(&self, name: &TableName) -> bool {
         self.job.context.progress.borrow().is_detached(name) || self.job.context.shared().given_up.contains(name)
     }
@@ -239,6 +245,7 @@ impl Followed {
             for (key, seen) in glance(lane, &own, batch).await? {
                 // The row is gone from this shard, so the target's must belong to another.
                 let is_foreign = own.plan.scope == Scope::Shard && seen.source.is_absent() && !seen.target.is_absent();
+                // A glance does not know what cascades, which the binlog omits, may have changed: `Unlogged::Anything`.
                 if !is_foreign && seen.outcome(&own.plan, Unlogged::Anything) == Outcome::Equal {
                     self.pending.remove(&key);
                 } else if let Some(pending) = self.pending.get_mut(&key)
@@ -269,6 +276,8 @@ impl Followed {
         Ok(())
     }
 
+    /// Removes the keys that are decided. `Newer`: the target has a version that the source wrote during the
+    /// comparison. `EqualUntilCommit`: a transaction is still changing the row, so the key stays pending.
     fn settle(&mut self, outcomes: Vec<(Key, Outcome)>) {
         for (key, outcome) in outcomes {
             match outcome {

@@ -59,6 +59,7 @@ struct Repairer {
 
 pub(crate) async fn run(job: Job, mut requested: Vec<StoredDifference>) -> Result<()> {
     let target = job.context.progress.borrow().repair_target.clone();
+    // Repairs write through replication. Until it offers that, the requests stay stored.
     let Some(target) = target else { return Ok(()) };
     let store = Box::pin(ValidationStore::connect(&job.context.subtask.config)).await?;
     requested.sort_by_key(rank);
@@ -108,7 +109,7 @@ impl Repairer {
         }
     }
 
-    /// Pauses replication once.
+    /// Tries to repair one batch within one hold: reads both sides, writes the rows, and reads them back.
     async fn attempt(&mut self, entry: &Arc<Entry>, ids: &[u64]) -> Result<Vec<(u64, Outcome)>> {
         let (mut lane, subtask) = (self.job.context.scan_lane().await?, &self.job.context.subtask);
         let misfit = |id: u64| (id, Outcome::Refused(Refusal::Definition.as_str().to_owned()));
@@ -131,6 +132,7 @@ impl Repairer {
                 Some(key) if keys.contains(&key) => {
                     tried.push((stored.id, write(&self.job, &batch, &hold, stored, &key).await, key))
                 }
+                // Requested after `keys` was built, so its rows were not read. It stays requested.
                 Some(_) => {}
                 None => outcomes.push(misfit(stored.id)),
             }
@@ -163,6 +165,8 @@ impl Repairer {
     }
 }
 
+/// Repairs one row. `batch.action` is what the target needs, given the rows just read. A row is deleted only if the
+/// operator's request was for an `Extra` row, one that only the target has.
 async fn write(job: &Job, batch: &Batch<'_>, hold: &Hold, stored: &StoredDifference, key: &Key) -> Outcome {
     let (subtask, note) = (&job.context.subtask, stored.note.trim_end_matches(WRITTEN).to_owned());
     match (batch.action(key), batch.statements(subtask, key)) {
@@ -173,7 +177,8 @@ async fn write(job: &Job, batch: &Batch<'_>, hold: &Hold, stored: &StoredDiffere
         (Action::Delete(_), _) if stored.difference.kind != DifferenceKind::Extra => {
             Outcome::Refused("it needs a DELETE now, which was not requested".to_owned())
         }
-        // The target has stored the first row with other values, and may do so again.
+        // An earlier attempt wrote the row, yet it is missing: the target stored other values. Another INSERT could add
+        // a second such row.
         (Action::Insert(_), _) if stored.note.ends_with(WRITTEN) => {
             Outcome::Refused(Refusal::Value.as_str().to_owned())
         }

@@ -81,12 +81,14 @@ async fn settled_plan(job: &Job, entry: &Arc<Entry>, scope: Scope) -> Result<Pla
     Ok(planned)
 }
 
+/// Runs one pass over the keys after `lower`. `pass.order` is the key by which it splits the table.
 async fn walk(
     job: &Job,
     comparison: &Arc<Comparison>,
     (pass_idx, pass): (usize, Pass),
     mut lower: Option<RowKey>,
 ) -> Result<()> {
+    // The stored cursor does not fit that key any more. `Stale` makes the scan start over.
     if lower.as_ref().is_some_and(|bound| !comparison.plan.target.is_bound_of(&pass.order, bound)) {
         return Err(Error::Stale);
     }
@@ -96,6 +98,7 @@ async fn walk(
         let chunk = Chunk { lower: std::mem::replace(&mut lower, upper.clone()), upper: upper.clone() };
         running
             .push_back((upper, job::spawn(chunk::compare(job.clone(), Arc::clone(comparison), pass.clone(), chunk))));
+        // Chunks run in parallel only without a load limit. After the last chunk (no `lower`), wait for all.
         let runs_ahead = lower.is_some() && job.context.scan_pace.is_unlimited();
         while running.len() > if runs_ahead { job.context.subtask.parallelism() } else { 0 }
             && let Some((upper, task)) = running.pop_front()

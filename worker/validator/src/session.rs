@@ -44,16 +44,20 @@ const URGENT_STEP: Duration = Duration::from_millis(100);
 pub(crate) struct Session<'a> {
     subtask: Arc<Subtask>,
     context: Arc<Context>,
+    /// Input from replication: its progress, and its requests to scan a table (`waiting` until they are answered).
     inbox: &'a mut Inbox,
+    /// The validator's tables in the target: settings, status, and the rows that differ (*differences*).
     store: ValidationStore,
     is_claimed: bool,
     status: Status,
+    /// The status as last written to `store`.
     saved: Status,
-    /// A cutover is waiting for the result, so the mode is `Full` and the budget unlimited.
+    /// A cutover (the switch of applications to the target) waits for the result, so the mode is `Full` and the budget
+    /// unlimited.
     is_urgent: bool,
     /// The result and scan progress of each table.
     ledger: Ledger,
-    /// Whether the catalog is current.
+    /// Whether the list of tables to compare is current. Clearing it has the list read again.
     is_listed: bool,
     jobs: Jobs,
     /// The tables to scan next.
@@ -130,6 +134,7 @@ impl<'a> Session<'a> {
         self.apply(&settings);
         self.note_detachments();
         if !self.status.is_stopped {
+            // Scan the tables in which replication has missed a row. Nobody waits for the reply.
             for table in self.inbox.take_suspects() {
                 self.on_request(Request { table, reply: oneshot::channel().0 });
             }
@@ -158,15 +163,18 @@ impl<'a> Session<'a> {
         if mode.follows_changes() && !self.subtask.is_replicating() {
             mode = Mode::Once;
         }
+        // Changes were not followed until now, so the follower has no binlog location (`validated`) to resume from.
         if mode.follows_changes() && !self.status.mode.follows_changes() {
             self.status.validated = None;
         }
         (self.status.mode, self.status.budget, self.status.is_stopped) =
             (mode, budget, settings.is_stopped && !self.is_urgent);
         self.status.cutover.clone_from(&settings.cutover);
+        // In `Full`, scans and the follower both run, and get half of the budget each.
         let share = if mode == Mode::Full { budget.half() } else { budget };
         self.context.scan_pace.set_budget(share);
         self.context.change_pace.set_budget(share);
+        // An operator requests a fresh round by raising `min_round`.
         if settings.min_round > self.status.min_round {
             self.status.min_round = settings.min_round;
             self.reset(|_| true);
@@ -176,6 +184,7 @@ impl<'a> Session<'a> {
             JobKind::Follower => follows,
             JobKind::Scan { table, .. } if self.inbox.waiting.contains_key(table) => true,
             JobKind::Scan { table, .. } => {
+                // A cutover needs scans only of tables without a result; the follower keeps the other results current.
                 runs_rounds && (!(self.is_urgent && follows) || self.ledger.is_pending(table))
             }
             JobKind::Recheck | JobKind::Repair => true,
@@ -187,11 +196,14 @@ impl<'a> Session<'a> {
         self.status.mode.follows_changes() && !self.status.is_stopped
     }
 
+    /// Whether tables are scanned in rounds. `Fast` runs only a `recovery_round`, after the follower has missed
+    /// changes.
     fn runs_rounds(&self) -> bool {
         let Status { mode, finished_round, recovery_round, is_stopped, .. } = self.status;
         (mode.has_rounds() || (mode == Mode::Fast && finished_round < recovery_round)) && !is_stopped
     }
 
+    /// Whether there are unresolved (*open*) differences to compare again.
     fn rechecks(&self) -> bool {
         self.status.differences.n_open > 0 && !self.status.is_stopped
     }
@@ -228,6 +240,7 @@ impl<'a> Session<'a> {
         if self.is_listed || status.tables.is_some() {
             self.ledger.summarize(status);
         }
+        // The follower ignores tables that differ as a whole or cannot be compared.
         let has_given_up = |state: &TableState| matches!(state, TableState::Different(_) | TableState::NotCompared(_));
         context.shared().given_up =
             self.ledger.tables().filter(|it| has_given_up(&it.state)).map(|it| it.source.clone()).collect();
@@ -252,6 +265,8 @@ impl<'a> Session<'a> {
             return Some("replication to catch up".to_owned());
         }
         let progress = self.inbox.progress.borrow();
+        // `due(None)` yields the tables without a result. A *detached* one is outside normal replication (suspended,
+        // catching up or being copied); the scans of a *stuck* one keep being interrupted.
         let detached = self.ledger.due(None).find(|table| progress.is_detached(table));
         let deferred = || self.deferred.values().next().map(|(_, reason)| reason.clone());
         let stuck = self.ledger.due(None).find(|table| self.ledger.is_stuck(table));

@@ -242,7 +242,8 @@ impl Applier {
             Ok(Err(_)) | Err(_) => self.abandon(),
         }
         if self.applier == 0 {
-            // The next connection compares again and reports the loss.
+            // One applier also checks while idle whether TiDB was rewound (FLASHBACK CLUSTER). A failure drops the
+            // connection; the next one compares again and reports the loss.
             let _dropped = self.check_flashback(self.expected_commits()).await;
         }
     }
@@ -292,6 +293,8 @@ impl Applier {
             Fence::Touch => row::touch_sql(&self.target, self.row(), row_version, batch_crc),
         };
         fail_point::pass("fence");
+        // TiDB's FLASHBACK CLUSTER undoes commits without closing connections. So note what all appliers have committed
+        // before BEGIN, and verify before COMMIT that the target still has it.
         let expected = self.expected_commits();
         let affected = match self.send_in_modes(&attempt, &guard, statements).await {
             Ok(affected) => affected,
@@ -302,7 +305,9 @@ impl Applier {
         }
         fail_point::pass("fence-held");
         let since = Instant::now();
+        // From `sent` until `known`, the subtask counts this COMMIT as a write with an unknown outcome.
         self.target.sent();
+        // Lets `acknowledge` detect a comparison that overlaps this COMMIT.
         let mark = self.target.acknowledged().mark();
         let committed = self.commit().await;
         self.spent.push((TimedPart::Commit, since.elapsed()));
@@ -321,6 +326,7 @@ impl Applier {
                 let refusal = refusal_at_commit(&error);
                 let outcome = self.resolve(&attempt, owner_row_version, error).await;
                 self.target.lost_commits.notify(&outcome);
+                // After an outcome that ends this worker's right to write, only the next takeover settles the COMMIT.
                 if !outcome.ends_ownership() {
                     self.target.known();
                 }
@@ -415,6 +421,7 @@ impl Applier {
         (n_bytes as u64 + 1 > limit).then_some(ApplierOutcome::Data { number: error::TOO_LARGE, statement: at, error })
     }
 
+    /// Executes one request. `liveness::lost` ends the wait if the server turns out not to have this session any more.
     async fn run(&mut self, request: RoundTrip<'_>) -> packet::Results {
         let Some(connected) = &mut self.connected else {
             return packet::Results::failed(closed());
@@ -467,6 +474,8 @@ impl Applier {
         }
     }
 
+    /// The fence did not change exactly one row. Reads the progress row to report why (a newer epoch, for example), and
+    /// rolls back.
     pub(super) async fn fence_failed(&mut self, attempt: &Attempt, affected: u64) -> ApplierOutcome {
         let read = match &mut self.connected {
             Some(connected) => {
@@ -488,6 +497,8 @@ impl Applier {
         }
     }
 
+    /// Rolls back and classifies the error: `Data` if the caller's statement itself is at fault. `statement` is its
+    /// index, or `None` if BEGIN or the fence failed.
     async fn statement_failed(
         &mut self,
         source: mysql_async::Error,

@@ -52,7 +52,7 @@ pub struct DdlPiece {
     pub target: TableName,
     pub effect: DdlEffect,
     pub position: BinlogPosition,
-    /// See [`Intent::gtid`].
+    /// The GTID of the DDL in the source, if it has one. It is stored as [`Intent::gtid`].
     pub gtid: Option<String>,
     pub settings: DdlSettings,
     /// Errors of the server that mean that the statement has its effect already.
@@ -129,6 +129,7 @@ impl Applier {
             if let Err(outcome) = self.open().await {
                 return outcome;
             }
+            // After a reconnect, `run` verifies an executed statement again, because the server may have lost it.
             run.connected(self.n_opened);
             let answer = match run.step() {
                 DdlStep::Announce if n_tries >= Self::DDL_TRIES => {
@@ -223,7 +224,8 @@ impl Applier {
         }
     }
 
-    /// Earlier intents are removed in the transaction that advances the watermark past them.
+    /// Deletes the intents of earlier DDLs. It runs in the transaction that advances the low watermark (the number up
+    /// to which all source transactions are committed) past them.
     fn prune(&self, finish: &FenceUpdate) -> SqlWrite {
         SqlWrite::new(intent::prune_sql(&self.target, self.stream, finish.low_watermark))
     }
@@ -286,7 +288,8 @@ impl Applier {
         Ok(intent)
     }
 
-    /// A separate transaction for the intent. It increases the row's row_version without its owner's knowledge.
+    /// Writes or deletes an intent in a separate fenced transaction. That increases `row_version` without the owner's
+    /// knowledge, so `ahead` counts how far the stored version exceeds the owner's.
     async fn note(&mut self, sql: String, finish: &FenceUpdate) -> Result<(), ApplierOutcome> {
         let row_version = finish.row_version + self.ahead;
         match self.transact(Fence::Touch, row_version, finish.row_version, &[SqlWrite::new(sql)]).await {
@@ -360,6 +363,9 @@ impl Applier {
                         Some(Ok(())) | None => Ok(DdlAnswer::NotExecuted),
                     });
                 }
+                // The statement has ended with an unknown result. Use the response that an applier left behind has
+                // received, unless the server has restarted since (`facts.run()`). Otherwise the table decides:
+                // `classify_sent` compares its state with the one in the intent.
                 StatementState::Over => {
                     let now = running_ddl::observe(conn, facts, &sent.target, sent.effect).await?;
                     return Ok(match self.target.left_answers.of(sent, &facts.run()) {
@@ -448,6 +454,7 @@ fn failed_statement(piece: &DdlPiece, number: u16, message: String) -> Result<Dd
 
 /// Treats the error of a job like the answer to its statement.
 fn failed_job(piece: &DdlPiece, number: u16, message: String) -> Result<DdlAnswer, ApplierOutcome> {
+    // The statement itself is not at fault, so it may be sent again.
     if error_number::kind(number) != error_number::FailureKind::Statement {
         return Ok(DdlAnswer::NotExecuted);
     }

@@ -58,6 +58,7 @@ pub(super) async fn take_lock(conn: &mut Conn, intent: &Intent) -> std::result::
     }
 }
 
+/// Determines whether the intent's statement still runs, without waiting for it.
 pub(super) async fn life(
     conn: &mut Conn,
     target: &FenceTarget,
@@ -153,6 +154,7 @@ async fn life_on_tidb(conn: &mut Conn, target: &FenceTarget, intent: &Intent) ->
         // If its server continues later, the intent stops it.
         return Ok(StatementState::Over);
     }
+    // A frozen tidb-server loses the user lock, but may still submit the job when it wakes up.
     if let Some(sender) = tidb_server::pending(conn, target, intent).await? {
         return Ok(StatementState::Unsubmitted(sender));
     }

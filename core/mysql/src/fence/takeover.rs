@@ -78,7 +78,7 @@ pub async fn take_over(target: &FenceTarget, options: TakeoverOptions) -> Result
                 fail_point::pass(point);
                 return report;
             }
-            // A target that is read-only or down has nothing to do with earlier owners.
+            // Too many attempts have failed. Report the last cause, such as a target that is read-only or down.
             TakeoverStep::Stopped(stop @ dm_fence::TakeoverError::Lost { .. }) => {
                 return Err(run.last_error.unwrap_or(Error::Takeover(stop)));
             }
@@ -112,6 +112,7 @@ struct TakeoverRun<'a> {
     target: &'a FenceTarget,
     options: TakeoverOptions,
     connected: Option<TakeoverConnection>,
+    /// The session timeout has been waited for once, which covers all sessions that cannot be killed.
     waited_out: bool,
     /// `None` before the first connection.
     reconnects: Option<Pauses>,
@@ -227,6 +228,7 @@ impl TakeoverRun<'_> {
             tracing::debug!(error = %dm_model::error::Chain(&error), "the takeover's registration stays");
         }
         if facts.is_tidb {
+            // Gives each new progress row its own TiKV region, so that the appliers' commits spread over the stores.
             regions::spread(&mut conn, self.target, &taken.rows).await;
         }
         let _closed = conn.disconnect().await;
@@ -235,7 +237,8 @@ impl TakeoverRun<'_> {
 }
 
 impl TakeoverConnection {
-    /// C1, C5: sessions that may be ended.
+    /// C1, C5: the connections that owners have registered in the target, and that may be killed. One that executes a
+    /// DDL which the new owner will resume (`is_continued`) is spared, so that the DDL can finish.
     async fn sessions(&mut self, target: &FenceTarget) -> Result<Vec<RegisteredSession>> {
         let sessions = session::read(&mut self.conn, target).await?;
         if self.facts.is_tidb {
@@ -249,6 +252,7 @@ impl TakeoverConnection {
         Ok(without_ddls(sessions, &self.session.server, &executors))
     }
 
+    /// Cancels an earlier owner's DDL that nobody will resume, and deletes its intent once it has ended.
     async fn end_ddl(&mut self, target: &FenceTarget, sent: &Intent) -> Result<TakeoverAnswer> {
         if !running_ddl::end(&mut self.conn, target, &self.facts, sent).await? {
             return Ok(TakeoverAnswer::StillThere);
@@ -257,7 +261,7 @@ impl TakeoverConnection {
         Ok(TakeoverAnswer::Gone)
     }
 
-    /// C2.
+    /// C2: begins a transaction and locks all progress rows, which waits for earlier owners' open transactions.
     async fn lock_rows(&mut self, target: &FenceTarget, contents: RowColumns) -> Result<TakeoverAnswer> {
         query(&mut self.conn, "BEGIN").await?;
         match row::read(&mut self.conn, target, Which::All, Lock::ForUpdate, contents).await {
@@ -270,7 +274,8 @@ impl TakeoverConnection {
         }
     }
 
-    /// C4, in the transaction of C2.
+    /// C4, in the transaction of C2: writes our epoch to the `n_rows` locked rows, creates rows for the appliers in
+    /// `insert`, registers this connection so that a successor can kill it, and commits.
     async fn claim(
         &mut self,
         target: &FenceTarget,

@@ -89,6 +89,7 @@ pub enum Redial {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expiry {
     Alive {
+        /// When the session becomes `Suspect`, unless a heartbeat arrives first.
         look_again: Millis,
     },
     /// The worker gets no new sources.

@@ -103,6 +103,7 @@ pub fn explain(view: &SchedulerView, source: &SourceId) -> Explanation {
             }
             let count = |health| view.workers.values().filter(|worker| worker.health == health).count();
             Explanation::NoRoom {
+                // `choose` would have picked any healthy worker with room, so all healthy ones are at their capacity.
                 n_full: count(Health::Healthy),
                 n_suspect: count(Health::Suspect),
                 n_draining: count(Health::Draining),

@@ -63,7 +63,7 @@ impl Loads {
     /// The worker for a source that needs a new one; never its present worker.
     pub(super) fn choose(&self, view: &SchedulerView, source: &SourceView) -> Option<(WorkerName, Choice)> {
         let is_elsewhere = |name: &&WorkerName| source.on.as_ref() != Some(*name);
-        // an ordered move has its destination already, so only the worker's health counts
+        // A pending move is already counted in its destination's load, so capacity is not checked again.
         let ordered = source.moving_to.as_ref().filter(|name| view.health(name) == Some(Health::Healthy));
         if let Some(name) = ordered.filter(is_elsewhere) {
             return Some((name.clone(), Choice::Ordered));

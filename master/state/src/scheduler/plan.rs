@@ -48,14 +48,19 @@ pub enum PlacementStep {
         sessions: Vec<SessionId>,
         places: Vec<ChosenPlacement>,
     },
+    /// Places the source on `session`, whose worker becomes the owner of its subtasks.
     Assign {
         source: SourceId,
         worker: WorkerName,
         session: SessionId,
+        /// The session that had the source when this was planned; `None` if it was unplaced. As in a compare-and-swap,
+        /// the command is rejected if that has changed.
         expect: Option<SessionId>,
     },
+    /// Asks the current owner to release the source's subtasks.
     BeginMove {
         source: SourceId,
+        /// The destination. `None` cancels a pending move, so that the source stays on its worker.
         to: Option<WorkerName>,
     },
 }
@@ -84,6 +89,7 @@ pub enum Reason {
     Drained,
     /// The former owner has not released it in time.
     DrainOverdue,
+    /// `worker` is being drained: all its sources have to move away.
     WorkerDraining {
         worker: WorkerName,
         choice: Choice,
@@ -92,6 +98,7 @@ pub enum Reason {
     TargetGone {
         worker: WorkerName,
     },
+    /// Load balancing, with the numbers of sources on the fullest and the emptiest worker.
     Uneven {
         most: usize,
         least: usize,
@@ -138,6 +145,7 @@ pub fn plan(view: &SchedulerView, balance: Balance) -> PlacementPlan {
     for (id, source) in &view.sources {
         match source.on.as_ref().and_then(|name| Some((name, view.workers.get(name)?.health))) {
             None => planner.place(id, source),
+            // `expire` has handled this source.
             Some((_, Health::Lost)) => {}
             Some((here, health @ (Health::Healthy | Health::Suspect | Health::Draining))) => {
                 planner.keep_or_move(id, source, here, health);
@@ -153,6 +161,9 @@ pub fn plan(view: &SchedulerView, balance: Balance) -> PlacementPlan {
 
 struct Planner<'a> {
     view: &'a SchedulerView,
+    /// The number of sources on each worker, including those that are moving there or that this plan puts there.
+    /// `choose` picks a healthy worker: the destination of a pending move, else the source's last worker, else the
+    /// least loaded one.
     loads: Loads,
     plan: PlacementPlan,
 }
@@ -166,6 +177,8 @@ impl Planner<'_> {
         self.view.workers.get(worker).map(|worker| worker.session)
     }
 
+    /// Ends the sessions of lost workers and places their sources elsewhere. A source that no worker has room for stays
+    /// unplaced until a later plan.
     fn expire(&mut self) {
         let lost: BTreeMap<&WorkerName, SessionId> = self
             .view
@@ -204,7 +217,7 @@ impl Planner<'_> {
         );
     }
 
-    /// An ordered move counts as load from the time of the order.
+    /// Counts a placement in `loads`. The destination of a pending move (`Ordered`) is counted already.
     fn take_load(&mut self, worker: &WorkerName, choice: Choice) {
         match choice {
             Choice::Ordered => {}
@@ -212,11 +225,15 @@ impl Planner<'_> {
         }
     }
 
+    /// For a source on the live worker `here`: completes or cancels its pending move, or begins one if `here` is being
+    /// drained, or assigns its subtasks that have no owner.
     fn keep_or_move(&mut self, id: &SourceId, source: &SourceView, here: &WorkerName, health: Health) {
         let expect = self.session(here);
         if let Some(to) = &source.moving_to {
             return match (self.view.health(to), self.session(to)) {
                 (Some(Health::Healthy), Some(session)) => {
+                    // `n_owned` subtasks are not released yet. After the deadline they move anyway. That is safe,
+                    // because the target database rejects a former owner's commits.
                     let reason = match (source.n_owned, source.move_overdue) {
                         (0, _) => Reason::Drained,
                         (_, true) => Reason::DrainOverdue,
@@ -227,7 +244,9 @@ impl Planner<'_> {
                         reason,
                     );
                 }
+                // Wait until the destination either recovers or is lost.
                 (Some(Health::Suspect), _) => {}
+                // The destination is gone or being drained: cancel the move.
                 (Some(Health::Healthy | Health::Draining | Health::Lost) | None, _) => {
                     self.push(
                         PlacementStep::BeginMove { source: id.clone(), to: None },
@@ -243,6 +262,8 @@ impl Planner<'_> {
             let reason = Reason::WorkerDraining { worker: here.clone(), choice };
             return self.push(PlacementStep::BeginMove { source: id.clone(), to: Some(worker) }, reason);
         }
+        // Some subtasks have no owner, for example those of a new task. Assigning the source to the same session again
+        // gives them one, and does not affect the others.
         if source.n_waiting > 0
             && let Some(session) = expect
         {
@@ -258,6 +279,7 @@ impl Planner<'_> {
         if !self.plan.is_empty() || self.view.sources.values().any(|source| source.moving_to.is_some()) {
             return;
         }
+        // `open` yields the healthy workers that are below their capacity, each with its number of sources.
         let Some((to, least)) = self.loads.open(self.view).min_by_key(|(name, load)| (*load, *name)) else { return };
         let healthy = self.view.workers.iter().filter(|(_, worker)| worker.health == Health::Healthy);
         let Some((from, most)) = healthy.map(|(name, _)| (name, self.loads.get(name))).max_by_key(|(_, load)| *load)
@@ -268,6 +290,7 @@ impl Planner<'_> {
             return;
         }
         let to = to.clone();
+        // An `unsettled` source is starting, is in its full copy, or has an error. It is not moved just for balance.
         let source = self.view.sources.iter().find(|(_, source)| source.on.as_ref() == Some(from) && !source.unsettled);
         if let Some((id, _)) = source {
             self.push(PlacementStep::BeginMove { source: id.clone(), to: Some(to) }, Reason::Uneven { most, least });

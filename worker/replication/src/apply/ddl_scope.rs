@@ -33,10 +33,13 @@ pub(crate) enum DdlSubject {
     SchemaDefaults(String),
     /// The name of a foreign key, which is unique in its schema.
     ForeignKeyName(TableName),
-    /// All names of CHECK constraints in a schema. Table definitions do not have them.
+    /// All names of CHECK constraints in a schema. They are one subject, because the tracked table definitions do not
+    /// record them.
     CheckNames(String),
-    /// The foreign keys of tables whose definition is not known. They may refer to any table.
+    /// The foreign keys of tables whose definition is not known. They may refer to any table. The caller adds this as
+    /// `Exclusive` for a DDL on such a table. Every DDL has it as `After`, so all later DDLs wait for that one.
     UnknownForeignKeys,
+    /// Every DDL holds this as `Shared`. One that cannot be analyzed takes it as `Exclusive`, and so runs alone.
     Everything,
 }
 
@@ -66,7 +69,8 @@ impl DdlScope {
             Some((statement, Body::Database(database))) => {
                 schemas.iter().for_each(|schema| self.add_schema_ddl(statement, database, schema));
             }
-            // A step that checks or changes the rows of its table.
+            // DML that is sent as part of a DDL to check or change rows, such as the DELETE that replaces a TRUNCATE
+            // when several source tables share the target table. It needs only its tables, which were added above.
             Some((statement, Body::Head)) if statement.kind == StatementKind::Dml && !tables.is_empty() => {
                 self.stops_rows = true;
             }
@@ -151,11 +155,14 @@ impl DdlScope {
 
         let renames_table = statement.tables.iter().any(|named| named.role == TableRole::RenameTo);
         let renames_column = has(|it| matches!(it, Change::RenameColumn { .. } | Change::ChangeColumn { .. }));
-        // A rename also changes the definitions of child tables. After a takeover, the new owner would mistake that for
-        // the effect of a child's own DDL.
+        // Renaming a parent table or its column also rewrites the REFERENCES clauses of its children. A worker that
+        // resumes after a crash decides whether an interrupted DDL ran by checking whether the table's definition has
+        // changed, and would mistake the rename for a child's own DDL. So a DDL on a table with unknown parents must
+        // wait for renames. On TiDB, the worker looks the statement up in the DDL job history instead.
         if (renames_table || renames_column) && self.dialect != Dialect::TiDb {
             self.add(DdlSubject::UnknownForeignKeys, Access::Shared);
         }
+        // These may inherit the database's default charset, so their order with ALTER DATABASE matters.
         let takes_defaults = statement.kind == StatementKind::CreateTable
             || has(|it| {
                 matches!(it, Change::ConvertCharset { charset: None, .. } | Change::Options(_) | Change::NotModelled)

@@ -77,13 +77,14 @@ pub(super) struct TableCopy {
 pub(super) struct CopyRound {
     pub(super) target: Arc<FenceTarget>,
     pub(super) stop: Stop,
+    /// The user's WHERE condition for the rows to copy.
     pub(super) filter: Option<String>,
     /// The position of the view that all readers have.
     pub(super) snapshot_position: SnapshotPosition,
     pub(super) tables: BTreeMap<TableName, TableCopy>,
     pub(super) duplicates: DuplicateRules,
     pub(super) statement_bytes: usize,
-    /// See [`MAX_SHRINKS`].
+    /// How often the transaction limits have been quartered; at most [`MAX_SHRINKS`].
     pub(super) n_shrinks: u32,
     pub(super) jobs: Mutex<VecDeque<ChunkJob>>,
     /// Tables whose definition has changed since the plan.
@@ -254,7 +255,7 @@ async fn ends_unchanged(table: &TableCopy, reader: &mut Conn) -> Result<bool, my
     match read_view::release(reader).await {
         Ok(()) => {}
         Err(Error::Read(error)) => return Err(error),
-        // The server asks for nothing else.
+        // `release` returns no other error.
         Err(_) => return Ok(false),
     }
     Ok(now.is_some_and(|now| now.may_be(&table.identity)))
@@ -275,7 +276,8 @@ impl ReadEnd {
 /// A batch that is being filled.
 #[derive(Default)]
 pub(super) struct OpenBatch {
-    /// See [`RowBatch::conditions`].
+    /// For each finished INSERT, a WHERE condition that matches its rows by key, if the caller builds them
+    /// ([`RowBatch::conditions`]).
     conditions: Vec<Vec<u8>>,
     /// The WHERE condition that matches the rows of the open statement.
     pub(super) condition: Vec<u8>,
@@ -420,6 +422,8 @@ async fn write_batch(
     fallback: &mut Option<Verb>,
     writer: &mut Writer,
 ) -> Result<(), WriteRefusal> {
+    // A job that resumes a partially copied chunk is a new chunk for the remaining keys. `split_from` is the checkpoint
+    // of the old part, and commits with the first batch.
     let checkpoints = |row: &ChunkRow| -> Vec<SqlWrite> {
         job.split_from.iter().chain([row]).map(|row| checkpoint::put(&round.target, row)).collect()
     };
@@ -429,6 +433,8 @@ async fn write_batch(
         Err(WriteRefusal::Data { number, message }) if error_number::is_duplicate_key(number) => message,
         written => return written.map(drop),
     };
+    // A duplicate key. The rules choose REPLACE or INSERT IGNORE for a second attempt, or report a `Collision` if the
+    // copy must stop instead.
     let verb = match *fallback {
         Some(verb) => Ok(verb),
         None => tokio::select! {

@@ -69,6 +69,7 @@ struct TablePlan {
 }
 
 impl SnapshotRun<'_> {
+    /// Finds the target table of each source table, and whether other tables feed it too.
     pub(super) fn route(
         &self,
         entries: Vec<TableEntry>,
@@ -150,6 +151,7 @@ impl SnapshotRun<'_> {
         to: &mut Conn,
     ) -> Result<TablePlan, Error> {
         let found_empty = target::is_empty(to, &routed.target.table).await?;
+        // Without a NOT NULL unique key, rows that the target has already could be duplicated unnoticed.
         if ChunkKey::of(&table_def).is_none() && routed.is_alone && !found_empty {
             return Err(Error::NotEmpty { table: name.clone(), target: routed.target.table.clone() });
         }
@@ -163,7 +165,8 @@ impl SnapshotRun<'_> {
     async fn store(&mut self, old: &[TableName], plans: Vec<TablePlan>, writer: &mut Writer) -> Result<(), EarlyEnd> {
         let target = &self.ownership.target;
         let mut statements: Vec<SqlWrite> = old.iter().map(|table| chunk::remove(target, table)).collect();
-        // A plan that replaces all others says from where replication reads the binlog.
+        // A plan that replaces all others determines where replication starts. Store the databases' default charsets as
+        // of then, which a later CREATE TABLE in the binlog inherits.
         if !plans.is_empty() && old.len() == locked(&self.ledger).tables().count() {
             let from = self.ownership.takeover.taken.resume.low_watermark;
             statements.extend(crate::unit::schema_defaults::put_all(self.ownership, from).await?);
@@ -199,10 +202,13 @@ impl SnapshotRun<'_> {
         writer: &mut Writer,
     ) -> Result<(), EarlyEnd> {
         let mut verdicts = self.classify_unfinished(tables, from, to).await?;
+        // If replication emulates cascades such as ON DELETE CASCADE, which the binlog omits, child tables may have to
+        // be read again along with their parents.
         if self.ownership.applies_cascades() && self.mark_children(&verdicts, tables, to, writer).await? {
             verdicts = self.classify_unfinished(tables, from, to).await?;
         }
-        // This is stored before anything is deleted, so that a new owner continues in the same way.
+        // `missing` are tables that were created after the plan, and cannot be left to replication. Their plans are
+        // stored before anything is deleted, so that a worker that resumes after a crash copies them too.
         let targets = tables.iter().map(|(name, routed)| (name.clone(), routed.target.table.clone())).collect();
         let missing = revision::missing(&locked(&self.ledger), &verdicts, &targets).map_err(Error::from)?;
         if !missing.is_empty() {
@@ -216,6 +222,7 @@ impl SnapshotRun<'_> {
             }
             match verdict.and_then(|verdict| Some((verdict, tables.get_key_value(&name)?))) {
                 Some((CopyDecision::GoesOn, _)) => {}
+                // Only `BeginsAgain` occurs: `evaluate` turns the other two into errors.
                 Some((CopyDecision::BeginsAgain | CopyDecision::Refused | CopyDecision::Count, table)) => {
                     info!(table = %name, "the table is copied again from its beginning");
                     self.plan_tables(std::slice::from_ref(&name), vec![table], from, to, writer).await?;
@@ -392,6 +399,7 @@ impl SnapshotRun<'_> {
         }
     }
 
+    /// Records the source's estimates of the planned tables' sizes, for the progress shown in the status.
     pub(super) fn estimate(&self, tables: &BTreeMap<TableName, RoutedTable>, view: &SnapshotPosition) {
         let mut estimated = Estimated { view: view.clone(), ..Estimated::default() };
         let ledger = locked(&self.ledger);

@@ -108,7 +108,8 @@ impl SnapshotRun<'_> {
             Ok(()) | Err(mysql_async::Error::Server(_)) => {}
             Err(error) => return Err(Error::Read(error)),
         }
-        // Replication continues from the first view, and sees what is prepared after it.
+        // A view lacks the rows of prepared XA transactions, whose row events precede its position. So wait until they
+        // commit or roll back. Only the first view needs this, because replication reads the binlog from there.
         let is_first = locked(&self.ledger).timeline()?.newest().is_none();
         if ownership.config.mode.has_sync() && is_first {
             prepared_xa::wait_for_decisions(&mut conn).await?;
@@ -118,9 +119,13 @@ impl SnapshotRun<'_> {
         // agree.
         for _ in 0..LIST_TRIES {
             let before = source::list(&mut conn, &ownership.rules, ownership.online_ddl.as_ref()).await?;
+            // A table's *identity* (creation time and InnoDB id) reveals that it was truncated or replaced.
             let identities = identity::all(&mut conn).await?;
             let names: Vec<TableName> = before.iter().map(|entry| entry.name.clone()).collect();
             let (n, consistency) = (self.options.n_pairs, self.options.consistency);
+            // `timeline` has the positions of earlier rounds. The new view must include the newest (`go_on_from`),
+            // which it may not after a failover to a lagging replica. For MariaDB, `server_with` asks the server
+            // beforehand whether it has executed those GTIDs.
             let timeline = locked(&self.ledger).timeline()?;
             let server_with_copy = read_view::server_with(&mut conn, timeline.newest()).await?;
             let mut view = read_view::open(ownership, n, consistency, &names).await?;
@@ -165,9 +170,10 @@ impl SnapshotRun<'_> {
         for name in unfinished {
             let (Some(routed), Some(known)) = (tables.get(&name), self.known.get(&name)) else { continue };
             let now = source::table_def(from, &name).await?;
+            // Releases the metadata lock, so that DDL in the source need not wait. The view stays open.
             read_view::release(from).await?;
-            // A table that was created from another definition than the planned one could not be distinguished from
-            // somebody else's table.
+            // Create the target table only from the planned definition (`known`). A later round recognizes the table as
+            // this copy's by that definition, before it drops and re-creates it.
             let Some((create_sql, _)) = now.filter(|(_, now)| revision::same_rows(&known.table_def, now)) else {
                 info!(table = %name, "the table changed after it was planned");
                 changed.push(name);
@@ -181,7 +187,8 @@ impl SnapshotRun<'_> {
         Ok((copies, targets))
     }
 
-    /// Tables that may be partially copied from an earlier view.
+    /// Whether earlier rounds have copied rows of this table (`own`) or, if several source tables (*shards*) have its
+    /// target table, of any of them (`of_shards`).
     pub(super) fn copied(
         &self,
         name: &TableName,
@@ -207,12 +214,14 @@ impl SnapshotRun<'_> {
         if locked(&self.ledger).has_copied_rows() {
             self.revise(tables, from, to, writer).await?;
         }
+        // Checked again, because `revise` may have discarded all copied rows.
         if self.stop.is_requested() || locked(&self.ledger).has_copied_rows() {
             return Ok(());
         }
         self.plan_all(tables, from, to, writer).await
     }
 
+    /// Builds the column mapping from which the table's SELECT and INSERT statements are generated.
     fn compile(
         &self,
         name: &TableName,
@@ -267,12 +276,16 @@ impl SnapshotRun<'_> {
             let origins = RowOrigins {
                 has_older_rows: !known.found_empty && self.options.on_duplicate != OnDuplicate::Error,
                 has_earlier_snapshot: snapshot_positions::must_replace(&known.table_def, &target, copied),
+                // Two distinct rows may collide without this source showing it: another source may feed the target
+                // table (`way_to`), or the target has a unique key that the source lacks.
                 hides_collisions: self.ownership.others.way_to(&routed.target.table) != Reachability::None
                     || has_stricter_key(&known.table_def, &target),
+                // The copy of one of the shards has stopped at a duplicate key before.
                 has_collided: siblings.any(|shard| locked(&self.ledger).has_collided(&shard.name)),
             };
             let action = match self.options.on_duplicate {
                 OnDuplicate::Auto | OnDuplicate::Error => origins.action(),
+                // A row from an earlier snapshot may be outdated, and is replaced even if the user chose `Ignore`.
                 OnDuplicate::Ignore if !origins.has_earlier_snapshot => DuplicateAction::Ignore,
                 OnDuplicate::Ignore | OnDuplicate::Replace => DuplicateAction::Replace,
             };
@@ -323,6 +336,7 @@ impl SnapshotRun<'_> {
             let writer = self.writer(index)?;
             pairs.spawn(pair(Arc::clone(&round), reader, writer));
         }
+        // `left` ends the whole copy. `lost` ends only this round, and the copy continues with a new view.
         let mut left: Option<EarlyEnd> = None;
         let mut lost = None;
         // Wait for all pairs. The first failure asks the others to stop.

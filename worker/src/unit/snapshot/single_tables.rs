@@ -115,7 +115,8 @@ impl OpenedSnapshot {
         for (number, chunk) in (0_u32..).zip(&chunks) {
             // Acquires the metadata lock, so that the table cannot change between the check and the read.
             reader.query_drop(format!("SELECT 1 FROM {name} LIMIT 1")).await.map_err(Error::Read)?;
-            // Only the list of all tables has the engine's numbers, and it is too slow for every chunk.
+            // InnoDB ids are only read for all tables at once, which is slow. So the first and last chunk check the
+            // full identity, and the others only the creation time.
             let now = match chunk.lower.is_none() || chunk.upper.is_none() {
                 true => identity::all(reader).await?.remove(name),
                 false => identity::created(reader, name).await.map_err(Error::Read)?,

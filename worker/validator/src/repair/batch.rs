@@ -90,6 +90,7 @@ impl<'a> Batch<'a> {
                 Step::ReadWindow => batch.unlogged = window.read(lane, comparison, &mut batch.seen).await?,
             }
         }
+        // Fails if the servers, the table definitions or the set of shards have changed during the reads.
         Box::pin(verify_premises(lane, comparison, true)).await?;
         if count_detachments(lane, comparison).await? != n_detachments {
             return Err(Error::Stale);
@@ -103,7 +104,8 @@ impl<'a> Batch<'a> {
 
     pub(super) fn statements(&self, subtask: &Subtask, key: &Key) -> OrRefusal<Vec<SqlWrite>> {
         let (Comparison { entry, plan, .. }, action) = (self.comparison, self.action(key));
-        // Other sources are not held. Only a unique key keeps them from this row, and safe mode overrides that.
+        // The hold does not pause other sources, which could write a row with this key meanwhile. A unique key prevents
+        // that, unless they are in safe mode and overwrite the row with REPLACE.
         let is_replaceable = |at| may_use_safe_mode(subtask.source(at)) && !matches!(action, Action::Insert(_));
         let mut peers = self.comparison.source_idxs().into_iter().filter(|at| *at != OWN);
         let is_contested = peers.any(|at| !plan.has_unique_key || is_replaceable(at));
@@ -113,6 +115,7 @@ impl<'a> Batch<'a> {
             Action::Nothing | Action::Retry => Ok(Vec::new()),
             Action::Refuse(refusal) => Err(refusal),
             _ if is_contested || entry.has_unknown_shards => Err(Refusal::OtherSource),
+            // The task makes rows differ on purpose, for example with an event filter.
             _ if self.comparison.omission().is_some() => Err(Refusal::Filtered),
             Action::Delete(_) if keeps_extra_rows => Err(Refusal::Filtered),
             Action::Insert(n_rows) => {

@@ -1,4 +1,4 @@
-//! What a session does with the events of its jobs and the requests of replication.
+//! What a session does with the events of its jobs, and with replication's requests to compare a table.
 //!
 //! The *session* is the validator's main loop. Its jobs compare source and target: a *scan* compares a whole table, the
 //! *follower* the rows that the binlog changes, and a *recheck* rows that differed earlier. A *round* scans every
@@ -27,6 +27,9 @@ use crate::{
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 impl Session<'_> {
+    /// Replication asks for a fresh scan of `table`, for example because a row that it had to update was missing in the
+    /// target. Tables in `inbox.waiting` are scanned first, and `finish` sends the result to `reply`. `covers` matches
+    /// names without regard to case, and treats an empty table name as the whole database.
     pub(super) fn on_request(&mut self, Request { table, reply }: Request) {
         self.reset(|name| covers(&table, name));
         self.inbox.waiting.entry(table).or_default().push(reply);
@@ -35,24 +38,33 @@ impl Session<'_> {
 
     pub(super) async fn on_event(&mut self, id: JobId, event: Event) -> Result<()> {
         self.note_detachments();
+        // Events of a job that was stopped meanwhile are ignored. `epoch` is this worker's fencing token for writes to
+        // `store`, the validator's tables in the target.
         let (Some(kind), epoch) = (self.jobs.kind(id).cloned(), self.subtask.epoch) else { return Ok(()) };
         match event {
             Event::Differences(table, differences) => {
                 self.store.report(epoch, &differences).await?;
                 let counts = self.store.difference_counts().await?;
+                // The growth in unresolved (*open*) differences. A row that was open already does not add to it.
                 let n_new =
                     counts.n_open.saturating_sub(std::mem::replace(&mut self.status.differences, counts).n_open);
                 if n_new > 0 {
                     warn!(%table, n_rows = n_new, "validation found rows that differ; see `dmctl validation show-error`");
                 }
+                // The ledger counts a table's differing rows since its scan began, and gives the table up above a
+                // limit. So a scan counts all that it finds, known or not. The follower may report the same row after
+                // each change, so only its new ones count.
                 let n_rows = if kind == JobKind::Follower { n_new as usize } else { differences.len() };
                 if let Some(state) = self.ledger.count_differences(&table, n_rows) {
                     self.finish(&table, state, Vec::new());
                 }
             }
+            // Stored differences no longer apply, for example because the rows are equal now.
             Event::Resolved(ids, _) if ids.is_empty() => {}
             Event::Resolved(ids, note) => {
-                // A requested repair records its own outcome.
+                // An operator can request a *repair*, a job that rewrites the target's row. It records its own outcome,
+                // so differences in the state `RepairRequested` are left to it. Repairs write through replication;
+                // without that, the state is not restricted (`None`).
                 let states = self.subtask.is_replicating().then_some(&[DifferenceState::Open][..]);
                 self.store.resolve(epoch, Selection { ids: Some(&ids), states, ..Selection::default() }, note).await?;
             }
@@ -61,11 +73,14 @@ impl Session<'_> {
                 self.status.n_rows_compared += n_rows;
             }
             Event::Finished { table, state, notes } => self.finish(&table, state, notes),
+            // The follower could not compare some changes of these tables, so a new scan has to cover them.
             Event::Skipped(tables) => tables.iter().for_each(|table| self.ledger.doubt(table)),
+            // The follower has read a DDL in the binlog.
             Event::Altered(ddl) => {
                 self.reset(|name| ddl.may_change(name));
                 self.is_listed = false;
             }
+            // The follower has compared all changes before the binlog location `validated`.
             Event::Followed { validated, processed, pending } => {
                 // The location must not be saved without the tables that were created before it.
                 self.list().await?;
@@ -80,7 +95,8 @@ impl Session<'_> {
         self.start_scans().await
     }
 
-    /// A table that has left the main stream may have been altered or copied again.
+    /// Discards the results of newly detached tables, which may have been altered or copied again. In a mode without a
+    /// follower, a finished comparison is kept, because it claims nothing about later changes.
     pub(super) fn note_detachments(&mut self) {
         let detached = self.inbox.take_detachments();
         if detached.is_empty() {
@@ -93,6 +109,7 @@ impl Session<'_> {
         self.is_listed = false;
     }
 
+    /// Records a table's result, stops its scan, and answers the requests that wait for it.
     fn finish(&mut self, table: &TableName, state: TableState, notes: Vec<String>) {
         debug!(%table, ?state, "table validated");
         let round = self.jobs.round_of_scan(table).unwrap_or(self.status.round);
@@ -108,6 +125,7 @@ impl Session<'_> {
     /// Returns the error if it ends the session.
     fn on_failure(&mut self, kind: JobKind, error: Error) -> Result<()> {
         debug!(?kind, error = %Chain(&error), "validation job failed");
+        // `refusal` is `Some` if a server has rejected a query and would do so again.
         match (kind, error.refusal(), error) {
             (JobKind::Scan { table, .. }, Some(reason), _) => {
                 self.finish(&table, TableState::NotCompared(reason), Vec::new())
@@ -123,6 +141,8 @@ impl Session<'_> {
             (JobKind::Follower, _, error @ (Error::BinlogLost | Error::Decode(_))) => {
                 warn!(error = %Chain(&error), "changes cannot be validated, so all tables are compared again");
                 self.reset(|_| true);
+                // Without `validated`, the follower restarts at the binlog's end. `recovery_round` demands one more
+                // round to cover the gap, even in the mode that otherwise only follows changes.
                 (self.status.validated, self.status.recovery_round) = (None, self.status.round + 1);
             }
             // A source closes a stream that is not read for a while. The next step opens it again.
@@ -133,6 +153,7 @@ impl Session<'_> {
         Ok(())
     }
 
+    /// Postpones the table's next scan. `reason` says what it waits for, and is shown in the status.
     fn defer(&mut self, reason: String, table: TableName) {
         self.deferred.insert(table, (Instant::now() + RETRY_PAUSE, reason));
     }

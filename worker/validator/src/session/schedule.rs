@@ -40,6 +40,7 @@ impl Session<'_> {
         self.start_recheck().await
     }
 
+    /// Starts the job that rewrites differing rows in the target, if an operator has requested that for any.
     async fn start_repair(&mut self) -> Result<()> {
         if self.status.differences.n_open > 0 && !self.jobs.has(&JobKind::Repair) {
             let selection = Selection { states: Some(repair::REQUESTED), ..Selection::default() };
@@ -54,6 +55,8 @@ impl Session<'_> {
         Ok(())
     }
 
+    /// Starts the follower at `validated` if that is a location of the same source server. Otherwise all results are
+    /// discarded, and it normally starts at the binlog's end.
     async fn start_follower(&mut self) -> Result<()> {
         if !self.follows() || self.jobs.has(&JobKind::Follower) {
             return Ok(());
@@ -62,7 +65,8 @@ impl Session<'_> {
         match &self.status.validated {
             Some(validated) if uuid == self.status.source_uuid => start.clone_from(validated),
             Some(_) | None => {
-                // No round will cover replication's backlog.
+                // The first start in `Fast`: no scan will cover the changes that replication has yet to apply, so begin
+                // at replication's location.
                 if self.status.mode == Mode::Fast && self.status.source_uuid.is_empty() {
                     start.clone_from(&self.inbox.progress.borrow().applied.location);
                 }
@@ -92,6 +96,8 @@ impl Session<'_> {
             if !mode.follows_changes() {
                 (self.status.validated, self.status.source_uuid) = (end.clone(), uuid.unwrap_or_default());
             }
+            // A scan that resumes from a `cursor` read some rows before `end`. Such a round does not cover all changes
+            // up to `end`, so the follower must not skip them.
             self.round_start = end.filter(|_| self.ledger.tables().all(|table| table.cursor.is_none()));
             (self.status.round, self.is_listed) = (min_round.max(round + 1), false);
         } else if finished_round < round && self.is_listed && self.is_round_complete() {
@@ -138,6 +144,7 @@ impl Session<'_> {
         let (catalog, former) = (Arc::new(Catalog::list(&self.subtask, &mut servers).await?), self.context.catalog());
         self.reset(|name| match (former.tables.get(name), catalog.tables.get(name)) {
             (Some(old), Some(new)) => {
+                // Of merged tables, only the first (`leads_group`) also compares the group as a whole.
                 (old.leads_group() || new.leads_group() || !new.is_merged()) && old.group != new.group
             }
             (_, new) => new.is_none(),
@@ -163,6 +170,7 @@ impl Session<'_> {
         self.deferred.retain(|_, (until, _)| *until > Instant::now());
         self.queue = self.inbox.waiting.keys().cloned().collect();
         if self.runs_rounds() {
+            // `due` yields the tables without a result and, given a round, also those whose result is older.
             let round = Some(self.status.round).filter(|_| !self.is_urgent || !self.subtask.is_replicating());
             self.queue.extend(self.ledger.due(round).cloned());
         }
@@ -170,7 +178,8 @@ impl Session<'_> {
 
     pub(super) async fn start_scans(&mut self) -> Result<()> {
         let (catalog, parallelism) = (self.context.catalog(), self.subtask.parallelism());
-        // Requests have places of their own, so that they do not wait for large tables.
+        // Scans that replication has requested (`inbox.waiting`) may use twice the parallelism, so that they do not
+        // wait for large tables.
         while let Some(next) = self.queue.front()
             && self.jobs.n_scans() < parallelism * (1 + usize::from(self.inbox.waiting.contains_key(next)))
             && let Some(table) = self.queue.pop_front()
@@ -188,6 +197,7 @@ impl Session<'_> {
         Ok(())
     }
 
+    /// Periodically compares the next page of rows that differed earlier. After the last page, it starts over at ID 0.
     async fn start_recheck(&mut self) -> Result<()> {
         let (at, after_id) = self.rechecked;
         if self.rechecks() && at.elapsed() > RECHECK_INTERVAL && !self.jobs.has(&JobKind::Recheck) {

@@ -56,6 +56,7 @@ impl Applier {
             return Err(ApplierOutcome::TargetChanged { before: self.server.uuid.clone(), now: now.uuid });
         }
         self.check_commits(&mut conn).await?;
+        // Kill this applier's earlier connections, unless the server has restarted and may have reused their ids.
         for stale in self.stale.iter().filter(|stale| stale.server.is_same_run(&now)) {
             session::kill(&mut conn, &facts, stale).await.map_err(not_committed)?;
         }
@@ -146,6 +147,7 @@ impl Applier {
                 fail_point::pass("registered");
                 return Ok(());
             }
+            // The row is missing or not ours. Report that like an epoch check whose UPDATE matched 0 rows.
             let verdict = classify_update(&attempt, 0, rows.first());
             return Err(ApplierOutcome::of_fence(verdict).unwrap_or(ApplierOutcome::RowMissing));
         }

@@ -59,7 +59,8 @@ impl DdlPacket {
     /// `fence`, `sent` and `done`: the UPDATEs of the progress row and of the intent.
     fn new(sql: &str, mark: &str, facts: &ServerFacts, [fence, sent, done]: [&str; 3]) -> Self {
         let (dml, is_step, check) = (sql.strip_suffix("; COMMIT"), as_row_step(sql).is_some(), check_sql(facts));
-        // On TiDB a new owner spares marked statements, but could not get the result of a query.
+        // `mark` is an SQL comment with the intent's UUID. On TiDB, a worker that takes over does not kill marked
+        // statements. A read-only step stays unmarked, because that worker could not get its result anyway.
         let mark = if facts.is_tidb && dml.is_some() && !is_step { "" } else { mark };
         let statement = SingleStatement::marked(mark, dml.unwrap_or(sql));
         let mut packet = Self::default();
@@ -156,6 +157,7 @@ impl Applier {
             notify(RunningDdl { statement, connection, age: since.elapsed(), is_adopted: false, activity });
         };
         show(Activity::Unknown);
+        // From `sent` until `known`, the subtask counts this packet as a write with an unknown outcome.
         self.target.sent();
         self.waiting.set(true);
         let results = tokio::select! {
@@ -166,6 +168,7 @@ impl Applier {
         };
         self.waiting.set(false);
         if self.waiting.is_left() {
+            // Store only a conclusive response. After an error at a step's end, its intent shows whether it committed.
             let is_at_step_end = |number| all.failed(results.affected.len(), product, number) == Failed::StepEnd;
             let answer = crate::fence::applier::ddl_waiting::answer(results.error);
             if let Some(answer) = answer.filter(|it| !it.as_ref().is_err_and(|(number, _)| is_at_step_end(*number))) {
@@ -334,6 +337,7 @@ impl Applier {
             }
             None => Err(Error::Query { doing: "look at a table", source: closed() }),
         };
+        // The KILL may have come too late: compare the table with its prior state, which the intent has.
         match now.map(|now| classify_sent(&sent, &now)) {
             Ok(TableEvidence::Done) => Executed::Yes,
             Ok(TableEvidence::Again | TableEvidence::Unclear) => {
