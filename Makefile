@@ -116,6 +116,20 @@ application: setup
 large-binlog: setup
 	DM_BINLOG_MB=4200 cargo test --locked --workspace --test sync large_file -- --test-threads 1 --nocapture
 
+# Schemathesis sends EXAMPLES generated requests to each operation of the HTTP API, and checks the responses against the
+# OpenAPI document. Needs python3 with venv.
+.PHONY: schemathesis
+EXAMPLES ?= 20
+SCHEMATHESIS_VERSION := 4.32.5
+SCHEMATHESIS_VENV := $(CACHE)/schemathesis-$(SCHEMATHESIS_VERSION)
+$(SCHEMATHESIS_VENV)/bin/schemathesis:
+	python3 -m venv $(SCHEMATHESIS_VENV)
+	$(SCHEMATHESIS_VENV)/bin/pip install --quiet schemathesis==$(SCHEMATHESIS_VERSION)
+schemathesis: setup $(SCHEMATHESIS_VENV)/bin/schemathesis
+	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test http_api
+	SCHEMATHESIS=$(SCHEMATHESIS_VENV)/bin/schemathesis DM_EXAMPLES=$(EXAMPLES) \
+		cargo test --locked --workspace --test http_api schemathesis:: -- --ignored --nocapture
+
 # Coverage-guided fuzzing of what reads foreign bytes, FUZZ_SECONDS (60) for each target.
 fuzz: setup
 	@sh worker/binlog/fuzz/run.sh
@@ -139,6 +153,20 @@ bench-dm: setup
 bench-ha: setup
 	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dmctl -p dm-bench
 	@$(CACHE)/target-release/release/dm-bench-ha $(BENCH_ARGS)
+
+# How long the console takes to render 1,000 tasks or 10,000 tables, without optimisation.
+.PHONY: bench-console
+bench-console: setup
+	cargo run --locked -p dm-web --example large_pages
+
+# Photographs every screen of the browser tests into the cache, and copies those that the manual shows to docs/images.
+.PHONY: screenshots
+SCREENSHOTS := overview-light-1280 task-dark-1600 error-light-1280 shards-light-1280 wizard-review-light-1280
+screenshots: setup
+	mkdir -p $(CACHE)/screenshots
+	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test browser
+	DM_SCREENSHOTS=$(CACHE)/screenshots cargo test --locked --workspace --test browser -- --test-threads 1
+	cp $(SCREENSHOTS:%=$(CACHE)/screenshots/%.png) docs/images/
 
 # Installs optimised programs into PREFIX/bin. RocksDB is copied from the cache into PREFIX/lib/dm instead of being compiled.
 .PHONY: install uninstall

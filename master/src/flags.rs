@@ -8,7 +8,7 @@ use dm_config::{
     duration::GoDuration,
     flags::normalize_args,
     logging::RawLog,
-    master::{Config, LONG_FLAGS, ResolvedMaster},
+    master::{Config, LONG_FLAGS, RawRpc, ResolvedMaster},
     server_tls::RawTls,
 };
 
@@ -38,6 +38,12 @@ struct Flags {
     /// advertise address for client traffic
     #[arg(long)]
     advertise_addr: Option<String>,
+    /// second address for the console and the HTTP API, with tokens instead of client certificates
+    #[arg(long)]
+    web_addr: Option<String>,
+    /// further host names under which HTTP clients reach this master, comma separated
+    #[arg(long, value_delimiter = ',')]
+    allowed_hosts: Option<Vec<String>>,
     /// human-readable name for this DM-master member
     #[arg(long)]
     name: Option<String>,
@@ -78,6 +84,7 @@ struct Flags {
     rpc_rate_limit: Option<f64>,
     #[arg(long)]
     rpc_rate_burst: Option<u32>,
+    /// Serves the HTTP API and the console even if the configuration file has `openapi = false`
     #[arg(long)]
     openapi: bool,
     #[arg(long)]
@@ -253,20 +260,21 @@ fn with_command(
         name: flags.name,
         master_addr: flags.master_addr,
         advertise_addr: flags.advertise_addr,
+        web_addr: flags.web_addr,
+        allowed_hosts: flags.allowed_hosts,
         peer_urls: flags.peer_urls,
         advertise_peer_urls: flags.advertise_peer_urls,
         data_dir: flags.data_dir,
         initial_cluster: flags.initial_cluster,
         initial_cluster_state: flags.initial_cluster_state,
         join: flags.join,
-        rpc_timeout,
-        rpc_rate_limit: flags.rpc_rate_limit,
-        rpc_rate_burst: flags.rpc_rate_burst,
+        rpc: RawRpc { rpc_timeout, rpc_rate_limit: flags.rpc_rate_limit, rpc_rate_burst: flags.rpc_rate_burst },
         openapi: flags.openapi.then_some(true),
         experimental: None,
         v1_sources_path: flags.v1_sources_path,
         secret_key_path: flags.secret_key_path,
         raft: None,
+        webhook: None,
     };
     Ok(asked(Box::new(RunCommand { config_file: flags.config, flags: config, is_repair })))
 }

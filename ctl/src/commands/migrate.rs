@@ -66,6 +66,7 @@ async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
         ensure!(globals.tls.is_none(), "--ssl-ca needs --master-addr; for a database, append ?ssl-ca=FILE to its URL");
         let cluster = local.insert(LocalCluster::reserve(&migration.name, args.state_dir, args.port).await?);
         globals.master_addrs = vec![cluster.master_addr()];
+        globals.token = Some(cluster.bearer());
     }
     let servers = login::connect(&mut migration).await?;
     let screen = Screen::new();
@@ -159,6 +160,11 @@ impl Session {
             }
         };
         self.screen.print(label, &format!("task {}, {place}", self.migration.name));
+        let scheme = if self.globals.tls.is_some() { "https" } else { "http" };
+        let remote = self.globals.master_addrs.first().map(|addr| format!("{scheme}://{addr}/dashboard/"));
+        if let Some(url) = self.local.as_ref().map(LocalCluster::console_url).or(remote) {
+            self.screen.print("Console", &url);
+        }
     }
 
     /// Shows the task until it is finished or stopped. An error of a replicating task does not end this: the commands

@@ -9,6 +9,7 @@
 //! has a different store.
 
 pub(crate) mod client;
+pub(crate) mod gate;
 pub(crate) mod server;
 
 use std::{
@@ -21,7 +22,11 @@ use std::{
 };
 
 use dm_proto::{raft as pb, raft::raft_peer_client::RaftPeerClient};
-use dm_runtime::{channel, tls::Tls};
+use dm_runtime::{
+    channel,
+    tls::Tls,
+    token::{Bearer, TokenChannel},
+};
 use tonic::{
     Status,
     metadata::MetadataMap,
@@ -45,7 +50,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// So many callers are remembered: anybody could send invented addresses.
 const MAX_CALLERS: usize = 16;
 
-pub(crate) type PeerClient = RaftPeerClient<Channel>;
+pub(crate) type PeerClient = RaftPeerClient<TokenChannel>;
 
 /// Which connection to a peer. Heartbeats and votes have their own, so that they never wait behind entries or a
 /// snapshot.
@@ -213,7 +218,7 @@ impl Peers {
 }
 
 fn limited(channel: Channel) -> PeerClient {
-    RaftPeerClient::new(channel)
+    RaftPeerClient::with_interceptor(channel, Bearer::of_cluster())
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES)
 }

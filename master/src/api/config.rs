@@ -3,9 +3,11 @@
 
 use dm_config::{redact, secret};
 use dm_model::{SourceId, TaskName};
-use dm_proto::pb::{CfgType, GetCfgRequest, GetCfgResponse, ListConfigsRequest, ListConfigsResponse};
+use dm_proto::pb::{
+    CfgType, EncryptRequest, EncryptResponse, GetCfgRequest, GetCfgResponse, ListConfigsRequest, ListConfigsResponse,
+};
 
-use super::{ApiError, StateView};
+use super::{ApiError, StateView, objects::templates};
 use crate::{context::Context, error::Error, leader_state::LeaderState};
 
 pub(crate) fn get(_context: &Context, view: &StateView, request: GetCfgRequest) -> Result<GetCfgResponse, ApiError> {
@@ -33,6 +35,13 @@ pub(crate) async fn list(
     Ok(ListConfigsResponse { result: true, msg: String::new(), sources, tasks })
 }
 
+/// Encrypts a password for a configuration file. Any master can do it, because all have the same key.
+pub(crate) fn encrypt(context: &Context, request: &EncryptRequest) -> Result<EncryptResponse, ApiError> {
+    let key = context.secret_key.as_ref().ok_or(Error::NoSecretKey)?;
+    let ciphertext = secret::encrypt(key, rand::random(), &request.plaintext);
+    Ok(EncryptResponse { result: true, msg: String::new(), ciphertext })
+}
+
 fn text(view: &StateView, request: &GetCfgRequest) -> Result<String, ApiError> {
     let bad_name = |what| ApiError::from(Error::BadArgument { what, text: request.name.clone() });
     match request.r#type() {
@@ -46,8 +55,12 @@ fn text(view: &StateView, request: &GetCfgRequest) -> Result<String, ApiError> {
             let source = view.state().source(&id);
             source.map(|source| source.config.as_str().to_owned()).ok_or(ApiError::ConfigNotFound { kind: "source" })
         }
-        // only the OpenAPI makes templates, and this version does not have it
-        CfgType::TaskTemplateType => Err(ApiError::ConfigNotFound { kind: "task template" }),
+        CfgType::TaskTemplateType => {
+            let template = templates::find(view.state(), &request.name);
+            Ok(dm_openapi::object::task::to_file(
+                &template.map_err(|_| ApiError::ConfigNotFound { kind: "task template" })?,
+            )?)
+        }
         CfgType::MasterType | CfgType::WorkerType | CfgType::InvalidType => Err(bad_name("kind of configuration")),
     }
 }

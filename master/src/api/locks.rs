@@ -4,6 +4,7 @@
 //! shard has *arrived* when replication has reached its DDL, and is *missing* until then. The response has the format
 //! of the original DM ("DM" below).
 
+pub(crate) mod grid;
 pub(crate) mod unlock;
 
 use std::collections::{BTreeMap, BTreeSet};

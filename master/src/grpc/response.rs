@@ -51,6 +51,7 @@ impl From<ApiError> for Status {
         let code = match error.kind() {
             ErrorKind::NotAccepted => Code::FailedPrecondition,
             ErrorKind::OutcomeUnknown => Code::Unknown,
+            ErrorKind::Unauthenticated => Code::Unauthenticated,
             ErrorKind::PermissionDenied => Code::PermissionDenied,
             ErrorKind::ResourceExhausted => Code::ResourceExhausted,
             // Clients know every rejection by the state machine as `InvalidArgument`.
@@ -81,10 +82,10 @@ fn source_responses(outcomes: Vec<SourceOutcome>) -> Vec<pb::CommonWorkerRespons
 
 /// Implements both traits for RPCs whose failure is only a text in `msg`.
 macro_rules! plain_responses {
-    (|$value:tt: $output:ty| $success:expr; $($request:ident => $response:ident,)*) => {$(
-        impl DmRequest for pb::$request {
+    (|$value:tt: $output:ty| $success:expr; $($($request:ident)|+ => $response:ident,)*) => {$(
+        $(impl DmRequest for pb::$request {
             type Response = pb::$response;
-        }
+        })+
 
         impl DmResponse for pb::$response {
             type Output = $output;
@@ -120,10 +121,21 @@ plain_responses! {
 
 plain_responses! {
     |response: Self| response;
+    ChangeAccessRequest => ChangeAccessResponse,
+    ListAccessRequest => ListAccessResponse,
+    ListAuditRequest => ListAuditResponse,
     CheckTaskRequest => CheckTaskResponse,
     DrainWorkerRequest => DrainWorkerResponse,
     EncryptRequest => EncryptResponse,
     GetCfgRequest => GetCfgResponse,
+    ExplainRequest => ExplainResponse,
+    GetShardGridRequest => GetShardGridResponse,
+    GetTimelineRequest => GetTimelineResponse,
+    ListCopyProgressRequest => ListCopyProgressResponse,
+    GetSubTaskCfgRequest => GetSubTaskCfgResponse,
+    GetObjectsRequest | PutTopologyRequest | PutSourceRequest | EnableSourceRequest | ListSourceTablesRequest
+        | PutTaskRequest | LaunchTaskRequest | DeleteTaskRequest | ListMigrateTargetsRequest | OperateTemplateRequest
+        => ObjectsResponse,
     ListConfigsRequest => ListConfigsResponse,
     ListMemberRequest => ListMemberResponse,
     OperateSourceRequest => OperateSourceResponse,

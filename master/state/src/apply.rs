@@ -7,6 +7,7 @@
 //! Every DM-master calls this for each committed Raft entry. A *revision* is the entry's log index. An *epoch* is a
 //! fencing token for a worker, built from that index and the *incarnation*, which counts restores from a backup.
 
+pub mod access;
 pub mod assign;
 pub mod member;
 pub mod meta_kv;

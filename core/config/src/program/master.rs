@@ -14,6 +14,7 @@ use super::{
     logging::{LogOptions, RawLog},
     server_tls::{RawTls, TlsPaths},
     toml_file::{self, Keys, TomlProblem},
+    webhook::{self, WebhookConfig},
 };
 use crate::{Error, Warning, duration::GoDuration};
 
@@ -26,6 +27,8 @@ pub struct Config {
     pub log: RawLog,
     #[serde(flatten)]
     pub tls: RawTls,
+    #[serde(flatten)]
+    pub rpc: RawRpc,
     /// The master's name, unique in the cluster. Default: dm-master-HOSTNAME.
     pub name: Option<String>,
     /// The listen address for dmctl, workers and metrics. Must be set with `join`, `initial-cluster` or
@@ -33,6 +36,12 @@ pub struct Config {
     pub master_addr: Option<String>,
     /// The address at which dmctl and workers reach this master. Default: the value of `master-addr`.
     pub advertise_addr: Option<String>,
+    /// A second listen address for the console and the HTTP API. It always requires a token, and never a client
+    /// certificate. Default: none.
+    pub web_addr: Option<String>,
+    /// Host names under which browsers and HTTP clients reach this master without TLS, besides IP addresses, `localhost`
+    /// and the advertised addresses. Other names are refused to prevent DNS rebinding. Default: none.
+    pub allowed_hosts: Option<Vec<String>>,
     /// The listen URL for Raft traffic. Default: `http://127.0.0.1:8291`.
     pub peer_urls: Option<String>,
     /// The URL at which other masters reach this one. Default: the value of `peer-urls`.
@@ -45,13 +54,7 @@ pub struct Config {
     pub initial_cluster_state: Option<String>,
     /// Comma-separated client addresses of a running cluster to join. Excludes `initial-cluster`. Default: none.
     pub join: Option<String>,
-    /// Ignored: each worker holds one stream to the leader.
-    pub rpc_timeout: Option<GoDuration>,
-    /// Ignored: each worker holds one stream to the leader.
-    pub rpc_rate_limit: Option<f64>,
-    /// Ignored: each worker holds one stream to the leader.
-    pub rpc_rate_burst: Option<u32>,
-    /// Ignored: there is no HTTP API.
+    /// Serves the HTTP API and the console. Default: `true`.
     pub openapi: Option<bool>,
     /// Ignored: experimental settings of the original DM.
     pub experimental: Option<Experimental>,
@@ -61,12 +64,14 @@ pub struct Config {
     pub secret_key_path: Option<String>,
     /// Raft timing.
     pub raft: Option<Raft>,
+    /// Notifies a chat or a pager. Use the same settings on all masters.
+    pub webhook: Option<WebhookConfig>,
 }
 
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct Experimental {
-    /// Ignored: there is no HTTP API.
+    /// The older spelling of the top-level `openapi`. Default: `true`.
     pub openapi: Option<bool>,
 }
 
@@ -76,6 +81,18 @@ pub struct Raft {
     /// Election timeouts: `lan` for one data centre, `wan` for several, `fast` for one rack with fast disks. Default:
     /// `lan`.
     pub profile: Option<String>,
+}
+
+/// The limits of the original DM for requests to workers.
+#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub struct RawRpc {
+    /// Ignored: each worker holds one stream to the leader.
+    pub rpc_timeout: Option<GoDuration>,
+    /// Ignored: each worker holds one stream to the leader.
+    pub rpc_rate_limit: Option<f64>,
+    /// Ignored: each worker holds one stream to the leader.
+    pub rpc_rate_burst: Option<u32>,
 }
 
 /// How long the masters wait for each other's answers, depending on the network between them.
@@ -100,6 +117,8 @@ pub struct ResolvedMaster {
     pub master_addr: String,
     /// `host:port` that clients and workers use.
     pub advertise_addr: String,
+    pub web_addr: Option<String>,
+    pub allowed_hosts: Vec<String>,
     /// URLs to listen on for other masters.
     pub peer_urls: Vec<String>,
     pub advertise_peer_urls: Vec<String>,
@@ -113,6 +132,7 @@ pub struct ResolvedMaster {
     pub v1_sources_path: Option<String>,
     pub secret_key_path: Option<String>,
     pub raft_profile: RaftProfile,
+    pub webhook: Option<WebhookConfig>,
 }
 
 /// How a master without data gets into its cluster. One that has data ignores this.
@@ -143,6 +163,8 @@ pub const LONG_FLAGS: &[&str] = &[
     "name",
     "master-addr",
     "advertise-addr",
+    "web-addr",
+    "allowed-hosts",
     "peer-urls",
     "advertise-peer-urls",
     "data-dir",
@@ -180,6 +202,8 @@ const KEYS: Keys = Keys {
         "name",
         "master-addr",
         "advertise-addr",
+        "web-addr",
+        "allowed-hosts",
         "peer-urls",
         "advertise-peer-urls",
         "data-dir",
@@ -194,6 +218,12 @@ const KEYS: Keys = Keys {
         "v1-sources-path",
         "secret-key-path",
         "raft.profile",
+        "webhook.url",
+        "webhook.authorization",
+        "webhook.template",
+        "webhook.events",
+        "webhook.ssl-ca",
+        "webhook.proxy",
     ],
     ignored: &[
         ("max-txn-ops", NO_ETCD),
@@ -210,16 +240,19 @@ impl Config {
         const NO_REQUESTS: &str =
             "masters send no orders to workers' ports: each worker holds one stream to the leader";
         Warning::no_effects([
-            ("rpc-timeout", self.rpc_timeout.is_some(), NO_REQUESTS),
-            ("rpc-rate-limit", self.rpc_rate_limit.is_some(), NO_REQUESTS),
-            ("rpc-rate-burst", self.rpc_rate_burst.is_some(), NO_REQUESTS),
+            ("rpc-timeout", self.rpc.rpc_timeout.is_some(), NO_REQUESTS),
+            ("rpc-rate-limit", self.rpc.rpc_rate_limit.is_some(), NO_REQUESTS),
+            ("rpc-rate-burst", self.rpc.rpc_rate_burst.is_some(), NO_REQUESTS),
             ("v1-sources-path", self.v1_sources_path.is_some(), "clusters of DM 1.0 are not upgraded"),
         ])
     }
 
     pub fn from_toml(text: &str) -> Result<(Self, Vec<Warning>), Error> {
         toml_file::parse(text, &KEYS).map_err(|problem| match problem {
-            TomlProblem::Syntax(source) => Error::MasterToml { source },
+            TomlProblem::Syntax(mut source) => {
+                source.set_input(Some(&webhook::mask(text)));
+                Error::MasterToml { source }
+            }
             TomlProblem::UnknownKeys(keys) => Error::MasterUnknown { keys },
         })
     }
@@ -231,15 +264,17 @@ impl Config {
         overlay(&mut self.name, flags.name);
         overlay(&mut self.master_addr, flags.master_addr);
         overlay(&mut self.advertise_addr, flags.advertise_addr);
+        overlay(&mut self.web_addr, flags.web_addr);
+        overlay(&mut self.allowed_hosts, flags.allowed_hosts);
         overlay(&mut self.peer_urls, flags.peer_urls);
         overlay(&mut self.advertise_peer_urls, flags.advertise_peer_urls);
         overlay(&mut self.data_dir, flags.data_dir);
         overlay(&mut self.initial_cluster, flags.initial_cluster);
         overlay(&mut self.initial_cluster_state, flags.initial_cluster_state);
         overlay(&mut self.join, flags.join);
-        overlay(&mut self.rpc_timeout, flags.rpc_timeout);
-        overlay(&mut self.rpc_rate_limit, flags.rpc_rate_limit);
-        overlay(&mut self.rpc_rate_burst, flags.rpc_rate_burst);
+        overlay(&mut self.rpc.rpc_timeout, flags.rpc.rpc_timeout);
+        overlay(&mut self.rpc.rpc_rate_limit, flags.rpc.rpc_rate_limit);
+        overlay(&mut self.rpc.rpc_rate_burst, flags.rpc.rpc_rate_burst);
         overlay(&mut self.openapi, flags.openapi);
         overlay(&mut self.experimental, flags.experimental);
         overlay(&mut self.v1_sources_path, flags.v1_sources_path);
@@ -289,7 +324,7 @@ impl Config {
         )?;
         let experimental = self.experimental.and_then(|experimental| experimental.openapi);
         let profile = self.raft.and_then(|raft| raft.profile).unwrap_or_default();
-        let rpc_rate_limit = self.rpc_rate_limit.filter(|limit| limit.is_finite() && *limit > 0.0);
+        let rpc_rate_limit = self.rpc.rpc_rate_limit.filter(|limit| limit.is_finite() && *limit > 0.0);
         Ok(ResolvedMaster {
             log: self.log.finish()?,
             tls,
@@ -297,19 +332,23 @@ impl Config {
             name,
             master_addr: bare,
             advertise_addr: advertise,
+            web_addr: set(self.web_addr),
+            allowed_hosts: self.allowed_hosts.unwrap_or_default(),
             peer_urls,
             advertise_peer_urls,
             membership,
             rpc_timeout: self
+                .rpc
                 .rpc_timeout
                 .filter(|timeout| !timeout.0.is_zero())
                 .map_or(Duration::from_secs(30), |d| d.0),
             rpc_rate_limit: rpc_rate_limit.unwrap_or(10.0),
-            rpc_rate_burst: self.rpc_rate_burst.filter(|burst| *burst > 0).unwrap_or(40),
-            openapi: self.openapi.or(experimental).unwrap_or(false),
+            rpc_rate_burst: self.rpc.rpc_rate_burst.filter(|burst| *burst > 0).unwrap_or(40),
+            openapi: self.openapi.or(experimental).unwrap_or(true),
             v1_sources_path: set(self.v1_sources_path),
             secret_key_path: set(self.secret_key_path),
             raft_profile: RaftProfile::parse(profile)?,
+            webhook: self.webhook,
         })
     }
 }
