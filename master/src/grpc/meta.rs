@@ -25,7 +25,7 @@ const MAX_BYTES: u64 = 64 << 20;
 /// The rest is for requests that arrive at the same time.
 const MAX_CLIENT_KEYS: usize = MAX_KEYS - 4096;
 /// The masters keep their own data under these keys.
-const RESERVED_PREFIXES: [&str; 2] = ["dm/", "insight/"];
+const RESERVED_PREFIXES: [&str; 1] = ["dm/"];
 
 fn client(client: &str, seq: u64) -> Option<(String, u64)> {
     (!client.is_empty()).then(|| (client.to_owned(), seq))

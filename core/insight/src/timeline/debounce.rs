@@ -28,10 +28,10 @@ impl Debounce {
         }
         let needed_ms = match signal {
             Signal::Unassigned(_) => 30_000,
-            Signal::Ready => 10_000,
+            Signal::Ready | Signal::NoDifferences => 10_000,
             // Some commands pause a task for a moment.
             Signal::Paused => 2_000,
-            Signal::Recovered(_) | Signal::Running | Signal::NoSuspendedTable | Signal::NoDifferences => 3_000,
+            Signal::Recovered(_) | Signal::Running | Signal::NoSuspendedTable => 3_000,
         };
         let since = self.0.entry(signal).or_insert(now);
         *since = now.min(*since);
