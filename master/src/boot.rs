@@ -64,6 +64,8 @@ pub struct BootOptions {
     pub data_dir: PathBuf,
     pub membership: InitialMembership,
     pub profile: Profile,
+    /// Whether the HTTP API and the console are served.
+    pub openapi: bool,
     pub secret_key: Option<SecretKey>,
     pub session_ttl: Duration,
     /// Between masters, workers and clients.
@@ -83,9 +85,6 @@ impl BootOptions {
             let TlsPaths { ca, cert, key, allowed_cn } = paths;
             Tls::load(tls::PemFiles { ca, cert, key, allowed_cn })
         });
-        if config.openapi {
-            warn!("`openapi` is not implemented yet in this version and stays off");
-        }
         let secret_key = match &config.secret_key_path {
             None => None,
             Some(path) => {
@@ -109,6 +108,7 @@ impl BootOptions {
             advertise_addr: config.advertise_addr,
             data_dir: config.data_dir.into(),
             membership: config.membership,
+            openapi: config.openapi,
             profile: match config.raft_profile {
                 RaftProfile::Lan => Profile::Lan,
                 RaftProfile::Fast => Profile::Fast,
@@ -182,7 +182,7 @@ impl RunningMaster {
         duties.spawn("audit", grpc::audit::drain_backlog(context.clone(), stop_duties.clone()));
         duties.spawn("evict", evict::run(context.clone(), stop_duties.clone()));
         duties.spawn("metrics", publish_metrics(context.clone(), stop_duties.clone()));
-        let (server, server_shutdown) = start_server(&context, metrics, listener, web, options.tls.clone());
+        let (server, server_shutdown) = start_server(&context, metrics, listener, web, &options);
         info!(name = %options.name, api = %api_addr, peer = %context.cluster.node().peer_addr(), "dm-master runs");
         Ok(Self { context, shutdown, api_addr, duties, stop_duties, server, server_shutdown })
     }
@@ -252,10 +252,11 @@ fn start_server(
     metrics: Metrics,
     listener: TcpListener,
     web: Option<TcpListener>,
-    tls: Option<Tls>,
+    options: &BootOptions,
 ) -> (tokio::task::JoinHandle<()>, Shutdown) {
+    let tls = options.tls.clone();
     let router = grpc::routes(context).merge(serve::status_routes(metrics)).fallback(grpc::nobody_answers);
-    let router = router.merge(http::routes(context));
+    let router = if options.openapi { router.merge(http::routes(context)) } else { router };
     let shutdown = Shutdown::new();
     if let Some(web) = web {
         let (router, tls) =

@@ -27,13 +27,13 @@ pub use crate::apply::{
     shard::{ReportShards, Sharding, UnlockShards},
     source::{DeleteSource, Expect, PutSource},
     table::PutTableCommands,
-    task::{ClearStartTime, CreateTask, DeleteSubtasks, NewSubtask, SetDesiredStage, UpdateTask},
+    task::{ClearStartTime, CreateTask, DeleteSubtasks, NewSubtask, ReplaceSubtasks, SetDesiredStage, UpdateTask},
 };
 
 /// The newest cluster version of this program. [`Command::since`] is never above it.
 ///
 /// 1: the commands of the first release. 2: the orders of `drain-worker` and `rebalance`. 3: shard-DDL locks and
-/// table commands. 4: access rules and the audit log.
+/// table commands. 4: access rules, the audit log and unstarted tasks.
 pub const COMMAND_VERSION: u32 = 4;
 
 /// The content of a log entry with a command.
@@ -136,6 +136,7 @@ commands! {
     CreateTask           1  Refuse
     UpdateTask           1  Refuse
     DeleteSubtasks       1  Accept
+    ReplaceSubtasks      4  Refuse
     SetDesiredStage      1  Accept
     ClearStartTime       1  Refuse
     // ownership

@@ -55,6 +55,8 @@ pub const LAWS: &[Law] = &[
     law("dm-runtime", Io, &["dm-model"]),
     law("dm-state", Pure, &["dm-access", "dm-model", "dm-shard"]),
     law("dm-raft", Io, &["dm-access", "dm-model", "dm-state", "dm-proto", "dm-runtime"]),
+    // It does no I/O, but encodes protobuf messages, which a pure crate may not.
+    law("dm-openapi", Io, &["dm-model", "dm-rules", "dm-config", "dm-proto"]),
     law("dm-binlog", Pure, &["dm-model"]),
     law("dm-row", Pure, &["dm-expression", "dm-model", "dm-ddl", "dm-binlog"]),
     law("dm-snapshot", Pure, &["dm-fence", "dm-model", "dm-ddl", "dm-binlog", "dm-row"]),
@@ -110,6 +112,7 @@ pub const LAWS: &[Law] = &[
             "dm-proto",
             "dm-mysql",
             "dm-runtime",
+            "dm-openapi",
             "dm-state",
             "dm-raft",
             "dm-validation",

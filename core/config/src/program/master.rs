@@ -53,7 +53,7 @@ pub struct Config {
     pub initial_cluster_state: Option<String>,
     /// Comma-separated client addresses of a running cluster to join. Excludes `initial-cluster`. Default: none.
     pub join: Option<String>,
-    /// Ignored: there is no HTTP API.
+    /// Serves the HTTP API and the console. Default: `true`.
     pub openapi: Option<bool>,
     /// Ignored: experimental settings of the original DM.
     pub experimental: Option<Experimental>,
@@ -68,7 +68,7 @@ pub struct Config {
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct Experimental {
-    /// Ignored: there is no HTTP API.
+    /// The older spelling of the top-level `openapi`. Default: `true`.
     pub openapi: Option<bool>,
 }
 
@@ -331,7 +331,7 @@ impl Config {
                 .map_or(Duration::from_secs(30), |d| d.0),
             rpc_rate_limit: rpc_rate_limit.unwrap_or(10.0),
             rpc_rate_burst: self.rpc.rpc_rate_burst.filter(|burst| *burst > 0).unwrap_or(40),
-            openapi: self.openapi.or(experimental).unwrap_or(false),
+            openapi: self.openapi.or(experimental).unwrap_or(true),
             v1_sources_path: set(self.v1_sources_path),
             secret_key_path: set(self.secret_key_path),
             raft_profile: RaftProfile::parse(profile)?,

@@ -62,6 +62,10 @@ const SPELLINGS: &[(&str, &str)] = &[
     ("launch-task", "start-task"),
     ("put-source", "operate-source update"),
     ("handle-error", "binlog"),
+    ("put-task create-object", "create-task"),
+    ("put-task update-object", "update-task"),
+    ("launch-task", "start-task"),
+    ("put-source", "operate-source update"),
     ("list-configs", "config export"),
 ];
 

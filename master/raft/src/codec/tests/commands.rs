@@ -106,13 +106,10 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
         NewSubtask { source: source(1), start: Some(start()), take_over: true },
         NewSubtask { source: source(2), start: Some(start()), take_over: true },
     ];
-    all.push(Command::CreateTask(CreateTask {
-        task: task(),
-        config: config(),
-        subtasks,
-        desired_stage: DesiredStage::Running,
-        sharding: None,
-    }));
+    let create =
+        CreateTask { task: task(), config: config(), subtasks, desired_stage: DesiredStage::Running, sharding: None };
+    all.push(Command::CreateTask(create.clone()));
+    all.push(Command::ReplaceSubtasks(ReplaceSubtasks { remove: vec![source(1), source(2)], create }));
     let subtasks = vec![
         NewSubtask { source: source(1), start: None, take_over: true },
         NewSubtask { source: source(2), start: Some(StartArguments::default()), take_over: true },
