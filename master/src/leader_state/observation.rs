@@ -75,11 +75,21 @@ fn health(status: &pb::SubTaskStatus, position: String) -> Health {
     match status.result.as_ref().and_then(|result| result.errors.first()) {
         Some(error) => {
             let is_retried = status.resumes_in_seconds >= 0;
-            Health::Failed { code: error.err_code, position, message: error.message.clone(), is_retried }
+            Health::Failed {
+                code: error.err_code,
+                position,
+                message: without_locations(&error.message).to_owned(),
+                is_retried,
+            }
         }
         None if status.stage() == pb::Stage::Running => Health::Running,
         None => Health::Unknown,
     }
+}
+
+/// DM's messages begin with binlog locations, whose GTID sets can be longer than a whole event may be.
+fn without_locations(message: &str) -> &str {
+    message.strip_prefix("startLocation: [").and_then(|rest| rest.split_once("]: ")).map_or(message, |(_, rest)| rest)
 }
 
 fn validation(status: &pb::SubTaskStatus) -> ValidationState {

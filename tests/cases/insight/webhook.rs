@@ -60,7 +60,7 @@ async fn each_event_is_sent_once_and_the_history_survives_its_leader() -> Result
     migration.cluster.process(worker.as_str().context("find the worker")?)?.kill()?;
     receiver.answer_with(200);
     ensure!(receiver.wait_for("stopped", 200).await?.body == refused.body);
-    println!("{}", refused.body);
+    ensure!(refused.body.to_string().contains("Error 10006: the target refused a row"), "{refused:?}");
     migration.wait_cause("error").await?;
     migration.target.execute(&["ALTER TABLE shop.orders DROP INDEX u"]).await?;
     migration.dmctl(&["resume-task", "shop"]).await?;
