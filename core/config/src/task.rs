@@ -186,6 +186,7 @@ impl TaskConfig {
             clean_dump_file: raw.clean_dump_file.unwrap_or(true),
             async_checkpoint_flush: raw.experimental.and_then(|raw| raw.async_checkpoint_flush).unwrap_or(false),
         };
+        check::target_schemas(&task)?;
         check::rules(&task, &mut regexes, &mut warnings)?;
         Ok((task, warnings))
     }

@@ -21,7 +21,9 @@ pub enum Error {
     NoRelay,
     #[error("the task has settings that a task object cannot express, and would lose them: {settings}")]
     OmittedSettings { settings: String },
-    #[error("a password or private key is given as ******, but none is stored for this name, host and port")]
+    #[error(
+        "a password or private key is given as ******, but none is stored for this name, address, user and TLS setup"
+    )]
     MaskedSecret,
     #[error("the request body is larger than {max_bytes} bytes")]
     BodyTooLarge { max_bytes: usize },

@@ -44,17 +44,25 @@ pub fn mask(mut object: Value) -> Value {
 /// Replaces each `******` with the secret of `stored`, which may be null.
 ///
 /// # Errors
-/// 61002 if there is no such secret, or if a task's target has another address. Otherwise an operator could have the
-/// password sent to a server of their own.
+/// 61002 if there is no such secret, or if a task's target has another address, user or TLS settings. Otherwise an
+/// operator could have the password sent to a server of their own, or try it on another account.
 pub fn unmask(mut object: Value, stored: &Value) -> Result<Value, Error> {
-    let is_same_target =
-        ["host", "port"].iter().all(|key| object["target_config"][key] == stored["target_config"][key]);
+    let is_same_target = is_same_login(&object["target_config"], &stored["target_config"]);
     for pointer in SECRETS {
         if let Some(secret) = object.pointer_mut(pointer).filter(|it| **it == MASK) {
             *secret = stored.pointer(pointer).filter(|_| is_same_target).ok_or(Error::MaskedSecret)?.clone();
         }
     }
     Ok(object)
+}
+
+fn is_same_login(given: &Value, stored: &Value) -> bool {
+    let (tls, stored_tls) = (&given["security"], &stored["security"]);
+    ["host", "port", "user"].iter().all(|key| given[key] == stored[key])
+        && ["ssl_ca_content", "ssl_cert_content"]
+            .iter()
+            .all(|key| schema::text(&tls[key]) == schema::text(&stored_tls[key]))
+        && schema::items(&tls["cert_allowed_cn"]) == schema::items(&stored_tls["cert_allowed_cn"])
 }
 
 /// Removes the fields that are null, at any depth. DM leaves unset fields out.

@@ -121,7 +121,7 @@ TaskTargetDataBase:
     host: {type: string}
     port: {$ref: Port}
     user: {type: string}
-    password: {type: string, description: "Responses show ******. That value keeps the stored password if host and port are unchanged."}
+    password: {type: string, description: "Responses show ******. That value keeps the stored password if host, port, user and security are unchanged."}
     security: {$ref: Security}
     session: {$ref: TaskTargetSession}
 TaskTargetSession:

@@ -4,7 +4,10 @@
 use dm_expression::{Expression, Filter};
 use dm_model::error::Chain;
 use dm_rules::{
-    CaseSensitivity, Regexes, block_allow::BlockAllowList, event_filter::EventFilter, online_ddl::OnlineDdl,
+    CaseSensitivity, Regexes,
+    block_allow::{BlockAllowList, is_system_schema},
+    event_filter::EventFilter,
+    online_ddl::OnlineDdl,
     route::Router,
 };
 
@@ -124,6 +127,18 @@ pub(super) fn foreign_keys(instances: &[Instance], target: &DbConfig) -> Result<
     }
     if instances.iter().any(|instance| instance.sync.multiple_rows) {
         return Err(Error::ForeignKeys { key: "multiple-rows" });
+    }
+    Ok(())
+}
+
+/// Rows that a task writes to `mysql` could create accounts in the target.
+pub(super) fn target_schemas(task: &TaskConfig) -> Result<(), Error> {
+    let routes = task.instances.iter().flat_map(|instance| &instance.routes);
+    let routed = routes.map(|route| ("target-schema", &route.target_schema));
+    for (key, schema) in routed.chain([("meta-schema", &task.meta_schema)]) {
+        if is_system_schema(schema) {
+            return Err(Error::Value { key, text: schema.clone(), expected: "allowed: it is a system schema" });
+        }
     }
     Ok(())
 }

@@ -297,3 +297,12 @@ fn the_regular_expressions_of_a_task_share_one_size_limit() {
     parse(&task(std::array::from_fn(|_| r"\w{110}".to_owned())));
     parse(&task(std::array::from_fn(|n| format!("[0-9a-z_]{{110}}{n}"))));
 }
+
+#[test]
+fn a_task_cannot_write_to_a_system_schema() {
+    let head = instance("route-rules: [r]");
+    let routed = |schema: &str| format!("{head}routes: {{r: {{schema-pattern: a, target-schema: {schema}}}}}\n");
+    assert_eq!(code(&routed("MySQL")), 60013);
+    assert_eq!(code(&with("meta-schema: sys")), 60013);
+    assert_eq!(parse(&routed("mysql_copy")).instances[0].routes.len(), 1);
+}

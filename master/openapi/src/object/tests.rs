@@ -115,12 +115,15 @@ fn any_password_survives_the_file_and_is_redacted_in_it() {
 #[test]
 fn masked_secrets_are_restored_only_for_the_same_target() {
     let mut stored = task_object(&[]);
-    stored["target_config"]["security"] = json!({"ssl_key_content": "secret"});
-    let mut masked = mask(stored.clone());
+    stored["target_config"]["security"] = json!({"ssl_ca_content": "ca", "ssl_key_content": "secret"});
+    let masked = mask(stored.clone());
     assert!(!masked.to_string().contains("secret"));
     assert_eq!(unmask(masked.clone(), &stored).unwrap(), stored);
-    masked["target_config"]["host"] = json!("elsewhere");
-    assert!(matches!(unmask(masked, &stored), Err(Error::MaskedSecret)));
+    for (key, value) in [("host", json!("elsewhere")), ("user", json!("root")), ("security", Value::Null)] {
+        let mut changed = masked.clone();
+        changed["target_config"][key] = value;
+        assert!(matches!(unmask(changed, &stored), Err(Error::MaskedSecret)), "{key}");
+    }
 }
 
 #[test]
