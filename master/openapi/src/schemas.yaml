@@ -186,6 +186,17 @@ TaskSourceConf:
     binlog_name: {type: string}
     binlog_pos: {type: integer, minimum: 0}
     binlog_gtid: {type: string}
+    validator: {$ref: TaskValidator}
+TaskValidator:
+  description: An entry of validators in a task file. An update of a task without it keeps the stored one.
+  type: object
+  properties:
+    mode: {type: string, enum: [full, once, fast, "none"]}
+    budget: {type: string, example: "20%"}
+    extra_rows: {type: string, enum: [report, ignore]}
+    worker_count: {type: integer, minimum: 0}
+    validate_interval: {type: string, example: "10s"}
+    batch_query_size: {type: integer, minimum: 0}
 TaskRequest: {type: object, required: [task], properties: {task: {$ref: Task}}}
 OperateTaskResponse:
   type: object

@@ -25,12 +25,37 @@ const MAX_FILTER_BYTES: usize = 1 << 20;
 /// The object for a task, with its secrets.
 pub fn from_config(task: &TaskConfig) -> Value {
     let mut object = describe(task);
-    let omitted = match to_file(&object).and_then(|file| Ok(TaskConfig::parse(&file)?)) {
-        Ok((copy, _)) => settings(task).difference(&settings(&copy)).map(|(name, ..)| name.clone()).collect(),
-        Err(error) => BTreeSet::from([error.to_string()]),
-    };
+    let mut omitted = omitted_settings(task, &object);
+    // DM's object has no `validator`, so it appears only if the defaults do not apply.
+    if omitted.iter().any(|name| name.starts_with("validate.")) {
+        for (index, instance) in task.instances.iter().enumerate() {
+            object["source_config"]["source_conf"][index]["validator"] = describe_validator(instance);
+        }
+        omitted = omitted_settings(task, &object);
+    }
     if !omitted.is_empty() {
         object["omitted_settings"] = json!(omitted);
+    }
+    object
+}
+
+fn omitted_settings(task: &TaskConfig, object: &Value) -> BTreeSet<String> {
+    match to_file(object).and_then(|file| Ok(TaskConfig::parse(&file)?)) {
+        Ok((copy, _)) => settings(task).difference(&settings(&copy)).map(|(name, ..)| name.clone()).collect(),
+        Err(error) => BTreeSet::from([error.to_string()]),
+    }
+}
+
+/// Gives each source without a `validator` the one in `stored`. Clients written for DM drop that field.
+pub fn with_stored_validators(mut object: Value, stored: &Value) -> Value {
+    let stored = items(&stored["source_config"]["source_conf"]);
+    for source in object["source_config"]["source_conf"].as_array_mut().into_iter().flatten() {
+        let old = stored.iter().find(|it| it["source_name"] == source["source_name"]);
+        if source["validator"].is_null()
+            && let Some(validator) = old.and_then(|it| it.get("validator"))
+        {
+            source["validator"] = validator.clone();
+        }
     }
     object
 }
@@ -128,6 +153,9 @@ fn instance(object: &Value, source: &Value, file: &mut Value) -> Result<Value, E
         (!rules.allow_list.do_dbs.is_empty()).then(|| add("block-allow-list", "tables", json!(rules.allow_list)));
     let routes: Vec<_> = rules.routes.iter().map(|route| add("routes", "route", json!(route))).collect();
     let filters: Vec<_> = rules.filters.iter().map(|filter| add("filters", "filter", json!(filter))).collect();
+    let validator: Map<String, Value> =
+        entries(&source["validator"]).map(|(key, value)| (key.replace('_', "-"), value.clone())).collect();
+    let validator = (!validator.is_empty()).then(|| add("validators", "validator", Value::Object(validator)));
     Ok(json!({
         "source-id": source["source_name"],
         "meta": {
@@ -141,6 +169,7 @@ fn instance(object: &Value, source: &Value, file: &mut Value) -> Result<Value, E
         "mydumper-config-name": "global",
         "loader-config-name": "global",
         "syncer-config-name": "global",
+        "validator-config-name": validator,
     }))
 }
 
@@ -191,6 +220,17 @@ fn describe_units(Instance { dump, load, sync, .. }: &Instance) -> Value {
             "safe_mode_duration":
                 (!sync.safe_mode_duration.is_zero()).then(|| GoDuration(sync.safe_mode_duration).to_string()),
         },
+    })
+}
+
+fn describe_validator(Instance { validate, .. }: &Instance) -> Value {
+    json!({
+        "mode": validate.mode,
+        "budget": format!("{}%", validate.budget_percent),
+        "extra_rows": if validate.ignores_extra_rows { "ignore" } else { "report" },
+        "worker_count": validate.worker_count,
+        "validate_interval": GoDuration(validate.validate_interval).to_string(),
+        "batch_query_size": validate.batch_query_size,
     })
 }
 

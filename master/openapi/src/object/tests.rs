@@ -136,3 +136,13 @@ fn a_source_keeps_the_keys_that_its_object_lacks() {
     assert_eq!(parse(&source::update_file(file, object).unwrap()), parse(file));
     assert_eq!(parse(&source::with_enable(file, false).unwrap()), SourceConfig { enable: false, ..parse(file) });
 }
+
+#[test]
+fn validation_settings_survive_an_update() {
+    let original = of_file("validator-config-name: v", "validators: {v: {mode: full, budget: 50%}}");
+    let stored = parse("Task", task::from_config(&original).to_string().as_bytes()).unwrap();
+    for given in [stored.clone(), task_object(&[])] {
+        let updated = config(&task::with_stored_validators(given, &stored));
+        assert_eq!(updated.instances[0].validate, original.instances[0].validate);
+    }
+}
