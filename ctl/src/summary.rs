@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dm_model::shell_word;
 use dm_proto::pb::{QueryStatusListResponse, Stage, SubTaskStatus, sub_task_status::Status};
 use serde::Serialize;
 
@@ -66,7 +67,8 @@ fn task_status(task: &str, subtasks: &[(&str, &SubTaskStatus)]) -> String {
     };
     if subtasks.iter().any(|(_, subtask)| has_error(subtask)) {
         return format!(
-            "Error - Some error occurred in subtask. Please run `query-status {task}` to get more details."
+            "Error - Some error occurred in subtask. Please run `query-status {}` to get more details.",
+            shell_word(task)
         );
     }
     if subtasks.iter().any(|(_, subtask)| subtask.stage() == Stage::Paused) {

@@ -1,11 +1,9 @@
 //! The JSON body of a webhook request.
 
+use dm_model::shell_word;
 use serde_json::Value;
 
-use crate::{
-    text::shell_argument,
-    timeline::{Event, EventKind, Timeline},
-};
+use crate::timeline::{Event, EventKind, Timeline};
 
 /// Chats show `text`, and ignore the other fields.
 pub const DEFAULT_TEMPLATE: &str =
@@ -72,8 +70,7 @@ fn chat_text(task: &str, event: &Event) -> String {
         (EventKind::ReadyForCutover, "cutover --dry-run"),
     ];
     let command = commands.iter().find(|(kind, _)| *kind == event.kind);
-    let next =
-        command.map(|(_, command)| format!(" Run: dmctl {command} {}", shell_argument(task))).unwrap_or_default();
+    let next = command.map(|(_, command)| format!(" Run: dmctl {command} {}", shell_word(task))).unwrap_or_default();
     // Names come from the source, and chats read `<!channel>`, `<url|label>` and `@all` as markup.
     event.text.replace('<', "‹").replace('@', "@\u{200b}") + &next
 }

@@ -1,4 +1,4 @@
-//! Formats durations and names for sentences and command lines.
+//! Formats durations and names for sentences.
 
 use std::time::Duration;
 
@@ -9,10 +9,6 @@ pub(crate) fn duration(duration: Duration) -> String {
         seconds @ 120..7_200 => format!("{} min", seconds / 60),
         seconds => format!("{} h", seconds / 3_600),
     }
-}
-
-pub(crate) fn shell_argument(text: &str) -> String {
-    shlex::try_quote(text).unwrap_or_default().into_owned()
 }
 
 pub(crate) fn truncated(text: &str, max_chars: usize) -> String {

@@ -4,7 +4,7 @@
 
 /// `text` as one word of a POSIX shell, which expands nothing in it. Plain names such as `shop.orders` stay unquoted.
 pub fn shell_word(text: &str) -> String {
-    let is_plain = !text.is_empty() && text.chars().all(|it| it.is_ascii_alphanumeric() || "_-.".contains(it));
+    let is_plain = !text.is_empty() && text.chars().all(|it| it.is_ascii_alphanumeric() || "_-.:/".contains(it));
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
@@ -17,6 +17,7 @@ mod tests {
         assert_eq!(shell_word("shop_1.orders"), "shop_1.orders");
         assert_eq!(shell_word("shop.t; $(id)"), "'shop.t; $(id)'");
         assert_eq!(shell_word("'`id`"), r"''\''`id`'");
+        assert_eq!(shell_word("bin.000007:812"), "bin.000007:812");
         assert_eq!(shell_word(""), "''");
     }
 }

@@ -1,5 +1,6 @@
 //! The result of a command that changes something: one sentence, or the error.
 
+use dm_model::shell_word;
 use dm_proto::pb::{CommonWorkerResponse, OperateSourceResponse, StartTaskResponse};
 
 use super::{
@@ -41,7 +42,7 @@ pub(crate) fn with_changes(is_accepted: bool, msg: &str, changes: &[String], don
 /// The verdict of `start-task` comes after the precheck, where it stays on the screen.
 pub(crate) fn started(task: &str, response: &StartTaskResponse) -> String {
     let StartTaskResponse { result, msg, sources, check_result } = response;
-    let done = format!("Task {task} started. Follow it with: dmctl query-status {task} --watch");
+    let done = format!("Task {task} started. Follow it with: dmctl query-status {} --watch", shell_word(task));
     let verdict = if !result && msg.is_empty() {
         bad(format!("Task {task} cannot start until the failed checks are fixed."))
     } else {

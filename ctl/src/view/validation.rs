@@ -1,5 +1,6 @@
 //! The answers of `validation status`, `show-error` and `repair`, and the summary that other commands show.
 
+use dm_model::shell_word;
 use dm_proto::{
     pb::{self, ValidationComparison, ValidationStatus},
     validation::{DIFFERENT, VALID},
@@ -46,7 +47,7 @@ pub(crate) fn has_verdict(validator: &ValidationStatus, verdict: &str) -> bool {
 pub(super) fn notes(validator: &ValidationStatus) -> Vec<String> {
     let mut text = format!("validation: {}", summary(std::slice::from_ref(validator)));
     if has_verdict(validator, DIFFERENT) {
-        text = bad(format!("{text}. Run: dmctl validation report {}", validator.task));
+        text = bad(format!("{text}. Run: dmctl validation report {}", shell_word(&validator.task)));
     }
     let mut notes = vec![text];
     let waiting = validator.comparison.iter().filter(|it| !it.waiting.is_empty());
@@ -93,6 +94,7 @@ pub(crate) fn differences(task: &str, response: &pb::GetValidationErrorResponse)
     if !response.result {
         return error::failure(&response.msg);
     }
+    let task = shell_word(task);
     if response.error.is_empty() {
         return page([format!(
             "No such differences are recorded. For the verdict, run: dmctl validation status {task}"
@@ -113,14 +115,15 @@ pub(crate) fn repairs(request: &pb::RepairValidationRequest, response: &pb::Repa
     if !response.result {
         return error::failure(&response.msg);
     }
-    let task = &request.task_name;
+    let task = shell_word(&request.task_name);
     let rows = response
         .repairs
         .iter()
         .map(|it| [&it.id, &it.table, &it.key, &it.action, &it.columns.join(", ")].map(one_line));
     let copies = response.table_copies.iter().map(|it| {
-        let quoted = one_line(shlex::try_quote(&it.table).unwrap_or_default());
-        format!("{}: {}\ndmctl table copy {task} {quoted} -s {}", one_line(&it.table), one_line(&it.reason), it.source)
+        let quoted = one_line(shell_word(&it.table));
+        let source = shell_word(&it.source);
+        format!("{}: {}\ndmctl table copy {task} {quoted} -s {source}", one_line(&it.table), one_line(&it.reason))
     });
     let outcome = if response.repairs.is_empty() {
         "There are no single rows to repair.".to_owned()

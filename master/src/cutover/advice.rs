@@ -1,6 +1,6 @@
 //! What the operator does after a cutover, and how the application can go back to the source.
 
-use dm_model::Location;
+use dm_model::{Location, shell_word};
 use dm_mysql::inspector::Inspector;
 use dm_proto::pb;
 use dm_validation::cutover::rollback_plan::RollbackPlan;
@@ -22,13 +22,13 @@ pub(super) fn next_steps(job: &CutoverJob, report: &pb::CutoverReport) -> Vec<St
         Some("Review the accounts script and run it in the target, if you have not yet.".to_owned()),
         (!report.missing_objects.is_empty()).then(|| create.to_owned()),
         Some("Point the application to the target. Do not let it write to the source again.".to_owned()),
-        (!job.stops_task()).then(|| format!("Run `dmctl stop-task {}`.", job.request.task)),
+        (!job.stops_task()).then(|| format!("Run `dmctl stop-task {}`.", shell_word(&job.request.task))),
     ];
     steps.into_iter().flatten().collect()
 }
 
 pub(super) async fn rollback_plan(job: &CutoverJob, inventory: &Inventory) -> Result<pb::CutoverRollbackPlan, Error> {
-    let task = &job.request.task;
+    let task = shell_word(&job.request.task);
     let mut way = pb::CutoverRollbackPlan::default();
     let mut target = job.connect_target().await?;
     let only_source = job.sources.first().filter(|_| job.sources.len() == 1 && inventory.is_one_to_one());

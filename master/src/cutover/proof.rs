@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
-use dm_model::{Location, error::Chain};
+use dm_model::{Location, error::Chain, shell_word};
 use dm_mysql::validation::{Selection, Setting, ValidationStore};
 use dm_proto::pb::{self, TableResult};
 use dm_runtime::clock;
@@ -194,7 +194,10 @@ pub(super) async fn tables(job: &CutoverJob, inventory: &Inventory) -> Result<Ve
             let open =
                 Selection { table: Some(&table.source), states: Some(&DifferenceState::OPEN), ..Selection::default() };
             if counts.n_open > 0 && !store.differences(open, 1).await?.is_empty() {
-                table.state = TableState::Different(format!("see `dmctl validation show-error {}`", job.request.task));
+                table.state = TableState::Different(format!(
+                    "see `dmctl validation show-error {}`",
+                    shell_word(&job.request.task)
+                ));
             }
             let ignored = Selection {
                 table: Some(&table.source),

@@ -7,6 +7,7 @@
 //! triggers and enabled events. The `UndoLog` holds the steps that run if the cutover fails.
 
 use dm_config::{db::DbConfig, secret};
+use dm_model::shell_word;
 use dm_proto::pb;
 use dm_validation::cutover::{
     object::Kind,
@@ -72,9 +73,10 @@ pub(super) async fn start(
     undo.push(Undo::Stop(name.clone())).await;
     let task_file = advice::task_file(job, inventory, &end, login(job, &source.config.from), &source_id);
     leader.execute(Command::Start(task_file)).await.map_err(refused)?;
+    let (task, source) = (shell_word(&name), shell_word(&source_id));
     let steps = vec![
-        format!("To go back: `dmctl cutover {name} --set-read-only --create-objects --reverse`."),
-        format!("To retire the former source: `dmctl stop-task {name}`, then `dmctl operate-source stop {source_id}`."),
+        format!("To go back: `dmctl cutover {task} --set-read-only --create-objects --reverse`."),
+        format!("To retire the former source: `dmctl stop-task {task}`, then `dmctl operate-source stop {source}`."),
     ];
     Ok(pb::CutoverRollbackPlan {
         target_position: end.to_string(),

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use dm_config::db::DbConfig;
-use dm_model::{TableName, error::Chain};
+use dm_model::{TableName, error::Chain, shell_word};
 use dm_mysql::inspector::Inspector;
 use dm_proto::pb::CutoverEvent;
 use dm_validation::cutover::object::Definition;
@@ -119,8 +119,8 @@ impl Undo {
             Self::CreateTrigger(server, name, _) => {
                 format!("on {}:{}: create trigger {name} as in the restore-source script", server.host, server.port)
             }
-            Self::Stop(task) => format!("dmctl stop-task {task}"),
-            Self::Resume(task) => format!("dmctl resume-task {task}"),
+            Self::Stop(task) => format!("dmctl stop-task {}", shell_word(task)),
+            Self::Resume(task) => format!("dmctl resume-task {}", shell_word(task)),
         }
     }
 

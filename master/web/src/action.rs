@@ -3,6 +3,7 @@
 mod outcome;
 pub mod verbs;
 
+use dm_model::shell_word;
 use dm_proto::pb;
 
 pub use self::outcome::Outcome;
@@ -144,11 +145,12 @@ impl Action {
     /// The equivalent command, quoted for a POSIX shell. A missing argument appears as `<name>`.
     pub fn command_line(&self) -> String {
         let Verb { name, arguments, options, switches, .. } = self.verb;
-        let positional = arguments.iter().map(|it| if self.has(it) { quoted(self.get(it)) } else { format!("<{it}>") });
+        let positional =
+            arguments.iter().map(|it| if self.has(it) { shell_word(self.get(it)) } else { format!("<{it}>") });
         let options = options.iter().filter(|it| self.has(it)).map(|&option| match self.get(option) {
-            value if value.starts_with('-') => format!("--{option}={}", quoted(value)),
-            value if option == "source" => format!("-s {}", quoted(value)),
-            value => format!("--{option} {}", quoted(value)),
+            value if value.starts_with('-') => format!("--{option}={}", shell_word(value)),
+            value if option == "source" => format!("-s {}", shell_word(value)),
+            value => format!("--{option} {}", shell_word(value)),
         });
         let flags = options.chain(switches.iter().filter(|(it, _)| self.has(it)).map(|(it, _)| format!("--{it}")));
         let words: Vec<String> = if arguments.iter().any(|it| self.get(it).starts_with('-')) {
@@ -175,10 +177,4 @@ impl Action {
         }
         Some(request)
     }
-}
-
-/// One word for a POSIX shell.
-pub fn quoted(word: &str) -> String {
-    let is_plain = !word.is_empty() && word.chars().all(|it| it.is_ascii_alphanumeric() || "_-.:/".contains(it));
-    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }

@@ -1,8 +1,6 @@
 //! The result of `explain`.
 
-use dm_model::SubtaskId;
-
-use crate::text::shell_argument;
+use dm_model::{SubtaskId, shell_word};
 
 /// What limits a subtask, and what to do about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -136,7 +134,7 @@ impl Component {
 impl NextCommand {
     /// The command line, quoted for a shell.
     pub fn to_line(&self, id: &SubtaskId) -> String {
-        let (task, source) = (shell_argument(id.task.as_str()), shell_argument(id.source.as_str()));
+        let (task, source) = (shell_word(id.task.as_str()), shell_word(id.source.as_str()));
         match self {
             Self::QueryStatus => format!("dmctl query-status {task} -s {source}"),
             Self::Resume => format!("dmctl resume-task {task} -s {source}"),

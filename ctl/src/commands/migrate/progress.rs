@@ -6,6 +6,7 @@ use std::{
 };
 
 use dm_migration::start::Start;
+use dm_model::shell_word;
 use dm_proto::pb::{LoadStatus, QueryStatusListResponse, Stage, SubTaskStatus, SyncStatus, sub_task_status::Status};
 use indicatif::{FormattedDuration, HumanBytes};
 
@@ -153,7 +154,7 @@ impl Progress {
     }
 
     fn command(&self, name: &str) -> String {
-        format!("{} {name} {}", self.dmctl, self.task)
+        format!("{} {name} {}", self.dmctl, shell_word(&self.task))
     }
 
     fn sum(&self, field: fn(&LoadStatus) -> i64) -> i64 {
@@ -278,6 +279,11 @@ mod tests {
 
     fn lagging(seconds: i64) -> SubTaskStatus {
         running(Status::Sync(SyncStatus { seconds_behind_master: seconds, synced: seconds == 0, ..Default::default() }))
+    }
+
+    #[test]
+    fn a_task_name_cannot_run_a_shell_command() {
+        assert_eq!(Progress::new("x;id", "dmctl".to_owned(), Start::Copy).command("cutover"), "dmctl cutover 'x;id'");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
+use dm_model::shell_word;
 use dm_proto::pb::{
     CommonWorkerResponse, OperateTaskRequest, OperateTaskResponse, QueryStatusListRequest, TaskOp,
     master_client::MasterClient,
@@ -41,7 +42,9 @@ pub(crate) async fn run(globals: &Globals, op: TaskOp, args: TaskArgs, force: bo
 fn view(op: TaskOp, task: &str, response: &OperateTaskResponse) -> String {
     let sources = response.sources.iter().map(|it| it.source.as_str()).collect::<Vec<_>>().join(", ");
     let done = match op {
-        TaskOp::Pause => format!("Task {task} paused on {sources}. Continue it with: dmctl resume-task {task}"),
+        TaskOp::Pause => {
+            format!("Task {task} paused on {sources}. Continue it with: dmctl resume-task {}", shell_word(task))
+        }
         TaskOp::Resume => format!("Task {task} resumed on {sources}."),
         _ => format!("Task {task} stopped on {sources}. Its data and checkpoint stay in the target."),
     };

@@ -11,11 +11,12 @@ mod timeline;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dm_model::shell_word;
 use dm_proto::pb;
 use maud::{Markup, html};
 
 use crate::{
-    action::{Action, quoted, verbs},
+    action::{Action, verbs},
     format::{count, duration, plural},
     frame::{Fetched, Frame},
     layout::{self, Kind},
@@ -86,7 +87,7 @@ pub fn render(frame: &Frame, status: &pb::QueryStatusListResponse, setup: &Setup
         Tab::Timeline(past) => ("timeline", timeline::render(frame, past)),
         Tab::Cutover(past, run) => ("cutover", cutover::render(frame, &task, past, run.as_deref())),
         Tab::Config(text) => {
-            let command = ui::command(&format!("dmctl config task {}", quoted(task.name)));
+            let command = ui::command(&format!("dmctl config task {}", shell_word(task.name)));
             ("config", ui::card("config", "Task file", command, html! { div.pad { (ui::code(text)) } }))
         }
     };

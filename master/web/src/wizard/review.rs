@@ -4,13 +4,12 @@ use dm_migration::{
     Migration, Passwords, Request,
     draft::{Draft, reworded},
 };
-use dm_model::{TableName, error::Report};
+use dm_model::{TableName, error::Report, shell_word};
 use dm_proto::error_text;
 use maud::{Markup, html};
 
 use super::{Step, Wizard};
 use crate::{
-    action::quoted,
     format::{self, count, plural},
     ui::{self, Tone, listing::Listing},
     url::Url,
@@ -171,8 +170,8 @@ impl Review {
 }
 
 fn command(request: &Request, master_addrs: &str) -> String {
-    let mut lines = vec![format!("dmctl migrate --master-addr={}", quoted(master_addrs))];
-    lines.extend(request.urls.iter().map(|url| quoted(url)));
+    let mut lines = vec![format!("dmctl migrate --master-addr={}", shell_word(master_addrs))];
+    lines.extend(request.urls.iter().map(|url| shell_word(url)));
     let lists = [
         ("tables", request.tables.join(",")),
         ("exclude", request.exclude.join(",")),
@@ -180,7 +179,7 @@ fn command(request: &Request, master_addrs: &str) -> String {
     ];
     let options = lists.into_iter().chain(request.merge.iter().map(|rule| ("merge", rule.clone())));
     lines.extend(
-        options.filter(|(_, value)| !value.is_empty()).map(|(flag, value)| format!("--{flag}={}", quoted(&value))),
+        options.filter(|(_, value)| !value.is_empty()).map(|(flag, value)| format!("--{flag}={}", shell_word(&value))),
     );
     lines.extend(request.copy_only.then(|| "--copy-only".to_owned()));
     lines.join(" \\\n    ")

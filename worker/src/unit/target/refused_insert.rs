@@ -6,7 +6,7 @@
 //! The row is kept for `dmctl show-refused-row`. The `Writer` is the copy's target connection, and the `Mapping` gives
 //! the target table and its columns. Other statements of the transaction, such as checkpoints, are repeated unchanged.
 
-use dm_model::TaskName;
+use dm_model::{TaskName, shell_word};
 use dm_mysql::fence::SqlWrite;
 use dm_row::mapping::Mapping;
 
@@ -15,7 +15,7 @@ use crate::status::refused_row::RefusedRow;
 
 /// Appends the command that prints the row to an error's workaround.
 pub(crate) fn with_hint(workaround: &str, task: &TaskName) -> String {
-    format!("{workaround} To see the row, run `dmctl show-refused-row {task}`.")
+    format!("{workaround} To see the row, run `dmctl show-refused-row {}`.", shell_word(task.as_str()))
 }
 
 /// The first row of `statements` that the target refuses, or `None` if it now accepts them all.

@@ -1,10 +1,10 @@
 //! Source, worker and target of each subtask, with the rates between them and the bottleneck marked.
 
+use dm_model::shell_word;
 use maud::{Markup, html};
 
 use super::{Past, Setup};
 use crate::{
-    action::quoted,
     format::{bytes, count, duration, plural},
     frame::Frame,
     status::{State, Subtask, Task},
@@ -20,7 +20,7 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> 
     let tools = if task.subtasks.len() > FEW_SOURCES {
         listing.search("Search sources")
     } else {
-        ui::command(&format!("dmctl explain {}", quoted(task.name)))
+        ui::command(&format!("dmctl explain {}", shell_word(task.name)))
     };
     let body =
         html! { @for it in listing.page(&shown) { (lane(frame, it, setup, past)) } (listing.pager(shown.len())) };

@@ -110,7 +110,7 @@ impl SuspendedTables<'_> {
     fn command(&self, verb: &str, table: &TableName) -> String {
         let id = &self.ownership.context.id;
         let name = shell_word(&format!("{}.{}", table.schema, table.table));
-        format!("dmctl table {verb} {} {name} -s {}", id.task, id.source)
+        format!("dmctl table {verb} {} {name} -s {}", shell_word(id.task.as_str()), shell_word(id.source.as_str()))
     }
 
     /// The state, the reason, and what an operator can type.
@@ -138,7 +138,11 @@ impl SuspendedTables<'_> {
                     return (DetachedState::Suspended, error.to_string(), command("resume"));
                 }
                 let reason = self.core.waits_for(&row.table).unwrap_or("it waits for the answer of the shard-DDL lock");
-                (DetachedState::WaitingForLock, reason.to_owned(), format!("dmctl shard-ddl-lock {}", id.task))
+                (
+                    DetachedState::WaitingForLock,
+                    reason.to_owned(),
+                    format!("dmctl shard-ddl-lock {}", shell_word(id.task.as_str())),
+                )
             }
             TableState::DuplicateKey(report) => {
                 let reason = format!("another shard has one of its keys; it is retried automatically: {report}");
@@ -164,7 +168,7 @@ impl SuspendedTables<'_> {
             (None, Some(CopyWait::Lock(reason))) => (
                 DetachedState::WaitingForLock,
                 reason.to_owned(),
-                format!("dmctl shard-ddl-lock {}", self.ownership.context.id.task),
+                format!("dmctl shard-ddl-lock {}", shell_word(self.ownership.context.id.task.as_str())),
             ),
             (None, Some(CopyWait::TableDef(reason))) => {
                 (DetachedState::NeedsCopy, format!("{reason} It is copied when its definition fits."), again)
