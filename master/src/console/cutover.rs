@@ -57,11 +57,12 @@ impl Cutovers {
         self.runs.borrow().get(task).map(|(run, _)| run.clone())
     }
 
-    /// Has the effect of interrupting `dmctl cutover`.
-    pub(super) fn cancel(&self, task: &str) {
-        if let Some((_, cancel)) = self.runs.borrow().get(task) {
-            cancel.cancel();
-        }
+    /// Has the effect of interrupting `dmctl cutover`. Returns whether one was running.
+    pub(super) fn cancel(&self, task: &str) -> bool {
+        let runs = self.runs.borrow();
+        let Some((run, cancel)) = runs.get(task) else { return false };
+        cancel.cancel();
+        run.end.is_none()
     }
 }
 

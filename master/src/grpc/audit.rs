@@ -94,6 +94,11 @@ pub(super) fn admit(
     })
 }
 
+/// Records a completed action of the console that has no gRPC method.
+pub(crate) async fn record_done(context: &Context, caller: &Caller, command: String, task: &str) {
+    Audit(Some(started(caller, command, task.to_owned()))).finish(context, Outcome::Done).await;
+}
+
 /// Replicates the backlog until `stop`.
 pub(crate) async fn drain_backlog(context: Context, stop: CancellationToken) {
     let drain = async {
@@ -110,6 +115,10 @@ pub(crate) async fn drain_backlog(context: Context, stop: CancellationToken) {
 
 fn new_record(caller: &Caller, method: &str, request: &impl Message) -> Option<Record> {
     let summary::Summary { command, task } = summary::of_request(method, &request.encode_to_vec())?;
+    Some(started(caller, command, task))
+}
+
+fn started(caller: &Caller, command: String, task: String) -> Record {
     let record = Record {
         id: rand::random(),
         time: clock::wall(),
@@ -121,7 +130,7 @@ fn new_record(caller: &Caller, method: &str, request: &impl Message) -> Option<R
         task,
         outcome: Outcome::Started,
     };
-    Some(record.bounded())
+    record.bounded()
 }
 
 fn log(Record { id, caller, address, interface, command, outcome, .. }: &Record) {

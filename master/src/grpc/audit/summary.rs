@@ -62,10 +62,6 @@ const SPELLINGS: &[(&str, &str)] = &[
     ("launch-task", "start-task"),
     ("put-source", "operate-source update"),
     ("handle-error", "binlog"),
-    ("put-task create-object", "create-task"),
-    ("put-task update-object", "update-task"),
-    ("launch-task", "start-task"),
-    ("put-source", "operate-source update"),
     ("list-configs", "config export"),
 ];
 
@@ -140,7 +136,7 @@ fn shown(field: &FieldDescriptor, value: &Value) -> Option<String> {
         Value::Bool(is_set) => Some(if *is_set { "" } else { "false" }.to_owned()),
         Value::U64(number) => Some(number.to_string()),
         Value::EnumNumber(number) => Some(kebab_case(field.kind().as_enum()?.get_value(*number)?.name())),
-        Value::String(text) if is_file(field, text) => {
+        Value::String(text) if is_file(field) => {
             Some(name_in_file(text).unwrap_or_else(|| "(invalid file)".to_owned()))
         }
         Value::String(text) if ARGUMENTS.contains(&field.name()) || FLAGS.contains(&field.name()) => Some(text.clone()),
@@ -150,12 +146,11 @@ fn shown(field: &FieldDescriptor, value: &Value) -> Option<String> {
 }
 
 /// DM calls both a task's name and its file `task`.
-fn is_file(field: &FieldDescriptor, text: &str) -> bool {
+fn is_file(field: &FieldDescriptor) -> bool {
     match field.name() {
         "config" => true,
         "task" => {
-            matches!(field.parent_message().name(), "StartTaskRequest" | "UpdateTaskRequest")
-                || text.contains(['\n', '{'])
+            matches!(field.parent_message().name(), "StartTaskRequest" | "UpdateTaskRequest" | "CheckTaskRequest")
         }
         _ => false,
     }
@@ -189,6 +184,12 @@ mod tests {
         of_request(method, &request.encode_to_vec())
             .map(|it| format!("{} [{}]", it.command, it.task))
             .unwrap_or_default()
+    }
+
+    #[test]
+    fn a_task_name_is_not_taken_for_a_file() {
+        let request = pb::CutoverRequest { task: "a{b".into(), ..Default::default() };
+        assert_eq!(command("cutover", request), "cutover a{b [a{b]");
     }
 
     #[test]
