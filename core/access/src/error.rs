@@ -77,7 +77,11 @@ impl Coded for Denial {
 impl Coded for RuleError {
     fn code(&self) -> Code {
         match self {
-            Self::NoAdmin => code(61040, "Run `dmctl access create-token NAME --role admin` first."),
+            Self::NoAdmin => code(
+                61040,
+                "Run `dmctl access create-token NAME --role admin` first, then repeat this command. DM_ADMIN_TOKEN \
+                 and the token of `dmctl migrate` do not count.",
+            ),
             Self::Exists { .. } => code(61041, "Choose another name, or run `dmctl access revoke` first."),
             Self::Unknown { .. } => code(61042, "Take the name from `dmctl access list`."),
             Self::Invalid { .. } => code(61043, "Correct the command; `dmctl access --help` has examples."),

@@ -195,15 +195,21 @@ impl Session {
                         phase => self.screen.status(phase.label(), &update.text, &update.bars),
                     }
                 }
-                Ok(Ok(_)) if submit::stored_files(&mut master).await.is_ok_and(|it| !it.tasks.contains_key(&name)) => {
-                    if submit::stored_files(&mut master).await?.tasks.contains_key(&reverse_name(&name)) {
+                Ok(Ok(_)) if submit::task_names(&mut master).await.is_some_and(|tasks| !tasks.contains(&name)) => {
+                    let Some(others) = submit::task_names(&mut master).await else { continue };
+                    if others.contains(&reverse_name(&name)) {
                         name = reverse_name(&name);
                         self.screen.print("Reversed", &format!("task {name} replicates in the other direction"));
                         progress = Progress::new(&name, dmctl.clone(), Start::Resume);
                         continue;
                     }
                     ensure!(!self.migration.copy_only, "task {name} was stopped before the copy was complete");
-                    return Ok(labelled("Stopped", &format!("task {name} was removed by stop-task")));
+                    let removed = format!("task {name} was removed by stop-task");
+                    if self.local.is_none() || others.is_empty() {
+                        return Ok(labelled("Stopped", &removed));
+                    }
+                    let others = printable(&Vec::from_iter(others).join(", "));
+                    self.screen.status("Running", &format!("for other tasks: {others}; {removed}"), &[]);
                 }
                 Ok(_) | Err(_) => {
                     self.screen.status("Waiting", "for a dm-master", &[]);

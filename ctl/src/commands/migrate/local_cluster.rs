@@ -135,7 +135,7 @@ impl LocalCluster {
         self.token_file = Some(self.share_token()?);
         self.wait_until(async || {
             let mut master = connect(globals).await.ok()?;
-            submit::stored_files(&mut master).await.is_ok().then_some(master)
+            submit::task_names(&mut master).await.is_some().then_some(master)
         })
         .await
     }

@@ -1,6 +1,6 @@
 //! Creates, updates and removes a migration's sources and task, with the requests that other commands use.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Result, bail, ensure};
 use dm_migration::{
@@ -9,8 +9,9 @@ use dm_migration::{
     start::Start,
 };
 use dm_proto::pb::{
-    ListConfigsRequest, ListConfigsResponse, OperateSourceRequest, OperateTaskRequest, SourceOp, StartTaskRequest,
-    StartTaskResponse, TaskOp, UpdateTaskRequest, master_client::MasterClient,
+    ListConfigsRequest, ListConfigsResponse, OperateSourceRequest, OperateTaskRequest, QueryStatusListRequest,
+    QueryStatusResponse, SourceOp, StartTaskRequest, StartTaskResponse, TaskOp, UpdateTaskRequest,
+    master_client::MasterClient,
 };
 use dm_runtime::token::TokenChannel;
 
@@ -19,7 +20,23 @@ use crate::{commands::rpc, files::inline_tls, view};
 
 pub(super) type Master = MasterClient<TokenChannel>;
 
+/// The status of all sources. `None` unless the leader has answered.
+async fn all_sources(master: &mut Master) -> Option<Vec<QueryStatusResponse>> {
+    let status = master.query_status(QueryStatusListRequest::default()).await.ok()?.into_inner();
+    (status.result && status.msg.is_empty()).then_some(status.sources)
+}
+
+/// The cluster's tasks. `None` unless the leader has answered.
+pub(super) async fn task_names(master: &mut Master) -> Option<BTreeSet<String>> {
+    let subtasks = all_sources(master).await?.into_iter().flat_map(|source| source.sub_task_status);
+    Some(subtasks.map(|subtask| subtask.name).collect())
+}
+
+/// The files contain passwords, so the audit log records this as an export, unless the cluster is empty.
 pub(super) async fn stored_files(master: &mut Master) -> Result<ListConfigsResponse> {
+    if all_sources(master).await.is_some_and(|sources| sources.is_empty()) {
+        return Ok(ListConfigsResponse::default());
+    }
     let response = rpc(master.list_configs(ListConfigsRequest {}).await)?;
     accepted(response.result, &response.msg)?;
     Ok(response)
@@ -35,7 +52,10 @@ pub(super) async fn remove(master: &mut Master, migration: &Migration, stored: &
         accepted(response.result, &response.msg)?;
     }
     let is_ours = |id: &String| stored.sources.get(id).is_some_and(|file| arguments_of(file).is_some());
-    let source_id = migration.sources.iter().map(|source| source.id.clone()).filter(is_ours).collect();
+    let source_id: Vec<String> = migration.sources.iter().map(|source| source.id.clone()).filter(is_ours).collect();
+    if source_id.is_empty() {
+        return Ok(());
+    }
     let request = OperateSourceRequest { op: SourceOp::StopSource.into(), source_id, ..Default::default() };
     let response = rpc(master.operate_source(request).await)?;
     accepted(response.result, &response.msg)

@@ -28,6 +28,8 @@ pub fn render(frame: &Frame, next: &Url, error: Option<&str>) -> String {
         div.stack {
             p.muted { "Open the link that " code { "dmctl migrate" } " has printed, or ask an admin for a token:" }
             (ui::command("dmctl access create-token NAME --role viewer"))
+            p.muted { "If the cluster has no access rules yet, create an admin token first:" }
+            (ui::command("dmctl access create-token admin --role admin"))
         }
     };
     layout::document(frame, Kind::Public, "Log in", body)
