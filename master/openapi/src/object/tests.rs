@@ -115,12 +115,15 @@ fn any_password_survives_the_file_and_is_redacted_in_it() {
 #[test]
 fn masked_secrets_are_restored_only_for_the_same_target() {
     let mut stored = task_object(&[]);
-    stored["target_config"]["security"] = json!({"ssl_key_content": "secret"});
-    let mut masked = mask(stored.clone());
+    stored["target_config"]["security"] = json!({"ssl_ca_content": "ca", "ssl_key_content": "secret"});
+    let masked = mask(stored.clone());
     assert!(!masked.to_string().contains("secret"));
     assert_eq!(unmask(masked.clone(), &stored).unwrap(), stored);
-    masked["target_config"]["host"] = json!("elsewhere");
-    assert!(matches!(unmask(masked, &stored), Err(Error::MaskedSecret)));
+    for (key, value) in [("host", json!("elsewhere")), ("user", json!("root")), ("security", Value::Null)] {
+        let mut changed = masked.clone();
+        changed["target_config"][key] = value;
+        assert!(matches!(unmask(changed, &stored), Err(Error::MaskedSecret)), "{key}");
+    }
 }
 
 #[test]
@@ -132,4 +135,14 @@ fn a_source_keeps_the_keys_that_its_object_lacks() {
     let object = mask(source::from_config(&parse(file)));
     assert_eq!(parse(&source::update_file(file, object).unwrap()), parse(file));
     assert_eq!(parse(&source::with_enable(file, false).unwrap()), SourceConfig { enable: false, ..parse(file) });
+}
+
+#[test]
+fn validation_settings_survive_an_update() {
+    let original = of_file("validator-config-name: v", "validators: {v: {mode: full, budget: 50%}}");
+    let stored = parse("Task", task::from_config(&original).to_string().as_bytes()).unwrap();
+    for given in [stored.clone(), task_object(&[])] {
+        let updated = config(&task::with_stored_validators(given, &stored));
+        assert_eq!(updated.instances[0].validate, original.instances[0].validate);
+    }
 }
