@@ -42,7 +42,7 @@ async fn every_screen_of_a_busy_cluster_is_accessible() -> Result<()> {
     assert_eq!(tasks, strings(&it.dmctl("query-status").await?["tasks"], "/taskName"));
     if screenshot_folder().is_some() {
         // Fills the charts.
-        writer.go_on(100).await?;
+        writer.go_on(60).await?;
     }
     for (name, path, element) in SCREENS {
         page.open(path).await?;
@@ -92,8 +92,8 @@ async fn cause_problems(it: &Fixture) -> Result<Gate> {
     it.dmctl("validation start crm --again").await?;
     it.until_state("crm", "Differences").await?;
     it.until_state("shop", "Shard DDL").await?;
-    it.target.execute(&["ALTER TABLE billing.invoices ADD tax_id INT"]).await?;
-    it.sources[0].execute(&["ALTER TABLE billing.invoices ADD tax_id VARCHAR(20)"]).await?;
+    it.target.execute(&["ALTER TABLE billing.invoices ADD remark TEXT"]).await?;
+    it.sources[0].execute(&["ALTER TABLE billing.invoices CHANGE note remark VARCHAR(200)"]).await?;
     it.until_state("billing", "Error").await?;
     Ok(gate)
 }
