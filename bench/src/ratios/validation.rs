@@ -24,7 +24,7 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         let pair = filled_pair(n_rows).await?;
         let mut task = Box::pin(ValidatedTask::prepare(&pair, 1)).await?;
         peaks.push(copy_and_compare(&mut task, n_rows, out, verdicts).await?);
-        task.dmctl("validation update t --budget 20%").await?;
+        task.dmctl("validation update t --budget 10%").await?;
         Box::pin(cutover::run(&pair, &task, (n_rounds, n_rows), out, verdicts)).await?;
         // At this size a round outlasts the measurement, so the validator always has work.
         if n_rows > n_small {

@@ -48,7 +48,7 @@ fn the_minimal_file_gets_its_defaults() {
     assert_eq!(instance.sync.safe_mode_duration, Duration::ZERO);
     assert_eq!(instance.sync.checkpoint_flush_interval, Duration::from_secs(30));
     assert_eq!(instance.validate.mode, ValidationMode::Once);
-    assert_eq!(instance.validate.budget_percent, 20);
+    assert_eq!(instance.validate.budget_percent, 10);
     assert_eq!(task.target_database(None).unwrap().session["foreign_key_checks"], "0");
 }
 

@@ -195,7 +195,7 @@ impl ValidateOptions {
         let is_ignore = |text: &str| matches!(text, "report" | "ignore").then_some(text == "ignore");
         Ok(Self {
             mode: one_of(raw.mode, default, ValidationMode::parse).map_err(|text| Error::ValidationMode { text })?,
-            budget_percent: one_of(raw.budget, 20, Self::parse_budget).map_err(|text| Error::Value {
+            budget_percent: one_of(raw.budget, 10, Self::parse_budget).map_err(|text| Error::Value {
                 key: "budget",
                 text,
                 expected: "a percentage from 1% to 100%",

@@ -67,7 +67,7 @@ pub fn of(number: u16) -> Option<&'static str> {
             "The target has no generated columns that refer to an AUTO_INCREMENT column: take AUTO_INCREMENT off that column there (ALTER TABLE … MODIFY …), or create the table there without it, since the values come from the source; then `resume-task`."
         }
         1050 | 1060 | 1061 | 1091 => {
-            "The target's definition is already as this statement would make it, or was changed by others: make it what the source has after the statement, then leave the statement out with `binlog skip`."
+            "The target table was already altered. Give it the definition that the source had after this statement, then run `binlog skip`."
         }
         1064 | 1115 | 1273 | 1235 => {
             "The target does not know this syntax, charset or collation: give it a statement that means the same with `binlog replace`."

@@ -73,7 +73,7 @@ impl Budget {
 
 impl Default for Budget {
     fn default() -> Self {
-        Self(20)
+        Self(10)
     }
 }
 
