@@ -63,6 +63,7 @@ async fn carry_out(asked: MasterInvocation) -> Result<(), Error> {
 }
 
 /// Reads the configuration and starts logging as it says.
+#[allow(clippy::result_large_err, reason = "an error comes once in a run")]
 fn configure(command: RunCommand) -> Result<ResolvedMaster, Error> {
     let file = match &command.config_file {
         Some(path) => {

@@ -139,6 +139,7 @@ impl DetachedState {
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
+#[allow(clippy::large_enum_variant, reason = "there is one per subtask, and it is nearly always `Sync`")]
 pub enum UnitView {
     #[default]
     None,
