@@ -62,6 +62,10 @@ const STATEMENTS: &[&str] = &[
     "DELETE FROM altered WHERE id = $a",
 ];
 
+/// Begins each transaction. A client that waited for a DDL while holding row locks could form a cycle of metadata locks
+/// and row locks, which servers resolve only by a lock wait timeout.
+const METADATA_LOCKS: &str = "SELECT 1 FROM hot, altered WHERE FALSE FOR UPDATE";
+
 /// Duplicate key, deadlock, changed table definition, missing parent, and duplicate key under a foreign key.
 const CONFLICTS: [u16; 6] = [1062, 1213, 1412, 1452, 1761, 1762];
 const N_KEYS: u32 = 20;
@@ -98,8 +102,9 @@ async fn client(mut conn: Conn, mut rng: StdRng, control: WriterControl) -> Resu
 /// Leaves a transaction open. Returns whether it had no conflict.
 async fn run_statements(conn: &mut Conn, rng: &mut StdRng) -> Result<bool> {
     conn.query_drop("BEGIN").await?;
-    for _ in 0..rng.random_range(1..=4_u32) {
-        let mut sql = STATEMENTS[rng.random_range(0..STATEMENTS.len())].to_owned();
+    for at in 0..=rng.random_range(1..=4_u32) {
+        let mut sql =
+            if at == 0 { METADATA_LOCKS } else { STATEMENTS[rng.random_range(0..STATEMENTS.len())] }.to_owned();
         for (name, limit) in [("$a", N_KEYS), ("$b", N_KEYS), ("$n", 1_000_000)] {
             sql = sql.replace(name, &rng.random_range(0..limit).to_string());
         }
