@@ -44,10 +44,7 @@ pub struct Move {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PlacementStep {
     /// All sessions that have to end, and new workers for their sources, in one entry.
-    Expire {
-        sessions: Vec<SessionId>,
-        places: Vec<ChosenPlacement>,
-    },
+    Expire { sessions: Vec<SessionId>, places: Vec<ChosenPlacement> },
     /// Places the source on `session`, whose worker becomes the owner of its subtasks.
     Assign {
         source: SourceId,
