@@ -5,8 +5,8 @@
 //! The state is written into the new store as a snapshot. It lists the new masters and has a higher *incarnation*. That
 //! number forms the upper bits of every *epoch*, the fencing token with which a worker writes to a target database, so
 //! new epochs exceed those of the lost cluster. Indexes and terms jump, so that they do not go back for anybody who
-//! knows the lost cluster. Masters of the lost cluster belong to another cluster and are refused. The new folder takes
-//! its place by one rename; a crash before it changes nothing.
+//! knows the lost cluster. Masters of the lost cluster belong to another cluster and are refused. The new folder replaces
+//! it with one rename; a crash before it changes nothing.
 //!
 //! The targets are not read here: workers do that when they take them over.
 

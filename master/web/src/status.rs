@@ -107,7 +107,7 @@ impl<'a> Subtask<'a> {
         self.status.validation.as_ref().and_then(|it| it.result.as_ref()).map_or(&[], |result| &result.errors)
     }
 
-    /// The age of the figures in seconds, if they are old.
+    /// The age of the statistics in seconds, if they are old.
     pub(crate) fn staleness(&self) -> Option<i64> {
         (self.status.report_age_ms > SILENCE_MS).then_some(self.status.report_age_ms / 1000)
     }

@@ -39,7 +39,7 @@ struct World {
     reread: Vec<u8>,
 }
 
-/// A deliberate error in what the rule is told.
+/// A deliberate error in the rule's input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mutant {
     AnyChangeExplains,

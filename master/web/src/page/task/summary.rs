@@ -1,4 +1,4 @@
-//! The first tab of a task: problems, stages, figures, pipeline, charts and the latest events.
+//! The first tab of a task: problems, stages, statistics, pipeline, charts and the latest events.
 
 use maud::{Markup, html};
 
@@ -32,7 +32,7 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> 
         }
         section.card id="stages" aria-label="Stages" {
             div.pad { (stages::render(task, setup, past)) }
-            dl.stats { @if task.is_copying() || !setup.replicates { (copy_figures(task)) } @else { (figures(frame, task, past)) } }
+            dl.stats { @if task.is_copying() || !setup.replicates { (copy_statistics(task)) } @else { (statistics(frame, task, past)) } }
         }
         (pipeline::render(frame, task, setup, past))
         (timeline::charts(frame, past, &events))
@@ -58,7 +58,7 @@ fn problem(frame: &Frame, problem: &Problem, past: &Past) -> Markup {
     }
 }
 
-fn copy_figures(task: &Task) -> Markup {
+fn copy_statistics(task: &Task) -> Markup {
     // A new leader has no report of a finished copy.
     let sum = |field| if task.subtasks.iter().any(|it| it.load().is_some()) { task.copied(field) } else { -1 };
     html! {
@@ -69,7 +69,7 @@ fn copy_figures(task: &Task) -> Markup {
     }
 }
 
-fn figures(frame: &Frame, task: &Task, past: &Past) -> Markup {
+fn statistics(frame: &Frame, task: &Task, past: &Past) -> Markup {
     let syncs = || task.subtasks.iter().map(Subtask::sync);
     let backlog: Option<i64> = syncs().map(|it| Some(it?.remaining_bytes).filter(|n_bytes| *n_bytes >= 0)).sum();
     let last_known = past.timeline.series.iter().filter_map(|it| it.samples.iter().rfind(|it| it.lag_seconds >= 0));
