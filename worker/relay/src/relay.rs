@@ -1,0 +1,187 @@
+//! The handle of one source's relay log. A *server* is the `server_uuid` of `ServerFacts`; a *former* server was the
+//! source before a failover.
+
+use std::{sync::Arc, time::Duration};
+
+use dm_model::{BinlogPosition, GtidSet};
+use dm_mysql::schema::BinlogFile;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    error::Error,
+    feed::Feed,
+    needs::Consumer,
+    purge::{self, Purged},
+    reader::Reader,
+    rules::{catalog::Subdir, events::FIRST, gtids::Filter, layout::number},
+    service,
+    state::{Counters, Settings, Shared, Status},
+    store::Store,
+    upstream::Upstream,
+};
+
+/// How long a task waits for the catalog before it turns to the source.
+const LOAD_LIMIT: Duration = Duration::from_secs(10);
+
+/// Clones refer to the same relay log. The default is disabled, and has no events.
+#[derive(Clone, Default)]
+pub struct Relay {
+    shared: Arc<Shared>,
+}
+
+/// The state contains rows and passwords.
+impl std::fmt::Debug for Relay {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Relay")
+    }
+}
+
+impl Relay {
+    /// Sets the desired state, which [`run`](Self::run) puts into effect. `None` disables the relay log and keeps its files.
+    pub fn configure(&self, settings: Option<Settings>, consumers: Vec<Consumer>) {
+        // A purge may still be running when the relay log is disabled.
+        if settings.is_some() {
+            self.shared.consumers.send_replace(consumers);
+        }
+        if self.shared.desired.borrow().as_deref() != settings.as_ref() {
+            self.shared.desired.send_replace(settings.map(Arc::new));
+        }
+    }
+
+    /// Writes and purges until `stop` is cancelled. Errors appear in the status, and are retried.
+    pub async fn run(self, stop: CancellationToken) {
+        Box::pin(service::run(&self.shared, &stop)).await;
+    }
+
+    /// `None` while the relay log is disabled.
+    pub fn status(&self) -> Option<Status> {
+        let settings = self.shared.desired.borrow().clone()?;
+        Some(self.shared.state.borrow().status(&settings))
+    }
+
+    /// The relay log's metrics.
+    pub fn counters(&self) -> &Counters {
+        &self.shared.counters
+    }
+
+    /// Whether the relay log is being written, and has stored the file of this position and received the position.
+    pub fn is_serving(&self, at: &BinlogPosition) -> bool {
+        let state = self.shared.state.borrow();
+        let has = |last: &Subdir| last.stored_files().iter().any(|it| it.name == at.file && at.offset <= it.end);
+        state.is_writing() && state.catalog.subdirs.last().is_some_and(has)
+    }
+
+    /// Adds the relay log's files of `server` to those of the source. Oldest first.
+    pub fn add_files(&self, server: &str, files: &mut Vec<BinlogFile>) {
+        let state = self.shared.state.borrow();
+        let own = state.catalog.readable().iter().filter(|it| it.meta.server == server).flat_map(|it| &it.files);
+        files.extend(own.map(|file| BinlogFile { name: file.name.clone(), n_bytes: file.end }));
+        files.sort_by_key(|file| number(&file.name));
+        files.dedup_by(|a, b| a.name == b.name);
+    }
+
+    /// A value of `gtid_purged` from when the source still had `file`, if the relay log has that file.
+    pub fn purged_before(&self, server: &str, file: &str) -> Option<GtidSet> {
+        Some(self.shared.state.borrow().catalog.find(server, file)?.0.meta.purged.clone())
+    }
+
+    /// Waits until the files of an enabled relay log are known.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub async fn ready(&self) -> Result<(), Error> {
+        self.loaded().await.map(drop)
+    }
+
+    /// Opens a stream at a position of `server`. `None` if the relay log does not have it.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub async fn open_at(&self, server: &str, at: &BinlogPosition) -> Result<Option<Reader>, Error> {
+        let Some((settings, _)) = self.loaded().await? else { return Ok(None) };
+        let flavor = {
+            let state = self.shared.state.borrow();
+            let has = state.catalog.has(server, at) || state.expects(server, at);
+            let Some((subdir, _)) = state.catalog.find(server, &at.file).filter(|_| has) else { return Ok(None) };
+            subdir.meta.flavor()
+        };
+        let mut reader = Reader::new(Feed::new(&self.shared, settings.db.clone(), server), flavor, &at.file, None, None);
+        reader.seek(at.offset).await?;
+        Ok(Some(reader))
+    }
+
+    /// Opens a stream of the transactions after `gtids` that the relay log has of the `current` server. `None` if it
+    /// does not have that location.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub async fn open_after(&self, current: &str, gtids: &GtidSet) -> Result<Option<Reader>, Error> {
+        let Some(loaded) = self.loaded().await? else { return Ok(None) };
+        let subdirs = self.shared.state.borrow().catalog.split_at_failover(current).1.to_vec();
+        for subdir in subdirs.iter().rev() {
+            if subdir.reaches(gtids)
+                && let Some(reader) = self.open_in(&loaded, subdir, gtids, None).await?
+            {
+                return Ok(Some(reader));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Opens a stream of the transactions after `gtids` in a former server's files. It ends with these files, or at the
+    /// first transaction that the `current` server lacks. `None` if it would be empty.
+    ///
+    /// # Errors
+    /// The store cannot be read, or the source does not answer.
+    pub async fn open_former(&self, current: &str, gtids: &GtidSet) -> Result<Option<Reader>, Error> {
+        let Some(loaded) = self.loaded().await? else { return Ok(None) };
+        let mut subdirs = self.shared.state.borrow().catalog.split_at_failover(current).0.to_vec();
+        subdirs.retain(|it| it.reaches(gtids) && it.end.gtid.as_ref() != Some(gtids));
+        for subdir in &subdirs {
+            let survivors = Upstream::inspect(&loaded.0.db).await?.executed;
+            if let Some(mut reader) = self.open_in(&loaded, subdir, gtids, Some(survivors)).await?
+                && reader.has_transaction().await?
+            {
+                return Ok(Some(reader));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Deletes the files before `file`. `subdir` is a name, a suffix, or empty for the last subdirectory.
+    ///
+    /// # Errors
+    /// A task or validator needs one of them, there is no such file, or the store fails.
+    pub async fn purge_before(&self, subdir: &str, file: &str) -> Result<Purged, Error> {
+        let (settings, _) = self.loaded().await?.ok_or(Error::Disabled)?;
+        Box::pin(purge::before(&self.shared, &settings, subdir, file)).await
+    }
+
+    async fn open_in(
+        &self,
+        (settings, store): &(Arc<Settings>, Store),
+        subdir: &Subdir,
+        gtids: &GtidSet,
+        survivors: Option<GtidSet>,
+    ) -> Result<Option<Reader>, Error> {
+        let Some(file) = store.locate(subdir, gtids).await? else { return Ok(None) };
+        let (head, until) = (store.head(subdir, file).await?, survivors.is_some().then(|| subdir.end.position.clone()));
+        let filter = Filter::new(BinlogPosition::new(&file.name, FIRST), &head.previous, gtids.clone(), survivors);
+        let feed = Feed::new(&self.shared, settings.db.clone(), &subdir.meta.server);
+        Ok(Some(Reader::new(feed, subdir.meta.flavor(), &file.name, Some(filter), until)))
+    }
+
+    /// `None` while the relay log is disabled.
+    async fn loaded(&self) -> Result<Option<(Arc<Settings>, Store)>, Error> {
+        let mut state = self.shared.state.subscribe();
+        let applied = state.wait_for(|state| state.settings == *self.shared.desired.borrow());
+        let Ok(Ok(state)) = timeout(LOAD_LIMIT, applied).await else {
+            return Err(Error::Unavailable("its storage has not answered yet".to_owned()));
+        };
+        match (&state.store, &state.error) {
+            (None, Some(error)) => Err(Error::Unavailable(error.message.clone())),
+            (store, _) => Ok(state.settings.clone().zip(store.clone())),
+        }
+    }
+}

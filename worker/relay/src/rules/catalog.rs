@@ -1,0 +1,109 @@
+//! Which files the relay log has, and which of them holds a binlog position.
+//!
+//! A *subdirectory* is a gapless series of one server's files. A new one begins after a failover of the source, and
+//! when the source no longer has the end of the last one.
+
+use std::time::SystemTime;
+
+use dm_model::{BinlogPosition, GtidSet, Location};
+
+use super::layout::{Meta, number};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct File {
+    pub(crate) name: String,
+    /// The offset up to which it may be read.
+    pub(crate) end: u64,
+    pub(crate) modified: SystemTime,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Subdir {
+    pub(crate) name: String,
+    pub(crate) meta: Meta,
+    /// Oldest first.
+    pub(crate) files: Vec<File>,
+    /// After the last complete transaction, which may still be in memory.
+    pub(crate) end: Location,
+}
+
+impl Subdir {
+    pub(crate) fn path(&self, file: &str) -> String {
+        format!("{}/{file}", self.name)
+    }
+
+    pub(crate) fn file(&self, name: &str) -> Option<&File> {
+        self.files.iter().rfind(|file| file.name == name)
+    }
+
+    /// The files whose header is in the store.
+    pub(crate) fn stored_files(&self) -> &[File] {
+        let is_stored = |it: &File| BinlogPosition::new(&it.name, BinlogPosition::FIRST_OFFSET) < self.meta.stored.position;
+        &self.files[..self.files.partition_point(is_stored)]
+    }
+
+    /// Whether all of `gtids` are in this subdirectory or before it.
+    pub(crate) fn reaches(&self, gtids: &GtidSet) -> bool {
+        self.end.gtid.as_ref().is_some_and(|end| end.contains_set(&gtids.to_position().minus(&self.meta.purged)))
+    }
+
+    /// Notes that `file` has grown to `end`.
+    pub(crate) fn extend(&mut self, file: &str, end: u64, now: SystemTime) {
+        match self.files.last_mut().filter(|last| last.name == file) {
+            Some(last) => (last.end, last.modified) = (end, now),
+            None => self.files.push(File { name: file.to_owned(), end, modified: now }),
+        }
+    }
+
+    fn begins_by(&self, file: &str) -> bool {
+        number(self.files.first().map_or(&self.end.position.file, |first| &first.name)) <= number(file)
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Catalog {
+    /// Oldest first. The writer appends to the last.
+    pub(crate) subdirs: Vec<Subdir>,
+}
+
+impl Catalog {
+    /// The subdirectories since the last reset of the source's binlog.
+    pub(crate) fn readable(&self) -> &[Subdir] {
+        &self.subdirs[self.subdirs.iter().rposition(|it| it.meta.follows_reset).unwrap_or(0)..]
+    }
+
+    /// The readable subdirectories before and since the failover to `server`.
+    pub(crate) fn split_at_failover(&self, server: &str) -> (&[Subdir], &[Subdir]) {
+        let all = self.readable();
+        all.split_at(all.iter().rposition(|it| it.meta.server != server).map_or(0, |idx| idx + 1))
+    }
+
+    /// A later subdirectory supersedes the files from its first one on: a crash of the source may have truncated them.
+    pub(crate) fn find(&self, server: &str, file: &str) -> Option<(&Subdir, &File)> {
+        let subdir = self.readable().iter().rfind(|it| it.meta.server == server && it.begins_by(file))?;
+        Some((subdir, subdir.file(file)?))
+    }
+
+    pub(crate) fn has(&self, server: &str, at: &BinlogPosition) -> bool {
+        self.find(server, &at.file).is_some_and(|(_, file)| at.offset <= file.end)
+    }
+
+    /// All files, oldest first.
+    pub(crate) fn files(&self) -> impl Iterator<Item = (&Subdir, &File)> {
+        self.subdirs.iter().flat_map(|subdir| subdir.files.iter().map(move |file| (subdir, file)))
+    }
+
+    /// How many of [`files`](Self::files) precede the first that a reader at `file` will need. An empty `server` is
+    /// unknown, and matches all.
+    pub(crate) fn n_files_before(&self, server: &str, file: &str) -> usize {
+        let is_readable = |subdir: &Subdir| self.readable().iter().any(|it| it.name == subdir.name);
+        let is_needed = |subdir: &Subdir, it: &File| {
+            (server.is_empty() || subdir.meta.server == server) && number(&it.name) >= number(file) && is_readable(subdir)
+        };
+        self.files().take_while(|(subdir, it)| !is_needed(subdir, it)).count()
+    }
+
+    pub(crate) fn index_text(&self) -> String {
+        self.subdirs.iter().map(|it| it.name.clone() + "\n").collect()
+    }
+}

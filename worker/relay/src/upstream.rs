@@ -1,0 +1,166 @@
+//! The source server, and binlog connections that return the bytes of its files. Every wait has a time limit.
+
+use std::time::Duration;
+
+use dm_config::db::DbConfig;
+use dm_model::{BinlogPosition, Flavor, GtidSet};
+use dm_mysql::{
+    Connector, Purpose, ServerFacts, facts,
+    replica::{DumpStart, Events, Replica},
+    schema::{self, BinlogFile},
+};
+use tokio::time::timeout;
+
+use crate::{
+    error::{Error, Result},
+    rules::{
+        events::{FIRST, Head, invalid},
+        gtids::FileSearch,
+        layout::{folder_name, number},
+        mirror::{Chunk, Mirror, Step},
+    },
+};
+
+const HEARTBEAT: Duration = Duration::from_secs(1);
+pub(crate) const SILENCE: Duration = Duration::from_secs(15);
+const CHUNK_BYTES: usize = 256 << 10;
+/// ER_SOURCE_FATAL_ERROR_READING_BINLOG
+const CANNOT_SEND: u16 = 1236;
+pub(crate) const OTHER_SERVER: Error = Error::Interrupted("the source's address leads to another server now");
+
+/// The source at one moment.
+#[derive(Debug)]
+pub(crate) struct Upstream {
+    connector: Connector,
+    pub(crate) facts: ServerFacts,
+    /// Oldest first, and not empty.
+    pub(crate) files: Vec<BinlogFile>,
+    pub(crate) purged: GtidSet,
+    pub(crate) executed: GtidSet,
+}
+
+impl Upstream {
+    pub(crate) async fn inspect(db: &DbConfig) -> Result<Self> {
+        let connector = Connector::new(db, Purpose::Replication);
+        let ask = Box::pin(async {
+            let mut conn = connector.for_purpose(Purpose::Check).connect().await?;
+            let facts = facts(&mut conn).await?;
+            // In this order, everything purged precedes the listed files.
+            let purged = schema::gtid_purged(&mut conn, facts.flavor).await?;
+            let files = schema::binary_logs(&mut conn).await?;
+            let executed = schema::gtid_state(&mut conn, facts.flavor).await?;
+            let _closed = conn.disconnect().await;
+            if files.is_empty() || files.iter().any(|file| number(&file.name).is_none()) {
+                return Err(Error::Interrupted("the source lists no binlog files, or one with an invalid name"));
+            }
+            Ok(Self { connector, facts, files, purged, executed })
+        });
+        timeout(SILENCE, ask).await.map_err(|_| dm_mysql::Error::Timeout { seconds: SILENCE.as_secs() })?
+    }
+
+    /// The server's part in the name of a subdirectory.
+    pub(crate) async fn label(&self) -> Result<String> {
+        let sql = match self.facts.flavor {
+            Flavor::MySql => "SELECT @@server_uuid",
+            Flavor::MariaDb => "SELECT CONCAT(@@gtid_domain_id, '-', @@server_id)",
+        };
+        let failed = |source| dm_mysql::Error::Query { doing: "identify the source", source };
+        let label = self.connect().await?.ask(sql).await.map_err(failed)?;
+        label.filter(|it| !it.is_empty()).as_deref().map(folder_name).ok_or(OTHER_SERVER)
+    }
+
+    pub(crate) async fn pull(&self, from: &BinlogPosition) -> Result<Pull> {
+        let failed = |source| dm_mysql::Error::Query { doing: "open the binlog", source };
+        let (mut replica, flavor) = (self.connect().await?, self.facts.flavor);
+        if replica.ask("SELECT @@server_id").await.map_err(failed)? != Some(self.facts.server_id.to_string()) {
+            return Err(OTHER_SERVER);
+        }
+        let sql = format!("SET @master_heartbeat_period = {0}, @source_heartbeat_period = {0}", HEARTBEAT.as_nanos());
+        replica.execute(&sql).await.map_err(failed)?;
+        // The request has 32 bits for the offset.
+        let (file, offset) = (from.file.clone(), u32::try_from(from.offset).unwrap_or(FIRST as u32));
+        let mirror = Mirror::new(flavor, BinlogPosition::new(&file, offset.into()));
+        let start = match flavor {
+            Flavor::MySql => DumpStart::Position { file, offset: offset.into() },
+            Flavor::MariaDb => {
+                replica.prepare_mariadb(None).await.map_err(failed)?;
+                DumpStart::Annotated { file, offset }
+            }
+        };
+        // A source closes the older of two connections with one ID. This range is above the IDs of subtasks.
+        let events = replica.dump(u32::MAX - rand::random_range(0..1_u32 << 25), &start).await.map_err(failed)?;
+        Ok(Pull { events, mirror, flavor, from: from.clone() })
+    }
+
+    pub(crate) async fn head(&self, file: &str) -> Result<Head> {
+        let start = BinlogPosition::new(file, FIRST);
+        let chunk = self.pull(&start).await?.next().await?;
+        let head = chunk.and_then(|chunk| Head::decode(self.facts.flavor, &chunk.bytes));
+        head.ok_or_else(|| invalid(&start, "the file has no GTID list"))
+    }
+
+    /// The index of the newest file before which a reader with `gtids` needs nothing, or else of the oldest.
+    pub(crate) async fn locate(&self, gtids: &GtidSet) -> Result<usize> {
+        let mut search = FileSearch::new(self.files.len());
+        while let Some(idx) = search.probe() {
+            search.narrow(&self.head(&self.files[idx].name).await?.previous, gtids);
+        }
+        Ok(search.found().unwrap_or(0))
+    }
+
+    async fn connect(&self) -> Result<Replica> {
+        Ok(Box::pin(self.connector.replica(SILENCE)).await?)
+    }
+}
+
+/// A binlog connection.
+#[derive(Debug)]
+pub(crate) struct Pull {
+    events: Events,
+    mirror: Mirror,
+    flavor: Flavor,
+    from: BinlogPosition,
+}
+
+impl Pull {
+    /// The events that have arrived; `None` for a heartbeat. A file's header is never split. Not cancel safe.
+    pub(crate) async fn next(&mut self) -> Result<Option<Chunk>> {
+        loop {
+            let Some(chunk) = self.receive().await? else { return Ok(None) };
+            if chunk.start >= self.from {
+                return Ok(Some(chunk));
+            }
+            if let Some(bytes) = chunk.bytes_from(&self.from) {
+                return Ok(Some(Chunk { start: self.from.clone(), bytes }));
+            }
+            if self.mirror.at.file != self.from.file {
+                return Err(invalid(&self.from, "the source's file ends before it"));
+            }
+        }
+    }
+
+    async fn receive(&mut self) -> Result<Option<Chunk>> {
+        let (start, mut bytes, mut step) = (self.mirror.at.clone(), Vec::new(), Step::Continue);
+        while step == Step::Continue && bytes.len() < CHUNK_BYTES {
+            let raw = match self.events.try_next() {
+                Some(raw) => raw,
+                None if bytes.is_empty() || (start.offset == FIRST && Head::decode(self.flavor, &bytes).is_none()) => {
+                    self.wait().await?
+                }
+                None => break,
+            };
+            step = self.mirror.push(&raw, &mut bytes)?;
+        }
+        Ok((!bytes.is_empty()).then(|| Chunk { start, bytes: bytes.into() }))
+    }
+
+    async fn wait(&mut self) -> Result<Vec<u8>> {
+        match self.events.next().await.map_err(|source| dm_mysql::Error::Query { doing: "read the binlog", source }) {
+            Ok(raw) => raw.ok_or(Error::Interrupted("the source has closed the binlog connection")),
+            Err(source) if source.number() == Some(CANNOT_SEND) => {
+                Err(Error::Missing { at: self.mirror.at.clone(), source })
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Copies the source's binlog into the store.
+//!
+//! Received events go to the shared tail, where readers get them at once. They are stored concurrently, so the latency
+//! of the disk or bucket is not part of a task's lag. If the process dies, its successor fetches them again.
+
+mod start;
+
+use std::{
+    convert::Infallible,
+    time::{Instant, SystemTime},
+};
+
+use tokio::{sync::watch, time::timeout};
+use tracing::info;
+
+use crate::{
+    error::Result,
+    rules::{
+        events::Tracker,
+        layout::{META, Meta},
+    },
+    state::{Settings, Shared, State},
+    store::Store,
+    upstream::{Pull, Upstream},
+};
+
+/// A tail of this size is stored without waiting for the flush interval.
+const FLUSH_BYTES: usize = 4 << 20;
+/// The writer stops receiving while the tail has this size.
+const MAX_TAIL_BYTES: usize = 16 << 20;
+
+/// Runs until it fails or is dropped. The caller should [`flush`] afterwards.
+pub(crate) async fn run(shared: &Shared, settings: &Settings, store: &Store) -> Result<Infallible> {
+    let upstream = Upstream::inspect(&settings.db).await?;
+    let tracker = Box::pin(start::find(shared, settings, store, &upstream)).await?;
+    let pull = upstream.pull(&tracker.end().position).await?;
+    info!(position = %tracker.end().position, "writing the relay log");
+    let tail_bytes = watch::Sender::new(0);
+    tokio::select! {
+        failed = receive(shared, pull, tracker, &tail_bytes) => failed,
+        failed = keep_flushing(shared, store, &tail_bytes) => failed,
+    }
+}
+
+async fn receive(shared: &Shared, mut pull: Pull, mut tracker: Tracker, tail_bytes: &watch::Sender<usize>) -> Result<Infallible> {
+    let mut size = tail_bytes.subscribe();
+    loop {
+        drop(size.wait_for(|size| *size < MAX_TAIL_BYTES).await);
+        let began = Instant::now();
+        let Some(chunk) = pull.next().await? else {
+            shared.state.send_modify(on_heartbeat);
+            continue;
+        };
+        let (now, n_bytes) = (Instant::now(), chunk.bytes.len());
+        tracker.pass_all(&chunk.bytes)?;
+        shared.counters.read_duration.observe((now - began).as_secs_f64());
+        shared.counters.transform_duration.observe(now.elapsed().as_secs_f64());
+        shared.state.send_modify(|state| {
+            if let Some(last) = state.catalog.subdirs.last_mut() {
+                last.extend(&chunk.start.file, chunk.end(), SystemTime::now());
+                last.end.clone_from(tracker.end());
+            }
+            state.tail.push_back(chunk);
+            state.heard_at = Some(now);
+        });
+        tail_bytes.send_if_modified(|size| {
+            *size += n_bytes;
+            *size >= FLUSH_BYTES
+        });
+    }
+}
+
+fn on_heartbeat(state: &mut State) {
+    state.heard_at = Some(Instant::now());
+    state.n_heartbeats += 1;
+    if state.tail.is_empty() {
+        state.error = None;
+    }
+}
+
+async fn keep_flushing(shared: &Shared, store: &Store, tail_bytes: &watch::Sender<usize>) -> Result<Infallible> {
+    let mut size = tail_bytes.subscribe();
+    loop {
+        drop(timeout(store.flush_interval(), size.wait_for(|size| *size >= FLUSH_BYTES)).await);
+        let n_bytes = flush(shared, store).await?;
+        if n_bytes > 0 {
+            shared.update(|state| state.error = None);
+            tail_bytes.send_modify(|size| *size -= n_bytes);
+        }
+    }
+}
+
+/// Stores the tail and then `relay.meta`, and returns the tail's size. Cancel safe: the tail is kept until then.
+pub(crate) async fn flush(shared: &Shared, store: &Store) -> Result<usize> {
+    let (chunks, subdir, meta) = {
+        let state = shared.state.borrow();
+        let Some(last) = state.catalog.subdirs.last().filter(|_| !state.tail.is_empty()) else { return Ok(0) };
+        (Vec::from(state.tail.clone()), last.name.clone(), Meta { stored: last.end.clone(), ..last.meta.clone() })
+    };
+    let (began, n_bytes) = (Instant::now(), chunks.iter().map(|it| it.bytes.len()).sum());
+    let files: Vec<_> = chunks.chunk_by(|a, b| a.start.file == b.start.file).collect();
+    for of_file in files {
+        let (start, parts) = (&of_file[0].start, of_file.iter().map(|it| it.bytes.clone()).collect());
+        store.write(&format!("{subdir}/{}", start.file), start.offset, parts).await?;
+    }
+    store.put(&format!("{subdir}/{META}"), meta.to_toml()).await?;
+    shared.counters.write_size.observe(n_bytes as f64);
+    shared.counters.write_duration.observe(began.elapsed().as_secs_f64());
+    shared.update(|state| {
+        state.tail.drain(..chunks.len());
+        if let Some(last) = state.catalog.subdirs.last_mut() {
+            last.meta = meta;
+        }
+    });
+    Ok(n_bytes)
+}

@@ -1,0 +1,96 @@
+//! Finds where the writer continues: at the end of the last subdirectory, or at the first file of a new one.
+
+use dm_binlog::Decoder;
+use dm_model::{BinlogPosition, Location};
+use tracing::warn;
+
+use crate::{
+    error::Result,
+    needs::{self, Start},
+    rules::{
+        catalog::Subdir,
+        events::{FIRST, Tracker},
+        layout::{INDEX, META, Meta, number},
+    },
+    state::{Settings, Shared},
+    store::Store,
+    upstream::Upstream,
+};
+
+/// How the source's binlog relates to the last subdirectory.
+#[derive(Debug)]
+enum Continuity {
+    Intact(Decoder),
+    OtherServer,
+    /// The source has purged the end of the subdirectory, or lost it in a crash.
+    EndMissing,
+    Reset,
+}
+
+pub(super) async fn find(shared: &Shared, settings: &Settings, store: &Store, upstream: &Upstream) -> Result<Tracker> {
+    let (last, flavor) = (shared.state.borrow().catalog.subdirs.last().cloned(), upstream.facts.flavor);
+    let (mut starts, mut follows_reset, mut suffix) = (Vec::new(), false, 1);
+    if let Some(last) = last {
+        let continuity = compare(store, &last, upstream).await?;
+        if let Continuity::Intact(decoder) = continuity {
+            return Ok(Tracker::new(decoder, last.end));
+        }
+        warn!(reason = ?continuity, end = %last.end, "the relay log continues in a new subdirectory");
+        (follows_reset, suffix) = (matches!(continuity, Continuity::Reset), number(&last.name).unwrap_or(0) + 1);
+        starts.push(if follows_reset { Start::Unknown } else { Start::At { server: last.meta.server, location: last.end } });
+    } else {
+        let (source, consumers) = (&settings.source, shared.consumers.borrow().clone());
+        starts.extend(Start::given(&source.relay_binlog_name, &source.relay_binlog_gtid, flavor));
+        starts.extend(needs::read(consumers, source, flavor).await.into_iter().map(|need| need.start));
+    }
+    let mut first_idx = upstream.files.len() - 1;
+    for start in &starts {
+        first_idx = first_idx.min(file_idx(upstream, start).await?);
+    }
+    let end = Location::new(BinlogPosition::new(&upstream.files[first_idx].name, FIRST), Some(upstream.purged.clone()));
+    let (server, purged) = (upstream.facts.server_uuid.clone(), upstream.purged.clone());
+    let meta = Meta { stored: end.clone(), server, purged, follows_reset };
+    let subdir = Subdir { name: format!("{}.{suffix:06}", upstream.label().await?), meta, files: Vec::new(), end: end.clone() };
+    let index = format!("{}{}\n", shared.state.borrow().catalog.index_text(), subdir.name);
+    store.put(INDEX, index).await?;
+    store.put(&subdir.path(META), subdir.meta.to_toml()).await?;
+    shared.state.send_modify(|state| state.catalog.subdirs.push(subdir));
+    Ok(Tracker::new(Decoder::new(flavor), end))
+}
+
+async fn compare(store: &Store, last: &Subdir, upstream: &Upstream) -> Result<Continuity> {
+    if last.meta.server != upstream.facts.server_uuid {
+        return Ok(Continuity::OtherServer);
+    }
+    let (end, mut decoder) = (&last.end.position, Decoder::new(last.meta.flavor()));
+    let size = |name: &str| upstream.files.iter().find(|it| it.name == name).map(|it| it.n_bytes);
+    if let Some(file) = last.files.last().filter(|file| size(&file.name).is_some()) {
+        let (ours, theirs) = (store.head(last, file).await?, upstream.head(&file.name).await?);
+        if ours.created != theirs.created {
+            return Ok(Continuity::Reset);
+        }
+        decoder = ours.decoder;
+    }
+    Ok(if size(&end.file) >= Some(end.offset) {
+        Continuity::Intact(decoder)
+    } else if upstream.files.iter().any(|it| number(&it.name) > number(&end.file)) {
+        Continuity::EndMissing
+    } else {
+        Continuity::Reset
+    })
+}
+
+/// The first of the source's files that `start` needs; beyond the last if it needs none of them.
+async fn file_idx(upstream: &Upstream, start: &Start) -> Result<usize> {
+    let (server, Location { position, gtid }) = match start {
+        Start::At { server, location } => (server, location),
+        Start::Recent => return Ok(usize::MAX),
+        Start::Unknown => return Ok(0),
+    };
+    let is_here = *server == upstream.facts.server_uuid && !position.is_empty();
+    match gtid {
+        Some(gtids) if !is_here => upstream.locate(gtids).await,
+        _ if is_here || server.is_empty() => Ok(upstream.files.partition_point(|it| number(&it.name) < number(&position.file))),
+        _ => Ok(usize::MAX),
+    }
+}
