@@ -8,7 +8,7 @@
 pub use dm_mysql::fail_point::pass;
 
 /// In the order in which a subtask passes them.
-pub const POINTS: [&str; 16] = [
+pub const POINTS: [&str; 19] = [
     // the takeover is complete, and nothing else was done
     "taken-over",
     // the full copy: it has a view of the source, has created a target table, has stored the plan
@@ -20,6 +20,11 @@ pub const POINTS: [&str; 16] = [
     "chunk-done",
     "chunk-checkpoint",
     "chunk-checkpoint-done",
+    // the scan of a table without a key has ended, and its shares are not all committed
+    "shared-scan",
+    // a table's indexes are recorded and not yet dropped; they are built, and still recorded
+    "indexes-recorded",
+    "indexes-built",
     // the copy is complete, but its position is not yet in the progress rows; then replication begins
     "copy-complete",
     "unit-change",

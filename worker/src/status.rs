@@ -24,7 +24,7 @@ use dm_proto::{pb, session};
 use tokio::sync::Notify;
 
 pub use self::view::{
-    DetachedState, DetachedTable, LoadView, Pause, ProgressView, StatusView, SyncView, TableView, UnitView,
+    DetachedState, DetachedTable, IndexesView, LoadView, Pause, ProgressView, StatusView, SyncView, TableView, UnitView,
 };
 use self::{recent_ddls::RecentDdls, refused_row::RefusedRows};
 use crate::{assignment::Former, counters::SubtaskMetrics};

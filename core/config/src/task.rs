@@ -21,8 +21,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     choices::{
-        Collation, ImportMode, Necessity, OnDuplicate, OnDuplicatePhysical, OnRefused, ShardMode, TaskMode,
-        ValidationMode,
+        Collation, DeferIndexes, ImportMode, Necessity, OnDuplicate, OnDuplicatePhysical, OnRefused, ShardMode,
+        TaskMode, ValidationMode,
     },
     expression::ExpressionFilter,
     unit::{DumpOptions, LoadOptions, SyncOptions, ValidateOptions},

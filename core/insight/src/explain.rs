@@ -1,16 +1,18 @@
 //! Why a subtask is slow, and what to do. The first rule that matches wins; docs/operations/explain.md lists them.
 
 mod bottleneck;
+mod indexes;
 mod replication;
 #[cfg(test)]
 mod tests;
 
 use std::time::Duration;
 
-use dm_model::error::Report;
+use dm_model::{TableName, error::Report};
 
 pub use self::{
     bottleneck::{Bottleneck, Cause, Component, NextCommand},
+    indexes::IndexBuild,
     replication::{DetachedGroup, Replication},
 };
 use crate::text::duration;
@@ -34,6 +36,12 @@ pub enum Measured<'a> {
     Failed {
         error: &'a Report,
         is_retried: bool,
+    },
+    /// All rows are copied, and `n_done` of `n_tables` have their deferred indexes.
+    Indexing {
+        n_done: u64,
+        n_tables: u64,
+        running: &'a [(TableName, IndexBuild)],
     },
     /// The full copy waits for these sessions of the source.
     CopyBlocked(&'a str),
@@ -68,6 +76,7 @@ pub fn explain(measured: &Measured<'_>) -> Bottleneck {
             let summary = format!("Error {}: {}.{retry}", error.code, error.message.trim_end_matches('.'));
             Bottleneck::new(Cause::Error, summary).advise(&error.workaround).suggest(NextCommand::QueryStatus)
         }
+        Measured::Indexing { n_done, n_tables, running } => indexes::explain(*n_done, *n_tables, running),
         Measured::CopyBlocked(sessions) => {
             Bottleneck::new(Cause::Source, format!("The full copy waits in the source for {sessions}."))
                 .advise("Let these sessions finish, or kill them.")

@@ -7,7 +7,7 @@
 use crate::TableName;
 
 /// Names of our own tables.
-const OURS: [&str; 15] = [
+const OURS: [&str; 16] = [
     "dm_applier_progress",
     "dm_fence_session",
     "dm_ddl_intent",
@@ -19,6 +19,7 @@ const OURS: [&str; 15] = [
     "dm_table_copy",
     "dm_table_check",
     "dm_kept_rows",
+    "dm_deferred_index",
     "dm_prepared_transaction",
     "dm_validation",
     "dm_validation_table",

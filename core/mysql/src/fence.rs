@@ -39,8 +39,8 @@ pub use ddl::activity;
 pub use ddl::{DdlPiece, DdlSettings, RunningDdl};
 pub use outcome::ApplierOutcome;
 pub use records::{
-    chunk, current_table_def, kept_rows, merged_table, prepared_xa, stream, table_check, table_copy, table_def,
-    table_stream, task_fact,
+    chunk, current_table_def, deferred_index, kept_rows, merged_table, prepared_xa, stream, table_check, table_copy,
+    table_def, table_stream, task_fact,
 };
 pub use remove_meta::remove_meta;
 pub use row::{RowColumns, appliers_present, newest_epoch};

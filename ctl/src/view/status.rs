@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dm_proto::pb::{
-    ProcessResult, QueryStatusListResponse, SourceStatus, Stage, SubTaskStatus, SyncStatus, sub_task_status::Status,
+    IndexBuild, LoadStatus, ProcessResult, QueryStatusListResponse, SourceStatus, Stage, SubTaskStatus, SyncStatus,
+    sub_task_status::Status,
 };
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 
@@ -29,6 +30,9 @@ pub(crate) fn render(response: &QueryStatusListResponse) -> String {
             let name = format!("{} on {}", subtask.name, source.source);
             rows.push(row(&source, subtask));
             errors.extend(errors_of(&name, subtask.result.as_ref()));
+            if let Some(Status::Load(LoadStatus { indexes: Some(indexes), .. })) = &subtask.status {
+                notes.extend(indexes.running.iter().map(|build| format!("{name}: {}", index_build(build))));
+            }
             if let Some(Status::Sync(sync)) = &subtask.status {
                 detached.extend(detached_tables(sync).map(|text| format!("{name}: {text}")));
             }
@@ -55,6 +59,9 @@ fn row(source: &SourceStatus, subtask: &SubTaskStatus) -> [String; 7] {
                 format!("{left}, {} rows/s, at {}", count(sync.recent_rps), sync.syncer_binlog),
             )
         }
+        Some(Status::Load(LoadStatus { indexes: Some(it), .. })) if it.is_current_stage => {
+            (String::new(), format!("building indexes, {} of {} tables", it.completed_tables, it.total_tables))
+        }
         Some(Status::Load(load)) => {
             let tables = format!("{} of {} tables", load.completed_tables, load.total_tables);
             (
@@ -68,6 +75,13 @@ fn row(source: &SourceStatus, subtask: &SubTaskStatus) -> [String; 7] {
     };
     let unit = subtask.unit().as_str_name().replace("InvalidUnit", "");
     [subtask.name.clone(), source.source.clone(), source.worker.clone(), stage, unit, lag, progress]
+}
+
+fn index_build(build: &IndexBuild) -> String {
+    let mut parts = vec![format!("building the indexes of {} for {}", build.table, seconds(build.elapsed_seconds))];
+    parts.extend((build.percent >= 0).then(|| format!("{} % done", build.percent)));
+    parts.extend(build.blockers.iter().map(|blocker| format!("may be blocked by {blocker}")));
+    parts.join(", ")
 }
 
 fn errors_of(whose: &str, result: Option<&ProcessResult>) -> Vec<String> {

@@ -34,6 +34,7 @@ pub(crate) enum State {
     Stopped,
     Paused,
     Copying,
+    Indexing,
     Starting,
     CatchingUp,
     Replicating,
@@ -56,6 +57,7 @@ impl State {
             Self::Stopped => (Tone::Neutral, "Stopped"),
             Self::Paused => (Tone::Neutral, "Paused"),
             Self::Copying => (Tone::Busy, "Copying"),
+            Self::Indexing => (Tone::Busy, "Building indexes"),
             Self::Starting => (Tone::Busy, "Starting"),
             Self::CatchingUp => (Tone::Busy, "Catching up"),
             Self::Replicating => (Tone::Good, "Replicating"),
@@ -83,6 +85,10 @@ pub(crate) struct Subtask<'a> {
 impl<'a> Subtask<'a> {
     pub(crate) fn sync(&self) -> Option<&'a pb::SyncStatus> {
         if let Some(Status::Sync(sync)) = &self.status.status { Some(sync) } else { None }
+    }
+
+    pub(crate) fn indexes(&self) -> Option<&'a pb::DeferredIndexes> {
+        self.load()?.indexes.as_ref()
     }
 
     pub(crate) fn load(&self) -> Option<&'a pb::LoadStatus> {
@@ -141,6 +147,7 @@ impl<'a> Subtask<'a> {
             (has_table(DetachedState::WaitingForLock), State::ShardDdl),
             (!has_leader && matches!(self.status.status, Some(Status::Msg(_))), State::Unknown),
             (self.status.explanation.as_ref().is_some_and(|it| !it.actor.is_empty()), State::Slow),
+            (self.indexes().is_some_and(|it| it.is_current_stage), State::Indexing),
             (self.load().is_some(), State::Copying),
             (self.sync().is_none(), State::Starting),
             (!self.is_caught_up(), State::CatchingUp),

@@ -32,6 +32,10 @@ pub(crate) enum Scenario {
     Sync,
     /// The first owner makes the full copy, and later ones replicate.
     Copy,
+    /// As `Copy`, and two tables get their indexes after their rows: four ALTERs.
+    Indexes,
+    /// As `Copy`, and several appliers write a table without a key.
+    Keyless,
     /// A second owner takes over from one that ended or froze inside a transaction.
     Takeover,
     /// A second owner takes over from one that has not completed a DDL.
@@ -44,6 +48,12 @@ pub(crate) enum Scenario {
     LostDdl,
     /// The owner is told to shut down.
     Drain,
+}
+
+impl Scenario {
+    pub(crate) fn copies(self) -> bool {
+        matches!(self, Self::Copy | Self::Indexes | Self::Keyless)
+    }
 }
 
 /// A fail point in a situation, and how often it is passed before it has an effect.
@@ -113,6 +123,16 @@ pub(crate) const ROWS: &[Row] = &[
     row("chunk-checkpoint-done", Scenario::Copy, 1, 5),
     row("copy-complete", Scenario::Copy, 1, 1),
     row("unit-change", Scenario::Copy, 1, 1),
+    row("indexes-recorded", Scenario::Indexes, 1, 2),
+    row("intent", Scenario::Indexes, 1, 4),
+    row("ddl", Scenario::Indexes, 1, 2),
+    row("chunk-checkpoint", Scenario::Indexes, 1, 6),
+    row("ddl", Scenario::Indexes, 3, 4),
+    row("ddl-executed", Scenario::Indexes, 1, 4),
+    row("indexes-built", Scenario::Indexes, 1, 2),
+    row("chunk-done", Scenario::Keyless, 1, 3),
+    row("shared-scan", Scenario::Keyless, 1, 1),
+    row("chunk-checkpoint-done", Scenario::Keyless, 1, 2),
 ];
 
 /// One cell: a row, and a value for each other factor.
@@ -160,7 +180,13 @@ impl Cell {
         let some = if rng.random_bool(0.5) { Action::Kill } else { Action::Stop };
         let before = |point, action, nth| vec![Trap { point, action, nth }];
         match self.row.scenario {
-            Scenario::Sync | Scenario::Copy | Scenario::LostCommit | Scenario::LostDdl | Scenario::Drain => {
+            Scenario::Sync
+            | Scenario::Copy
+            | Scenario::Indexes
+            | Scenario::Keyless
+            | Scenario::LostCommit
+            | Scenario::LostDdl
+            | Scenario::Drain => {
                 vec![vec![main]]
             }
             Scenario::Takeover => vec![before("rows", some, rng.random_range(2..8)), vec![main]],

@@ -42,7 +42,7 @@ pub(crate) fn task(task: &Task<'_>) -> String {
          target-database: {target}\n\
          mysql-instances:\n  - source-id: {source_id}\n    block-allow-list: one\n    mydumper-config-name: d\n    \
          loader-config-name: l\n    syncer-config-name: s\n{begin}block-allow-list: {{one: {{do-dbs: [{schema}]}}}}\n\
-         mydumpers: {{d: {{threads: 2, rows: {chunk_rows}}}}}\nloaders: {{l: {{pool-size: 2}}}}\n\
+         mydumpers: {{d: {{threads: 2, rows: {chunk_rows}}}}}\nloaders: {{l: {{pool-size: 2, defer-indexes: always}}}}\n\
          syncers: {{s: {{worker-count: 4, batch: 20}}}}\n"
     )
 }

@@ -153,6 +153,15 @@ pub(crate) async fn difference_of(source: &Server, target: &Server, schema: &str
     if there != here {
         return Ok(Some(format!("tables {there:?}, in the target {here:?}")));
     }
+    let indexes = format!(
+        "SELECT CONCAT_WS(' ', table_name, LOWER(index_name), seq_in_index, column_name) \
+         FROM information_schema.statistics WHERE table_schema = '{schema}'"
+    );
+    let [wanted, found] =
+        [column(source, &indexes).await?, column(target, &indexes).await?].map(std::collections::BTreeSet::from_iter);
+    if wanted != found {
+        return Ok(Some(format!("indexes {wanted:?}, in the target {found:?}")));
+    }
     for table in &there {
         let at = |server: &Server| TableAt::new(server.root_opts(), schema, table);
         // if the columns differ, this counts as a difference and not as an error
@@ -174,6 +183,8 @@ pub(crate) async fn check_progress_rows(target: &Server, meta: &str) -> Result<(
     let n_open: Option<u64> =
         conn.query_first(format!("SELECT COUNT(*) FROM {meta}.dm_ddl_intent WHERE state IN ('open', 'sent')")).await?;
     conn.disconnect().await?;
+    let n_deferred = target.number(&format!("SELECT COUNT(*) FROM {meta}.dm_deferred_index")).await?;
+    ensure!(n_deferred == 0, "the indexes of {n_deferred} tables are still deferred");
     ensure!(!rows.is_empty(), "no progress rows");
     ensure!(n_open == Some(0), "{n_open:?} DDLs are left open");
     let mut epochs = std::collections::BTreeSet::new();

@@ -12,6 +12,8 @@ use mysql_async::{Conn, Opts, prelude::Queryable};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::time::sleep;
 
+use crate::cell::Scenario;
+
 /// The pause between two transactions of a client.
 const PACE: Duration = Duration::from_millis(4);
 const DDL_PACE: Duration = Duration::from_millis(60);
@@ -20,9 +22,9 @@ const N_WRITERS: u32 = 2;
 const N_LAST: u32 = 25;
 const N_LAST_DDLS: u32 = 4;
 
-/// Creates the schema and its tables. With `big`, there is also a table that is copied in several chunks with several
+/// Creates the schema and its tables. For a copy, there is also a table that is copied in several chunks with several
 /// transactions each.
-pub(crate) async fn create(opts: &Opts, schema: &str, big: bool) -> Result<()> {
+pub(crate) async fn create(opts: &Opts, schema: &str, scenario: Scenario) -> Result<()> {
     let mut conn = Conn::new(opts.clone()).await?;
     for sql in [
         format!("CREATE DATABASE {schema} CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci"),
@@ -35,7 +37,7 @@ pub(crate) async fn create(opts: &Opts, schema: &str, big: bool) -> Result<()> {
     ] {
         conn.query_drop(&sql).await.context(sql)?;
     }
-    if big {
+    if scenario.copies() {
         let digit = "(SELECT 0 d UNION ALL SELECT 1 UNION ALL SELECT 2 UNION ALL SELECT 3 UNION ALL SELECT 4 UNION ALL SELECT 5 \
                      UNION ALL SELECT 6 UNION ALL SELECT 7 UNION ALL SELECT 8 UNION ALL SELECT 9)";
         conn.query_drop("CREATE TABLE big (id INT PRIMARY KEY, v INT)").await?;
@@ -47,6 +49,14 @@ pub(crate) async fn create(opts: &Opts, schema: &str, big: bool) -> Result<()> {
         conn.query_drop("INSERT INTO k VALUES (1, 1, 1, 'one'), (2, 2, 2, NULL), (3, 3, NULL, 'drei')").await?;
         conn.query_drop("INSERT INTO bag VALUES (1, 1), (1, 1), (2, 1)").await?;
         conn.query_drop("INSERT INTO d (v) VALUES (1), (2)").await?;
+    }
+    if scenario == Scenario::Indexes {
+        conn.query_drop("ALTER TABLE big ADD KEY v (v), ADD KEY w (v, id); ALTER TABLE k ADD KEY v (v)").await?;
+    }
+    if scenario == Scenario::Keyless {
+        // The table is copied first. Its index spares the application a scan for each change.
+        conn.query_drop("ALTER TABLE bag ADD KEY a (a); INSERT INTO bag SELECT 9 + id DIV 2, v FROM big").await?;
+        conn.query_drop("DROP TABLE big; ANALYZE TABLE bag").await?;
     }
     conn.disconnect().await?;
     Ok(())

@@ -81,11 +81,11 @@ impl<'a> Run<'a> {
 
     async fn all(&mut self) -> Result<()> {
         let scenario = self.cell.row.scenario;
-        let is_copy = scenario == Scenario::Copy;
+        let is_copy = scenario.copies();
         let opts = self.source.root_opts();
         let since = (Since::now(self.source).await?, Since::now(self.target).await?);
         let from = environment::end_of_log(self.source).await?;
-        load::create(&opts, &self.schema, is_copy).await.context("make the schema")?;
+        load::create(&opts, &self.schema, scenario).await.context("make the schema")?;
         if matches!(scenario, Scenario::LostCommit | Scenario::LostDdl) {
             self.proxy = Some(LossyProxy::start(self.target.port()).await?);
         }
@@ -168,7 +168,13 @@ impl<'a> Run<'a> {
                 .await?;
                 self.lives[0].process.signal(Signal::SIGTERM)?;
             }
-            Scenario::Sync | Scenario::Copy | Scenario::Takeover | Scenario::TakeoverIntent | Scenario::Blocked => {}
+            Scenario::Sync
+            | Scenario::Copy
+            | Scenario::Indexes
+            | Scenario::Keyless
+            | Scenario::Takeover
+            | Scenario::TakeoverIntent
+            | Scenario::Blocked => {}
         }
         Ok(())
     }
@@ -211,10 +217,14 @@ impl<'a> Run<'a> {
                 schema: &self.schema,
                 meta: &self.meta,
                 source_id: &self.source_id,
-                from: (self.cell.row.scenario != Scenario::Copy).then_some(from),
+                from: (!self.cell.row.scenario.copies()).then_some(from),
                 by_gtid,
                 target_port: self.proxy.as_ref().map_or(self.target.port(), LossyProxy::port),
-                chunk_rows: if self.cell.row.point.starts_with("chunk") { 100_000 } else { 12_000 },
+                chunk_rows: if self.cell.row.point.starts_with("chunk") && self.cell.row.scenario == Scenario::Copy {
+                    100_000
+                } else {
+                    12_000
+                },
             }),
         };
         config::begin(self.stream, &self.schema, &self.source_id, &self.texts).await

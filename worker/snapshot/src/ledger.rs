@@ -105,9 +105,11 @@ impl Ledger {
         self.tables.keys().any(|table| self.is_partially_copied(table))
     }
 
-    /// Whether the table must be copied again, because a partially copied chunk has no last key to resume from.
+    /// Whether the table must be copied again, because a partially copied chunk has no last key to resume from, or
+    /// because only some [shares](is_extra_share) of its scan are done.
     pub fn must_begin_again(&self, table: &TableName) -> bool {
         self.chunks(table).any(|row| row.state == ChunkState::Copying && row.last_key.is_none())
+            || (self.chunks(table).any(is_extra_share) && self.is_partially_copied(table) && !self.is_done(table))
     }
 
     /// A row to store so that the table [must begin again](Self::must_begin_again), whoever continues the copy.
@@ -187,7 +189,8 @@ impl Ledger {
         let corrupt = || CorruptPlan { table: table.clone() };
         // Skip empty ranges, which share their lower bound with the next chunk. One is left if a worker crashed after
         // writing a chunk's last row but before marking the chunk as done.
-        let with_keys = || self.chunks(table).filter(|row| row.lower_key.is_none() || row.lower_key != row.upper_key);
+        let has_keys = |row: &&ChunkRow| row.lower_key.is_none() || row.lower_key != row.upper_key;
+        let with_keys = || self.chunks(table).filter(has_keys).filter(|row| !is_extra_share(row));
         let by_lower: BTreeMap<Option<&[u8]>, &ChunkRow> =
             with_keys().map(|row| (row.lower_key.as_deref(), row)).collect();
         let mut chunks = Vec::with_capacity(by_lower.len());
@@ -248,6 +251,12 @@ impl Ledger {
     fn chunks(&self, table: &TableName) -> impl Iterator<Item = &ChunkRow> {
         self.tables.get(table).into_iter().flat_map(BTreeMap::values)
     }
+}
+
+/// Whether the chunk is the second or a later *share* of a table without a key. Such a table is scanned once, at one
+/// snapshot position, and each connection that writes a part of its rows counts them in an unbounded chunk of its own.
+pub fn is_extra_share(row: &ChunkRow) -> bool {
+    row.chunk > 0 && row.lower_key.is_none() && row.upper_key.is_none()
 }
 
 fn snapshot_position(server: &str, location: &Location) -> SnapshotPosition {

@@ -34,6 +34,7 @@ pub mod overlap_filter;
 pub mod probe;
 pub mod ranges;
 pub mod revision;
+pub mod secondary_indexes;
 mod select;
 pub mod snapshot_positions;
 pub mod table_filter;
@@ -107,7 +108,7 @@ pub struct ChunkKey {
 }
 
 impl ChunkKey {
-    /// `None` if the table has no suitable key; it is then copied as one chunk.
+    /// `None` if the table has no suitable key; it is then read in one scan.
     pub fn of(table: &Table) -> Option<Self> {
         table.unique_keys().find_map(|index| {
             let whole = index.parts.iter().all(|part| part.prefix.is_none());

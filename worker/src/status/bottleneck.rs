@@ -18,6 +18,11 @@ pub(crate) fn of(view: &StatusView, now: UnixMillis) -> Bottleneck {
         (None, Stage::Stopping | Stage::Stopped) => Measured::Ending,
         (None, Stage::Running) => match (view.sync(), &view.copy_blocked_on, view.load()) {
             (Some(sync), ..) => Measured::Replicating(replication(view, sync, now)),
+            (None, _, Some(load)) if load.is_indexing() => Measured::Indexing {
+                n_done: load.indexes.finished_tables,
+                n_tables: load.indexes.total_tables,
+                running: &load.indexes.running,
+            },
             (None, Some(sessions), _) => Measured::CopyBlocked(sessions),
             (None, None, Some(load)) => Measured::Copying { time_left: load.eta_seconds.map(Duration::from_secs) },
             (None, None, None) => Measured::Starting,

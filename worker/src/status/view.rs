@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use dm_insight::profile::Profile;
+use dm_insight::{explain::IndexBuild, profile::Profile};
 use dm_model::{BinlogPosition, Epoch, Location, Stage, TableName, UnitKind, UnixMillis, error::Report};
 
 use crate::assignment::Former;
@@ -45,6 +45,24 @@ pub struct LoadView {
     pub location: Location,
     /// All tables: first those that are being copied, then those that wait, then those that are done.
     pub tables: Arc<[TableView]>,
+    pub indexes: IndexesView,
+}
+
+impl LoadView {
+    /// All rows are copied, and the copy waits only for deferred indexes.
+    pub fn is_indexing(&self) -> bool {
+        self.chunks_total > 0
+            && self.chunks_done == self.chunks_total
+            && self.indexes.finished_tables < self.indexes.total_tables
+    }
+}
+
+/// The target tables that get their secondary indexes after their rows, in this run of the subtask.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct IndexesView {
+    pub finished_tables: u64,
+    pub total_tables: u64,
+    pub running: Vec<(TableName, IndexBuild)>,
 }
 
 /// One table of the full copy.

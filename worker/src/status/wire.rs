@@ -100,7 +100,7 @@ fn load(view: &StatusView, load: &LoadView) -> pb::LoadStatus {
     pb::LoadStatus {
         finished_bytes: to_i64(load.finished_bytes),
         total_bytes: to_i64(load.total_bytes),
-        progress: share(load.finished_bytes, load.total_bytes, is_done),
+        progress: share(load.finished_bytes, load.total_bytes, is_done && !load.is_indexing()),
         meta_binlog: position_text(&load.location.position),
         meta_binlog_gtid: gtid_text(&load.location),
         bps: if moves { to_i64(load.bps) } else { 0 },
@@ -109,12 +109,30 @@ fn load(view: &StatusView, load: &LoadView) -> pb::LoadStatus {
         completed_tables: to_i64(load.finished_tables),
         total_tables: to_i64(load.total_tables),
         eta_seconds: match load.eta_seconds {
-            Some(seconds) if moves => to_i64(seconds),
+            Some(seconds) if moves && !load.is_indexing() => to_i64(seconds),
             Some(_) | None if view.stage == Stage::Finished => 0,
             Some(_) | None => -1,
         },
         tables: load.tables.iter().take(MAX_TABLES).map(table).collect(),
         tables_not_shown: to_i64(load.total_tables.saturating_sub(load.tables.len().min(MAX_TABLES) as u64)),
+        indexes: (load.indexes.total_tables > 0).then(|| deferred_indexes(view, load)),
+    }
+}
+
+fn deferred_indexes(view: &StatusView, load: &LoadView) -> pb::DeferredIndexes {
+    let running = load.indexes.running.iter().filter(|_| moves(view)).map(|(table, build)| pb::IndexBuild {
+        table: table.to_string(),
+        indexes: build.indexes.clone(),
+        elapsed_seconds: to_i64(build.elapsed.as_secs()),
+        percent: build.percent.map_or(-1, to_i64),
+        state: build.state.clone(),
+        blockers: build.blockers.clone(),
+    });
+    pb::DeferredIndexes {
+        completed_tables: to_i64(load.indexes.finished_tables),
+        total_tables: to_i64(load.indexes.total_tables),
+        is_current_stage: load.is_indexing(),
+        running: running.collect(),
     }
 }
 

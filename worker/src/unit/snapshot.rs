@@ -18,6 +18,7 @@ mod dm_load;
 mod duplicates;
 pub mod error;
 mod identity;
+mod indexes;
 mod options;
 mod plan;
 mod planned_table;
@@ -58,7 +59,13 @@ use tracing::{info, warn};
 
 pub use self::single_tables::SingleTables;
 use self::{
-    copy::locked, error::Error, options::CopyOptions, planned_table::PlannedTable, progress::CopyMeter, round::RoundEnd,
+    copy::locked,
+    error::Error,
+    indexes::{IndexBuilders, PendingIndexes},
+    options::CopyOptions,
+    planned_table::PlannedTable,
+    progress::CopyMeter,
+    round::RoundEnd,
 };
 use super::{
     config::checks_foreign_keys,
@@ -113,6 +120,8 @@ struct SnapshotRun<'a> {
     /// Some tables are *detached*: replication's main binlog reader skips them, for example because they are suspended.
     /// They catch up later from their own positions, which may still be before the snapshot positions.
     has_detached_tables: bool,
+    indexes: Arc<PendingIndexes>,
+    builders: IndexBuilders,
 }
 
 /// The server's estimates of what there is to copy, and the position of the view.
@@ -145,10 +154,12 @@ impl<'a> SnapshotRun<'a> {
             is_doubtful: false,
             is_left: false,
             has_detached_tables: false,
+            indexes: Arc::new(PendingIndexes::new(ownership)),
+            builders: IndexBuilders::default(),
         })
     }
 
-    /// Runs rounds until all chunks are copied. Also returns the progress rows as they are in the target now.
+    /// Copies the rows and builds the indexes. Also returns the progress rows as they are in the target now.
     async fn run(mut self) -> Result<(FullCopy, Vec<ProgressRow>), EarlyEnd> {
         if !self.is_replicating() {
             self.ownership.context.cell.announce(|view| {
@@ -158,11 +169,19 @@ impl<'a> SnapshotRun<'a> {
             });
         }
         self.load_stored().await?;
-        if self.is_over() {
-            return self.finish().await;
+        if self.ownership.takeover.taken.resume.location.is_empty() {
+            let mut reporter = JoinSet::new();
+            reporter.spawn(self.report());
+            if !self.has_all_rows() {
+                self.copy_rows().await?;
+            }
+            self.build_indexes().await?;
         }
-        let mut reporter = JoinSet::new();
-        reporter.spawn(self.report());
+        self.finish().await
+    }
+
+    /// Runs rounds until all chunks are copied.
+    async fn copy_rows(&mut self) -> Result<(), EarlyEnd> {
         for n_rounds in 1.. {
             let ended = self.round().await;
             self.show_duplicates();
@@ -179,6 +198,7 @@ impl<'a> SnapshotRun<'a> {
                     }
                     let error = error.map(|error| Report::of(&error, Retry::Backoff).to_string());
                     warn!(error, n_rounds, "going on with a new view of the source");
+                    self.join_builders().await?;
                     tokio::select! {
                         () = self.stop.requested() => {}
                         () = tokio::time::sleep(PAUSE_BETWEEN_ROUNDS) => {}
@@ -189,8 +209,7 @@ impl<'a> SnapshotRun<'a> {
                 return Err(EarlyEnd::End(UnitEnd::Drained));
             }
         }
-        drop(reporter);
-        self.finish().await
+        Ok(())
     }
 
     /// Loads what an earlier owner has stored, and discards an unfinished load of the original DM.
@@ -202,9 +221,10 @@ impl<'a> SnapshotRun<'a> {
         let facts = task_fact::load(&mut conn, target).await?;
         self.has_detached_tables = !table_stream::is_empty(&mut conn, target).await?;
         Box::pin(self.discard_dm_load(&mut conn)).await?;
+        *locked(&self.ledger) = Ledger::new(chunks);
+        self.load_deferred_indexes(&mut conn).await?;
         // If the connection does not close, the server ends it.
         let _ = conn.disconnect().await;
-        *locked(&self.ledger) = Ledger::new(chunks);
         self.show_duplicates();
         self.is_left = facts.is_copy_left;
         for row in stored {
@@ -223,10 +243,9 @@ impl<'a> SnapshotRun<'a> {
         self.ownership.config.mode.has_sync() && !self.ownership.takeover.taken.resume.location.is_empty()
     }
 
-    /// Everything is copied: the progress rows have a location, or all chunks are done.
-    fn is_over(&self) -> bool {
+    fn has_all_rows(&self) -> bool {
         let ledger = locked(&self.ledger);
-        !self.ownership.takeover.taken.resume.location.is_empty() || (!ledger.is_empty() && ledger.is_complete())
+        !ledger.is_empty() && ledger.is_complete()
     }
 
     /// Hands the completed copy over to replication: stores the location at which it starts, unless one is stored
@@ -296,15 +315,9 @@ impl<'a> SnapshotRun<'a> {
     /// (*shards*) are evaluated together, because they share its keys. A `Rank` is an index into the timeline.
     async fn filters(&self, timeline: &Timeline) -> Result<Vec<(TableName, TableFilter<Rank>)>, Error> {
         let ledger = locked(&self.ledger).clone();
-        let source_id = self.ownership.context.id.source.as_str();
-        let mut shards: BTreeMap<TableName, Vec<TableName>> = BTreeMap::new();
-        for table in ledger.tables() {
-            let routed = self.ownership.rules.router.route_table(table, source_id)?;
-            shards.entry(routed.table).or_default().push(table.clone());
-        }
         let mut to = None;
         let mut filters = Vec::new();
-        for (target, shards) in shards {
+        for (target, shards) in self.shards_by_target()? {
             let mut copied = Vec::with_capacity(shards.len());
             for table in &shards {
                 let Some(PlannedTable { table_def, .. }) = self.known.get(table) else {
@@ -335,6 +348,17 @@ impl<'a> SnapshotRun<'a> {
             let _ = to.disconnect().await;
         }
         Ok(filters)
+    }
+
+    /// The planned source tables by their target table.
+    fn shards_by_target(&self) -> Result<BTreeMap<TableName, Vec<TableName>>, Error> {
+        let source_id = self.ownership.context.id.source.as_str();
+        let mut shards: BTreeMap<TableName, Vec<TableName>> = BTreeMap::new();
+        for table in locked(&self.ledger).tables() {
+            let routed = self.ownership.rules.router.route_table(table, source_id)?;
+            shards.entry(routed.table).or_default().push(table.clone());
+        }
+        Ok(shards)
     }
 
     /// An applier to write with. [`park`](Self::park) takes it back when it has nothing to do.
@@ -405,6 +429,8 @@ fn show(cell: &crate::status::StatusCell, load: LoadView) {
     cell.update(|view| {
         view.progress.chunks_done = load.chunks_done;
         view.progress.chunks_total = load.chunks_total;
-        view.unit_view = UnitView::Load(load);
+        // `PendingIndexes` publishes this part.
+        let indexes = view.load().map(|old| old.indexes.clone()).unwrap_or_default();
+        view.unit_view = UnitView::Load(LoadView { indexes, ..load });
     });
 }

@@ -65,6 +65,15 @@ choice!(
     }
 );
 choice!(
+    /// Which of the tables that the full copy creates get their secondary indexes after their rows.
+    DeferIndexes {
+        /// Large tables.
+        Auto => "auto",
+        Always => "always",
+        Never => "never",
+    }
+);
+choice!(
     /// How full data gets into the target.
     ImportMode {
         Logical => "logical",

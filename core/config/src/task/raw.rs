@@ -213,6 +213,9 @@ pub struct Load {
     pub on_duplicate_logical: Option<String>,
     /// The older name of `on-duplicate-logical`. Default: `auto`.
     pub on_duplicate: Option<String>,
+    /// Whether tables that the copy creates in MySQL or MariaDB get their non-unique indexes after their rows: `auto`
+    /// (tables of 16 MiB or more), `always` or `never`. Default: `auto`.
+    pub defer_indexes: Option<String>,
     /// Ignored: there is no physical import.
     pub on_duplicate_physical: Option<String>,
     /// Ignored: there is no physical import.

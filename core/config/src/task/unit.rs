@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    choices::{ImportMode, Necessity, OnDuplicate, OnDuplicatePhysical, ValidationMode},
+    choices::{DeferIndexes, ImportMode, Necessity, OnDuplicate, OnDuplicatePhysical, ValidationMode},
     extra_args::ExtraArgs,
     raw,
 };
@@ -48,6 +48,7 @@ pub struct LoadOptions {
     pub sorting_dir_physical: String,
     pub import_mode: ImportMode,
     pub on_duplicate_logical: OnDuplicate,
+    pub defer_indexes: DeferIndexes,
     pub on_duplicate_physical: OnDuplicatePhysical,
     pub disk_quota_physical_bytes: u64,
     pub checksum_physical: Necessity,
@@ -133,6 +134,8 @@ impl LoadOptions {
             import_mode,
             on_duplicate_logical: one_of(on_duplicate, OnDuplicate::Auto, OnDuplicate::parse)
                 .map_err(|text| Error::OnDuplicate { text })?,
+            defer_indexes: one_of(raw.defer_indexes, DeferIndexes::Auto, DeferIndexes::parse)
+                .map_err(|text| Error::Value { key: "defer-indexes", text, expected: "`auto`, `always` or `never`" })?,
             on_duplicate_physical: one_of(
                 raw.on_duplicate_physical,
                 OnDuplicatePhysical::None,

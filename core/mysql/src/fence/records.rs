@@ -5,6 +5,7 @@
 
 pub mod chunk;
 pub mod current_table_def;
+pub mod deferred_index;
 pub mod kept_rows;
 pub mod merged_table;
 pub mod prepared_xa;

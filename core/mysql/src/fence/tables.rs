@@ -23,8 +23,9 @@ pub const KEPT_ROWS: &str = "dm_kept_rows";
 pub const VALIDATION: &str = "dm_validation";
 pub const VALIDATION_TABLE: &str = "dm_validation_table";
 pub const DIFFERENCE: &str = "dm_validation_difference";
+pub const DEFERRED_INDEX: &str = "dm_deferred_index";
 
-/// All of them.
+/// The tables that `--remove-meta` clears: all but [`DEFERRED_INDEX`], whose rows describe target tables.
 pub const ALL: [&str; 15] = [
     PROGRESS,
     SESSION,
@@ -43,7 +44,7 @@ pub const ALL: [&str; 15] = [
     DIFFERENCE,
 ];
 
-const COLUMNS: [(&str, &str); 15] = [
+const COLUMNS: [(&str, &str); 16] = [
     (
         PROGRESS,
         "task VARCHAR(128), source VARCHAR(64), stream INT UNSIGNED, applier INT,
@@ -145,6 +146,12 @@ const COLUMNS: [(&str, &str); 15] = [
   PRIMARY KEY (task, source, target_schema, target_table)",
     ),
     (
+        DEFERRED_INDEX,
+        "task VARCHAR(128), source VARCHAR(64), target_schema VARCHAR(64), target_table VARCHAR(64),
+  create_sql MEDIUMTEXT NOT NULL,
+  PRIMARY KEY (target_schema, target_table)",
+    ),
+    (
         VALIDATION,
         "task VARCHAR(128), source VARCHAR(64),
   mode VARCHAR(16), budget INT UNSIGNED, is_stopped BOOL NOT NULL DEFAULT 0, min_round BIGINT UNSIGNED NOT NULL DEFAULT 0,
@@ -234,7 +241,7 @@ mod tests {
 
     #[test]
     fn all_are_known_as_progress_where_the_server_is_a_source() {
-        for table in super::ALL {
+        for (table, _) in super::COLUMNS {
             assert!(TableName::new("any", table).is_migration_progress(), "{table}");
         }
     }

@@ -28,6 +28,7 @@ pub(super) enum Phase {
     Retrying,
     Paused,
     Copying,
+    Indexing,
     Waiting,
     Replicating,
     Finished,
@@ -68,6 +69,9 @@ impl Phase {
             _ if has_error => Self::Retrying,
             (Stage::Finished, _) => Self::Finished,
             (Stage::Paused, _) if subtask.result.is_some() => Self::Paused,
+            (Stage::Running, Some(Status::Load(LoadStatus { indexes: Some(it), .. }))) if it.is_current_stage => {
+                Self::Indexing
+            }
             (Stage::Running, Some(Status::Load(_))) => Self::Copying,
             (Stage::Running, Some(Status::Sync(_))) => Self::Replicating,
             _ => Self::Waiting,
@@ -79,6 +83,7 @@ impl Phase {
             Self::Failed | Self::Paused => "Paused",
             Self::Retrying => "Retrying",
             Self::Copying => "Copy",
+            Self::Indexing => "Indexes",
             Self::Waiting => "Waiting",
             Self::Replicating => "Replicating",
             Self::Finished => "Copied",
@@ -120,7 +125,7 @@ impl Progress {
         let phase = phases.into_iter().min().unwrap_or(Phase::Waiting);
         let mut news: Vec<Line> = problems.iter().filter(|it| !self.problems.contains(it)).cloned().collect();
         self.problems = problems;
-        self.is_copying |= phase == Phase::Copying;
+        self.is_copying |= matches!(phase, Phase::Copying | Phase::Indexing);
         if phase == Phase::Replicating {
             news.extend(self.milestones(&syncs, elapsed));
             let report = self.command("validation report");
@@ -131,6 +136,7 @@ impl Progress {
             Phase::Retrying => format!("automatically. To retry now: {}", self.command("resume-task")),
             Phase::Paused => format!("by cutover or pause-task. To end the migration: {}", self.command("stop-task")),
             Phase::Copying => self.copy_text(elapsed),
+            Phase::Indexing => self.index_text(),
             Phase::Waiting => "for the dm-worker".to_owned(),
             Phase::Replicating => replication_text(&syncs),
             Phase::Finished if self.is_copying => copied(elapsed),
@@ -187,6 +193,23 @@ impl Progress {
         parts.join(", ")
     }
 
+    fn index_text(&self) -> String {
+        let all = || self.copies.values().flat_map(|load| &load.indexes);
+        let (n_done, n_tables): (i64, i64) =
+            (all().map(|it| it.completed_tables).sum(), all().map(|it| it.total_tables).sum());
+        let mut parts = vec![format!("{n_done} of {}", counted(n_tables, "table"))];
+        if let Some(build) = all().flat_map(|it| &it.running).max_by_key(|it| it.elapsed_seconds) {
+            parts.push(format!(
+                "{} for {}",
+                build.table.replace('`', ""),
+                duration(build.elapsed_seconds.unsigned_abs())
+            ));
+            parts.extend((build.percent >= 0).then(|| format!("{}%", build.percent)));
+            parts.extend(build.blockers.first().map(|blocker| format!("may be blocked by {blocker}")));
+        }
+        printable(&parts.join(", "))
+    }
+
     fn bars(&self) -> Vec<Bar> {
         let name =
             format!("{} of {}", self.sum(|it| it.completed_tables), counted(self.sum(|it| it.total_tables), "table"));
@@ -202,6 +225,10 @@ impl Progress {
 fn complete(load: &mut LoadStatus) {
     (load.estimate_total_rows, load.completed_tables, load.eta_seconds) = (load.finished_rows, load.total_tables, 0);
     load.tables.clear();
+    if let Some(indexes) = &mut load.indexes {
+        indexes.completed_tables = indexes.total_tables;
+        indexes.running.clear();
+    }
 }
 
 /// The total is an estimate, so an unfinished copy stays below 100.
@@ -264,7 +291,7 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
 
 #[cfg(test)]
 mod tests {
-    use dm_proto::pb::{ProcessError, ProcessResult, QueryStatusResponse, SourceStatus};
+    use dm_proto::pb::{DeferredIndexes, IndexBuild, ProcessError, ProcessResult, QueryStatusResponse, SourceStatus};
 
     use super::*;
 
@@ -275,6 +302,13 @@ mod tests {
     fn copying(finished_rows: i64, eta_seconds: i64) -> SubTaskStatus {
         let load = LoadStatus { estimate_total_rows: 1_000, total_tables: 1, ..Default::default() };
         running(Status::Load(LoadStatus { finished_rows, eta_seconds, ..load }))
+    }
+
+    fn indexing() -> SubTaskStatus {
+        let build = IndexBuild { table: "`d`.`t`".to_owned(), elapsed_seconds: 7, percent: 40, ..Default::default() };
+        let indexes =
+            DeferredIndexes { completed_tables: 1, total_tables: 2, is_current_stage: true, running: vec![build] };
+        running(Status::Load(LoadStatus { indexes: Some(indexes), ..Default::default() }))
     }
 
     fn lagging(seconds: i64) -> SubTaskStatus {
@@ -295,6 +329,7 @@ mod tests {
             ([copying(0, -1), copying(0, -1)], "", "0%, 0 rows"),
             ([copying(1_000, 1), copying(200, 150)], "", "60%, 1,200 rows, 1,200 rows/s, 00:02:30 left"),
             ([lagging(0), copying(600, -1)], "", "80%, 1,600 rows, 800 rows/s, 1 s left"),
+            ([lagging(0), indexing()], "", "1 of 2 tables, d.t for 7 s, 40%"),
             ([lagging(0), lagging(-1)], "Copied", "lag unknown, 0 rows/s"),
             ([lagging(0), lagging(0)], "In sync", "lag 0 s, 0 rows/s"),
             ([lagging(0), failed.clone()], "Error", paused),

@@ -131,3 +131,18 @@ fn snapshot_positions_of_two_servers_are_in_the_order_of_their_gtids() {
     let chunks = ledger.copied(&table(), &timeline).unwrap();
     assert_eq!(chunks.into_iter().map(|(_, rank)| rank.0).collect::<Vec<_>>(), [1, 0, 0]);
 }
+
+#[test]
+fn a_shared_scan_is_kept_only_if_all_its_shares_are_done() {
+    let states = [ChunkState::Planned, ChunkState::Copying, ChunkState::Done];
+    for (first, second) in states.into_iter().flat_map(|first| states.map(|second| (first, second))) {
+        let mut ledger = Ledger::new(planned(&table(), &[Chunk::ALL, Chunk::ALL]));
+        set(&mut ledger, 0, first, None, 100);
+        set(&mut ledger, 1, second, None, 100);
+        let is_kept = first == second && first != ChunkState::Copying;
+        assert_eq!(ledger.must_begin_again(&table()), !is_kept, "{first:?}, {second:?}");
+        if is_kept {
+            assert_eq!(complete(&mut ledger).len(), 1);
+        }
+    }
+}

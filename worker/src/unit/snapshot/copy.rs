@@ -11,6 +11,8 @@
 //! `Left(EarlyEnd)` ends the whole copy, not only the round: after an error, for example, or because another worker has
 //! taken over. A table's *identity* (creation time and InnoDB id) reveals that it was replaced or altered.
 
+mod shared_scan;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     pin::pin,
@@ -34,6 +36,7 @@ use mysql_async::{Conn, Row, prelude::Queryable};
 use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
+pub(super) use self::shared_scan::SharedScans;
 use super::{
     duplicates::DuplicateRules,
     error::Error,
@@ -86,6 +89,7 @@ pub(super) struct CopyRound {
     pub(super) statement_bytes: usize,
     /// How often the transaction limits have been quartered; at most [`MAX_SHRINKS`].
     pub(super) n_shrinks: u32,
+    pub(super) scans: SharedScans,
     pub(super) jobs: Mutex<VecDeque<ChunkJob>>,
     /// Tables whose definition has changed since the plan.
     pub(super) changed: Mutex<BTreeSet<TableName>>,
@@ -173,7 +177,9 @@ async fn chunk_pair(
     let (name, number) = (job.row.table.clone(), job.row.chunk);
     let (tx, rx) = mpsc::channel(QUEUE);
     let chunk = job.chunk.clone();
-    let mut read = pin!(read_chunk(round, table, &chunk, number, reader, tx));
+    let mut read = pin!(
+        round.scans.read(table.copy.mapping().source(), tx, |tx| read_chunk(round, table, &chunk, number, reader, tx))
+    );
     let mut write = pin!(write_chunk(round, job, &table.copy, writer, rx));
     let (read, write) = tokio::select! {
         biased;

@@ -73,6 +73,14 @@ const COLLISION: Code = Code::new(
     Level::High,
     "To keep both rows, drop this key in the target or extend it by a column in which they differ, then `resume-task`. If the target's row is outdated or one row may be lost, run `stop-task`, set `on-duplicate-logical: replace` in `loaders`, and run `start-task`.",
 );
+/// The target refused the ALTER TABLE that adds deferred indexes.
+const INDEX_BUILD: Code = Code::new(
+    61130,
+    Class::LoadUnit,
+    Scope::Downstream,
+    Level::High,
+    "Fix the cause that the target reports, then `resume-task`; no row is copied again. To do without these indexes, first delete the table's row from `dm_deferred_index` in the meta schema.",
+);
 
 const CORRECT_TEXT: &str = "Correct the text in the source, then `resume-task`. `UPDATE … SET c = CONVERT(c USING utf8mb4)` writes `?` for such bytes.";
 
@@ -173,6 +181,8 @@ pub enum Error {
     Refused { table: TableName, chunk: u32, number: u16, message: String },
     #[error("a row of {table} collides with another row in the target table {target}{message}")]
     Collision { table: TableName, target: TableName, message: String },
+    #[error("the target failed to build the secondary indexes of {target} with error {number}{message}")]
+    IndexBuild { target: TableName, number: u16, message: String },
     #[error("`{option}` in extra-args cannot be honoured")]
     Option { option: String },
     #[error(transparent)]
@@ -223,6 +233,7 @@ impl Error {
             | Self::Timestamp { .. }
             | Self::Refused { .. }
             | Self::Collision { .. }
+            | Self::IndexBuild { .. }
             | Self::Option { .. }
             | Self::Corrupt(_) => Retry::Never,
         }
@@ -258,6 +269,7 @@ impl Coded for Error {
             Self::NoCharacter { .. } => Code { workaround: CORRECT_TEXT, ..ROWS_REFUSED },
             Self::Timestamp { .. } => Code { workaround: mapping::USE_DATETIME, ..ROWS_REFUSED },
             Self::Collision { .. } => COLLISION,
+            Self::IndexBuild { .. } => INDEX_BUILD,
             Self::Option { .. } => BAD_OPTION,
             Self::Corrupt(_) => dm_mysql::error::CORRUPT_META,
         }

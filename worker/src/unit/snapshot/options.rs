@@ -7,7 +7,7 @@
 pub(super) use dm_config::task::extra_args::SnapshotConsistency;
 use dm_config::{
     SubtaskConfig,
-    task::{OnDuplicate, extra_args::ExtraArgs},
+    task::{DeferIndexes, OnDuplicate, extra_args::ExtraArgs},
 };
 use dm_row::sqlgen;
 
@@ -47,10 +47,27 @@ impl CopyOptions {
         })
     }
 
+    /// How many target connections share the scan of a table without a key.
+    pub(super) fn n_shares(&self, estimate: dm_snapshot::Estimate) -> usize {
+        let n_chunks = estimate.n_rows.div_ceil(estimate.chunk_rows(self.chunk_bytes_of(estimate)));
+        if n_chunks > 1 { self.n_pairs } else { 1 }
+    }
+
     /// The size of a chunk in bytes, so that it has at most the given rows and bytes.
     pub(super) fn chunk_bytes_of(&self, estimate: dm_snapshot::Estimate) -> u64 {
         let row_bytes = estimate.n_bytes / estimate.n_rows.max(1);
         self.chunk_bytes.min(self.chunk_rows.saturating_mul(row_bytes.max(1)))
+    }
+}
+
+/// Whether the task asks to defer the secondary indexes of a table with about `n_bytes` of data.
+pub(super) fn defers_indexes(config: &SubtaskConfig, n_bytes: u64) -> bool {
+    /// A smaller table is loaded in less than a second, and two ALTERs would cost more than they save.
+    const MIN_BYTES: u64 = 16 << 20;
+    match config.load.defer_indexes {
+        DeferIndexes::Auto => n_bytes >= MIN_BYTES,
+        DeferIndexes::Always => true,
+        DeferIndexes::Never => false,
     }
 }
 

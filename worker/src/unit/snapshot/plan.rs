@@ -155,7 +155,7 @@ impl SnapshotRun<'_> {
         if ChunkKey::of(&table_def).is_none() && routed.is_alone && !found_empty {
             return Err(Error::NotEmpty { table: name.clone(), target: routed.target.table.clone() });
         }
-        let chunks = source::split(from, name, &table_def, &routed.entry, &self.options).await?;
+        let chunks = source::plan_chunks(from, name, &table_def, &routed.entry, &self.options).await?;
         read_view::release(from).await?;
         let known = PlannedTable { table_def, identity: routed.identity.clone(), found_empty };
         Ok(TablePlan { name: name.clone(), rows: planned(name, &chunks), create_sql, known })
@@ -360,7 +360,7 @@ impl SnapshotRun<'_> {
         writer: &mut Writer,
     ) -> Result<(), EarlyEnd> {
         let target = &routed.target.table;
-        let there = target::table_def(to, target).await?;
+        let there = target::table_def(to, target).await?.map(|there| self.indexes.complete(target, there));
         let is_empty = target::is_empty(to, target).await?;
         // The target's table was created from the translated definition.
         let translated = |table: &Table| self.ownership.translator.table_def(table).unwrap_or_else(|| table.clone());

@@ -70,6 +70,7 @@ impl CopyMeter {
             eta_seconds: (bps > 0).then(|| total_bytes.saturating_sub(counts.n_bytes) / bps),
             location,
             tables: tables(counts, estimated, &self.timers).into(),
+            ..LoadView::default()
         }
     }
 

@@ -33,7 +33,7 @@ use tracing::info;
 
 use super::{
     SnapshotRun,
-    copy::{CopyRound, PairEnd, TableCopy, locked, pair},
+    copy::{CopyRound, PairEnd, SharedScans, TableCopy, locked, pair},
     duplicates::DuplicateRules,
     error::Error,
     identity,
@@ -162,6 +162,7 @@ impl SnapshotRun<'_> {
         let planned = self.plan(tables, from, to, &mut writer).await;
         self.park(writer).await;
         planned?;
+        let to_defer = self.tables_to_defer(tables, to).await?;
         let unfinished: Vec<TableName> = {
             let ledger = locked(&self.ledger);
             ledger.tables().filter(|table| !ledger.is_done(table)).cloned().collect()
@@ -184,6 +185,7 @@ impl SnapshotRun<'_> {
             targets.push((name, target_table_def));
         }
         self.changed.extend(changed);
+        self.defer_indexes(to_defer).await?;
         Ok((copies, targets))
     }
 
@@ -326,6 +328,7 @@ impl SnapshotRun<'_> {
             duplicates,
             statement_bytes,
             n_shrinks: self.n_shrinks,
+            scans: SharedScans::of(&jobs),
             jobs: Mutex::new(jobs),
             changed: Mutex::new(BTreeSet::new()),
             ledger: Arc::clone(&self.ledger),

@@ -66,6 +66,22 @@ pub(super) fn parse(table: &TableName, create_sql: &str) -> Result<Table, Error>
     parsed.map(|(_, _, table_def)| table_def).map_err(|source| Error::TableDef { table: table.clone(), source })
 }
 
+/// As [`split`], for the full copy's plan: a large table without a key gets several unbounded chunks, which must be
+/// fed from one [shared scan](super::copy::SharedScans).
+pub(super) async fn plan_chunks(
+    conn: &mut Conn,
+    table: &TableName,
+    table_def: &Table,
+    entry: &TableEntry,
+    options: &CopyOptions,
+) -> Result<Vec<Chunk>, Error> {
+    let mut chunks = split(conn, table, table_def, entry, options).await?;
+    if ChunkKey::of(table_def).is_none() {
+        chunks.resize(options.n_shares(Estimate { n_rows: entry.rows, n_bytes: entry.data_bytes }), Chunk::ALL);
+    }
+    Ok(chunks)
+}
+
 /// Splits a table into chunks, with the connection's view.
 pub(super) async fn split(
     conn: &mut Conn,

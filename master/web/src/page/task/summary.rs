@@ -34,6 +34,7 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> 
             div.pad { (stages::render(task, setup, past)) }
             dl.stats { @if task.is_copying() || !setup.replicates { (copy_statistics(task)) } @else { (statistics(frame, task, past)) } }
         }
+        (index_builds(task))
         (pipeline::render(frame, task, setup, past))
         (timeline::charts(frame, past, &events))
         (ui::card("events", "Latest events", all_events, timeline::list(frame, &events[..events.len().min(MAX_EVENTS)])))
@@ -67,6 +68,27 @@ fn copy_statistics(task: &Task) -> Markup {
         (ui::stat("Speed", bytes(sum(|it| it.bps)), "per second"))
         (ui::stat("Time left", duration(task.time_left()), "at this speed"))
     }
+}
+
+fn index_builds(task: &Task) -> Markup {
+    let all = || task.subtasks.iter().filter_map(Subtask::indexes);
+    let (n_done, n_tables): (i64, i64) =
+        (all().map(|it| it.completed_tables).sum(), all().map(|it| it.total_tables).sum());
+    let running = Vec::from_iter(all().flat_map(|it| &it.running));
+    let table = html! {
+        table {
+            thead { tr { th { "Target table" } th { "Progress" } th.num { "Elapsed" } } }
+            tbody { @for build in &running {
+                tr data-key=(build.table) {
+                    th scope="row" { (crate::format::table(&build.table)) small { (build.indexes.join(", ")) } }
+                    td.wide data-label="Progress" { @if build.percent >= 0 { (ui::progress(build.percent, 100)) } small { (build.state) } }
+                    td.num data-label="Elapsed" { (duration(build.elapsed_seconds)) }
+                }
+            } }
+        }
+    };
+    let done = html! { span { (count(n_done)) " of " (plural(n_tables, "table")) " done" } };
+    html! { @if !running.is_empty() { (ui::card("indexes", "Building indexes", done, table)) } }
 }
 
 fn statistics(frame: &Frame, task: &Task, past: &Past) -> Markup {
