@@ -49,7 +49,7 @@ use crate::{
 };
 
 /// Bytes of encoded entries that are kept in memory. Entries that are not on disk yet come on top.
-pub(crate) const CACHE_BYTES: usize = 64 * 1024 * 1024;
+pub(crate) const CACHE_BYTES: usize = 16 * 1024 * 1024;
 /// Bytes of entries in one answer to a follower. At least one entry is always sent.
 const READ_BYTES: usize = 4 * 1024 * 1024;
 
