@@ -11,6 +11,7 @@ pub mod cold_start;
 pub mod deployment;
 pub mod disk;
 pub mod etcd;
+pub mod flaky;
 pub mod leader;
 pub mod locks;
 pub mod masters_down;
@@ -39,6 +40,8 @@ pub enum Part {
     LeaderKill,
     /// SIGSTOP of the leader.
     LeaderStop,
+    /// Lost packets and refused connections between live masters.
+    Flaky,
     /// SIGKILL of the leader of etcd, with our timings and with its defaults.
     Etcd,
     /// Writes per second and their latency, ours and etcd's in turns.
@@ -62,10 +65,11 @@ pub enum Part {
 }
 
 impl Part {
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Transfer,
         Self::LeaderKill,
         Self::LeaderStop,
+        Self::Flaky,
         Self::Etcd,
         Self::Throughput,
         Self::WorkerKill,
@@ -160,6 +164,7 @@ async fn one(
         Part::Transfer => leader::run(leader::Fault::Transfer, n, env, disk, table, out).await,
         Part::LeaderKill => leader::run(leader::Fault::Kill, n, env, disk, table, out).await,
         Part::LeaderStop => leader::run(leader::Fault::Stop, n, env, disk, table, out).await,
+        Part::Flaky => flaky::run(n, env, table).await,
         Part::WorkerKill => worker::run(worker::Fault::Kill, n, env, disk, table, out).await,
         Part::WorkerStop => worker::run(worker::Fault::Stop, n, env, disk, table, out).await,
         Part::WorkerCut => worker::run(worker::Fault::Cut, n, env, disk, table, out).await,

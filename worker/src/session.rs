@@ -53,8 +53,9 @@ use crate::{
 
 /// Longest wait for a dial or for the first answer on a stream: masters are near.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
-/// The pause between two rounds of dialling. It grows with each failed round.
-const REDIAL: Pauses = Pauses::new(Duration::from_millis(50), Duration::from_millis(500));
+/// The pause between two rounds of dialling. It grows with each failed round. The first ones are short, because a
+/// leader whose connections to this worker are refused waits only 100 ms.
+const REDIAL: Pauses = Pauses::new(Duration::from_millis(10), Duration::from_millis(500));
 /// Messages that wait to be sent. A newer heartbeat replaces an older one, so a few are enough.
 const OUTBOX: usize = 4;
 /// If another process has the name, this one asks again for this long before it gives up: it may be an earlier process

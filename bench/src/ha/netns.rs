@@ -65,6 +65,16 @@ pub fn cut(worker_at: u32, worker_port: u16) -> Result<()> {
     )
 }
 
+/// Applies an nftables statement, such as `drop`, to the packets that are sent to these ports.
+///
+/// # Errors
+/// The packet filter refuses.
+pub fn filter(ports: &[u16], statement: &str) -> Result<()> {
+    let rules: String =
+        ports.iter().map(|port| format!("add rule inet dm cuts tcp dport {port} {statement}\n")).collect();
+    run("nft", &["-f", "-"], &rules)
+}
+
 /// Everything passes again.
 ///
 /// # Errors

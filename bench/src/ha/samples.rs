@@ -167,7 +167,7 @@ impl Table {
     /// Our failover beside etcd's, when both were measured.
     pub fn compare_failover(&mut self) {
         for (theirs, what, gate) in [
-            (ETCD_EQUAL_KILL, "leader SIGKILL, ours / etcd's at equal timings, p50", Limit::max(1.25)),
+            (ETCD_EQUAL_KILL, "leader SIGKILL, ours / etcd's at equal timings, p50", Limit::max(1.0)),
             (ETCD_DEFAULT_KILL, "leader SIGKILL, ours / etcd's at its defaults, p50", Limit::max(1.0)),
         ] {
             let find = |name: &str| self.0.iter().find(|samples| samples.what == name);

@@ -38,7 +38,7 @@ impl Fault {
 
     fn gate(self) -> Limit {
         match self {
-            Self::Kill => Limit::at_most(1500.0, 3000.0),
+            Self::Kill => Limit::at_most(300.0, 1000.0),
             Self::Stop | Self::Cut => Limit::max(LEASE_AND_MORE_MS),
         }
     }

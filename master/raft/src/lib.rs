@@ -10,6 +10,7 @@ pub mod backup;
 pub mod codec;
 pub mod disaster_recovery;
 mod disk;
+pub mod early_election;
 mod entry_codec;
 pub mod error;
 mod keys;

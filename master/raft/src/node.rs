@@ -8,6 +8,7 @@
 //! masters in the replicated state, which is separate from Raft's membership.
 
 mod backup;
+mod candidacy;
 mod health;
 mod identity;
 mod leadership;
@@ -72,6 +73,7 @@ struct Shared {
     applied: Arc<AppliedState>,
     disk: Arc<Disk>,
     health: Arc<health::GroupHealth>,
+    candidacy: candidacy::Candidacy,
     broken: watch::Receiver<Option<Arc<Error>>>,
     leadership: watch::Receiver<Leadership>,
     removed: watch::Receiver<bool>,

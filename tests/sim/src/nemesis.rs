@@ -142,13 +142,17 @@ fn pause(node: u64, span: Duration) {
 }
 
 fn cut_for(pairs: Vec<(Addr, Addr)>, span: Duration) {
+    block_for(network::cut, pairs, span);
+}
+
+fn block_for(block: fn(Addr, Addr, bool), pairs: Vec<(Addr, Addr)>, span: Duration) {
     for (from, to) in &pairs {
-        network::cut(*from, *to, true);
+        block(*from, *to, true);
     }
     spawn_in(ProcessId(0), async move {
         sleep(span).await;
         for (from, to) in pairs {
-            network::cut(from, to, false);
+            block(from, to, false);
         }
     });
 }
@@ -161,13 +165,14 @@ fn partition(masters: &[u64], span: Duration) {
     let bridge = has_bridge.then(|| order.remove(0));
     let at = 1 + runtime::draw(|rng| rng.below(order.len() as u64 - 1)) as usize;
     let (one, other) = order.split_at(at);
-    fault(format!("partition {one:?} from {other:?}, bridge {bridge:?}, for {span:?}"));
+    let rejects = runtime::draw(|rng| rng.permille(500));
+    fault(format!("partition {one:?} from {other:?}, bridge {bridge:?}, rejects {rejects}, for {span:?}"));
     let pairs = one
         .iter()
         .flat_map(|a| other.iter().map(|b| (Addr::Master(*a), Addr::Master(*b))))
         .flat_map(|(a, b)| [(a, b), (b, a)])
         .collect();
-    cut_for(pairs, span);
+    block_for(if rejects { network::reject } else { network::cut }, pairs, span);
 }
 
 fn one_way(masters: &[u64], span: Duration) {

@@ -57,6 +57,7 @@ impl Default for Weather {
 struct Net {
     weather: Weather,
     cut: BTreeSet<(Addr, Addr)>,
+    rejected: BTreeSet<(Addr, Addr)>,
     listening: BTreeMap<Addr, (ProcessId, Arc<dyn Any + Send + Sync>)>,
 }
 
@@ -83,9 +84,22 @@ pub fn cut(from: Addr, to: Addr, is_cut: bool) {
     with(|net| if is_cut { net.cut.insert((from, to)) } else { net.cut.remove(&(from, to)) });
 }
 
+/// Adds or removes a firewall's REJECT rule: calls are refused although the process is alive.
+pub fn reject(from: Addr, to: Addr, is_rejected: bool) {
+    with(|net| if is_rejected { net.rejected.insert((from, to)) } else { net.rejected.remove(&(from, to)) });
+}
+
+/// Whether a new connection is refused. A paused process still accepts it.
+pub async fn is_refused(from: Addr, to: Addr) -> bool {
+    travel(from, to).await
+        && (!is_listening(to) || with(|net| net.rejected.contains(&(from, to))))
+        && travel(to, from).await
+}
+
 pub fn heal_all() {
     with(|net| {
         net.cut.clear();
+        net.rejected.clear();
         net.weather = Weather::default();
     });
 }
@@ -137,7 +151,7 @@ where
         if !travel(from, to).await {
             return lost(answer).await;
         }
-        let found = with(|net| net.listening.get(&to).cloned());
+        let found = with(|net| net.listening.get(&to).filter(|_| !net.rejected.contains(&(from, to))).cloned());
         let result = match found.and_then(|(process, service)| Some((process, service.downcast::<S>().ok()?))) {
             Some((process, service)) if runtime::is_alive(process) => {
                 spawn_in(process, act(service)).await.map_err(|_| CallError::Broken)

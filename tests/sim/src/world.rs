@@ -101,8 +101,21 @@ fn outcome_of(seed: u64, play: impl FnOnce()) -> Outcome {
     Outcome { seed, summary: history::end(), trace, n_polls }
 }
 
-fn play(settings: Settings) {
-    mutants::set(settings.mutant);
+/// Runs `script` against masters alone, without workers, clients or random faults. The script may panic.
+pub fn run_script(seed: u64, script: impl Future<Output = ()> + Send + 'static) -> Outcome {
+    outcome_of(seed, || {
+        start_masters();
+        spawn_in(ProcessId(0), async {
+            script.await;
+            set_quiet();
+        });
+        runtime::run(Duration::from_secs(600), || is_quiet() || history::is_broken());
+        assert!(is_quiet() || history::is_broken(), "the script has not finished");
+    })
+}
+
+/// Creates the world with three or five masters, and returns their number.
+fn start_masters() -> u64 {
     with(|world| *world = World::default());
     let n_masters = if runtime::draw(|rng| rng.permille(250)) { 5 } else { 3 };
     with(|world| {
@@ -111,6 +124,12 @@ fn play(settings: Settings) {
     for node in 1..=n_masters {
         start_master(node);
     }
+    n_masters
+}
+
+fn play(settings: Settings) {
+    mutants::set(settings.mutant);
+    let n_masters = start_masters();
     with(|world| world.source_ends = settings.storm);
     let may_kill = !runtime::draw(|rng| rng.permille(WITHOUT_KILL)) && !mutants::hides_behind_kill();
     let mut calm = settings.calm;

@@ -148,8 +148,8 @@ impl Profile {
 
     fn milliseconds(self) -> (u64, u64, u64) {
         match self {
-            // A follower waits for the lease of 240 ms, and then for a random time of at least 60 ms. So nobody starts
-            // an election before 300 ms without a leader, and two rarely start one at the same time.
+            // A follower waits for the lease of 240 ms, and then for a random time of at least 60 ms. So silence
+            // starts no election before 300 ms, and two followers rarely start one at the same time.
             Self::Lan => (50, 60, 240),
             Self::Fast => (25, 75, 150),
             Self::Wan => (300, 1000, 2000),

@@ -25,8 +25,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::{Routes, interceptor::InterceptedService};
 
 use super::{
-    InitialCluster, Leadership, Listen, Node, NodeOptions, NodeStart, Shared, health, identity, leadership,
-    log_compaction, options, register, removed as removal_watch, voters,
+    InitialCluster, Leadership, Listen, Node, NodeOptions, NodeStart, Shared, candidacy::Candidacy, health, identity,
+    leadership, log_compaction, options, register, removed as removal_watch, voters,
 };
 use crate::{
     disk::Disk,
@@ -115,7 +115,9 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
         health: Arc::clone(&health),
         broken,
     };
+    let candidacy = Candidacy::default();
     let tasks = vec![
+        tokio::spawn(candidacy.clone().watch_leader(raft.clone(), identity.node_id, stop.clone())),
         tokio::spawn(answer_peers(listener, service.clone(), options.tls.clone(), stop.clone())),
         tokio::spawn(register::keep_registered(service.clone(), stop.clone())),
         tokio::spawn(removal_watch::watch_removal(raft.clone(), Arc::clone(&peers), removal, stop.clone())),
@@ -139,6 +141,7 @@ pub(super) async fn open(mut options: NodeOptions) -> Result<Node, Error> {
             applied,
             disk,
             health,
+            candidacy,
             broken: why_broken,
             leadership,
             removed,

@@ -92,11 +92,6 @@ impl Node {
         Err(TransferError::NobodyLeads { waited: started.elapsed() })
     }
 
-    /// Whether this node may be elected. If not, it still votes, and continues leading if it leads.
-    pub fn may_stand(&self, may: bool) {
-        self.shared.raft.runtime_config().elect(may);
-    }
-
     /// The best voter to transfer the leadership to: it answers, is not in `left_out`, and has the longest log. `None`
     /// when there is none.
     pub fn best_successor(&self, left_out: &BTreeSet<u64>) -> Option<u64> {

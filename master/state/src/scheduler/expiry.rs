@@ -30,7 +30,8 @@ pub struct Ttl {
     pub silent: Millis,
     /// After its stream has ended and the worker could not be reached.
     pub broken: Millis,
-    /// After its stream has ended and its address refuses connections.
+    /// After its stream has ended and its address refuses connections. A worker that is alive behind a firewall
+    /// reconnects within this time.
     pub refused: Millis,
     /// How long workers may need to find a new leader. It is added to `silent` for sessions that this leader has not
     /// heard yet, and counts alone for those whose address refuses connections.
@@ -40,7 +41,7 @@ pub struct Ttl {
 impl Ttl {
     /// The durations for a `keepalive-ttl`. None of them is longer than it.
     pub fn of_keepalive(silent: Millis, grace: Millis) -> Self {
-        Self { silent, broken: Millis(2_000).min(silent), refused: Millis(300).min(silent), grace }
+        Self { silent, broken: Millis(2_000).min(silent), refused: Millis(100).min(silent), grace }
     }
 
     /// Whether the leader itself stood still for so long that it may have missed heartbeats. Then all timers restart,

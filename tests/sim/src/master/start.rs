@@ -7,6 +7,7 @@ use std::{
 };
 
 use dm_raft::{
+    early_election,
     node::{LeaderToken, Profile, SnapshotLimits},
     parts,
     types::MasterNode,
@@ -58,7 +59,24 @@ pub async fn start(node: u64, n_masters: u64, disk: Disk) -> String {
     }
     runtime::spawn(show_leadership(Arc::clone(&service)));
     runtime::spawn(leader::supervise(Arc::clone(&service)));
+    runtime::spawn(early_election::run(service.raft.clone(), node, Prober { node }));
     fatal(&service).await
+}
+
+struct Prober {
+    node: u64,
+}
+
+impl early_election::Environment for Prober {
+    fn may_stand(&self) -> bool {
+        true
+    }
+
+    async fn is_refused_by(&self, node: u64, _addr: &str) -> bool {
+        let is_refused = network::is_refused(Addr::Master(self.node), Addr::Master(node)).await;
+        history::count(if is_refused { "refused probes" } else { "other probes" });
+        is_refused
+    }
 }
 
 fn founders(n_masters: u64) -> BTreeMap<u64, MasterNode> {

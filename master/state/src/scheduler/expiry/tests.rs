@@ -97,8 +97,8 @@ fn a_leader_that_stood_still_restarts_its_timers() {
 
 #[test]
 fn short_times_to_live_shorten_the_others() {
-    let ttl = Ttl::of_keepalive(Millis(200), Millis(0));
-    assert_eq!((ttl.broken, ttl.refused), (Millis(200), Millis(200)));
+    let ttl = Ttl::of_keepalive(Millis(80), Millis(0));
+    assert_eq!((ttl.broken, ttl.refused), (Millis(80), Millis(80)));
 }
 
 #[test]
