@@ -77,6 +77,15 @@ groups:
         labels: {level: critical}
         annotations:
           summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: {{ $value }} binlog files behind. The source must keep them."
+      - alert: DM_binlog_expiring
+        expr: dm_worker_binlog_at_risk == 1
+        for: 1m
+        labels: {level: critical}
+        annotations:
+          summary: >-
+            Task {{ $labels.task }}, source {{ $labels.source_id }}: the oldest needed binlog lasts another
+            {{ with printf "min(dm_worker_binlog_remaining_seconds{task=%q,source_id=%q})" $labels.task $labels.source_id | query }}{{ . | first | value | humanizeDuration }}{{ end }}.
+            `query-status` has the fix.
       - alert: DM_table_suspended
         expr: dm_syncer_detached_tables{state=~"NeedsCopy|Suspended"} > 0
         for: 20m

@@ -2,6 +2,7 @@
 
 use dm_insight::{
     explain::{Bottleneck, Component},
+    retention::Forecast,
     timeline::ReplicatedDdl,
 };
 use dm_model::{SubtaskId, UnixMillis};
@@ -19,6 +20,19 @@ pub fn explanation(id: &SubtaskId, bottleneck: Bottleneck) -> pb::Explanation {
         advice: bottleneck.advice,
         command: bottleneck.command.map(|command| command.to_line(id)).unwrap_or_default(),
         notes: bottleneck.notes,
+    }
+}
+
+impl From<Forecast> for pb::BinlogRetention {
+    fn from(forecast: Forecast) -> Self {
+        Self {
+            file: forecast.file,
+            state: forecast.risk.as_str().to_owned(),
+            seconds_by_settings: forecast.by_settings.map(|left| left.as_secs()),
+            seconds_by_purges: forecast.by_purges.map(|left| left.as_secs()),
+            summary: forecast.summary,
+            advice: forecast.advice,
+        }
     }
 }
 

@@ -105,7 +105,7 @@ impl Assignment {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Former {
     pub unit: UnitKind,
-    /// Everything up to here is committed in the target; empty before replication.
+    /// Everything up to here is committed in the target. During the full copy, the oldest snapshot position.
     pub location: Location,
     pub behind: Option<Duration>,
 }

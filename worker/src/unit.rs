@@ -13,6 +13,7 @@ pub mod end;
 mod gap_watch;
 pub mod ownership;
 pub mod paused;
+pub mod retention;
 mod schema_defaults;
 pub mod snapshot;
 pub mod source;

@@ -10,6 +10,7 @@
 pub mod explain;
 pub mod notification;
 pub mod profile;
+pub mod retention;
 pub mod samples;
 mod text;
 pub mod timeline;

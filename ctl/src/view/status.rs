@@ -94,6 +94,10 @@ fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
     }
     notes.extend(subtask.copy_blocked_on.iter().map(|whom| format!("the copy waits in the source for {whom}")));
     notes.extend(subtask.validation.iter().flat_map(super::validation::notes));
+    notes.extend(subtask.binlog_retention.iter().map(|it| match it.advice.as_str() {
+        "" => it.summary.clone(),
+        advice => format!("{}\n{advice}", bad(&it.summary)),
+    }));
     if subtask.resumes_in_seconds > 0 {
         notes.push(format!("tries again in {}", seconds(subtask.resumes_in_seconds)));
     }

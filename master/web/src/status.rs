@@ -25,6 +25,7 @@ pub(crate) enum State {
     NoWorker,
     Silent,
     Retrying,
+    BinlogAtRisk,
     Differences,
     TableStopped,
     ValidationFailing,
@@ -47,6 +48,7 @@ impl State {
             Self::NoWorker => (Tone::Bad, "No worker"),
             Self::Silent => (Tone::Warn, "Worker silent"),
             Self::Retrying => (Tone::Warn, "Retrying"),
+            Self::BinlogAtRisk => (Tone::Bad, "Binlog at risk"),
             Self::Differences => (Tone::Bad, "Differences"),
             Self::TableStopped => (Tone::Warn, "Table suspended"),
             Self::ValidationFailing => (Tone::Warn, "Validation failing"),
@@ -107,6 +109,10 @@ impl<'a> Subtask<'a> {
         self.status.validation.as_ref().and_then(|it| it.result.as_ref()).map_or(&[], |result| &result.errors)
     }
 
+    pub(crate) fn binlog_at_risk(&self) -> Option<&'a pb::BinlogRetention> {
+        self.status.binlog_retention.as_ref().filter(|it| !it.advice.is_empty())
+    }
+
     /// The age of the statistics in seconds, if they are old.
     pub(crate) fn staleness(&self) -> Option<i64> {
         (self.status.report_age_ms > SILENCE_MS).then_some(self.status.report_age_ms / 1000)
@@ -134,6 +140,7 @@ impl<'a> Subtask<'a> {
             (has_leader && self.has_worker && self.staleness().is_some(), State::Silent),
             (has_failed, State::Retrying),
             (self.status.stage() == Stage::Stopped, State::Stopped),
+            (self.binlog_at_risk().is_some(), State::BinlogAtRisk),
             (self.is_paused(), State::Paused),
             (differs, State::Differences),
             (has_table(DetachedState::Suspended) || has_table(DetachedState::NeedsCopy), State::TableStopped),
@@ -156,6 +163,11 @@ pub(crate) struct Task<'a> {
 }
 
 impl<'a> Task<'a> {
+    /// Paused by an operator, whether or not its binlog is at risk.
+    pub(crate) fn is_paused(&self) -> bool {
+        matches!(self.state(), State::Paused | State::BinlogAtRisk) && self.subtasks.iter().any(Subtask::is_paused)
+    }
+
     /// The tasks that need attention come first. The others are in the order of their names, which is stable.
     pub(crate) fn all(frame: &Frame, response: &'a pb::QueryStatusListResponse) -> Vec<Self> {
         let mut by_name = BTreeMap::<&str, Vec<Subtask>>::new();

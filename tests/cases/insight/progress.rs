@@ -20,7 +20,6 @@ async fn with_tables(n_tables: u32) -> Result<Migration> {
 #[tokio::test]
 async fn every_table_of_a_copy_is_listed() -> Result<()> {
     let migration = with_tables(25).await?;
-    migration.source.execute_as_root(&["SET GLOBAL binlog_expire_logs_seconds = 7200"]).await?;
     // The gate is a trigger in the meta schema, which a first run creates.
     migration.start_task("", "").await?;
     migration.wait_cause("none").await?;
@@ -39,8 +38,6 @@ async fn every_table_of_a_copy_is_listed() -> Result<()> {
     migration.wait_cause("copy").await?;
     gate.open().await?;
     migration.wait_cause("none").await?;
-    let status = migration.dmctl(&["query-status", "shop"]).await?;
-    ensure!(status["sources"][0]["subTaskStatus"][0]["sync"]["binlogRetentionSeconds"] == "7200", "{status}");
     Ok(())
 }
 

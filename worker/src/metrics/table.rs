@@ -285,6 +285,22 @@ pub(super) const READ: &[ReadSeries] = &[
         TSW,
         |view, _| one(view.sync().map_or(-1.0, |sync| sync.remaining_bytes.map_or(-1.0, |bytes| bytes as f64))),
     ),
+    view(
+        "worker_binlog_remaining_seconds",
+        "time until the source may purge the oldest needed binlog, by its settings and by its last purge; absent without a limit",
+        &["basis", "task", "source_id"],
+        |view, _| {
+            let limits =
+                view.binlog_retention.iter().flat_map(|it| [("settings", it.by_settings), ("purges", it.by_purges)]);
+            limits.filter_map(|(basis, left)| Some((vec![basis.to_owned()], left?.as_secs_f64()))).collect()
+        },
+    ),
+    view(
+        "worker_binlog_at_risk",
+        "1 if the source is about to purge a needed binlog, or has purged it",
+        TS,
+        |view, _| one(f64::from(view.binlog_retention.as_ref().is_some_and(|it| it.risk.needs_action()))),
+    ),
     // names of the tools that DM uses
     of_tools(view("dumpling_dump_finished_rows", "rows that are copied", TS, |view, _| {
         of_copy(view, |load| one(load.finished_rows as f64))

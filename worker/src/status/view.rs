@@ -5,9 +5,9 @@
 //! *progress row* there is its checkpoint. The *main stream* is the regular binlog reader. Each new *owner* (worker) of
 //! the subtask has a higher *epoch*, and locks earlier owners out of the target in a *takeover*.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
-use dm_insight::profile::Profile;
+use dm_insight::{profile::Profile, retention::Forecast};
 use dm_model::{BinlogPosition, Epoch, Location, Stage, TableName, UnitKind, UnixMillis, error::Report};
 
 use crate::assignment::Former;
@@ -97,8 +97,6 @@ pub struct SyncView {
     pub profile: Arc<Profile>,
     /// The main stream's last timer tick; `None` while that stream does not run.
     pub probed_at: Option<UnixMillis>,
-    /// The age at which the source purges binlog files.
-    pub binlog_retention: Option<Duration>,
 }
 
 /// A source table that the main stream does not replicate at present.
@@ -184,6 +182,10 @@ pub struct StatusView {
     /// The sessions of the source that keep a full copy or a table copy from taking its read lock.
     pub copy_blocked_on: Option<String>,
     pub progress: ProgressView,
+    /// How long the source keeps the binlog from [`oldest_needed_binlog`](Self::oldest_needed_binlog) on.
+    pub binlog_retention: Option<Forecast>,
+    /// The oldest position in the source's relay log, while that is being written without an error.
+    pub relay_start: Option<BinlogPosition>,
     /// A higher epoch was found in the target.
     pub fenced: bool,
     /// Something that was sent to the target has no answer and may still take effect. The next takeover prevents that.
@@ -219,6 +221,8 @@ impl StatusView {
             unit_view: UnitView::None,
             copy_blocked_on: None,
             progress: ProgressView::default(),
+            binlog_retention: None,
+            relay_start: None,
             fenced: false,
             unsettled: false,
             consumed_operators: Vec::new(),
@@ -239,7 +243,7 @@ impl StatusView {
         self.unit = Some(former.unit);
         if former.unit == UnitKind::Load {
             // Scripts expect the field. The measurements are in the target, which a paused subtask does not read.
-            self.unit_view = UnitView::Load(LoadView::default());
+            self.unit_view = UnitView::Load(LoadView { location: former.location.clone(), ..LoadView::default() });
         }
         if former.unit == UnitKind::Sync && !former.location.is_empty() {
             self.unit_view = UnitView::Sync(SyncView { synced: former.location.clone(), ..SyncView::default() });
@@ -260,6 +264,13 @@ impl StatusView {
             UnitView::Sync(sync) => Some(sync),
             UnitView::Load(_) | UnitView::Message(_) | UnitView::None => None,
         }
+    }
+
+    /// Where replication would begin or resume: the oldest snapshot position of the full copy, or the oldest checkpoint
+    /// of any table. `None` while it is not known.
+    pub fn oldest_needed_binlog(&self) -> Option<&Location> {
+        let location = self.sync().map(|sync| &sync.synced).or(self.load().map(|load| &load.location));
+        location.filter(|location| !location.position.is_empty())
     }
 
     /// The tables that are detached in this state.

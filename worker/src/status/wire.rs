@@ -75,6 +75,7 @@ fn status(id: &SubtaskId, view: &StatusView, now: UnixMillis) -> pb::SubTaskStat
         // the leader fills it in: it knows when the report came
         report_age_ms: 0,
         duplicate_rows: duplicate_rows(view),
+        binlog_retention: view.binlog_retention.clone().map(Into::into),
         copy_blocked_on: view.copy_blocked_on.clone(),
         explanation: Some(dm_proto::insight::explanation(id, super::bottleneck::of(view, now))),
         status,
@@ -209,7 +210,6 @@ fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
         detached_table_count: to_i64(sync.detached.len() as u64),
         // the leader fills it in
         pending_table_commands: 0,
-        binlog_retention_seconds: sync.binlog_retention.map(|retention| retention.as_secs()),
     }
 }
 

@@ -123,7 +123,13 @@ impl SubtaskRunner {
     pub async fn run(mut self) {
         let epoch = self.desired.borrow().epoch;
         let span = error_span!("subtask", task = %self.id.task, source = %self.id.source, %epoch);
-        async move {
+        let retention = unit::retention::follow(
+            self.desired.clone(),
+            self.cluster_id.clone(),
+            self.secret_key.clone(),
+            self.cell.clone(),
+        );
+        let states = async move {
             let mut next = self.first();
             loop {
                 next = match next {
@@ -132,9 +138,12 @@ impl SubtaskRunner {
                     NextState::End => break,
                 };
             }
+        };
+        tokio::select! {
+            biased;
+            () = states.instrument(span.clone()) => {}
+            never = Box::pin(retention).instrument(span) => match never {},
         }
-        .instrument(span)
-        .await;
     }
 
     fn first(&mut self) -> NextState {

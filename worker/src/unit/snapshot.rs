@@ -403,6 +403,7 @@ impl<'a> SnapshotRun<'a> {
 
 fn show(cell: &crate::status::StatusCell, load: LoadView) {
     cell.update(|view| {
+        view.progress.location.clone_from(&load.location);
         view.progress.chunks_done = load.chunks_done;
         view.progress.chunks_total = load.chunks_total;
         view.unit_view = UnitView::Load(load);

@@ -248,6 +248,10 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
     for it in subtask.result.iter().flat_map(|result| &result.errors) {
         lines.push(("Error", view::error::of_parts(it)));
     }
+    // Without the remaining time, so that the line is printed once.
+    if let Some(it) = subtask.binlog_retention.as_ref().filter(|it| it.state == "expiring") {
+        lines.push(("Warning", format!("the source may purge binlogs that are still needed\n{}", it.advice)));
+    }
     if subtask.copy_blocked_on.is_some() {
         lines.push(("Warning", "other sessions delay the snapshot; query-status names them".to_owned()));
     }

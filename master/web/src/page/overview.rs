@@ -23,7 +23,7 @@ const FILTERS: [(&str, Filter); 4] = [
     ("All", |_| true),
     ("Attention", |task| task.state().needs_attention()),
     ("Copying", |task| task.is_copying()),
-    ("Paused", |task| matches!(task.state(), State::Paused | State::Stopped)),
+    ("Paused", |task| task.is_paused() || task.state() == State::Stopped),
 ];
 
 /// `status` is the answer for all tasks.

@@ -123,7 +123,9 @@ fn of_subtask<'a>(subtask: &Subtask<'a>) -> Vec<Problem<'a>> {
         error.message = error.message.replacen(message, &format!("{} {what}: {message}", table.table), 1);
         Some(Problem::of_error(State::TableStopped, error, actions))
     });
-    errors.chain(of_validation).chain(tables).chain(of_state(subtask)).map(|it| Problem { source, ..it }).collect()
+    let binlog = subtask.binlog_at_risk().map(|it| Problem::new(State::BinlogAtRisk, it.summary.clone(), &it.advice));
+    let problems = errors.chain(binlog).chain(of_validation).chain(tables);
+    problems.chain(of_state(subtask)).map(|it| Problem { source, ..it }).collect()
 }
 
 fn of_state(subtask: &Subtask) -> Option<Problem<'static>> {

@@ -35,8 +35,6 @@ pub struct SourceEnd {
     pub answered_at: Option<UnixMillis>,
     /// Oldest first. The newest one may have grown since.
     pub files: Arc<Vec<BinlogFile>>,
-    /// The age at which the source purges binlog files, if it reports one.
-    pub retention: Option<Duration>,
     /// Why the last question was not answered.
     pub error: Option<Report>,
 }
@@ -81,7 +79,6 @@ pub async fn follow(source: Connector, facts: ServerFacts, end: watch::Sender<So
 #[derive(Debug, Default)]
 struct BinlogFiles {
     known: Arc<Vec<BinlogFile>>,
-    retention: Option<Duration>,
     asked_at: Option<Instant>,
 }
 
@@ -113,7 +110,6 @@ async fn ask(
     let location = schema::binlog_status(conn, facts).await?.unwrap_or_default();
     if !location.is_empty() && !files.is_good_for(&location.position.file) {
         files.known = Arc::new(schema::binary_logs(conn).await?);
-        files.retention = retention(conn).await;
         files.asked_at = Some(Instant::now());
     }
     Ok(SourceEnd {
@@ -121,15 +117,6 @@ async fn ask(
         clock_ahead_ms,
         answered_at: Some(answered_at),
         files: Arc::clone(&files.known),
-        retention: files.retention,
         error: None,
     })
-}
-
-async fn retention(conn: &mut Conn) -> Option<Duration> {
-    let variables: Vec<(String, String)> = conn.query("SHOW GLOBAL VARIABLES LIKE '%expire_logs%'").await.ok()?;
-    let value = |name: &str| variables.iter().find(|(it, _)| it == name).map(|(_, value)| value.as_str());
-    let number = |name: &str| value(name)?.parse::<f64>().ok().filter(|number| *number > 0.0);
-    let seconds = number("binlog_expire_logs_seconds").or(number("expire_logs_days").map(|days| days * 86_400.0))?;
-    Duration::try_from_secs_f64(seconds).ok().filter(|_| value("binlog_expire_logs_auto_purge") != Some("OFF"))
 }

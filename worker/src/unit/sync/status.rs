@@ -131,7 +131,6 @@ pub(super) fn show(
         },
         safe_mode: status.safe_mode,
         prepared: status.prepared.clone(),
-        binlog_retention: source.retention,
         probed_at: cell.sync().and_then(|sync| sync.probed_at),
         ..SyncView::default()
     };

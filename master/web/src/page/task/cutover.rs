@@ -10,7 +10,7 @@ use crate::{
     action::{Action, verbs},
     format::{count, plural},
     frame::Frame,
-    status::{State, Task, problem::suggested},
+    status::{Task, problem::suggested},
     ui::{self, Tone, form},
     url::Url,
 };
@@ -33,7 +33,7 @@ pub struct Run {
 
 pub(super) fn render(frame: &Frame, task: &Task, past: &Past, run: Option<&Run>) -> Markup {
     let missing = &past.timeline.missing_for_cutover;
-    let is_done = task.state() == State::Paused && past.is_cut_over();
+    let is_done = task.is_paused() && past.is_cut_over();
     let (tone, verdict) = match missing.as_slice() {
         _ if is_done => (Tone::Good, "Cut over"),
         _ if frame.leaderless_since_ms.is_some() || !past.timeline.result => (Tone::Neutral, "Unknown"),

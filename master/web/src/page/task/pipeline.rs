@@ -22,12 +22,11 @@ pub(super) fn render(frame: &Frame, task: &Task, setup: &Setup, past: &Past) -> 
     } else {
         ui::command(&format!("dmctl explain {}", shell_word(task.name)))
     };
-    let body =
-        html! { @for it in listing.page(&shown) { (lane(frame, it, setup, past)) } (listing.pager(shown.len())) };
+    let body = html! { @for it in listing.page(&shown) { (lane(it, setup, past)) } (listing.pager(shown.len())) };
     ui::card("pipeline", "Pipeline", tools, body)
 }
 
-fn lane(frame: &Frame, subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
+fn lane(subtask: &Subtask, setup: &Setup, past: &Past) -> Markup {
     let (source, sync) = (&subtask.source.source, subtask.sync());
     let explanation = subtask.status.explanation.clone().unwrap_or_default();
     let sample = past.timeline.series.iter().find(|it| it.source == *source).and_then(|it| it.samples.last());
@@ -54,7 +53,7 @@ fn lane(frame: &Frame, subtask: &Subtask, setup: &Setup, past: &Past) -> Markup 
             div.flow {
                 (node("source", source, html! {
                     (setup.sources.get(source).map_or("", String::as_str))
-                    @if let Some(seconds) = binlog_left(frame, subtask) { ", " (duration(seconds)) " of binlog retention left" }
+                    @if let Some(seconds) = binlog_left(subtask) { ", " (duration(seconds)) " of binlog retention left" }
                 }))
                 div.pipe.moving[runs && read > 0] { @if read >= 0 { (bytes(read)) "/s" } }
                 (node("worker", if subtask.has_worker { subtask.source.worker.as_str() } else { "None" }, html! {
@@ -80,11 +79,9 @@ fn lane(frame: &Frame, subtask: &Subtask, setup: &Setup, past: &Past) -> Markup 
 }
 
 /// Seconds until the source may purge a binlog that the subtask or one of its detached tables still needs.
-fn binlog_left(frame: &Frame, subtask: &Subtask) -> Option<i64> {
-    let sync = subtask.sync().filter(|it| it.seconds_behind_master >= 0 && subtask.staleness().is_none())?;
-    let detached = sync.detached_tables.iter().filter_map(|it| it.since.parse::<jiff::Timestamp>().ok());
-    let age = detached.map(|since| frame.now_ms / 1000 - since.as_second()).fold(sync.seconds_behind_master, i64::max);
-    Some((i64::try_from(sync.binlog_retention_seconds?).ok()? - age).max(0))
+fn binlog_left(subtask: &Subtask) -> Option<i64> {
+    let retention = subtask.status.binlog_retention.as_ref().filter(|_| subtask.staleness().is_none())?;
+    i64::try_from(retention.seconds_by_settings.into_iter().chain(retention.seconds_by_purges).min()?).ok()
 }
 
 fn notes(subtask: &Subtask) -> Vec<String> {
@@ -92,6 +89,8 @@ fn notes(subtask: &Subtask) -> Vec<String> {
     let mut notes: Vec<String> = duplicates
         .map(|it| format!("The copy of {} replaced or ignored {}.", it.table, plural(it.rows, "duplicate row")))
         .collect();
+    let retention = subtask.status.binlog_retention.iter().filter(|it| it.advice.is_empty());
+    notes.extend(retention.map(|it| format!("Retention: {}.", it.summary)));
     if subtask.status.delivery == "at-least-once" {
         notes.push("Delivery is at least once, because this target does not support the fence.".to_owned());
     }

@@ -14,7 +14,7 @@ pub(super) fn render(task: &Task, setup: &Setup, past: &Past) -> Markup {
     let current = Step::Current(task.state().look().0);
     let is_copied = !setup.copies
         || task.subtasks.iter().all(|it| it.status.unit() == UnitType::Sync || it.status.stage() == Stage::Finished);
-    let is_cut_over = task.state() == State::Paused && past.is_cut_over();
+    let is_cut_over = task.is_paused() && past.is_cut_over();
     let keeps_up = task
         .subtasks
         .iter()

@@ -1,0 +1,126 @@
+//! Interprets the retention settings of MySQL, MariaDB, Percona Server and Amazon RDS.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use dm_model::Flavor;
+
+use super::{DAY, HOUR, duration_text};
+
+/// A cautious speed of the full copy, for the precheck. A running copy reports its own.
+const COPY_GIB_PER_HOUR: u64 = 20;
+
+/// When a source purges its binlogs, according to its configuration.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Settings {
+    pub(super) max_age: Option<Duration>,
+    /// The variable that limits the size of all binlogs, and its value in bytes.
+    pub(super) max_size: Option<(&'static str, u64)>,
+    age_setting: AgeSetting,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum AgeSetting {
+    RdsHours {
+        max_days: u64,
+    },
+    /// The user may not read the setting, so the default is assumed.
+    RdsDenied,
+    Seconds(Flavor),
+    Days,
+}
+
+impl Settings {
+    /// `values` has global variables, and on Amazon RDS the rows of `mysql.rds_configuration`, with NULL as an
+    /// empty string and `denied` for a value that the user may not read.
+    pub fn parse(flavor: Flavor, values: &BTreeMap<String, String>) -> Self {
+        let number = |name: &str| values.get(name)?.parse::<f64>().ok().filter(|number| *number > 0.0);
+        let age = |name: &str, unit: Duration| Duration::try_from_secs_f64(number(name)? * unit.as_secs_f64()).ok();
+        let seconds = age("binlog_expire_logs_seconds", Duration::from_secs(1));
+        let days = age("expire_logs_days", DAY);
+        let (max_age, age_setting) = if values.get("binlog retention hours").is_some_and(|value| value == "denied") {
+            (Some(Duration::ZERO), AgeSetting::RdsDenied)
+        } else if values.contains_key("binlog retention hours") {
+            // With NULL, the default, RDS purges as soon as it can.
+            let max_days = if values.contains_key("aurora_version") { 90 } else { 7 };
+            (Some(age("binlog retention hours", HOUR).unwrap_or_default()), AgeSetting::RdsHours { max_days })
+        } else if values.get("binlog_expire_logs_auto_purge").is_some_and(|value| value == "OFF") {
+            (None, AgeSetting::Seconds(flavor))
+        } else if seconds.is_some() {
+            (seconds, AgeSetting::Seconds(flavor))
+        } else {
+            // Also on MySQL 8.0, which refuses to set the seconds while the days are set.
+            (days, AgeSetting::Days)
+        };
+        let size = |name: &'static str| Some((name, number(name)? as u64));
+        Self { max_age, age_setting, max_size: size("max_binlog_total_size").or(size("binlog_space_limit")) }
+    }
+
+    /// The precheck's warnings, each with its fix, for a task that first copies `n_bytes` of table data.
+    pub fn check(&self, n_bytes: u64) -> Vec<(String, String)> {
+        let copy = Duration::from_secs(n_bytes / ((COPY_GIB_PER_HOUR << 30) / HOUR.as_secs()));
+        let needed = DAY.max(copy * 2);
+        let by_age = self.max_age.filter(|age| *age < needed).map(|age| {
+            let mut text = format!("the source keeps binlogs for {}", duration_text(age));
+            if !copy.is_zero() {
+                text +=
+                    &format!(", and the full copy takes about {} at {COPY_GIB_PER_HOUR} GiB/h", duration_text(copy));
+            }
+            (text + ". If the copy or a pause outlasts the binlogs, the task needs a new copy", self.raise_age(needed))
+        });
+        let by_size = self.max_size.map(|(_, n_bytes)| {
+            let text = format!(
+                "the source keeps at most {} MiB of binlogs. If it writes more during the full copy or a pause, the \
+                 task needs a new copy",
+                n_bytes >> 20
+            );
+            (text, self.lift_size_limit())
+        });
+        by_age.into_iter().chain(by_size).collect()
+    }
+
+    /// The instruction that raises the retention to `needed` or more.
+    pub(super) fn raise_age(&self, needed: Duration) -> String {
+        let max_days = match self.age_setting {
+            AgeSetting::RdsHours { max_days } => max_days,
+            AgeSetting::Seconds(Flavor::MySql) => u64::from(u32::MAX) / DAY.as_secs(),
+            AgeSetting::Seconds(Flavor::MariaDb) | AgeSetting::Days | AgeSetting::RdsDenied => 99,
+        };
+        let current = self.max_age.unwrap_or_default();
+        let n_days = needed.max(current.saturating_mul(2)).as_secs().div_ceil(DAY.as_secs()).clamp(3, max_days);
+        let seconds = n_days * DAY.as_secs();
+        if seconds <= current.as_secs() {
+            return "The source allows no longer retention. Set `enable-relay: true` in the source file.".to_owned();
+        }
+        match self.age_setting {
+            AgeSetting::RdsHours { .. } => {
+                format!(
+                    "On the source, run: CALL mysql.rds_set_configuration('binlog retention hours', {});",
+                    n_days * 24
+                )
+            }
+            AgeSetting::Seconds(Flavor::MySql) => {
+                format!("On the source, run: SET PERSIST binlog_expire_logs_seconds = {seconds};")
+            }
+            AgeSetting::Seconds(Flavor::MariaDb) => set_global("binlog_expire_logs_seconds", seconds),
+            AgeSetting::RdsDenied => {
+                "DM cannot read the retention, and assumes the default of Amazon RDS. Grant SELECT on \
+                 mysql.rds_configuration to the source user."
+                    .to_owned()
+            }
+            AgeSetting::Days => set_global("expire_logs_days", n_days),
+        }
+    }
+
+    pub(super) fn lift_size_limit(&self) -> String {
+        match self.max_size {
+            Some((name @ "max_binlog_total_size", _)) => set_global(name, 0),
+            // Percona's variable is not dynamic.
+            Some((name, _)) => format!("Raise `{name}` in the source's option file."),
+            None => String::new(),
+        }
+    }
+}
+
+fn set_global(name: &str, value: u64) -> String {
+    format!("On the source, update the option file and run: SET GLOBAL {name} = {value};")
+}

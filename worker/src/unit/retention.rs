@@ -1,0 +1,166 @@
+//! Keeps the binlog retention forecast in a subtask's status up to date, whether the subtask runs or is paused.
+//!
+//! It never affects replication, and keeps no connection open. While the source does not answer, the forecast counts down
+//! from the last answer.
+
+use std::{convert::Infallible, time::Duration};
+
+use dm_config::SubtaskConfig;
+use dm_insight::retention::{Activity, Forecast, Listing, Risk, Settings, Tracker};
+use dm_model::{BinlogPosition, ClusterId, GtidSet, Location, Stage, error::Retry};
+use dm_mysql::{Connector, Error, Purpose, facts, schema, source::retention};
+use tokio::{
+    sync::watch,
+    task::spawn_blocking,
+    time::{Instant, sleep, timeout},
+};
+use tracing::{debug, warn};
+
+use super::{config::ResolvedSubtask, source::log};
+use crate::{
+    assignment::{Assignment, PasswordKey},
+    status::{DetachedState, StatusCell, StatusView},
+};
+
+const TICK: Duration = Duration::from_secs(1);
+const MIN_PERIOD: Duration = Duration::from_secs(5);
+/// `SHOW BINARY LOGS` opens every file, so a source with many files is asked less often.
+const PERIOD_PER_FILE: Duration = Duration::from_millis(250);
+const MAX_PERIOD: Duration = Duration::from_secs(60);
+const ANSWER_LIMIT: Duration = Duration::from_secs(20);
+
+/// Runs until it is dropped, and starts over when the source's configuration changes.
+pub async fn follow(
+    mut desired: watch::Receiver<Assignment>,
+    cluster: ClusterId,
+    key: PasswordKey,
+    cell: StatusCell,
+) -> Infallible {
+    loop {
+        sleep(TICK).await;
+        let (assignment, key) = (desired.borrow().clone(), key.clone());
+        let source_yaml = assignment.source_yaml.clone();
+        let resolved = spawn_blocking(move || ResolvedSubtask::of(&assignment, &key).ok().map(|it| it.config)).await;
+        let watched = async {
+            match resolved.ok().flatten().filter(|config| config.mode.has_sync()) {
+                Some(config) => Watcher { config, cluster: cluster.clone(), known: None }.run(&cell).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            never = watched => match never {},
+            _ = desired.wait_for(|it| it.source_yaml != source_yaml) => {}
+        }
+    }
+}
+
+struct Watcher {
+    config: SubtaskConfig,
+    cluster: ClusterId,
+    known: Option<Binlogs>,
+}
+
+/// What the source has answered.
+struct Binlogs {
+    tracker: Tracker,
+    /// The time of the last answer, by our clock and by the source's.
+    listed_at: (Instant, u64),
+    /// Read only if the subtask resumes by GTID.
+    purged: Option<GtidSet>,
+}
+
+impl Watcher {
+    async fn run(mut self, cell: &StatusCell) -> Infallible {
+        let (mut due, mut is_denied) = (Instant::now(), false);
+        loop {
+            let view = cell.read();
+            // Repeated logins with a wrong password may lock the account.
+            let may_ask = Instant::now() >= due && (!is_denied || view.stage == Stage::Running);
+            if let Some(needed) = view.oldest_needed_binlog().filter(|_| may_ask && relayed(&view).is_none()) {
+                let answer = timeout(ANSWER_LIMIT, self.poll(needed)).await;
+                let answer = answer.unwrap_or(Err(Error::Timeout { seconds: ANSWER_LIMIT.as_secs() }));
+                is_denied = matches!(&answer, Err(error @ Error::Connect { .. }) if error.retry() == Retry::Never);
+                let answer = answer.inspect_err(|error| debug!(%error, "cannot read the binlog retention"));
+                due = Instant::now() + answer.unwrap_or(MIN_PERIOD);
+            }
+            self.show(cell);
+            sleep(TICK).await;
+        }
+    }
+
+    /// Returns the time until the next poll.
+    async fn poll(&mut self, needed: &Location) -> dm_mysql::Result<Duration> {
+        let source = Connector::new(&self.config.from, Purpose::Check);
+        let mut conn = source.connect().await?;
+        let facts = facts(&mut conn).await?;
+        let settings = Settings::parse(facts.flavor, &retention::settings(&mut conn).await?);
+        let at = retention::now(&mut conn).await?;
+        let files = schema::binary_logs(&mut conn).await?;
+        let purged = match files.first().filter(|_| self.config.enable_gtid && facts.has_gtid()) {
+            Some(oldest) => retention::purged_gtids(&mut conn, facts.flavor, &oldest.name).await?,
+            None => None,
+        };
+        let _closed = conn.disconnect().await;
+
+        let period = (PERIOD_PER_FILE * u32::try_from(files.len()).unwrap_or(u32::MAX)).clamp(MIN_PERIOD, MAX_PERIOD);
+        let files = files.into_iter().map(|file| BinlogPosition::new(file.name, file.n_bytes)).collect();
+        let listing = Listing { server: facts.server_uuid, at, settings, files };
+        let tracker = match self.known.take() {
+            Some(Binlogs { mut tracker, .. }) => {
+                tracker.observe(listing);
+                tracker
+            }
+            None => Tracker::new(listing),
+        };
+        let known = self.known.insert(Binlogs { tracker, listed_at: (Instant::now(), at), purged });
+        let name = format!("{}/retention", self.cluster);
+        let server_id = log::server_id(self.config.server_id, &name, &self.config.id, facts.server_id);
+        for file in known.tracker.undated(known.resume_position(needed)) {
+            if let Some(at) = retention::created_at(&source, server_id, &file).await? {
+                known.tracker.set_created(file, at);
+            }
+        }
+        Ok(period)
+    }
+
+    /// The previous forecast stays until the age of a new file is known.
+    fn show(&self, cell: &StatusCell) {
+        let view = cell.read();
+        let Some(forecast) = relayed(&view).or_else(|| self.known.as_ref()?.forecast(&view)) else {
+            return cell.update(|view| drop(view.binlog_retention.take_if(|it| it.risk == Risk::Relayed)));
+        };
+        if forecast.risk.needs_action() && view.binlog_retention.is_none_or(|shown| shown.risk != forecast.risk) {
+            warn!(detail = forecast.summary, advice = forecast.advice, "the binlog retention is too short");
+        }
+        cell.update(|view| view.binlog_retention = Some(forecast));
+    }
+}
+
+impl Binlogs {
+    /// With GTIDs, a purged file is no loss if the subtask has all its transactions.
+    fn resume_position<'a>(&'a self, needed: &'a Location) -> &'a BinlogPosition {
+        let has_all =
+            needed.gtid.as_ref().zip(self.purged.as_ref()).is_some_and(|(read, purged)| read.contains_set(purged));
+        self.tracker.oldest_if_purged(&needed.position).filter(|_| has_all).unwrap_or(&needed.position)
+    }
+
+    fn forecast(&self, view: &StatusView) -> Option<Forecast> {
+        let now = self.listed_at.1.saturating_add(self.listed_at.0.elapsed().as_secs());
+        self.tracker.forecast(self.resume_position(view.oldest_needed_binlog()?), activity(view), now)
+    }
+}
+
+fn relayed(view: &StatusView) -> Option<Forecast> {
+    let needed = &view.oldest_needed_binlog()?.position;
+    (view.relay_start.as_ref()? <= needed).then(|| Forecast::relayed(&needed.file))
+}
+
+fn activity(view: &StatusView) -> Activity {
+    let waits = [DetachedState::Suspended, DetachedState::WaitingForLock];
+    if view.stage != Stage::Running || waits.into_iter().any(|state| view.detached(state).next().is_some()) {
+        return Activity::Paused;
+    }
+    view.load().map_or(Activity::Replicating, |load| Activity::Copying {
+        remaining: load.eta_seconds.map(Duration::from_secs),
+    })
+}
