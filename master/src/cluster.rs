@@ -77,13 +77,13 @@ impl Cluster {
     /// Proposes only under the leadership of `token`. A command that some master may not know is refused before it
     /// reaches the log.
     pub async fn propose_as(&self, token: LeaderToken, command: Command) -> Result<AppliedCommand, Error> {
-        cluster_version::require(&self.local(), command.since())?;
+        cluster_version::require_settled(self, command.since()).await?;
         self.finish(self.node.propose_as(token, Entry::new(clock::wall(), command)).await)
     }
 
     /// A request of a client, which the state carries out once even if it is repeated.
     pub async fn propose_for(&self, client: Option<(String, u64)>, command: Command) -> Result<AppliedCommand, Error> {
-        cluster_version::require(&self.local(), command.since())?;
+        cluster_version::require_settled(self, command.since()).await?;
         let client = client.map(|(id, seq)| ClientSeq { client: ClientId(id), seq });
         self.finish(self.node.propose(Entry { time: clock::wall(), client, command }).await)
     }

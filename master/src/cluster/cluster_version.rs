@@ -4,13 +4,37 @@
 //! Each master registers the version that its program knows. The leader raises the cluster's version to the lowest of
 //! them. It never goes down.
 
-use dm_model::MasterName;
-use dm_state::{Rejection, State};
+use std::time::Duration;
 
+use dm_model::MasterName;
+use dm_runtime::clock;
+use dm_state::{Rejection, State};
+use tokio::time::sleep;
+
+use super::Cluster;
 use crate::error::Error;
 
 /// The version of a cluster whose masters have not all registered yet.
 const FIRST: u32 = 1;
+
+/// How long the founders of a new cluster get to register their versions, in milliseconds.
+const REGISTRATION_MS: u64 = 5_000;
+const POLL_MS: u64 = 20;
+
+/// As [`require`], but a command to a cluster that was just founded waits until the leader has raised the version.
+pub(crate) async fn require_settled(cluster: &Cluster, needed: u32) -> Result<(), Error> {
+    for _ in 0..REGISTRATION_MS / POLL_MS {
+        let state = cluster.local();
+        let is_new = state.cluster_id().is_some()
+            && clock::wall().0.abs_diff(state.cluster().bootstrapped_at.0) < REGISTRATION_MS;
+        let has_older_master = state.masters().any(|master| (FIRST..needed).contains(&master.knows_version));
+        if require(&state, needed).is_ok() || !is_new || has_older_master {
+            break;
+        }
+        sleep(Duration::from_millis(POLL_MS)).await;
+    }
+    require(&cluster.local(), needed)
+}
 
 /// Refuses a command that some master may not know.
 pub fn require(state: &State, needed: u32) -> Result<(), Error> {

@@ -159,7 +159,7 @@ async fn replicate_or_defer(context: &Context, record: Record) {
 
 async fn replicate(context: &Context, record: Record) -> Result<(), Error> {
     let command = Command::PutAuditRecord(PutAuditRecord { record: record.clone() });
-    cluster_version::require(&context.cluster.local(), command.since())?;
+    cluster_version::require_settled(&context.cluster, command.since()).await?;
     match forward::route(context, false).await? {
         RequestRoute::Here(leading) => leading.propose(command).await.map(drop),
         RequestRoute::There(leader) => {
