@@ -119,7 +119,7 @@ async fn all_damage_is_reported_in_mariadb() -> Result<()> {
 }
 
 #[tokio::test]
-async fn all_damage_is_reported_in_mysql() -> Result<()> {
+async fn all_damage_is_reported_in_mysql_9() -> Result<()> {
     all_damage_is_reported(Version::MYSQL_9_7, Version::MYSQL_9_7, &[GEOMETRY, VECTOR]).await
 }
 

@@ -92,7 +92,7 @@ async fn all_types_are_repaired_in_mariadb() -> Result<()> {
 }
 
 #[tokio::test]
-async fn all_types_are_repaired_in_mysql() -> Result<()> {
+async fn all_types_are_repaired_in_mysql_9() -> Result<()> {
     all_types_are_repaired([Version::MYSQL_9_7; 2], &[GEOMETRY, VECTOR]).await
 }
 
