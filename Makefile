@@ -140,6 +140,11 @@ bench: setup
 	CARGO_TARGET_DIR=$(CACHE)/target-release cargo build --locked --release -p dm-master -p dm-worker -p dmctl -p dm-bench
 	@$(CACHE)/target-release/release/dm-bench $(filter-out mariadb,$(TARGET)) $(BENCH_ARGS)
 
+# Draws the production profile's results of the last `make bench`, for the README and the manual.
+.PHONY: bench-chart
+bench-chart:
+	$(MAKE) bench BENCH_ARGS='chart docs/images/bench.svg'
+
 # The same migration by our programs and by the original DM, whose programs are in the folder REAL_DM. TIDB_SERVER or TIDB_ADDR names
 # the target. See docs/operations/bench.md.
 .PHONY: bench-dm

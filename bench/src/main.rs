@@ -2,14 +2,14 @@
 
 use std::{path::PathBuf, process::ExitCode};
 
-use clap::{Parser, Subcommand};
+use clap::{Parser, Subcommand, ValueEnum};
 use dm_bench::ratios::{self, Options, Part, subtask};
 
 /// Measures our code beside what it replaces, contenders in turns, and prints goals, medians, spreads and where the time went.
 #[derive(Debug, Parser)]
 #[command(name = "dm-bench")]
 struct Flags {
-    /// smaller data and fewer rounds: about four minutes
+    /// smaller data and fewer rounds
     #[arg(long)]
     quick: bool,
     /// only these parts
@@ -48,6 +48,8 @@ enum Inner {
     Tidb(dm_bench::tidb::Options),
     /// Migrates from MySQL into TiDB, beside the original DM (REAL_DM).
     Original(dm_bench::tidb::original::Options),
+    /// Draws the latest results of the production profile into an SVG file.
+    Chart { file: PathBuf },
     /// Runs one subtask without masters, for the measurements.
     #[command(hide = true)]
     Subtask { file: PathBuf },
@@ -65,6 +67,7 @@ fn main() -> ExitCode {
     let ended = runtime.block_on(async {
         match flags.inner {
             Some(Inner::Subtask { file }) => subtask::run(&file).await,
+            Some(Inner::Chart { file }) => Ok(std::fs::write(file, ratios::production::chart::draw()?)?),
             Some(Inner::Tidb(options)) => Box::pin(dm_bench::tidb::run(&options, &mut std::io::stdout())).await,
             Some(Inner::Original(options)) => {
                 Box::pin(dm_bench::tidb::original::run(&options, &mut std::io::stdout())).await
@@ -72,7 +75,7 @@ fn main() -> ExitCode {
             None => {
                 let options = Options {
                     quick: flags.quick,
-                    parts: if flags.only.is_empty() { Part::ALL.to_vec() } else { flags.only },
+                    parts: if flags.only.is_empty() { Part::value_variants().to_vec() } else { flags.only },
                     n_rounds: flags.rounds,
                     target_binlog: flags.target_binlog,
                     worker_count: flags.worker_count,

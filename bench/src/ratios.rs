@@ -11,6 +11,7 @@ pub mod decode_file;
 pub mod machine;
 pub mod measurements;
 pub mod process;
+pub mod production;
 pub mod snapshot;
 pub mod statements;
 pub mod subtask;
@@ -25,11 +26,25 @@ use std::{
 use anyhow::Result;
 use clap::ValueEnum;
 
-use self::{data::Data, measurements::Verdicts};
+use self::{
+    data::Data,
+    measurements::Verdicts,
+    production::{Case, Distance},
+};
 
 /// What can be measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Part {
+    /// Production profile: the full copy.
+    Copy,
+    /// The same with 30 ms to the target.
+    CopyFar,
+    /// Production profile: catching up with a backlog.
+    Replication,
+    /// The same with 30 ms to the target.
+    ReplicationFar,
+    /// Production profile: the lag at half load.
+    Lag,
     /// Catching up on four tables, target at `innodb_flush_log_at_trx_commit=1`.
     Sync1,
     /// The same at 2.
@@ -48,20 +63,6 @@ pub enum Part {
     Statements,
     /// The cost of validation, and the downtime of a cutover.
     Validation,
-}
-
-impl Part {
-    pub const ALL: [Self; 9] = [
-        Self::Sync1,
-        Self::Sync2,
-        Self::Hot1,
-        Self::Hot2,
-        Self::Cascades,
-        Self::Snapshot,
-        Self::Decode,
-        Self::Statements,
-        Self::Validation,
-    ];
 }
 
 /// What can be chosen.
@@ -129,6 +130,15 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
     }
     for part in &options.parts {
         match part {
+            Part::Copy => production::run(Case::Copy(Distance::Near), options, out, &mut verdicts).await?,
+            Part::CopyFar => production::run(Case::Copy(Distance::Far), options, out, &mut verdicts).await?,
+            Part::Replication => {
+                production::run(Case::Replication(Distance::Near), options, out, &mut verdicts).await?
+            }
+            Part::ReplicationFar => {
+                production::run(Case::Replication(Distance::Far), options, out, &mut verdicts).await?
+            }
+            Part::Lag => production::run(Case::Lag, options, out, &mut verdicts).await?,
             Part::Sync1 => sync::run(options, &data, sync::Load::Four, 1, out, &mut verdicts).await?,
             Part::Sync2 => sync::run(options, &data, sync::Load::Four, 2, out, &mut verdicts).await?,
             Part::Hot1 => sync::run(options, &data, sync::Load::Hot, 1, out, &mut verdicts).await?,

@@ -4,6 +4,7 @@
 //! `flush=2`, which loses nothing on SIGKILL (only on a power failure). Missing programs are downloaded once
 //! (`tests/servers/get.sh` prints what and why to stderr). Errors contain the server's own log.
 
+pub mod delay_proxy;
 pub mod lossy_proxy;
 pub mod options;
 pub mod process;

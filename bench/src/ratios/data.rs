@@ -38,10 +38,7 @@ impl Data {
     /// # Errors
     /// See the module.
     pub async fn open(quick: bool, parts: &[Part], out: &mut dyn Write) -> Result<Self> {
-        let cache = std::env::var_os("DM_CACHE").map(PathBuf::from);
-        let home = || std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".cache/dm"));
-        let folder = cache.or_else(home).context("find the cache folder: set DM_CACHE or HOME")?.join("bench-1");
-        let data = Self { folder, quick };
+        let data = Self { folder: cache()?, quick };
         let has = |wanted: &[Part]| parts.iter().any(|part| wanted.contains(part));
         if has(&[Part::Sync1, Part::Sync2, Part::Hot1, Part::Hot2, Part::Snapshot]) {
             want_programs(&[("sysbench", "sysbench"), ("mydumper", "mydumper")])?;
@@ -120,6 +117,13 @@ impl Data {
         sysbench(&server, &[&tables, &threads, &events, "--time=0", "--rand-seed=7", "run"])?;
         Ok(server)
     }
+}
+
+/// The folder that keeps generated data between runs.
+pub(super) fn cache() -> Result<PathBuf> {
+    let cache = std::env::var_os("DM_CACHE").map(PathBuf::from);
+    let home = || std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".cache/dm"));
+    Ok(cache.or_else(home).context("find the cache folder: set DM_CACHE or HOME")?.join("bench-1"))
 }
 
 /// A server as all of them are here: everything fits into memory, and the redo log does not make it wait.

@@ -28,18 +28,32 @@ impl Subtask {
     /// # Errors
     /// The process cannot be started.
     pub fn start(source: &Server, target: &Server, mode: &str, instance: &str, sections: &str) -> Result<Self> {
+        Self::start_program(&std::env::current_exe()?, (source.port(), target.port()), mode, instance, sections)
+    }
+
+    /// As [`Self::start`], with any version of `dm-bench` and the ports of source and target.
+    ///
+    /// # Errors
+    /// The process cannot be started.
+    pub fn start_program(
+        program: &Path,
+        (source, target): (u16, u16),
+        mode: &str,
+        instance: &str,
+        sections: &str,
+    ) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("dm-bench-").tempdir().context("make a folder")?;
-        let head = config_text::task_head("bench", mode, &config_text::database(target.port()));
+        let head = config_text::task_head("bench", mode, &config_text::database(target));
         let task = format!(
             "{head}block-allow-list: {{only: {{do-dbs: [{SCHEMA}]}}}}\n\
              mysql-instances:\n  - {{source-id: one, block-allow-list: only, validator-config-name: v{instance}}}\n\
              validators: {{v: {{mode: none}}}}\n{sections}",
         );
-        let from = config_text::source("one", &config_text::database(source.port()), false);
+        let from = config_text::source("one", &config_text::database(source), false);
         fs::write(folder.path().join("task.yaml"), task).context("write the task")?;
         fs::write(folder.path().join("source.yaml"), from).context("write the source")?;
         let log = fs::File::create(folder.path().join("log")).context("make a log file")?;
-        let child = Command::new(std::env::current_exe().context("find own program")?)
+        let child = Command::new(program)
             .arg("subtask")
             .arg(folder.path())
             .stdin(Stdio::null())

@@ -1,0 +1,43 @@
+//! The production profile: MySQL 8.4 on both sides, with durable commits, a binlog, three secondary indexes on each
+//! table, and at least four times as much data as the buffer pool holds.
+//!
+//! Every run gets a new target from the same files, and its tables are compared with the source's afterwards.
+//! Two environment variables add contenders: `SPIRIT` names block/spirit's program, and `BASELINE` the `dm-bench` of
+//! an earlier version.
+
+pub mod chart;
+mod contest;
+mod copy;
+mod lag;
+mod replication;
+mod servers;
+mod spirit;
+
+use std::io::Write;
+
+use anyhow::Result;
+
+pub use self::contest::Distance;
+use self::{contest::Contest, servers::Servers};
+use super::{Options, measurements::Verdicts};
+
+#[derive(Debug, Clone, Copy)]
+pub enum Case {
+    Copy(Distance),
+    Replication(Distance),
+    Lag,
+}
+
+/// Runs one case, and stores its results for [`chart`].
+///
+/// # Errors
+/// A server or a contender fails, or a target ends with other rows or indexes than the source.
+pub async fn run(case: Case, options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
+    let servers = Box::pin(Servers::start(options.quick, out)).await?;
+    let mut contest = Contest { servers: &servers, options, out, verdicts };
+    match case {
+        Case::Copy(distance) => Box::pin(copy::run(&mut contest, distance)).await,
+        Case::Replication(distance) => Box::pin(replication::run(&mut contest, distance)).await,
+        Case::Lag => Box::pin(lag::run(&mut contest)).await,
+    }
+}

@@ -1,0 +1,77 @@
+//! The lag from a commit in the source to its commit in the target, under half of the maximum load.
+//!
+//! The maximum is the lower of two rates: replication's with a backlog, and sysbench's while replication shares the
+//! machine with it. Heartbeats are written at a fixed pace, so a stall counts for as long as it lasts.
+
+use std::{env, time::Duration};
+
+use anyhow::{Result, ensure};
+use dm_tests::Server;
+use mysql_async::prelude::Queryable;
+use tokio::time::{Instant, interval, sleep};
+
+use super::{
+    contest::{Contest, LIMIT, Stopwatch},
+    replication::{caught_up, start_worker},
+};
+use crate::ratios::{
+    data::SCHEMA,
+    measurements::{Goal, Series},
+};
+
+const SECONDS: usize = 8;
+const PACE: Duration = Duration::from_millis(20);
+const N_HEARTBEATS: usize = SECONDS * 50;
+
+pub(super) async fn run(contest: &mut Contest<'_>) -> Result<()> {
+    let (source, size) = (&contest.servers.source, contest.servers.size);
+    let target = contest.servers.target_before_backlog().await?;
+    let stopwatch = Stopwatch::start(&target)?;
+    let _subtask = start_worker(&env::current_exe()?, source, target.port())?;
+    let with_backlog = size.n_transactions as f64 / caught_up(&target, &stopwatch, None).await?.seconds;
+    let live = size.write(source, &format!("--time={SECONDS}")).await? / SECONDS as f64;
+    let rate = with_backlog.min(live) / 2.0;
+    writeln!(
+        contest.out,
+        "Lag at {rate:.0} transactions/s (maximum: {live:.0} live, {with_backlog:.0} with a backlog)"
+    )?;
+    caught_up(&target, &stopwatch, None).await?;
+    let (flags, mut p99) = (format!("--time={SECONDS} --rate={rate:.0}"), Series::default());
+    for round in 1..=contest.n_rounds() {
+        let first = round * N_HEARTBEATS;
+        let (_, sent, seen) = tokio::try_join!(size.write(source, &flags), send(source, first), watch(&target, first))?;
+        let mut lags: Vec<Duration> = seen.into_iter().zip(sent).map(|(seen, sent)| seen - sent).collect();
+        lags.sort_unstable();
+        let [median, tail, max] = [50, 99, 100].map(|percent| lags[N_HEARTBEATS * percent / 100 - 1]);
+        writeln!(contest.out, "  round {round} median {median:.0?}, p99 {tail:.0?}, maximum {max:.0?}")?;
+        p99.push(1e3 * tail.as_secs_f64());
+    }
+    contest.verdicts.add("Lag at half load: p99", Goal::AtMost(100.0), " ms", p99);
+    caught_up(&target, &stopwatch, None).await?;
+    contest.servers.verify(&target).await
+}
+
+/// When each heartbeat was committed. Their ids begin with `first`.
+async fn send(source: &Server, first: usize) -> Result<Vec<Instant>> {
+    let (mut session, mut pace, mut times) = (source.session().await?, interval(PACE), Vec::new());
+    for id in first..first + N_HEARTBEATS {
+        pace.tick().await;
+        session.query_drop(format!("INSERT INTO {SCHEMA}.heartbeat VALUES ({id})")).await?;
+        times.push(Instant::now());
+    }
+    Ok(times)
+}
+
+/// When each heartbeat became visible, together with all before it.
+async fn watch(target: &Server, first: usize) -> Result<Vec<Instant>> {
+    let (mut session, began, mut times) = (target.session().await?, Instant::now(), Vec::new());
+    while times.len() < N_HEARTBEATS {
+        ensure!(began.elapsed() < LIMIT, "heartbeats do not arrive");
+        let next = first + times.len();
+        let ids: Vec<usize> =
+            session.query(format!("SELECT id FROM {SCHEMA}.heartbeat WHERE id >= {next} ORDER BY id")).await?;
+        times.extend(ids.into_iter().zip(next..).take_while(|(id, expected)| id == expected).map(|_| Instant::now()));
+        sleep(Duration::from_millis(2)).await;
+    }
+    Ok(times)
+}

@@ -1,0 +1,120 @@
+//! Catching up with a backlog, timed from the start of the program to the last row change in the target.
+
+use std::{
+    env,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, ensure};
+use dm_tests::Server;
+use mysql_async::prelude::Queryable;
+use tokio::time::sleep;
+
+use super::{
+    contest::{self, BASELINE, Contest, Cost, Distance, Entry, LIMIT, OURS, POLL, Stopwatch},
+    servers::Servers,
+    spirit::Spirit,
+};
+use crate::ratios::{
+    data::{ROWS_PER_TRANSACTION, SCHEMA},
+    measurements::Goal,
+    subtask::Subtask,
+};
+
+/// Fewer row changes than this are checkpoints and statistics.
+const N_NOISE_ROWS: u64 = 50;
+const QUIET_SECONDS: f64 = 1.5;
+
+enum Contender {
+    Worker(PathBuf),
+    /// With this `replica_parallel_workers`.
+    Replica(u32),
+    Spirit,
+}
+
+pub(super) async fn run(contest: &mut Contest<'_>, distance: Distance) -> Result<()> {
+    let servers = contest.servers;
+    let mut entries = vec![Entry(Contender::Worker(env::current_exe()?), OURS.into(), Goal::None)];
+    if !contest.options.ours_only {
+        let n_workers = best_replica(contest).await?;
+        let goal = if distance == Distance::Near { Goal::AtLeast(2.5) } else { Goal::None };
+        entries.push(Entry(Contender::Replica(n_workers), format!("MySQL replica, {n_workers} workers"), goal));
+    }
+    entries.extend(Spirit::is_available().then(|| Entry(Contender::Spirit, "spirit".into(), Goal::AtLeast(1.0))));
+    entries.extend(contest::baseline().map(|it| Entry(Contender::Worker(it), BASELINE.into(), Goal::None)));
+    let (title, n_rows) = (distance.title("Replication"), servers.size.n_transactions * ROWS_PER_TRANSACTION);
+    contest.hold(&title, n_rows as f64, entries, async |it| catch_up(servers, it, distance).await).await
+}
+
+async fn best_replica(contest: &mut Contest<'_>) -> Result<u32> {
+    if let Some(text) = &contest.options.replica {
+        return text.split(':').next().unwrap_or_default().parse().context("read --replica");
+    }
+    let mut best = (f64::MAX, 0);
+    for n_workers in [4, 16, 64] {
+        let (cost, _) = Box::pin(catch_up(contest.servers, &Contender::Replica(n_workers), Distance::Near)).await?;
+        writeln!(contest.out, "trial: a replica with {n_workers} workers takes {:.2} s", cost.seconds)?;
+        if cost.seconds < best.0 {
+            best = (cost.seconds, n_workers);
+        }
+    }
+    Ok(best.1)
+}
+
+async fn catch_up(servers: &Servers, contender: &Contender, distance: Distance) -> Result<(Cost, Server)> {
+    let (source, target) = (&servers.source, servers.target_before_backlog().await?);
+    // A replica runs in the target, so the distance lies between it and the source.
+    let (port, _proxy) =
+        distance.link(if matches!(contender, Contender::Replica(_)) { source } else { &target }).await?;
+    let stopwatch = Stopwatch::start(&target)?;
+    let cost = match contender {
+        Contender::Worker(program) => {
+            let subtask = start_worker(program, source, port)?;
+            caught_up(&target, &stopwatch, Some(subtask.pid())).await?
+        }
+        Contender::Replica(n_workers) => {
+            let settings = format!("SET GLOBAL replica_parallel_workers = {n_workers}");
+            let follow = format!(
+                "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = {port}, SOURCE_USER = 'root', \
+                 SOURCE_AUTO_POSITION = 1, REQUIRE_ROW_FORMAT = 1, GTID_ONLY = 1"
+            );
+            target
+                .execute(&[&settings, "SET GLOBAL replica_preserve_commit_order = OFF", &follow, "START REPLICA"])
+                .await?;
+            caught_up(&target, &stopwatch, None).await?
+        }
+        Contender::Spirit => {
+            let spirit = Spirit::start(source, port, distance)?;
+            let cost = caught_up(&target, &stopwatch, Some(spirit.pid())).await?;
+            spirit.kill().await?;
+            cost
+        }
+    };
+    Ok((cost, target))
+}
+
+pub(super) fn start_worker(program: &Path, source: &Server, target_port: u16) -> Result<Subtask> {
+    let meta = ", meta: {binlog-name: mysql-bin.000001, binlog-pos: 4}";
+    Subtask::start_program(program, (source.port(), target_port), "incremental", meta, "")
+}
+
+/// The cost up to the last row change. Contenders commit out of order, so the backlog's last row does not mark the end:
+/// InnoDB's row counters must stand still, too.
+pub(super) async fn caught_up(target: &Server, stopwatch: &Stopwatch, pid: Option<u32>) -> Result<Cost> {
+    const CHANGES: &str = "SELECT SUM(count) FROM information_schema.innodb_metrics \
+                           WHERE name IN ('dml_inserts', 'dml_updates', 'dml_deletes')";
+    let has_last_row = format!("SELECT COUNT(*) FROM {SCHEMA}.heartbeat");
+    let mut session = target.session().await?;
+    let (mut n_changes, mut last) = (0, stopwatch.read(pid)?);
+    loop {
+        sleep(2 * POLL).await;
+        let (n_now, now): (u64, _) = (session.query_first(CHANGES).await?.unwrap_or(0), stopwatch.read(pid)?);
+        let quiet_seconds = now.seconds - last.seconds;
+        if n_now >= n_changes + N_NOISE_ROWS {
+            (n_changes, last) = (n_now, now);
+        } else if quiet_seconds >= QUIET_SECONDS && session.query_first(&has_last_row).await? != Some(0) {
+            return Ok(last);
+        }
+        ensure!(quiet_seconds < 30.0 && last.seconds < LIMIT.as_secs_f64(), "the backlog is not being applied");
+    }
+}

@@ -1,0 +1,83 @@
+//! A TCP proxy that makes a server seem distant. It adds latency, and does not limit the bandwidth.
+
+use std::{io, net::Ipv4Addr, time::Duration};
+
+use anyhow::Result;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{
+        TcpListener, TcpStream,
+        tcp::{ReadHalf, WriteHalf},
+    },
+    sync::mpsc,
+    task::JoinHandle,
+    time::{Instant, sleep, sleep_until},
+};
+
+const READ_BYTES: usize = 64 * 1024;
+/// With [`READ_BYTES`], this is a TCP window of at most 16 MiB.
+const N_IN_FLIGHT: usize = 256;
+
+/// Accepts connections until it is dropped.
+#[derive(Debug)]
+pub struct DelayProxy {
+    port: u16,
+    listener: JoinHandle<()>,
+}
+
+impl DelayProxy {
+    /// # Errors
+    /// No loopback port is free.
+    pub async fn start(server_port: u16, round_trip: Duration) -> Result<Self> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        let port = listener.local_addr()?.port();
+        let listener = tokio::spawn(async move {
+            while let Ok((client, _)) = listener.accept().await {
+                tokio::spawn(serve(client, server_port, round_trip));
+            }
+        });
+        Ok(Self { port, listener })
+    }
+
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+}
+
+impl Drop for DelayProxy {
+    fn drop(&mut self) {
+        self.listener.abort();
+    }
+}
+
+async fn serve(mut client: TcpStream, server_port: u16, round_trip: Duration) -> io::Result<()> {
+    // TCP's handshake
+    sleep(round_trip).await;
+    let mut server = TcpStream::connect((Ipv4Addr::LOCALHOST, server_port)).await?;
+    client.set_nodelay(true)?;
+    server.set_nodelay(true)?;
+    let ((from_client, to_client), (from_server, to_server)) = (client.split(), server.split());
+    tokio::try_join!(forward(from_client, to_server, round_trip / 2), forward(from_server, to_client, round_trip / 2))?;
+    Ok(())
+}
+
+async fn forward(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, delay: Duration) -> io::Result<()> {
+    let (sender, mut in_flight) = mpsc::channel(N_IN_FLIGHT);
+    let read = async move {
+        let mut buffer = vec![0; READ_BYTES];
+        loop {
+            let n_bytes = from.read(&mut buffer).await?;
+            if n_bytes == 0 || sender.send((Instant::now() + delay, buffer[..n_bytes].to_vec())).await.is_err() {
+                return Ok(());
+            }
+        }
+    };
+    let write = async {
+        while let Some((arrival, bytes)) = in_flight.recv().await {
+            sleep_until(arrival).await;
+            to.write_all(&bytes).await?;
+        }
+        to.shutdown().await
+    };
+    tokio::try_join!(read, write).map(drop)
+}
