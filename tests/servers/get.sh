@@ -2,6 +2,7 @@
 # Gets a database server of a given version into CACHE/servers/VERSION and prints that folder:
 #
 #   get.sh mariadb-10.5 | mariadb-10.11 | mariadb-11.8 | mysql-5.7 | mysql-8.0 | mysql-8.4 | mysql-9.7
+#   get.sh seaweedfs      (the S3 server, as root/bin/weed)
 #
 # The folder has `server` and `binlog`, which run the server and the tool that prints binlogs, and `data`, an initialised data
 # folder to copy. Safe to run again and from several processes at once. Exits with 3 and a reason where this machine cannot have
@@ -161,12 +162,16 @@ unpacked_mysql() {
     initialised_mysql
 }
 
-conda_mysql() {
+from_conda() {
     conda=$(command -v micromamba || command -v mamba || command -v conda) ||
         cannot "comes from conda-forge, and this machine has neither micromamba nor conda"
     echo "$VERSION is not there yet: getting it from conda-forge into $FOLDER (about 100 MB to download)" >&2
     "$conda" create -y -p "$FOLDER/root" --override-channels -c conda-forge "$@" >"$FOLDER/conda.log" 2>&1 ||
         { tail -n 30 "$FOLDER/conda.log" >&2; cannot "conda-forge did not give it"; }
+}
+
+conda_mysql() {
+    from_conda "$@"
     wrapper server "\"\$HERE/root/bin/mysqld\" --no-defaults --basedir=\"\$HERE/root\""
     wrapper binlog "\"\$HERE/root/bin/mysqlbinlog\" --no-defaults"
     initialised_mysql
@@ -188,6 +193,7 @@ mysql-5.7) conda_mysql mysql=5.7.20 ;;
 mysql-8.0) conda_mysql mysql-server=8.0.33 mysql-client=8.0.33 ;;
 mysql-8.4) conda_mysql 'mysql-server=8.4' 'mysql-client=8.4' ;;
 mysql-9.7) unpacked_mysql sid ;;
+seaweedfs) from_conda seaweedfs=4.18 ;;
 *) cannot "is none of the versions at the top of $0" ;;
 esac
 touch "$FOLDER/complete"

@@ -13,6 +13,7 @@ pub mod secret;
 pub mod size;
 pub mod source;
 pub mod start_time;
+pub mod storage;
 pub mod subtask;
 pub mod task;
 pub mod timezone;

@@ -15,9 +15,9 @@ const HIDDEN: &str = "'******'";
 const KEYS: [&str; 3] = ["password", "ssl-key-bytes", "ssl-key-base64"];
 
 /// The text with every password and every private key of `from` and `target-database` replaced by `******`, also in
-/// comments. An empty password stays empty.
+/// comments, and without the credentials of S3 URLs. An empty password stays empty.
 pub fn secrets(text: &str) -> String {
-    let text = &comments::hide(text);
+    let text = &url_credentials(&comments::hide(text));
     let Some(secrets) = parse(text) else { return hide_lines(text) };
     let byte_ranges: Option<BTreeMap<usize, Range<usize>>> = secrets
         .iter()
@@ -30,6 +30,23 @@ pub fn secrets(text: &str) -> String {
     let words = secrets.iter().filter(|secret| secret.len() == 1).flatten();
     let lines = words.flat_map(|word| word.value.lines()).filter(|line| !line.is_empty());
     lines.fold(hide_lines(text), |text, line| text.replace(line, "******"))
+}
+
+/// The text with the values of the URL parameters `access-key`, `secret-access-key` and `session-token` replaced by
+/// `******`.
+pub fn url_credentials(text: &str) -> String {
+    let folded = text.to_ascii_lowercase().replace('_', "-");
+    let mut values: Vec<Range<usize>> = Vec::new();
+    for (at, _) in folded.match_indices('=') {
+        let is_credential = ["access-key", "session-token"].iter().any(|key| folded[..at].ends_with(key));
+        if is_credential && values.last().is_none_or(|last| last.end <= at) {
+            let value =
+                text[at + 1..].split(|c: char| c.is_whitespace() || "&\"'".contains(c)).next().unwrap_or_default();
+            // In a flow mapping, an unquoted URL is followed by punctuation.
+            values.push(at + 1..at + 1 + value.trim_end_matches([',', '}', ']']).len());
+        }
+    }
+    splice(text, values.into_iter().filter(|value| !value.is_empty()).map(|value| (value, "******")))
 }
 
 /// The text of a source or a task with another password, which must contain no quote. `None` when the password cannot be located.
@@ -146,6 +163,12 @@ fn hide_lines(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn credentials_in_urls_are_hidden_under_any_key() {
+        let text = "a: {dir: s3://b?access-key=K3Y&region=r&Secret_Access_Key=K3Y}\nb: 's3://b?session-token=K3Y'\n";
+        assert_eq!(secrets(&text.replace("K3Y", "a+/b==")), text.replace("K3Y", "******"));
+    }
 
     #[test]
     fn comments_order_and_quotes_stay() {

@@ -55,6 +55,7 @@ pub const LAWS: &[Law] = &[
     ),
     law("dm-preflight", Io, &["dm-model", "dm-config", "dm-migration", "dm-mysql"]),
     law("dm-runtime", Io, &["dm-model"]),
+    law("dm-storage", Io, &["dm-model", "dm-config"]),
     law("dm-state", Pure, &["dm-access", "dm-model", "dm-shard"]),
     law("dm-raft", Io, &["dm-access", "dm-model", "dm-state", "dm-proto", "dm-runtime"]),
     // It does no I/O, but encodes protobuf messages, which a pure crate may not.
@@ -131,6 +132,7 @@ pub const LAWS: &[Law] = &[
         "dm-worker",
         Io,
         &[
+            "dm-storage",
             "dm-model",
             "dm-rules",
             "dm-config",
@@ -196,6 +198,7 @@ pub const IMPURE: &[(&str, &str)] = &[
 pub const ONLY_IN: &[(&str, &[&str])] = &[
     ("openraft", &["dm-raft", "dm-sim"]),
     ("rocksdb", &["dm-raft"]),
+    ("object_store", &["dm-storage"]),
     ("mysql_async", &["dm-mysql", "dm-worker", "dm-tests", "dm-bench", "dm-demo", "dm-drill"]),
 ];
 

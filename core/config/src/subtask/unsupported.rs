@@ -4,18 +4,12 @@
 use super::SubtaskConfig;
 use crate::{
     Error,
-    task::{ImportMode, TaskMode, extra_args::ExtraArgs},
+    task::{ImportMode, extra_args::ExtraArgs},
 };
 
 pub(super) fn of(subtask: &SubtaskConfig) -> Vec<Error> {
     let mut refusals = Vec::new();
     let mut refuse = |key, what: String, workaround| refusals.push(Error::NotSupportedYet { key, what, workaround });
-    match subtask.mode {
-        TaskMode::All | TaskMode::Full | TaskMode::Incremental => {}
-        TaskMode::Dump | TaskMode::Load | TaskMode::LoadAndSync => {
-            refuse("task-mode", format!("`task-mode: {}`", subtask.mode), "use `all`, `full` or `incremental`")
-        }
-    }
     if subtask.mode.has_load() && subtask.load.import_mode != ImportMode::Logical {
         let what = format!("`import-mode: {}`", subtask.load.import_mode);
         refuse("import-mode", what, "use `import-mode: logical`");

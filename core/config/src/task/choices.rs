@@ -122,6 +122,16 @@ impl TaskMode {
         }
     }
 
+    /// Whether the rows come from the files in `dir` instead of the source.
+    pub fn reads_dump(self) -> bool {
+        self.has_load() && !self.has_dump()
+    }
+
+    /// Whether the task connects to a target. `dump` writes files instead.
+    pub fn has_target(self) -> bool {
+        self != Self::Dump
+    }
+
     pub fn has_sync(self) -> bool {
         match self {
             Self::All | Self::Incremental | Self::LoadAndSync => true,

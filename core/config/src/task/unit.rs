@@ -11,7 +11,7 @@ use super::{
     extra_args::ExtraArgs,
     raw,
 };
-use crate::{Error, duration::GoDuration, size};
+use crate::{Error, duration::GoDuration, size, storage::Address};
 
 /// How the full copy reads the source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +44,7 @@ impl DumpOptions {
 pub struct LoadOptions {
     /// Connections that write in parallel.
     pub pool_size: u32,
+    /// May contain credentials: show [`Self::address`] instead.
     pub dir: String,
     pub sorting_dir_physical: String,
     pub import_mode: ImportMode,
@@ -109,13 +110,21 @@ impl DumpOptions {
 }
 
 impl LoadOptions {
+    /// Where the dump is.
+    ///
+    /// # Errors
+    /// None for the options of a parsed task file.
+    pub fn address(&self) -> Result<Address, Error> {
+        Address::parse(&self.dir)
+    }
+
     /// `threads` is the instance's `loader-thread`.
     pub(crate) fn check(raw: raw::Load, threads: Option<u32>) -> Result<Self, Error> {
         let dir = non_empty(raw.dir).unwrap_or_else(|| "./dumped_data".to_owned());
-        check_dir(&dir)?;
+        let address = Address::parse(&dir)?;
         let mode = non_empty(raw.import_mode).unwrap_or_else(|| "logical".to_owned()).to_lowercase();
         let import_mode = match mode.as_str() {
-            "loader" if is_s3(&dir) => return Err(Error::LoadDirS3 { dir }),
+            "loader" if is_s3(&dir) => return Err(Error::LoadDirS3 { dir: address.to_string() }),
             "sql" | "loader" => ImportMode::Logical,
             other => ImportMode::parse(other).ok_or(Error::ImportMode { text: mode.clone() })?,
         };
@@ -220,18 +229,6 @@ impl ValidateOptions {
 /// True for `s3://…`.
 pub(crate) fn is_s3(dir: &str) -> bool {
     dir.get(..5).is_some_and(|scheme| scheme.eq_ignore_ascii_case("s3://"))
-}
-
-fn check_dir(dir: &str) -> Result<(), Error> {
-    let valid = match dir.split_once("://") {
-        None => true,
-        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("s3") => {
-            rest.split(['/', '?']).next().is_some_and(|bucket| !bucket.is_empty())
-        }
-        Some(("file" | "local", rest)) => !rest.is_empty(),
-        Some(_) => false,
-    };
-    if valid { Ok(()) } else { Err(Error::LoadDir { dir: dir.to_owned() }) }
 }
 
 fn duration(key: &'static str, text: Option<String>, default_s: u64) -> Result<Duration, Error> {

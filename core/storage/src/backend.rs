@@ -1,0 +1,45 @@
+//! The operations that a folder and a bucket both provide. Paths are checked, and relative to the address.
+
+use std::{ops::Range, time::SystemTime};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+
+use crate::error::Cause;
+
+/// The largest file or response that is read into memory at once.
+pub(crate) const MAX_BYTES: u64 = 512 << 20;
+
+/// A file in a listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Entry {
+    pub name: String,
+    pub size_bytes: u64,
+    pub modified: SystemTime,
+    /// `None` in a folder.
+    pub etag: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Depth {
+    Direct,
+    Recursive,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum IfExists {
+    Replace,
+    Fail,
+}
+
+#[async_trait]
+pub(crate) trait Backend: Send + Sync {
+    /// The names are relative to `prefix`.
+    async fn list(&self, prefix: &str, depth: Depth) -> Result<Vec<Entry>, Cause>;
+    async fn head(&self, path: &str) -> Result<Entry, Cause>;
+    async fn get(&self, path: &str) -> Result<Bytes, Cause>;
+    /// Fails if the file has changed since [`Self::head`] returned `entry`.
+    async fn get_range(&self, entry: &Entry, range: Range<u64>) -> Result<Bytes, Cause>;
+    async fn put(&self, path: &str, content: Bytes, if_exists: IfExists) -> Result<(), Cause>;
+    async fn delete(&self, path: &str) -> Result<(), Cause>;
+}
