@@ -21,7 +21,7 @@ use super::{
     job::{CutoverJob, JobSource, LeaderApi, PROGRESS_INTERVAL},
     lag,
     obstacle::{Failure, Obstacle},
-    watch::Watch,
+    watch::{Watch, open_transaction},
 };
 
 /// How long validators stay without a budget after the cutover has ended, and how often that is renewed.
@@ -83,7 +83,7 @@ impl Proof {
     pub(super) async fn wait(&self, job: &CutoverJob, watch: &Watch<'_>) -> Result<(), Failure> {
         let ends: Vec<_> = watch.ends().collect();
         for (validator, (source, end)) in self.0.iter().zip(ends) {
-            validator.wait(job, watch, source, end).await?;
+            validator.wait(job, source, end).await?;
         }
         Ok(())
     }
@@ -91,13 +91,7 @@ impl Proof {
 
 impl Validator {
     /// The timeout begins anew whenever a scan advances.
-    async fn wait(
-        &self,
-        job: &CutoverJob,
-        watch: &Watch<'_>,
-        source: &JobSource,
-        end: &Location,
-    ) -> Result<(), Failure> {
+    async fn wait(&self, job: &CutoverJob, source: &JobSource, end: &Location) -> Result<(), Failure> {
         let mut store = ValidationStore::connect(&source.config).await?;
         let (mut advanced_at, mut said_at, mut n_rows) = (Instant::now(), Instant::now(), 0);
         let patience = if job.may_compare() { job.timeout().max(URGENT_FOR) } else { Duration::ZERO };
@@ -126,7 +120,7 @@ impl Validator {
                     && n_pending == 0
                     && status.error.is_none()
                     && status.pending != ChangeCounts::default();
-                let open = if waits_for_rows { watch.open_transaction(source).await? } else { None };
+                let open = if waits_for_rows { open_transaction(source).await? } else { None };
                 let missing = status
                     .error
                     .map(|error| error.message)

@@ -4,11 +4,13 @@
 //! `dmctl cutover` uses this to verify that the application has stopped writing. A *look* samples each source's binlog
 //! end and open transactions; an `Obstacle` is a finding that keeps the application from moving to the target.
 
+use std::time::Duration;
+
 use dm_model::Location;
 use dm_mysql::{inspector::Inspector, replica_status::ReplicaLag};
 use dm_proto::pb;
 use dm_validation::cutover::writes::written;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::{
     job::{CutoverJob, JobSource},
@@ -66,14 +68,6 @@ impl<'a> Watch<'a> {
         Ok(obstacles)
     }
 
-    /// A transaction of `source` that has had uncommitted changes since the last look.
-    pub(super) async fn open_transaction(&self, source: &JobSource) -> Result<Option<Obstacle>, Error> {
-        let now = BinlogScan::read(&mut source.connect().await?).await?;
-        let last = self.job.sources.iter().zip(&self.last).find(|(it, _)| it.id() == source.id());
-        let connection = last.and_then(|(_, last)| now.open_since(last));
-        Ok(connection.map(|it| Obstacle::Uncommitted { id: source.id().clone(), whose: format!("connection {it}") }))
-    }
-
     /// Where each source's binlog ended at the last look.
     pub(super) fn ends(&self) -> impl Iterator<Item = (&JobSource, &Location)> {
         self.job.sources.iter().zip(self.last.iter().map(|look| &look.end))
@@ -105,6 +99,16 @@ impl<'a> Watch<'a> {
         }
         warnings
     }
+}
+
+/// A transaction of `source` that has uncommitted changes now, and still has them half a second later.
+pub(super) async fn open_transaction(source: &JobSource) -> Result<Option<Obstacle>, Error> {
+    let mut server = source.connect().await?;
+    let first = BinlogScan::read(&mut server).await?;
+    // InnoDB refreshes INNODB_TRX only after nobody has read it for 0.1 s.
+    sleep(Duration::from_millis(500)).await;
+    let connection = BinlogScan::read(&mut server).await?.open_since(&first);
+    Ok(connection.map(|it| Obstacle::Uncommitted { id: source.id().clone(), whose: format!("connection {it}") }))
 }
 
 /// The sources that are replicas and need an operator. Mere lag is normal while the application writes.
