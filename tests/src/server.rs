@@ -4,10 +4,12 @@
 //! `flush=2`, which loses nothing on SIGKILL (only on a power failure). Missing programs are downloaded once
 //! (`tests/servers/get.sh` prints what and why to stderr). Errors contain the server's own log.
 
+pub mod delay_proxy;
 pub mod lossy_proxy;
 pub mod options;
 pub mod process;
 pub mod replica;
+pub mod s3;
 pub mod source_proxy;
 pub mod stand_in;
 pub mod tidb;

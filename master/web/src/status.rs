@@ -25,6 +25,7 @@ pub(crate) enum State {
     NoWorker,
     Silent,
     Retrying,
+    BinlogAtRisk,
     Differences,
     TableStopped,
     ValidationFailing,
@@ -34,6 +35,7 @@ pub(crate) enum State {
     Stopped,
     Paused,
     Copying,
+    Indexing,
     Starting,
     CatchingUp,
     Replicating,
@@ -47,6 +49,7 @@ impl State {
             Self::NoWorker => (Tone::Bad, "No worker"),
             Self::Silent => (Tone::Warn, "Worker silent"),
             Self::Retrying => (Tone::Warn, "Retrying"),
+            Self::BinlogAtRisk => (Tone::Bad, "Binlog at risk"),
             Self::Differences => (Tone::Bad, "Differences"),
             Self::TableStopped => (Tone::Warn, "Table suspended"),
             Self::ValidationFailing => (Tone::Warn, "Validation failing"),
@@ -56,6 +59,7 @@ impl State {
             Self::Stopped => (Tone::Neutral, "Stopped"),
             Self::Paused => (Tone::Neutral, "Paused"),
             Self::Copying => (Tone::Busy, "Copying"),
+            Self::Indexing => (Tone::Busy, "Building indexes"),
             Self::Starting => (Tone::Busy, "Starting"),
             Self::CatchingUp => (Tone::Busy, "Catching up"),
             Self::Replicating => (Tone::Good, "Replicating"),
@@ -85,6 +89,10 @@ impl<'a> Subtask<'a> {
         if let Some(Status::Sync(sync)) = &self.status.status { Some(sync) } else { None }
     }
 
+    pub(crate) fn indexes(&self) -> Option<&'a pb::DeferredIndexes> {
+        self.load()?.indexes.as_ref()
+    }
+
     pub(crate) fn load(&self) -> Option<&'a pb::LoadStatus> {
         if let Some(Status::Load(load)) = &self.status.status { Some(load) } else { None }
     }
@@ -105,6 +113,10 @@ impl<'a> Subtask<'a> {
 
     pub(crate) fn validation_errors(&self) -> &'a [pb::ProcessError] {
         self.status.validation.as_ref().and_then(|it| it.result.as_ref()).map_or(&[], |result| &result.errors)
+    }
+
+    pub(crate) fn binlog_at_risk(&self) -> Option<&'a pb::BinlogRetention> {
+        self.status.binlog_retention.as_ref().filter(|it| !it.advice.is_empty())
     }
 
     /// The age of the statistics in seconds, if they are old.
@@ -134,6 +146,7 @@ impl<'a> Subtask<'a> {
             (has_leader && self.has_worker && self.staleness().is_some(), State::Silent),
             (has_failed, State::Retrying),
             (self.status.stage() == Stage::Stopped, State::Stopped),
+            (self.binlog_at_risk().is_some(), State::BinlogAtRisk),
             (self.is_paused(), State::Paused),
             (differs, State::Differences),
             (has_table(DetachedState::Suspended) || has_table(DetachedState::NeedsCopy), State::TableStopped),
@@ -141,6 +154,7 @@ impl<'a> Subtask<'a> {
             (has_table(DetachedState::WaitingForLock), State::ShardDdl),
             (!has_leader && matches!(self.status.status, Some(Status::Msg(_))), State::Unknown),
             (self.status.explanation.as_ref().is_some_and(|it| !it.actor.is_empty()), State::Slow),
+            (self.indexes().is_some_and(|it| it.is_current_stage), State::Indexing),
             (self.load().is_some(), State::Copying),
             (self.sync().is_none(), State::Starting),
             (!self.is_caught_up(), State::CatchingUp),
@@ -156,6 +170,11 @@ pub(crate) struct Task<'a> {
 }
 
 impl<'a> Task<'a> {
+    /// Paused by an operator, whether or not its binlog is at risk.
+    pub(crate) fn is_paused(&self) -> bool {
+        matches!(self.state(), State::Paused | State::BinlogAtRisk) && self.subtasks.iter().any(Subtask::is_paused)
+    }
+
     /// The tasks that need attention come first. The others are in the order of their names, which is stable.
     pub(crate) fn all(frame: &Frame, response: &'a pb::QueryStatusListResponse) -> Vec<Self> {
         let mut by_name = BTreeMap::<&str, Vec<Subtask>>::new();
