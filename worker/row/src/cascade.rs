@@ -71,6 +71,11 @@ impl Cascades {
         self.0.get(parent).map_or(&[], Vec::as_slice)
     }
 
+    /// The foreign keys from `child` to `parent`, to update what they derive from the child's definition.
+    pub fn links_mut(&mut self, parent: &TableName, child: &TableName) -> Vec<&mut Link> {
+        self.0.get_mut(parent).into_iter().flatten().filter(|link| link.child == *child).map(Arc::make_mut).collect()
+    }
+
     /// The columns of `parent` that cascading foreign keys reference.
     pub fn referred(&self, parent: &TableName) -> BTreeSet<&str> {
         self.links(parent).iter().flat_map(|link| &link.key.parent_columns).map(String::as_str).collect()

@@ -1,6 +1,8 @@
 //! Finds the tables that a DDL changes, and the names that it frees. It works on pieces, the single operations that a
 //! statement is split into: `DROP TABLE a, b` has two pieces, and each frees one name.
 
+use std::collections::BTreeMap;
+
 use dm_ddl::{Piece, StatementKind, statement::TableRole};
 use dm_model::TableName;
 
@@ -11,6 +13,14 @@ pub fn changed_tables(piece: &Piece) -> Vec<TableName> {
         TableRole::LikeSource | TableRole::ForeignKeyParent => false,
     };
     piece.tables().filter(|(role, _)| is_changed(*role)).map(|(_, table)| table).collect()
+}
+
+/// The entries of one database, found without visiting the others.
+pub fn in_schema<'a, T>(
+    tables: &'a BTreeMap<TableName, T>,
+    schema: &'a str,
+) -> impl Iterator<Item = (&'a TableName, &'a T)> {
+    tables.range(TableName::new(schema, "")..).take_while(move |(table, _)| table.schema == schema)
 }
 
 /// The names that no table has after a DDL.
@@ -30,6 +40,16 @@ impl FreedNames {
             piece.kind() == StatementKind::DropTable || piece.renamed_to().is_some_and(|to| to != *table)
         };
         piece.target().filter(is_freed).map_or(Self::None, Self::Table)
+    }
+
+    /// The keys of `tables` that are freed, found without visiting the others.
+    pub fn among<'a, T>(&'a self, tables: &'a BTreeMap<TableName, T>) -> impl Iterator<Item = &'a TableName> {
+        let from_first = match self {
+            Self::None => None,
+            Self::Table(name) => Some(tables.range(name.clone()..)),
+            Self::AllOfSchema(schema) => Some(tables.range(TableName::new(schema.as_str(), "")..)),
+        };
+        from_first.into_iter().flatten().map(|(table, _)| table).take_while(|table| self.contains(table))
     }
 
     pub fn contains(&self, table: &TableName) -> bool {

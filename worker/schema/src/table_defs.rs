@@ -177,6 +177,8 @@ pub struct TableDefs {
     unsaved: Vec<StoredTableDef>,
     /// Incremented whenever a table definition changes.
     version: u64,
+    /// See [`take_touched`](Self::take_touched).
+    touched: BTreeSet<TableName>,
 }
 
 /// What runs in the target for a DDL of the source.
@@ -257,6 +259,7 @@ impl TableDefs {
             taken: Vec::new(),
             unsaved: Vec::new(),
             version: 0,
+            touched: BTreeSet::new(),
         };
         stored.sort_by_key(|entry| entry.from_sequence_number);
         for entry in stored {
@@ -299,6 +302,7 @@ impl TableDefs {
         transaction: SequenceNumber,
         runs: Runs,
     ) -> Vec<StoredTableDef> {
+        self.touched.extend(piece.tables().map(|(_, table)| table));
         if self.taken_for == Some(transaction) {
             return Vec::new();
         }
@@ -310,6 +314,7 @@ impl TableDefs {
         // precedence.
         for (table, foreign_keys) in std::mem::take(&mut self.found.foreign_keys_after) {
             let Some(table_def) = self.tracker.table(&table).cloned() else { continue };
+            self.touched.insert(table.clone());
             self.tracker.put(table, Table { foreign_keys, ..table_def });
         }
         for table in changed.iter().filter(|table| self.found.doubts.contains_key(table)) {
@@ -323,7 +328,7 @@ impl TableDefs {
             self.leave_out(&piece.added_columns(), &changed);
         }
         // Tables without a known definition also need an entry when they are dropped or renamed.
-        let named = self.without_table_def.keys().chain(seen).filter(|table| freed.contains(table));
+        let named = freed.among(&self.without_table_def).chain(seen).filter(|table| freed.contains(table));
         let mut unknown: BTreeSet<TableName> = named.cloned().collect();
         // RENAME TABLE also renames views, so record the new name only if the old one is known to be a table.
         unknown.extend(piece.renamed_to().filter(|_| !unknown.is_empty()));
@@ -346,6 +351,7 @@ impl TableDefs {
     /// Updates the two lists of tables without a definition from `entry`. `is_over`: the source no longer has the
     /// table.
     pub fn note_existence(&mut self, entry: &StoredTableDef) {
+        self.touched.insert(entry.table.clone());
         if entry.existence == Existence::RowsLeft {
             self.with_rows_left.insert(entry.table.clone());
         } else {
@@ -361,6 +367,11 @@ impl TableDefs {
     /// The tables that exist or may exist, and whose definition is not known.
     pub fn without_table_def(&self) -> impl Iterator<Item = (&TableName, Existence)> {
         self.without_table_def.iter().map(|(table, existence)| (table, *existence))
+    }
+
+    /// The table's entry in [`without_table_def`](Self::without_table_def).
+    pub fn existence_without_def(&self, table: &TableName) -> Option<Existence> {
+        self.without_table_def.get(table).copied()
     }
 
     /// Marks columns that the target may lack, because the DDL that adds them was skipped or replaced.
@@ -386,6 +397,11 @@ impl TableDefs {
     /// A counter that increases whenever any table definition changes.
     pub fn version(&self) -> u64 {
         self.version
+    }
+
+    /// The tables that a DDL has named, or whose definition or existence has changed, since the last call.
+    pub fn take_touched(&mut self) -> BTreeSet<TableName> {
+        std::mem::take(&mut self.touched)
     }
 
     /// A copy of the table definitions as of `transaction`, on which the pieces of a statement are tried.
@@ -427,6 +443,7 @@ impl TableDefs {
     /// Records a derived definition that is valid from `from_sequence_number` on, and queues it for storing.
     pub fn learn(&mut self, table: &TableName, table_def: Arc<Table>, from_sequence_number: SequenceNumber) {
         self.version += 1;
+        self.touched.insert(table.clone());
         self.answers.remove(table);
         self.tracker.put(table.clone(), (*table_def).clone());
         self.without_table_def.remove(table);
@@ -445,6 +462,7 @@ impl TableDefs {
     /// Discards a definition that does not match the row events, so that it is requested from the source again.
     pub fn forget(&mut self, table: &TableName) {
         self.version += 1;
+        self.touched.insert(table.clone());
         if self.tracker.table(table).is_some() {
             self.without_table_def.insert(table.clone(), Existence::Exists);
         }

@@ -216,8 +216,8 @@ impl Reader {
 
     /// Receives a target table's definition (`None`: no such table), and retries the rows that waited for one.
     pub(super) fn target_table(&mut self, table: TableName, table_def: Option<dm_ddl::table::Table>) {
+        self.sequencer.pending.wake(&table);
         self.schemas.catalog.answer(table, table_def);
-        self.sequencer.pending.wake();
     }
 
     /// Receives whether another source of the task also writes to this target table or database.
@@ -238,7 +238,6 @@ impl Reader {
     /// Resumes applying these tables, with these definitions, after a second binlog reader has caught them up.
     pub(super) fn take_back(&mut self, tables: Vec<StoredTableDef>) {
         self.detached.take_back(&self.cursor, &mut self.schemas, tables);
-        self.sequencer.pending.wake();
     }
 
     /// The current definitions of the tables that this reader is catching up, for the main reader's `take_back`.
@@ -258,7 +257,6 @@ impl Reader {
     /// Discards the cached definition of a target table that another shard's DDL may have altered.
     pub(super) fn merged_target_changed(&mut self, table: TableName) {
         self.schemas.catalog.merged_target_changed(table);
-        self.sequencer.pending.wake();
     }
 
     /// The first transaction that waited for a DDL and whose rows do not fit the altered table.

@@ -11,6 +11,7 @@
 //! | [`ForeignKeys`] | the source's foreign keys and their cascades |
 //! | [`Sequencer`] | transaction boundaries, and the queue to the committer |
 
+mod cascade_basis;
 mod cursor;
 mod detached;
 mod foreign_keys;

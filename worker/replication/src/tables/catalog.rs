@@ -17,7 +17,10 @@ use dm_ddl::table::Table;
 use dm_model::{Flavor, TableName};
 use dm_row::mapping::{Mapping, Spec};
 use dm_rules::online_ddl::TableKind;
-use dm_schema::{changed_tables::FreedNames, is_schema};
+use dm_schema::{
+    changed_tables::{FreedNames, in_schema},
+    is_schema,
+};
 use dm_translate::Feature;
 
 use crate::{
@@ -32,6 +35,15 @@ pub enum Route {
     /// Not in the block-allow list, or a table of an online schema change tool.
     Ignored,
     To(Arc<Routed>),
+}
+
+impl Route {
+    fn routed(&self) -> Option<&Routed> {
+        match self {
+            Self::Ignored => None,
+            Self::To(routed) => Some(routed),
+        }
+    }
 }
 
 /// A replicated source table.
@@ -58,7 +70,11 @@ pub struct Catalog {
     /// Map only key columns, for the replay of key changes before a table copy.
     needs_only_keys: bool,
     routes: BTreeMap<TableName, Route>,
+    /// The source tables in `routes`, by target.
+    shards: BTreeMap<TableName, BTreeSet<TableName>>,
     targets: BTreeMap<TableName, Option<Arc<Table>>>,
+    /// What may have to be discarded when a target table changes.
+    dependents: BTreeMap<TableName, Dependents>,
     /// Each table whose definition is requested, with the tables that DDLs have changed since then.
     asked: BTreeMap<TableName, BTreeSet<TableName>>,
     mappings: BTreeMap<TableName, Compiled>,
@@ -68,6 +84,15 @@ pub struct Catalog {
     merged: BTreeSet<TableName>,
     resources: BTreeMap<(String, Option<String>), Resource>,
     ddl_resources: BTreeMap<DdlSubject, Resource>,
+}
+
+/// The cache entries that were derived from a target table since it last changed.
+#[derive(Debug, Default)]
+struct Dependents {
+    /// Target tables whose definition had a foreign key to it.
+    children: BTreeSet<TableName>,
+    /// Source tables with a mapping to it.
+    sources: BTreeSet<TableName>,
 }
 
 /// A mapping with the table map for which its definition was checked.
@@ -92,6 +117,7 @@ impl Catalog {
             let target = config.router.route_table(source, config.source.as_str()).map_err(Error::Route)?;
             let uses = [self.schema_resource(&target.table.schema), self.table_resource(&target.table)];
             let routed = Routed { source: source.clone(), target: target.table, extracted: target.extracted, uses };
+            self.shards.entry(routed.target.clone()).or_default().insert(source.clone());
             Route::To(Arc::new(routed))
         } else {
             Route::Ignored
@@ -160,6 +186,9 @@ impl Catalog {
         let is_old =
             |other: &TableName| *other == table || table_def.as_ref().is_some_and(|it| refers_to(&table, it, other));
         if !changed.iter().any(is_old) {
+            for key in table_def.iter().flat_map(|it| &it.foreign_keys) {
+                self.dependents.entry(key.parent(&table)).or_default().children.insert(table.clone());
+            }
             self.targets.insert(table, table_def.map(Arc::new));
         }
     }
@@ -167,21 +196,33 @@ impl Catalog {
     /// A DDL changed the target table: its definition has to be read again before its next row.
     pub fn target_changed(&mut self, table: &TableName) {
         self.targets.remove(table);
+        let Dependents { children, sources } = self.dependents.remove(table).unwrap_or_default();
         // A rename of the table or its columns also changes the foreign keys of its children.
-        self.targets.retain(|child, table_def| !table_def.as_ref().is_some_and(|it| refers_to(child, it, table)));
+        for child in &children {
+            if self.targets.get(child).and_then(Option::as_ref).is_some_and(|it| refers_to(child, it, table)) {
+                self.targets.remove(child);
+            }
+        }
         for changed in self.asked.values_mut() {
             changed.insert(table.clone());
         }
-        self.mappings.retain(|_, compiled| compiled.mapping.target() != table);
+        for source in &sources {
+            self.mappings.remove(source);
+        }
     }
 
     /// As [`target_changed`](Self::target_changed), for all tables of a schema.
     pub(crate) fn target_schema_changed(&mut self, schema: &str) {
-        self.targets.retain(|table, _| table.schema != schema);
+        let cached: Vec<TableName> = in_schema(&self.targets, schema).map(|(table, _)| table.clone()).collect();
+        for table in &cached {
+            self.targets.remove(table);
+        }
         for (table, changed) in self.asked.iter_mut().filter(|(table, _)| table.schema == schema) {
             changed.insert(table.clone());
         }
-        self.mappings.retain(|_, compiled| compiled.mapping.target().schema != schema);
+        for source in in_schema(&self.dependents, schema).flat_map(|(_, it)| &it.sources) {
+            self.mappings.remove(source);
+        }
     }
 
     /// The source table has another definition from here on.
@@ -192,24 +233,30 @@ impl Catalog {
 
     /// There is no such source table any more: it shares no target.
     pub fn source_gone(&mut self, table: &TableName) {
-        self.routes.remove(table);
+        let Some(Route::To(routed)) = self.routes.remove(table) else { return };
+        let Some(shards) = self.shards.get_mut(&routed.target) else { return };
+        shards.remove(table);
+        if shards.is_empty() {
+            self.shards.remove(&routed.target);
+        }
     }
 
     /// As [`source_gone`](Self::source_gone), for the names that a DDL frees. Returns those that were replicated.
     pub(crate) fn take_sources(&mut self, freed: &FreedNames) -> Vec<TableName> {
-        let gone = self.replicated().map(|it| &it.source).filter(|table| freed.contains(table)).cloned().collect();
-        self.routes.retain(|table, _| !freed.contains(table));
+        let names: Vec<TableName> = freed.among(&self.routes).cloned().collect();
+        let gone = names.iter().filter(|table| self.routed(table).is_some()).cloned().collect();
+        names.iter().for_each(|table| self.source_gone(table));
         gone
     }
 
     /// The replicated tables of a source schema, as far as they are known.
     pub fn tables_of<'a>(&'a self, schema: &'a str) -> impl Iterator<Item = &'a Routed> {
-        self.replicated().filter(move |routed| routed.source.schema == schema)
+        in_schema(&self.routes, schema).filter_map(|(_, route)| route.routed())
     }
 
     /// The known source tables that go to a target table.
     pub(crate) fn shards_of<'a>(&'a self, target: &'a TableName) -> impl Iterator<Item = &'a Routed> {
-        self.replicated().filter(move |routed| routed.target == *target)
+        self.shards.get(target).into_iter().flatten().filter_map(|source| self.routed(source))
     }
 
     /// The table definition that was kept for rows with this table map.
@@ -246,6 +293,7 @@ impl Catalog {
         };
         let mapping = mapping.map_err(|source| Error::Map { table: routed.source.clone(), source })?;
         let compiled = Compiled { mapping: Arc::clone(&mapping), map };
+        self.dependents.entry(routed.target.clone()).or_default().sources.insert(routed.source.clone());
         self.mappings.insert(routed.source.clone(), compiled);
         Ok(mapping)
     }
@@ -268,10 +316,11 @@ impl Catalog {
 
     /// The replicated tables that this stream has seen and that still exist.
     pub(crate) fn replicated(&self) -> impl Iterator<Item = &Routed> {
-        self.routes.values().filter_map(|route| match route {
-            Route::Ignored => None,
-            Route::To(routed) => Some(&**routed),
-        })
+        self.routes.values().filter_map(Route::routed)
+    }
+
+    fn routed(&self, source: &TableName) -> Option<&Routed> {
+        self.routes.get(source)?.routed()
     }
 
     fn resource(&mut self, name: (String, Option<String>)) -> Resource {

@@ -32,12 +32,28 @@ pub(crate) struct PostponedTransaction {
     pub rows: Vec<PostponedRow>,
 }
 
-/// All transactions with missing changes.
+/// Why the rows of a table cannot be computed yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    /// This DDL is not committed.
+    Ddl(SequenceNumber),
+    /// The target's definition has been requested.
+    TableDef,
+    /// An earlier transaction has failed, so the run ends without this one.
+    Failure,
+}
+
+/// All transactions with missing changes. Each is examined again only when what it waits for has happened, so the cost
+/// of an input does not depend on how many are waiting.
 #[derive(Debug, Default)]
 pub(crate) struct PostponedTransactions {
     transactions: BTreeMap<SequenceNumber, PostponedTransaction>,
-    /// How many of them lack changes of a target table.
-    tables: BTreeMap<TableName, usize>,
+    /// The transactions of each target table. Only the first one can be ready.
+    queues: BTreeMap<TableName, BTreeSet<SequenceNumber>>,
+    /// The transactions that wait for each DDL.
+    behind_ddl: BTreeMap<SequenceNumber, Vec<SequenceNumber>>,
+    /// What the next `take_ready` examines.
+    woken: BTreeSet<SequenceNumber>,
 }
 
 impl PostponedTransaction {
@@ -71,53 +87,65 @@ impl PostponedTransaction {
 }
 
 impl PostponedTransactions {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.transactions.is_empty()
-    }
-
     /// True while rows of this target table wait: later ones have to wait, too.
     pub(crate) fn holds(&self, target: &TableName) -> bool {
-        self.tables.contains_key(target)
+        self.queues.contains_key(target)
     }
 
     pub(crate) fn push(&mut self, number: SequenceNumber, transaction: PostponedTransaction) {
         for target in transaction.targets() {
-            *self.tables.entry(target.clone()).or_default() += 1;
+            self.queues.entry(target.clone()).or_default().insert(number);
         }
         self.transactions.insert(number, transaction);
+        self.woken.insert(number);
     }
 
-    /// Removes and returns the transactions whose tables are all ready. One that is not ready keeps later ones on its
-    /// tables waiting.
+    /// Ends [`Obstacle::Ddl`]. Idempotent.
+    pub(crate) fn on_ddl_committed(&mut self, ddl: SequenceNumber) {
+        self.woken.extend(self.behind_ddl.remove(&ddl).unwrap_or_default());
+    }
+
+    /// Ends [`Obstacle::TableDef`]. Idempotent.
+    pub(crate) fn on_table_def(&mut self, target: &TableName) {
+        self.woken.extend(self.first_of(target));
+    }
+
+    /// Removes and returns, in binlog order, the transactions whose tables have no obstacle. One that has to wait keeps
+    /// later ones on its tables waiting.
     pub(crate) fn take_ready(
         &mut self,
-        mut is_ready: impl FnMut(SequenceNumber, &Arc<Routed>) -> bool,
+        mut obstacle: impl FnMut(SequenceNumber, &Routed) -> Option<Obstacle>,
     ) -> Vec<(SequenceNumber, PostponedTransaction)> {
-        let mut waiting: BTreeSet<TableName> = BTreeSet::new();
         let mut ready = Vec::new();
-        for (number, transaction) in &self.transactions {
-            let targets: BTreeMap<&TableName, &Arc<Routed>> =
-                transaction.rows.iter().map(|row| (&row.routed.target, &row.routed)).collect();
-            let is_free = |(target, routed): (&&TableName, &&Arc<Routed>)| {
-                !waiting.contains(*target) && is_ready(*number, routed)
-            };
-            if targets.iter().all(is_free) {
-                ready.push(*number);
-            } else {
-                waiting.extend(targets.into_keys().cloned());
+        while let Some(number) = self.woken.pop_first() {
+            let Some(transaction) = self.transactions.get(&number) else { continue };
+            let runs = transaction.rows.chunk_by(|a, b| Arc::ptr_eq(&a.routed, &b.routed));
+            let tables: Vec<&Routed> = runs.map(|rows| &*rows[0].routed).collect();
+            if tables.iter().any(|routed| self.first_of(&routed.target) != Some(number)) {
+                continue;
+            }
+            match tables.into_iter().find_map(|routed| obstacle(number, routed)) {
+                Some(Obstacle::Ddl(ddl)) => self.behind_ddl.entry(ddl).or_default().push(number),
+                Some(Obstacle::TableDef | Obstacle::Failure) => {}
+                None => ready.extend(self.take(number).map(|transaction| (number, transaction))),
             }
         }
-        ready.into_iter().filter_map(|number| Some((number, self.take(number)?))).collect()
+        ready
     }
 
+    fn first_of(&self, target: &TableName) -> Option<SequenceNumber> {
+        self.queues.get(target)?.first().copied()
+    }
+
+    /// Removes a transaction, and wakes the next one of each of its tables.
     fn take(&mut self, number: SequenceNumber) -> Option<PostponedTransaction> {
         let transaction = self.transactions.remove(&number)?;
         for target in transaction.targets() {
-            if let Some(n_transactions) = self.tables.get_mut(target) {
-                *n_transactions -= 1;
-                if *n_transactions == 0 {
-                    self.tables.remove(target);
-                }
+            let Some(queue) = self.queues.get_mut(target) else { continue };
+            queue.remove(&number);
+            self.woken.extend(queue.first());
+            if queue.is_empty() {
+                self.queues.remove(target);
             }
         }
         Some(transaction)

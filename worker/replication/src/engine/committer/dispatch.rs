@@ -77,8 +77,9 @@ impl Committer {
         let sent = self.stored.sent().filter(|(applier, _)| is_soon_done(applier)).map(|(_, table_def)| table_def);
         // Definitions under the number of an uncommitted DDL are its result, not its input, and are not waited for.
         self.graph.has_ready_solo()
-            && self.ddls.values().any(|ddl| ddl.pieces.len() > 1)
             && self.unsaved.iter().chain(sent).any(|it| !self.ddls.contains_key(&it.from_sequence_number))
+            // Last, because it visits the whole backlog.
+            && self.ddls.values().any(|ddl| ddl.pieces.len() > 1)
     }
 
     /// MySQL and MariaDB gain nothing from concurrent short DDLs, so there a DDL starts only if all running ones are

@@ -156,7 +156,7 @@ impl DdlAssigner<'_> {
         let mut targets: BTreeSet<TableName> = changed.filter_map(|table| self.schemas.target_name(table)).collect();
         // Only a route can send a second table of this source to the same target.
         targets.retain(|target| router.way_to(target, allowed) == Reachability::Route);
-        let existing = self.census().existing(|target| targets.contains(target));
+        let existing = self.census().of_targets(&targets);
         // A permanently merged target counts as shared whichever tables exist, so waiting would change nothing.
         targets.retain(|target| !existing.stays_merged(target));
         // Once the main stream has passed the DDL, it has applied its earlier rows and reported which tables are

@@ -20,6 +20,7 @@ use crate::{
         state::{Cursor, DetachedTables, Schemas},
     },
     table_stream::TableState,
+    tables::catalog::Routed,
 };
 
 /// Why a source table counts as feeding its target table.
@@ -125,23 +126,41 @@ impl TableCensus<'_> {
     pub(super) fn existing_around(&self, pieces: &[Piece]) -> Existing {
         let needs_all = |it: &Piece| matches!(it.kind(), StatementKind::DropDatabase | StatementKind::AlterDatabase);
         if pieces.iter().any(needs_all) {
-            return self.existing(|_| true);
+            return self.of_all_targets();
         }
         let targets: BTreeSet<TableName> =
             pieces.iter().flat_map(changed_tables).filter_map(|table| self.schemas.target_name(&table)).collect();
-        self.existing(|target| targets.contains(target))
+        self.of_targets(&targets)
+    }
+
+    /// Collects the source tables of these targets.
+    pub(super) fn of_targets(&self, targets: &BTreeSet<TableName>) -> Existing {
+        if targets.is_empty() {
+            return Existing::default();
+        }
+        let known = targets.iter().flat_map(|target| self.schemas.catalog.shards_of(target));
+        self.existing(known, |target| targets.contains(target))
+    }
+
+    /// Collects every source table.
+    pub(super) fn of_all_targets(&self) -> Existing {
+        self.existing(self.schemas.catalog.replicated(), |_| true)
     }
 
     /// Collects the source tables of the selected targets: first those that this stream knows, then the stored state of
     /// the others. In a stream that is catching up, the result is complete only after the main stream has passed the
     /// DDL.
-    pub(super) fn existing(&self, is_wanted: impl Fn(&TableName) -> bool) -> Existing {
+    fn existing<'r>(
+        &self,
+        known: impl Iterator<Item = &'r Routed>,
+        is_wanted: impl Fn(&TableName) -> bool,
+    ) -> Existing {
         let (number, mut existing) = (self.cursor.number(), Existing::default());
         let target_of = |table: &TableName| self.schemas.target_name(table).filter(&is_wanted);
         existing.merged = self.config.merges.permanently_merged(self.recorded_merges());
         existing.merged.retain(&is_wanted);
         // A table with a cached route exists. The next loop adds or corrects those that are known only by name.
-        for routed in self.schemas.catalog.replicated().filter(|routed| is_wanted(&routed.target)) {
+        for routed in known {
             existing.set(&routed.source, routed.target.clone(), Existence::Exists);
         }
         for (table, existence) in self.schemas.table_defs.without_table_def() {

@@ -405,8 +405,8 @@ impl DdlLookup<'_> {
     fn may_be_older_shard(&mut self, table: &TableName, created: &Table) -> Result<bool, Blocked> {
         let merges = &self.config.merges;
         // `is_listed`: the task has recorded all its tables, so only one marked `MayExist` is in doubt.
-        let may_exist = !merges.is_listed
-            || self.schemas.table_defs.without_table_def().any(|(name, it)| name == table && it == Existence::MayExist);
+        let may_exist =
+            !merges.is_listed || self.schemas.table_defs.existence_without_def(table) == Some(Existence::MayExist);
         let target = self.schemas.target_name(table);
         if !may_exist || !target.is_some_and(|it| merges.may_be_merged(&it)) {
             return Ok(false);
@@ -417,7 +417,7 @@ impl DdlLookup<'_> {
 
     fn is_known_to_exist(&self, table: &TableName) -> bool {
         self.schemas.table_defs.table(table).is_some()
-            || self.schemas.table_defs.without_table_def().any(|(name, it)| name == table && it == Existence::Exists)
+            || self.schemas.table_defs.existence_without_def(table) == Some(Existence::Exists)
     }
 
     /// Whether a table with an unknown definition may exist already. A merged target table is no evidence that a

@@ -22,6 +22,7 @@ use dm_row::cascade::{Cascades, Link};
 use dm_rules::{
     EventName,
     event_filter::FilterDecision,
+    route::Reachability,
     shard_marks::{OtherWriters, ShardMarks},
 };
 use dm_schema::{
@@ -32,7 +33,10 @@ use dm_schema::{
     table_defs::{Knowledge, SourceTableDef},
 };
 
-use super::{cursor::Cursor, detached::DetachedTables, parents, pending::PendingWork, schemas::Schemas};
+use super::{
+    cascade_basis::CascadeBasis, cursor::Cursor, detached::DetachedTables, parents, pending::PendingWork,
+    schemas::Schemas,
+};
 use crate::{
     engine::{Blocked, Config, Error, RunError, interrupt::Interrupt},
     name_case::Spelling,
@@ -59,6 +63,8 @@ pub(in crate::engine) struct ForeignKeys {
     looked_up: BTreeMap<TableName, Arc<Table>>,
     /// The version of the table definitions from which `cascades` was made.
     version: Option<u64>,
+    /// Present if `cascades` depends on tracked definitions alone, and on no lookup that a DDL may outdate.
+    basis: Option<CascadeBasis>,
     cascades: Arc<Cascades>,
     /// The tables that `cascades` connects.
     fk_groups: FkGroups,
@@ -74,6 +80,7 @@ impl ForeignKeys {
             renamed: BTreeSet::new(),
             looked_up: BTreeMap::new(),
             version: None,
+            basis: None,
             cascades: Arc::default(),
             fk_groups: FkGroups::default(),
         }
@@ -96,12 +103,13 @@ impl ForeignKeys {
     /// Makes the next `refresh_cascades` look up the table's foreign keys, unless its definition is known.
     pub(in crate::engine) fn look_up_again(&mut self, table: TableName) {
         self.dropped.insert(table);
-        self.version = None;
+        (self.version, self.basis) = (None, None);
     }
 
     /// Finds tables that may have foreign keys at this position but not in the source's current state. Walks the later
     /// DDL backwards, so that renames lead to the names at this position.
     pub(in crate::engine) fn look_ahead(&mut self, later: &[LaterStatement]) {
+        let n_before = self.n_candidates();
         for piece in foreign_keys::pieces(later).rev() {
             // A later DROP FOREIGN KEY, or a rename to a known child, marks a child. Other DDL only hides whether the
             // table had keys: DROP TABLE, or an ALTER that both copies and renames it, which loses them in MariaDB and
@@ -120,6 +128,13 @@ impl ForeignKeys {
             }
         }
         self.version = None;
+        if self.n_candidates() > n_before {
+            self.basis = None;
+        }
+    }
+
+    fn n_candidates(&self) -> usize {
+        self.children.len() + self.dropped.len() + self.dropped_schemas.len()
     }
 
     /// Updates the set of child tables for a DDL piece. Call it before the piece is applied to the table definitions,
@@ -260,10 +275,46 @@ impl ForeignKeyResolver<'_> {
     /// Brings [`ForeignKeys::cascades`] up to date.
     pub(in crate::engine) fn refresh_cascades(&mut self) -> Result<(), Interrupt> {
         self.schemas.take_stored_table_defs(self.cursor);
-        let keys = &*self.foreign_keys;
-        if keys.version == Some(self.schemas.table_defs.version()) {
+        if self.foreign_keys.version == Some(self.schemas.table_defs.version()) {
             return Ok(());
         }
+        let touched = self.schemas.table_defs.take_touched();
+        if self.keeps_graph(&touched) {
+            touched.iter().for_each(|table| self.update_links(table));
+        } else {
+            self.foreign_keys.basis = None;
+            self.derive_cascades()?;
+        }
+        self.foreign_keys.version = Some(self.schemas.table_defs.version());
+        Ok(())
+    }
+
+    /// Whether the same foreign keys cascade as before these tables changed.
+    fn keeps_graph(&self, touched: &BTreeSet<TableName>) -> bool {
+        let ForeignKeys { basis: Some(basis), children, dropped, .. } = &*self.foreign_keys else { return false };
+        touched.iter().all(|table| {
+            let table_def = self.schemas.table_defs.table(table);
+            let needs_lookup = table_def.is_none() && (children.contains(table) || dropped.contains(table));
+            let holds = |target: TableName| !needs_lookup && basis.holds_with(table, &target, table_def);
+            self.schemas.target_of(table).is_ok_and(|target| target.is_none_or(holds))
+        })
+    }
+
+    /// Gives the links of `child` its current definition.
+    fn update_links(&mut self, child: &TableName) {
+        let Some(table_def) = self.schemas.table_defs.table(child) else { return };
+        for new in Link::all(child, table_def) {
+            let parent = Spelling::new(self.config).of_table(&new.parent);
+            for link in Arc::make_mut(&mut self.foreign_keys.cascades).links_mut(&parent, child) {
+                link.table_def = Arc::clone(&new.table_def);
+                link.comparisons = comparisons(self.config, link);
+            }
+        }
+    }
+
+    /// Derives the cascades from all tables.
+    fn derive_cascades(&mut self) -> Result<(), Interrupt> {
+        let keys = &*self.foreign_keys;
         let is_unknown =
             |it: &&TableName| self.schemas.table_defs.table(it).is_none() && !keys.looked_up.contains_key(it);
         let unknown: Vec<TableName> = keys.children.union(&keys.dropped).filter(is_unknown).cloned().collect();
@@ -289,13 +340,16 @@ impl ForeignKeyResolver<'_> {
         let parents = links.iter().map(|link| &link.parent).filter(|it| keys.dropped_schemas.contains(&it.schema));
         keys.dropped.extend(parents.cloned());
         if keys.dropped.len() > n_dropped {
-            return self.refresh_cascades();
+            return self.derive_cascades();
         }
+        let is_ours = |link: &Link| self.config.merges.others.way_to(&link.target) == Reachability::None;
+        let needs_no_lookup = keys.looked_up.is_empty() && keys.dropped_schemas.is_empty() && links.iter().all(is_ours);
+        let basis = needs_no_lookup.then(|| CascadeBasis::of(&links)).flatten();
         let links = self.without_unmarked_shards(links)?;
         let acting = links.iter().filter(|link| crate::tables::catalog::is_replicated(self.config, &link.parent));
         self.foreign_keys.fk_groups = FkGroups::new(acting.map(|link| (link.child.clone(), link.parent.clone())));
         self.foreign_keys.cascades = Arc::new(Cascades::new(links));
-        self.foreign_keys.version = Some(self.schemas.table_defs.version());
+        self.foreign_keys.basis = basis;
         Ok(())
     }
 
@@ -310,7 +364,7 @@ impl ForeignKeyResolver<'_> {
         // table list (`is_listed`), if the list names it, or if this stream does not track it.
         let may_exist = || {
             !self.config.merges.is_listed
-                || self.schemas.table_defs.without_table_def().any(|(name, _)| name == table)
+                || self.schemas.table_defs.existence_without_def(table).is_some()
                 || !self.detached.applies(table, self.cursor.number())
         };
         // A table that does not exist yet gets no keys. Otherwise it would already count as feeding its target.
@@ -373,12 +427,8 @@ impl ForeignKeyResolver<'_> {
             let keeps =
                 |event| matches!(self.config.event_filter.evaluate_dml(&routed.source, event), FilterDecision::Keep);
             let (deletes, updates) = (keeps(EventName::Delete), keeps(EventName::Update));
-            // If a key column has a binary collation only in the target, cascades must still compare as the source
-            // does.
-            let comparison = |column: &String| self.config.translator.comparison_of_key(&link.table_def, column);
-            let comparisons = link.key.columns.iter().map(comparison).collect();
             links.push(Link {
-                comparisons,
+                comparisons: comparisons(self.config, &link),
                 target: routed.target.clone(),
                 shard: routed.extracted.clone(),
                 deletes,
@@ -446,4 +496,9 @@ impl ForeignKeyResolver<'_> {
         self.schemas.sharing.forget();
         Ok(links)
     }
+}
+
+/// If a key column has a binary collation only in the target, cascades must still compare as the source does.
+fn comparisons(config: &Config, link: &Link) -> Vec<Option<String>> {
+    link.key.columns.iter().map(|column| config.translator.comparison_of_key(&link.table_def, column)).collect()
 }

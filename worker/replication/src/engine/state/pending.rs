@@ -19,7 +19,7 @@ use crate::{
     tables::catalog::{self, Routed, TargetKnowledge},
     transaction::{
         Transaction,
-        postponed::{PostponedTransaction, PostponedTransactions},
+        postponed::{Obstacle, PostponedTransaction, PostponedTransactions},
         postponed_row::{self, PostponedRow},
     },
 };
@@ -30,8 +30,6 @@ use crate::{
 pub(in crate::engine) struct PendingWork {
     running_ddls: RunningDdls,
     postponed: PostponedTransactions,
-    /// Something has happened for which postponed transactions may have waited.
-    may_complete: bool,
     failed: Option<SequenceNumber>,
 }
 
@@ -41,15 +39,12 @@ impl PendingWork {
     }
 
     pub(super) fn postpone(&mut self, number: SequenceNumber, transaction: PostponedTransaction) {
-        // The DDL for which its first rows waited may be finished by now.
-        self.may_complete |=
-            !transaction.rows.iter().any(|row| self.running_ddls.change_before(number, &row.routed.uses));
         self.postponed.push(number, transaction);
     }
 
-    /// Has the postponed transactions checked again, because a target table definition has arrived or changed.
-    pub(in crate::engine) fn wake(&mut self) {
-        self.may_complete = true;
+    /// The target has answered the request for this table's definition.
+    pub(in crate::engine) fn wake(&mut self, target: &TableName) {
+        self.postponed.on_table_def(target);
     }
 
     /// Whether an uncommitted DDL changes one of these resources.
@@ -91,16 +86,14 @@ impl PendingWork {
         schemas: &mut Schemas,
         reads: &mut VecDeque<Read>,
     ) -> Result<(), RunError> {
-        if !std::mem::take(&mut self.may_complete) || self.postponed.is_empty() {
-            return Ok(());
-        }
-        let Self { running_ddls, postponed, failed, .. } = self;
+        let Self { running_ddls, postponed, failed } = self;
         let ready = postponed.take_ready(|number, routed| {
-            if failed.is_some_and(|failed| number > failed) || running_ddls.change_before(number, &routed.uses) {
-                return false;
+            if failed.is_some_and(|failed| number > failed) {
+                return Some(Obstacle::Failure);
             }
+            let ddl = running_ddls.last_change_before(number, &routed.uses).map(Obstacle::Ddl);
             // An error means that the definition is being fetched; `wake` is called when it arrives.
-            schemas.target_table_def(&routed.target).is_ok()
+            ddl.or_else(|| schemas.target_table_def(&routed.target).is_err().then_some(Obstacle::TableDef))
         });
         let mut last: Option<(PostponedRow, Arc<Mapping>)> = None;
         for (number, transaction) in ready {
@@ -114,7 +107,7 @@ impl PendingWork {
     /// A DDL is committed.
     pub(in crate::engine) fn ddl_over(&mut self, transaction: SequenceNumber) {
         self.running_ddls.end(transaction);
-        self.may_complete = true;
+        self.postponed.on_ddl_committed(transaction);
     }
 }
 

@@ -3,7 +3,7 @@
 //!
 //! DDLs are keyed by sequence number, which counts transactions in binlog order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_fence::SequenceNumber;
 
@@ -12,12 +12,15 @@ use crate::apply::graph::{Access, Resource};
 #[derive(Debug, Default)]
 pub(super) struct RunningDdls {
     changes: BTreeMap<SequenceNumber, Vec<Resource>>,
+    /// The inverse of `changes`.
+    by_resource: BTreeSet<(Resource, SequenceNumber)>,
 }
 
 impl RunningDdls {
     /// Registers a DDL. It changes the resources that it uses exclusively, and only depends on the others.
     pub(super) fn begin(&mut self, transaction: SequenceNumber, uses: &[(Resource, Access)]) {
         let changed = uses.iter().filter(|(_, access)| *access == Access::Exclusive).map(|(resource, _)| *resource);
+        self.by_resource.extend(changed.clone().map(|resource| (resource, transaction)));
         self.changes.insert(transaction, changed.collect());
     }
 
@@ -33,16 +36,23 @@ impl RunningDdls {
 
     /// Removes a committed DDL. Idempotent.
     pub(super) fn end(&mut self, transaction: SequenceNumber) {
-        self.changes.remove(&transaction);
+        for resource in self.changes.remove(&transaction).unwrap_or_default() {
+            self.by_resource.remove(&(resource, transaction));
+        }
     }
 
-    /// True while a DDL before `transaction` is changing one of these table definitions, or will.
-    pub(super) fn change_before(&self, transaction: SequenceNumber, resources: &[Resource]) -> bool {
-        self.changes.range(..transaction).any(|(_, changed)| resources.iter().any(|it| changed.contains(it)))
+    /// The last DDL before `transaction` that changes one of these resources.
+    pub(super) fn last_change_before(
+        &self,
+        transaction: SequenceNumber,
+        resources: &[Resource],
+    ) -> Option<SequenceNumber> {
+        let last = |it: &Resource| self.by_resource.range((*it, SequenceNumber(0))..(*it, transaction)).next_back();
+        resources.iter().filter_map(last).map(|(_, ddl)| *ddl).max()
     }
 
     /// True while a DDL is changing the table definition of `resource`, or will.
     pub(super) fn change(&self, resource: Resource) -> bool {
-        self.changes.values().any(|changed| changed.contains(&resource))
+        self.last_change_before(SequenceNumber(u64::MAX), &[resource]).is_some()
     }
 }

@@ -5,7 +5,7 @@
 //!
 //! *Sequence numbers* count transactions in binlog order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_fence::{Existence, SequenceNumber};
 use dm_model::TableName;
@@ -16,8 +16,8 @@ use dm_schema::StoredTableDef;
 pub struct History {
     /// Each table's entries, keyed by the transaction after which they apply.
     tables: BTreeMap<TableName, BTreeMap<SequenceNumber, Existence>>,
-    /// Some table has several entries.
-    has_old_entries: bool,
+    /// The tables with several entries.
+    with_old_entries: BTreeSet<TableName>,
 }
 
 impl History {
@@ -29,9 +29,9 @@ impl History {
 
     /// Entries may come twice, and in any order.
     pub(crate) fn note(&mut self, table: TableName, from: SequenceNumber, existence: Existence) {
-        let entries = self.tables.entry(table).or_default();
+        let entries = self.tables.entry(table.clone()).or_default();
         entries.insert(from, existence);
-        self.has_old_entries |= entries.len() > 1;
+        self.with_old_entries.extend((entries.len() > 1).then_some(table));
     }
 
     /// Every table that is known at any time, as it was before this transaction.
@@ -50,16 +50,17 @@ impl History {
     }
 
     pub(crate) fn has_old_entries(&self) -> bool {
-        self.has_old_entries
+        !self.with_old_entries.is_empty()
     }
 
     /// Drops the entries superseded at or before `transaction`. No stream may read that part of the binlog again.
     pub(crate) fn forget_up_to(&mut self, transaction: SequenceNumber) {
-        for entries in self.tables.values_mut() {
+        self.with_old_entries.retain(|table| {
+            let Some(entries) = self.tables.get_mut(table) else { return false };
             if let Some((&newest, _)) = entries.range(..=transaction).next_back() {
                 entries.retain(|from, _| *from >= newest);
             }
-        }
-        self.has_old_entries = self.tables.values().any(|entries| entries.len() > 1);
+            entries.len() > 1
+        });
     }
 }

@@ -135,7 +135,10 @@ impl DdlAssigner<'_> {
     /// The lagging tables whose existence determines what the DDL drops or alters in the target.
     fn awaited_by_schema(&self, kind: StatementKind, schema: &str) -> Vec<TableName> {
         let Ok(target_schema) = self.config.router.route_schema(schema) else { return Vec::new() };
-        let existing = self.census().existing(|_| kind != StatementKind::CreateDatabase);
+        if kind == StatementKind::CreateDatabase {
+            return Vec::new();
+        }
+        let existing = self.census().of_all_targets();
         // A target that other sources write to is spared in any case, so there is no need to wait for its tables.
         let is_ours = |object| !self.schemas.sharing.with_others(&self.config.merges.others, &object);
         let mut awaited = Vec::new();

@@ -48,8 +48,9 @@ impl DdlLookup<'_> {
         if let Some(schema) = piece.database() {
             let target = self.config.router.route_schema(schema).ok();
             let target = target.filter(|_| self.config.block_allow.allows_schema(schema));
-            let existing = self.census().existing(|_| piece.kind() == StatementKind::DropDatabase);
-            let dropped = existing.of_schema(schema).into_values().cloned().map(TargetObject::Table);
+            let existing = (piece.kind() == StatementKind::DropDatabase).then(|| self.census().of_all_targets());
+            let dropped =
+                existing.iter().flat_map(|it| it.of_schema(schema).into_values()).cloned().map(TargetObject::Table);
             return dropped.chain(target.map(TargetObject::Schema)).collect();
         }
         let target = |table| self.schemas.target_name(&table).map(TargetObject::Table);
