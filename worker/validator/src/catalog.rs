@@ -34,8 +34,10 @@ use crate::{
 #[derive(Default)]
 pub(crate) struct Catalog {
     pub(crate) tables: BTreeMap<TableName, Arc<Entry>>,
-    /// The names by their lower case, if the source ignores case.
-    folded: BTreeMap<TableName, TableName>,
+    /// The names by their lower case.
+    folded: BTreeMap<TableName, Vec<TableName>>,
+    /// Whether the source ignores case.
+    folds: bool,
 }
 
 /// A table of the subtask's own source.
@@ -96,7 +98,7 @@ impl Catalog {
             .map(|group| (target_of(&group[0]), group.into()))
             .collect();
         let folds = servers.sources.get(OWN).await?.facts().lower_case_table_names != 0;
-        let mut catalog = Self::default();
+        let mut catalog = Self { folds, ..Self::default() };
         for (shard, n_rows, n_bytes) in own {
             // Sources in the task file on which the task is not started. Their tables cannot be listed.
             let mut absent =
@@ -104,14 +106,19 @@ impl Catalog {
             let has_unknown_shards =
                 absent.any(|it| it.router.way_to(&shard.target, &it.allowed) != Reachability::None);
             let (name, group) = (shard.name.clone(), Arc::clone(&groups[&target_of(&shard)]));
-            catalog.folded.extend(folds.then(|| (fold(&name), name.clone())));
+            catalog.folded.entry(fold(&name)).or_default().push(name.clone());
             catalog.tables.insert(name, Arc::new(Entry { shard, group, has_unknown_shards, n_rows, n_bytes }));
         }
         Ok(catalog)
     }
 
     pub(crate) fn find(&self, name: &TableName) -> Option<&Arc<Entry>> {
-        self.tables.get(name).or_else(|| self.tables.get(self.folded.get(&fold(name))?))
+        self.tables.get(name).or_else(|| self.tables.get(self.spellings(name).last().filter(|_| self.folds)?))
+    }
+
+    /// The tables that have this name if case is ignored.
+    pub(crate) fn spellings(&self, name: &TableName) -> &[TableName] {
+        self.folded.get(&fold(name)).map_or(&[], Vec::as_slice)
     }
 }
 

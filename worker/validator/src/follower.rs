@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     binlog::{Binlog, ImageReader, Item, RowsEvent},
-    catalog::{Comparison, Entry},
+    catalog::{Catalog, Comparison, Entry},
     compare::{MAX_KEYS, glance, judge},
     context::Lane,
     error::{Error, Result},
@@ -50,6 +50,8 @@ struct Follower {
     binlog: Binlog,
     /// Everything before it has been read.
     read: Arc<Location>,
+    /// The list of the last pass. It includes all of `tables`.
+    catalog: Arc<Catalog>,
     tables: BTreeMap<TableName, Followed>,
     /// Tables whose changes this pass does not compare.
     skipped: BTreeSet<TableName>,
@@ -79,8 +81,8 @@ pub(crate) async fn run(job: Job, from: Location) -> Result<()> {
     let facts = lane.servers.sources.get(OWN).await?.facts();
     let binlog = Binlog::open(&context.subtask.config, facts, from.position.clone()).await?;
     lane.release();
-    let (tables, skipped, processed) = Default::default();
-    let mut follower = Follower { job, binlog, read: Arc::new(from), tables, skipped, processed };
+    let (catalog, tables, skipped, processed) = Default::default();
+    let mut follower = Follower { job, binlog, read: Arc::new(from), catalog, tables, skipped, processed };
     let (mut thorough_at, mut unreached) = (Instant::now(), None);
     loop {
         let is_thorough = thorough_at.elapsed() > THOROUGH_INTERVAL;
@@ -119,6 +121,10 @@ impl Follower {
         }
         // A table that this list lacks has not been scanned yet, so its scan will see all changes before `end`.
         let (catalog, began, mut n_bytes) = (lane.context.catalog(), Instant::now(), 0);
+        if !Arc::ptr_eq(&catalog, &self.catalog) {
+            self.tables.retain(|name, _| catalog.tables.contains_key(name));
+            self.catalog = Arc::clone(&catalog);
+        }
         while n_bytes < PASS_BYTES && began.elapsed() < PASS_TIME {
             match self.binlog.next(&end.position).await? {
                 Some(Item::Rows(event)) => {
@@ -130,7 +136,9 @@ impl Follower {
                     }
                 }
                 Some(Item::Ddl(ddl)) => {
-                    self.tables.retain(|name, _| !ddl.may_change(name));
+                    for name in ddl.tables_in(&catalog) {
+                        self.tables.remove(name);
+                    }
                     self.job.send(Event::Altered(ddl)).await;
                 }
                 None => {

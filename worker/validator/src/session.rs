@@ -13,7 +13,7 @@ mod jobs;
 mod schedule;
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
     time::Duration,
 };
@@ -62,6 +62,8 @@ pub(crate) struct Session<'a> {
     jobs: Jobs,
     /// The tables to scan next.
     queue: VecDeque<TableName>,
+    /// The tables that have got a result since `queue` was filled. Their entries there are skipped.
+    finished: BTreeSet<TableName>,
     /// Tables whose scan has failed, with the time of the next attempt and the reason.
     deferred: BTreeMap<TableName, (Instant, String)>,
     /// Where the binlog ended when the round began, if that was in this session.
@@ -91,6 +93,7 @@ impl<'a> Session<'a> {
             ledger,
             is_listed: false,
             queue: VecDeque::new(),
+            finished: BTreeSet::new(),
             deferred: BTreeMap::new(),
             round_start: None,
             round_ended_at: Instant::now(),

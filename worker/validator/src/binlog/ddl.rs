@@ -9,12 +9,14 @@ use dm_ddl::{
 };
 use dm_model::TableName;
 
-use crate::catalog::fold;
+use crate::catalog::{Catalog, fold};
 
 /// A statement that changes tables without row events. Names are in lower case.
 pub(crate) enum Ddl {
     /// No table has changed, but there may be a new one.
     CreateIfMissing,
+    /// An ALTER TABLE that neither renames the table nor removes rows, so the list of tables stays valid.
+    Redefined(TableName),
     Tables(Vec<TableName>),
     Database(String),
     Unparsed(String),
@@ -40,9 +42,25 @@ impl Ddl {
                     .iter()
                     .filter(|it| !matches!(it.role, TableRole::LikeSource | TableRole::ForeignKeyParent));
                 let tables: Vec<_> = changed.map(|it| fold(&it.qualified(query.schema))).collect();
-                (!tables.is_empty()).then_some(Self::Tables(tables))
+                match tables.as_slice() {
+                    [] => None,
+                    [table] if statement.kind == AlterTable && !sql.to_lowercase().contains("partition") => {
+                        Some(Self::Redefined(table.clone()))
+                    }
+                    _ => Some(Self::Tables(tables)),
+                }
             }
             _ => None,
+        }
+    }
+
+    /// The tables of the catalog that the statement [may change](Self::may_change).
+    pub(crate) fn tables_in<'a>(&self, catalog: &'a Catalog) -> Vec<&'a TableName> {
+        match self {
+            Self::CreateIfMissing => Vec::new(),
+            Self::Redefined(table) => catalog.spellings(table).iter().collect(),
+            Self::Tables(tables) => tables.iter().flat_map(|table| catalog.spellings(table)).collect(),
+            Self::Database(_) | Self::Unparsed(_) => catalog.tables.keys().filter(|it| self.may_change(it)).collect(),
         }
     }
 
@@ -52,6 +70,7 @@ impl Ddl {
         };
         match self {
             Self::CreateIfMissing => false,
+            Self::Redefined(it) => is(&it.table, &table.table) && is(&it.schema, &table.schema),
             Self::Tables(tables) => {
                 tables.iter().any(|it| is(&it.table, &table.table) && is(&it.schema, &table.schema))
             }

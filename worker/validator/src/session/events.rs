@@ -18,6 +18,7 @@ use tracing::{debug, warn};
 
 use super::{JobKind, Session};
 use crate::{
+    binlog::Ddl,
     error::{Error, Result},
     handle::{Request, covers},
     job::{Event, JobId},
@@ -77,8 +78,9 @@ impl Session<'_> {
             Event::Skipped(tables) => tables.iter().for_each(|table| self.ledger.doubt(table)),
             // The follower has read a DDL in the binlog.
             Event::Altered(ddl) => {
-                self.reset(|name| ddl.may_change(name));
-                self.is_listed = false;
+                ddl.tables_in(&self.context.catalog()).into_iter().for_each(|name| self.ledger.reset(name));
+                self.jobs.stop_scans(|name| ddl.may_change(name));
+                self.is_listed &= matches!(ddl, Ddl::Redefined(_));
             }
             // The follower has compared all changes before the binlog location `validated`.
             Event::Followed { validated, processed, pending } => {
@@ -114,7 +116,7 @@ impl Session<'_> {
         debug!(%table, ?state, "table validated");
         let round = self.jobs.round_of_scan(table).unwrap_or(self.status.round);
         self.jobs.stop_scans(|name| name == table);
-        self.queue.retain(|name| name != table);
+        self.finished.insert(table.clone());
         for reply in self.inbox.waiting.remove(table).unwrap_or_default() {
             // Whoever asked may have given up.
             let _ = reply.send(Some(state.clone()));

@@ -168,6 +168,7 @@ impl Session<'_> {
 
     fn fill_queue(&mut self) {
         self.deferred.retain(|_, (until, _)| *until > Instant::now());
+        self.finished.clear();
         self.queue = self.inbox.waiting.keys().cloned().collect();
         if self.runs_rounds() {
             // `due` yields the tables without a result and, given a round, also those whose result is older.
@@ -185,7 +186,7 @@ impl Session<'_> {
             && let Some(table) = self.queue.pop_front()
         {
             let must_wait = self.deferred.contains_key(&table) || self.inbox.progress.borrow().is_detached(&table);
-            let is_ready = !must_wait && self.jobs.round_of_scan(&table).is_none();
+            let is_ready = !must_wait && !self.finished.contains(&table) && self.jobs.round_of_scan(&table).is_none();
             let Some(entry) = catalog.tables.get(&table).filter(|_| is_ready).cloned() else { continue };
             let open = self
                 .open_differences(Selection { table: Some(&table), ..Selection::default() }, 2 * MAX_DIFFERENCES)
