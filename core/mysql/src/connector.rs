@@ -22,10 +22,12 @@ use mysql_async::{ClientIdentity, Conn, DriverError, Opts, OptsBuilder, SslOpts,
 use self::session_setup::{ForeignKeyChecks, Purpose};
 use crate::{
     Error, Product, Result, error_number,
-    query::typed,
+    query::{pipeline, typed},
     tls,
     wire::{self, handshake},
 };
+
+const UNKNOWN_VARIABLE: u16 = 1193;
 
 /// Opens connections to one database.
 #[derive(Debug, Clone)]
@@ -125,19 +127,30 @@ impl Connector {
 
     /// Gives a session the settings of its purpose.
     pub(crate) async fn set_up(&self, conn: &mut Conn, product: Product) -> Result<()> {
-        for sql in self.session_setup(product) {
-            conn.query_drop(&sql).await.map_err(Error::execute(&sql))?;
+        const PRIVILEGE_NEEDED: u16 = 1227;
+        let Inner { purpose, config, .. } = &*self.inner;
+        let settings: [(Vec<String>, &[u16]); 3] = [
+            (self.session_setup(product), &[]),
+            (session_setup::optional_statements(*purpose, product), &[UNKNOWN_VARIABLE]),
+            // Most servers have these values already. The precheck asks for the privilege where it matters.
+            (
+                session_setup::invisible_key_statements(*purpose, product, &config.session),
+                &[UNKNOWN_VARIABLE, PRIVILEGE_NEEDED],
+            ),
+        ];
+        let (mut requests, mut tolerated) = (Vec::new(), Vec::new());
+        for (statements, errors) in settings {
+            requests.extend(statements.into_iter().map(|sql| vec![sql]));
+            tolerated.resize(requests.len(), errors);
         }
-        for sql in session_setup::optional_statements(self.inner.purpose, product) {
-            set_if_known(conn, &sql).await?;
-        }
-        for sql in session_setup::invisible_key_statements(self.inner.purpose, product, &self.inner.config.session) {
-            const PRIVILEGE_NEEDED: u16 = 1227;
-            // Most servers have this value already. The precheck asks for the privilege where it matters.
-            if let Err(error) = set_if_known(conn, &sql).await
-                && error.number() != Some(PRIVILEGE_NEEDED)
-            {
-                return Err(error);
+        // Only a target has to accept several statements in a packet; a proxy in front of a source may not.
+        let n_at_once = if matches!(purpose, Purpose::Applier | Purpose::TargetWrite) { requests.len() } else { 1 };
+        for (requests, tolerated) in requests.chunks(n_at_once).zip(tolerated.chunks(n_at_once)) {
+            let replies = pipeline::run(conn, requests).await.map_err(Error::execute(&requests[0][0]))?;
+            for ((reply, request), tolerated) in replies.into_iter().zip(requests).zip(tolerated) {
+                if let Some(refusal) = reply.err().filter(|it| !tolerated.contains(&it.error.code)) {
+                    return Err(Error::execute(&request[0])(refusal.into()));
+                }
             }
         }
         Ok(())
@@ -159,7 +172,6 @@ impl Connector {
 
 /// Executes a SET. Returns false if the server does not know the variable.
 pub(crate) async fn set_if_known(conn: &mut Conn, sql: &str) -> Result<bool> {
-    const UNKNOWN_VARIABLE: u16 = 1193;
     match conn.query_drop(sql).await {
         Ok(()) => Ok(true),
         Err(error) if error_number::number(&error) == Some(UNKNOWN_VARIABLE) => Ok(false),

@@ -31,7 +31,7 @@ pub use error::{redact, workaround};
 pub use error_number::retry;
 pub use facts::{Product, ServerFacts, facts};
 pub use query::single_statement::SingleStatement;
-pub use query::{packet, script, single_statement};
+pub use query::{packet, pipeline, script, single_statement};
 pub use source::{binlog_gap, blockers, consequences, gtid_check, replica, replica_status, time_zone, xa};
 
 pub type Result<T> = std::result::Result<T, Error>;

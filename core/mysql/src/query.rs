@@ -1,6 +1,7 @@
 //! Ways to send statements: with checked result types, batched in one packet, as a script, or strictly one.
 
 pub mod packet;
+pub mod pipeline;
 pub mod script;
 pub mod single_statement;
 pub(crate) mod typed;

@@ -95,7 +95,8 @@ impl CascadeSource<'_> {
             marks.add(&table.name, &target, &extracted);
         }
         let parents = self.parents();
-        let replicated: BTreeSet<String> = self.tables.iter().map(|it| it.name.to_string().to_lowercase()).collect();
+        let replicated: BTreeMap<String, &SourceTable> =
+            self.tables.iter().map(|it| (it.name.to_string().to_lowercase(), it)).collect();
         let mut problems = Vec::new();
         for table in self.tables {
             let (name, Ok(table_def), Some(route)) = (&table.name, &table.table_def, route(table)) else { continue };
@@ -109,7 +110,8 @@ impl CascadeSource<'_> {
             if !marks.distinguish(self.router, name, target, OtherWriters { in_this_source: false, in_other_sources }) {
                 problems.push((name.clone(), MERGED));
             }
-            if keys().any(|key| !replicated.contains(&key.parent(name).to_string().to_lowercase())) {
+            let parent = |key: &ForeignKey| replicated.get(&key.parent(name).to_string().to_lowercase()).copied();
+            if keys().any(|key| parent(key).is_none()) {
                 problems.push((name.clone(), NO_PARENT));
             }
             if let Some(Ok(existing)) = self.existing.get(target)
@@ -131,7 +133,7 @@ impl CascadeSource<'_> {
             };
             let texts: BTreeSet<_> = keys().flat_map(|key| &key.columns).filter(is_stricter).map(text).collect();
             problems.extend(texts.into_iter().map(|text| (name.clone(), text)));
-            if keys().any(|key| self.overlooks_children(name, table_def, key)) {
+            if keys().any(|key| Self::overlooks_children(parent(key), table_def, key)) {
                 problems.push((name.clone(), PADDED));
             }
             // A row that is deleted by mistake is written again by the replay, but its children are not.
@@ -146,9 +148,7 @@ impl CascadeSource<'_> {
     }
 
     /// InnoDB stores a CHAR with spaces at its end, and a NO PAD collation counts them. Seen in MySQL 8.0 and MariaDB 10.11.
-    fn overlooks_children(&self, child: &TableName, table_def: &Table, key: &ForeignKey) -> bool {
-        let parent = key.parent(child).to_string().to_lowercase();
-        let parent = self.tables.iter().find(|table| table.name.to_string().to_lowercase() == parent);
+    fn overlooks_children(parent: Option<&SourceTable>, table_def: &Table, key: &ForeignKey) -> bool {
         let Some(Ok(parent)) = parent.map(|table| &table.table_def) else { return false };
         key.columns.iter().zip(&key.parent_columns).any(|(own, referred)| {
             let (Some((idx, own)), Some((_, referred))) = (table_def.column(own), parent.column(referred)) else {

@@ -15,7 +15,10 @@ use dm_mysql::{
 };
 use dm_translate::Refusal;
 
-use super::{gather::Both, progress::Steps};
+use super::{
+    gather::{Both, TABLES_PER_STEP},
+    progress::Steps,
+};
 
 /// What would happen to the schemas and tables of one source.
 #[derive(Debug, Default)]
@@ -48,8 +51,8 @@ pub async fn run(subtask: &SubtaskConfig, seen: &Both, steps: &Steps) -> Trials 
     let new = source.tables.iter().filter(|it| it.target.as_ref().is_ok_and(|at| !target.tables.contains_key(at)));
     let mut objects: Vec<DryRun> = new.map(|table| translate(table.name.clone(), &table.create_sql)).collect();
     let failure = if objects.is_empty() { None } else { try_all(subtask, &mut objects, steps).await.err() };
-    let new =
-        source.schemas.iter().filter(|it| !target.schemas.iter().any(|name| name.eq_ignore_ascii_case(&it.target)));
+    let existing: BTreeSet<String> = target.schemas.iter().map(|name| name.to_ascii_lowercase()).collect();
+    let new = source.schemas.iter().filter(|it| !existing.contains(&it.target.to_ascii_lowercase()));
     objects.extend(new.map(|schema| translate(TableName::new(schema.name.as_str(), "*"), &schema.create_sql)));
     Trials { objects, failure }
 }
@@ -64,18 +67,21 @@ async fn try_each(scratch: &mut Scratch, tables: &mut [DryRun], steps: &Steps) -
     let place = scratch.table();
     // No foreign key may refer to a real table.
     let parent = TableName::new(place.schema.as_str(), "parent");
-    let mut answers: BTreeMap<String, CreateAnswer> = BTreeMap::new();
-    steps.expect_more(tables.len());
+    // Each distinct definition, with one statement for it and the tables that have it.
+    let mut alike: BTreeMap<String, (String, Vec<&mut DryRun>)> = BTreeMap::new();
     for table in tables {
-        steps.advance();
         let Ok((piece, _)) = &table.translation else { continue };
         let own = piece.target();
         let sql = piece.rename(&|name| if Some(name) == own.as_ref() { place.clone() } else { parent.clone() });
-        let definition = without_counter(&sql);
-        if !answers.contains_key(&definition) {
-            answers.insert(definition.clone(), scratch.try_create(&sql).await?);
+        alike.entry(without_counter(&sql)).or_insert((sql, Vec::new())).1.push(table);
+    }
+    steps.expect_more(alike.len());
+    let (statements, mut tables): (Vec<_>, Vec<_>) = alike.into_values().unzip();
+    for (statements, tables) in statements.chunks(TABLES_PER_STEP).zip(tables.chunks_mut(TABLES_PER_STEP)) {
+        for (answer, tables) in scratch.try_create(statements).await?.into_iter().zip(tables) {
+            steps.advance();
+            tables.iter_mut().for_each(|table| table.answer = Some(answer.clone()));
         }
-        table.answer = answers.get(&definition).cloned();
     }
     Ok(())
 }

@@ -27,6 +27,9 @@ use super::progress::Steps;
 /// The limit for one server.
 pub const LIMIT: Duration = Duration::from_secs(300);
 
+/// How many tables share their round trips to the target. Progress is reported in between.
+pub(super) const TABLES_PER_STEP: usize = 100;
+
 /// What a server has answered, or why it has not.
 pub type Seen<T> = Result<T, Unseen>;
 
@@ -135,7 +138,7 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
     let (mut tables, mut schemas) = (Vec::new(), Vec::new());
     // these were compiled before, when the subtask was resolved
     if let Ok(rules) = subtask.rules() {
-        let mut entries = schema::tables(&mut conn, None).await?;
+        let mut entries = schema::table_names(&mut conn).await?;
         entries.retain(|entry| entry.is_table() && rules.block_allow.allows_table(&entry.name));
         steps.expect_more(entries.len());
         for entry in entries {
@@ -187,23 +190,22 @@ async fn look_at_target(
         0 => name.clone(),
         _ => TableName::new(name.schema.to_lowercase(), name.table.to_lowercase()),
     };
-    // asked first, because the client library logs an error for every missing table
+    // Asked first, because each missing table would cost a round trip.
     let existing: BTreeSet<TableName> =
-        schema::tables(&mut conn, None).await?.into_iter().map(|entry| fold(&entry.name)).collect();
+        schema::table_names(&mut conn).await?.into_iter().map(|entry| fold(&entry.name)).collect();
     let mut tables = BTreeMap::new();
+    let wanted: BTreeSet<&TableName> = wanted.iter().filter(|name| existing.contains(&fold(name))).collect();
     steps.expect_more(wanted.len());
-    for name in wanted {
-        steps.advance();
-        if tables.contains_key(&name) || !existing.contains(&fold(&name)) {
-            continue;
-        }
-        if let Some(create) = schema::create_table(&mut conn, &name).await? {
-            tables.insert(name, table_def(&create, &facts));
+    for names in Vec::from_iter(wanted).chunks(TABLES_PER_STEP) {
+        for (create, name) in schema::create_tables(&mut conn, names).await?.into_iter().zip(names) {
+            steps.advance();
+            tables.extend(create.map(|create| (TableName::clone(name), table_def(&create, &facts))));
         }
     }
+    let spellings: BTreeMap<TableName, TableName> = tables.keys().map(|name| (fold(name), name.clone())).collect();
     let mut triggers: BTreeMap<TableName, Vec<String>> = BTreeMap::new();
     for (table, trigger) in schema::triggers(&mut conn).await? {
-        if let Some(name) = tables.keys().find(|name| fold(name) == fold(&table)) {
+        if let Some(name) = spellings.get(&fold(&table)) {
             triggers.entry(name.clone()).or_default().push(trigger);
         }
     }

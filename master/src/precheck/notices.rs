@@ -15,9 +15,10 @@ pub(super) const RETENTION: &str = "binlog retention";
 
 /// The views, triggers, stored routines and events in the databases that the task includes.
 pub(super) async fn objects(subtask: &SubtaskConfig, source: &GatheredSource) -> Result<Vec<Finding>> {
-    let databases: Vec<&str> = source.schemas.iter().map(|schema| schema.name.as_str()).collect();
+    let mut databases: Vec<&str> = source.schemas.iter().map(|schema| schema.name.as_str()).collect();
+    databases.sort_unstable();
     let mut objects = Inspector::connect(&subtask.from).await?.objects().await?;
-    objects.retain(|(kind, name)| kind != "sequence" && databases.contains(&name.schema.as_str()));
+    objects.retain(|(kind, name)| kind != "sequence" && databases.binary_search(&name.schema.as_str()).is_ok());
     Ok(by_kind(objects).chain(hidden_kinds(&source.grants, &databases).map(hidden_finding)).collect())
 }
 

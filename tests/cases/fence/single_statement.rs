@@ -40,9 +40,9 @@ async fn only_one_statement_is_accepted(version: Version) -> Result<()> {
 
     let mut scratch = Scratch::create(&Connector::new(&bench.server.config(), Purpose::Check)).await?;
     let create = format!("CREATE TABLE {} (id INT)", scratch.table());
-    let answer = scratch.try_create(&format!("{create}{ATTACK}")).await?;
+    let answer = scratch.try_create(&[format!("{create}{ATTACK}")]).await?.remove(0);
     ensure!(matches!(answer, CreateAnswer::Refused { number, .. } if number == refusal), "{answer:?}");
-    assert_eq!(scratch.try_create(&create).await?, CreateAnswer::Created { ignored: Vec::new() });
+    assert_eq!(scratch.try_create(&[create]).await?, [CreateAnswer::Created { ignored: Vec::new() }]);
     let warnings = SingleStatement::new("DROP TABLE IF EXISTS app.missing").execute(&mut root).await?;
     ensure!(matches!(warnings[..], [.., (_, 1051, _)]), "{warnings:?}");
     assert_eq!(bench.count().await?, 0);

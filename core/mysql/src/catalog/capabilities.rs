@@ -7,9 +7,8 @@ use dm_config::task::Collation;
 use dm_ddl::table::standard_name;
 use dm_translate::{Capabilities, CollationPolicy, Feature, Product, Servers, Translator};
 use mysql_async::{Conn, prelude::Queryable};
-use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
 
-use crate::{Error, Result, ServerFacts, error_number};
+use crate::{Error, Result, ServerFacts, pipeline};
 
 const DOING: &str = "ask the server what it supports";
 const CHARSETS: &str = "SELECT character_set_name, default_collate_name FROM information_schema.character_sets";
@@ -41,8 +40,12 @@ pub async fn of_source(conn: &mut Conn, facts: &ServerFacts) -> Result<Capabilit
 
 pub async fn of_target(conn: &mut Conn, facts: &ServerFacts) -> Result<Capabilities> {
     let mut found = of_source(conn, facts).await?;
-    for (feature, clause) in Feature::PROBES {
-        if parses(conn, clause).await? {
+    // The table does not exist, so only a syntax error says anything about the clause.
+    let probes =
+        Feature::PROBES.map(|(_, clause)| vec![format!("PREPARE dm_probe FROM 'alter table dm_probe.t {clause}'")]);
+    let replies = pipeline::run(conn, &probes).await.map_err(Error::query(DOING))?;
+    for (reply, (feature, _)) in replies.into_iter().zip(Feature::PROBES) {
+        if !reply.is_err_and(|refusal| NOT_UNDERSTOOD.contains(&refusal.error.code)) {
             found.features.insert(feature);
         }
     }
@@ -75,15 +78,4 @@ async fn collations(conn: &mut Conn, sql: &str) -> Result<Vec<(String, String)>>
         (standard_name(&charset), standard_name(&name))
     };
     conn.query_map(sql, full_name).await.map_err(Error::query(DOING))
-}
-
-/// The statement is only prepared. Errors about its table or about privileges come after the parser has accepted it.
-async fn parses(conn: &mut Conn, clause: &str) -> Result<bool> {
-    let sql = format!("PREPARE dm_probe FROM 'alter table dm_probe.t {clause}'");
-    // The client library would log each expected error.
-    let Err(error) = conn.query_drop(sql).with_subscriber(NoSubscriber::default()).await else { return Ok(true) };
-    match error_number::number(&error).filter(|number| !error_number::ends_connection(*number)) {
-        Some(number) => Ok(!NOT_UNDERSTOOD.contains(&number)),
-        None => Err(Error::query(DOING)(error)),
-    }
 }

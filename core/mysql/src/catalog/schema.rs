@@ -7,7 +7,7 @@ use dm_model::{BinlogPosition, Flavor, GtidSet, Location, TableName, gtid::maria
 use mysql_async::{Conn, Row, prelude::Queryable};
 use sha2::{Digest, Sha256};
 
-use crate::{Error, Result, ServerFacts, text};
+use crate::{Error, Result, ServerFacts, pipeline, text};
 
 /// Schemas that belong to the server.
 pub const SYSTEM_SCHEMAS: [&str; 7] =
@@ -53,10 +53,19 @@ pub async fn schemas(conn: &mut Conn) -> Result<Vec<String>> {
 
 /// Tables and views of all schemas but the server's own, or of one schema.
 pub async fn tables(conn: &mut Conn, schema: Option<&str>) -> Result<Vec<TableEntry>> {
-    let mut sql =
-        "SELECT table_schema, table_name, table_type, engine, COALESCE(table_rows, 0), COALESCE(data_length, 0) \
-                   FROM information_schema.tables"
-            .to_owned();
+    list(conn, "engine, COALESCE(table_rows, 0), COALESCE(data_length, 0)", schema).await
+}
+
+/// As [`tables`] for all schemas, without engines and estimates, for which the server would open every table.
+///
+/// # Errors
+/// The query fails.
+pub async fn table_names(conn: &mut Conn) -> Result<Vec<TableEntry>> {
+    list(conn, "NULL, 0, 0", None).await
+}
+
+async fn list(conn: &mut Conn, details: &str, schema: Option<&str>) -> Result<Vec<TableEntry>> {
+    let mut sql = format!("SELECT table_schema, table_name, table_type, {details} FROM information_schema.tables");
     match schema {
         Some(schema) => {
             sql.push_str(" WHERE table_schema = ");
@@ -96,6 +105,40 @@ pub async fn create_table(conn: &mut Conn, table: &TableName) -> Result<Option<S
         Err(error) if is_absent(&error) => Ok(None),
         Err(source) => Err(Error::execute(&sql)(source)),
     }
+}
+
+/// As [`create_table`] for each table. Only a missing table costs a round trip of its own.
+///
+/// # Errors
+/// A query fails.
+pub async fn create_tables(conn: &mut Conn, tables: &[&TableName]) -> Result<Vec<Option<String>>> {
+    let rows = first_rows(conn, tables, |table| format!("SHOW CREATE TABLE {table}")).await?;
+    Ok(rows.into_iter().map(|row| row?.get_opt(1)?.ok()).collect())
+}
+
+/// Whether each table exists and has a row. Only a missing table costs a round trip of its own.
+///
+/// # Errors
+/// A query fails.
+pub async fn have_rows(conn: &mut Conn, tables: &[&TableName]) -> Result<Vec<bool>> {
+    let rows = first_rows(conn, tables, |table| format!("SELECT 1 FROM {table} LIMIT 1")).await?;
+    Ok(rows.iter().map(Option::is_some).collect())
+}
+
+async fn first_rows(
+    conn: &mut Conn,
+    tables: &[&TableName],
+    query: fn(&TableName) -> String,
+) -> Result<Vec<Option<Row>>> {
+    let requests: Vec<Vec<String>> = tables.iter().map(|table| vec![query(table)]).collect();
+    let replies = pipeline::run(conn, &requests).await.map_err(Error::query("inspect tables"))?;
+    let rows =
+        replies.into_iter().zip(&requests).map(|(reply, request)| match reply.map_err(mysql_async::Error::from) {
+            Ok(rows) => Ok(rows.into_iter().next()),
+            Err(error) if is_absent(&error) => Ok(None),
+            Err(error) => Err(Error::execute(&request[0])(error)),
+        });
+    rows.collect()
 }
 
 /// Whether the name is that of a view. Unlike SHOW CREATE TABLE, this does not need the SHOW VIEW privilege.
@@ -274,7 +317,8 @@ fn parse_gtid(flavor: Flavor, text: &str) -> Result<GtidSet> {
     })
 }
 
-fn is_system(schema: &str) -> bool {
+/// Whether the schema belongs to the server, so that no listing includes it.
+pub fn is_system(schema: &str) -> bool {
     SYSTEM_SCHEMAS.iter().any(|system| system.eq_ignore_ascii_case(schema))
 }
 

@@ -5,11 +5,15 @@
 //! left.
 
 use dm_model::{TableName, name::quote_identifier};
-use mysql_async::{Conn, ServerError, prelude::Queryable};
+use mysql_async::{Conn, Row, ServerError, from_row_opt, prelude::Queryable};
 use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
 
 use super::schema;
-use crate::{Connector, Error, Purpose, Result, SingleStatement, error_number};
+use crate::{
+    Connector, Error, Purpose, Result, SingleStatement, error_number,
+    pipeline::{self, Refusal},
+    single_statement::Warning,
+};
 
 const DOING: &str = "try tables in a scratch schema";
 const PREFIX: &str = "dm_precheck_";
@@ -31,6 +35,20 @@ pub enum CreateAnswer {
         number: u16,
         message: String,
     },
+}
+
+impl CreateAnswer {
+    fn of_warnings(rows: Vec<Row>) -> Self {
+        let mut ignored = Vec::new();
+        for (level, number, message) in rows.into_iter().filter_map(|row| from_row_opt::<Warning>(row).ok()) {
+            match number {
+                KEY_TOO_LONG if level != "Note" => return Self::Refused { number, message },
+                IGNORED_CLAUSE if !ignored.contains(&message) => ignored.push(message),
+                _ => {}
+            }
+        }
+        Self::Created { ignored }
+    }
 }
 
 #[derive(Debug)]
@@ -60,19 +78,21 @@ impl Scratch {
         TableName::new(self.schema.as_str(), "trial")
     }
 
-    /// Creates [`table`](Self::table) with the statement, and drops it again.
-    pub async fn try_create(&mut self, sql: &str) -> Result<CreateAnswer> {
-        let warnings = match answer(SingleStatement::new(sql).execute(&mut self.conn)).await? {
-            Ok(warnings) => warnings,
-            Err(error) => return Ok(CreateAnswer::Refused { number: error.code, message: error.message }),
-        };
-        self.conn.query_drop(format!("DROP TABLE {}", self.table())).await.map_err(Error::query(DOING))?;
-        if let Some((_, number, message)) = warnings.iter().find(|(level, n, _)| *n == KEY_TOO_LONG && level != "Note")
-        {
-            return Ok(CreateAnswer::Refused { number: *number, message: message.clone() });
-        }
-        let ignored = warnings.into_iter().filter(|(_, number, _)| *number == IGNORED_CLAUSE);
-        Ok(CreateAnswer::Created { ignored: ignored.map(|(_, _, message)| message).collect() })
+    /// Creates [`table`](Self::table) with each statement, and drops it again. Returns one answer for each.
+    ///
+    /// # Errors
+    /// The connection is lost, or the table cannot be dropped.
+    pub async fn try_create(&mut self, statements: &[String]) -> Result<Vec<CreateAnswer>> {
+        let request =
+            |sql: &String| [SingleStatement::new(sql).request(), vec![format!("DROP TABLE {}", self.table())]].concat();
+        let requests: Vec<Vec<String>> = statements.iter().map(request).collect();
+        let replies = pipeline::run(&mut self.conn, &requests).await.map_err(Error::query(DOING))?;
+        let answers = replies.into_iter().zip(&requests).map(|(reply, request)| match reply {
+            Ok(warnings) => Ok(CreateAnswer::of_warnings(warnings)),
+            Err(refusal) if refusal.statement_idx + 1 == request.len() => Err(Error::query(DOING)(refusal.into())),
+            Err(Refusal { error, .. }) => Ok(CreateAnswer::Refused { number: error.code, message: error.message }),
+        });
+        answers.collect()
     }
 
     /// Drops the schema.

@@ -6,7 +6,7 @@
 
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::{Error, Result, catalog::schema, error_number, fail_point};
+use crate::{Error, Result, catalog::schema, error_number, fail_point, pipeline};
 
 pub const PROGRESS: &str = "dm_applier_progress";
 pub const SESSION: &str = "dm_fence_session";
@@ -201,6 +201,7 @@ pub async fn ensure_meta_tables(conn: &mut Conn, meta_schema: &str) -> Result<()
             Err(source) => return Err(Error::execute(&sql)(source)),
         }
     }
+    let mut creates = Vec::new();
     // The server's default engine may not support transactions.
     for (table, columns) in COLUMNS {
         if present.iter().any(|name| name.eq_ignore_ascii_case(table)) {
@@ -209,12 +210,23 @@ pub async fn ensure_meta_tables(conn: &mut Conn, meta_schema: &str) -> Result<()
         let sql = format!(
             "CREATE TABLE IF NOT EXISTS {schema}.`{table}` (\n  {columns}\n) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_bin"
         );
-        conn.query_drop(&sql).await.map_err(Error::execute(&sql))?;
+        creates.push(vec![sql]);
+    }
+    let replies = pipeline::run(conn, &creates).await.map_err(Error::query("create the meta tables"))?;
+    for (reply, request) in replies.into_iter().zip(&creates) {
+        reply.map_err(|refusal| Error::execute(&request[0])(refusal.into()))?;
         fail_point::pass("meta-table");
     }
-    for (table, column, data_type) in ADDED_COLUMNS {
-        let mut sql = format!("SELECT {column} FROM {schema}.`{table}` LIMIT 0");
-        let mut result = conn.query_drop(&sql).await;
+    add_columns(conn, &schema).await
+}
+
+/// Adds the columns that the meta tables of an earlier version lack. `schema` is quoted.
+async fn add_columns(conn: &mut Conn, schema: &str) -> Result<()> {
+    let probes =
+        ADDED_COLUMNS.map(|(table, column, _)| vec![format!("SELECT {column} FROM {schema}.`{table}` LIMIT 0")]);
+    let replies = pipeline::run(conn, &probes).await.map_err(Error::query("inspect the meta tables"))?;
+    for ((reply, probe), (table, column, data_type)) in replies.into_iter().zip(probes).zip(ADDED_COLUMNS) {
+        let (mut sql, mut result) = (probe.concat(), reply.map(drop).map_err(mysql_async::Error::from));
         if result.as_ref().is_err_and(|error| error_number::number(error) == Some(1054)) {
             sql = format!("ALTER TABLE {schema}.`{table}` ADD COLUMN {column} {data_type}");
             result = conn.query_drop(&sql).await;

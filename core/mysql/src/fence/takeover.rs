@@ -292,13 +292,12 @@ impl TakeoverConnection {
                 return Ok(TakeoverAnswer::Conflict);
             }
         }
-        for applier in insert {
-            let first = ProgressRow::first(StreamId::MAIN, *applier, target.cluster_id.clone(), target.epoch, slicing);
-            if let Err(error) = self.conn.query_drop(row::insert_sql(target, &first)).await {
-                return contention(error, DOING);
-            }
-        }
-        if let Err(error) = self.conn.query_drop(session::register_sql(target, &self.session)).await {
+        let first =
+            |it: &u16| ProgressRow::first(StreamId::MAIN, *it, target.cluster_id.clone(), target.epoch, slicing);
+        let mut writes: Vec<String> = insert.iter().map(|applier| row::insert_sql(target, &first(applier))).collect();
+        writes.push(session::register_sql(target, &self.session));
+        // The server stops at the first error.
+        if let Err(error) = self.conn.query_drop(writes.join(";")).await {
             return contention(error, DOING);
         }
         fail_point::pass("c4-sent");

@@ -61,6 +61,13 @@ impl SingleStatement {
         executed.and_then(|warnings| released.map(|()| warnings))
     }
 
+    /// The statement as a request of a [`pipeline`](super::pipeline). Its rows are the server's [`Warning`]s, possibly
+    /// repeated. The session keeps one prepared statement until it ends.
+    pub fn request(&self) -> Vec<String> {
+        const WARNINGS: &str = "SHOW WARNINGS";
+        self.preparation().chain([WARNINGS, self.execution(), WARNINGS]).map(str::to_owned).collect()
+    }
+
     /// The statements that must precede [`execution`](Self::execution) in the session. They commit nothing.
     pub(crate) fn preparation(&self) -> impl Iterator<Item = &str> {
         self.preparation.iter().map(String::as_str)

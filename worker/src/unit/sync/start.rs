@@ -522,7 +522,7 @@ pub(super) struct StartTables {
 impl StartTables {
     pub(super) async fn of_source(ownership: &Ownership) -> Result<Self, EarlyEnd> {
         let mut conn = ownership.source.check_connection().await?;
-        let (entries, source_zone) = (schema::tables(&mut conn, None).await, system_time_zone(&mut conn).await);
+        let (entries, source_zone) = (schema::table_names(&mut conn).await, system_time_zone(&mut conn).await);
         let needs_keys = ownership.applies_cascades() || ownership.config.is_sharded();
         let children = if needs_keys { foreign_keys::children(&mut conn).await } else { Ok(Vec::new()) };
         // if the disconnect fails, the server closes the connection
