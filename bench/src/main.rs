@@ -5,6 +5,10 @@ use std::{path::PathBuf, process::ExitCode};
 use clap::{Parser, Subcommand};
 use dm_bench::ratios::{self, Options, Part, subtask};
 
+/// The allocator of dm-worker, because the subtasks that are measured run in this program.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Measures our code beside what it replaces, contenders in turns, and prints goals, medians, spreads and where the time went.
 #[derive(Debug, Parser)]
 #[command(name = "dm-bench")]

@@ -8,6 +8,10 @@ use dm_worker::{
     flags::{self, WorkerInvocation},
 };
 
+/// Rows are allocated on one thread and freed on another, which is slow with the allocators of glibc and musl.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     dm_runtime::version::set_commit(option_env!("DM_GIT_COMMIT"));
     dm_runtime::shutdown::exit_with_parent();
