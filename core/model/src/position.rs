@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 ///
 /// Order: by the number at the end of the file name, then by offset. Names with different bases have the order of
 /// their texts, which only matters for keeping maps.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct BinlogPosition {
     pub file: String,
     pub offset: u64,
@@ -56,6 +56,18 @@ impl BinlogPosition {
     }
 }
 
+/// The derived `clone_from` would allocate the file name again, and the binlog reader calls it for every event.
+impl Clone for BinlogPosition {
+    fn clone(&self) -> Self {
+        Self { file: self.file.clone(), offset: self.offset }
+    }
+
+    fn clone_from(&mut self, source: &Self) {
+        self.file.clone_from(&source.file);
+        self.offset = source.offset;
+    }
+}
+
 impl fmt::Display for BinlogPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "({}, {})", self.file, self.offset)
@@ -64,6 +76,9 @@ impl fmt::Display for BinlogPosition {
 
 impl Ord for BinlogPosition {
     fn cmp(&self, other: &Self) -> Ordering {
+        if self.file == other.file {
+            return self.offset.cmp(&other.offset);
+        }
         match (self.split_file(), other.split_file()) {
             (Some((_, a)), Some((_, b))) => {
                 a.cmp(&b).then(self.offset.cmp(&other.offset)).then_with(|| self.file.cmp(&other.file))

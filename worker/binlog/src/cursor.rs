@@ -4,6 +4,13 @@
 
 use crate::Error;
 
+/// Unlike `ok_or`, it does not build and drop an error for every field that is present.
+#[inline(always)]
+fn required<T>(field: Option<T>, what: &'static str) -> Result<T, Error> {
+    let Some(field) = field else { return Err(Error::Truncated { what }) };
+    Ok(field)
+}
+
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Cursor<'a> {
     rest: &'a [u8],
@@ -68,11 +75,11 @@ impl<'a> Cursor<'a> {
     }
 
     pub(crate) fn take(&mut self, n: usize, what: &'static str) -> Result<&'a [u8], Error> {
-        self.get(n).ok_or(Error::Truncated { what })
+        required(self.get(n), what)
     }
 
     pub(crate) fn array<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N], Error> {
-        self.get_array().ok_or(Error::Truncated { what })
+        required(self.get_array(), what)
     }
 
     pub(crate) fn u8(&mut self, what: &'static str) -> Result<u8, Error> {
@@ -92,11 +99,11 @@ impl<'a> Cursor<'a> {
     }
 
     pub(crate) fn uint_le(&mut self, n: usize, what: &'static str) -> Result<u64, Error> {
-        self.get_uint_le(n).ok_or(Error::Truncated { what })
+        required(self.get_uint_le(n), what)
     }
 
     pub(crate) fn packed(&mut self, what: &'static str) -> Result<u64, Error> {
-        self.get_packed().ok_or(Error::Truncated { what })
+        required(self.get_packed(), what)
     }
 
     /// A packed integer that counts bytes or items held in memory.

@@ -14,11 +14,13 @@
 
 pub mod collation;
 mod hash;
+mod map;
 
 use dm_binlog::Value;
 use dm_ddl::table::{Column, DataType};
 use dm_model::TableName;
 
+pub use self::map::KeyMap;
 use self::{
     collation::{Fold, fold_of, push_folded},
     hash::Hasher,
@@ -33,6 +35,8 @@ use crate::{
 pub(crate) struct RowKeys {
     keys: Vec<Key>,
     table: u64,
+    /// Rows may conflict with those of parent tables.
+    spans_tables: bool,
 }
 
 #[derive(Debug)]
@@ -90,7 +94,11 @@ impl RowKeys {
                 keys.push(key(spec, &parent, &own, &theirs, std::iter::repeat_n(None, own.len())));
             }
         }
-        Self { keys, table: seed(spec.target, &[]).finish() }
+        Self { keys, table: seed(spec.target, &[]).finish(), spans_tables: spec.parent_keys }
+    }
+
+    pub(crate) fn scope(&self) -> Option<u64> {
+        (!self.spans_tables).then_some(self.table)
     }
 
     /// Appends the hashes of one row to `keys`. An error includes the index of the offending source column.

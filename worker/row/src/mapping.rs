@@ -80,6 +80,20 @@ pub enum ValueOrigin {
     Constant { literal: Vec<u8> },
 }
 
+impl ValueOrigin {
+    /// The likely length of the literal, so that a row's buffer rarely has to grow.
+    fn estimate_bytes(&self, row: &[Value<'_>]) -> usize {
+        match self {
+            Self::Constant { literal } => literal.len(),
+            Self::Row { column, .. } => match row.get(*column) {
+                Some(Value::Bytes(bytes) | Value::Json(bytes)) => bytes.len() + 12,
+                Some(Value::DateTime { .. } | Value::Timestamp { .. } | Value::Double(_)) => 28,
+                Some(_) | None => 12,
+            },
+        }
+    }
+}
+
 /// A unique key of the target whose columns are all written.
 #[derive(Debug, Clone)]
 pub struct UniqueKey {
@@ -270,6 +284,12 @@ impl Mapping {
         self.replaceable
     }
 
+    /// Identifies the target table: changes with different scopes never conflict. `None` if the target checks foreign
+    /// keys, which makes tables depend on each other.
+    pub(crate) fn conflict_scope(&self) -> Option<u64> {
+        self.keys.scope()
+    }
+
     /// True when rows are always found by a NOT NULL key.
     pub fn has_row_key(&self) -> bool {
         self.unique_keys.first().is_some_and(|key| key.not_null)
@@ -344,10 +364,13 @@ impl Mapping {
     fn render_columns(
         &self,
         row: &[Value<'_>],
-        columns: impl ExactSizeIterator<Item = usize>,
+        columns: impl ExactSizeIterator<Item = usize> + Clone,
     ) -> Result<LiteralRow, Error> {
-        let mut literals = LiteralRow::with_capacity(columns.len(), columns.len() * 12);
-        for column in columns.filter_map(|column| self.columns.get(column)) {
+        let n_columns = columns.len();
+        let columns = columns.filter_map(|column| self.columns.get(column));
+        let n_bytes = columns.clone().map(|column| column.from.estimate_bytes(row)).sum();
+        let mut literals = LiteralRow::with_capacity(n_columns, n_bytes);
+        for column in columns {
             match &column.from {
                 ValueOrigin::Row { column, plan } => {
                     let value = row.get(*column).unwrap_or(&Value::Null);

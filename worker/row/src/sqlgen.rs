@@ -7,6 +7,7 @@
 mod children;
 mod compact;
 mod group;
+mod locality;
 mod text;
 
 pub use self::children::{of_walk, spare_children};
@@ -70,7 +71,11 @@ pub struct Dml {
 /// that of one statement per change; changes without a common key may be reordered.
 pub fn statements(changes: &[&RowChange], mode: WriteMode) -> Vec<Dml> {
     let steps = compact::compact(changes, mode.compact && !mode.safe);
-    group::group(&steps, mode).iter().flat_map(|group| text::write(group, mode)).collect()
+    let mut groups = group::group(&steps, mode);
+    if mode.multi_row {
+        locality::sort(&mut groups);
+    }
+    groups.iter().flat_map(|group| text::write(group, mode)).collect()
 }
 
 #[cfg(test)]

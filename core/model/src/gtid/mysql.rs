@@ -97,10 +97,15 @@ impl Set {
         if last < first {
             return;
         }
-        if !self.intervals.contains_key(sid) {
-            self.intervals.insert(sid.clone(), BTreeMap::new());
+        let Some(map) = self.intervals.get_mut(sid) else {
+            self.intervals.entry(sid.clone()).or_default().insert(first, last);
+            return;
+        };
+        // The next transaction of a binlog usually extends the last interval.
+        if let Some(end) = map.values_mut().next_back().filter(|end| end.checked_add(1) == Some(first)) {
+            *end = last;
+            return;
         }
-        let Some(map) = self.intervals.get_mut(sid) else { return };
         let (mut first, mut last) = (first, last);
         // merges everything that overlaps or touches
         while let Some((&start, &end)) = map.range(..=last.saturating_add(1)).next_back() {

@@ -11,9 +11,15 @@ pub fn push_quoted(out: &mut Vec<u8>, text: &str) {
 
 /// Bytes, escaped, without the quotes.
 pub(super) fn push_escaped(out: &mut Vec<u8>, text: &[u8]) {
+    let is_special = |byte: &u8| (*byte == b'\'') | (*byte == b'\\') | (*byte == 0);
+    // Most strings need no escape. A scan without an early exit is vectorized.
+    if text.iter().fold(0, |found, byte| found | u8::from(is_special(byte))) == 0 {
+        out.extend_from_slice(text);
+        return;
+    }
     out.reserve(text.len());
     let mut rest = text;
-    while let Some(at) = rest.iter().position(|byte| matches!(byte, b'\'' | b'\\' | 0)) {
+    while let Some(at) = rest.iter().position(is_special) {
         let (plain, special) = rest.split_at(at);
         out.extend_from_slice(plain);
         out.push(b'\\');

@@ -11,10 +11,11 @@
 //! key. A mapping is `replaceable()` if `INSERT … ON DUPLICATE KEY UPDATE` has the same result as DELETE and INSERT. A
 //! *shard* is one of several source tables with the same target.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
 
 use crate::{
     change::{Edit, Identity, LiteralRow, RowChange, RowKey},
+    keys::KeyMap,
     mapping::Mapping,
 };
 
@@ -23,7 +24,7 @@ use crate::{
 pub(super) struct RowOperation<'a> {
     pub(super) mapping: &'a Mapping,
     pub(super) edit: StepEdit<'a>,
-    pub(super) keys: Vec<u64>,
+    pub(super) keys: Cow<'a, [u64]>,
     /// The number of row changes that were combined into this operation.
     pub(super) n_changes: usize,
 }
@@ -50,16 +51,10 @@ pub(super) enum StepEdit<'a> {
     },
 }
 
-/// Identifies a row: its table, by the address of the mapping, and the literals of its first unique key.
-type RowId<'a> = (*const Mapping, Vec<&'a [u8]>);
-
 pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<RowOperation<'a>> {
     let mut steps: Vec<RowOperation<'a>> = Vec::with_capacity(changes.len());
-    // The last step that used a key, and the last one that wrote an existing row.
-    let mut touched: BTreeMap<u64, usize> = BTreeMap::new();
-    let mut written: BTreeMap<RowId<'a>, usize> = BTreeMap::new();
-    // The step that deleted a row.
-    let mut deleted: BTreeMap<RowId<'a>, usize> = BTreeMap::new();
+    // The last step that used a key.
+    let mut touched = KeyMap::<usize>::with_capacity(changes.len());
     for change in changes {
         let change: &'a RowChange = change;
         let mapping: &'a Mapping = &change.mapping;
@@ -68,47 +63,27 @@ pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<RowOp
             Edit::Update { before, after, moves_key } => StepEdit::Update { before, after, moves_key: *moves_key },
             Edit::Delete { before } => StepEdit::Delete { before, existed: true },
         };
-        if !enabled {
-            steps.push(RowOperation { mapping, edit, keys: change.keys.clone(), n_changes: 1 });
-            continue;
-        }
-        let earlier = match edit {
-            StepEdit::Insert { .. } if mapping.replaceable() => {
-                after_id(mapping, edit).and_then(|id| deleted.remove(&id))
+        // The change may join only the last step that it conflicts with.
+        let last = change.keys.iter().filter_map(|key| touched.get(*key)).max().filter(|_| enabled);
+        let at = if let Some(at) = last
+            && let Some(step) = steps.get_mut(at).filter(|step| is_same_row(step, mapping, edit))
+            && let Some(joined) = join(step.edit, edit)
+        {
+            step.edit = joined;
+            step.n_changes += 1;
+            if *step.keys != *change.keys {
+                let keys = step.keys.to_mut();
+                keys.extend_from_slice(&change.keys);
+                keys.sort_unstable();
+                keys.dedup();
             }
-            _ => before_id(mapping, edit).and_then(|id| written.remove(&id)),
-        };
-        // The change may join step `at` only if no later step shares a conflict key with it.
-        let free = |at: &usize| change.keys.iter().all(|key| touched.get(key).is_none_or(|last| last <= at));
-        let joined = earlier.filter(free).and_then(|at| steps.get_mut(at).map(|step| (at, step)));
-        let at = match joined.and_then(|(at, step)| join(step.edit, edit).map(|edit| (at, step, edit))) {
-            Some((at, step, joined)) => {
-                step.edit = joined;
-                step.n_changes += 1;
-                step.keys.extend_from_slice(&change.keys);
-                step.keys.sort_unstable();
-                step.keys.dedup();
-                at
-            }
-            None => {
-                steps.push(RowOperation { mapping, edit, keys: change.keys.clone(), n_changes: 1 });
-                steps.len() - 1
-            }
+            at
+        } else {
+            steps.push(RowOperation { mapping, edit, keys: Cow::Borrowed(&change.keys), n_changes: 1 });
+            steps.len() - 1
         };
         for key in &change.keys {
             touched.insert(*key, at);
-        }
-        match after_id(mapping, edit) {
-            Some(id) => {
-                written.insert(id, at);
-            }
-            None if mapping.replaceable() => {
-                // Use the step's original key: an UPDATE that was combined with this DELETE may have changed it.
-                if let Some(id) = steps.get(at).and_then(|step| before_id(mapping, step.edit)) {
-                    deleted.insert(id, at);
-                }
-            }
-            None => {}
         }
     }
     // Omit the DELETE of a shard's row that was never written: a target row with that key belongs to another shard.
@@ -140,20 +115,18 @@ fn join<'a>(first: StepEdit<'a>, second: StepEdit<'a>) -> Option<StepEdit<'a>> {
     }
 }
 
-fn before_id<'a>(mapping: &'a Mapping, edit: StepEdit<'a>) -> Option<RowId<'a>> {
-    let key = match edit {
-        StepEdit::Insert { .. } => return None,
-        StepEdit::Update { before, .. } | StepEdit::Replace { before, .. } | StepEdit::Delete { before, .. } => before,
+/// Whether `next` changes the row that `step` has written, or inserts the one that it has deleted.
+fn is_same_row(step: &RowOperation<'_>, mapping: &Mapping, next: StepEdit<'_>) -> bool {
+    let (before, row) = match (step.edit, next) {
+        (StepEdit::Delete { before, .. }, StepEdit::Insert { after }) if mapping.replaceable() => (before, after),
+        (
+            StepEdit::Insert { after } | StepEdit::Update { after, .. } | StepEdit::Replace { after, .. },
+            StepEdit::Update { before, .. } | StepEdit::Delete { before, .. },
+        ) => (before, after),
+        (StepEdit::Delete { .. }, _) | (_, StepEdit::Insert { .. } | StepEdit::Replace { .. }) => return false,
     };
-    (mapping.has_row_key() && key.identity == Identity::Key(0))
-        .then(|| (std::ptr::from_ref(mapping), key.literals.iter().collect()))
-}
-
-fn after_id<'a>(mapping: &'a Mapping, edit: StepEdit<'a>) -> Option<RowId<'a>> {
-    let after = match edit {
-        StepEdit::Insert { after } | StepEdit::Update { after, .. } | StepEdit::Replace { after, .. } => after,
-        StepEdit::Delete { .. } => return None,
-    };
-    let key = mapping.unique_keys().first().filter(|key| key.not_null)?;
-    Some((std::ptr::from_ref(mapping), key.columns.iter().map(|column| after.get(*column)).collect()))
+    let Some(key) = mapping.unique_keys().first().filter(|key| key.not_null) else { return false };
+    std::ptr::eq(step.mapping, mapping)
+        && before.identity == Identity::Key(0)
+        && before.literals.iter().eq(key.columns.iter().map(|column| row.get(*column)))
 }

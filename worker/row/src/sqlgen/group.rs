@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     change::{Identity, LiteralRow},
+    keys::KeyMap,
     mapping::Mapping,
 };
 
@@ -43,17 +44,17 @@ pub(super) fn group<'a, 's>(steps: &'s [RowOperation<'a>], mode: WriteMode) -> V
     let mut groups: Vec<StatementGroup<'a, 's>> = Vec::new();
     // Indexes into `groups`: the latest group of each table and shape (`open`), and of each key hash (`last`).
     let mut open: BTreeMap<(*const Mapping, StatementShape), usize> = BTreeMap::new();
-    let mut last: BTreeMap<u64, usize> = BTreeMap::new();
+    let mut last = KeyMap::<usize>::with_capacity(steps.len());
     for step in steps {
         let shape = shape(step, mode);
         let n_bytes = n_bytes(step);
         let slot = (std::ptr::from_ref(step.mapping), shape);
-        let floor = step.keys.iter().filter_map(|key| last.get(key)).max();
+        let floor = step.keys.iter().filter_map(|key| last.get(*key)).max();
         // A server inserts the rows of an INSERT in their order, so these may have common keys (a table without a key).
         let keeps_order = shape == StatementShape::Insert && !mode.safe;
         let fits = |at: &usize| {
             // Other rows of one statement must not depend on each other, so the group must be later than the last conflict.
-            floor.is_none_or(|floor| floor < at || (keeps_order && floor == at))
+            floor.is_none_or(|floor| floor < *at || (keeps_order && floor == *at))
                 && groups.get(*at).is_some_and(|group| {
                     group.steps.len() < MAX_ROWS && group.n_bytes.saturating_add(n_bytes) <= MAX_BYTES
                 })
@@ -70,7 +71,7 @@ pub(super) fn group<'a, 's>(steps: &'s [RowOperation<'a>], mode: WriteMode) -> V
             group.n_bytes += n_bytes;
         }
         open.insert(slot, at);
-        for key in &step.keys {
+        for key in step.keys.iter() {
             last.insert(*key, at);
         }
     }

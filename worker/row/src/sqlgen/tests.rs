@@ -33,14 +33,18 @@ fn change(mapping: &Arc<Mapping>, before: Option<Image>, after: Option<Image>) -
 
 /// As on a target that does not check foreign keys.
 fn unchecked(sql: &str) -> Arc<Mapping> {
+    routed(sql, "t", false)
+}
+
+fn routed(sql: &str, target: &str, parent_keys: bool) -> Arc<Mapping> {
     Mapping::build(&Spec {
         source: &TableName::new("src", "t"),
         source_table_def: &table(sql),
-        target: &TableName::new("dst", "t"),
+        target: &TableName::new("dst", target),
         target_table_def: &table(sql),
         extracted: &[],
         dialect: Dialect::MySql,
-        parent_keys: false,
+        parent_keys,
         logs_generated: true,
         rewrites_json_doubles: false,
         ends_in_2038: true,
@@ -85,6 +89,23 @@ fn rows_of_one_kind_share_a_statement() {
         UPDATE `dst`.`t` SET `id`=6,`u`=6,`v`=6 WHERE `id`=6 LIMIT 1  -- 1 rows, affects 1..=1
     "]]
     .assert_eq(&written(TWO_KEYS, WriteMode::NORMAL, &changes));
+}
+
+#[test]
+fn tables_are_written_in_a_fixed_order_unless_their_rows_may_conflict() {
+    let is_reordered = |targets: [&str; 2], parent_keys| {
+        let [a, b] = targets.map(|target| change(&routed(ONE_KEY, target, parent_keys), None, Some([1, 1, 1])));
+        statements(&[&a, &b], WriteMode::NORMAL) == statements(&[&b, &a], WriteMode::NORMAL)
+    };
+    assert!(is_reordered(["t", "u"], false));
+    assert!(!is_reordered(["t", "u"], true));
+    assert!(!is_reordered(["t", "T"], false));
+}
+
+#[test]
+fn the_rows_of_an_upsert_are_sorted_by_key() {
+    let sql = written(ONE_KEY, WriteMode::NORMAL, &[10, 9, 2].map(|id| (Some([id, 0, 0]), Some([id, 0, 1]))));
+    assert!(sql.contains("(2,0,1),(9,0,1),(10,0,1)"), "{sql}");
 }
 
 #[test]

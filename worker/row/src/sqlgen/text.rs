@@ -35,11 +35,12 @@ pub(super) fn write(group: &StatementGroup<'_, '_>, mode: WriteMode) -> Vec<Dml>
 /// One INSERT or REPLACE of rows that hold a literal for each of the mapping's columns.
 pub(super) fn insert<'a>(
     mapping: &Mapping,
-    rows: impl Iterator<Item = &'a LiteralRow>,
+    rows: impl Iterator<Item = &'a LiteralRow> + Clone,
     n_changes: usize,
     replace: bool,
 ) -> Dml {
-    let mut sql = Vec::with_capacity(256);
+    let n_bytes: usize = rows.clone().map(|row| row.n_bytes() + row.len() + 2).sum();
+    let mut sql = Vec::with_capacity(256 + n_bytes);
     let verb = if replace { "REPLACE" } else { "INSERT" };
     write_to(&mut sql, format_args!("{} INTO {} (", mapping.verb(verb), mapping.target()));
     push_joined(&mut sql, mapping.columns().map(str::as_bytes));
