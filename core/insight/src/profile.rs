@@ -32,6 +32,8 @@ pub struct Probe {
     pub n_appliers_busy: usize,
     /// The most that may be open.
     pub n_appliers: usize,
+    /// `n_appliers` is below `worker-count`, and rises by itself if that helps.
+    pub has_spare_appliers: bool,
     pub is_ddl_running: bool,
     /// The age of the oldest target transaction in flight.
     pub oldest_batch_age: Duration,
@@ -95,6 +97,8 @@ pub struct Profile {
     /// The average while the target was awaited.
     pub n_appliers_busy: usize,
     pub n_appliers: usize,
+    /// `n_appliers` is below `worker-count`, and rises by itself if that helps.
+    pub has_spare_appliers: bool,
     pub oldest_batch_age: Duration,
     /// The tables with the most rows in the oldest target transactions.
     pub tables: Vec<TableName>,
@@ -157,6 +161,7 @@ impl Profiler {
             is_serialized: serialized.count() * 2 > at_target.len(),
             n_appliers_busy: (n_busy + at_target.len() / 2) / at_target.len().max(1),
             n_appliers: last.probe.n_appliers,
+            has_spare_appliers: last.probe.has_spare_appliers,
             oldest_batch_age: last.probe.oldest_batch_age,
             tables: busiest_tables(&at_target),
             times: self.window.iter().fold(TargetTimes::default(), |sum, slot| sum.plus(slot.probe.times)),

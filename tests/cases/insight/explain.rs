@@ -65,7 +65,7 @@ async fn a_blocking_ddl() -> Result<()> {
 
 #[tokio::test]
 async fn a_hot_row() -> Result<()> {
-    let migration = Migration::running(SYNCER, "syncers: {s: {batch: 20}}").await?;
+    let migration = Migration::running(SYNCER, "syncers: {s: {batch: 3}}").await?;
     migration.target_link.set_delay_ms(40);
     expect(&migration, migration.repeat(15_000, UPDATE), "hot-rows", "`shop`.`orders`").await
 }

@@ -6,6 +6,7 @@
 
 pub mod appliers;
 pub mod batch;
+pub(crate) mod concurrency;
 pub(crate) mod ddl_scope;
 pub mod graph;
 pub mod safe_mode;

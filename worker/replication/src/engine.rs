@@ -118,7 +118,7 @@ impl Engine {
             return Ok(());
         }
         self.reader.sequencer.on_time(now);
-        let outcome = self.pass_on(input).and_then(|()| {
+        let outcome = self.pass_on(now, input).and_then(|()| {
             self.complete_postponed();
             self.read();
             self.complete_postponed();
@@ -142,13 +142,20 @@ impl Engine {
         outcome
     }
 
+    /// Like [`Input::RawEvent`], but scheduling and errors are left to the next input, usually [`Input::EventsRead`].
+    pub fn read_event(&mut self, event: Vec<u8>) {
+        self.reader.receive(event);
+        self.read();
+    }
+
     /// Delivers an input to the part of the reader or committer that it concerns.
-    fn pass_on(&mut self, input: Input) -> Result<(), RunError> {
+    fn pass_on(&mut self, now: UnixMillis, input: Input) -> Result<(), RunError> {
         match input {
             Input::StreamStarted { location, server_uuid } => return self.stream_started(&location, server_uuid),
             Input::RawEvent(event) => self.reader.receive(event),
+            Input::EventsRead => {}
             Input::ApplierOpened { applier } => self.committer.opened(applier),
-            Input::Ack { applier, batch } => self.committer.acknowledged(applier, batch),
+            Input::Ack { applier, batch } => self.committer.acknowledged(now, applier, batch),
             Input::ApplierFailed { applier, batch: _, report } => {
                 return Err(self.committer.applier_failed(applier, report));
             }
@@ -230,8 +237,8 @@ impl Engine {
     fn read(&mut self) {
         self.commit_what_was_read();
         while self.ending == Ending::Running {
-            self.is_settling &= !self.committer.is_settled();
-            if self.limit_reached().is_some() {
+            self.is_settling = self.is_settling && !self.committer.is_settled();
+            if !self.reader.has_more() || self.limit_reached().is_some() {
                 return;
             }
             let turn = self.reader.read_event();
@@ -253,7 +260,7 @@ impl Engine {
 
     /// Moves finished transactions from the reader to the committer, which sends them at its next `dispatch`.
     fn commit_what_was_read(&mut self) {
-        for read in self.reader.take_reads() {
+        while let Some(read) = self.reader.sequencer.next_read() {
             self.committer.accept(read);
         }
     }

@@ -233,7 +233,8 @@ pub struct Load {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Sync {
-    /// Connections that apply changes in parallel, at most 64. Default: `16`.
+    /// The maximum number of connections that apply changes in parallel, up to 64. How many are used follows the
+    /// target's latency. Default: `16`.
     pub worker_count: Option<u32>,
     /// Row changes to combine in one target transaction. Batches grow beyond this under a backlog. Default: `100`.
     pub batch: Option<u32>,

@@ -131,8 +131,8 @@ fn explain_target(profile: &Profile) -> Bottleneck {
     let names: Vec<String> = profile.tables.iter().map(ToString::to_string).collect();
     let tables = if names.is_empty() { "the task's tables".to_owned() } else { names.join(", ") };
     let busy = format!("with {n_appliers_busy} of {n_appliers} appliers busy");
-    let scale =
-        if n_appliers_busy * 2 > n_appliers { " If the target has spare capacity, raise `worker-count`." } else { "" };
+    let is_capped = n_appliers_busy * 2 > n_appliers && !profile.has_spare_appliers;
+    let scale = if is_capped { " If the target has spare capacity, raise `worker-count`." } else { "" };
     // The times of a transaction are known only when it ends, so they say nothing about one that is far older.
     let per_transaction = (times.commits + times.statements).div_f64(times.n_commits.max(1) as f64);
     let is_outlier = oldest_batch_age > per_transaction * 4 && oldest_batch_age >= STALL;

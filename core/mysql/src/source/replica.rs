@@ -181,6 +181,16 @@ impl Events {
             }
         }
     }
+
+    /// The next event, if it has arrived completely. Errors and the end of the stream are left to [`next`](Self::next).
+    pub fn try_next(&mut self) -> Option<Vec<u8>> {
+        if self.skip.is_some() {
+            return None;
+        }
+        let event = self.packets.buffered().next()?.strip_prefix(&[OK])?.to_vec();
+        self.packets.consume(1, 1 + event.len());
+        Some(event)
+    }
 }
 
 fn is_end(packet: &[u8]) -> bool {

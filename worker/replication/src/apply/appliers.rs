@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 
 use dm_fence::{Progress, ProgressRow, SequenceNumber};
 use dm_model::{BinlogPosition, GtidSet, UnixMillis, gtid::Gtid};
-use dm_row::literal::Dialect;
 
 use crate::apply::{
     batch::BatchId,
@@ -67,6 +66,7 @@ struct Inherited {
 pub struct Appliers {
     appliers: Vec<ApplierState>,
     n_max: u16,
+    n_max_ddls: usize,
     inherited: Option<Inherited>,
     /// After a source failover: the previous server's UUID, which progress rows keep until the watermark reaches the
     /// last sequence number assigned from that server's binlog.
@@ -77,20 +77,6 @@ pub struct Appliers {
     /// The newest watermark that was given to any applier; `None` when no row has a location yet.
     sent: Option<Reached>,
     next_batch: u64,
-}
-
-/// How many appliers are used at most where a task allows `n_max`.
-///
-/// A batch contains up to [`MAX_GROWTH`](crate::apply::batch::MAX_GROWTH) times the configured rows, so a quarter of the
-/// appliers writes twice the rows that all of them would write with normal batches, and with fewer commits. With more
-/// appliers, the target's threads only wait for each other: in measurements, a row then cost twice as much.
-///
-/// TiDB gets all of them: it has many servers, and each statement spends most of its time waiting for the network.
-pub(crate) fn n_used(n_max: u16, dialect: Dialect) -> u16 {
-    match dialect {
-        Dialect::MySql | Dialect::MariaDb => n_max.clamp(1, (n_max / 4).max(4)),
-        Dialect::TiDb => n_max.max(1),
-    }
 }
 
 impl Appliers {
@@ -113,7 +99,22 @@ impl Appliers {
             .iter()
             .any(|row| row.low_watermark == reached.low_watermark && row.low_watermark_location == reached.location);
         let sent = is_stored.then(|| reached.clone());
-        Self { appliers: Vec::new(), n_max, inherited, former_server: None, server_uuid, reached, sent, next_batch: 0 }
+        Self {
+            appliers: Vec::new(),
+            n_max,
+            n_max_ddls: 1,
+            inherited,
+            former_server: None,
+            server_uuid,
+            reached,
+            sent,
+            next_batch: 0,
+        }
+    }
+
+    /// Lets `n_max` DDLs run at the same time, but at least one.
+    pub(crate) fn with_max_ddls(self, n_max: usize) -> Self {
+        Self { n_max_ddls: n_max.max(1), ..self }
     }
 
     /// The transactions after `last_read` come from this server.
@@ -127,11 +128,6 @@ impl Appliers {
 
     pub fn reached(&self) -> &Reached {
         &self.reached
-    }
-
-    /// The most appliers that may be open.
-    pub(crate) fn n_max(&self) -> usize {
-        self.n_max.into()
     }
 
     pub fn n_open(&self) -> usize {
@@ -151,9 +147,9 @@ impl Appliers {
         self.appliers.iter().filter(|applier| matches!(applier.work, ApplierWork::Ddl { .. })).count()
     }
 
-    /// DDLs may occupy half of the appliers, so that waiting DDLs leave some for rows.
+    /// DDLs may occupy only some of the appliers, so that waiting DDLs leave some for rows.
     pub(crate) fn has_room_for_ddl(&self) -> bool {
-        self.n_with_ddls() < usize::from(self.n_max / 2).max(1)
+        self.n_with_ddls() < self.n_max_ddls
     }
 
     /// Whether DDLs occupy every applier, which is possible only if the limit is one applier.
@@ -161,8 +157,8 @@ impl Appliers {
         self.n_with_ddls() >= usize::from(self.n_max)
     }
 
-    pub(crate) fn is_opening(&self) -> bool {
-        self.appliers.iter().any(|applier| applier.work == ApplierWork::Opening)
+    pub(crate) fn n_opening(&self) -> usize {
+        self.appliers.len() - self.n_open()
     }
 
     pub fn is_idle(&self) -> bool {

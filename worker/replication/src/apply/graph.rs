@@ -13,6 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_fence::SequenceNumber;
+use dm_row::keys::KeyMap;
 
 /// Something that transactions share, identified by a number: a target schema, a target table, or a subject of DDLs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -71,7 +72,7 @@ struct Holders {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Graph {
     pub(crate) nodes: BTreeMap<SequenceNumber, GraphNode>,
-    last_writer: BTreeMap<u64, SequenceNumber>,
+    last_writer: KeyMap<SequenceNumber>,
     /// Keys with the transactions that only insert under them, since the key's last other writer.
     inserters: BTreeSet<(u64, SequenceNumber)>,
     holders: BTreeMap<Resource, Holders>,
@@ -109,7 +110,7 @@ impl Graph {
         let mut before: Vec<SequenceNumber> = Vec::new();
         for key in &keys {
             if relaxed.inserted_keys.contains(key) {
-                before.extend(self.last_writer.get(key));
+                before.extend(self.last_writer.get(*key));
                 self.inserters.insert((*key, transaction));
             } else {
                 before.extend(self.last_writer.insert(*key, transaction));
@@ -153,9 +154,9 @@ impl Graph {
         let (keys, _) = crate::mutants::conflicts(keys, Vec::new());
         let mut before: Vec<SequenceNumber> = Vec::new();
         for key in &keys {
-            match self.last_writer.get(key) {
+            match self.last_writer.get(*key) {
                 // The transaction itself, or a later one by hash collision. Waiting for either could deadlock.
-                Some(writer) if *writer >= transaction => {}
+                Some(writer) if writer >= transaction => {}
                 writer => {
                     before.extend(writer);
                     self.last_writer.insert(*key, transaction);
@@ -177,6 +178,9 @@ impl Graph {
 
     /// The earlier inserters of a key. `writer` waits for them, so later transactions only need to wait for `writer`.
     fn take_inserters(&mut self, key: u64, writer: SequenceNumber) -> Vec<SequenceNumber> {
+        if self.inserters.is_empty() {
+            return Vec::new();
+        }
         let earlier = self.inserters.range((key, SequenceNumber(0))..(key, writer));
         let earlier: Vec<SequenceNumber> = earlier.map(|(_, inserter)| *inserter).collect();
         for inserter in &earlier {
@@ -230,8 +234,8 @@ impl Graph {
         self.ready_solo.remove(&transaction);
         for key in &node.keys {
             self.inserters.remove(&(*key, transaction));
-            if self.last_writer.get(key) == Some(&transaction) {
-                self.last_writer.remove(key);
+            if self.last_writer.get(*key) == Some(transaction) {
+                self.last_writer.remove(*key);
             }
         }
         for (resource, _) in &node.uses {

@@ -28,8 +28,9 @@ use super::{
 };
 use crate::{
     apply::{
-        appliers::{Appliers, n_used},
+        appliers::Appliers,
         batch::Metadata,
+        concurrency::{self, Concurrency},
         graph::{Graph, Relaxed, TransactionLoad},
         watermark::{TransactionOutcome, Watermark},
     },
@@ -51,6 +52,7 @@ pub(super) struct Committer {
     /// Bytes of the transactions that wait or are being written.
     n_bytes: usize,
     appliers: Appliers,
+    concurrency: Concurrency,
     /// Table definitions that the next commit stores.
     unsaved: Vec<StoredTableDef>,
     /// By applier: a DDL piece that started only recently, with its start time and the definitions that it took from
@@ -87,6 +89,7 @@ impl Committer {
         let resume = &start.resume;
         let reached =
             Reached { low_watermark: resume.low_watermark, location: resume.location.clone(), src_ts: resume.src_ts };
+        let limits = concurrency::range(config.limits.n_appliers, config.dialect);
         Self {
             graph: Graph::default(),
             watermark: Watermark::new(resume.low_watermark, resume.location.clone(), resume.src_ts),
@@ -94,12 +97,9 @@ impl Committer {
             postponed: BTreeMap::new(),
             ddls: BTreeMap::new(),
             n_bytes: 0,
-            appliers: Appliers::new(
-                n_used(config.limits.n_appliers, config.dialect),
-                &start.rows,
-                reached,
-                resume.source_uuid.clone(),
-            ),
+            appliers: Appliers::new(config.limits.n_appliers.max(1), &start.rows, reached, resume.source_uuid.clone())
+                .with_max_ddls(limits.start() / 2),
+            concurrency: Concurrency::new(limits),
             unsaved: Vec::new(),
             fresh_pieces: BTreeMap::new(),
             stored,
@@ -241,6 +241,11 @@ impl Committer {
 
     pub(super) fn appliers(&self) -> &Appliers {
         &self.appliers
+    }
+
+    /// How many appliers may write batches at present.
+    pub(super) fn n_appliers_allowed(&self) -> usize {
+        self.concurrency.limit()
     }
 
     pub(super) fn n_transactions(&self) -> usize {

@@ -35,6 +35,8 @@ pub enum Input {
     StreamStarted { location: Location, server_uuid: String },
     /// One event of the stream, header included, checksum as the source sent it. Kept in order; never lost.
     RawEvent(Vec<u8>),
+    /// Schedules what [`Engine::read_event`](super::Engine::read_event) has read, as every other input does too.
+    EventsRead,
     /// The applier that `OpenApplier` asked for is registered and ready. Twice: ignored.
     ApplierOpened { applier: u16 },
     /// The transaction of `Run` or `IdleProgress` is certainly committed (acknowledged, or found by a probe). Late and

@@ -190,11 +190,6 @@ impl Reader {
         outcome
     }
 
-    /// What was read, in order.
-    pub(super) fn take_reads(&mut self) -> VecDeque<Read> {
-        self.sequencer.take_reads()
-    }
-
     /// The next command for the driver, usually a lookup.
     pub(super) fn poll(&mut self) -> Option<Command> {
         self.questions.pop_front()

@@ -251,6 +251,11 @@ impl<'a> World<'a> {
                 Some(self.execute(&work)?)
             } else if engine.wants_events() || (self.dice.one_in(10) && !is_draining) {
                 match events.next() {
+                    // As the driver does with events that have arrived together.
+                    Some(raw) if self.now.0 % 4 == 0 => {
+                        std::iter::once(raw).chain(events.by_ref().take(5)).for_each(|raw| engine.read_event(raw));
+                        Some(Input::EventsRead)
+                    }
                     Some(raw) => Some(Input::RawEvent(raw)),
                     None if engine.wants_events() => {
                         is_draining = true;

@@ -116,7 +116,8 @@ impl Engine {
             n_ready,
             n_dependent,
             n_appliers_busy: appliers.n_busy(),
-            n_appliers: appliers.n_max(),
+            n_appliers: self.committer.n_appliers_allowed().max(appliers.n_busy()),
+            has_spare_appliers: self.committer.n_appliers_allowed() < self.reader.config.limits.n_appliers.into(),
             is_ddl_running: appliers.n_with_ddls() > 0,
             ..Probe::default()
         }

@@ -38,6 +38,9 @@ const OPEN_LIMIT: Duration = Duration::from_secs(30);
 /// The events that are read but not yet taken by the engine have at most this many bytes. A single larger event is let
 /// through alone.
 const QUEUE_BYTES: u32 = 8 << 20;
+/// Events that have arrived together share a message up to about this size, because a message costs more CPU time than
+/// a small event. The reader never waits to fill one.
+const MESSAGE_BYTES: usize = 64 << 10;
 /// The first of the replica server ids that DM uses: far from what people give their servers.
 const FIRST_SERVER_ID: u32 = 429_496_729;
 /// Up to the end of the range, so that two subtasks rarely get the same id.
@@ -50,8 +53,8 @@ pub enum FromSource {
         location: Location,
         server_uuid: String,
     },
-    /// With its share of [`QUEUE_BYTES`], which is returned when the permit is dropped.
-    Event(Vec<u8>, OwnedSemaphorePermit),
+    /// Consecutive events with their share of [`QUEUE_BYTES`], which is returned when the permit is dropped.
+    Events(Vec<Vec<u8>>, OwnedSemaphorePermit),
     /// The stream has ended.
     Ended(Report),
 }
@@ -131,7 +134,14 @@ async fn forward(mut stream: Events, events: &mpsc::Sender<FromSource>) -> Optio
             Ok(None) => return Some(failed("the source ended its binlog stream", String::new(), Retry::Backoff)),
             Err(error) => return Some(of_library(&error)),
         };
-        let share = u32::try_from(raw.len()).unwrap_or(QUEUE_BYTES).min(QUEUE_BYTES);
+        let (mut n_bytes, mut arrived) = (raw.len(), vec![raw]);
+        while n_bytes < MESSAGE_BYTES
+            && let Some(raw) = stream.try_next()
+        {
+            n_bytes += raw.len();
+            arrived.push(raw);
+        }
+        let share = u32::try_from(n_bytes).unwrap_or(QUEUE_BYTES).min(QUEUE_BYTES);
         let permit = tokio::select! {
             biased;
             () = events.closed() => return None,
@@ -139,7 +149,7 @@ async fn forward(mut stream: Events, events: &mpsc::Sender<FromSource>) -> Optio
         };
         // the semaphore is never closed
         let Ok(permit) = permit else { return None };
-        if events.send(FromSource::Event(raw, permit)).await.is_err() {
+        if events.send(FromSource::Events(arrived, permit)).await.is_err() {
             return None;
         }
     }

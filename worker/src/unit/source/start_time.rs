@@ -25,7 +25,7 @@ use super::{
 
 /// The source's stream does not end while the source writes. So the search ends when nothing comes for this long.
 const IDLE_LIMIT: Duration = Duration::from_secs(10);
-const QUEUE: usize = 64;
+const QUEUE: usize = 4;
 
 const TOO_LATE: Code = Code::new(
     20057,
@@ -75,12 +75,18 @@ fn too_late(message: impl Into<String>) -> Report {
     Report::new(TOO_LATE, Retry::Never, message)
 }
 
+/// A binlog stream that is consumed one event at a time.
+pub(super) struct FileEvents {
+    messages: mpsc::Receiver<FromSource>,
+    unread: std::vec::IntoIter<Vec<u8>>,
+}
+
 /// Opens the stream at the beginning of a file.
-pub(super) fn open(source: &Source, file: &str) -> mpsc::Receiver<FromSource> {
-    let (events_tx, events) = mpsc::channel(QUEUE);
+pub(super) fn open(source: &Source, file: &str) -> FileEvents {
+    let (events_tx, messages) = mpsc::channel(QUEUE);
     // the stream ends when the receiver is dropped
     drop(tokio::spawn(log::read(source.read_file(file), events_tx)));
-    events
+    FileEvents { messages, unread: Vec::new().into_iter() }
 }
 
 pub(super) enum NextEvent {
@@ -89,11 +95,14 @@ pub(super) enum NextEvent {
     End,
 }
 
-pub(super) async fn next(events: &mut mpsc::Receiver<FromSource>) -> Result<NextEvent, Report> {
+pub(super) async fn next(events: &mut FileEvents) -> Result<NextEvent, Report> {
     loop {
-        match timeout(IDLE_LIMIT, events.recv()).await {
+        if let Some(raw) = events.unread.next() {
+            return Ok(NextEvent::Event(raw));
+        }
+        match timeout(IDLE_LIMIT, events.messages.recv()).await {
             Ok(Some(FromSource::Started { .. })) => {}
-            Ok(Some(FromSource::Event(raw, _))) => return Ok(NextEvent::Event(raw)),
+            Ok(Some(FromSource::Events(arrived, _))) => events.unread = arrived.into_iter(),
             Ok(Some(FromSource::Ended(report))) => return Err(report),
             Ok(None) | Err(_) => return Ok(NextEvent::End),
         }

@@ -27,15 +27,11 @@ use std::{
 
 use dm_fence::{Intent, StreamId};
 use dm_insight::profile::Probe;
-use dm_model::{
-    TableName, UnixMillis,
-    error::{Report, Retry},
-};
+use dm_model::{Location, TableName, UnixMillis, error::Retry};
 use dm_mysql::session_setup::foreign_key_checks;
 use dm_replication::{
     coordinator::{LONG_DDL, RefusalKind},
     engine::{Command, Config, Engine, Input, ReaderPause, Start},
-    source::reconnect::DisconnectCause,
 };
 use dm_runtime::{Tasks, clock};
 use tokio::{
@@ -60,11 +56,9 @@ use crate::status::UnitView;
 use crate::unit::{
     end::{EarlyEnd, Failure, Stop, UnitEnd},
     ownership::Ownership,
-    source::{log::FromSource, log_error},
+    source::log_error,
 };
 
-/// The maximum number of binlog events per loop iteration, which bounds the delay of appliers' answers.
-const EVENTS_PER_TURN: usize = 32;
 const TICK: Duration = Duration::from_millis(250);
 
 /// What the loop has received.
@@ -218,9 +212,17 @@ impl Driver {
                 DriverEvent::Binlog(ConnectionEvent::OpenDue) => {
                     self.binlog.open(self.engine.stream_location().clone(), &self.tasks);
                 }
-                DriverEvent::Binlog(ConnectionEvent::Received(from)) => self.on_events(from)?,
-                DriverEvent::Binlog(ConnectionEvent::ReaderGone(report)) => {
-                    self.on_broken(report, DisconnectCause::Contents)?
+                DriverEvent::Binlog(ConnectionEvent::Started { location, server_uuid }) => {
+                    self.on_started(location, server_uuid)?
+                }
+                DriverEvent::Binlog(ConnectionEvent::Readable) => {
+                    self.on_events()?;
+                    self.execute()?;
+                    // An applier that was just woken waits in this thread's queue, where no other thread can steal it.
+                    tokio::task::yield_now().await;
+                }
+                DriverEvent::Binlog(ConnectionEvent::Broken(report, cause)) => {
+                    self.binlog.on_broken(self.engine.stream_location(), report, cause)?
                 }
             }
             self.execute()?;
@@ -305,49 +307,28 @@ impl Driver {
         }
     }
 
-    /// Handles `first` and the events queued behind it, because a loop iteration costs more than most events do.
-    fn on_events(&mut self, first: FromSource) -> Result<(), EarlyEnd> {
-        self.on_source(first)?;
-        for _ in 1..EVENTS_PER_TURN {
-            self.execute()?;
-            if !self.engine.wants_events() {
-                break;
-            }
-            let Some(next) = self.binlog.try_next() else { break };
-            self.on_source(next)?;
+    /// Reads the events of one message and schedules their transactions once, because a loop iteration costs more than
+    /// most events do. The size of a message bounds the delay of appliers' answers.
+    fn on_events(&mut self) -> Result<(), EarlyEnd> {
+        self.meter.events_arrived();
+        while self.engine.wants_events()
+            && let Some(raw) = self.binlog.take_event()
+        {
+            let n_bytes = raw.len();
+            self.engine.read_event(raw);
+            self.meter.handled(n_bytes, self.engine.counters());
         }
-        Ok(())
+        self.feed(Input::EventsRead)
     }
 
-    fn on_source(&mut self, from: FromSource) -> Result<(), EarlyEnd> {
-        match from {
-            FromSource::Started { location, server_uuid } => {
-                crate::fail_point::pass("stream");
-                // After a source failover the original DM's positions are invalid, so the start has to be checked
-                // again.
-                if self.has_replay && server_uuid != self.ownership.source.facts.server_uuid {
-                    let report = log_error::failed("the source is another server now", String::new(), Retry::Backoff);
-                    return Err(EarlyEnd::TakeOverAgain(report));
-                }
-                self.feed(Input::StreamStarted { location, server_uuid })
-            }
-            FromSource::Event(raw, permit) => {
-                // The permit limits how much the reader queues. Releasing it lets the reader continue.
-                drop(permit);
-                let since = self.meter.event(raw.len());
-                let fed = self.feed(Input::RawEvent(raw));
-                self.meter.handled(since, self.engine.counters());
-                fed
-            }
-            FromSource::Ended(report) => {
-                let cause = log_error::disconnect_cause(&report);
-                self.on_broken(report, cause)
-            }
+    fn on_started(&mut self, location: Location, server_uuid: String) -> Result<(), EarlyEnd> {
+        crate::fail_point::pass("stream");
+        // After a source failover the original DM's positions are invalid, so the start has to be checked again.
+        if self.has_replay && server_uuid != self.ownership.source.facts.server_uuid {
+            let report = log_error::failed("the source is another server now", String::new(), Retry::Backoff);
+            return Err(EarlyEnd::TakeOverAgain(report));
         }
-    }
-
-    fn on_broken(&mut self, report: Report, cause: DisconnectCause) -> Result<(), EarlyEnd> {
-        Ok(self.binlog.on_broken(self.engine.stream_location(), report, cause)?)
+        self.feed(Input::StreamStarted { location, server_uuid })
     }
 
     /// Executes everything the engine asks for.

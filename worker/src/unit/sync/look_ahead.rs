@@ -27,7 +27,7 @@ use crate::unit::source::{
 };
 
 /// Capacity of the channel from the binlog reader to the look-ahead scan.
-const EVENT_QUEUE: usize = 256;
+const EVENT_QUEUE: usize = 4;
 
 /// The look-ahead scanner, with the last scanned range as its cache.
 #[derive(Debug)]
@@ -139,9 +139,11 @@ impl LogAhead {
             loop {
                 match events.recv().await {
                     Some(FromSource::Started { .. }) => {}
-                    Some(FromSource::Event(raw, _room)) => {
-                        if let Some(found) = read(&raw).map_err(|error| Report::of(&error, Retry::Never))? {
-                            return Ok(found);
+                    Some(FromSource::Events(arrived, _room)) => {
+                        for raw in arrived {
+                            if let Some(found) = read(&raw).map_err(|error| Report::of(&error, Retry::Never))? {
+                                return Ok(found);
+                            }
                         }
                     }
                     Some(FromSource::Ended(report)) => return Err(report),

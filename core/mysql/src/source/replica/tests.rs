@@ -31,6 +31,16 @@ async fn an_event_is_joined_from_its_parts() {
 }
 
 #[tokio::test]
+async fn only_complete_events_are_taken_without_waiting() {
+    for last in [part(2, &[0, 3, 3])[..6].to_vec(), part(2, b"\xff\xd4\x04#HY000gone"), part(7, &[0, 3])] {
+        let mut events = sent([part(0, &[0, 1]), part(1, &[0, 2]), last].concat()).await;
+        assert_eq!(events.next().await.unwrap(), Some(vec![1]));
+        assert_eq!([events.try_next(), events.try_next()], [Some(vec![2]), None]);
+        assert!(events.next().await.is_err());
+    }
+}
+
+#[tokio::test]
 async fn what_a_hostile_server_sends_is_refused_and_costs_no_memory() {
     let cut = part(0, &[0, 1, 2]);
     let endless = |n: u8| (0..n).flat_map(|number| part(number, &vec![0; 0xff_ffff])).collect::<Vec<u8>>();

@@ -35,14 +35,18 @@ impl Graph {
         let mut followers: BTreeSet<SequenceNumber> = BTreeSet::new();
         let mut n_ahead: BTreeMap<SequenceNumber, usize> = BTreeMap::new();
         let (mut n_rows, mut n_bytes) = (0, 0);
-        let grown = (self.n_ready_rows() / SHARES).min(limit.n_rows.saturating_mul(MAX_GROWTH));
-        let enough = limit.n_rows.max(grown);
-        while let Some(transaction) = first_of(&self.ready, &followers) {
+        let grown = |n_waiting: usize| (n_waiting / SHARES).min(limit.n_rows.saturating_mul(MAX_GROWTH));
+        let enough = limit.n_rows.max(grown(self.n_ready_rows()));
+        // No other applier could take a follower, so under a backlog they fill the batch beyond its share.
+        let most = enough.max(grown(self.len()));
+        while let Some(transaction) =
+            if n_rows < enough { first_of(&self.ready, &followers) } else { followers.first().copied() }
+        {
             let Some(node) = self.nodes.get(&transaction) else { break };
             let TransactionLoad::Rows { n_rows: transaction_rows, n_bytes: transaction_bytes } = node.load else {
                 break;
             };
-            let is_full = n_rows >= enough || n_bytes + transaction_bytes > limit.n_bytes;
+            let is_full = n_rows >= most || n_bytes + transaction_bytes > limit.n_bytes;
             if is_full && !batch.is_empty() {
                 break;
             }
@@ -131,6 +135,16 @@ mod tests {
             graph.batch(LIMIT).len()
         };
         assert_eq!((sizes(2), sizes(12), sizes(40), sizes(400)), (2, 3, 10, 3 * MAX_GROWTH));
+    }
+
+    #[test]
+    fn a_backlog_on_one_key_grows_the_batch_and_leaves_ready_transactions_to_others() {
+        let mut graph = Graph::default();
+        for transaction in 1..=24 {
+            add(&mut graph, transaction, 1, &[u64::from(transaction == 5)]);
+        }
+        assert_eq!(numbers(graph.batch(LIMIT)), [1, 2, 3, 4, 6, 7]);
+        assert_eq!(numbers(graph.batch(LIMIT)), [5]);
     }
 
     #[test]

@@ -7,7 +7,7 @@
 //! effect, which are skipped if the target accepts the piece.
 
 use dm_fence::SequenceNumber;
-use dm_model::{Location, error::Report};
+use dm_model::{Location, UnixMillis, error::Report};
 
 use super::Committer;
 use crate::{
@@ -22,9 +22,10 @@ impl Committer {
     }
 
     /// An applier's transaction is committed. Unknown, late and repeated acknowledgements change nothing.
-    pub(in crate::engine) fn acknowledged(&mut self, applier: u16, batch: BatchId) {
+    pub(in crate::engine) fn acknowledged(&mut self, now: UnixMillis, applier: u16, batch: BatchId) {
         match self.appliers.work(applier).cloned() {
             Some(ApplierWork::Batch(sent)) if sent.batch == batch => {
+                self.concurrency.on_committed(now, applier, sent.n_rows, self.appliers.n_with_batches());
                 for transaction in sent.transactions {
                     self.watermark.commit(transaction);
                     self.graph.commit(transaction);

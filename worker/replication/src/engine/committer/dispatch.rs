@@ -40,7 +40,7 @@ impl Committer {
     pub(in crate::engine) fn dispatch(&mut self, now: UnixMillis, idle: IdleProgress) {
         self.clock.dispatch_at = now;
         self.note_slow_pieces(now);
-        if self.appliers.n_open() == 0 && !self.appliers.is_opening() {
+        if self.appliers.n_open() == 0 && self.appliers.n_opening() == 0 {
             self.open_applier();
         }
         while self.start_ddl(now) || self.start_batch(now) {}
@@ -170,7 +170,7 @@ impl Committer {
         } else {
             (limits.batch_rows / 4).max(1)
         };
-        if self.graph.n_ready_rows() < worth {
+        if self.graph.n_ready_rows() < worth || self.n_free_slots() == 0 {
             return false;
         }
         let limit = Limit { n_rows: limits.batch_rows.max(1), n_bytes: limits.batch_bytes };
@@ -190,7 +190,7 @@ impl Committer {
         }
         let (Some((_, first)), Some((_, last))) = (transactions.first(), transactions.last()) else { return };
         let (start, end, src_ts) = (first.start.clone(), last.end.clone(), last.src_ts);
-        let marks = transactions.iter().map(|(number, transaction)| (*number, transaction.gtid.clone())).collect();
+        let marks = transactions.iter_mut().map(|(number, transaction)| (*number, transaction.gtid.take())).collect();
         let id = self.appliers.batch();
         let batch = SentBatch {
             batch: id,
@@ -201,6 +201,11 @@ impl Committer {
             end: end.clone(),
         };
         let (n_rows, n_bytes) = (batch.n_rows, batch.n_bytes);
+        let is_full = n_rows >= self.config.limits.batch_rows || n_bytes >= self.config.limits.batch_bytes / 2;
+        // A raised limit has no effect until its appliers have connected.
+        if is_full && self.appliers.n_opening() == 0 {
+            self.concurrency.on_sent(self.clock.dispatch_at, applier);
+        }
         let progress = self.appliers.start(applier, ApplierWork::Batch(batch), marks, src_ts, &self.watermark);
         let mut runs: Vec<Run> = Vec::new();
         // Metadata that commits with the rows: events of prepared XA transactions to store or delete (`xa`), events of
@@ -240,16 +245,23 @@ impl Committer {
         self.clock.progress_at.is_some_and(|last| ms_since(last, now) >= Self::LINGER_MS)
     }
 
-    /// Opens another applier when a full batch waits that no open applier can take, or when the open ones are busy for
-    /// long.
+    /// How many more batches the concurrency limit allows.
+    fn n_free_slots(&self) -> usize {
+        self.concurrency.limit().saturating_sub(self.appliers.n_with_batches())
+    }
+
+    /// Opens an applier for each full batch that may start, or one if the open ones are busy for long. They connect in
+    /// parallel, because each needs many round trips.
     fn open_applier_if_it_pays(&mut self, now: UnixMillis) {
-        if self.appliers.free().is_some() || self.appliers.is_opening() {
+        if self.appliers.free().is_some() {
             return;
         }
         let n_waiting = self.graph.n_ready_rows();
         let is_kept_waiting = n_waiting > 0 && (self.appliers.n_with_batches() == 0 || self.has_waited(now));
+        let n_batches = (n_waiting / self.config.limits.batch_rows.max(1)).max(is_kept_waiting.into());
         let has_other_work = self.may_start_ddl() || self.has_table_defs_beside_slow_piece();
-        if is_kept_waiting || has_other_work || n_waiting >= self.config.limits.batch_rows.max(1) {
+        let n_wanted = n_batches.min(self.n_free_slots()).max(has_other_work.into());
+        for _ in self.appliers.n_opening()..n_wanted {
             self.open_applier();
         }
     }

@@ -64,7 +64,9 @@ impl Schemas {
 
     /// Moves the lookups that were requested since the last call to the end of `queue`.
     pub(in crate::engine) fn move_questions_to(&mut self, queue: &mut VecDeque<Command>) {
-        queue.append(&mut self.questions);
+        if !self.questions.is_empty() {
+            queue.append(&mut self.questions);
+        }
     }
 
     /// Routes a source table, and records that it exists.

@@ -70,9 +70,9 @@ impl Sequencer {
         &self.counters
     }
 
-    /// Removes and returns everything that is queued for the committer, oldest first.
-    pub(in crate::engine) fn take_reads(&mut self) -> VecDeque<Read> {
-        std::mem::take(&mut self.queue)
+    /// Removes and returns the oldest message for the committer.
+    pub(in crate::engine) fn next_read(&mut self) -> Option<Read> {
+        self.queue.pop_front()
     }
 
     /// Queues table definitions for the next commit of any applier.

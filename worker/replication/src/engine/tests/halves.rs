@@ -32,7 +32,7 @@ fn reads_of_alter() -> Vec<Read> {
         match reader.poll() {
             Some(Command::ReadTarget { table }) => reader.target_table(table, Some(table_def(CREATE))),
             Some(Command::ReadSource { table, .. }) => reader.source_table(table, Some(table_def(CREATE)), Vec::new()),
-            _ => return reader.take_reads().into(),
+            _ => return std::iter::from_fn(|| reader.sequencer.next_read()).collect(),
         }
     }
 }
@@ -66,6 +66,6 @@ fn the_committer_begins_the_steps_of_a_ddl_only_when_their_definition_is_stored(
     let Some(Command::IdleProgress { applier, batch, table_defs, .. }) = next_work(&mut committer) else { panic!() };
     assert_eq!(table_defs.len(), 1);
     assert!(next_work(&mut committer).is_none());
-    committer.acknowledged(applier, batch);
+    committer.acknowledged(UnixMillis(0), applier, batch);
     assert!(matches!(next_work(&mut committer), Some(Command::Ddl(ddl)) if ddl.n_pieces == 3));
 }

@@ -21,8 +21,8 @@ use crate::unit::source::{
     log_error,
 };
 
-/// Capacity of the channel from the binlog reader to the engine; an event has about 8 KB.
-const EVENT_QUEUE: usize = 256;
+/// Capacity of the channel from the binlog reader to the engine, in messages of about 64 KB.
+const EVENT_QUEUE: usize = 16;
 
 /// Dropping it closes the connection.
 #[derive(Debug)]
@@ -32,6 +32,8 @@ pub(super) struct BinlogConnection {
     gtids_ahead: Vec<GtidSet>,
     reconnects: Reconnects,
     state: State,
+    /// The events of the last message that the engine has not taken yet.
+    unread: std::vec::IntoIter<Vec<u8>>,
 }
 
 #[derive(Debug)]
@@ -46,9 +48,13 @@ enum State {
 pub(super) enum ConnectionEvent {
     /// It is time to call [`BinlogConnection::open`].
     OpenDue,
-    Received(FromSource),
-    /// The reader task ended without reporting why.
-    ReaderGone(Report),
+    Started {
+        location: Location,
+        server_uuid: String,
+    },
+    /// [`BinlogConnection::take_event`] has events.
+    Readable,
+    Broken(Report, DisconnectCause),
 }
 
 impl BinlogConnection {
@@ -58,6 +64,7 @@ impl BinlogConnection {
             gtids_ahead,
             reconnects: Reconnects::default(),
             state: State::Closed { open_at: Instant::now() },
+            unread: Vec::new().into_iter(),
         }
     }
 
@@ -69,7 +76,7 @@ impl BinlogConnection {
     pub(super) fn n_queued(&self) -> usize {
         match &self.state {
             State::Closed { .. } => 0,
-            State::Open(events) => events.len(),
+            State::Open(events) => events.len() + self.unread.len().min(1),
         }
     }
 
@@ -80,23 +87,34 @@ impl BinlogConnection {
                 sleep_until(*open_at).await;
                 ConnectionEvent::OpenDue
             }
+            State::Open(_) if self.unread.len() > 0 => ConnectionEvent::Readable,
             State::Open(events) => match events.recv().await {
-                Some(from) => ConnectionEvent::Received(from),
-                None => ConnectionEvent::ReaderGone(log_error::failed(
-                    "the reader of the source's stream ended unexpectedly",
-                    "an event's frame may be damaged; see the log".to_owned(),
-                    Retry::Backoff,
-                )),
+                Some(FromSource::Started { location, server_uuid }) => {
+                    ConnectionEvent::Started { location, server_uuid }
+                }
+                Some(FromSource::Events(arrived, _room)) => {
+                    self.unread = arrived.into_iter();
+                    ConnectionEvent::Readable
+                }
+                Some(FromSource::Ended(report)) => {
+                    let cause = log_error::disconnect_cause(&report);
+                    ConnectionEvent::Broken(report, cause)
+                }
+                None => ConnectionEvent::Broken(
+                    log_error::failed(
+                        "the reader of the source's stream ended unexpectedly",
+                        "an event's frame may be damaged; see the log".to_owned(),
+                        Retry::Backoff,
+                    ),
+                    DisconnectCause::Contents,
+                ),
             },
         }
     }
 
-    /// The next message of the reader, if one is queued.
-    pub(super) fn try_next(&mut self) -> Option<FromSource> {
-        match &mut self.state {
-            State::Closed { .. } => None,
-            State::Open(events) => events.try_recv().ok(),
-        }
+    /// The next event of the current message.
+    pub(super) fn take_event(&mut self) -> Option<Vec<u8>> {
+        self.unread.next()
     }
 
     pub(super) fn open(&mut self, from: Location, tasks: &Tasks) {

@@ -51,6 +51,9 @@ struct Often {
     read: Option<Histogram>,
     size: Option<Histogram>,
     rows: Option<Histogram>,
+    /// For inserts, updates and deletes.
+    transform: [Option<Histogram>; 3],
+    skip_rows: Option<Histogram>,
     dispatch_rows: Option<Histogram>,
     dispatch_query: Option<Histogram>,
     writing: Option<Histogram>,
@@ -89,6 +92,9 @@ impl Meter {
             read: metrics.histogram("syncer_read_binlog_duration", &[]),
             size: metrics.histogram("syncer_binlog_event_size", &[]),
             rows: metrics.histogram("syncer_binlog_event_row", &[]),
+            transform: ["gen-write-rows", "gen-update-rows", "gen-delete-rows"]
+                .map(|stage| metrics.histogram("syncer_binlog_transform_cost", &[stage])),
+            skip_rows: metrics.histogram("syncer_skip_binlog_duration", &["rows"]),
             dispatch_rows: metrics.histogram("syncer_dispatch_binlog_duration", &["rows"]),
             dispatch_query: metrics.histogram("syncer_dispatch_binlog_duration", &["query"]),
             writing: metrics.histogram("syncer_binlog_transform_cost", &["gen-query"]),
@@ -112,18 +118,18 @@ impl Meter {
         }
     }
 
-    /// An event has arrived. Returns the time from which its handling is measured.
-    pub(super) fn event(&self, n_bytes: usize) -> Instant {
+    /// The driver begins to pass events to the engine.
+    pub(super) fn events_arrived(&mut self) {
         let now = Instant::now();
         observe(self.often.read.as_ref(), (now - self.idle_since).as_secs_f64());
-        observe(self.often.size.as_ref(), n_bytes as f64);
-        now
+        self.idle_since = now;
     }
 
-    /// The engine has handled the event, and has these counters now.
-    pub(super) fn handled(&mut self, since: Instant, counters: Counters) {
+    /// The engine has handled an event of `n_bytes`, and has these counters now.
+    pub(super) fn handled(&mut self, n_bytes: usize, counters: Counters) {
         let now = Instant::now();
-        let (took, before) = ((now - since).as_secs_f64(), self.before);
+        observe(self.often.size.as_ref(), n_bytes as f64);
+        let (took, before) = ((now - self.idle_since).as_secs_f64(), self.before);
         let (inserts, updates, deletes) = (
             counters.n_inserts.saturating_sub(before.n_inserts),
             counters.n_updates.saturating_sub(before.n_updates),
@@ -131,9 +137,9 @@ impl Meter {
         );
         let n_filtered = counters.n_rows_filtered.saturating_sub(before.n_rows_filtered);
         let n_rows = inserts + updates + deletes;
-        for (n, stage) in [(inserts, "gen-write-rows"), (updates, "gen-update-rows"), (deletes, "gen-delete-rows")] {
+        for (n, histogram) in [inserts, updates, deletes].into_iter().zip(&self.often.transform) {
             if n > 0 {
-                self.metrics.observe("syncer_binlog_transform_cost", &[stage], took);
+                observe(histogram.as_ref(), took);
             }
         }
         if n_rows + n_filtered > 0 {
@@ -143,7 +149,7 @@ impl Meter {
             observe(self.often.dispatch_query.as_ref(), took);
         }
         if n_filtered > 0 && n_rows == 0 {
-            self.metrics.observe("syncer_skip_binlog_duration", &["rows"], took);
+            observe(self.often.skip_rows.as_ref(), took);
         }
         if counters.n_ddls_skipped > before.n_ddls_skipped {
             self.metrics.observe("syncer_skip_binlog_duration", &["query"], took);

@@ -18,7 +18,7 @@ use crate::unit::source::{
 };
 
 /// Capacity of the channel from the binlog reader to the search.
-const EVENT_QUEUE: usize = 256;
+const EVENT_QUEUE: usize = 4;
 
 /// Scans the binlog files, newest first, for the XA PREPARE that belongs to `commit`.
 pub(super) async fn search(source: &Source, config: &Arc<Config>, commit: UnknownCommit) -> Result<Input, Report> {
@@ -45,8 +45,13 @@ async fn read_file(
         match events.recv().await {
             Some(FromSource::Started { server_uuid, .. }) if server_uuid == server => {}
             Some(FromSource::Started { .. }) => return Err(broken("the source is another server than before")),
-            Some(FromSource::Event(raw, _room)) => {
-                search.read(raw).map_err(|error| Report::of(&error, Retry::Never))?
+            Some(FromSource::Events(arrived, _room)) => {
+                for raw in arrived {
+                    search.read(raw).map_err(|error| Report::of(&error, Retry::Never))?;
+                    if search.is_file_over() {
+                        break;
+                    }
+                }
             }
             Some(FromSource::Ended(report)) => return Err(report),
             None => return Err(broken("the source ended its binlog stream")),
