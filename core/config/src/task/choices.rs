@@ -65,6 +65,15 @@ choice!(
     }
 );
 choice!(
+    /// Which of the tables that the full copy creates get their secondary indexes after their rows.
+    DeferIndexes {
+        /// Large tables.
+        Auto => "auto",
+        Always => "always",
+        Never => "never",
+    }
+);
+choice!(
     /// How full data gets into the target.
     ImportMode {
         Logical => "logical",
@@ -120,6 +129,16 @@ impl TaskMode {
             Self::All | Self::Full | Self::Load | Self::LoadAndSync => true,
             Self::Incremental | Self::Dump => false,
         }
+    }
+
+    /// Whether the rows come from the files in `dir` instead of the source.
+    pub fn reads_dump(self) -> bool {
+        self.has_load() && !self.has_dump()
+    }
+
+    /// Whether the task connects to a target. `dump` writes files instead.
+    pub fn has_target(self) -> bool {
+        self != Self::Dump
     }
 
     pub fn has_sync(self) -> bool {

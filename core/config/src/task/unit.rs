@@ -7,11 +7,11 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    choices::{ImportMode, Necessity, OnDuplicate, OnDuplicatePhysical, ValidationMode},
+    choices::{DeferIndexes, ImportMode, Necessity, OnDuplicate, OnDuplicatePhysical, ValidationMode},
     extra_args::ExtraArgs,
     raw,
 };
-use crate::{Error, duration::GoDuration, size};
+use crate::{Error, duration::GoDuration, size, storage::Address};
 
 /// How the full copy reads the source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,10 +44,12 @@ impl DumpOptions {
 pub struct LoadOptions {
     /// Connections that write in parallel.
     pub pool_size: u32,
+    /// May contain credentials: show [`Self::address`] instead.
     pub dir: String,
     pub sorting_dir_physical: String,
     pub import_mode: ImportMode,
     pub on_duplicate_logical: OnDuplicate,
+    pub defer_indexes: DeferIndexes,
     pub on_duplicate_physical: OnDuplicatePhysical,
     pub disk_quota_physical_bytes: u64,
     pub checksum_physical: Necessity,
@@ -109,13 +111,21 @@ impl DumpOptions {
 }
 
 impl LoadOptions {
+    /// Where the dump is.
+    ///
+    /// # Errors
+    /// None for the options of a parsed task file.
+    pub fn address(&self) -> Result<Address, Error> {
+        Address::parse(&self.dir)
+    }
+
     /// `threads` is the instance's `loader-thread`.
     pub(crate) fn check(raw: raw::Load, threads: Option<u32>) -> Result<Self, Error> {
         let dir = non_empty(raw.dir).unwrap_or_else(|| "./dumped_data".to_owned());
-        check_dir(&dir)?;
+        let address = Address::parse(&dir)?;
         let mode = non_empty(raw.import_mode).unwrap_or_else(|| "logical".to_owned()).to_lowercase();
         let import_mode = match mode.as_str() {
-            "loader" if is_s3(&dir) => return Err(Error::LoadDirS3 { dir }),
+            "loader" if is_s3(&dir) => return Err(Error::LoadDirS3 { dir: address.to_string() }),
             "sql" | "loader" => ImportMode::Logical,
             other => ImportMode::parse(other).ok_or(Error::ImportMode { text: mode.clone() })?,
         };
@@ -133,6 +143,8 @@ impl LoadOptions {
             import_mode,
             on_duplicate_logical: one_of(on_duplicate, OnDuplicate::Auto, OnDuplicate::parse)
                 .map_err(|text| Error::OnDuplicate { text })?,
+            defer_indexes: one_of(raw.defer_indexes, DeferIndexes::Auto, DeferIndexes::parse)
+                .map_err(|text| Error::Value { key: "defer-indexes", text, expected: "`auto`, `always` or `never`" })?,
             on_duplicate_physical: one_of(
                 raw.on_duplicate_physical,
                 OnDuplicatePhysical::None,
@@ -220,18 +232,6 @@ impl ValidateOptions {
 /// True for `s3://…`.
 pub(crate) fn is_s3(dir: &str) -> bool {
     dir.get(..5).is_some_and(|scheme| scheme.eq_ignore_ascii_case("s3://"))
-}
-
-fn check_dir(dir: &str) -> Result<(), Error> {
-    let valid = match dir.split_once("://") {
-        None => true,
-        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("s3") => {
-            rest.split(['/', '?']).next().is_some_and(|bucket| !bucket.is_empty())
-        }
-        Some(("file" | "local", rest)) => !rest.is_empty(),
-        Some(_) => false,
-    };
-    if valid { Ok(()) } else { Err(Error::LoadDir { dir: dir.to_owned() }) }
 }
 
 fn duration(key: &'static str, text: Option<String>, default_s: u64) -> Result<Duration, Error> {
