@@ -44,7 +44,7 @@ async fn expect(
 
 #[tokio::test]
 async fn a_slow_commit() -> Result<()> {
-    let migration = Migration::running(SYNCER, "syncers: {s: {batch: 2}}").await?;
+    let migration = Migration::running(SYNCER, "syncers: {s: {batch: 2, worker-count: 4}}").await?;
     let delay = "SET GLOBAL binlog_commit_wait_count = 1000, GLOBAL binlog_commit_wait_usec = 700000";
     migration.target.execute_as_root(&[delay]).await?;
     expect(&migration, migration.repeat(3_000, INSERT), "target-commit", "A COMMIT takes").await?;
