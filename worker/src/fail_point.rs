@@ -8,13 +8,16 @@
 pub use dm_mysql::fail_point::pass;
 
 /// In the order in which a subtask passes them.
-pub const POINTS: [&str; 19] = [
+pub const POINTS: [&str; 21] = [
     // the takeover is complete, and nothing else was done
     "taken-over",
     // the full copy: it has a view of the source, has created a target table, has stored the plan
     "view",
     "target-table",
     "plan",
+    // before and after a transaction that several small chunks share
+    "small-chunks",
+    "small-chunks-done",
     // before and after a transaction of a chunk, and before and after the one that completes the chunk
     "chunk",
     "chunk-done",

@@ -62,6 +62,14 @@ impl Inspector {
         limited(schema::create_table(&mut self.conn, table)).await
     }
 
+    /// Whether each table exists and has a row.
+    ///
+    /// # Errors
+    /// A query fails or times out.
+    pub async fn have_rows(&mut self, tables: &[&TableName]) -> Result<Vec<bool>> {
+        limited(schema::have_rows(&mut self.conn, tables)).await
+    }
+
     /// Executes a statement that contains no row values.
     pub async fn execute(&mut self, sql: &str) -> Result<()> {
         limited(async { self.conn.query_drop(sql).await.map_err(Error::execute(sql)) }).await

@@ -169,12 +169,9 @@ impl<'a> Target<'a> {
 
     async fn check_empty(&mut self, wanted: &BTreeSet<TableName>) -> Result<()> {
         const MAX_NAMES: usize = 5;
-        let mut filled = Vec::new();
-        for table in wanted {
-            if self.existing.contains(&folded(&self.server, table)) && self.server.has_rows(table).await? {
-                filled.push(table.to_string());
-            }
-        }
+        let tables: Vec<_> = wanted.iter().filter(|it| self.existing.contains(&folded(&self.server, it))).collect();
+        let found = self.server.have_rows(&tables).await?.into_iter().zip(tables);
+        let filled: Vec<String> = found.filter(|(has_rows, _)| *has_rows).map(|(_, it)| it.to_string()).collect();
         let names = match filled.len() {
             0 => return Ok(()),
             1..=MAX_NAMES => filled.join(", "),

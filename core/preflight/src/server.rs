@@ -77,6 +77,10 @@ impl Server {
         Ok(!self.column(&format!("SELECT 1 FROM {table} LIMIT 1")).await?.is_empty())
     }
 
+    pub(crate) async fn have_rows(&mut self, tables: &[&TableName]) -> Result<Vec<bool>, Report> {
+        self.inspector.have_rows(tables).await.map_err(|error| self.failed(&error))
+    }
+
     /// The base tables that the user can see.
     ///
     /// # Errors

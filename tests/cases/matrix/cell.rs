@@ -114,6 +114,8 @@ pub(crate) const ROWS: &[Row] = &[
     row("view", Scenario::Copy, 1, 1),
     row("target-table", Scenario::Copy, 1, 4),
     row("plan", Scenario::Copy, 1, 1),
+    row("small-chunks", Scenario::Copy, 1, 1),
+    row("small-chunks-done", Scenario::Copy, 1, 1),
     row("chunk", Scenario::Copy, 1, 1),
     row("chunk-done", Scenario::Copy, 1, 1),
     row("rows", Scenario::Copy, 1, 6),

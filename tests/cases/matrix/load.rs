@@ -62,6 +62,15 @@ pub(crate) async fn create(opts: &Opts, schema: &str, scenario: Scenario) -> Res
     Ok(())
 }
 
+/// Enough tables that their chunks share transactions. Without a key, a row that is copied twice stays visible.
+pub(crate) async fn create_small_tables(opts: &Opts, schema: &str) -> Result<()> {
+    let mut conn = in_schema(opts.clone(), schema).await?;
+    for n in 0..24 {
+        conn.query_drop(format!("CREATE TABLE small{n} (v INT); INSERT INTO small{n} VALUES (1), (1)")).await?;
+    }
+    Ok(conn.disconnect().await?)
+}
+
 /// With `ddls_from_start`, DDLs run from the beginning. Otherwise they run only after the clients were told to
 /// finish.
 pub(crate) fn start(opts: &Opts, schema: &str, seed: u64, ddls_from_start: bool) -> Writer {

@@ -86,6 +86,9 @@ impl<'a> Run<'a> {
         let since = (Since::now(self.source).await?, Since::now(self.target).await?);
         let from = environment::end_of_log(self.source).await?;
         load::create(&opts, &self.schema, scenario).await.context("make the schema")?;
+        if self.cell.row.point.starts_with("small-chunks") {
+            load::create_small_tables(&opts, &self.schema).await.context("create small tables")?;
+        }
         if matches!(scenario, Scenario::LostCommit | Scenario::LostDdl) {
             self.proxy = Some(LossyProxy::start(self.target.port()).await?);
         }

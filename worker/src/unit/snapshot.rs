@@ -79,6 +79,8 @@ use crate::status::{LoadView, UnitView};
 const MAX_ROUNDS: u32 = 8;
 const PAUSE_BETWEEN_ROUNDS: Duration = Duration::from_secs(1);
 const REPORT_EVERY: Duration = Duration::from_millis(500);
+/// A report visits every table. With thousands of them, reports are rarer, so that their share of the CPU stays the same.
+const REPORT_PAUSE_PER_TABLE: Duration = Duration::from_micros(300);
 
 /// Copies what is not yet in the target, and returns at once when there is nothing. Afterwards the ownership has the
 /// [`FullCopy`] and the present progress rows.
@@ -405,6 +407,7 @@ impl<'a> SnapshotRun<'a> {
                 let oldest = oldest.as_ref().and_then(Timeline::oldest).unwrap_or(&known.view);
                 let location = oldest.location.clone();
                 show(&cell, meter.view(now_ms, &counts, &known.tables, location));
+                ticks.reset_after(REPORT_EVERY.max(REPORT_PAUSE_PER_TABLE.mul_f64(counts.n_tables as f64)));
             }
         }
     }

@@ -40,7 +40,7 @@ pub async fn of_source(conn: &mut Conn, facts: &ServerFacts) -> Result<Capabilit
 
 pub async fn of_target(conn: &mut Conn, facts: &ServerFacts) -> Result<Capabilities> {
     let mut found = of_source(conn, facts).await?;
-    // The table does not exist, so only a syntax error says anything about the clause.
+    // Errors about the table or about privileges come after the parser has accepted the clause.
     let probes =
         Feature::PROBES.map(|(_, clause)| vec![format!("PREPARE dm_probe FROM 'alter table dm_probe.t {clause}'")]);
     let replies = pipeline::run(conn, &probes).await.map_err(Error::query(DOING))?;

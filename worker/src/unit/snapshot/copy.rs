@@ -13,6 +13,8 @@
 
 mod shared_scan;
 
+mod small_chunks;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     pin::pin,
@@ -37,6 +39,7 @@ use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
 pub(super) use self::shared_scan::SharedScans;
+use self::small_chunks::SmallChunks;
 use super::{
     duplicates::DuplicateRules,
     error::Error,
@@ -121,6 +124,21 @@ struct ChunkBatch {
     is_last: bool,
 }
 
+impl ChunkBatch {
+    /// The chunk's row once this batch is committed.
+    fn checkpoint(&self, round: &CopyRound, job: &ChunkJob) -> ChunkRow {
+        ChunkRow {
+            n_rows: job.row.n_rows + self.n_rows,
+            n_bytes: job.row.n_bytes + self.n_bytes,
+            last_key: self.last_key.clone(),
+            state: if self.is_last { ChunkState::Done } else { ChunkState::Copying },
+            snapshot: Some(round.snapshot_position.location.clone()),
+            server: round.snapshot_position.server.clone(),
+            ..job.row.clone()
+        }
+    }
+}
+
 enum ReadEnd {
     Complete,
     /// The writer ended first.
@@ -146,17 +164,18 @@ pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Copies chunks until there is none left, or until something ends it.
 pub(super) async fn pair(round: Arc<CopyRound>, mut reader: Conn, mut writer: Writer) -> (Writer, PairEnd) {
+    let mut small = SmallChunks::new(&round);
     let end = loop {
         if round.stop.is_requested() {
             break PairEnd::Drained;
         }
-        let Some(job) = locked(&round.jobs).pop_front() else { break PairEnd::Done };
+        let Some(job) = locked(&round.jobs).pop_front() else { break small.finish(&mut writer).await };
         let Some(table) = round.tables.get(&job.row.table) else { continue };
         if locked(&round.changed).contains(&job.row.table) {
             continue;
         }
         debug!(table = %job.row.table, chunk = job.row.chunk, "copying a chunk");
-        match chunk_pair(&round, table, job, &mut reader, &mut writer).await {
+        match chunk_pair(&round, table, job, &mut reader, &mut writer, &mut small).await {
             None => {}
             Some(end) => break end,
         }
@@ -167,12 +186,13 @@ pub(super) async fn pair(round: Arc<CopyRound>, mut reader: Conn, mut writer: Wr
 }
 
 /// Reads and writes one chunk concurrently. Returns `None` if the pair can continue with the next chunk.
-async fn chunk_pair(
+async fn chunk_pair<'a>(
     round: &CopyRound,
-    table: &TableCopy,
+    table: &'a TableCopy,
     job: ChunkJob,
     reader: &mut Conn,
     writer: &mut Writer,
+    small: &mut SmallChunks<'a>,
 ) -> Option<PairEnd> {
     let (name, number) = (job.row.table.clone(), job.row.chunk);
     let (tx, rx) = mpsc::channel(QUEUE);
@@ -180,7 +200,7 @@ async fn chunk_pair(
     let mut read = pin!(
         round.scans.read(table.copy.mapping().source(), tx, |tx| read_chunk(round, table, &chunk, number, reader, tx))
     );
-    let mut write = pin!(write_chunk(round, job, &table.copy, writer, rx));
+    let mut write = pin!(small.write(job, &table.copy, writer, rx));
     let (read, write) = tokio::select! {
         biased;
         write = &mut write => match write {
@@ -353,11 +373,13 @@ impl OpenBatch {
     }
 }
 
+/// Commits each batch of a chunk: `first`, and then those of `rx`.
 async fn write_chunk(
     round: &CopyRound,
     mut job: ChunkJob,
     copy: &Copy,
     writer: &mut Writer,
+    mut first: Option<ChunkBatch>,
     mut rx: mpsc::Receiver<ChunkBatch>,
 ) -> WriteEnd {
     let stop = async {
@@ -375,6 +397,7 @@ async fn write_chunk(
         let batch = tokio::select! {
             biased;
             () = &mut stop => return WriteEnd::Drained,
+            Some(batch) = async { first.take() } => Some(batch),
             batch = rx.recv() => batch,
             () = tokio::time::sleep(Applier::PING_INTERVAL) => {
                 writer.ping().await;
@@ -382,13 +405,7 @@ async fn write_chunk(
             }
         };
         let Some(mut batch) = batch else { return WriteEnd::Cut };
-        let mut row = job.row.clone();
-        row.n_rows += batch.n_rows;
-        row.n_bytes += batch.n_bytes;
-        row.last_key = batch.last_key;
-        row.state = if batch.is_last { ChunkState::Done } else { ChunkState::Copying };
-        row.snapshot = Some(round.snapshot_position.location.clone());
-        row.server.clone_from(&round.snapshot_position.server);
+        let mut row = batch.checkpoint(round, &job);
         crate::fail_point::pass(if batch.is_last { "chunk-checkpoint" } else { "chunk" });
         let written = write_batch(round, copy, &job, &mut row, &mut batch.statements, &mut fallback, writer);
         if let Err(refusal) = Box::pin(written).await {

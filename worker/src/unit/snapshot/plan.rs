@@ -12,7 +12,7 @@
 //! can do neither (`Refused`), or needs its target's rows counted first (`Count`). `ownership` holds the configuration
 //! and rules of this task on this source; `ownership.others` describes the routes of the task's other sources.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_config::subtask::copy_rules::CopyRules;
 use dm_ddl::table::Table;
@@ -121,11 +121,14 @@ impl SnapshotRun<'_> {
         writer: &mut Writer,
     ) -> Result<(), EarlyEnd> {
         let mut plans = Vec::new();
+        let targets = tables.iter().map(|&(_, routed)| &routed.target.table).collect();
+        let found = target::inspect(to, targets).await?;
         for (name, routed) in tables {
             match source::table_def(from, name).await? {
                 Some(now) => {
-                    self.clear(name, routed, &now.1, to, writer).await?;
-                    plans.push(self.plan_table(name, routed, now, from, to).await?);
+                    let there = found.get(&routed.target.table);
+                    let found_empty = self.clear(name, routed, &now.1, there, writer).await?;
+                    plans.push(self.plan_table(name, routed, now, from, found_empty).await?);
                 }
                 None => warn!(table = %name, "the table is gone"),
             }
@@ -148,9 +151,8 @@ impl SnapshotRun<'_> {
         routed: &RoutedTable,
         (create_sql, table_def): (String, Table),
         from: &mut Conn,
-        to: &mut Conn,
+        found_empty: bool,
     ) -> Result<TablePlan, Error> {
-        let found_empty = target::is_empty(to, &routed.target.table).await?;
         // Without a NOT NULL unique key, rows that the target has already could be duplicated unnoticed.
         if ChunkKey::of(&table_def).is_none() && routed.is_alone && !found_empty {
             return Err(Error::NotEmpty { table: name.clone(), target: routed.target.table.clone() });
@@ -247,12 +249,17 @@ impl SnapshotRun<'_> {
             let ledger = locked(&self.ledger);
             ledger.tables().filter(|table| !ledger.is_done(table)).cloned().collect()
         };
+        let targets = unfinished.iter().filter_map(|name| Some(&tables.get(name)?.target.table)).collect();
+        let (found, begun) = (target::table_defs(to, targets).await?, self.begun_merges(tables));
         let mut verdicts = BTreeMap::new();
         for name in unfinished {
             let now = source::table_def(from, &name).await?;
             read_view::release(from).await?;
             let verdict = match (tables.get(&name), now) {
-                (Some(routed), Some((_, now))) => Some(self.evaluate(&name, routed, &now, tables, to).await?),
+                (Some(routed), Some((_, now))) => {
+                    let there = found.get(&routed.target.table);
+                    Some(self.evaluate(&name, routed, &now, there, &begun, to).await?)
+                }
                 (Some(_) | None, _) => None,
             };
             verdicts.insert(name, verdict);
@@ -314,18 +321,18 @@ impl SnapshotRun<'_> {
         name: &TableName,
         routed: &RoutedTable,
         now: &Table,
-        tables: &BTreeMap<TableName, RoutedTable>,
+        target: Option<&Table>,
+        begun: &BTreeSet<&TableName>,
         to: &mut Conn,
     ) -> Result<CopyDecision, Error> {
         let then = self.known.get(name);
-        let target = target::table_def(to, &routed.target.table).await?;
         let mut unfinished = Unfinished {
             then: then.map(|then| &then.table_def),
             now,
             same_table: then.map_or(SameTable::No, |then| then.identity.compare(&routed.identity)),
             is_invalidated: self.changed.contains(name) || locked(&self.ledger).must_begin_again(name),
-            target: target.as_ref(),
-            copied: self.copied(name, routed, tables),
+            target,
+            copied: self.copied(name, routed, begun),
             own_rows: OwnRows::NotCounted,
             checks_parents: checks_foreign_keys(&self.ownership.config),
         };
@@ -351,17 +358,18 @@ impl SnapshotRun<'_> {
     }
 
     /// Removes what an earlier plan of a table has left in the target: its rows, or a table with an older definition.
+    /// Returns whether the target table has no rows afterwards.
     async fn clear(
         &self,
         name: &TableName,
         routed: &RoutedTable,
         now: &Table,
-        to: &mut Conn,
+        found: Option<&target::Found>,
         writer: &mut Writer,
-    ) -> Result<(), EarlyEnd> {
+    ) -> Result<bool, EarlyEnd> {
         let target = &routed.target.table;
-        let there = target::table_def(to, target).await?.map(|there| self.indexes.complete(target, there));
-        let is_empty = target::is_empty(to, target).await?;
+        let there = found.map(|found| found.table_def.clone()).map(|there| self.indexes.complete(target, there));
+        let is_empty = found.is_none_or(|found| !found.has_rows);
         // The target's table was created from the translated definition.
         let translated = |table: &Table| self.ownership.translator.table_def(table).unwrap_or_else(|| table.clone());
         let then = self.known.get(name).map(|then| translated(&then.table_def));
@@ -374,16 +382,20 @@ impl SnapshotRun<'_> {
             is_empty,
         };
         match revision::clear(&leftover) {
-            Clearing::Nothing => Ok(()),
+            Clearing::Nothing => return Ok(is_empty),
             Clearing::Drop => {
                 warn!(table = %name, %target, "the source's definition has changed: the target table is recreated");
-                writer.ddl(target, format!("DROP TABLE IF EXISTS {target}")).await.map_err(WriteRefusal::into_early_end)
+                writer
+                    .ddl(target, format!("DROP TABLE IF EXISTS {target}"))
+                    .await
+                    .map_err(WriteRefusal::into_early_end)?;
             }
             Clearing::Delete => {
                 warn!(table = %name, %target, "emptying the target table to copy it again");
-                self.delete_rows(target, writer).await
+                self.delete_rows(target, writer).await?;
             }
         }
+        Ok(true)
     }
 
     async fn delete_rows(&self, target: &TableName, writer: &mut Writer) -> Result<(), EarlyEnd> {

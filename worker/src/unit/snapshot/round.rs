@@ -81,6 +81,8 @@ impl SnapshotRun<'_> {
             return Err(Error::NoBinlog.into());
         }
         let mut to = self.target_conn().await?;
+        // It is idle while the source's tables are split. A lost connection shows in the next query.
+        let _ = to.query_drop("SET SESSION wait_timeout = 86400").await;
         let targets = tables.values().map(|routed| routed.target.table.clone()).collect();
         if let Some(found) = triggers::find(&mut to, &targets, &self.ownership.takeover.facts).await? {
             return Err(Error::from(found).into());
@@ -167,7 +169,7 @@ impl SnapshotRun<'_> {
             let ledger = locked(&self.ledger);
             ledger.tables().filter(|table| !ledger.is_done(table)).cloned().collect()
         };
-        let (mut copies, mut targets, mut changed) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let (mut wanted, mut changed) = (Vec::new(), Vec::new());
         for name in unfinished {
             let (Some(routed), Some(known)) = (tables.get(&name), self.known.get(&name)) else { continue };
             let now = source::table_def(from, &name).await?;
@@ -180,9 +182,13 @@ impl SnapshotRun<'_> {
                 changed.push(name);
                 continue;
             };
-            let target_table_def = target::ensure_table(to, &name, &create_sql, &routed.target, self.ownership).await?;
-            copies.insert(name.clone(), self.compile(&name, routed, known, &target_table_def)?);
-            targets.push((name, target_table_def));
+            wanted.push(target::Wanted { table: &routed.entry.name, create_sql, target: &routed.target.table });
+        }
+        let (mut copies, mut targets) = (BTreeMap::new(), Vec::new());
+        for (table_def, wanted) in target::ensure_tables(to, &wanted, self.ownership).await?.into_iter().zip(&wanted) {
+            let name = wanted.table;
+            copies.insert(name.clone(), self.compile(name, &tables[name], &self.known[name], &table_def)?);
+            targets.push((name.clone(), table_def));
         }
         self.changed.extend(changed);
         self.defer_indexes(to_defer).await?;
@@ -195,13 +201,20 @@ impl SnapshotRun<'_> {
         &self,
         name: &TableName,
         routed: &RoutedTable,
-        tables: &BTreeMap<TableName, RoutedTable>,
+        begun_merges: &BTreeSet<&TableName>,
     ) -> PartiallyCopied {
+        let own = locked(&self.ledger).is_partially_copied(name);
+        PartiallyCopied { own, of_shards: begun_merges.contains(&routed.target.table) }
+    }
+
+    /// The targets of several planned tables into which rows have been copied.
+    pub(super) fn begun_merges<'t>(&self, tables: &'t BTreeMap<TableName, RoutedTable>) -> BTreeSet<&'t TableName> {
         let ledger = locked(&self.ledger);
-        let is_shard = |other: &&TableName| tables.get(*other).is_some_and(|it| it.target.table == routed.target.table);
-        let shards: Vec<&TableName> = ledger.tables().filter(is_shard).collect();
-        let of_shards = shards.len() > 1 && shards.iter().any(|shard| ledger.is_partially_copied(shard));
-        PartiallyCopied { own: ledger.is_partially_copied(name), of_shards }
+        let target_of = |name: &TableName| Some(&tables.get(name)?.target.table);
+        let mut seen = BTreeSet::new();
+        let merged: BTreeSet<_> = ledger.tables().filter_map(target_of).filter(|it| !seen.insert(*it)).collect();
+        let begun = ledger.tables().filter(|name| ledger.is_partially_copied(name));
+        begun.filter_map(target_of).filter(|target| merged.contains(target)).collect()
     }
 
     /// Splits all tables into chunks or, if rows were copied already, revises which tables continue and which start
@@ -270,11 +283,12 @@ impl SnapshotRun<'_> {
             let shard = CopiedShard { name: name.clone(), table_def, extracted };
             shards.entry(routed.target.table.clone()).or_default().push(shard);
         }
-        let mut actions = BTreeMap::new();
+        let collided = tables.iter().filter(|(name, _)| locked(&self.ledger).has_collided(name));
+        let collided: BTreeSet<&TableName> = collided.map(|(_, routed)| &routed.target.table).collect();
+        let (begun, mut actions) = (self.begun_merges(tables), BTreeMap::new());
         for (name, target) in targets {
             let (Some(routed), Some(known)) = (tables.get(&name), self.known.get(&name)) else { continue };
-            let copied = self.copied(&name, routed, tables);
-            let mut siblings = shards.get(&routed.target.table).into_iter().flatten();
+            let copied = self.copied(&name, routed, &begun);
             let origins = RowOrigins {
                 has_older_rows: !known.found_empty && self.options.on_duplicate != OnDuplicate::Error,
                 has_earlier_snapshot: snapshot_positions::must_replace(&known.table_def, &target, copied),
@@ -283,7 +297,7 @@ impl SnapshotRun<'_> {
                 hides_collisions: self.ownership.others.way_to(&routed.target.table) != Reachability::None
                     || has_stricter_key(&known.table_def, &target),
                 // The copy of one of the shards has stopped at a duplicate key before.
-                has_collided: siblings.any(|shard| locked(&self.ledger).has_collided(&shard.name)),
+                has_collided: collided.contains(&routed.target.table),
             };
             let action = match self.options.on_duplicate {
                 OnDuplicate::Auto | OnDuplicate::Error => origins.action(),

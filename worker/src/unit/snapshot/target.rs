@@ -6,9 +6,11 @@
 //! `from` and `to` are connections to the source and the target. `ownership` holds the subtask's rules and DDL
 //! translator.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use dm_ddl::{Piece, table::Table};
 use dm_model::{Flavor, TableName};
-use dm_mysql::{ServerFacts, schema};
+use dm_mysql::{ServerFacts, SingleStatement, pipeline, schema};
 use dm_rules::route::RouteTarget;
 use mysql_async::{Conn, prelude::Queryable};
 use tracing::{info, warn};
@@ -18,6 +20,23 @@ use crate::unit::{ownership::Ownership, target::refuse_engine};
 
 /// MySQL and TiDB allow the name of a check only once in a schema.
 const CHECK_NAME_IN_USE: u16 = 3822;
+/// How many CREATE TABLE statements share their round trips (ADR 55).
+const TABLES_AT_ONCE: usize = 200;
+/// Asking for a missing table costs a round trip. For more tables than this, listing those that exist is cheaper.
+const MAX_UNLISTED: usize = 8;
+
+/// A source table whose target table must exist.
+pub(super) struct Wanted<'a> {
+    pub(super) table: &'a TableName,
+    pub(super) create_sql: String,
+    pub(super) target: &'a TableName,
+}
+
+/// A table that exists in the target.
+pub(super) struct Found {
+    pub(super) table_def: Table,
+    pub(super) has_rows: bool,
+}
 
 /// Creates the target schemas of these source schemas.
 pub(super) async fn ensure_schemas(
@@ -34,14 +53,21 @@ pub(super) async fn ensure_schemas(
     wanted.extend_from_slice(targets);
     wanted.sort_by(|a, b| a.1.cmp(&b.1));
     wanted.dedup_by(|a, b| a.1 == b.1);
+    let listed: BTreeSet<String> = schema::schemas(to).await?.into_iter().collect();
+    let folded: BTreeSet<String> = listed.iter().map(|name| fold(name)).collect();
+    let (mut missing, mut statements) = (Vec::new(), Vec::new());
     for (schema, target) in wanted {
-        if schema::create_schema(to, &target).await?.is_some() {
+        let may_exist = folded.contains(&fold(&target)) || schema::is_system(&target);
+        if listed.contains(&target) || (may_exist && schema::create_schema(to, &target).await?.is_some()) {
             continue;
         }
         let Some(sql) = schema::create_schema(from, &schema).await? else { continue };
-        let text =
-            translated(ownership, &sql, &TableName::new(schema.as_str(), "*"))?.rename_database(&|_| target.clone());
-        run(to, &text).await.map_err(|source| Error::CreateSchema { schema: target.clone(), source })?;
+        let create = translated(ownership, &sql, &TableName::new(schema.as_str(), "*"))?;
+        statements.push(create.rename_database(&|_| target.clone()));
+        missing.push(target);
+    }
+    for (outcome, target) in run_all(to, &statements).await?.into_iter().zip(missing) {
+        outcome.map_err(|source| Error::CreateSchema { schema: target.clone(), source })?;
         info!(schema = %target, "target schema created");
     }
     Ok(())
@@ -54,8 +80,7 @@ pub(super) async fn ensure_sequences(from: &mut Conn, to: &mut Conn, ownership: 
         return Ok(());
     }
     let is_replicated = |name: &TableName| ownership.rules.block_allow.allows_table(name);
-    for entry in schema::tables(from, None).await?.iter().filter(|it| it.kind == "SEQUENCE" && is_replicated(&it.name))
-    {
+    for entry in schema::table_names(from).await?.iter().filter(|it| it.kind == "SEQUENCE" && is_replicated(&it.name)) {
         let target = target_of(ownership, &entry.name);
         if !has_sequences(&ownership.takeover.facts) {
             warn!(sequence = %entry.name, "the target has no sequences: this one is left out");
@@ -88,27 +113,86 @@ pub(super) async fn ensure_table(
     target: &RouteTarget,
     ownership: &Ownership,
 ) -> Result<Table, Error> {
-    let mut found = schema::create_table(to, &target.table).await?;
-    if found.is_none() {
-        let to_name = |name: &TableName| if name == table { target.table.clone() } else { target_of(ownership, name) };
-        let create = translated(ownership, create_sql, table)?;
-        let failed = |source| Error::CreateTable { table: table.clone(), target: target.table.clone(), source };
-        match (run(to, &create.rename(&to_name)).await, dm_translate::without_check_names(&create)) {
-            (Err(dm_mysql::Error::Execute { source: mysql_async::Error::Server(error), .. }), Some(unnamed))
-                if error.code == CHECK_NAME_IN_USE =>
-            {
-                warn!(%table, "another table has the name of a check: the target names the checks of this one");
-                run(to, &unnamed.rename(&to_name)).await.map_err(failed)?;
-            }
-            (outcome, _) => outcome.map_err(failed)?,
+    let wanted = [Wanted { table, create_sql: create_sql.to_owned(), target: &target.table }];
+    Ok(ensure_tables(to, &wanted, ownership).await?.pop().expect("invariant: each wanted table has a definition"))
+}
+
+/// As [`ensure_table`] for each table, in order. A target of several tables is created from the first.
+pub(super) async fn ensure_tables(
+    to: &mut Conn,
+    wanted: &[Wanted<'_>],
+    ownership: &Ownership,
+) -> Result<Vec<Table>, Error> {
+    let mut found = table_defs(to, wanted.iter().map(|it| it.target).collect()).await?;
+    let mut seen = BTreeSet::new();
+    let missing: Vec<_> = wanted.iter().filter(|it| !found.contains_key(it.target) && seen.insert(it.target)).collect();
+    for some in missing.chunks(TABLES_AT_ONCE) {
+        create_tables(to, some, ownership).await?;
+        let targets: Vec<&TableName> = some.iter().map(|it| it.target).collect();
+        for (sql, target) in schema::create_tables(to, &targets).await?.into_iter().zip(targets) {
+            found.insert(target, source::parse(target, &sql.unwrap_or_default())?);
         }
-        info!(%table, target = %target.table, "target table created");
-        crate::fail_point::pass("target-table");
-        found = schema::create_table(to, &target.table).await?;
     }
-    let table_def = source::parse(&target.table, &found.unwrap_or_default())?;
-    refuse_engine(&target.table, &table_def)?;
-    Ok(table_def)
+    for (target, table_def) in &found {
+        refuse_engine(target, table_def)?;
+    }
+    Ok(wanted.iter().map(|it| found[it.target].clone()).collect())
+}
+
+async fn create_tables(to: &mut Conn, tables: &[&Wanted<'_>], ownership: &Ownership) -> Result<(), Error> {
+    let routed = |create: &Piece, it: &Wanted<'_>| {
+        create.rename(&|name: &TableName| if name == it.table { it.target.clone() } else { target_of(ownership, name) })
+    };
+    let (mut creates, mut statements) = (Vec::new(), Vec::new());
+    for wanted in tables {
+        let create = translated(ownership, &wanted.create_sql, wanted.table)?;
+        statements.push(routed(&create, wanted));
+        creates.push((*wanted, create));
+    }
+    for (mut outcome, (wanted, create)) in run_all(to, &statements).await?.into_iter().zip(creates) {
+        let Wanted { table, target, .. } = *wanted;
+        if outcome.as_ref().is_err_and(|error| error.number() == Some(CHECK_NAME_IN_USE))
+            && let Some(unnamed) = dm_translate::without_check_names(&create)
+        {
+            warn!(%table, "another table has the name of a check: the target names the checks of this one");
+            outcome = run(to, &routed(&unnamed, wanted)).await;
+        }
+        outcome.map_err(|source| Error::CreateTable { table: table.clone(), target: target.clone(), source })?;
+        info!(%table, %target, "target table created");
+        crate::fail_point::pass("target-table");
+    }
+    Ok(())
+}
+
+/// Those of the tables that exist.
+pub(super) async fn inspect<'a>(
+    to: &mut Conn,
+    targets: BTreeSet<&'a TableName>,
+) -> Result<BTreeMap<&'a TableName, Found>, Error> {
+    let found = table_defs(to, targets).await?;
+    let existing: Vec<&TableName> = found.keys().copied().collect();
+    let with_rows = schema::have_rows(to, &existing).await?.into_iter().zip(found);
+    Ok(with_rows.map(|(has_rows, (target, table_def))| (target, Found { table_def, has_rows })).collect())
+}
+
+/// The definitions of those of the tables that exist.
+pub(super) async fn table_defs<'a>(
+    to: &mut Conn,
+    targets: BTreeSet<&'a TableName>,
+) -> Result<BTreeMap<&'a TableName, Table>, Error> {
+    let mut targets = Vec::from_iter(targets);
+    if targets.len() > MAX_UNLISTED {
+        let key = |name: &TableName| (fold(&name.schema), fold(&name.table));
+        let listed: BTreeSet<_> = schema::table_names(to).await?.iter().map(|entry| key(&entry.name)).collect();
+        targets.retain(|name| listed.contains(&key(name)) || schema::is_system(&name.schema));
+    }
+    let found = schema::create_tables(to, &targets).await?.into_iter().zip(targets);
+    found.filter_map(|(sql, target)| Some(source::parse(target, &sql?).map(|it| (target, it)))).collect()
+}
+
+/// Lower case by single characters, as in a server with `lower_case_table_names`.
+fn fold(name: &str) -> String {
+    name.chars().filter_map(|letter| letter.to_lowercase().next()).collect()
 }
 
 /// The target table's definition; `None` when there is no such table.
@@ -152,7 +236,19 @@ fn translated(ownership: &Ownership, sql: &str, name: &TableName) -> Result<Piec
 }
 
 async fn run(conn: &mut Conn, sql: &str) -> Result<(), dm_mysql::Error> {
-    match dm_mysql::SingleStatement::new(sql).execute(conn).await {
+    outcome_of(sql, SingleStatement::new(sql).execute(conn).await)
+}
+
+/// The outcome of each statement. One that fails does not prevent the others.
+async fn run_all(conn: &mut Conn, statements: &[String]) -> dm_mysql::Result<Vec<dm_mysql::Result<()>>> {
+    let requests: Vec<_> = statements.iter().map(|sql| SingleStatement::new(sql).request()).collect();
+    let lost = |source| dm_mysql::Error::Query { doing: "create databases and tables in the target", source };
+    let replies = pipeline::run(conn, &requests).await.map_err(lost)?;
+    Ok(replies.into_iter().zip(statements).map(|(reply, sql)| outcome_of(sql, reply.map_err(Into::into))).collect())
+}
+
+fn outcome_of<T>(sql: &str, reply: mysql_async::Result<T>) -> dm_mysql::Result<()> {
+    match reply {
         Ok(_) => Ok(()),
         // Another worker has created it first.
         Err(mysql_async::Error::Server(error)) if matches!(error.code, 1007 | 1050) => Ok(()),
