@@ -208,6 +208,10 @@ errors! {
         "Please check the connection settings.";
     60013 Config Medium Value { key: &'static str, text: String, expected: &'static str } "`{key}` is `{text}`, which is not {expected}",
         "Please correct the value.";
+    61170 Config Medium ThrottleKey { key: String } "`{key}` is not a limit that `throttle` can change",
+        "`dmctl throttle --help` lists the limits. To change `replicas`, use `dmctl config task update`.";
+    61171 Config Medium ThrottleLayout {} "cannot edit the `throttle` section of the stored task file",
+        "Edit the section yourself, and run `dmctl config task update`. The task keeps running.";
     60014 Config Medium Missing { key: &'static str } "`{key}` is required",
         "Please set it in the configuration file or on the command line.";
     60015 Config High PasswordEncrypted { key: &'static str } "the password in `{key}` is encrypted, and this dm-worker has no key: the masters send theirs over TLS only",

@@ -7,6 +7,7 @@ pub mod choices;
 pub mod expression;
 pub mod extra_args;
 pub mod raw;
+pub mod throttle;
 pub mod unit;
 
 mod check;
@@ -48,6 +49,7 @@ pub struct TaskConfig {
     /// At least one; source ids differ.
     pub instances: Vec<Instance>,
     pub online_ddl: OnlineDdlPatterns,
+    pub throttle: throttle::Throttle,
     pub clean_dump_file: bool,
     pub async_checkpoint_flush: bool,
 }
@@ -183,6 +185,7 @@ impl TaskConfig {
             target,
             instances,
             online_ddl,
+            throttle: throttle::Throttle::check(raw.throttle.unwrap_or_default())?,
             clean_dump_file: raw.clean_dump_file.unwrap_or(true),
             async_checkpoint_flush: raw.experimental.and_then(|raw| raw.async_checkpoint_flush).unwrap_or(false),
         };

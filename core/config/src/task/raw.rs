@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use dm_rules::{block_allow, event_filter, route};
 use serde::{Deserialize, de::IgnoredAny};
 
+use super::throttle::RawThrottle;
 use crate::db::raw::Db;
 
 /// A map of named sections; a section without content has its defaults.
@@ -76,6 +77,8 @@ pub struct Task {
     pub loaders: Option<Named<Load>>,
     /// Named settings for replication.
     pub syncers: Option<Named<Sync>>,
+    /// Rate limits and back-off thresholds for each source. `dmctl throttle` changes them while the task runs.
+    pub throttle: Option<RawThrottle>,
     /// Named settings for continuous validation.
     pub validators: Option<Named<Validate>>,
     /// Ignored: the full copy writes no files.
