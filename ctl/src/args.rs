@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod concealed;
 pub(crate) mod migrate;
+pub(crate) mod throttle;
 pub(crate) mod validation;
 
 use std::{io::IsTerminal, path::PathBuf, time::Duration};
@@ -46,6 +47,17 @@ pub(crate) enum CtlCommand {
     Explain {
         /// Task name, or the path of its task file [default: all tasks]
         task: Option<String>,
+    },
+    /// Shows or changes the rate limits of a task, which keeps running
+    #[command(after_help = "Examples:\n  \
+        dmctl throttle shop\n  \
+        dmctl throttle shop --copy-bytes-per-second 20MiB --max-threads-running 16\n  \
+        dmctl throttle shop -s mysql-01 --replication-rows-per-second 0")]
+    Throttle {
+        /// Task name, or the path of its task file
+        task: String,
+        #[command(flatten)]
+        limits: Box<throttle::ThrottleFlags>,
     },
     /// Creates, updates, removes or lists sources
     #[command(after_help = "Examples:\n  \

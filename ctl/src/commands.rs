@@ -74,6 +74,7 @@ pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<Comman
         CtlCommand::PauseTask(args) => task::operate_task::run(globals, TaskOp::Pause, args, false).await,
         CtlCommand::ResumeTask(args) => task::operate_task::run(globals, TaskOp::Resume, args, false).await,
         CtlCommand::ShowRefusedRow { task } => task::refused_row::run(globals, &task).await,
+        CtlCommand::Throttle { task, limits } => task::throttle::run(globals, &task, &limits).await,
         CtlCommand::CheckTask(args) => task::check_task::run(globals, args).await,
         CtlCommand::UpdateTask(args) => task::update_task::run(globals, args).await,
         CtlCommand::QueryStatus(args) => query_status::run(globals, args).await,

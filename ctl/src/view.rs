@@ -13,4 +13,5 @@ pub(crate) mod precheck;
 pub(crate) mod refused_rows;
 pub(crate) mod report;
 pub(crate) mod status;
+pub(crate) mod throttle;
 pub(crate) mod validation;

@@ -2,6 +2,7 @@
 
 use dm_insight::{
     explain::{Bottleneck, Component},
+    throttle::Gauge,
     timeline::ReplicatedDdl,
 };
 use dm_model::{SubtaskId, UnixMillis};
@@ -19,6 +20,27 @@ pub fn explanation(id: &SubtaskId, bottleneck: Bottleneck) -> pb::Explanation {
         advice: bottleneck.advice,
         command: bottleneck.command.map(|command| command.to_line(id)).unwrap_or_default(),
         notes: bottleneck.notes,
+    }
+}
+
+impl From<&Gauge> for pb::ThrottleGauge {
+    fn from(gauge: &Gauge) -> Self {
+        Self {
+            key: gauge.measure.key(),
+            replica: gauge.measure.replica().to_owned(),
+            limit: gauge.limit,
+            measured: gauge.value.as_ref().ok().copied(),
+            limiting: gauge.limiting_for.is_some(),
+            summary: gauge.to_string(),
+        }
+    }
+}
+
+impl pb::SubTaskStatus {
+    /// The sentences about limits that the explanation does not contain already.
+    pub fn throttle_notes(&self) -> impl Iterator<Item = String> {
+        let summaries = self.throttle.iter().map(|gauge| gauge.summary.clone());
+        summaries.filter(|text| self.explanation.as_ref().is_none_or(|it| !it.summary.contains(text)))
     }
 }
 

@@ -9,6 +9,7 @@
 //! subtask is *unsettled* if a statement that it sent to the target is unanswered and may still take effect.
 
 pub(crate) mod bottleneck;
+pub(crate) mod copy_activity;
 pub(crate) mod recent_ddls;
 pub mod refused_row;
 pub mod view;
@@ -21,12 +22,13 @@ use std::{
 
 use dm_model::{Epoch, SubtaskId, UnixMillis};
 use dm_proto::{pb, session};
+use dm_throttle::Throttle;
 use tokio::sync::Notify;
 
 pub use self::view::{
     DetachedState, DetachedTable, LoadView, Pause, ProgressView, StatusView, SyncView, TableView, UnitView,
 };
-use self::{recent_ddls::RecentDdls, refused_row::RefusedRows};
+use self::{copy_activity::CopyActivity, recent_ddls::RecentDdls, refused_row::RefusedRows};
 use crate::{assignment::Former, counters::SubtaskMetrics};
 
 /// The status of one subtask. Cheap to clone; all clones are the same status.
@@ -36,6 +38,8 @@ pub struct StatusCell {
     metrics: Arc<SubtaskMetrics>,
     refused_rows: RefusedRows,
     recent_ddls: RecentDdls,
+    copy_activity: CopyActivity,
+    throttle: Throttle,
     urgent: Arc<Notify>,
 }
 
@@ -64,6 +68,15 @@ impl StatusCell {
 
     pub(crate) fn recent_ddls(&self) -> &RecentDdls {
         &self.recent_ddls
+    }
+
+    pub(crate) fn copy_activity(&self) -> &CopyActivity {
+        &self.copy_activity
+    }
+
+    /// The limiters that measure and pace the subtask's work.
+    pub(crate) fn throttle(&self) -> &Throttle {
+        &self.throttle
     }
 
     /// What is counted for `/metrics`.
@@ -115,6 +128,8 @@ impl Board {
             metrics: Arc::default(),
             refused_rows: RefusedRows::default(),
             recent_ddls: RecentDdls::default(),
+            copy_activity: CopyActivity::default(),
+            throttle: Throttle::default(),
             urgent: Arc::clone(&self.urgent),
         };
         cells.insert(id, cell.clone());

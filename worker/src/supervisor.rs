@@ -116,7 +116,15 @@ impl SupervisorService {
             .subtasks
             .iter()
             .map(|(id, a)| {
-                (id.clone(), Want { epoch: a.epoch, revision: a.desired_revision, operators: a.operator_ids() })
+                (
+                    id.clone(),
+                    Want {
+                        epoch: a.epoch,
+                        revision: a.desired_revision,
+                        operators: a.operator_ids(),
+                        task_yaml: a.task_yaml.clone(),
+                    },
+                )
             })
             .collect();
         for step in plan::plan(&have, &want) {
@@ -136,6 +144,7 @@ impl SupervisorService {
                     epoch: assignment.epoch,
                     revision: assignment.desired_revision,
                     operators: assignment.operator_ids(),
+                    task_yaml: assignment.task_yaml.clone(),
                     ending: false,
                 };
                 let former = desired.former.get(&id);
@@ -170,6 +179,7 @@ impl SupervisorService {
                 };
                 running.have.revision = assignment.desired_revision;
                 running.have.operators = assignment.operator_ids();
+                running.have.task_yaml.clone_from(&assignment.task_yaml);
                 running.mailbox.notify(assignment.clone());
             }
             SupervisorStep::End(id) => {

@@ -19,6 +19,7 @@ pub mod source;
 pub mod sync;
 pub mod table_snapshot;
 pub mod target;
+mod throttle;
 mod validation;
 
 use std::{sync::Arc, time::Duration};
@@ -87,10 +88,20 @@ pub async fn run(context: UnitContext, stop: Stop) -> UnitEnd {
         Ok(resolved) => resolved,
         Err(report) => return UnitEnd::Failed(Failure::new(report)),
     };
+    // Polled first, so that no row is read before the limits are set.
+    let limits = Box::pin(throttle::follow(context.desired.clone(), &resolved.config, &context.cell));
+    tokio::select! {
+        biased;
+        never = limits => match never {},
+        end = Box::pin(run_resolved(&context, &resolved, &stop)) => end,
+    }
+}
+
+async fn run_resolved(context: &UnitContext, resolved: &ResolvedSubtask, stop: &Stop) -> UnitEnd {
     let mut n_lost = 0;
     loop {
         let begun = Instant::now();
-        match run_ownership(&context, &resolved, &stop).await {
+        match run_ownership(context, resolved, stop).await {
             Ok(end) | Err(EarlyEnd::End(end)) => return end,
             Err(EarlyEnd::TakeOverAgain(report)) => {
                 n_lost = lost_in_a_row(n_lost, begun.elapsed());

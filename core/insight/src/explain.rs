@@ -1,9 +1,11 @@
 //! Why a subtask is slow, and what to do. The first rule that matches wins; docs/operations/explain.md lists them.
 
 mod bottleneck;
+mod copy;
 mod replication;
 #[cfg(test)]
 mod tests;
+mod throttled;
 
 use std::time::Duration;
 
@@ -11,6 +13,7 @@ use dm_model::error::Report;
 
 pub use self::{
     bottleneck::{Bottleneck, Cause, Component, NextCommand},
+    copy::{CopyProfile, Copying},
     replication::{DetachedGroup, Replication},
 };
 use crate::text::duration;
@@ -37,9 +40,7 @@ pub enum Measured<'a> {
     },
     /// The full copy waits for these sessions of the source.
     CopyBlocked(&'a str),
-    Copying {
-        time_left: Option<Duration>,
-    },
+    Copying(Copying<'a>),
     Replicating(Replication<'a>),
 }
 
@@ -72,10 +73,7 @@ pub fn explain(measured: &Measured<'_>) -> Bottleneck {
             Bottleneck::new(Cause::Source, format!("The full copy waits in the source for {sessions}."))
                 .advise("Let these sessions finish, or kill them.")
         }
-        Measured::Copying { time_left } => {
-            let left = time_left.map(|left| format!(", with about {} left", duration(left))).unwrap_or_default();
-            Bottleneck::new(Cause::Copy, format!("The full copy is under way{left}."))
-        }
+        Measured::Copying(copying) => copying.explain(),
         Measured::Replicating(replication) => replication.explain(),
     }
 }

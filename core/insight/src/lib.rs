@@ -12,4 +12,5 @@ pub mod notification;
 pub mod profile;
 pub mod samples;
 mod text;
+pub mod throttle;
 pub mod timeline;

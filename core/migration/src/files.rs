@@ -90,6 +90,10 @@ fn task(migration: &Migration, passwords: Passwords) -> String {
         text += "# Shards may be altered one after the other; a shard waits only if its rows no longer fit.\n\
                  shard-mode: optimistic\n\n";
     }
+    let throttle = migration.throttle.to_yaml();
+    if !throttle.is_empty() {
+        text += &format!("# Limits for each source. `dmctl throttle` changes them while the task runs.\n{throttle}\n");
+    }
     let (mut lists, mut routes) = (Section::new("tables"), Section::new("route"));
     text += &format!("target-database:\n{}\n", connection(&migration.target, passwords));
     text += "# The sources, each with the names of its rules below.\nmysql-instances:\n";

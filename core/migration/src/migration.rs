@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dm_config::task::throttle::Throttle;
 use dm_model::{SourceId, TableName, error::Report};
 use dm_rules::{
     CaseSensitivity,
@@ -36,7 +37,7 @@ pub struct Request {
     pub copy_only: bool,
 }
 
-/// A valid request. The caller may fill in passwords and [`Source::enable_gtid`] before it asks for the files.
+/// A valid request. The caller may set passwords, `throttle` and [`Source::enable_gtid`] before it asks for the files.
 #[derive(Debug, Clone)]
 pub struct Migration {
     /// The task's name. It is safe as a file name and as a word in a shell.
@@ -45,6 +46,7 @@ pub struct Migration {
     pub sources: Vec<Source>,
     pub target: DatabaseUrl,
     pub copy_only: bool,
+    pub throttle: Throttle,
     /// One line that identifies what is migrated to where. Logins and TLS are not part of it.
     pub(crate) arguments: String,
     pub(crate) selection: Selection,
@@ -89,7 +91,15 @@ impl Migration {
         }
         let source = |(number, url)| Source::new(format!("{name}-{number}"), url, &selection, &target);
         let sources = (1_usize..).zip(urls).map(source).collect::<Result<_, _>>()?;
-        Ok(Self { name, sources, target, copy_only: request.copy_only, arguments, selection })
+        Ok(Self {
+            name,
+            sources,
+            target,
+            copy_only: request.copy_only,
+            throttle: Throttle::default(),
+            arguments,
+            selection,
+        })
     }
 
     /// The target tables, given the selected tables of each source in the order of `sources`.

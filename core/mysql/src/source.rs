@@ -4,6 +4,7 @@ pub mod binlog_gap;
 pub mod blockers;
 pub mod consequences;
 pub mod gtid_check;
+pub mod load;
 pub mod replica;
 pub mod replica_status;
 pub mod time_zone;

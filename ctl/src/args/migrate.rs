@@ -3,6 +3,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use dm_config::task::throttle::{Replica, Throttle};
+
+use super::throttle::ThrottleFlags;
 
 const EXAMPLES: &str = "Examples:
   dmctl migrate mysql://app@db1:3306/shop mysql://root@tidb:4000
@@ -10,6 +13,8 @@ const EXAMPLES: &str = "Examples:
   dmctl migrate mysql://app@db1/shop mysql://root@db2/archive --tables orders,items --copy-only
   # Merge the shards of two servers into one table
   dmctl migrate mysql://app@db1 mysql://app@db2 mysql://root@tidb:4000 --merge 'shop_*.orders_*=shop.orders'
+  # Copy at most 20 MiB per second, and wait for a replica of the target
+  dmctl migrate mysql://app@db1/shop mysql://root@db2 --copy-bytes-per-second 20MiB --replicas db3:3306
   # Connect to the source with TLS
   dmctl migrate 'mysql://app@db1/shop?ssl-mode=VERIFY_CA&ssl-ca=ca.pem' mysql://root@tidb:4000
   # Move an interrupted migration to a cluster
@@ -54,4 +59,25 @@ pub(crate) struct MigrateArgs {
     /// The port of the local dm-master; the dm-worker takes the next one
     #[arg(long, default_value_t = 8261, value_parser = clap::value_parser!(u16).range(1..65535))]
     pub(crate) port: u16,
+    #[command(flatten)]
+    pub(crate) limits: Box<MigrateLimits>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct MigrateLimits {
+    #[command(flatten)]
+    flags: ThrottleFlags,
+    /// Replicas of the target for --max-replica-lag, comma-separated; they are queried with the target's login
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    replicas: Vec<String>,
+}
+
+impl MigrateLimits {
+    /// Overrides the settings whose flags are given.
+    pub(crate) fn apply(&self, throttle: &mut Throttle) -> Result<(), dm_config::Error> {
+        if !self.replicas.is_empty() {
+            throttle.replicas = self.replicas.iter().map(|it| Replica::parse(it)).collect::<Result<_, _>>()?;
+        }
+        self.flags.settings().try_for_each(|(key, value)| throttle.set(key, value))
+    }
 }

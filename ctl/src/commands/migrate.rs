@@ -20,7 +20,7 @@ use dm_migration::{
     Migration, Request,
     start::{self, History, Intent, Start},
 };
-use dm_model::error::Report;
+use dm_model::error::{Report, Retry};
 use dm_proto::pb::QueryStatusListRequest;
 use dm_validation::cutover::rollback_plan::{self, reverse_name};
 use tokio::{
@@ -35,7 +35,10 @@ use self::{
     submit::Master,
 };
 use super::{CommandOutput, connect, rpc};
-use crate::{app::Globals, args::migrate::MigrateArgs};
+use crate::{
+    app::Globals,
+    args::migrate::{MigrateArgs, MigrateLimits},
+};
 
 /// Workers report twice a second.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -53,6 +56,7 @@ pub(super) async fn run(globals: &Globals, args: MigrateArgs) -> Result<CommandO
 async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
     let MigrateArgs { urls, name, tables, exclude, merge, copy_only, .. } = args;
     let mut migration = Migration::new(&Request { urls, name, tables, exclude, merge, copy_only })?;
+    args.limits.apply(&mut migration.throttle).map_err(|error| Report::of(&error, Retry::Never))?;
     if let Some(directory) = &args.print_config {
         return print_config::run(&migration, directory.as_deref());
     }
@@ -71,12 +75,13 @@ async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
     let servers = login::connect(&mut migration).await?;
     let screen = Screen::new();
     let has_checkpoint = preflight::run(&migration, servers, intent, &screen).await?;
-    Session { migration, globals, local, screen }.run(intent, has_checkpoint).await
+    Session { migration, limits: args.limits, globals, local, screen }.run(intent, has_checkpoint).await
 }
 
 /// A migration that has passed the preflight checks, and the cluster that runs it.
 struct Session {
     migration: Migration,
+    limits: Box<MigrateLimits>,
     globals: Globals,
     local: Option<LocalCluster>,
     screen: Screen,
@@ -138,8 +143,12 @@ impl Session {
         if start != Start::Resume {
             self.screen.activity("Checking");
             submit::create(&mut master, &self.migration, start, &self.screen).await?;
-        } else if self.local.is_some() && !is_reversed {
-            submit::update_logins(&mut master, &self.migration, &stored).await?;
+        } else if !is_reversed {
+            let mut file = None;
+            if self.local.is_some() {
+                file = submit::update_logins(&mut master, &self.migration, &stored).await?;
+            }
+            submit::update_limits(&mut master, file.as_deref().or(task).unwrap_or_default(), &self.limits).await?;
         }
         self.announce(start);
         Ok((master, start))

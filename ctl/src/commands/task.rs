@@ -4,4 +4,5 @@ pub(super) mod check_task;
 pub(super) mod operate_task;
 pub(super) mod refused_row;
 pub(super) mod start_task;
+pub(super) mod throttle;
 pub(super) mod update_task;

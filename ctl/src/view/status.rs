@@ -93,6 +93,7 @@ fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
         notes.push(notable(format!("rows replaced or ignored by the full copy of {}: {}", it.table, count(it.rows))));
     }
     notes.extend(subtask.copy_blocked_on.iter().map(|whom| format!("the copy waits in the source for {whom}")));
+    notes.extend(subtask.throttle_notes());
     notes.extend(subtask.validation.iter().flat_map(super::validation::notes));
     if subtask.resumes_in_seconds > 0 {
         notes.push(format!("tries again in {}", seconds(subtask.resumes_in_seconds)));

@@ -109,6 +109,10 @@ Task:
     table_migrate_rule: {type: array, items: {$ref: TaskTableMigrateRule}, description: A source without rules migrates all its tables.}
     source_config: {$ref: TaskSourceConfig}
     ignore_checking_items: {$ref: NameList}
+    throttle:
+      type: object
+      additionalProperties: {type: string}
+      description: Keys of a task file's throttle section, except replicas. An update without this field keeps the stored limits.
     status_list: {type: array, items: {$ref: SubTaskStatus}}
     omitted_settings:
       type: array

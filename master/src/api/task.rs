@@ -12,6 +12,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod refused_rows;
 mod start_position;
 pub(crate) mod start_task;
+pub(crate) mod throttle;
 mod unfinished_copy;
 pub(crate) mod update_task;
 

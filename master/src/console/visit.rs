@@ -122,6 +122,7 @@ macro_rules! requests {
 
 requests! {
     OperateTask            OperateTask            operate_task;
+    Throttle               Throttle               throttle;
     HandleError            HandleError            handle_error;
     ShowRefusedRows        ShowRefusedRows        show_refused_rows;
     OperateSchema          OperateSchema          operate_schema;

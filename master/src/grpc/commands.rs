@@ -59,6 +59,7 @@ commands! {
     // rpc         role     kind   method, messages                                                     handler
     StartTask      Operator write start_task(StartTaskRequest) -> StartTaskResponse                   = start_task::start;
     UpdateTask     Operator write update_task(UpdateTaskRequest) -> UpdateTaskResponse                = update_task::update;
+    Throttle       Operator write throttle(ThrottleRequest) -> ThrottleResponse                       = task::throttle::set;
     OperateTask    Operator write operate_task(OperateTaskRequest) -> OperateTaskResponse             = task::operate;
     CheckTask      Operator query check_task(CheckTaskRequest) -> CheckTaskResponse                   = start_task::check;
     CheckProgress  Viewer   read  check_progress(CheckProgressRequest) -> CheckProgressResponse       = start_task::progress;

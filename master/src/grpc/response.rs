@@ -142,6 +142,7 @@ plain_responses! {
     QueryStatusListRequest => QueryStatusListResponse,
     ShowDdlLocksRequest => ShowDdlLocksResponse,
     ShowRefusedRowsRequest => ShowRefusedRowsResponse,
+    ThrottleRequest => ThrottleResponse,
     UnlockDdlLockRequest => UnlockDdlLockResponse,
     UpdateTaskRequest => UpdateTaskResponse,
     GetValidationStatusRequest => GetValidationStatusResponse,

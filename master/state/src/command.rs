@@ -30,7 +30,10 @@ pub use crate::apply::{
     shard::{ReportShards, Sharding, UnlockShards},
     source::{DeleteSource, Expect, PutSource},
     table::PutTableCommands,
-    task::{ClearStartTime, CreateTask, DeleteSubtasks, NewSubtask, ReplaceSubtasks, SetDesiredStage, UpdateTask},
+    task::{
+        ClearStartTime, CreateTask, DeleteSubtasks, NewSubtask, ReplaceSubtasks, SetDesiredStage, ThrottleTask,
+        UpdateTask,
+    },
 };
 
 /// The newest cluster version of this program. [`Command::since`] is never above it.
@@ -138,6 +141,7 @@ commands! {
     // tasks
     CreateTask           1  Refuse
     UpdateTask           1  Refuse
+    ThrottleTask         4  Refuse
     DeleteSubtasks       1  Accept
     ReplaceSubtasks      4  Refuse
     SetDesiredStage      1  Accept

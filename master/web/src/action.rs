@@ -37,6 +37,7 @@ pub struct Verb {
 #[derive(Debug, Clone, PartialEq)]
 pub enum Request {
     OperateTask(pb::OperateTaskRequest),
+    Throttle(pb::ThrottleRequest),
     HandleError(pb::HandleErrorRequest),
     ShowRefusedRows(pb::ShowRefusedRowsRequest),
     OperateSchema(pb::OperateSchemaRequest),
@@ -60,6 +61,11 @@ pub struct Action {
 }
 
 impl Verb {
+    /// The options that the user fills in. At least one of them is required.
+    pub fn inputs(&self) -> impl Iterator<Item = &'static str> {
+        self.options.iter().copied().filter(|it| self.name == verbs::THROTTLE.name && *it != "source")
+    }
+
     /// The verb with this name.
     pub fn named(name: &str) -> Option<&'static Self> {
         verbs::ALL.iter().copied().find(|verb| verb.name == name)
@@ -122,9 +128,10 @@ impl Action {
         self.values.has(name)
     }
 
-    /// Whether all positional arguments are set.
+    /// Whether all positional arguments are set, and one of the verb's inputs if it has any.
     pub fn is_complete(&self) -> bool {
-        self.verb.arguments.iter().all(|name| self.has(name))
+        let has_input = self.verb.inputs().next().is_none() || self.verb.inputs().any(|name| self.has(name));
+        has_input && self.verb.arguments.iter().all(|name| self.has(name))
     }
 
     /// The page that explains the action and asks for confirmation.
@@ -171,6 +178,7 @@ impl Action {
         let mut request = self.request();
         match &mut request {
             Request::OperateTable(pb::OperateTableRequest { dry_run, .. })
+            | Request::Throttle(pb::ThrottleRequest { dry_run, .. })
             | Request::UnlockDdlLock(pb::UnlockDdlLockRequest { dry_run, .. })
             | Request::RepairValidation(pb::RepairValidationRequest { dry_run, .. }) => *dry_run = true,
             _ => return None,

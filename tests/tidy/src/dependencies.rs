@@ -83,10 +83,12 @@ pub const LAWS: &[Law] = &[
             "dm-schema",
         ],
     ),
+    law("dm-throttle", Io, &["dm-model", "dm-config", "dm-insight", "dm-mysql"]),
     law(
         "dm-validator",
         Io,
         &[
+            "dm-throttle",
             "dm-snapshot",
             "dm-model",
             "dm-rules",
@@ -149,6 +151,7 @@ pub const LAWS: &[Law] = &[
             "dm-schema",
             "dm-replication",
             "dm-validation",
+            "dm-throttle",
             "dm-validator",
             "dm-shard",
         ],

@@ -7,6 +7,7 @@
 //! `load` and `loader` mean the full copy; `sync` and `syncer` mean replication. The *validator* compares source and
 //! target. A *detached* table is suspended, catching up or being copied while the others replicate.
 
+use dm_insight::throttle::Gauge;
 use dm_model::{BinlogPosition, UnixMillis};
 use dm_validation::record::Status;
 
@@ -61,6 +62,11 @@ const fn of_tools(read: ReadSeries) -> ReadSeries {
 /// Nothing unless the subtask is in its full copy.
 fn of_copy(view: &StatusView, read: fn(&LoadView) -> Samples<f64>) -> Samples<f64> {
     view.load().map_or_else(Vec::new, read)
+}
+
+fn of_gauges(view: &StatusView, read: fn(&Gauge) -> Option<u64>) -> Samples<f64> {
+    let sample = |it: &Gauge| Some((vec![it.measure.key(), it.measure.replica().to_owned()], read(it)? as f64));
+    view.gauges().iter().filter_map(sample).collect()
 }
 
 fn by_state(value: impl Fn(DetachedState) -> f64) -> Samples<f64> {
@@ -191,6 +197,24 @@ pub(super) const READ: &[ReadSeries] = &[
         "1 for the cause that `dmctl explain` currently reports",
         &["task", "source_id", "cause"],
         |view, now| states([(&[bottleneck::of(view, now).cause.as_str()], 1)]),
+    ),
+    view(
+        "worker_throttle_limit",
+        "a limit of the `throttle` section, in rows or bytes per second, threads, or seconds",
+        &["task", "source_id", "key", "replica"],
+        |view, _| of_gauges(view, |it| Some(it.limit)),
+    ),
+    view(
+        "worker_throttle_measured",
+        "the measurement to which that limit applies; absent if the server cannot be measured",
+        &["task", "source_id", "key", "replica"],
+        |view, _| of_gauges(view, |it| it.value.as_ref().ok().copied()),
+    ),
+    view(
+        "worker_throttle_active",
+        "1 while that limit slows the subtask down",
+        &["task", "source_id", "key", "replica"],
+        |view, _| of_gauges(view, |it| Some(it.limiting_for.is_some().into())),
     ),
     view(
         "validator_tables",

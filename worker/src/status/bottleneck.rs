@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dm_insight::explain::{Bottleneck, Cause, DetachedGroup, Measured, Replication, explain};
+use dm_insight::explain::{Bottleneck, Cause, Copying, DetachedGroup, Measured, Replication, explain};
 use dm_model::{Stage, UnixMillis};
 
 use super::view::{DetachedState, Pause, StatusView, SyncView};
@@ -19,7 +19,11 @@ pub(crate) fn of(view: &StatusView, now: UnixMillis) -> Bottleneck {
         (None, Stage::Running) => match (view.sync(), &view.copy_blocked_on, view.load()) {
             (Some(sync), ..) => Measured::Replicating(replication(view, sync, now)),
             (None, Some(sessions), _) => Measured::CopyBlocked(sessions),
-            (None, None, Some(load)) => Measured::Copying { time_left: load.eta_seconds.map(Duration::from_secs) },
+            (None, None, Some(load)) => Measured::Copying(Copying {
+                time_left: load.eta_seconds.map(Duration::from_secs),
+                profile: load.profile,
+                throttle: view.gauges(),
+            }),
             (None, None, None) => Measured::Starting,
         },
     })
@@ -33,6 +37,7 @@ fn replication<'a>(view: &'a StatusView, sync: &'a SyncView, now: UnixMillis) ->
         running_ddl: sync.running_ddls.first().map(String::as_str),
         blocked_on: sync.blocked_on.as_deref(),
         source_error: view.source_error.as_ref().map(|error| error.message.as_str()),
+        throttle: view.gauges(),
         detached: DetachedState::ALL.into_iter().filter_map(|state| detached(view, state, now)).collect(),
     }
 }

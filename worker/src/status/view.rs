@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use dm_insight::profile::Profile;
+use dm_insight::{explain::CopyProfile, profile::Profile, throttle::Gauge};
 use dm_model::{BinlogPosition, Epoch, Location, Stage, TableName, UnitKind, UnixMillis, error::Report};
 
 use crate::assignment::Former;
@@ -41,6 +41,8 @@ pub struct LoadView {
     pub bps: u64,
     /// `None` while no rows are copied.
     pub eta_seconds: Option<u64>,
+    /// What the chunks in progress have waited for recently.
+    pub profile: Option<CopyProfile>,
     /// The oldest snapshot position: replication begins there.
     pub location: Location,
     /// All tables: first those that are being copied, then those that wait, then those that are done.
@@ -184,6 +186,8 @@ pub struct StatusView {
     /// The sessions of the source that keep a full copy or a table copy from taking its read lock.
     pub copy_blocked_on: Option<String>,
     pub progress: ProgressView,
+    /// The limits of the current or last run, with their measurements.
+    pub throttle: Vec<Gauge>,
     /// A higher epoch was found in the target.
     pub fenced: bool,
     /// Something that was sent to the target has no answer and may still take effect. The next takeover prevents that.
@@ -219,6 +223,7 @@ impl StatusView {
             unit_view: UnitView::None,
             copy_blocked_on: None,
             progress: ProgressView::default(),
+            throttle: Vec::new(),
             fenced: false,
             unsettled: false,
             consumed_operators: Vec::new(),
@@ -260,6 +265,11 @@ impl StatusView {
             UnitView::Sync(sync) => Some(sync),
             UnitView::Load(_) | UnitView::Message(_) | UnitView::None => None,
         }
+    }
+
+    /// The limits in effect. Nothing is measured unless the subtask is running.
+    pub fn gauges(&self) -> &[Gauge] {
+        if self.stage == Stage::Running { &self.throttle } else { &[] }
     }
 
     /// The tables that are detached in this state.

@@ -74,6 +74,7 @@ fn status(id: &SubtaskId, view: &StatusView, now: UnixMillis) -> pb::SubTaskStat
         resumes_in_seconds,
         // the leader fills it in: it knows when the report came
         report_age_ms: 0,
+        throttle: view.gauges().iter().map(Into::into).collect(),
         duplicate_rows: duplicate_rows(view),
         copy_blocked_on: view.copy_blocked_on.clone(),
         explanation: Some(dm_proto::insight::explanation(id, super::bottleneck::of(view, now))),

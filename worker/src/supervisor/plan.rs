@@ -19,6 +19,8 @@ pub struct Have {
     pub revision: u64,
     /// The ids of the binlog operators last sent to the subtask.
     pub operators: Vec<u64>,
+    /// The task file last sent to the subtask. Within an epoch, only its `throttle` section changes.
+    pub task_yaml: String,
     /// The subtask was asked to stop, and will exit by itself.
     pub ending: bool,
 }
@@ -29,6 +31,7 @@ pub struct Want {
     pub epoch: Epoch,
     pub revision: u64,
     pub operators: Vec<u64>,
+    pub task_yaml: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +70,8 @@ pub fn plan(have: &BTreeMap<SubtaskId, Have>, want: &BTreeMap<SubtaskId, Want>) 
 }
 
 fn is_news(have: &Have, want: &Want) -> bool {
-    have.revision < want.revision || have.revision == want.revision && have.operators != want.operators
+    let differs = have.operators != want.operators || have.task_yaml != want.task_yaml;
+    have.revision < want.revision || have.revision == want.revision && differs
 }
 
 #[cfg(test)]
@@ -81,11 +85,11 @@ mod tests {
     }
 
     fn have(epoch: u64, revision: u64, ending: bool) -> Have {
-        Have { epoch: Epoch(epoch), revision, operators: vec![7], ending }
+        Have { epoch: Epoch(epoch), revision, operators: vec![7], task_yaml: String::new(), ending }
     }
 
     fn want(epoch: u64, revision: u64) -> Want {
-        Want { epoch: Epoch(epoch), revision, operators: vec![7] }
+        Want { epoch: Epoch(epoch), revision, operators: vec![7], task_yaml: String::new() }
     }
 
     #[test]

@@ -19,6 +19,7 @@ mod duplicates;
 pub mod error;
 mod identity;
 mod options;
+mod pages;
 mod plan;
 mod planned_table;
 mod prepared_xa;
@@ -405,6 +406,6 @@ fn show(cell: &crate::status::StatusCell, load: LoadView) {
     cell.update(|view| {
         view.progress.chunks_done = load.chunks_done;
         view.progress.chunks_total = load.chunks_total;
-        view.unit_view = UnitView::Load(load);
+        view.unit_view = UnitView::Load(LoadView { profile: cell.copy_activity().profile(), ..load });
     });
 }

@@ -112,6 +112,7 @@ impl Context {
     }
 
     async fn lane<'a>(&'a self, pace: &Pace, permit: Option<SemaphorePermit<'a>>) -> Result<Lane<'a>> {
+        self.subtask.limiter.ready().await;
         let turn = pace.turn().await;
         let idle = self.shared().idle.pop();
         let servers = match idle {

@@ -37,6 +37,8 @@ use crate::{
 /// A pass stops reading when its keys take this much memory, or after this time.
 const PASS_BYTES: usize = 4 << 20;
 const PASS_TIME: Duration = Duration::from_secs(1);
+/// The row size that is assumed when a pass is sized for a limit in bytes per second.
+const ROW_BYTES: u64 = 256;
 /// The memory of a pending key besides its bytes.
 const KEY_OVERHEAD: usize = 96;
 /// With a budget, so many ticks lie between two passes. Without one, a single tick.
@@ -119,7 +121,8 @@ impl Follower {
         }
         // A table that this list lacks has not been scanned yet, so its scan will see all changes before `end`.
         let (catalog, began, mut n_bytes) = (lane.context.catalog(), Instant::now(), 0);
-        while n_bytes < PASS_BYTES && began.elapsed() < PASS_TIME {
+        let max_keys = lane.context.subtask.limiter.batch_rows(ROW_BYTES).map(|n_rows| self.n_pending() + n_rows);
+        while n_bytes < PASS_BYTES && began.elapsed() < PASS_TIME && max_keys.is_none_or(|max| self.n_pending() < max) {
             match self.binlog.next(&end.position).await? {
                 Some(Item::Rows(event)) => {
                     let Some(entry) = catalog.find(&event.table) else { continue };
@@ -141,6 +144,10 @@ impl Follower {
         }
         self.read = Arc::new(Location::new(self.binlog.boundary().clone(), None));
         Ok(())
+    }
+
+    fn n_pending(&self) -> u64 {
+        self.tables.values().map(|table| table.pending.len() as u64).sum()
     }
 
     /// Adds the table to `tables` if its changes can be compared.

@@ -88,8 +88,8 @@ pub async fn compare_idle(config: SubtaskConfig, peers: Vec<SubtaskConfig>) -> R
         Ok::<_, Error>(epoch)
     };
     let epoch = Box::pin(prepare).await.map_err(|error| error.to_report())?;
-    let subtask =
-        Subtask { config, peers, others: dm_rules::OtherSources::default(), epoch, replication: Replication::Idle };
+    let (others, limiter) = Default::default();
+    let subtask = Subtask { config, peers, others, epoch, replication: Replication::Idle, limiter };
     Box::pin(finish_round(subtask)).await
 }
 

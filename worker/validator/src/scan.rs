@@ -126,6 +126,7 @@ async fn next_bound(job: &Job, comparison: &Comparison, pass: &Pass, lower: Opti
     }
     let row_bytes = comparison.entry.n_bytes.checked_div(comparison.entry.n_rows).unwrap_or(0);
     let n_rows = (CHUNK_BYTES / row_bytes.max(1)).clamp(1_000, CHUNK_ROWS);
+    let n_rows = n_rows.min(job.context.subtask.limiter.batch_rows(row_bytes).unwrap_or(n_rows));
     let (mut lane, reader) = (job.context.scan_lane().await?, &comparison.plan.readers(pass.driver)[0]);
     let server = match pass.driver {
         Server::Source => lane.servers.sources.get(OWN).await?,

@@ -16,6 +16,7 @@ use dm_mysql::{
     inspector::{Inspector, Scanner},
     schema::TableEntry,
 };
+use dm_throttle::Limiter;
 use dm_validation::{
     reader::{Chunk, Reader},
     row::{Key, Row},
@@ -53,6 +54,8 @@ pub(crate) struct Connection {
     /// For errors.
     name: String,
     batch_size: usize,
+    /// Is charged for the rows that are read. That of the target has no limit.
+    limiter: Limiter,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,6 +94,7 @@ impl Sources {
         let config = self.subtask.source(source_idx);
         let mut connection =
             Connection::open(&self.subtask, &config.from, format!("source {}", config.id.source)).await?;
+        connection.limiter = self.subtask.limiter.clone();
         connection.set_isolation(Isolation::Committed).await?;
         let uuid = &connection.facts().server_uuid;
         if self.uuids[source_idx].get_or_init(|| uuid.clone()) != uuid {
@@ -109,6 +113,7 @@ impl Connection {
             db: Box::new(db.clone()),
             name,
             batch_size: subtask.config.validate.batch_query_size as usize,
+            limiter: Limiter::default(),
         };
         connection.execute(SET_SQL_MODE).await?;
         Ok(connection)
@@ -144,8 +149,9 @@ impl Connection {
 
     /// Passes the rows of one of `reader`'s queries to `take`.
     pub(crate) async fn read(&mut self, reader: &Reader, sql: &str, mut take: impl FnMut(&Row)) -> Result<()> {
-        let mut row = Row::default();
+        let (mut row, limiter) = (Row::default(), self.limiter.clone());
         self.query(sql, |values| {
+            charge(&limiter, values);
             reader.read(values, &mut row);
             take(&row);
         })
@@ -165,6 +171,7 @@ impl Connection {
         };
         let mut row = Row::default();
         let convert = |values: &[Option<&[u8]>]| {
+            charge(&self.limiter, values);
             reader.read(values, &mut row);
             take(&row);
         };
@@ -200,5 +207,11 @@ impl Connection {
 
     fn error(&self, error: dm_mysql::Error) -> Error {
         Error::of_server(&self.name, error)
+    }
+}
+
+fn charge(limiter: &Limiter, values: &[Option<&[u8]>]) {
+    if limiter.is_limited() {
+        limiter.charge(1, values.iter().flatten().map(|value| value.len() as u64).sum());
     }
 }

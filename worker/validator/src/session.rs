@@ -154,6 +154,7 @@ impl<'a> Session<'a> {
     fn apply(&mut self, settings: &Settings) {
         let config = &self.subtask.config;
         self.is_urgent = settings.is_urgent || self.subtask.replication == Replication::Idle;
+        self.subtask.limiter.set_lifted(self.is_urgent);
         let (mut mode, budget) = if self.is_urgent {
             (Mode::Full, Budget::UNLIMITED)
         } else {

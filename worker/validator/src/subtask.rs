@@ -4,6 +4,7 @@
 use dm_config::SubtaskConfig;
 use dm_model::{Epoch, Location};
 use dm_rules::OtherSources;
+use dm_throttle::Limiter;
 
 /// The index of the subtask's own source. Peers follow it.
 pub(crate) const OWN: usize = 0;
@@ -18,6 +19,8 @@ pub struct Subtask {
     /// The worker's fencing token. Results are stored only until a validator with a newer one has started.
     pub epoch: Epoch,
     pub replication: Replication,
+    /// Limits the rows and bytes that are read from the sources.
+    pub limiter: Limiter,
 }
 
 /// How changes of the source reach the target.

@@ -34,6 +34,12 @@ pub enum Cause {
     ShardLock,
     SuspendedTables,
     Copy,
+    CopySource,
+    CopyWorker,
+    CopyTarget,
+    RateLimit,
+    SourceBusy,
+    ReplicaLag,
     CatchingUp,
     Measuring,
     None,
@@ -54,6 +60,7 @@ pub enum NextCommand {
     Resume,
     ListWorkers,
     ListLocks,
+    Throttle,
 }
 
 impl Bottleneck {
@@ -113,6 +120,12 @@ impl Cause {
             Self::ShardLock => ("shard-lock", "shard-DDL lock", Some(Source)),
             Self::SuspendedTables => ("suspended-tables", "suspended tables", None),
             Self::Copy => ("copy", "copying", None),
+            Self::CopySource => ("copy-source", "copying as fast as the source delivers", Some(Source)),
+            Self::CopyWorker => ("copy-worker", "copying as fast as the worker converts", Some(Worker)),
+            Self::CopyTarget => ("copy-target", "copying as fast as the target writes", Some(Target)),
+            Self::RateLimit => ("rate-limit", "rate limit", Some(Worker)),
+            Self::SourceBusy => ("source-busy", "backing off for a busy source", Some(Source)),
+            Self::ReplicaLag => ("replica-lag", "backing off for a lagging replica", Some(Target)),
             Self::CatchingUp => ("catching-up", "catching up", None),
             Self::Measuring => ("measuring", "not measured yet", None),
             Self::None => ("none", "up to date", None),
@@ -139,6 +152,7 @@ impl NextCommand {
             Self::QueryStatus => format!("dmctl query-status {task} -s {source}"),
             Self::Resume => format!("dmctl resume-task {task} -s {source}"),
             Self::ListWorkers => "dmctl list-member --why".to_owned(),
+            Self::Throttle => format!("dmctl throttle {task} -s {source}"),
             Self::ListLocks => format!("dmctl shard-ddl-lock {task}"),
         }
     }

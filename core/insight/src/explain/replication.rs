@@ -4,10 +4,14 @@ use std::time::Duration;
 
 use dm_model::TableName;
 
-use super::bottleneck::{Bottleneck, Cause, NextCommand};
+use super::{
+    bottleneck::{Bottleneck, Cause, NextCommand},
+    throttled,
+};
 use crate::{
     profile::{Profile, Trend, Wait},
     text::duration,
+    throttle::{Gauge, Work},
 };
 
 /// A smaller lag needs no explanation: binlog timestamps have whole seconds.
@@ -37,6 +41,7 @@ pub struct Replication<'a> {
     pub blocked_on: Option<&'a str>,
     /// Why the source does not answer.
     pub source_error: Option<&'a str>,
+    pub throttle: &'a [Gauge],
     /// The most urgent group first.
     pub detached: Vec<DetachedGroup<'a>>,
 }
@@ -61,13 +66,19 @@ impl Replication<'_> {
             Some(lag) => with_trend(self.explain_wait(), lag, self.profile.trend),
             None => self.explain_wait(),
         };
-        Bottleneck { notes: detached.map(|it| it.summary).collect(), ..bottleneck }
+        let others = [Work::Copy, Work::Validation].into_iter().filter_map(|it| throttled::explain(self.throttle, it));
+        Bottleneck { notes: detached.chain(others).map(|it| it.summary).collect(), ..bottleneck }
     }
 
     fn explain_wait(&self) -> Bottleneck {
         if let Some(error) = self.source_error {
             return Bottleneck::new(Cause::Source, format!("The source does not answer: {error}."))
                 .advise("Check the source, and the network between it and the worker.");
+        }
+        // The reader also runs into its limit while it fills the queues in front of a slower target.
+        let waits_for_target = matches!(self.profile.wait, Some((Wait::Ddl | Wait::Target, _)));
+        if let Some(limited) = throttled::explain(self.throttle, Work::Replication).filter(|_| !waits_for_target) {
+            return limited;
         }
         let overloaded = (self.probe_age >= PROBE_OVERDUE).then_some((Wait::Decoder, 100));
         let Some((wait, percent)) = overloaded.or(self.profile.wait) else {

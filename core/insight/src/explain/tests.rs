@@ -29,6 +29,7 @@ fn lagging(profile: &Profile) -> Replication<'_> {
         running_ddl: None,
         blocked_on: None,
         source_error: None,
+        throttle: &[],
         detached: vec![],
     }
 }

@@ -70,7 +70,10 @@ pub(crate) fn statements(
     };
     let mut sets: Vec<(String, String)> = Vec::new();
     let mut set = |name: &str, value: String| sets.push((name.to_owned(), value));
-    if purpose != Purpose::Replication {
+    if purpose == Purpose::Replication {
+        // Under a rate limit, it can take many minutes until the reader has made room in the socket buffers.
+        set("net_write_timeout", "3600".to_owned());
+    } else {
         // `max_join_size` protects against large queries by mistake, but we have to read whole tables.
         set("sql_big_selects", "1".to_owned());
     }
@@ -238,7 +241,8 @@ mod tests {
         assert!(optional_statements(Purpose::Applier, Product::TiDb)[0].ends_with("tidb_txn_mode = 'pessimistic'"));
         assert!(optional_statements(Purpose::Applier, Product::MySql).is_empty());
         assert!(!all(Purpose::TargetWrite, "9.7.4", &[]).contains("wait_timeout"));
-        assert_eq!(all(Purpose::Replication, "9.7.4", &[]), "SET NAMES utf8mb4");
+        let replication = statements(Purpose::Replication, Product::MySql, ForeignKeyChecks::Unchecked, &[].into());
+        assert_eq!(replication, ["SET NAMES utf8mb4", "SET SESSION net_write_timeout = 3600"]);
     }
 
     #[test]

@@ -26,10 +26,10 @@ pub enum ReplicaLag {
 
 /// A row of SHOW REPLICA STATUS. The positions are those of the primary's binlog.
 #[derive(Debug, Clone)]
-struct Channel {
+pub(super) struct Channel {
     primary: String,
-    is_running: bool,
-    seconds_behind: u64,
+    pub(super) is_running: bool,
+    pub(super) seconds_behind: u64,
     received: BinlogPosition,
     applied: BinlogPosition,
 }
@@ -64,7 +64,7 @@ pub(crate) async fn lag(conn: &mut Conn, facts: &ServerFacts) -> Result<Option<R
 }
 
 /// `None`: the user lacks the privilege, which is SLAVE MONITOR since MariaDB 10.5.9.
-async fn channels(conn: &mut Conn, facts: &ServerFacts) -> Result<Option<Vec<Channel>>> {
+pub(super) async fn channels(conn: &mut Conn, facts: &ServerFacts) -> Result<Option<Vec<Channel>>> {
     let sql = match facts.flavor {
         Flavor::MariaDb => "SHOW ALL SLAVES STATUS",
         Flavor::MySql if facts.is_tidb => return Ok(Some(Vec::new())),

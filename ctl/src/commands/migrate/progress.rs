@@ -251,6 +251,9 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
     if subtask.copy_blocked_on.is_some() {
         lines.push(("Warning", "other sessions delay the snapshot; query-status names them".to_owned()));
     }
+    for it in subtask.throttle.iter().filter(|it| it.limiting && it.key.starts_with("max-")) {
+        lines.push(("Throttled", format!("the copy is backing off because of --{}; explain has the details", it.key)));
+    }
     for it in &subtask.duplicate_rows {
         lines.push(("Warning", format!("the copy of {} has replaced rows with duplicate keys", it.table)));
     }

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Result, bail, ensure};
+use dm_config::task::throttle;
 use dm_migration::{
     Migration, Passwords,
     files::{arguments_of, with_login_of},
@@ -16,7 +17,7 @@ use dm_proto::pb::{
 use dm_runtime::token::TokenChannel;
 
 use super::screen::{Screen, printable};
-use crate::{commands::rpc, files::inline_tls, view};
+use crate::{args::migrate::MigrateLimits, commands::rpc, files::inline_tls, view};
 
 pub(super) type Master = MasterClient<TokenChannel>;
 
@@ -104,12 +105,12 @@ async fn start_task(master: &mut Master, request: StartTaskRequest) -> Result<St
     rpc(master.start_task(request).await)
 }
 
-/// Passes on users, passwords and certificates that have changed since the last run.
+/// Passes on users, passwords and certificates that have changed since the last run. Returns the new task file, if any.
 pub(super) async fn update_logins(
     master: &mut Master,
     migration: &Migration,
     stored: &ListConfigsResponse,
-) -> Result<()> {
+) -> Result<Option<String>> {
     let files = migration.files(Passwords::Include);
     let updated = |stored: Option<&String>, fresh: &str| inline_tls(fresh).map(|fresh| with_login_of(stored?, &fresh));
     for (source, fresh) in migration.sources.iter().zip(&files.sources) {
@@ -117,11 +118,20 @@ pub(super) async fn update_logins(
             operate_sources(master, SourceOp::UpdateSource, vec![file]).await?;
         }
     }
-    if let Some(task) = updated(stored.tasks.get(&migration.name), &files.task)? {
-        let response = rpc(master.update_task(UpdateTaskRequest { task, dry_run: false }).await)?;
-        accepted(response.result, &response.msg)?;
-    }
-    Ok(())
+    let Some(task) = updated(stored.tasks.get(&migration.name), &files.task)? else { return Ok(None) };
+    update_task(master, task.clone()).await?;
+    Ok(Some(task))
+}
+
+/// Applies the given flags to the `stored` task file. Limits without a flag keep their values.
+pub(super) async fn update_limits(master: &mut Master, stored: &str, limits: &MigrateLimits) -> Result<()> {
+    let (task, _) = throttle::edit_file(stored, |throttle| limits.apply(throttle))?;
+    if task == stored { Ok(()) } else { update_task(master, task).await }
+}
+
+async fn update_task(master: &mut Master, task: String) -> Result<()> {
+    let response = rpc(master.update_task(UpdateTaskRequest { task, dry_run: false }).await)?;
+    accepted(response.result, &response.msg)
 }
 
 async fn operate_sources(master: &mut Master, op: SourceOp, config: Vec<String>) -> Result<()> {

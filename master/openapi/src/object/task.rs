@@ -25,6 +25,9 @@ const MAX_FILTER_BYTES: usize = 1 << 20;
 /// The object for a task, with its secrets.
 pub fn from_config(task: &TaskConfig) -> Value {
     let mut object = describe(task);
+    for (key, value) in task.throttle.changed_settings() {
+        object["throttle"][key] = json!(value);
+    }
     let mut omitted = omitted_settings(task, &object);
     // DM's object has no `validator`, so it appears only if the defaults do not apply.
     if omitted.iter().any(|name| name.starts_with("validate.")) {
@@ -46,8 +49,11 @@ fn omitted_settings(task: &TaskConfig, object: &Value) -> BTreeSet<String> {
     }
 }
 
-/// Gives each source without a `validator` the one in `stored`. Clients written for DM drop that field.
-pub fn with_stored_validators(mut object: Value, stored: &Value) -> Value {
+/// Takes a missing `throttle`, and each missing `validator`, from `stored`. Clients written for DM drop these fields.
+pub fn with_stored_extensions(mut object: Value, stored: &Value) -> Value {
+    if let Some(throttle) = stored.get("throttle").filter(|_| object["throttle"].is_null()) {
+        object["throttle"] = throttle.clone();
+    }
     let stored = items(&stored["source_config"]["source_conf"]);
     for source in object["source_config"]["source_conf"].as_array_mut().into_iter().flatten() {
         let old = stored.iter().find(|it| it["source_name"] == source["source_name"]);
@@ -110,7 +116,9 @@ pub fn to_file(object: &Value) -> Result<String, Error> {
     });
     let sources = items(&object["source_config"]["source_conf"]).iter();
     file["mysql-instances"] = sources.map(|source| instance(object, source, &mut file)).collect::<Result<_, _>>()?;
-    Ok(yaml::render(&file))
+    let mut throttle = dm_config::task::throttle::Throttle::default();
+    entries(&object["throttle"]).try_for_each(|(key, value)| throttle.set(key, text(value)))?;
+    Ok(yaml::render(&file) + &throttle.to_yaml())
 }
 
 /// The names in `source_conf`.

@@ -142,7 +142,7 @@ fn validation_settings_survive_an_update() {
     let original = of_file("validator-config-name: v", "validators: {v: {mode: full, budget: 50%}}");
     let stored = parse("Task", task::from_config(&original).to_string().as_bytes()).unwrap();
     for given in [stored.clone(), task_object(&[])] {
-        let updated = config(&task::with_stored_validators(given, &stored));
+        let updated = config(&task::with_stored_extensions(given, &stored));
         assert_eq!(updated.instances[0].validate, original.instances[0].validate);
     }
 }

@@ -91,7 +91,7 @@ async fn update(
     lifecycle::require_idle(state.subtasks_of_task(&task.name))?;
     let stored = task_object(state, task)?;
     object::task::require_complete(&stored)?;
-    let given = object::task::with_stored_validators(object::unmask(given, &stored)?, &stored);
+    let given = object::task::with_stored_extensions(object::unmask(given, &stored)?, &stored);
     let file = object::task::to_file(&given)?;
     if state.subtasks_of_task(&task.name).all(Subtask::is_unstarted) {
         return lifecycle::define(context, leading, file, Existing::ReplaceUnstarted).await;

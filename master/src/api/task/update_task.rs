@@ -22,7 +22,10 @@ use dm_state::{
 };
 use tracing::info;
 
-use super::start_task::{self, CheckedTask};
+use super::{
+    start_task::{self, CheckedTask},
+    throttle,
+};
 use crate::{
     api::{
         ApiError, password,
@@ -65,6 +68,10 @@ pub(crate) async fn update(
     if request.dry_run || is_same {
         let msg = if is_same { "nothing changes" } else { "nothing was changed yet" };
         return Ok(pb::UpdateTaskResponse { result: true, msg: with_verdict(msg), changes });
+    }
+    if let Some(command) = throttle::of_update(&state, task, &new.task, &new.text) {
+        leading.propose(command).await?;
+        return Ok(pb::UpdateTaskResponse { result: true, msg: with_verdict(""), changes });
     }
     let command = UpdateTask {
         task: name.clone(),

@@ -20,6 +20,7 @@ const FLAGS: &[&str] = &[
     "role",
     "mode",
     "budget",
+    "settings",
     "skip",
     "startTime",
     "binlogPos",

@@ -63,6 +63,19 @@ pub struct UpdateTask {
     pub added: BTreeMap<SourceId, BTreeSet<TableName>>,
 }
 
+/// Replaces task files without granting new epochs. The proposer has checked that only their `throttle` sections change,
+/// which workers apply to running subtasks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ThrottleTask {
+    pub task: TaskName,
+    /// The `config_revision` that the writer has read.
+    pub expect: Revision,
+    /// The file of the task itself.
+    pub config: ConfigText,
+    /// Files with the sources whose subtasks get them. A subtask that no longer exists is skipped.
+    pub files: Vec<(ConfigText, Vec<SourceId>)>,
+}
+
 /// Removes subtasks of the named sources, or all when none is named. The task is removed with its last subtask.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteSubtasks {
@@ -165,13 +178,7 @@ impl Transition for UpdateTask {
     }
 
     fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
-        let Some(task) = change.state.tasks.get(&self.task) else {
-            return Err(Rejection::TaskUnknown { task: self.task });
-        };
-        let present = task.config_revision;
-        if let Some(expected) = self.expect.filter(|expected| *expected != present) {
-            return Err(Rejection::TaskChanged { task: self.task, expected, present });
-        }
+        change.check_config_revision(&self.task, self.expect)?;
         let ids = change.select(&self.task, Vec::new())?;
         for (source, tables) in &self.added {
             change.check_room(&SubtaskId::new(self.task.clone(), source.clone()), tables.len())?;
@@ -181,18 +188,27 @@ impl Transition for UpdateTask {
             change.push_table_commands(&SubtaskId::new(self.task.clone(), source), commands);
         }
         change.set_sharding(&self.task, self.sharding);
-        let revision = change.index();
-        if let Some(task) = Arc::make_mut(&mut change.state.tasks).get_mut(&self.task) {
-            task.config = self.config.clone();
-            task.config_revision = revision;
-        }
+        change.set_task_config(&self.task, &self.config);
         for id in ids {
-            change.touch_subtask(&id);
-            if let Some(subtask) = Arc::make_mut(&mut change.state.subtasks).get_mut(&id) {
-                subtask.config = self.config.clone();
-                subtask.config_revision = revision;
-            }
+            change.set_subtask_config(&id, &self.config);
             change.renew(&id);
+        }
+        Ok(Reply::Done)
+    }
+}
+
+impl Transition for ThrottleTask {
+    fn subject(&self) -> String {
+        self.task.to_string()
+    }
+
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
+        change.check_config_revision(&self.task, Some(self.expect))?;
+        change.set_task_config(&self.task, &self.config);
+        for (config, sources) in self.files {
+            for source in sources {
+                change.set_subtask_config(&SubtaskId::new(self.task.clone(), source), &config);
+            }
         }
         Ok(Reply::Done)
     }
@@ -282,6 +298,32 @@ impl Transition for ClearStartTime {
 }
 
 impl StateUpdate<'_> {
+    fn check_config_revision(&self, task: &TaskName, expect: Option<Revision>) -> Result<(), Rejection> {
+        match (self.state.tasks.get(task).map(|it| it.config_revision), expect) {
+            (None, _) => Err(Rejection::TaskUnknown { task: task.clone() }),
+            (Some(present), Some(expected)) if present != expected => {
+                Err(Rejection::TaskChanged { task: task.clone(), expected, present })
+            }
+            (Some(_), _) => Ok(()),
+        }
+    }
+
+    fn set_task_config(&mut self, name: &TaskName, config: &ConfigText) {
+        let revision = self.index();
+        if let Some(task) = Arc::make_mut(&mut self.state.tasks).get_mut(name) {
+            (task.config, task.config_revision) = (config.clone(), revision);
+            self.touched.tasks.insert(name.clone());
+        }
+    }
+
+    fn set_subtask_config(&mut self, id: &SubtaskId, config: &ConfigText) {
+        let revision = self.index();
+        if let Some(subtask) = Arc::make_mut(&mut self.state.subtasks).get_mut(id) {
+            (subtask.config, subtask.config_revision) = (config.clone(), revision);
+            self.touch_subtask(id);
+        }
+    }
+
     /// The subtasks of the named sources, each once, or all when none is named. All must exist.
     fn select(&self, task: &TaskName, sources: Vec<SourceId>) -> Result<Vec<SubtaskId>, Rejection> {
         if !self.state.tasks.contains_key(task) {

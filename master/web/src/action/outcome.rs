@@ -72,6 +72,17 @@ impl From<pb::RepairValidationResponse> for Outcome {
     }
 }
 
+impl From<pb::ThrottleResponse> for Outcome {
+    fn from(response: pb::ThrottleResponse) -> Self {
+        let groups = response.groups.into_iter().map(|mut group| {
+            group.settings.retain(|it| !it.ends_with("=0"));
+            let limits = if group.settings.is_empty() { "none".to_owned() } else { group.settings.join(", ") };
+            format!("Limits on {}: {limits}", group.sources.join(", "))
+        });
+        Self::new(response.result, response.msg).with_details(groups)
+    }
+}
+
 impl From<pb::ShowRefusedRowsResponse> for Outcome {
     fn from(response: pb::ShowRefusedRowsResponse) -> Self {
         let list = |values: &[pb::RefusedValue]| {

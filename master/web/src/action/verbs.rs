@@ -9,6 +9,7 @@ pub static ALL: &[&Verb] = &[
     &PAUSE,
     &RESUME,
     &STOP,
+    &THROTTLE,
     &SKIP,
     &REPLACE,
     &INJECT,
@@ -83,6 +84,37 @@ pub static STOP: Verb = Verb {
     done: "Task stopped.",
     tab: "",
     request: |it| task(it, pb::TaskOp::Delete),
+};
+
+pub static THROTTLE: Verb = Verb {
+    name: "throttle",
+    label: "Set limits",
+    arguments: &["task"],
+    options: &[
+        "source",
+        "copy-rows-per-second",
+        "copy-bytes-per-second",
+        "replication-rows-per-second",
+        "replication-bytes-per-second",
+        "validation-rows-per-second",
+        "validation-bytes-per-second",
+        "max-threads-running",
+        "max-replica-lag",
+    ],
+    switches: &[],
+    effect: "The limits apply to each source at once, and the task keeps running. 0 turns a limit off, and an empty \
+        field leaves it unchanged.",
+    risk: "",
+    done: "Limits changed.",
+    tab: "",
+    request: |it| {
+        Request::Throttle(pb::ThrottleRequest {
+            task: it.get("task").into(),
+            sources: list(it, "source"),
+            settings: it.verb.inputs().filter(|key| it.has(key)).map(|key| format!("{key}={}", it.get(key))).collect(),
+            dry_run: false,
+        })
+    },
 };
 
 pub static SKIP: Verb = Verb {

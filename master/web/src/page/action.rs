@@ -29,7 +29,9 @@ pub fn failed_statement(frame: &Frame, action: &Action, status: &pb::QueryStatus
 pub fn edit(frame: &Frame, action: &Action, statement: Option<&str>, workers: &[String]) -> String {
     let asked: Vec<&str> =
         action.verb.arguments.iter().copied().filter(|it| !action.has(it) || *it == "statements").collect();
-    let is_kept = |name: &str| !asked.contains(&name) && choices(action).all(|(switch, _)| switch != name);
+    let is_kept = |name: &str| {
+        !asked.contains(&name) && choices(action).map(|(it, _)| it).chain(action.verb.inputs()).all(|it| it != name)
+    };
     let url = action.url();
     let body = html! {
         form.card.pad.stack action=(Url::new("action")) {
@@ -37,6 +39,9 @@ pub fn edit(frame: &Frame, action: &Action, statement: Option<&str>, workers: &[
             p { (action.verb.effect) }
             (subject(action, statement))
             @for name in &asked { (input(name, action.get(name), workers)) }
+            @for row in Vec::from_iter(action.verb.inputs()).chunks(2) {
+                div.fields { @for name in row { (limit_input(name, action.get(name))) } }
+            }
             @for (name, text) in choices(action) { (form::checkbox(name, action.has(name), html! { (text) small.mono { "--" (name) } })) }
             div.buttons { button.button.primary data-review { "Review" } a.button href=(action.origin()) { "Cancel" } }
         }
@@ -100,7 +105,7 @@ fn choices(action: &Action) -> impl Iterator<Item = (&'static str, &'static str)
 
 fn edit_button(action: &Action) -> Markup {
     html! {
-        @if action.has("statements") || choices(action).next().is_some() {
+        @if action.has("statements") || choices(action).next().is_some() || action.verb.inputs().next().is_some() {
             a.button href=(action.url().with("edit", "on")) data-edit { @if action.has("statements") { "Edit" } @else { "Options" } }
         }
     }
@@ -137,6 +142,16 @@ fn input(name: &str, value: &str, workers: &[String]) -> Markup {
         _ => ("", html! { input name=(name) required; }),
     };
     form::field(&format::sentence(name), hint, control)
+}
+
+fn limit_input(name: &str, value: &str) -> Markup {
+    let hint = match name {
+        "max-threads-running" => "The copy backs off while the source's Threads_running is higher.",
+        "max-replica-lag" => "Such as 30s, for the replicas that the task file names.",
+        _ if name.contains("bytes") => "Such as 20MiB.",
+        _ => "Such as 5000.",
+    };
+    form::field(&format::sentence(&name.replace('-', " ")), hint, html! { input name=(name) value=(value); })
 }
 
 fn details(outcome: &Outcome) -> Markup {

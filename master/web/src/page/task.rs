@@ -107,6 +107,7 @@ fn heading(frame: &Frame, task: &Task, setup: &Setup) -> Markup {
         html! {
             @if task.subtasks.iter().any(Subtask::is_paused) { (button(&verbs::RESUME)) }
             @if task.subtasks.iter().any(|it| !it.is_paused() && it.status.stage() != pb::Stage::Finished) { (button(&verbs::PAUSE)) }
+            @if task.subtasks.iter().any(|it| it.status.stage() != pb::Stage::Finished) { (button(&verbs::THROTTLE)) }
             (button(&verbs::STOP))
         },
     )

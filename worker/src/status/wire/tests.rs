@@ -129,6 +129,7 @@ fn a_silent_source_leaves_the_masters_fields_empty() {
 
 fn copying() -> LoadView {
     LoadView {
+        profile: None,
         finished_bytes: 999_999,
         total_bytes: 1_000_000,
         finished_rows: 10,

@@ -67,7 +67,10 @@ impl CopyMeter {
             chunks_done: counts.n_chunks_done,
             chunks_total: counts.n_chunks,
             bps,
-            eta_seconds: (bps > 0).then(|| total_bytes.saturating_sub(counts.n_bytes) / bps),
+            // A copy that has outrun the estimate has an unknown amount left.
+            eta_seconds: (bps > 0 && (total_bytes > counts.n_bytes || counts.n_chunks_done == counts.n_chunks))
+                .then(|| (total_bytes - counts.n_bytes) / bps),
+            profile: None,
             location,
             tables: tables(counts, estimated, &self.timers).into(),
         }

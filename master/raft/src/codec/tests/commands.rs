@@ -137,6 +137,8 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
             added: [].into(),
         }));
     }
+    let (expect, files) = (Revision(fill.number), vec![(config(), vec![source(1)])]);
+    let throttle = ThrottleTask { task: task(), expect, config: config(), files };
     all.push(Command::ReportProgress(ReportProgress { reports: reports(fill, epoch) }));
     for at in places(fill) {
         for action in actions(fill) {
@@ -178,6 +180,7 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
     all.extend(super::shards::examples(fill));
     all.push(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
     all.extend(access(fill));
+    all.push(Command::ThrottleTask(throttle));
     all
 }
 

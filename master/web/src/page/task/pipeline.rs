@@ -92,6 +92,8 @@ fn notes(subtask: &Subtask) -> Vec<String> {
     let mut notes: Vec<String> = duplicates
         .map(|it| format!("The copy of {} replaced or ignored {}.", it.table, plural(it.rows, "duplicate row")))
         .collect();
+    let explained = || subtask.status.explanation.iter().flat_map(|it| &it.notes);
+    notes.extend(subtask.status.throttle_notes().filter(|note| !explained().any(|it| it.contains(note))));
     if subtask.status.delivery == "at-least-once" {
         notes.push("Delivery is at least once, because this target does not support the fence.".to_owned());
     }

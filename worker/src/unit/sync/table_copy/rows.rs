@@ -121,7 +121,11 @@ impl CopyJob {
         let mut n_copied = 0;
         loop {
             self.notify(format!("{n_copied} of about {} rows of {table} are copied", n_expected.max(n_copied)));
-            let Some(RowBatch { inserts, conditions, n_rows }) = batches.recv().await else { return Ok(n_copied) };
+            let Ok(batch) = tokio::time::timeout(dm_mysql::fence::Applier::PING_INTERVAL, batches.recv()).await else {
+                self.writer.lock().await.ping().await;
+                continue;
+            };
+            let Some(RowBatch { inserts, conditions, n_rows }) = batch else { return Ok(n_copied) };
             let first = self.writer.lock().await.row().row_version << INSERT_BITS;
             let mut statements = Vec::new();
             for (number, condition) in (first..).zip(&conditions) {

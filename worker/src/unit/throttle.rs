@@ -1,0 +1,33 @@
+//! Keeps the subtask's limiters in line with the `throttle` section of its task file, which may change during a run.
+
+use std::convert::Infallible;
+
+use dm_config::{SubtaskConfig, TaskConfig, task::TaskMode};
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+use crate::{assignment::Assignment, status::StatusCell};
+
+/// The limits are in effect from the first poll.
+pub(super) async fn follow(
+    mut desired: watch::Receiver<Assignment>,
+    config: &SubtaskConfig,
+    cell: &StatusCell,
+) -> Infallible {
+    let source = (!matches!(config.mode, TaskMode::Load | TaskMode::LoadAndSync)).then_some(&config.from);
+    let mut settings = Default::default();
+    loop {
+        let file = desired.borrow_and_update().task_yaml.clone();
+        match TaskConfig::parse(&file) {
+            Ok((task, _)) => settings = task.throttle,
+            Err(error) => warn!(%error, "cannot read the new task file; the throttle settings are unchanged"),
+        }
+        let changed = async { desired.wait_for(|it| it.task_yaml != file).await.is_ok() };
+        let publish = |gauges| cell.update(|view| view.throttle = gauges);
+        tokio::select! {
+            biased;
+            never = cell.throttle().enforce(&settings, source, &config.target, publish) => match never {},
+            true = changed => info!("throttle settings changed"),
+        }
+    }
+}

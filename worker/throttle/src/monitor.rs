@@ -1,0 +1,104 @@
+//! Samples the source and the target's replicas while rows are being copied, and sets the copy's back-off.
+
+use std::time::Duration;
+
+use dm_config::{db::DbConfig, task::throttle::Throttle};
+use dm_insight::throttle::{Gauge, Measure};
+use dm_model::error::Chain;
+use dm_mysql::{
+    Connector, Purpose,
+    source::load::{LoadProbe, Measurement},
+};
+use futures::future::join_all;
+use tokio::time::{Instant, timeout};
+use tracing::warn;
+
+use crate::{back_off::BackOff, limiter::Limiter};
+
+/// The time limit of a sample, including the login.
+const SAMPLE_LIMIT: Duration = Duration::from_secs(5);
+/// Connections and samples outlive a gap of this length between two chunks or tables.
+const IDLE_LIMIT: Duration = Duration::from_secs(2);
+const WARN_EVERY: Duration = Duration::from_secs(60);
+
+pub(crate) struct Monitor<'a> {
+    copy: &'a Limiter,
+    /// Replicas come first, because their back-off is stricter.
+    servers: Vec<Server>,
+    origin: Instant,
+    copied_at: Option<Instant>,
+    warned_at: Option<Instant>,
+}
+
+struct Server {
+    connector: Connector,
+    probe: Option<LoadProbe>,
+    back_off: BackOff,
+}
+
+impl<'a> Monitor<'a> {
+    pub(crate) fn new(settings: &Throttle, source: Option<&DbConfig>, target: &DbConfig, copy: &'a Limiter) -> Self {
+        let replicas = settings.replicas.iter().map(|it| {
+            let db = DbConfig { host: it.host.clone(), port: it.port, session: [].into(), ..target.clone() };
+            (db, Measure::ReplicaLag(it.to_string()), settings.max_replica_lag_seconds)
+        });
+        let source = source.map(|db| (db.clone(), Measure::ThreadsRunning, settings.max_threads_running));
+        let servers = replicas.chain(source).filter(|(.., limit)| *limit > 0).map(|(db, measure, limit)| Server {
+            connector: Connector::new(&db, Purpose::Check),
+            probe: None,
+            back_off: BackOff::new(measure, limit),
+        });
+        Self { copy, servers: servers.collect(), origin: Instant::now(), copied_at: None, warned_at: None }
+    }
+
+    /// Takes one sample of each server. Returns nothing unless rows are being copied.
+    pub(crate) async fn measure(&mut self) -> Vec<Gauge> {
+        self.copied_at = self.copy.has_pacers().then(Instant::now).or(self.copied_at);
+        let gauges = if self.copied_at.is_some_and(|at| at.elapsed() < IDLE_LIMIT) {
+            join_all(self.servers.iter_mut().map(|server| server.measure(self.copy, self.origin))).await
+        } else {
+            self.servers.iter_mut().for_each(Server::reset);
+            Vec::new()
+        };
+        self.copy.set_back_off(self.servers.iter().find_map(|server| server.back_off.rate(self.origin.elapsed())));
+        if let Some(gauge) = gauges.iter().find(|gauge| gauge.limiting_for.is_some())
+            && self.warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY)
+        {
+            self.warned_at = Some(Instant::now());
+            warn!(reason = %gauge, "the copy is backing off");
+        }
+        gauges
+    }
+}
+
+impl Server {
+    fn reset(&mut self) {
+        self.probe = None;
+        self.back_off.reset();
+    }
+
+    async fn measure(&mut self, copy: &Limiter, origin: Instant) -> Gauge {
+        let sample = match timeout(SAMPLE_LIMIT, Box::pin(self.sample(copy))).await {
+            Ok(Ok(measurement)) => measurement.map_err(str::to_owned),
+            Ok(Err(error)) => Err(Chain(&error).to_string().replace(char::is_control, " ")),
+            Err(_) => Err("it does not answer".to_owned()),
+        };
+        self.back_off.record(origin.elapsed(), sample)
+    }
+
+    /// An error or a cancellation drops the connection.
+    async fn sample(&mut self, copy: &Limiter) -> dm_mysql::Result<Measurement> {
+        let mut probe = match self.probe.take() {
+            Some(probe) => probe,
+            None => LoadProbe::connect(&self.connector).await?,
+        };
+        let measurement = if self.back_off.measure == Measure::ThreadsRunning {
+            let n_before = copy.n_reading();
+            Ok(probe.threads_running().await?.saturating_sub(n_before.max(copy.n_reading())))
+        } else {
+            probe.replica_lag_seconds().await?
+        };
+        self.probe = Some(probe);
+        Ok(measurement)
+    }
+}
