@@ -76,6 +76,7 @@ fn status(id: &SubtaskId, view: &StatusView, now: UnixMillis) -> pb::SubTaskStat
         report_age_ms: 0,
         throttle: view.gauges().iter().map(Into::into).collect(),
         duplicate_rows: duplicate_rows(view),
+        binlog_retention: view.binlog_retention.clone().map(Into::into),
         copy_blocked_on: view.copy_blocked_on.clone(),
         explanation: Some(dm_proto::insight::explanation(id, super::bottleneck::of(view, now))),
         status,
@@ -210,7 +211,6 @@ fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
         detached_table_count: to_i64(sync.detached.len() as u64),
         // the leader fills it in
         pending_table_commands: 0,
-        binlog_retention_seconds: sync.binlog_retention.map(|retention| retention.as_secs()),
     }
 }
 
