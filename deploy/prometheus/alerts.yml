@@ -103,6 +103,12 @@ groups:
         labels: {level: critical}
         annotations:
           summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: the target had other rows than expected. See `validation status`."
+      - alert: DM_copy_backing_off
+        expr: dm_worker_throttle_active{key=~"max-.*"} > 0
+        for: 30m
+        labels: {level: warning}
+        annotations:
+          summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: the copy hardly advances because of {{ $labels.key }}. See `dmctl explain`."
       - alert: DM_validation_rows_differ
         expr: dm_validator_validator_error_count > 0
         for: 5m

@@ -43,6 +43,11 @@ impl ValidatedTask {
         Ok(Self { cluster, store: Mutex::new(ValidationStore::connect(&config).await?), _folder: folder })
     }
 
+    /// The cluster, whose folder has `task.yaml`.
+    pub fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
     /// Starts the task and waits for the end of its copy.
     pub async fn start(&self) -> Result<()> {
         self.dmctl("start-task task.yaml").await?;

@@ -35,7 +35,7 @@ async fn every_table_of_a_copy_is_listed() -> Result<()> {
         Ok(Some(()))
     })
     .await?;
-    migration.wait_cause("copy").await?;
+    migration.wait_cause("target-stalled").await?;
     gate.open().await?;
     migration.wait_cause("none").await?;
     Ok(())

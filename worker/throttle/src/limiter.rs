@@ -29,6 +29,7 @@ struct Shared {
     /// Waiting tasks proceed in their order of arrival, so that none starves.
     queue: tokio::sync::Mutex<()>,
     n_pacers: AtomicU64,
+    has_new_pacer: AtomicBool,
     /// Pacers that wait between two statements.
     n_resting: AtomicU64,
 }
@@ -87,6 +88,7 @@ impl Limiter {
 
     /// Registers a reader of the copy.
     pub fn pacer(&self) -> Pacer<'_> {
+        self.0.has_new_pacer.store(true, Relaxed);
         Pacer { limiter: self, _registered: Counted::new(&self.0.n_pacers) }
     }
 
@@ -98,8 +100,9 @@ impl Limiter {
         self.configure(|state| state.back_off = rate.unwrap_or_default());
     }
 
-    pub(crate) fn has_pacers(&self) -> bool {
-        self.0.n_pacers.load(Relaxed) > 0
+    /// Whether a pacer has existed since the last call.
+    pub(crate) fn take_usage(&self) -> bool {
+        self.0.has_new_pacer.swap(false, Relaxed) || self.0.n_pacers.load(Relaxed) > 0
     }
 
     /// The readers that may have a statement running in the source.

@@ -53,7 +53,7 @@ impl<'a> Monitor<'a> {
 
     /// Takes one sample of each server. Returns nothing unless rows are being copied.
     pub(crate) async fn measure(&mut self) -> Vec<Gauge> {
-        self.copied_at = self.copy.has_pacers().then(Instant::now).or(self.copied_at);
+        self.copied_at = self.copy.take_usage().then(Instant::now).or(self.copied_at);
         let gauges = if self.copied_at.is_some_and(|at| at.elapsed() < IDLE_LIMIT) {
             join_all(self.servers.iter_mut().map(|server| server.measure(self.copy, self.origin))).await
         } else {
