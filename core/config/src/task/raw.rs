@@ -216,6 +216,9 @@ pub struct Load {
     pub on_duplicate_logical: Option<String>,
     /// The older name of `on-duplicate-logical`. Default: `auto`.
     pub on_duplicate: Option<String>,
+    /// Whether tables that the copy creates in MySQL or MariaDB get their non-unique indexes after their rows: `auto`
+    /// (tables of 16 MiB or more), `always` or `never`. Default: `auto`.
+    pub defer_indexes: Option<String>,
     /// Ignored: there is no physical import.
     pub on_duplicate_physical: Option<String>,
     /// Ignored: there is no physical import.
@@ -236,7 +239,8 @@ pub struct Load {
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Sync {
-    /// Connections that apply changes in parallel, at most 64. Default: `16`.
+    /// The maximum number of connections that apply changes in parallel, up to 64. How many are used follows the
+    /// target's latency. Default: `16`.
     pub worker_count: Option<u32>,
     /// Row changes to combine in one target transaction. Batches grow beyond this under a backlog. Default: `100`.
     pub batch: Option<u32>,

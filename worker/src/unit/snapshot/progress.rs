@@ -73,6 +73,7 @@ impl CopyMeter {
             profile: None,
             location,
             tables: tables(counts, estimated, &self.timers).into(),
+            ..LoadView::default()
         }
     }
 
