@@ -1,8 +1,8 @@
 //! Why a subtask is slow, and what to do. The first rule that matches wins; docs/operations/explain.md lists them.
 
 mod bottleneck;
-mod indexes;
 mod copy;
+mod indexes;
 mod replication;
 #[cfg(test)]
 mod tests;
@@ -14,8 +14,8 @@ use dm_model::{TableName, error::Report};
 
 pub use self::{
     bottleneck::{Bottleneck, Cause, Component, NextCommand},
-    indexes::IndexBuild,
     copy::{CopyProfile, Copying},
+    indexes::IndexBuild,
     replication::{DetachedGroup, Replication},
 };
 use crate::text::duration;

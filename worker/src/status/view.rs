@@ -7,7 +7,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use dm_insight::{explain::{CopyProfile, IndexBuild}, throttle::Gauge, profile::Profile, retention::Forecast};
+use dm_insight::{
+    explain::{CopyProfile, IndexBuild},
+    profile::Profile,
+    retention::Forecast,
+    throttle::Gauge,
+};
 use dm_model::{BinlogPosition, Epoch, Location, Stage, TableName, UnitKind, UnixMillis, error::Report};
 
 use crate::assignment::Former;

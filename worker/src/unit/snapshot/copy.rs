@@ -32,7 +32,7 @@ use dm_snapshot::{
     ledger::{ChunkJob, Ledger},
     timeline::SnapshotPosition,
 };
-use mysql_async::{Conn, Row, prelude::Queryable};
+use mysql_async::{Conn, prelude::Queryable};
 use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
@@ -41,10 +41,11 @@ use super::{
     duplicates::DuplicateRules,
     error::Error,
     identity::{self, TableIdentity},
+    pages::{AfterRow, Pages},
     read_view,
     source::{MAX_KEY_BYTES, values},
 };
-use crate::status::refused_row::RefusedRows;
+use crate::status::{StatusCell, copy_activity::Activity};
 use crate::unit::{
     end::{EarlyEnd, Stop, UnitEnd},
     table_snapshot::RowBatch,
@@ -94,7 +95,7 @@ pub(super) struct CopyRound {
     /// Tables whose definition has changed since the plan.
     pub(super) changed: Mutex<BTreeSet<TableName>>,
     pub(super) ledger: Arc<Mutex<Ledger>>,
-    pub(super) refused_rows: RefusedRows,
+    pub(super) cell: StatusCell,
 }
 
 /// How a pair of connections ended.
@@ -214,44 +215,48 @@ async fn read_chunk(
     reader: &mut Conn,
     tx: mpsc::Sender<ChunkBatch>,
 ) -> ReadEnd {
-    let sql = table.copy.select(chunk, round.filter.as_deref(), table.copy.key().is_some());
-    let mut answer = match reader.query_iter(sql).await {
-        Ok(answer) => answer,
-        Err(error) => return ReadEnd::of(error),
-    };
-    let mut open = OpenBatch::default();
-    loop {
-        let row: Option<Row> = match answer.next().await {
-            Ok(row) => row,
-            Err(error) => return ReadEnd::of(error),
-        };
-        let Some(row) = row else {
-            drop(answer);
-            match ends_unchanged(table, reader).await {
-                Ok(true) => {}
-                Ok(false) => return ReadEnd::Changed,
-                Err(error) => return ReadEnd::of(error),
-            }
-            let batch = open.finish(None, true);
-            return if tx.send(batch).await.is_ok() { ReadEnd::Complete } else { ReadEnd::NotDesired };
-        };
-        let values = values(&row);
-        let failed = |error| ReadEnd::Failed(Error::of_row(table.copy.mapping().source(), number, error));
-        if let Err(error) = open.add(&values, table, round.statement_bytes) {
-            return failed(error);
-        }
-        if open.is_full(round.n_shrinks) {
-            let key = match table.copy.key_of(&values) {
-                Ok(key) => key,
-                Err(error) => return failed(error),
-            };
-            let key = key.map(|key| key.encode()).filter(|key| key.len() <= MAX_KEY_BYTES);
-            let batch = std::mem::take(&mut open).finish(key, false);
-            if tx.send(batch).await.is_err() {
-                return ReadEnd::NotDesired;
-            }
+    let mut pages = Pages::new(&table.copy, chunk, round.filter.as_deref(), &round.cell.throttle().copy);
+    while let Some(sql) = pages.next_select().await {
+        let page = read_page(round, table, (number, sql), &mut pages, reader, &tx);
+        if let Err(end) = round.cell.copy_activity().converting(Box::pin(page)).await {
+            return end;
         }
     }
+    ReadEnd::Complete
+}
+
+/// Sends the rows of one SELECT of chunk `number`, and releases the table.
+async fn read_page(
+    round: &CopyRound,
+    table: &TableCopy,
+    (number, sql): (u32, Vec<u8>),
+    pages: &mut Pages<'_>,
+    reader: &mut Conn,
+    tx: &mpsc::Sender<ChunkBatch>,
+) -> Result<(), ReadEnd> {
+    let failed = |error| ReadEnd::Failed(Error::of_row(table.copy.mapping().source(), number, error));
+    let mut answer = reader.query_iter(sql).await.map_err(ReadEnd::of)?;
+    let mut open = OpenBatch::default();
+    let last = loop {
+        let Some(row) = answer.next().await.map_err(ReadEnd::of)? else { break open.finish(None, true) };
+        let (values, before) = (values(&row), open.n_bytes);
+        open.add(&values, table, round.statement_bytes).map_err(failed)?;
+        let next = pages.count(&values, open.n_bytes - before).await.map_err(failed)?;
+        if next != AfterRow::Continue || open.is_full(round.n_shrinks) {
+            let key = table.copy.key_of(&values).map_err(failed)?;
+            let key = key.map(|key| key.encode()).filter(|key| key.len() <= MAX_KEY_BYTES);
+            let batch = std::mem::take(&mut open).finish(key, false);
+            if next == AfterRow::EndPage {
+                break batch;
+            }
+            tx.send(batch).await.map_err(|_| ReadEnd::NotDesired)?;
+        }
+    };
+    answer.drop_result().await.map_err(ReadEnd::of)?;
+    if !ends_unchanged(table, reader).await.map_err(ReadEnd::of)? {
+        return Err(ReadEnd::Changed);
+    }
+    tx.send(last).await.map_err(|_| ReadEnd::NotDesired)
 }
 
 /// Checks a table for the last time before its chunk counts as read: it must not have changed since the view began.
@@ -292,7 +297,7 @@ pub(super) struct OpenBatch {
     sql: Vec<u8>,
     n_rows_of_statement: usize,
     n_rows: usize,
-    n_bytes: usize,
+    pub(super) n_bytes: usize,
 }
 
 impl OpenBatch {
@@ -371,6 +376,7 @@ async fn write_chunk(
     };
     let mut stop = pin!(stop);
     let mut fallback = None;
+    let _in_progress = round.cell.copy_activity().begin(Activity::Chunk);
     loop {
         let batch = tokio::select! {
             biased;
@@ -382,6 +388,7 @@ async fn write_chunk(
             }
         };
         let Some(mut batch) = batch else { return WriteEnd::Cut };
+        let _writing = round.cell.copy_activity().begin(Activity::Writing);
         let mut row = job.row.clone();
         row.n_rows += batch.n_rows;
         row.n_bytes += batch.n_bytes;
@@ -486,7 +493,7 @@ async fn refused(
 ) -> EarlyEnd {
     let mut report = Report::of(&error, error.retry());
     if let Some(row) = refused_insert::find(writer, copy.mapping(), statements).await {
-        round.refused_rows.record(row);
+        round.cell.refused_rows().record(row);
         report.workaround = refused_insert::with_hint(&report.workaround, &round.target.subtask.task);
     }
     report.into()

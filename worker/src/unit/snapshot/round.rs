@@ -332,7 +332,7 @@ impl SnapshotRun<'_> {
             jobs: Mutex::new(jobs),
             changed: Mutex::new(BTreeSet::new()),
             ledger: Arc::clone(&self.ledger),
-            refused_rows: self.ownership.context.cell.refused_rows().clone(),
+            cell: self.ownership.context.cell.clone(),
         });
         let mut pairs = JoinSet::new();
         for (index, reader) in view.readers.into_iter().take(n_pairs).enumerate() {

@@ -20,6 +20,7 @@ use super::{
     error::Error,
     identity::{self, TableIdentity},
     options::{self, CopyOptions},
+    pages::{AfterRow, Pages},
     read_view, source, target,
 };
 use crate::unit::{
@@ -112,39 +113,66 @@ impl OpenedSnapshot {
         let table = TableCopy { copy, identity: self.identities.get(name).cloned().unwrap_or_default(), verb };
         let statement_bytes = options::statement_bytes(&self.ownership.config);
         let chunks = source::split(reader, name, table_def, entry, &self.options).await?;
+        let limiter = &self.ownership.context.cell.throttle().copy;
         for (number, chunk) in (0_u32..).zip(&chunks) {
-            // Acquires the metadata lock, so that the table cannot change between the check and the read.
-            reader.query_drop(format!("SELECT 1 FROM {name} LIMIT 1")).await.map_err(Error::Read)?;
-            // InnoDB ids are only read for all tables at once, which is slow. So the first and last chunk check the
-            // full identity, and the others only the creation time.
-            let now = match chunk.lower.is_none() || chunk.upper.is_none() {
-                true => identity::all(reader).await?.remove(name),
-                false => identity::created(reader, name).await.map_err(Error::Read)?,
-            };
-            let has_table_def = source::table_def(reader, name).await?.is_some_and(|(_, now)| now == *table_def);
-            if !has_table_def || !now.is_some_and(|now| now.may_be(&table.identity)) {
-                return Err(Error::Altered { table: name.clone() });
-            }
-            let sql = table.copy.select(chunk, self.options.filter.as_deref(), false);
-            let mut answer = reader.query_iter(sql).await.map_err(Error::Read)?;
-            let mut open = OpenBatch::default();
-            while let Some(row) = answer.next().await.map_err(Error::Read)? {
-                let (values, failed) = (source::values(&row), |error| Error::of_row(name, number, error));
-                open.add(&values, &table, statement_bytes).map_err(failed)?;
-                if needs_conditions {
-                    table.copy.add_to_condition(&values, &mut open.condition).map_err(failed)?;
+            let mut pages = Pages::new(&table.copy, chunk, self.options.filter.as_deref(), limiter);
+            let mut check = if number == 0 { IdentityCheck::Full } else { IdentityCheck::CreationTime };
+            while let Some(sql) = pages.next_select().await {
+                lock_unchanged(reader, &table, table_def, std::mem::replace(&mut check, IdentityCheck::CreationTime))
+                    .await?;
+                let mut answer = reader.query_iter(sql).await.map_err(Error::Read)?;
+                let mut open = OpenBatch::default();
+                while !pages.has_more()
+                    && let Some(row) = answer.next().await.map_err(Error::Read)?
+                {
+                    let (values, failed) = (source::values(&row), |error| Error::of_row(name, number, error));
+                    let before = open.n_bytes;
+                    open.add(&values, &table, statement_bytes).map_err(failed)?;
+                    if needs_conditions {
+                        table.copy.add_to_condition(&values, &mut open.condition).map_err(failed)?;
+                    }
+                    let next = pages.count(&values, open.n_bytes - before).await.map_err(failed)?;
+                    let is_due = next == AfterRow::Flush || open.is_full(n_shrinks);
+                    // A writer that has ended reports its own error.
+                    if is_due && batches.send(std::mem::take(&mut open).into_rows()).await.is_err() {
+                        return Ok(());
+                    }
                 }
-                // A writer that has ended reports its own error.
-                if open.is_full(n_shrinks) && batches.send(std::mem::take(&mut open).into_rows()).await.is_err() {
+                answer.drop_result().await.map_err(Error::Read)?;
+                if chunk.upper.is_none() && !pages.has_more() {
+                    lock_unchanged(reader, &table, table_def, IdentityCheck::Full).await?;
+                }
+                read_view::release(reader).await?;
+                if batches.send(open.into_rows()).await.is_err() {
                     return Ok(());
                 }
-            }
-            drop(answer);
-            read_view::release(reader).await?;
-            if batches.send(open.into_rows()).await.is_err() {
-                break;
             }
         }
         Ok(())
     }
+}
+
+/// InnoDB ids are only read for all tables at once, which is slow. So only the first and the last SELECT check them.
+#[derive(Clone, Copy)]
+enum IdentityCheck {
+    Full,
+    CreationTime,
+}
+
+/// Acquires the table's metadata lock, so that it cannot change between this check and the read.
+async fn lock_unchanged(
+    reader: &mut Conn,
+    table: &TableCopy,
+    table_def: &Table,
+    check: IdentityCheck,
+) -> Result<(), Error> {
+    let name = table.copy.mapping().source();
+    reader.query_drop(format!("SELECT 1 FROM {name} LIMIT 1")).await.map_err(Error::Read)?;
+    let now = match check {
+        IdentityCheck::Full => identity::all(reader).await?.remove(name),
+        IdentityCheck::CreationTime => identity::created(reader, name).await.map_err(Error::Read)?,
+    };
+    let has_table_def = source::table_def(reader, name).await?.is_some_and(|(_, now)| now == *table_def);
+    let is_same = has_table_def && now.is_some_and(|now| now.may_be(&table.identity));
+    if is_same { Ok(()) } else { Err(Error::Altered { table: name.clone() }) }
 }

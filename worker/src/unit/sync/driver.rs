@@ -15,6 +15,7 @@ mod handle;
 mod lookups;
 mod meter;
 mod prepare_search;
+mod rate_limit;
 mod xa_archive;
 
 use std::{
@@ -46,6 +47,7 @@ use self::{
     handle::Request,
     lookups::{Answer, Lookup, Lookups},
     meter::Meter,
+    rate_limit::RateLimit,
 };
 use super::{
     applier::{ApplierAnswer, ApplierEnd, ApplierJob, DivergenceLog, FromApplier, LeftDdl, Shared},
@@ -93,6 +95,7 @@ pub(super) struct Driver {
     /// The tables that have caused the error which ends this run.
     refused: Option<(Vec<TableName>, RefusalKind)>,
     meter: Meter,
+    rate_limit: RateLimit,
     divergence_log: DivergenceLog,
     /// A drain was requested, so a broken binlog connection is not reopened.
     ending: bool,
@@ -156,6 +159,7 @@ impl Driver {
             wants_held: None,
             refused: None,
             meter: Meter::new(Arc::clone(ownership.context.cell.metrics())),
+            rate_limit: RateLimit::new(ownership.context.cell.throttle().replication.clone()),
             divergence_log: DivergenceLog::default(),
             ending: false,
             drained: false,
@@ -235,6 +239,10 @@ impl Driver {
 
     async fn next(&mut self, stop: &Stop, ticks: &mut tokio::time::Interval) -> DriverEvent {
         let wants_binlog = if self.binlog.is_open() { self.engine.wants_events() } else { !self.ending };
+        let binlog = async {
+            self.rate_limit.limiter.ready().await;
+            self.binlog.next().await
+        };
         // every branch is cancel safe: channels, timers and tokens keep what was not taken
         tokio::select! {
             biased;
@@ -244,7 +252,7 @@ impl Driver {
             Some(answer) = self.lookups.next() => DriverEvent::Answer(answer),
             request = self.requests.recv() => request.map_or(DriverEvent::Kill, DriverEvent::Request),
             _ = ticks.tick() => DriverEvent::Tick,
-            event = self.binlog.next(), if wants_binlog => DriverEvent::Binlog(event),
+            event = binlog, if wants_binlog => DriverEvent::Binlog(event),
         }
     }
 
@@ -316,7 +324,11 @@ impl Driver {
         {
             let n_bytes = raw.len();
             self.engine.read_event(raw);
-            self.meter.handled(n_bytes, self.engine.counters());
+            let counters = self.engine.counters();
+            self.meter.handled(n_bytes, counters);
+            if !self.rate_limit.charge(n_bytes, &counters) {
+                break;
+            }
         }
         self.feed(Input::EventsRead)
     }
