@@ -1,10 +1,12 @@
 //! Why a subtask is slow, and what to do. The first rule that matches wins; docs/operations/explain.md lists them.
 
 mod bottleneck;
+mod copy;
 mod indexes;
 mod replication;
 #[cfg(test)]
 mod tests;
+mod throttled;
 
 use std::time::Duration;
 
@@ -12,6 +14,7 @@ use dm_model::{TableName, error::Report};
 
 pub use self::{
     bottleneck::{Bottleneck, Cause, Component, NextCommand},
+    copy::{CopyProfile, Copying},
     indexes::IndexBuild,
     replication::{DetachedGroup, Replication},
 };
@@ -45,9 +48,7 @@ pub enum Measured<'a> {
     },
     /// The full copy waits for these sessions of the source.
     CopyBlocked(&'a str),
-    Copying {
-        time_left: Option<Duration>,
-    },
+    Copying(Copying<'a>),
     Replicating(Replication<'a>),
 }
 
@@ -81,10 +82,7 @@ pub fn explain(measured: &Measured<'_>) -> Bottleneck {
             Bottleneck::new(Cause::Source, format!("The full copy waits in the source for {sessions}."))
                 .advise("Let these sessions finish, or kill them.")
         }
-        Measured::Copying { time_left } => {
-            let left = time_left.map(|left| format!(", with about {} left", duration(left))).unwrap_or_default();
-            Bottleneck::new(Cause::Copy, format!("The full copy is under way{left}."))
-        }
+        Measured::Copying(copying) => copying.explain(),
         Measured::Replicating(replication) => replication.explain(),
     }
 }

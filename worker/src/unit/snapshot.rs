@@ -20,6 +20,7 @@ pub mod error;
 mod identity;
 mod indexes;
 mod options;
+mod pages;
 mod plan;
 mod planned_table;
 mod prepared_xa;
@@ -435,6 +436,6 @@ fn show(cell: &crate::status::StatusCell, load: LoadView) {
         view.progress.chunks_total = load.chunks_total;
         // `PendingIndexes` publishes this part.
         let indexes = view.load().map(|old| old.indexes.clone()).unwrap_or_default();
-        view.unit_view = UnitView::Load(LoadView { indexes, ..load });
+        view.unit_view = UnitView::Load(LoadView { indexes, profile: cell.copy_activity().profile(), ..load });
     });
 }

@@ -201,11 +201,6 @@ pub(super) async fn table_def(to: &mut Conn, target: &TableName) -> Result<Optio
     found.map(|sql| source::parse(target, &sql)).transpose()
 }
 
-/// True when the target table has no row, or is not there.
-pub(super) async fn is_empty(to: &mut Conn, target: &TableName) -> Result<bool, Error> {
-    Ok(!has_more_than(to, target, 0).await?)
-}
-
 /// True when the target table has more rows than this. The server does not count further.
 pub(super) async fn has_more_than(to: &mut Conn, target: &TableName, n_rows: u64) -> Result<bool, Error> {
     let sql = format!("SELECT 1 FROM {target} LIMIT {n_rows}, 1");

@@ -13,7 +13,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::{ChunkBatch, CopyRound, PairEnd, WriteEnd, locked, write_chunk};
+use super::{Activity, ChunkBatch, CopyRound, PairEnd, WriteEnd, locked, write_chunk};
 use crate::unit::target::writer::{WriteRefusal, Writer};
 
 /// With fewer tables there is little to gain, and a lock on one target table should not delay the others.
@@ -88,7 +88,11 @@ impl<'a> SmallChunks<'a> {
         }
         statements.extend(rows.iter().map(|row| checkpoint::put(&self.round.target, row)));
         crate::fail_point::pass("small-chunks");
-        match Box::pin(writer.write(&statements)).await {
+        let written = {
+            let _writing = self.round.cell.copy_activity().begin(Activity::Writing);
+            Box::pin(writer.write(&statements)).await
+        };
+        match written {
             Ok(_) => {
                 crate::fail_point::pass("small-chunks-done");
                 self.held.clear();
