@@ -16,6 +16,7 @@ pub mod snapshot;
 pub mod statements;
 pub mod subtask;
 pub mod sync;
+pub mod tables;
 pub mod validation;
 
 use std::{
@@ -63,6 +64,10 @@ pub enum Part {
     Statements,
     /// The cost of validation, and the downtime of a cutover.
     Validation,
+    /// The cost per table with 1,000 and with 10,000 tables.
+    Tables,
+    /// 300 tables of one row, to a near target and to one that is 30 ms away.
+    TablesFar,
 }
 
 /// What can be chosen.
@@ -146,6 +151,8 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
             Part::Cascades => cascades::run(options, out, &mut verdicts).await?,
             Part::Snapshot => snapshot::run(options, &data, out, &mut verdicts).await?,
             Part::Validation => Box::pin(validation::run(options, out, &mut verdicts)).await?,
+            Part::Tables => Box::pin(tables::growth(options, out, &mut verdicts)).await?,
+            Part::TablesFar => Box::pin(tables::distance(options, out, &mut verdicts)).await?,
             Part::Decode => {
                 decode_file::run(options, &data, out, &mut verdicts)?;
                 writeln!(out, "recorded events: every value of every row, beside the library's own decoder")?;

@@ -122,6 +122,12 @@ impl ValidatedTask {
         Ok(self.cluster.process(owner)?.pid())
     }
 
+    /// The process IDs of the master and the workers.
+    pub fn pids(&mut self) -> Result<Vec<u32>> {
+        let names = [self.cluster.master_names(), self.cluster.worker_names()].concat();
+        names.iter().map(|name| Ok(self.cluster.process(name)?.pid())).collect()
+    }
+
     /// Fails if a process has logged a panic. The validator survives its own, so nothing else would show one.
     pub fn ensure_no_panic(&self) -> Result<()> {
         let lines = ["panicked", "ended unexpectedly"].map(|text| self.cluster.log_lines_with(text)).concat();

@@ -1,6 +1,14 @@
 //! A TCP proxy that makes a server seem distant. It adds latency, and does not limit the bandwidth.
 
-use std::{io, net::Ipv4Addr, time::Duration};
+use std::{
+    io,
+    net::Ipv4Addr,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
 
 use anyhow::Result;
 use tokio::{
@@ -22,6 +30,7 @@ const N_IN_FLIGHT: usize = 256;
 #[derive(Debug)]
 pub struct DelayProxy {
     port: u16,
+    n_requests: Arc<AtomicUsize>,
     listener: JoinHandle<()>,
 }
 
@@ -31,16 +40,23 @@ impl DelayProxy {
     pub async fn start(server_port: u16, round_trip: Duration) -> Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let port = listener.local_addr()?.port();
+        let n_requests = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&n_requests);
         let listener = tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(serve(client, server_port, round_trip));
+                tokio::spawn(serve(client, server_port, round_trip, Arc::clone(&counter)));
             }
         });
-        Ok(Self { port, listener })
+        Ok(Self { port, n_requests, listener })
     }
 
     pub fn port(&self) -> u16 {
         self.port
+    }
+
+    /// How often a client has sent something: once for each round trip, and more often for a large request.
+    pub fn n_requests(&self) -> usize {
+        self.n_requests.load(Ordering::Relaxed)
     }
 }
 
@@ -50,23 +66,38 @@ impl Drop for DelayProxy {
     }
 }
 
-async fn serve(mut client: TcpStream, server_port: u16, round_trip: Duration) -> io::Result<()> {
+async fn serve(
+    mut client: TcpStream,
+    server_port: u16,
+    round_trip: Duration,
+    n_requests: Arc<AtomicUsize>,
+) -> io::Result<()> {
     // TCP's handshake
     sleep(round_trip).await;
     let mut server = TcpStream::connect((Ipv4Addr::LOCALHOST, server_port)).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
     let ((from_client, to_client), (from_server, to_server)) = (client.split(), server.split());
-    tokio::try_join!(forward(from_client, to_server, round_trip / 2), forward(from_server, to_client, round_trip / 2))?;
+    let n_replies = AtomicUsize::new(0);
+    tokio::try_join!(
+        forward(from_client, to_server, round_trip / 2, &n_requests),
+        forward(from_server, to_client, round_trip / 2, &n_replies)
+    )?;
     Ok(())
 }
 
-async fn forward(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, delay: Duration) -> io::Result<()> {
+async fn forward(
+    mut from: ReadHalf<'_>,
+    mut to: WriteHalf<'_>,
+    delay: Duration,
+    n_reads: &AtomicUsize,
+) -> io::Result<()> {
     let (sender, mut in_flight) = mpsc::channel(N_IN_FLIGHT);
     let read = async move {
         let mut buffer = vec![0; READ_BYTES];
         loop {
             let n_bytes = from.read(&mut buffer).await?;
+            n_reads.fetch_add(1, Ordering::Relaxed);
             if n_bytes == 0 || sender.send((Instant::now() + delay, buffer[..n_bytes].to_vec())).await.is_err() {
                 return Ok(());
             }
