@@ -43,6 +43,11 @@ impl ValidatedTask {
         Ok(Self { cluster, store: Mutex::new(ValidationStore::connect(&config).await?), _folder: folder })
     }
 
+    /// The cluster, whose folder has `task.yaml`.
+    pub fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
     /// Starts the task and waits for the end of its copy.
     pub async fn start(&self) -> Result<()> {
         self.dmctl("start-task task.yaml").await?;
@@ -115,6 +120,12 @@ impl ValidatedTask {
         wait::until("a takeover", LIMIT, || async { Ok((store.lock().await.owner().await? != former).then_some(())) })
             .await?;
         Ok(self.cluster.process(owner)?.pid())
+    }
+
+    /// The process IDs of the master and the workers.
+    pub fn pids(&mut self) -> Result<Vec<u32>> {
+        let names = [self.cluster.master_names(), self.cluster.worker_names()].concat();
+        names.iter().map(|name| Ok(self.cluster.process(name)?.pid())).collect()
     }
 
     /// Fails if a process has logged a panic. The validator survives its own, so nothing else would show one.

@@ -13,4 +13,5 @@ pub mod profile;
 pub mod retention;
 pub mod samples;
 mod text;
+pub mod throttle;
 pub mod timeline;

@@ -107,6 +107,7 @@ fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
         notes.push(notable(format!("rows replaced or ignored by the full copy of {}: {}", it.table, count(it.rows))));
     }
     notes.extend(subtask.copy_blocked_on.iter().map(|whom| format!("the copy waits in the source for {whom}")));
+    notes.extend(subtask.throttle_notes());
     notes.extend(subtask.validation.iter().flat_map(super::validation::notes));
     notes.extend(subtask.binlog_retention.iter().map(|it| match it.advice.as_str() {
         "" => it.summary.clone(),

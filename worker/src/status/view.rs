@@ -7,7 +7,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use dm_insight::{explain::IndexBuild, profile::Profile, retention::Forecast};
+use dm_insight::{
+    explain::{CopyProfile, IndexBuild},
+    profile::Profile,
+    retention::Forecast,
+    throttle::Gauge,
+};
 use dm_model::{BinlogPosition, Epoch, Location, Stage, TableName, UnitKind, UnixMillis, error::Report};
 
 use crate::assignment::Former;
@@ -41,6 +46,8 @@ pub struct LoadView {
     pub bps: u64,
     /// `None` while no rows are copied.
     pub eta_seconds: Option<u64>,
+    /// What the chunks in progress have waited for recently.
+    pub profile: Option<CopyProfile>,
     /// The oldest snapshot position: replication begins there.
     pub location: Location,
     /// All tables: first those that are being copied, then those that wait, then those that are done.
@@ -204,6 +211,8 @@ pub struct StatusView {
     pub binlog_retention: Option<Forecast>,
     /// The oldest position in the source's relay log, while that is being written without an error.
     pub relay_start: Option<BinlogPosition>,
+    /// The limits of the current or last run, with their measurements.
+    pub throttle: Vec<Gauge>,
     /// A higher epoch was found in the target.
     pub fenced: bool,
     /// Something that was sent to the target has no answer and may still take effect. The next takeover prevents that.
@@ -241,6 +250,7 @@ impl StatusView {
             progress: ProgressView::default(),
             binlog_retention: None,
             relay_start: None,
+            throttle: Vec::new(),
             fenced: false,
             unsettled: false,
             consumed_operators: Vec::new(),
@@ -289,6 +299,11 @@ impl StatusView {
     pub fn oldest_needed_binlog(&self) -> Option<&Location> {
         let location = self.sync().map(|sync| &sync.synced).or(self.load().map(|load| &load.location));
         location.filter(|location| !location.position.is_empty())
+    }
+
+    /// The limits in effect. Nothing is measured unless the subtask is running.
+    pub fn gauges(&self) -> &[Gauge] {
+        if self.stage == Stage::Running { &self.throttle } else { &[] }
     }
 
     /// The tables that are detached in this state.

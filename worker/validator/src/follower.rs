@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     binlog::{Binlog, ImageReader, Item, RowsEvent},
-    catalog::{Comparison, Entry},
+    catalog::{Catalog, Comparison, Entry},
     compare::{MAX_KEYS, glance, judge},
     context::Lane,
     error::{Error, Result},
@@ -37,6 +37,8 @@ use crate::{
 /// A pass stops reading when its keys take this much memory, or after this time.
 const PASS_BYTES: usize = 4 << 20;
 const PASS_TIME: Duration = Duration::from_secs(1);
+/// The row size that is assumed when a pass is sized for a limit in bytes per second.
+const ROW_BYTES: u64 = 256;
 /// The memory of a pending key besides its bytes.
 const KEY_OVERHEAD: usize = 96;
 /// With a budget, so many ticks lie between two passes. Without one, a single tick.
@@ -50,6 +52,8 @@ struct Follower {
     binlog: Binlog,
     /// Everything before it has been read.
     read: Arc<Location>,
+    /// The list of the last pass. It includes all of `tables`.
+    catalog: Arc<Catalog>,
     tables: BTreeMap<TableName, Followed>,
     /// Tables whose changes this pass does not compare.
     skipped: BTreeSet<TableName>,
@@ -79,8 +83,8 @@ pub(crate) async fn run(job: Job, from: Location) -> Result<()> {
     let facts = lane.servers.sources.get(OWN).await?.facts();
     let binlog = Binlog::open(&context.subtask.config, facts, from.position.clone()).await?;
     lane.release();
-    let (tables, skipped, processed) = Default::default();
-    let mut follower = Follower { job, binlog, read: Arc::new(from), tables, skipped, processed };
+    let (catalog, tables, skipped, processed) = Default::default();
+    let mut follower = Follower { job, binlog, read: Arc::new(from), catalog, tables, skipped, processed };
     let (mut thorough_at, mut unreached) = (Instant::now(), None);
     loop {
         let is_thorough = thorough_at.elapsed() > THOROUGH_INTERVAL;
@@ -119,7 +123,12 @@ impl Follower {
         }
         // A table that this list lacks has not been scanned yet, so its scan will see all changes before `end`.
         let (catalog, began, mut n_bytes) = (lane.context.catalog(), Instant::now(), 0);
-        while n_bytes < PASS_BYTES && began.elapsed() < PASS_TIME {
+        if !Arc::ptr_eq(&catalog, &self.catalog) {
+            self.tables.retain(|name, _| catalog.tables.contains_key(name));
+            self.catalog = Arc::clone(&catalog);
+        }
+        let max_keys = lane.context.subtask.limiter.batch_rows(ROW_BYTES).map(|n_rows| self.n_pending() + n_rows);
+        while n_bytes < PASS_BYTES && began.elapsed() < PASS_TIME && max_keys.is_none_or(|max| self.n_pending() < max) {
             match self.binlog.next(&end.position).await? {
                 Some(Item::Rows(event)) => {
                     let Some(entry) = catalog.find(&event.table) else { continue };
@@ -130,7 +139,9 @@ impl Follower {
                     }
                 }
                 Some(Item::Ddl(ddl)) => {
-                    self.tables.retain(|name, _| !ddl.may_change(name));
+                    for name in ddl.tables_in(&catalog) {
+                        self.tables.remove(name);
+                    }
                     self.job.send(Event::Altered(ddl)).await;
                 }
                 None => {
@@ -141,6 +152,10 @@ impl Follower {
         }
         self.read = Arc::new(Location::new(self.binlog.boundary().clone(), None));
         Ok(())
+    }
+
+    fn n_pending(&self) -> u64 {
+        self.tables.values().map(|table| table.pending.len() as u64).sum()
     }
 
     /// Adds the table to `tables` if its changes can be compared.

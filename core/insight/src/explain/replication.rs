@@ -4,10 +4,14 @@ use std::time::Duration;
 
 use dm_model::TableName;
 
-use super::bottleneck::{Bottleneck, Cause, NextCommand};
+use super::{
+    bottleneck::{Bottleneck, Cause, NextCommand},
+    throttled,
+};
 use crate::{
     profile::{Profile, Trend, Wait},
     text::duration,
+    throttle::{Gauge, Work},
 };
 
 /// A smaller lag needs no explanation: binlog timestamps have whole seconds.
@@ -37,6 +41,7 @@ pub struct Replication<'a> {
     pub blocked_on: Option<&'a str>,
     /// Why the source does not answer.
     pub source_error: Option<&'a str>,
+    pub throttle: &'a [Gauge],
     /// The most urgent group first.
     pub detached: Vec<DetachedGroup<'a>>,
 }
@@ -61,13 +66,19 @@ impl Replication<'_> {
             Some(lag) => with_trend(self.explain_wait(), lag, self.profile.trend),
             None => self.explain_wait(),
         };
-        Bottleneck { notes: detached.map(|it| it.summary).collect(), ..bottleneck }
+        let others = [Work::Copy, Work::Validation].into_iter().filter_map(|it| throttled::explain(self.throttle, it));
+        Bottleneck { notes: detached.chain(others).map(|it| it.summary).collect(), ..bottleneck }
     }
 
     fn explain_wait(&self) -> Bottleneck {
         if let Some(error) = self.source_error {
             return Bottleneck::new(Cause::Source, format!("The source does not answer: {error}."))
                 .advise("Check the source, and the network between it and the worker.");
+        }
+        // The reader also runs into its limit while it fills the queues in front of a slower target.
+        let waits_for_target = matches!(self.profile.wait, Some((Wait::Ddl | Wait::Target, _)));
+        if let Some(limited) = throttled::explain(self.throttle, Work::Replication).filter(|_| !waits_for_target) {
+            return limited;
         }
         let overloaded = (self.probe_age >= PROBE_OVERDUE).then_some((Wait::Decoder, 100));
         let Some((wait, percent)) = overloaded.or(self.profile.wait) else {
@@ -131,8 +142,8 @@ fn explain_target(profile: &Profile) -> Bottleneck {
     let names: Vec<String> = profile.tables.iter().map(ToString::to_string).collect();
     let tables = if names.is_empty() { "the task's tables".to_owned() } else { names.join(", ") };
     let busy = format!("with {n_appliers_busy} of {n_appliers} appliers busy");
-    let scale =
-        if n_appliers_busy * 2 > n_appliers { " If the target has spare capacity, raise `worker-count`." } else { "" };
+    let is_capped = n_appliers_busy * 2 > n_appliers && !profile.has_spare_appliers;
+    let scale = if is_capped { " If the target has spare capacity, raise `worker-count`." } else { "" };
     // The times of a transaction are known only when it ends, so they say nothing about one that is far older.
     let per_transaction = (times.commits + times.statements).div_f64(times.n_commits.max(1) as f64);
     let is_outlier = oldest_batch_age > per_transaction * 4 && oldest_batch_age >= STALL;

@@ -13,6 +13,8 @@
 
 mod shared_scan;
 
+mod small_chunks;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     pin::pin,
@@ -32,19 +34,21 @@ use dm_snapshot::{
     ledger::{ChunkJob, Ledger},
     timeline::SnapshotPosition,
 };
-use mysql_async::{Conn, Row, prelude::Queryable};
+use mysql_async::{Conn, prelude::Queryable};
 use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
 pub(super) use self::shared_scan::SharedScans;
+use self::small_chunks::SmallChunks;
 use super::{
     duplicates::DuplicateRules,
     error::Error,
     identity::{self, TableIdentity},
+    pages::{AfterRow, Pages},
     read_view,
     source::{MAX_KEY_BYTES, values},
 };
-use crate::status::refused_row::RefusedRows;
+use crate::status::{StatusCell, copy_activity::Activity};
 use crate::unit::{
     end::{EarlyEnd, Stop, UnitEnd},
     table_snapshot::RowBatch,
@@ -94,7 +98,7 @@ pub(super) struct CopyRound {
     /// Tables whose definition has changed since the plan.
     pub(super) changed: Mutex<BTreeSet<TableName>>,
     pub(super) ledger: Arc<Mutex<Ledger>>,
-    pub(super) refused_rows: RefusedRows,
+    pub(super) cell: StatusCell,
 }
 
 /// How a pair of connections ended.
@@ -119,6 +123,21 @@ struct ChunkBatch {
     /// The key of the last row, if it can be stored.
     last_key: Option<Vec<u8>>,
     is_last: bool,
+}
+
+impl ChunkBatch {
+    /// The chunk's row once this batch is committed.
+    fn checkpoint(&self, round: &CopyRound, job: &ChunkJob) -> ChunkRow {
+        ChunkRow {
+            n_rows: job.row.n_rows + self.n_rows,
+            n_bytes: job.row.n_bytes + self.n_bytes,
+            last_key: self.last_key.clone(),
+            state: if self.is_last { ChunkState::Done } else { ChunkState::Copying },
+            snapshot: Some(round.snapshot_position.location.clone()),
+            server: round.snapshot_position.server.clone(),
+            ..job.row.clone()
+        }
+    }
 }
 
 enum ReadEnd {
@@ -146,17 +165,18 @@ pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Copies chunks until there is none left, or until something ends it.
 pub(super) async fn pair(round: Arc<CopyRound>, mut reader: Conn, mut writer: Writer) -> (Writer, PairEnd) {
+    let mut small = SmallChunks::new(&round);
     let end = loop {
         if round.stop.is_requested() {
             break PairEnd::Drained;
         }
-        let Some(job) = locked(&round.jobs).pop_front() else { break PairEnd::Done };
+        let Some(job) = locked(&round.jobs).pop_front() else { break small.finish(&mut writer).await };
         let Some(table) = round.tables.get(&job.row.table) else { continue };
         if locked(&round.changed).contains(&job.row.table) {
             continue;
         }
         debug!(table = %job.row.table, chunk = job.row.chunk, "copying a chunk");
-        match chunk_pair(&round, table, job, &mut reader, &mut writer).await {
+        match chunk_pair(&round, table, job, &mut reader, &mut writer, &mut small).await {
             None => {}
             Some(end) => break end,
         }
@@ -167,12 +187,13 @@ pub(super) async fn pair(round: Arc<CopyRound>, mut reader: Conn, mut writer: Wr
 }
 
 /// Reads and writes one chunk concurrently. Returns `None` if the pair can continue with the next chunk.
-async fn chunk_pair(
+async fn chunk_pair<'a>(
     round: &CopyRound,
-    table: &TableCopy,
+    table: &'a TableCopy,
     job: ChunkJob,
     reader: &mut Conn,
     writer: &mut Writer,
+    small: &mut SmallChunks<'a>,
 ) -> Option<PairEnd> {
     let (name, number) = (job.row.table.clone(), job.row.chunk);
     let (tx, rx) = mpsc::channel(QUEUE);
@@ -180,7 +201,7 @@ async fn chunk_pair(
     let mut read = pin!(
         round.scans.read(table.copy.mapping().source(), tx, |tx| read_chunk(round, table, &chunk, number, reader, tx))
     );
-    let mut write = pin!(write_chunk(round, job, &table.copy, writer, rx));
+    let mut write = pin!(small.write(job, &table.copy, writer, rx));
     let (read, write) = tokio::select! {
         biased;
         write = &mut write => match write {
@@ -214,44 +235,48 @@ async fn read_chunk(
     reader: &mut Conn,
     tx: mpsc::Sender<ChunkBatch>,
 ) -> ReadEnd {
-    let sql = table.copy.select(chunk, round.filter.as_deref(), table.copy.key().is_some());
-    let mut answer = match reader.query_iter(sql).await {
-        Ok(answer) => answer,
-        Err(error) => return ReadEnd::of(error),
-    };
-    let mut open = OpenBatch::default();
-    loop {
-        let row: Option<Row> = match answer.next().await {
-            Ok(row) => row,
-            Err(error) => return ReadEnd::of(error),
-        };
-        let Some(row) = row else {
-            drop(answer);
-            match ends_unchanged(table, reader).await {
-                Ok(true) => {}
-                Ok(false) => return ReadEnd::Changed,
-                Err(error) => return ReadEnd::of(error),
-            }
-            let batch = open.finish(None, true);
-            return if tx.send(batch).await.is_ok() { ReadEnd::Complete } else { ReadEnd::NotDesired };
-        };
-        let values = values(&row);
-        let failed = |error| ReadEnd::Failed(Error::of_row(table.copy.mapping().source(), number, error));
-        if let Err(error) = open.add(&values, table, round.statement_bytes) {
-            return failed(error);
-        }
-        if open.is_full(round.n_shrinks) {
-            let key = match table.copy.key_of(&values) {
-                Ok(key) => key,
-                Err(error) => return failed(error),
-            };
-            let key = key.map(|key| key.encode()).filter(|key| key.len() <= MAX_KEY_BYTES);
-            let batch = std::mem::take(&mut open).finish(key, false);
-            if tx.send(batch).await.is_err() {
-                return ReadEnd::NotDesired;
-            }
+    let mut pages = Pages::new(&table.copy, chunk, round.filter.as_deref(), &round.cell.throttle().copy);
+    while let Some(sql) = pages.next_select().await {
+        let page = read_page(round, table, (number, sql), &mut pages, reader, &tx);
+        if let Err(end) = round.cell.copy_activity().converting(Box::pin(page)).await {
+            return end;
         }
     }
+    ReadEnd::Complete
+}
+
+/// Sends the rows of one SELECT of chunk `number`, and releases the table.
+async fn read_page(
+    round: &CopyRound,
+    table: &TableCopy,
+    (number, sql): (u32, Vec<u8>),
+    pages: &mut Pages<'_>,
+    reader: &mut Conn,
+    tx: &mpsc::Sender<ChunkBatch>,
+) -> Result<(), ReadEnd> {
+    let failed = |error| ReadEnd::Failed(Error::of_row(table.copy.mapping().source(), number, error));
+    let mut answer = reader.query_iter(sql).await.map_err(ReadEnd::of)?;
+    let mut open = OpenBatch::default();
+    let last = loop {
+        let Some(row) = answer.next().await.map_err(ReadEnd::of)? else { break open.finish(None, true) };
+        let (values, before) = (values(&row), open.n_bytes);
+        open.add(&values, table, round.statement_bytes).map_err(failed)?;
+        let next = pages.count(&values, open.n_bytes - before).await.map_err(failed)?;
+        if next != AfterRow::Continue || open.is_full(round.n_shrinks) {
+            let key = table.copy.key_of(&values).map_err(failed)?;
+            let key = key.map(|key| key.encode()).filter(|key| key.len() <= MAX_KEY_BYTES);
+            let batch = std::mem::take(&mut open).finish(key, false);
+            if next == AfterRow::EndPage {
+                break batch;
+            }
+            tx.send(batch).await.map_err(|_| ReadEnd::NotDesired)?;
+        }
+    };
+    answer.drop_result().await.map_err(ReadEnd::of)?;
+    if !ends_unchanged(table, reader).await.map_err(ReadEnd::of)? {
+        return Err(ReadEnd::Changed);
+    }
+    tx.send(last).await.map_err(|_| ReadEnd::NotDesired)
 }
 
 /// Checks a table for the last time before its chunk counts as read: it must not have changed since the view began.
@@ -292,7 +317,7 @@ pub(super) struct OpenBatch {
     sql: Vec<u8>,
     n_rows_of_statement: usize,
     n_rows: usize,
-    n_bytes: usize,
+    pub(super) n_bytes: usize,
 }
 
 impl OpenBatch {
@@ -353,11 +378,13 @@ impl OpenBatch {
     }
 }
 
+/// Commits each batch of a chunk: `first`, and then those of `rx`.
 async fn write_chunk(
     round: &CopyRound,
     mut job: ChunkJob,
     copy: &Copy,
     writer: &mut Writer,
+    mut first: Option<ChunkBatch>,
     mut rx: mpsc::Receiver<ChunkBatch>,
 ) -> WriteEnd {
     let stop = async {
@@ -371,10 +398,12 @@ async fn write_chunk(
     };
     let mut stop = pin!(stop);
     let mut fallback = None;
+    let _in_progress = round.cell.copy_activity().begin(Activity::Chunk);
     loop {
         let batch = tokio::select! {
             biased;
             () = &mut stop => return WriteEnd::Drained,
+            Some(batch) = async { first.take() } => Some(batch),
             batch = rx.recv() => batch,
             () = tokio::time::sleep(Applier::PING_INTERVAL) => {
                 writer.ping().await;
@@ -382,13 +411,8 @@ async fn write_chunk(
             }
         };
         let Some(mut batch) = batch else { return WriteEnd::Cut };
-        let mut row = job.row.clone();
-        row.n_rows += batch.n_rows;
-        row.n_bytes += batch.n_bytes;
-        row.last_key = batch.last_key;
-        row.state = if batch.is_last { ChunkState::Done } else { ChunkState::Copying };
-        row.snapshot = Some(round.snapshot_position.location.clone());
-        row.server.clone_from(&round.snapshot_position.server);
+        let _writing = round.cell.copy_activity().begin(Activity::Writing);
+        let mut row = batch.checkpoint(round, &job);
         crate::fail_point::pass(if batch.is_last { "chunk-checkpoint" } else { "chunk" });
         let written = write_batch(round, copy, &job, &mut row, &mut batch.statements, &mut fallback, writer);
         if let Err(refusal) = Box::pin(written).await {
@@ -486,7 +510,7 @@ async fn refused(
 ) -> EarlyEnd {
     let mut report = Report::of(&error, error.retry());
     if let Some(row) = refused_insert::find(writer, copy.mapping(), statements).await {
-        round.refused_rows.record(row);
+        round.cell.refused_rows().record(row);
         report.workaround = refused_insert::with_hint(&report.workaround, &round.target.subtask.task);
     }
     report.into()

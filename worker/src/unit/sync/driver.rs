@@ -15,6 +15,7 @@ mod handle;
 mod lookups;
 mod meter;
 mod prepare_search;
+mod rate_limit;
 mod xa_archive;
 
 use std::{
@@ -27,15 +28,11 @@ use std::{
 
 use dm_fence::{Intent, StreamId};
 use dm_insight::profile::Probe;
-use dm_model::{
-    TableName, UnixMillis,
-    error::{Report, Retry},
-};
+use dm_model::{Location, TableName, UnixMillis, error::Retry};
 use dm_mysql::session_setup::foreign_key_checks;
 use dm_replication::{
     coordinator::{LONG_DDL, RefusalKind},
     engine::{Command, Config, Engine, Input, ReaderPause, Start},
-    source::reconnect::DisconnectCause,
 };
 use dm_runtime::{Tasks, clock};
 use tokio::{
@@ -50,6 +47,7 @@ use self::{
     handle::Request,
     lookups::{Answer, Lookup, Lookups},
     meter::Meter,
+    rate_limit::RateLimit,
 };
 use super::{
     applier::{ApplierAnswer, ApplierEnd, ApplierJob, DivergenceLog, FromApplier, LeftDdl, Shared},
@@ -60,11 +58,9 @@ use crate::status::UnitView;
 use crate::unit::{
     end::{EarlyEnd, Failure, Stop, UnitEnd},
     ownership::Ownership,
-    source::{log::FromSource, log_error},
+    source::log_error,
 };
 
-/// The maximum number of binlog events per loop iteration, which bounds the delay of appliers' answers.
-const EVENTS_PER_TURN: usize = 32;
 const TICK: Duration = Duration::from_millis(250);
 
 /// What the loop has received.
@@ -99,6 +95,7 @@ pub(super) struct Driver {
     /// The tables that have caused the error which ends this run.
     refused: Option<(Vec<TableName>, RefusalKind)>,
     meter: Meter,
+    rate_limit: RateLimit,
     divergence_log: DivergenceLog,
     /// A drain was requested, so a broken binlog connection is not reopened.
     ending: bool,
@@ -162,6 +159,7 @@ impl Driver {
             wants_held: None,
             refused: None,
             meter: Meter::new(Arc::clone(ownership.context.cell.metrics())),
+            rate_limit: RateLimit::new(ownership.context.cell.throttle().replication.clone()),
             divergence_log: DivergenceLog::default(),
             ending: false,
             drained: false,
@@ -218,9 +216,17 @@ impl Driver {
                 DriverEvent::Binlog(ConnectionEvent::OpenDue) => {
                     self.binlog.open(self.engine.stream_location().clone(), &self.tasks);
                 }
-                DriverEvent::Binlog(ConnectionEvent::Received(from)) => self.on_events(from)?,
-                DriverEvent::Binlog(ConnectionEvent::ReaderGone(report)) => {
-                    self.on_broken(report, DisconnectCause::Contents)?
+                DriverEvent::Binlog(ConnectionEvent::Started { location, server_uuid }) => {
+                    self.on_started(location, server_uuid)?
+                }
+                DriverEvent::Binlog(ConnectionEvent::Readable) => {
+                    self.on_events()?;
+                    self.execute()?;
+                    // An applier that was just woken waits in this thread's queue, where no other thread can steal it.
+                    tokio::task::yield_now().await;
+                }
+                DriverEvent::Binlog(ConnectionEvent::Broken(report, cause)) => {
+                    self.binlog.on_broken(self.engine.stream_location(), report, cause)?
                 }
             }
             self.execute()?;
@@ -233,6 +239,10 @@ impl Driver {
 
     async fn next(&mut self, stop: &Stop, ticks: &mut tokio::time::Interval) -> DriverEvent {
         let wants_binlog = if self.binlog.is_open() { self.engine.wants_events() } else { !self.ending };
+        let binlog = async {
+            self.rate_limit.limiter.ready().await;
+            self.binlog.next().await
+        };
         // every branch is cancel safe: channels, timers and tokens keep what was not taken
         tokio::select! {
             biased;
@@ -242,7 +252,7 @@ impl Driver {
             Some(answer) = self.lookups.next() => DriverEvent::Answer(answer),
             request = self.requests.recv() => request.map_or(DriverEvent::Kill, DriverEvent::Request),
             _ = ticks.tick() => DriverEvent::Tick,
-            event = self.binlog.next(), if wants_binlog => DriverEvent::Binlog(event),
+            event = binlog, if wants_binlog => DriverEvent::Binlog(event),
         }
     }
 
@@ -305,49 +315,32 @@ impl Driver {
         }
     }
 
-    /// Handles `first` and the events queued behind it, because a loop iteration costs more than most events do.
-    fn on_events(&mut self, first: FromSource) -> Result<(), EarlyEnd> {
-        self.on_source(first)?;
-        for _ in 1..EVENTS_PER_TURN {
-            self.execute()?;
-            if !self.engine.wants_events() {
+    /// Reads the events of one message and schedules their transactions once, because a loop iteration costs more than
+    /// most events do. The size of a message bounds the delay of appliers' answers.
+    fn on_events(&mut self) -> Result<(), EarlyEnd> {
+        self.meter.events_arrived();
+        while self.engine.wants_events()
+            && let Some(raw) = self.binlog.take_event()
+        {
+            let n_bytes = raw.len();
+            self.engine.read_event(raw);
+            let counters = self.engine.counters();
+            self.meter.handled(n_bytes, counters);
+            if !self.rate_limit.charge(n_bytes, &counters) {
                 break;
             }
-            let Some(next) = self.binlog.try_next() else { break };
-            self.on_source(next)?;
         }
-        Ok(())
+        self.feed(Input::EventsRead)
     }
 
-    fn on_source(&mut self, from: FromSource) -> Result<(), EarlyEnd> {
-        match from {
-            FromSource::Started { location, server_uuid } => {
-                crate::fail_point::pass("stream");
-                // After a source failover the original DM's positions are invalid, so the start has to be checked
-                // again.
-                if self.has_replay && server_uuid != self.ownership.source.facts.server_uuid {
-                    let report = log_error::failed("the source is another server now", String::new(), Retry::Backoff);
-                    return Err(EarlyEnd::TakeOverAgain(report));
-                }
-                self.feed(Input::StreamStarted { location, server_uuid })
-            }
-            FromSource::Event(raw, permit) => {
-                // The permit limits how much the reader queues. Releasing it lets the reader continue.
-                drop(permit);
-                let since = self.meter.event(raw.len());
-                let fed = self.feed(Input::RawEvent(raw));
-                self.meter.handled(since, self.engine.counters());
-                fed
-            }
-            FromSource::Ended(report) => {
-                let cause = log_error::disconnect_cause(&report);
-                self.on_broken(report, cause)
-            }
+    fn on_started(&mut self, location: Location, server_uuid: String) -> Result<(), EarlyEnd> {
+        crate::fail_point::pass("stream");
+        // After a source failover the original DM's positions are invalid, so the start has to be checked again.
+        if self.has_replay && server_uuid != self.ownership.source.facts.server_uuid {
+            let report = log_error::failed("the source is another server now", String::new(), Retry::Backoff);
+            return Err(EarlyEnd::TakeOverAgain(report));
         }
-    }
-
-    fn on_broken(&mut self, report: Report, cause: DisconnectCause) -> Result<(), EarlyEnd> {
-        Ok(self.binlog.on_broken(self.engine.stream_location(), report, cause)?)
+        self.feed(Input::StreamStarted { location, server_uuid })
     }
 
     /// Executes everything the engine asks for.

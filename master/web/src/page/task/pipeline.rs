@@ -91,6 +91,8 @@ fn notes(subtask: &Subtask) -> Vec<String> {
         .collect();
     let retention = subtask.status.binlog_retention.iter().filter(|it| it.advice.is_empty());
     notes.extend(retention.map(|it| format!("Retention: {}.", it.summary)));
+    let explained = || subtask.status.explanation.iter().flat_map(|it| &it.notes);
+    notes.extend(subtask.status.throttle_notes().filter(|note| !explained().any(|it| it.contains(note))));
     if subtask.status.delivery == "at-least-once" {
         notes.push("Delivery is at least once, because this target does not support the fence.".to_owned());
     }
