@@ -131,6 +131,34 @@ pub(crate) enum CtlCommand {
         /// Name of the worker that takes over
         worker: String,
     },
+    /// Enables the relay log of a source: a copy of its binlog that all its tasks read
+    #[command(after_help = "Examples:\n  dmctl start-relay -s mysql-01")]
+    StartRelay {
+        /// Ignored: the source's worker writes the relay log
+        workers: Vec<String>,
+    },
+    /// Disables the relay log of a source, and keeps its files
+    #[command(after_help = "Examples:\n  dmctl stop-relay -s mysql-01")]
+    StopRelay {
+        /// Ignored: the source's worker writes the relay log
+        workers: Vec<String>,
+    },
+    /// Stops writing the relay log; tasks read newer events from the source
+    #[command(after_help = "Examples:\n  dmctl pause-relay -s mysql-01")]
+    PauseRelay,
+    /// Continues writing a paused or failed relay log
+    #[command(after_help = "Examples:\n  dmctl resume-relay -s mysql-01")]
+    ResumeRelay,
+    /// Deletes old relay log files, unless a task or its validator needs them
+    #[command(after_help = "Examples:\n  dmctl purge-relay -s mysql-01 -f mysql-bin.000123")]
+    PurgeRelay {
+        /// The oldest file to keep
+        #[arg(short, long)]
+        filename: String,
+        /// The subdirectory of that file, if it is not the newest
+        #[arg(long)]
+        sub_dir: Option<String>,
+    },
     /// Distributes the sources evenly across the workers
     #[command(after_help = "Examples:\n  dmctl rebalance now")]
     Rebalance {

@@ -13,13 +13,14 @@ mod migrate;
 mod operate_source;
 mod placement;
 mod query_status;
+mod relay;
 mod shard_ddl_lock;
 mod table;
 mod task;
 mod validation;
 
 use anyhow::{Context, Result, bail};
-use dm_proto::pb::{QueryStatusListRequest, TaskOp, master_client::MasterClient};
+use dm_proto::pb::{QueryStatusListRequest, RelayOp, RelayOpV2, TaskOp, master_client::MasterClient};
 use dm_runtime::token::TokenChannel;
 use prost::Message;
 
@@ -61,7 +62,7 @@ impl CommandOutput {
 }
 
 /// Commands of DM that this version does not have, and that have no replacement.
-const NOT_BUILT: [&str; 6] = ["start-relay", "stop-relay", "pause-relay", "resume-relay", "purge-relay", "decrypt"];
+const NOT_BUILT: [&str; 1] = ["decrypt"];
 
 /// Executes a command.
 ///
@@ -104,6 +105,11 @@ pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<Comman
         CtlCommand::Man { folder } => manual::man_pages(&folder),
         CtlCommand::DrainWorker { name, cancel } => placement::drain(globals, name, cancel).await,
         CtlCommand::TransferSource { source_id, worker } => placement::transfer(globals, source_id, worker).await,
+        CtlCommand::StartRelay { workers } => relay::switch(globals, RelayOpV2::StartRelayV2, workers).await,
+        CtlCommand::StopRelay { workers } => relay::switch(globals, RelayOpV2::StopRelayV2, workers).await,
+        CtlCommand::PauseRelay => relay::operate(globals, RelayOp::PauseRelay).await,
+        CtlCommand::ResumeRelay => relay::operate(globals, RelayOp::ResumeRelay).await,
+        CtlCommand::PurgeRelay { filename, sub_dir } => relay::purge(globals, filename, sub_dir).await,
         CtlCommand::Rebalance { operation } => placement::rebalance(globals, &operation).await,
         CtlCommand::TransferLeader { name } => member::transfer_leader::run(globals, name).await,
         CtlCommand::Migrate(args) => migrate::run(globals, args).await,

@@ -11,6 +11,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
         "Manage sources and tasks",
         &["operate-source", "check-task", "start-task", "pause-task", "resume-task", "stop-task", "config"],
     ),
+    ("Manage relay logs", &["start-relay", "stop-relay", "pause-relay", "resume-relay", "purge-relay"]),
     ("Resolve errors", &["show-refused-row", "table", "binlog", "binlog-schema", "shard-ddl-lock"]),
     (
         "Manage the cluster",

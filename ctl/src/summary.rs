@@ -45,7 +45,7 @@ pub(crate) fn of(response: &QueryStatusListResponse) -> Option<Summary> {
             subtasks.sort_by_key(|(source, _)| *source);
             TaskSummary {
                 task_name: task.to_owned(),
-                task_status: task_status(task, &subtasks),
+                task_status: with_relay(task_status(task, &subtasks), response, &subtasks),
                 sources: subtasks.iter().map(|(source, _)| (*source).to_owned()).collect(),
             }
         })
@@ -59,6 +59,16 @@ pub(crate) fn render(summary: &Summary) -> anyhow::Result<String> {
     let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
     summary.serialize(&mut serde_json::Serializer::with_formatter(&mut out, formatter))?;
     Ok(String::from_utf8(out)?)
+}
+
+/// A failing relay log does not stop a task, but it needs attention.
+fn with_relay(status: String, response: &QueryStatusListResponse, subtasks: &[(&str, &SubTaskStatus)]) -> String {
+    let sources = response.sources.iter().filter_map(|it| it.source_status.as_ref());
+    let mut failing = sources.filter(|it| it.relay_status.iter().flat_map(|it| &it.result).any(|it| !it.errors.is_empty()));
+    match failing.find(|it| status == "Running" && subtasks.iter().any(|(source, _)| *source == it.source)) {
+        Some(it) => format!("Error - Relay status is Error. Please run `query-status -s {}` to get more details.", shell_word(&it.source)),
+        None => status,
+    }
 }
 
 fn task_status(task: &str, subtasks: &[(&str, &SubTaskStatus)]) -> String {

@@ -196,6 +196,8 @@ errors! {
         "Please set `source-id` in the source file.";
     40006 DmWorker Medium SourceId { #[source] source: dm_model::name::NameError } "the source's `source-id` is not valid",
         "Please use at most 32 bytes for `source-id`.";
+    61226 Config Medium RelayDir { reason: String } "`relay-dir` is invalid: {reason}",
+        "Set `relay-dir` in the source file to a folder or to `s3://bucket/prefix`.";
     40007 DmWorker Medium RelayBinlogName { text: String } "`relay-binlog-name` `{text}` is not a binlog file name",
         "Please write it as `mysql-bin.000001`.";
     40069 DmWorker High WorkerAddr { key: &'static str, text: String } "`{key}` `{text}` is not host:port",

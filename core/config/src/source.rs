@@ -2,8 +2,7 @@
 //!
 //! Owns its keys, defaults and checks. Whether the server answers is not decided here.
 //!
-//! The format is that of the original DM ("DM" below). Its relay log keys are parsed so that existing files work, but
-//! this program has no relay log.
+//! The format is that of the original DM ("DM" below).
 
 pub mod raw;
 
@@ -11,7 +10,7 @@ use dm_model::{BinlogPosition, Flavor, GtidSet, SourceId};
 use dm_rules::{CaseSensitivity, event_filter};
 use serde::{Deserialize, Serialize};
 
-use crate::{Error, SecretKey, Warning, db, db::DbConfig, duration::GoDuration, yaml};
+use crate::{Error, SecretKey, Warning, db, db::DbConfig, duration::GoDuration, storage::Address, yaml};
 
 /// A checked source.yaml. The password in `from` is as the user gave it, plain or encrypted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +24,7 @@ pub struct SourceConfig {
     pub enable_relay: bool,
     pub relay_binlog_name: String,
     pub relay_binlog_gtid: String,
+    /// May contain credentials.
     pub relay_dir: String,
     pub from: db::raw::Db,
     pub purge: Purge,
@@ -97,8 +97,25 @@ impl SourceConfig {
         };
         source.from.resolve("from", Self::DEFAULT_PORT, None, None)?;
         check_relay_start(&source)?;
+        source.relay_address()?;
         event_filter::EventFilter::compile(&source.filters, CaseSensitivity::of_flag(source.case_sensitive))?;
         Ok((source, warnings))
+    }
+
+    /// Whether a source file has `enable-relay: true`. Unlike [`parse`](Self::parse), it compiles no filters.
+    pub fn enables_relay(text: &str) -> bool {
+        text.contains("enable-relay") && yaml::parse(text).is_ok_and(|raw: raw::Source| raw.enable_relay == Some(true))
+    }
+
+    /// The parsed `relay-dir`.
+    ///
+    /// # Errors
+    /// It is neither a folder nor a valid `s3://` URL.
+    pub fn relay_address(&self) -> Result<Address, Error> {
+        Address::parse(&self.relay_dir).map_err(|error| match error {
+            Error::LoadDir { reason } => Error::RelayDir { reason },
+            other => other,
+        })
     }
 
     /// The connection to the source, with the password decrypted.
@@ -164,7 +181,6 @@ fn deprecated(raw: &raw::Source) -> Vec<Warning> {
         ("charset", raw.charset.is_some()),
         ("auto-fix-gtid", raw.auto_fix_gtid.is_some()),
         ("tracer", raw.tracer.is_some()),
-        ("relay-dir", raw.relay_dir.as_deref().is_some_and(|dir| dir != "relay-dir")),
         ("from.max-allowed-packet", raw.from.as_ref().is_some_and(|from| from.max_allowed_packet.is_some())),
     ];
     let deprecated =
@@ -174,7 +190,6 @@ fn deprecated(raw: &raw::Source) -> Vec<Warning> {
 
 /// Keys that DM knows and that do nothing here.
 fn no_effect(raw: &raw::Source) -> Vec<Warning> {
-    let is_set = |text: &Option<String>| text.as_deref().is_some_and(|text| !text.is_empty());
     let session = || raw.from.iter().filter_map(|from| from.session.as_ref()).flat_map(|session| session.keys());
     let sets = |variable: &str| session().any(|name| name.eq_ignore_ascii_case(variable));
     let checks_at = raw.checker.as_ref().is_some_and(|checker| checker.check_interval.is_some());
@@ -184,14 +199,6 @@ fn no_effect(raw: &raw::Source) -> Vec<Warning> {
             raw.enable == Some(false),
             "dmctl starts tasks on the source all the same; only `/api/v1` refuses to",
         ),
-        (
-            "enable-relay: true",
-            raw.enable_relay == Some(true),
-            "there is no relay log, so the source must keep its binlogs until they are replicated",
-        ),
-        ("purge", raw.purge.is_some(), "there is no relay log that could be purged"),
-        ("relay-binlog-name", is_set(&raw.relay_binlog_name), "there is no relay log"),
-        ("relay-binlog-gtid", is_set(&raw.relay_binlog_gtid), "there is no relay log"),
         ("from.session.time_zone", sets("time_zone"), "the source is read in UTC"),
         ("from.session.sql_mode", sets("sql_mode"), "the source is read with an empty `sql_mode`"),
         ("checker.check-interval", checks_at, "a worker knows at once when a task has paused"),

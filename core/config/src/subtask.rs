@@ -50,7 +50,7 @@ pub struct SubtaskConfig {
     /// 0: to be chosen at random.
     pub server_id: u32,
     pub enable_gtid: bool,
-    pub relay_dir: String,
+    pub enable_relay: bool,
     pub meta: Option<Meta>,
     pub block_allow_list: block_allow::Rule,
     pub routes: Vec<route::Rule>,
@@ -105,7 +105,7 @@ impl SubtaskConfig {
             flavor: source.flavor,
             server_id: source.server_id,
             enable_gtid: source.enable_gtid,
-            relay_dir: source.relay_dir.clone(),
+            enable_relay: source.enable_relay,
             meta: instance.meta.clone().filter(|_| task.mode == TaskMode::Incremental),
             block_allow_list: instance.block_allow_list.clone(),
             routes: instance.routes.clone(),

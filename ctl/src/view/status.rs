@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dm_proto::pb::{
-    IndexBuild, LoadStatus, ProcessResult, QueryStatusListResponse, SourceStatus, Stage, SubTaskStatus, SyncStatus,
+    IndexBuild, LoadStatus, ProcessResult, QueryStatusListResponse, RelayStatus, SourceStatus, Stage, SubTaskStatus, SyncStatus,
     sub_task_status::Status,
 };
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
@@ -26,6 +26,10 @@ pub(crate) fn render(response: &QueryStatusListResponse) -> String {
         let source = one.source_status.clone().unwrap_or_default();
         errors.extend(errors_of(&source.source, source.result.as_ref()));
         notes.extend((!one.msg.is_empty()).then(|| format!("{}: {}", source.source, one.msg)));
+        if let Some(relay) = &source.relay_status {
+            errors.extend(errors_of(&format!("relay log of {}", source.source), relay.result.as_ref()));
+            notes.push(format!("{}: {}", source.source, relay_note(relay)));
+        }
         for subtask in &one.sub_task_status {
             let name = format!("{} on {}", subtask.name, source.source);
             rows.push(row(&source, subtask));
@@ -82,6 +86,19 @@ fn index_build(build: &IndexBuild) -> String {
     parts.extend((build.percent >= 0).then(|| format!("{} % done", build.percent)));
     parts.extend(build.blockers.iter().map(|blocker| format!("may be blocked by {blocker}")));
     parts.join(", ")
+}
+
+fn relay_note(relay: &RelayStatus) -> String {
+    let state = match relay.stage() {
+        Stage::Paused => notable("paused"),
+        _ if relay.relay_catch_up_master => good("current"),
+        _ => notable("catching up"),
+    };
+    let range = match relay.oldest_binlog.as_str() {
+        "" => String::new(),
+        oldest => format!(", from {oldest} to {}", relay.relay_binlog),
+    };
+    format!("the relay log is {state}{range}; {} in {}", bytes(relay.size_bytes), relay.storage)
 }
 
 fn errors_of(whose: &str, result: Option<&ProcessResult>) -> Vec<String> {

@@ -17,8 +17,6 @@ pub enum Error {
     TemplateUnknown { name: String },
     #[error("cannot start task {task}: source {source_id} is not enabled")]
     SourceDisabled { task: String, source_id: String },
-    #[error("this version has no relay log")]
-    NoRelay,
     #[error("the task has settings that a task object cannot express, and would lose them: {settings}")]
     OmittedSettings { settings: String },
     #[error(
@@ -53,9 +51,6 @@ impl Coded for Error {
             Self::TemplateExists { .. } => of(20050, Class::Config, "Replace it with PUT, or import with `overwrite`."),
             Self::TemplateUnknown { .. } => of(20051, Class::Config, "`GET /api/v1/tasks/templates` lists them."),
             Self::SourceDisabled { .. } => of(38058, Class::DmMaster, "Call `POST /api/v1/sources/NAME/enable`."),
-            Self::NoRelay => {
-                api(61000, "Leave the relay log off, and keep the source's binlogs until they are replicated.")
-            }
             Self::OmittedSettings { .. } => {
                 api(61001, "Use the task file with `dmctl start-task` or `dmctl config task update`.")
             }

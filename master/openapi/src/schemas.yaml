@@ -48,20 +48,20 @@ Source:
     task_name_list: {$ref: NameList}
     status_list: {type: array, items: {$ref: SourceStatus}}
 Purge:
-  description: Stored, but without effect, because there is no relay log.
+  description: When unneeded relay log files are deleted. The units are seconds, hours and GiB.
   type: object
   properties:
     interval: {type: integer, format: int64, nullable: true, default: 3600}
     expires: {type: integer, format: int64, nullable: true, default: 0}
     remain_space: {type: integer, format: int64, nullable: true, default: 15}
 RelayConfig:
-  description: There is no relay log, so switching it on fails with error 61000.
+  description: The relay keys of a source file. An update keeps those that it omits.
   type: object
   properties:
     enable_relay: {type: boolean}
     relay_binlog_name: {type: string, nullable: true}
     relay_binlog_gtid: {type: string, nullable: true}
-    relay_dir: {type: string, nullable: true, default: ./relay_log}
+    relay_dir: {type: string, nullable: true}
 SourceStatus:
   type: object
   required: [source_name, worker_name]
@@ -69,6 +69,17 @@ SourceStatus:
     source_name: {type: string}
     worker_name: {type: string, description: Empty if the source is not bound to a worker.}
     error_msg: {type: string}
+    relay_status: {$ref: RelayStatus}
+RelayStatus:
+  type: object
+  required: [master_binlog, master_binlog_gtid, relay_dir, relay_binlog_gtid, relay_catch_up_master, stage]
+  properties:
+    master_binlog: {type: string}
+    master_binlog_gtid: {type: string}
+    relay_dir: {type: string, description: The subdirectory that is being written.}
+    relay_binlog_gtid: {type: string}
+    relay_catch_up_master: {type: boolean}
+    stage: {type: string}
 CreateSourceRequest:
   type: object
   required: [source]

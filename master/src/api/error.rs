@@ -27,6 +27,11 @@ pub(crate) enum ApiError {
     MemberStarting { kind: &'static str, name: String },
     #[error("cannot ask {kind} {name} at {addr}: {reason}")]
     MemberUnreachable { kind: &'static str, name: String, addr: String, reason: String },
+    #[error("source {source_id} has no relay log; `start-relay -s {source_id}` enables it")]
+    RelayDisabled { source_id: SourceId },
+    /// The worker's own text, with its code.
+    #[error("{text}")]
+    RelayFailed { text: String },
     #[error("source '{source_id}' has no error")]
     NoErrorToHandle { source_id: SourceId },
     #[error("only support to handle ddl error currently, see query-status for the error")]
@@ -56,6 +61,8 @@ impl ApiError {
             | Self::ConfigNotFound { .. } => ErrorKind::NotFound,
             Self::SourceNotInTask => ErrorKind::InvalidArgument,
             Self::NoErrorToHandle { .. }
+            | Self::RelayDisabled { .. }
+            | Self::RelayFailed { .. }
             | Self::NotDdlError
             | Self::PrecheckFailed { .. }
             | Self::PlanNotConfirmed { .. } => ErrorKind::Conflict,

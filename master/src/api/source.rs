@@ -2,6 +2,7 @@
 //! leader checks its YAML file against the server and stores it in the replicated state; the scheduler then *places*
 //! (binds) the source on a worker. "DM" below is the original DM.
 
+pub(crate) mod relay;
 mod source_change;
 
 use std::{sync::Arc, time::Duration};

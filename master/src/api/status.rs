@@ -44,8 +44,10 @@ pub(crate) fn query(
         .iter()
         .map(|source| {
             let mut shown = of_source(state, source, task.as_ref(), &latest);
-            if let Some(status) = &mut shown.source_status {
-                status.result = source_result(view, source);
+            if let Some(status) = &mut shown.source_status
+                && let Some(report) = view.leading().and_then(|leading| leading.statuses.of_source(state, source))
+            {
+                (status.result, status.relay_status) = (report.result, report.relay);
             }
             for status in &mut shown.sub_task_status {
                 if let (Some(Body::Sync(sync)), Ok(task)) = (&mut status.status, TaskName::parse(status.name.as_str()))
@@ -85,12 +87,6 @@ fn complete(sync: &mut pb::SyncStatus, state: &State, id: &SubtaskId, locks: &mu
             sync.conflict_msg.clone_from(&lock.reason);
         }
     }
-}
-
-/// What the worker reports about the source as a whole.
-fn source_result(view: &StateView, source: &SourceId) -> Option<pb::ProcessResult> {
-    let placement = view.state().source(source)?.placement.as_ref()?;
-    Some(view.leading()?.statuses.source_error(placement.session, source)?.into_message())
 }
 
 /// The sources to show: the named ones, or those of the task, or all.

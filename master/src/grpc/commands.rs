@@ -76,6 +76,9 @@ commands! {
     TransferLeader Admin    write transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse    = leader::transfer;
     DrainWorker    Operator write drain_worker(DrainWorkerRequest) -> DrainWorkerResponse             = placement::drain;
     TransferSource Operator write transfer_source(TransferSourceRequest) -> TransferSourceResponse    = placement::transfer;
+    OperateRelay   Admin    write operate_relay(OperateRelayRequest) -> OperateRelayResponse          = source::relay::switch;
+    OperateWorkerRelayTask Operator write operate_worker_relay_task(OperateWorkerRelayRequest) -> OperateWorkerRelayResponse = source::relay::operate;
+    PurgeWorkerRelay Operator write purge_worker_relay(PurgeWorkerRelayRequest) -> PurgeWorkerRelayResponse = source::relay::purge;
     Rebalance      Operator write rebalance(RebalanceRequest) -> RebalanceResponse                    = placement::rebalance;
     ShowDDLLocks   Viewer   read  show_ddl_locks(ShowDdlLocksRequest) -> ShowDdlLocksResponse         = locks::show;
     UnlockDDLLock  Operator write unlock_ddl_lock(UnlockDdlLockRequest) -> UnlockDdlLockResponse      = unlock::unlock;

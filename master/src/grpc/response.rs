@@ -112,6 +112,8 @@ plain_responses! {
 plain_responses! {
     |done: PerSource| Self { result: true, msg: done.note, sources: source_responses(done.sources) };
     HandleErrorRequest => HandleErrorResponse,
+    OperateRelayRequest => OperateRelayResponse,
+    PurgeWorkerRelayRequest => PurgeWorkerRelayResponse,
     OperateSchemaRequest => OperateSchemaResponse,
     OperateTableRequest => OperateTableResponse,
     StartValidationRequest => StartValidationResponse,
@@ -152,24 +154,34 @@ plain_responses! {
     ValidationReportRequest => ValidationReportResponse,
 }
 
-impl DmRequest for pb::OperateTaskRequest {
-    type Response = pb::OperateTaskResponse;
+/// For responses that repeat the request's operation.
+macro_rules! operation_responses {
+    ($($request:ident => $response:ident,)*) => {$(
+        impl DmRequest for pb::$request {
+            type Response = pb::$response;
 
-    fn blank_response(&self, _master: &MasterName) -> Self::Response {
-        pb::OperateTaskResponse { op: self.op().into(), ..Default::default() }
-    }
+            fn blank_response(&self, _master: &MasterName) -> Self::Response {
+                pb::$response { op: self.op().into(), ..Default::default() }
+            }
+        }
+
+        impl DmResponse for pb::$response {
+            type Output = PerSource;
+
+            fn success(self, done: PerSource) -> Self {
+                Self { result: true, msg: done.note, sources: source_responses(done.sources), ..self }
+            }
+
+            fn failure(self, error: ApiError) -> Self {
+                Self { msg: text(&error), ..self }
+            }
+        }
+    )*};
 }
 
-impl DmResponse for pb::OperateTaskResponse {
-    type Output = PerSource;
-
-    fn success(self, done: PerSource) -> Self {
-        Self { result: true, msg: done.note, sources: source_responses(done.sources), ..self }
-    }
-
-    fn failure(self, error: ApiError) -> Self {
-        Self { msg: text(&error), ..self }
-    }
+operation_responses! {
+    OperateTaskRequest => OperateTaskResponse,
+    OperateWorkerRelayRequest => OperateWorkerRelayResponse,
 }
 
 impl DmRequest for pb::StartTaskRequest {

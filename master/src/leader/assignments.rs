@@ -7,12 +7,13 @@
 
 use std::collections::BTreeSet;
 
+use dm_config::SourceConfig;
 use dm_model::{SessionId, SourceId, SubtaskId, TaskName};
 use dm_proto::{pb, session as wire};
 use dm_state::{
     State,
     record::{
-        DesiredStage, Operator, OperatorAction, OperatorAt, OperatorId, ReportedProgress, Subtask, TableAction,
+        DesiredStage, Operator, OperatorAction, OperatorAt, OperatorId, ReportedProgress, Source, Subtask, TableAction,
         TableCommand,
     },
 };
@@ -24,7 +25,9 @@ use crate::leader_state::statuses::Statuses;
 pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
     let (mut subtasks, mut ending) = (Vec::new(), Vec::new());
     let mut peers = BTreeSet::new();
+    let (mut relays, mut relay_texts) = (Vec::new(), Vec::new());
     for assignment in state.assignment_for(session) {
+        relays.extend(relay(state, &assignment.source, &mut relay_texts));
         for (epoch, subtask) in &assignment.owned {
             if assignment.draining || subtask.finished || subtask.desired_stage == DesiredStage::Stopped {
                 ending.push(wire::Ending {
@@ -56,7 +59,28 @@ pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
         }
     }
     let peer_source_yamls = peers.iter().filter_map(|id| Some(state.source(id)?.config.as_str().to_owned())).collect();
-    wire::Assignments { revision: state.applied().0, subtasks, ending, texts: Vec::new(), peer_source_yamls }
+    wire::Assignments { revision: state.applied().0, subtasks, ending, texts: Vec::new(), peer_source_yamls, relays, relay_texts }
+}
+
+/// `None` without `enable-relay`. Adds each task file to `texts` once, because a sharded task has many sources.
+fn relay(state: &State, source: &Source, texts: &mut Vec<String>) -> Option<wire::RelayAssignment> {
+    if !SourceConfig::enables_relay(source.config.as_str()) {
+        return None;
+    }
+    let consumer = |subtask: &Subtask| {
+        let idx = texts.iter().position(|text| text == subtask.config.as_str()).unwrap_or_else(|| {
+            texts.push(subtask.config.as_str().to_owned());
+            texts.len() - 1
+        });
+        let has_start_time = !start_time(subtask).is_empty();
+        wire::RelayConsumer { task: subtask.id.task.to_string(), task_text: idx as u32, has_start_time }
+    };
+    Some(wire::RelayAssignment {
+        source_yaml: source.config.as_str().to_owned(),
+        paused: source.is_relay_paused,
+        revision: source.config_revision.0,
+        consumers: state.subtasks_of_source(&source.id).filter(|subtask| !subtask.finished).map(consumer).collect(),
+    })
 }
 
 /// Adds the last reported lag of each subtask. Only this leader's memory has it.

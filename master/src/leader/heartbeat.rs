@@ -17,7 +17,7 @@ use crate::leader_state::report::{Heartbeat, ObservedSubtask};
 
 pub fn read(message: wire::Heartbeat) -> Heartbeat {
     let of_source =
-        |report: wire::SourceReport| Some((SourceId::parse(report.source).ok()?, PassedOn::new(report.result?)));
+        |report: wire::SourceReport| Some((SourceId::parse(report.source.as_str()).ok()?, PassedOn::new(report)));
     Heartbeat {
         revision: message.revision,
         leaving: message.leaving,
@@ -49,7 +49,8 @@ fn subtask(message: wire::SubtaskReport) -> Option<ObservedSubtask> {
     })
 }
 
-fn errors(result: &pb::ProcessResult) -> Vec<String> {
+/// Each error in DM's text format.
+pub(crate) fn errors(result: &pb::ProcessResult) -> Vec<String> {
     let text = |error: &pb::ProcessError| {
         format!(
             "[code={}:class={}:scope={}:level={}], Message: {}, RawCause: {}, Workaround: {}",

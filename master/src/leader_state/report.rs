@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use dm_insight::timeline::ReplicatedDdl;
 use dm_model::{BinlogPosition, Epoch, Revision, SourceId, Stage, SubtaskId, UnitKind};
-use dm_proto::{PassedOn, pb};
+use dm_proto::{PassedOn, pb, session::SourceReport};
 use dm_state::record::{Chunks, OperatorId, WatermarkRecord};
 
 /// One heartbeat.
@@ -20,8 +20,8 @@ pub struct Heartbeat {
     /// The worker is about to end and begins nothing any more.
     pub leaving: bool,
     pub subtasks: Vec<ObservedSubtask>,
-    /// Errors of sources as a whole, for `query-status`.
-    pub sources: BTreeMap<SourceId, PassedOn<pb::ProcessResult>>,
+    /// The errors and relay logs of sources, for `query-status`.
+    pub sources: BTreeMap<SourceId, PassedOn<SourceReport>>,
 }
 
 /// One subtask, as the worker that runs it sees it.

@@ -6,7 +6,7 @@ use std::{
 };
 
 use dm_model::{SessionId, SourceId, SubtaskId};
-use dm_proto::{PassedOn, pb};
+use dm_proto::{PassedOn, session::SourceReport};
 use dm_state::State;
 use tokio::{sync::watch, time::Instant};
 
@@ -21,8 +21,8 @@ pub struct Statuses {
 #[derive(Debug, Default)]
 struct Inner {
     reports: BTreeMap<SubtaskId, Reported>,
-    /// Errors of sources as a whole, by the session that reported them.
-    sources: BTreeMap<SessionId, BTreeMap<SourceId, PassedOn<pb::ProcessResult>>>,
+    /// Reports on sources as a whole, by the session that reported them.
+    sources: BTreeMap<SessionId, BTreeMap<SourceId, PassedOn<SourceReport>>>,
 }
 
 #[derive(Debug, Clone)]
@@ -77,9 +77,10 @@ impl Statuses {
         self.lock().reports.get(id).cloned()
     }
 
-    /// What is wrong with the source as a whole, if its worker said so.
-    pub fn source_error(&self, session: SessionId, source: &SourceId) -> Option<PassedOn<pb::ProcessResult>> {
-        self.lock().sources.get(&session)?.get(source).cloned()
+    /// What the source's worker reports about the source as a whole.
+    pub fn of_source(&self, state: &State, source: &SourceId) -> Option<SourceReport> {
+        let session = state.source(source)?.placement.as_ref()?.session;
+        Some(self.lock().sources.get(&session)?.get(source)?.clone().into_message())
     }
 
     /// Changes with every heartbeat.

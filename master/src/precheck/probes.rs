@@ -180,7 +180,7 @@ async fn meta(subtask: &SubtaskConfig, source: &GatheredSource) -> Findings {
         Ok(set) if subtask.enable_gtid && !set.is_empty() => {
             let (executed, purged) =
                 (schema::gtid_executed(&mut conn, flavor).await?, schema::gtid_purged(&mut conn, flavor).await?);
-            match (schema::has_executed(&mut conn, &set).await?, set.contains_set(&purged)) {
+            match (schema::has_executed(&mut conn, &set).await?, subtask.enable_relay || set.contains_set(&purged)) {
                 (false, _) => {
                     Some(format!("`binlog-gtid` has transactions that the source lacks: {}", set.minus(&executed)))
                 }

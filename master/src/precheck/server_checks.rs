@@ -104,7 +104,8 @@ pub fn of_source(
             ),
         );
     }
-    if let Some(meta) = &subtask.meta {
+    // Only the worker knows which files the relay log has.
+    if let Some(meta) = subtask.meta.as_ref().filter(|_| !subtask.enable_relay) {
         add(
             "meta_position",
             check(

@@ -28,7 +28,7 @@ pub use crate::apply::{
     progress::{ProgressReport, ReportProgress},
     session::{CloseSession, ExpireSessions, OpenSession, RegisterWorker, RetireWorker},
     shard::{ReportShards, Sharding, UnlockShards},
-    source::{DeleteSource, Expect, PutSource},
+    source::{DeleteSource, Expect, PutSource, SetRelay},
     table::PutTableCommands,
     task::{
         ClearStartTime, CreateTask, DeleteSubtasks, NewSubtask, ReplaceSubtasks, SetDesiredStage, ThrottleTask,
@@ -138,6 +138,7 @@ commands! {
     // sources
     PutSource            1  Refuse
     DeleteSource         1  Accept
+    SetRelay             4  Accept
     // tasks
     CreateTask           1  Refuse
     UpdateTask           1  Refuse

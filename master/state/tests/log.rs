@@ -72,6 +72,12 @@ fn command(kind: u8, a: usize, b: usize, c: usize, state: &State) -> Command {
             Command::BumpIncarnation(BumpIncarnation { tasks })
         }
         3 => Command::Bootstrap(Bootstrap { cluster_id: ClusterId(b.to_string()), founders: vec![] }),
+        5 if b == 0 => Command::SetRelay(SetRelay {
+            source: source(a),
+            config: ConfigText::default(),
+            changed_at: state.source(&source(a)).map_or(Revision(0), |it| it.config_revision),
+            is_paused: c == 0,
+        }),
         4 | 5 => Command::RegisterWorker(RegisterWorker { name: worker(a), addr: (c / 3).to_string() }),
         6 if b == 0 => Command::SetDrained(SetDrained { worker: worker(a), drained: c == 0 }),
         6 if b == 1 => Command::SetRebalancing(SetRebalancing { enabled: c == 0 }),

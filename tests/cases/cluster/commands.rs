@@ -116,11 +116,8 @@ async fn watch_repeats_until_nobody_reads(master: &str) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn unbuilt_commands_say_so() -> Result<()> {
     let bench = &start().await?;
-    for words in [&["start-relay", "-s", "a", "w"][..], &["purge-relay", "-s", "a", "-f", "mysql-bin.000002"]] {
-        let out = bench.dmctl().run(words).await?;
-        ensure!(out.code == Some(1), "dmctl {words:?}: {out:?}");
-        ensure!(out.stderr.contains("not implemented yet"), "dmctl {words:?}: {out:?}");
-    }
+    let out = bench.dmctl().run(&["decrypt", "a"]).await?;
+    ensure!(out.code == Some(1) && out.stderr.contains("not implemented yet"), "{out:?}");
     Ok(())
 }
 

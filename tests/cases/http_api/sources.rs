@@ -25,9 +25,12 @@ async fn a_source_gets_dms_defaults_and_keeps_its_masked_password() -> Result<()
     assert_eq!(api.get("sources/s1/status").await?["data"], json!([{"source_name": "s1", "worker_name": "worker1"}]));
     assert_eq!(api.get("cluster/workers").await?["data"][0]["bound_source_name"], "s1");
 
-    for verb in ["enable", "disable", "purge"] {
-        api.fails(61000, &format!("POST sources/s1/relay/{verb}"), &json!({"relay_binlog_name": "b.1"})).await?;
-    }
+    api.fails(61226, "POST sources/s1/relay/enable", &json!({"relay_dir": "ftp://host"})).await?;
+    api.expect(200, "POST sources/s1/relay/enable", &json!({})).await?;
+    assert_eq!(api.get("sources?enable_relay=True").await?["total"], 1);
+    assert_eq!(api.get("sources/s1/status").await?["data"][0]["relay_status"]["stage"], "Running");
+    api.fails(61224, "POST sources/s1/relay/purge", &json!({"relay_binlog_name": "b.1"})).await?;
+    api.expect(200, "POST sources/s1/relay/disable", &json!({})).await?;
     assert_eq!(api.get("sources?enable_relay=True").await?["total"], 0);
     api.expect(204, "DELETE sources/s1", NO_BODY).await.map(drop)
 }

@@ -85,10 +85,12 @@ pub const LAWS: &[Law] = &[
         ],
     ),
     law("dm-throttle", Io, &["dm-model", "dm-config", "dm-insight", "dm-mysql"]),
+    law("dm-relay", Io, &["dm-model", "dm-config", "dm-mysql", "dm-storage", "dm-binlog"]),
     law(
         "dm-validator",
         Io,
         &[
+            "dm-relay",
             "dm-throttle",
             "dm-snapshot",
             "dm-model",
@@ -151,6 +153,7 @@ pub const LAWS: &[Law] = &[
             "dm-row",
             "dm-snapshot",
             "dm-schema",
+            "dm-relay",
             "dm-replication",
             "dm-validation",
             "dm-throttle",

@@ -84,6 +84,19 @@ impl Decoder {
         self.body(header, covered)
     }
 
+    /// A cheaper [`decode`](Self::decode) for events that are only copied. `header` is that of `raw`.
+    ///
+    /// # Errors
+    /// The size or the checksum is wrong.
+    pub fn verify(&mut self, header: &Header, raw: &[u8]) -> Result<(), Error> {
+        if header.event_type == EventType::FORMAT_DESCRIPTION || header.event_size as usize != raw.len() {
+            self.decode(raw)?;
+        } else if self.checksum() == Some(ChecksumAlgorithm::Crc32) {
+            frame::verify(header, raw)?;
+        }
+        Ok(())
+    }
+
     /// Adds an event of the stream to others, as it would stand inside a transaction payload: without its checksum.
     pub fn push_inner(&self, raw: &[u8], events: &mut Vec<u8>) -> Result<(), Error> {
         let mut header = Header::read(raw)?;

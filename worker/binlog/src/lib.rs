@@ -7,6 +7,7 @@
 //! [`Decoder::decode`] returns an [`Event`]. A table map is given to [`Tables::learn`], which compiles a
 //! [`rows::DecodePlan`]. With this plan, a rows event is read. A transaction payload contains further events.
 
+pub mod boundary;
 mod context;
 mod cursor;
 mod decimal;

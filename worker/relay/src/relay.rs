@@ -119,8 +119,10 @@ impl Relay {
     pub async fn open_after(&self, current: &str, gtids: &GtidSet) -> Result<Option<Reader>, Error> {
         let Some(loaded) = self.loaded().await? else { return Ok(None) };
         let subdirs = self.shared.state.borrow().catalog.split_at_failover(current).1.to_vec();
+        let mut is_growing = self.shared.state.borrow().is_writing();
         for subdir in subdirs.iter().rev() {
-            if subdir.reaches(gtids)
+            if (std::mem::take(&mut is_growing) || subdir.has_more_than(gtids))
+                && subdir.reaches(gtids)
                 && let Some(reader) = self.open_in(&loaded, subdir, gtids, None).await?
             {
                 return Ok(Some(reader));
@@ -137,7 +139,7 @@ impl Relay {
     pub async fn open_former(&self, current: &str, gtids: &GtidSet) -> Result<Option<Reader>, Error> {
         let Some(loaded) = self.loaded().await? else { return Ok(None) };
         let mut subdirs = self.shared.state.borrow().catalog.split_at_failover(current).0.to_vec();
-        subdirs.retain(|it| it.reaches(gtids) && it.end.gtid.as_ref() != Some(gtids));
+        subdirs.retain(|it| it.reaches(gtids) && it.has_more_than(gtids));
         for subdir in &subdirs {
             let survivors = Upstream::inspect(&loaded.0.db).await?.executed;
             if let Some(mut reader) = self.open_in(&loaded, subdir, gtids, Some(survivors)).await?

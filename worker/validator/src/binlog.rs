@@ -4,33 +4,23 @@
 //! The validator compares source rows with target rows. It reads the binlog, independently of replication, to learn
 //! which rows to compare again, and whether a concurrent change explains a mismatch.
 
+mod connection;
 mod ddl;
 mod text;
 
-use std::{
-    hash::{BuildHasher, RandomState},
-    sync::Arc,
-    time::Duration,
-};
+use std::sync::Arc;
 
 use dm_binlog::{Body, Decoder, Event, Header, MappedTable, RowsKind, Tables, Value, payload::InnerEvents};
-use dm_config::SubtaskConfig;
 use dm_ddl::{ParseContext, table::Table};
-use dm_model::{BinlogPosition, Flavor, TableName};
-use dm_mysql::{
-    Connector, Purpose, ServerFacts,
-    replica::{DumpStart, Events},
-};
+use dm_model::{BinlogPosition, TableName};
+use dm_mysql::ServerFacts;
 
 pub(crate) use self::{ddl::Ddl, text::ImageReader};
-use crate::error::{Error, Result};
-
-/// The source also notices a closed stream only when it sends a heartbeat.
-const HEARTBEAT: Duration = Duration::from_secs(1);
-const SILENCE_LIMIT: Duration = Duration::from_secs(30);
+use self::connection::Connection;
+use crate::{error::Result, subtask::Subtask};
 
 pub(crate) struct Binlog {
-    events: Events,
+    events: Connection,
     decoder: Decoder,
     tables: Tables,
     syntax: ParseContext,
@@ -60,25 +50,9 @@ pub(crate) type Images<'a> = [Option<&'a [Value<'a>]>; 2];
 
 impl Binlog {
     /// `from` is a position on the server that `facts` describes.
-    pub(crate) async fn open(config: &SubtaskConfig, facts: &ServerFacts, from: BinlogPosition) -> Result<Self> {
-        let failed = |source| Error::of_server("source", dm_mysql::Error::Query { doing: "open the binlog", source });
-        let connector = Connector::new(&config.from, Purpose::Replication);
-        let mut replica =
-            Box::pin(connector.replica(SILENCE_LIMIT)).await.map_err(|error| Error::of_server("source", error))?;
-        if replica.ask("SELECT @@server_id").await.map_err(failed)? != Some(facts.server_id.to_string()) {
-            return Err(Error::Failover);
-        }
-        let heartbeat =
-            format!("SET @master_heartbeat_period = {0}, @source_heartbeat_period = {0}", HEARTBEAT.as_nanos());
-        replica.execute(&heartbeat).await.map_err(failed)?;
-        if facts.flavor == Flavor::MariaDb {
-            replica.prepare_mariadb(None).await.map_err(failed)?;
-        }
-        // A source closes the older of two streams with the same ID. This range is above the IDs of replication.
-        let server_id = u32::MAX - (RandomState::new().hash_one(0) % (1 << 25)) as u32;
-        let start = DumpStart::Position { file: from.file.clone(), offset: from.offset };
+    pub(crate) async fn open(subtask: &Subtask, source_idx: usize, facts: &ServerFacts, from: BinlogPosition) -> Result<Self> {
         Ok(Self {
-            events: replica.dump(server_id, &start).await.map_err(failed)?,
+            events: Box::pin(Connection::open(subtask, source_idx, facts, &from)).await?,
             decoder: Decoder::new(facts.flavor),
             tables: Tables::new(),
             syntax: ParseContext {
@@ -109,7 +83,7 @@ impl Binlog {
                 return Ok(None);
             } else {
                 self.payload = None;
-                (self.receive().await?, None)
+                (self.events.receive().await?, None)
             };
             if let Some(item) = self.handle(raw, payload)? {
                 return Ok(Some(item));
@@ -135,14 +109,6 @@ impl Binlog {
             ])?;
         }
         Some(())
-    }
-
-    async fn receive(&mut self) -> Result<Vec<u8>> {
-        match self.events.next().await.map_err(|source| dm_mysql::Error::Query { doing: "read the binlog", source }) {
-            Ok(Some(raw)) => Ok(raw),
-            Err(refusal) if refusal.number().is_some() => Err(Error::of_server("source", refusal)),
-            Ok(None) | Err(_) => Err(Error::StreamClosed),
-        }
     }
 
     fn decode<'a>(&mut self, raw: &'a [u8], payload: Option<Header>) -> Result<Event<'a>> {

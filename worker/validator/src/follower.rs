@@ -81,7 +81,7 @@ pub(crate) async fn run(job: Job, from: Location) -> Result<()> {
     // An open stream that nobody reads during a backlog would time out.
     lane.await_replication(OWN).await?;
     let facts = lane.servers.sources.get(OWN).await?.facts();
-    let binlog = Binlog::open(&context.subtask.config, facts, from.position.clone()).await?;
+    let binlog = Binlog::open(&context.subtask, OWN, facts, from.position.clone()).await?;
     lane.release();
     let (catalog, tables, skipped, processed) = Default::default();
     let mut follower = Follower { job, binlog, read: Arc::new(from), catalog, tables, skipped, processed };

@@ -19,6 +19,8 @@ pub struct Subtask {
     /// The worker's fencing token. Results are stored only until a validator with a newer one has started.
     pub epoch: Epoch,
     pub replication: Replication,
+    /// Of the subtask's own source.
+    pub relay: dm_relay::Relay,
     /// Limits the rows and bytes that are read from the sources.
     pub limiter: Limiter,
 }

@@ -37,7 +37,7 @@ pub struct Config {
     /// Stops all subtasks after this long without contact to a leader. A bare number means seconds. Default: never.
     #[serde(deserialize_with = "seconds_or_duration")]
     pub self_fence_after: Option<GoDuration>,
-    /// Ignored: there is no relay log.
+    /// The folder for the relay logs of sources whose own `relay-dir` is a relative path. Default: that path.
     pub relay_dir: Option<String>,
     /// Ignored: row values are never logged.
     pub redact_info_log: Option<bool>,
@@ -128,7 +128,6 @@ impl Config {
     /// Keys and flags of the original DM that are given and have no effect here.
     pub fn no_effect(&self) -> Vec<Warning> {
         Warning::no_effects([
-            ("relay-dir", self.relay_dir.is_some(), "there is no relay log"),
             ("redact-info-log = false", self.redact_info_log == Some(false), "values of rows are never logged"),
         ])
     }

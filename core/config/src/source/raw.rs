@@ -16,17 +16,17 @@ pub struct Source {
     pub enable_gtid: Option<bool>,
     /// `mysql` or `mariadb`. Default: detected.
     pub flavor: Option<String>,
-    /// Ignored: there is no relay log.
+    /// Keeps a copy of the source's binlog, which all its tasks read. Default: `false`.
     pub enable_relay: Option<bool>,
-    /// Ignored: there is no relay log.
+    /// The first binlog file of a new relay log, unless a task needs an older one. Default: the current file.
     pub relay_binlog_name: Option<String>,
-    /// Ignored: there is no relay log.
+    /// As `relay-binlog-name`, but the file with the first transaction after this GTID set. Default: none.
     pub relay_binlog_gtid: Option<String>,
-    /// Ignored: there is no relay log.
+    /// An absolute path or `s3://` URL that all workers share, or a relative path that is local to each. Default: `relay-dir`.
     pub relay_dir: Option<String>,
     /// The connection to the source. Required.
     pub from: Option<Db>,
-    /// Ignored: there is no relay log.
+    /// When relay log files that no task needs are deleted.
     pub purge: Option<Purge>,
     /// How subtasks resume after transient errors.
     pub checker: Option<Checker>,
@@ -49,11 +49,11 @@ pub struct Source {
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Purge {
-    /// Ignored: there is no relay log.
+    /// Seconds between two automatic purges; 0 disables them. Default: `3600`.
     pub interval: Option<i64>,
-    /// Ignored: there is no relay log.
+    /// Purges files that were last written this many hours ago; 0 disables it. Default: `0`.
     pub expires: Option<i64>,
-    /// Ignored: there is no relay log.
+    /// Purges all unneeded files when the folder has less than this many GiB free. Default: `15`.
     pub remain_space: Option<i64>,
 }
 

@@ -23,6 +23,10 @@ from:
 # The replica id shown to the upstream; 0: chosen at random.
 # server-id: 0
 
+# Keep a copy of the binlog, so that tasks can wait longer than the source retains it.
+# enable-relay: true
+# relay-dir: "s3://bucket/relay"
+
 # How paused subtasks are resumed.
 checker:
   check-enable: true

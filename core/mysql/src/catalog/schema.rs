@@ -284,14 +284,24 @@ pub async fn gtid_executed(conn: &mut Conn, flavor: Flavor) -> Result<GtidSet> {
 /// Whether the server has executed these transactions. MariaDB's sequence numbers can go back, so the last one of each
 /// server that has written in a domain counts, too.
 pub async fn has_executed(conn: &mut Conn, set: &GtidSet) -> Result<bool> {
-    let GtidSet::MariaDb(wanted) = set else { return Ok(gtid_executed(conn, set.flavor()).await?.contains_set(set)) };
+    Ok(gtid_state(conn, set.flavor()).await?.contains_set(&set.to_position()))
+}
+
+/// The executed GTIDs for membership tests. For MariaDB it has the last transaction of each server ID, and is not a position.
+///
+/// # Errors
+/// The query fails.
+pub async fn gtid_state(conn: &mut Conn, flavor: Flavor) -> Result<GtidSet> {
+    if flavor == Flavor::MySql {
+        return gtid_executed(conn, flavor).await;
+    }
     let state: Option<String> = conn
         .query_first("SELECT CONCAT(@@GLOBAL.gtid_binlog_state, ',', @@GLOBAL.gtid_slave_pos)")
         .await
         .map_err(Error::query("read the executed GTIDs"))?;
-    let state: Vec<mariadb::Set> =
-        state.unwrap_or_default().split(',').filter_map(|last| mariadb::Set::parse(last).ok()).collect();
-    Ok(wanted.iter().all(|gtid| state.iter().any(|last| last.contains(gtid))))
+    let mut set = mariadb::Set::default();
+    state.unwrap_or_default().split(',').filter_map(mariadb::parse_gtid).for_each(|last| set.insert(&last));
+    Ok(GtidSet::MariaDb(set))
 }
 
 /// GTIDs whose binlogs are gone. Empty on MariaDB, which does not report them; its dump request fails instead.

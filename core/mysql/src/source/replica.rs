@@ -11,7 +11,7 @@ use std::time::Duration;
 use dm_model::gtid::mariadb;
 use mysql_async::DriverError;
 use mysql_common::{
-    packets::{ComRegisterSlave, Sid, binlog_request::BinlogRequest},
+    packets::{BinlogDumpFlags, ComBinlogDump, ComRegisterSlave, Sid, binlog_request::BinlogRequest},
     proto::MySerialize,
 };
 
@@ -28,6 +28,8 @@ pub enum DumpStart {
     Gtids(Vec<Sid<'static>>),
     /// At an offset of a file; an empty name leaves it to the session's `@slave_connect_state` (MariaDB).
     Position { file: String, offset: u64 },
+    /// At an offset of a file, including the ANNOTATE_ROWS events that MariaDB otherwise omits.
+    Annotated { file: String, offset: u32 },
 }
 
 /// A connection that may become a stream of events.
@@ -118,17 +120,21 @@ impl Replica {
         // The request has 32 bits for the offset, but a large transaction can make a file longer than that.
         let skip = match begin {
             DumpStart::Position { offset, .. } if *offset > u64::from(u32::MAX) => Some(Skip::to(*offset)),
-            DumpStart::Position { .. } | DumpStart::Gtids(_) => None,
+            DumpStart::Position { .. } | DumpStart::Annotated { .. } | DumpStart::Gtids(_) => None,
         };
-        let request = match begin {
-            DumpStart::Gtids(sids) => BinlogRequest::new(server_id).with_use_gtid(true).with_sids(sids.iter().cloned()),
+        let (request, mut command) = (BinlogRequest::new(server_id), Vec::new());
+        match begin {
+            DumpStart::Gtids(sids) => request.with_use_gtid(true).with_sids(sids.iter().cloned()).as_cmd().serialize(&mut command),
             DumpStart::Position { file, offset } => {
                 let offset = if skip.is_some() { FIRST_OFFSET } else { *offset };
-                BinlogRequest::new(server_id).with_filename(file.as_bytes()).with_pos(offset)
+                request.with_filename(file.as_bytes()).with_pos(offset).as_cmd().serialize(&mut command);
             }
-        };
-        let mut command = Vec::new();
-        request.as_cmd().serialize(&mut command);
+            DumpStart::Annotated { file, offset } => {
+                const SEND_ANNOTATE_ROWS: u16 = 2;
+                let request = ComBinlogDump::new(server_id).with_filename(file.as_bytes()).with_pos(*offset);
+                request.with_flags(BinlogDumpFlags::from_bits_truncate(SEND_ANNOTATE_ROWS)).serialize(&mut command);
+            }
+        }
         self.packets.begin_command();
         self.packets.write(&command).await?;
         Ok(Events { packets: self.packets, skip })

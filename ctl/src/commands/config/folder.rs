@@ -68,7 +68,7 @@ pub(super) async fn import(globals: &Globals, root: &Path) -> Result<CommandOutp
         ensure!(answer.ok, "fail to create tasks: {path}");
     }
     if root.join("relay_workers.json").exists() {
-        out::line("relay_workers.json is not imported: workers read the binlog from the source.");
+        out::line("relay_workers.json is not imported: run `start-relay -s SOURCE` for each source in it.");
     }
     Ok(CommandOutput::text(format!("import configs from directory `{}` succeed", root.display()))
         .or_view(globals, || format!("Sources and tasks imported from {}.", root.display())))

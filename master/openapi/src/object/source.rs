@@ -1,13 +1,13 @@
 //! Converts between source objects and source files. An update keeps the keys for which the object has no field.
 
-use dm_config::SourceConfig;
+use dm_config::{SourceConfig, redact::url_credentials};
 use dm_model::Flavor;
 use serde_json::{Value, json};
 
 use super::{MASK, connection, unmask, without_nulls, yaml};
-use crate::{Error, schema::entries};
+use crate::{Error, schema::{entries, text}};
 
-/// The object for a source, with its secrets.
+/// The object for a source, with its secrets except those in `relay_dir`.
 pub fn from_config(source: &SourceConfig) -> Value {
     let mut object = json!({
         "source_name": source.source_id.as_str(),
@@ -19,12 +19,11 @@ pub fn from_config(source: &SourceConfig) -> Value {
             "expires": source.purge.expires_h,
             "remain_space": source.purge.remain_space_gib,
         },
-        // No relay log runs, whatever the file says.
         "relay_config": {
-            "enable_relay": false,
+            "enable_relay": source.enable_relay,
             "relay_binlog_name": source.relay_binlog_name,
             "relay_binlog_gtid": source.relay_binlog_gtid,
-            "relay_dir": source.relay_dir,
+            "relay_dir": url_credentials(&source.relay_dir),
         },
     });
     overlay(&mut object, &connection::from_section(&source.from, SourceConfig::DEFAULT_PORT));
@@ -34,7 +33,7 @@ pub fn from_config(source: &SourceConfig) -> Value {
 /// The file of a new source.
 ///
 /// # Errors
-/// The object asks for a relay log, or has a masked secret.
+/// The object has a masked secret.
 pub fn to_file(object: &Value) -> Result<String, Error> {
     Ok(yaml::render(&keys_of_object(&unmask(object.clone(), &Value::Null)?)?))
 }
@@ -48,7 +47,15 @@ pub fn update_file(file: &str, mut object: Value) -> Result<String, Error> {
     if object["password"].is_null() {
         object["password"] = MASK.into();
     }
-    let object = unmask(object, &from_config(&stored))?;
+    let shown = from_config(&stored);
+    // Tasks may depend on the relay log, so its omitted fields keep their values.
+    let mut relay = shown["relay_config"].clone();
+    overlay(&mut relay, &without_nulls(object["relay_config"].take()));
+    if relay["relay_dir"] == shown["relay_config"]["relay_dir"] {
+        relay["relay_dir"] = stored.relay_dir.as_str().into();
+    }
+    object["relay_config"] = relay;
+    let object = unmask(object, &shown)?;
     let (mut keys, mut changed) = (keys_of_file(file, &stored)?, keys_of_object(&object)?);
     changed["from"]["session"] = keys["from"]["session"].clone();
     if object["security"].is_object() {
@@ -79,16 +86,21 @@ pub(crate) fn flavor_name(flavor: Flavor) -> &'static str {
 
 fn keys_of_object(object: &Value) -> Result<Value, Error> {
     let (purge, relay) = (&object["purge"], &object["relay_config"]);
-    if relay["enable_relay"] == true {
-        return Err(Error::NoRelay);
+    if text(&relay["relay_dir"]).contains(MASK) {
+        return Err(Error::MaskedSecret);
     }
-    // Default values stay out of the file, where each precheck would warn that they have no effect.
+    // Default values stay out of the file.
+    let given = |key: &str| relay.get(key).filter(|value| **value != "" && **value != false && **value != "relay-dir");
     let unless = |key: &str, default: i64| purge.get(key).filter(|value| **value != default);
     Ok(json!({
         "source-id": object["source_name"],
         "enable": object["enable"],
         "enable-gtid": object["enable_gtid"],
         "flavor": object["flavor"],
+        "enable-relay": given("enable_relay"),
+        "relay-binlog-name": given("relay_binlog_name"),
+        "relay-binlog-gtid": given("relay_binlog_gtid"),
+        "relay-dir": given("relay_dir"),
         "from": connection::to_section(object),
         "purge": {
             "interval": unless("interval", 3600),

@@ -59,6 +59,8 @@ commands! {
     ListMigrateTargets(ListMigrateTargetsRequest) -> ObjectsResponse;
     ListSourceTables(ListSourceTablesRequest) -> ObjectsResponse;
     OfflineMember(OfflineMemberRequest) -> OfflineMemberResponse;
+    OperateRelay(OperateRelayRequest) -> OperateRelayResponse;
+    PurgeWorkerRelay(PurgeWorkerRelayRequest) -> PurgeWorkerRelayResponse;
     OperateSchema(OperateSchemaRequest) -> OperateSchemaResponse;
     OperateSource(OperateSourceRequest) -> OperateSourceResponse;
     OperateTask(OperateTaskRequest) -> OperateTaskResponse;

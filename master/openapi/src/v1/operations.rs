@@ -85,12 +85,12 @@ operations! {
     POST "sources/{source-name}/disable" => 200 Empty, DMAPIDisableSource sources::disable;
     /// Moves a source to another worker.
     POST "sources/{source-name}/transfer" WorkerNameRequest => 200 Empty, DMAPITransferSource sources::transfer;
-    /// Not supported: fails with error 61000.
-    POST "sources/{source-name}/relay/enable" EnableRelayRequest => 200 Empty, DMAPIEnableRelay sources::relay;
-    /// Not supported: fails with error 61000.
-    POST "sources/{source-name}/relay/disable" DisableRelayRequest => 200 Empty, DMAPIDisableRelay sources::relay;
-    /// Not supported: fails with error 61000.
-    POST "sources/{source-name}/relay/purge" PurgeRelayRequest => 200 Empty, DMAPIPurgeRelay sources::relay;
+    /// Enables the relay log of a source.
+    POST "sources/{source-name}/relay/enable" EnableRelayRequest => 200 Empty, DMAPIEnableRelay sources::enable_relay;
+    /// Disables the relay log of a source, and keeps its files.
+    POST "sources/{source-name}/relay/disable" DisableRelayRequest => 200 Empty, DMAPIDisableRelay sources::disable_relay;
+    /// Deletes the relay log files before the given one.
+    POST "sources/{source-name}/relay/purge" PurgeRelayRequest => 200 Empty, DMAPIPurgeRelay sources::purge_relay;
     /// Lists the databases of a source.
     GET "sources/{source-name}/schemas" => 200 One("NameList"), DMAPIGetSourceSchemaList sources::names;
     /// Lists the tables in a database of a source.

@@ -8,7 +8,6 @@ use super::{
     status,
 };
 use crate::{
-    Error,
     object::{mask, source},
     schema::{items, text},
 };
@@ -81,8 +80,23 @@ pub(super) async fn transfer(call: &Call<'_>) -> Outcome {
     call.run(pb::TransferSourceRequest { source: call.parameter(NAME), worker }).await.map(|_| Value::Null)
 }
 
-pub(super) async fn relay(_: &Call<'_>) -> Outcome {
-    Err(Error::NoRelay.into())
+pub(super) async fn enable_relay(call: &Call<'_>) -> Outcome {
+    let [relay_binlog_name, relay_binlog_gtid, relay_dir] =
+        ["relay_binlog_name", "relay_binlog_gtid", "relay_dir"].map(|key| text(&call.body[key]).to_owned());
+    let (op, source) = (pb::RelayOpV2::StartRelayV2.into(), call.parameter(NAME));
+    let request = pb::OperateRelayRequest { op, source, worker: Vec::new(), relay_binlog_name, relay_binlog_gtid, relay_dir };
+    on_all_sources(call.run(request).await?.sources).map(|_| Value::Null)
+}
+
+pub(super) async fn disable_relay(call: &Call<'_>) -> Outcome {
+    let request = pb::OperateRelayRequest { op: pb::RelayOpV2::StopRelayV2.into(), source: call.parameter(NAME), ..Default::default() };
+    on_all_sources(call.run(request).await?.sources).map(|_| Value::Null)
+}
+
+pub(super) async fn purge_relay(call: &Call<'_>) -> Outcome {
+    let [filename, sub_dir] = ["relay_binlog_name", "relay_dir"].map(|key| text(&call.body[key]).to_owned());
+    let request = pb::PurgeWorkerRelayRequest { sources: vec![call.parameter(NAME)], filename, sub_dir };
+    on_all_sources(call.run(request).await?.sources).map(|_| Value::Null)
 }
 
 pub(super) async fn names(call: &Call<'_>) -> Outcome {
@@ -100,7 +114,7 @@ async fn add_status(call: &Call<'_>, sources: &mut [Value]) -> Outcome<()> {
     let reports = call.read(pb::QueryStatusListRequest::default()).await?.sources;
     for source in sources {
         let report = reports.iter().find(|report| source["source_name"] == status::source_name(report));
-        source["status_list"] = report.into_iter().map(status::of_source).collect();
+        source["status_list"] = report.into_iter().map(status::with_relay).collect();
         source["task_name_list"] = report.iter().flat_map(|it| &it.sub_task_status).map(|it| json!(it.name)).collect();
     }
     Ok(())

@@ -12,7 +12,26 @@ pub(super) fn source_name(report: &pb::QueryStatusResponse) -> &str {
     report.source_status.as_ref().map_or("", |status| &status.source)
 }
 
-pub(super) fn of_source(report: &pb::QueryStatusResponse) -> Value {
+/// The status of a source and of its relay log.
+pub(super) fn with_relay(report: &pb::QueryStatusResponse) -> Value {
+    let mut status = of_source(report);
+    if let Some(relay) = report.source_status.as_ref().and_then(|it| it.relay_status.as_ref()) {
+        status["relay_status"] = json!({
+            "master_binlog": relay.master_binlog,
+            "master_binlog_gtid": relay.master_binlog_gtid,
+            "relay_dir": relay.relay_sub_dir,
+            "relay_binlog_gtid": relay.relay_binlog_gtid,
+            "relay_catch_up_master": relay.relay_catch_up_master,
+            "stage": relay.stage().as_str_name(),
+        });
+        if let Some(text) = errors(relay.result.as_ref()) {
+            status["error_msg"] = text.into();
+        }
+    }
+    status
+}
+
+fn of_source(report: &pb::QueryStatusResponse) -> Value {
     let bound = report.source_status.as_ref().filter(|_| report.result);
     without_nulls(json!({
         "source_name": source_name(report),

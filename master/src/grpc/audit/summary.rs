@@ -27,6 +27,8 @@ const FLAGS: &[&str] = &[
     "binlogGTID",
     "workerName",
     "replaceOwner",
+    "filename",
+    "subDir",
 ];
 /// Operations that only read.
 const LISTINGS: &[&str] = &["handle-error list", "operate-schema get-schema"];
@@ -60,6 +62,10 @@ const SPELLINGS: &[(&str, &str)] = &[
     ("unlock-ddl-lock", "shard-ddl-lock unlock"),
     ("put-task create-object", "create-task"),
     ("put-task update-object", "update-task"),
+    ("operate-relay start-relay-v2", "start-relay"),
+    ("operate-relay stop-relay-v2", "stop-relay"),
+    ("operate-worker-relay-task ", ""),
+    ("purge-worker-relay", "purge-relay"),
     ("launch-task", "start-task"),
     ("put-source", "operate-source update"),
     ("handle-error", "binlog"),

@@ -39,6 +39,35 @@ pub struct DeleteSource {
     pub source: SourceId,
 }
 
+/// Changes the relay log of a source. Unlike [`PutSource`], it does not restart the subtasks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetRelay {
+    pub source: SourceId,
+    /// Differs only in its relay keys from the configuration at revision `changed_at`.
+    pub config: ConfigText,
+    pub changed_at: Revision,
+    pub is_paused: bool,
+}
+
+impl Transition for SetRelay {
+    fn subject(&self) -> String {
+        self.source.to_string()
+    }
+
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
+        let (revision, source_id) = (change.index(), self.source);
+        let Some(source) = Arc::make_mut(&mut change.state.sources).get_mut(&source_id) else {
+            return Err(Rejection::SourceUnknown { source_id });
+        };
+        if source.config_revision != self.changed_at {
+            return Err(Rejection::SourceChanged { source_id, expected: self.changed_at, present: source.config_revision });
+        }
+        (source.config, source.config_revision, source.is_relay_paused) = (self.config, revision, self.is_paused);
+        change.touch_source(&source_id);
+        Ok(Reply::Done)
+    }
+}
+
 impl Transition for PutSource {
     fn subject(&self) -> String {
         self.source.to_string()
@@ -66,6 +95,7 @@ impl Transition for PutSource {
             placement: None,
             last_worker: None,
             moving_to: None,
+            is_relay_paused: false,
         });
         source.config = self.config;
         source.config_revision = revision;

@@ -42,6 +42,9 @@ pub struct Source {
     pub last_worker: Option<WorkerName>,
     /// The source is being moved to this worker: its owner drains and releases it first.
     pub moving_to: Option<WorkerName>,
+    /// Set by `pause-relay`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_relay_paused: bool,
 }
 
 /// A source is always placed on one session with all its subtasks.

@@ -5,7 +5,7 @@ use maud::{Markup, html};
 
 use crate::{
     action::{Action, verbs},
-    format::{UNKNOWN, count, plural},
+    format::{UNKNOWN, bytes, count, plural},
     frame::Frame,
     layout::{self, Kind},
     ui::{self, Tone, listing::Listing},
@@ -134,7 +134,7 @@ fn sources(frame: &Frame, members: &Members, status: &pb::QueryStatusListRespons
     let table = html! {
         table.members {
             (head(["Source", "Worker", "Tasks", "Why this worker"]))
-            tbody { @for (one, pb::SourceStatus { source, worker, result, .. }) in listing.page(&shown) {
+            tbody { @for (one, pb::SourceStatus { source, worker, result, relay_status, .. }) in listing.page(&shown) {
                 tr data-key=(source) data-source=(source) {
                     th scope="row" { (source) }
                     td data-label="Worker" { @if one.result { (worker) } @else { (ui::badge(Tone::Bad, "No worker")) } }
@@ -142,10 +142,26 @@ fn sources(frame: &Frame, members: &Members, status: &pb::QueryStatusListRespons
                     td.wide data-label="Why this worker" { @for it in members.placement.sources.iter().filter(|it| it.source == *source) { (ui::prose(&it.why)) } }
                     td.actions { @if !members.workers_for(source).is_empty() { (ui::button(frame, &Action::new(&verbs::MOVE).with("source", source))) } }
                 }
+                @if let Some(relay) = relay_status { tr data-relay=(source) { td.wide colspan="5" { (relay_log(relay)) } } }
                 @for error in result.iter().flat_map(|it| &it.errors) { tr { td.wide colspan="5" { (ui::notice(Tone::Bad, ui::error(error))) } } }
             } }
         }
         (listing.pager(shown.len()))
     };
     ui::card("sources", "Sources", listing.search("Search sources"), table)
+}
+
+fn relay_log(relay: &pb::RelayStatus) -> Markup {
+    let error = relay.result.as_ref().and_then(|result| result.errors.first());
+    let (tone, state) = match relay.stage() {
+        _ if error.is_some() => (Tone::Bad, "Relay log failing"),
+        pb::Stage::Paused => (Tone::Warn, "Relay log paused"),
+        _ if relay.relay_catch_up_master => (Tone::Good, "Relay log current"),
+        _ => (Tone::Busy, "Relay log catching up"),
+    };
+    html! {
+        (ui::badge(tone, state)) " " (bytes(relay.size_bytes)) " in " code { (relay.storage) }
+        @if !relay.oldest_binlog.is_empty() { ", from " (relay.oldest_binlog) " to " (relay.relay_binlog) }
+        @if let Some(error) = error { (ui::notice(Tone::Bad, ui::error(error))) }
+    }
 }

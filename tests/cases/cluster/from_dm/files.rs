@@ -86,14 +86,14 @@ async fn keys_without_effect() -> Result<()> {
     let dmctl = bench.dmctl();
     let source = |more: &str| bench.file("keys.yaml", &(bench.source_text("keys") + more));
     says(
-        &dmctl.ok(&["operate-source", "create", &source("enable: false\nenable-relay: true")?]).await?["msg"],
-        &["`enable: false` has no effect", "`enable-relay: true` has no effect"],
+        &dmctl.ok(&["operate-source", "create", &source("enable: false")?]).await?["msg"],
+        &["`enable: false` has no effect"],
     )?;
     let text = bench.task("keys", "all", &["keys"], "keys") + "ignore-checking-items: [all]\n";
     let task = |args: &str| bench.file("keys-task.yaml", &text.replace("threads: 2", &format!("extra-args: '{args}'")));
     says(
         &dmctl.ok(&["check-task", &task("-F 9")?]).await?,
-        &["`enable: false`", "`enable-relay: true`", "`timezone`", "`extra-args: -F`"],
+        &["`enable: false`", "`timezone`", "`extra-args: -F`"],
     )?;
     refused(&dmctl.json(&["check-task", &task("--snapshot 9")?]).await?, 60010)?;
     bench.make_rows("keys_in", 1).await?;

@@ -47,6 +47,10 @@ impl Subdir {
         self.end.gtid.as_ref().is_some_and(|end| end.contains_set(&gtids.to_position().minus(&self.meta.purged)))
     }
 
+    pub(crate) fn has_more_than(&self, gtids: &GtidSet) -> bool {
+        self.end.gtid.as_ref().is_some_and(|end| !gtids.contains_set(&end.to_position()))
+    }
+
     /// Notes that `file` has grown to `end`.
     pub(crate) fn extend(&mut self, file: &str, end: u64, now: SystemTime) {
         match self.files.last_mut().filter(|last| last.name == file) {

@@ -3,19 +3,19 @@
 //! The file starts with the set of all earlier GTIDs, and `TransactionBoundary` adds each complete transaction up to
 //! the position. With the result, a task that began by file and offset can survive a source failover.
 
-use dm_binlog::{Body, Decoder};
+use dm_binlog::{Body, Decoder, boundary::TransactionBoundary};
 use dm_model::{BinlogPosition, GtidSet, error::Report};
 use dm_mysql::schema;
 
 use super::{
     Source, of_ours,
-    start_time::{NextEvent, TransactionBoundary, next, open, undecodable},
+    start_time::{NextEvent, next, open, undecodable},
 };
 
 /// `None` if a stream that is opened by GTIDs would not begin exactly at the position: it is inside a transaction, or transactions
 /// without GTIDs are before it in its file or right after it. MySQL would silently leave out whole files of those.
 pub async fn find(source: &Source, position: &BinlogPosition) -> Result<Option<GtidSet>, Report> {
-    // Asked first: as long as the file can be read, everything that is purged is before it.
+    // Asked first: as long as the source has the file, everything that is purged is before it.
     let mut conn = source.check_connection().await.map_err(of_ours)?;
     let purged = schema::gtid_purged(&mut conn, source.flavor).await;
     let _closed = conn.disconnect().await;
@@ -44,6 +44,8 @@ pub async fn find(source: &Source, position: &BinlogPosition) -> Result<Option<G
             _ => boundary.pass(&event),
         }
     }
+    // The source may have purged transactions after a position that the relay log has.
+    let purged = source.relay.purged_before(&source.facts.server_uuid, &position.file).unwrap_or(purged);
     Ok(boundary.end.gtid.map(|mut set| {
         set.union(&purged);
         set

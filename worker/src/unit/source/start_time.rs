@@ -6,12 +6,11 @@
 
 use std::time::Duration;
 
-use dm_binlog::{Body, Decoder};
+use dm_binlog::{Body, Decoder, boundary::TransactionBoundary};
 use dm_config::start_time::StartTime;
 use dm_model::{
-    BinlogPosition, Flavor, GtidSet, Location, UnixMillis,
+    Location, UnixMillis,
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
-    gtid::Gtid,
 };
 use dm_mysql::{Purpose, time_zone};
 use tokio::{sync::mpsc, time::timeout};
@@ -38,6 +37,8 @@ const TOO_LATE: Code = Code::new(
 /// The location of the first transaction that is not older than the given time.
 pub async fn find(source: &Source, text: &str) -> Result<Location, Report> {
     let wanted = resolve_time(source, text).await?;
+    // Without the relay log's files, the task would start too late.
+    source.relay.ready().await.map_err(|error| error.to_report())?;
     let files = source.log_files().await?;
     let Some(first) = files.first() else {
         return Err(too_late("the source has no binlog files"));
@@ -148,77 +149,5 @@ async fn scan(source: &Source, file: &str, wanted: UnixMillis) -> Result<Locatio
             return Ok(boundary.end);
         }
         boundary.pass(&event);
-    }
-}
-
-/// Follows binlog events, and keeps in `end` the position and GTID set after the last complete transaction.
-pub(super) struct TransactionBoundary {
-    pub(super) end: Location,
-    pub(super) offset: u64,
-    pub(super) current: Option<Gtid>,
-    standalone: bool,
-    /// Between BEGIN and XID.
-    in_rows: bool,
-}
-
-impl TransactionBoundary {
-    pub(super) fn new(flavor: Flavor, file: &str) -> Self {
-        Self {
-            end: Location::new(BinlogPosition::new(file, BinlogPosition::FIRST_OFFSET), Some(GtidSet::empty(flavor))),
-            offset: BinlogPosition::FIRST_OFFSET,
-            current: None,
-            standalone: false,
-            in_rows: false,
-        }
-    }
-
-    pub(super) fn begins_transaction(&self, body: &Body<'_>) -> bool {
-        match body {
-            Body::Gtid(_) | Body::MariaDbGtid(_) => true,
-            Body::Query(_) => self.current.is_none() && !self.in_rows,
-            _ => false,
-        }
-    }
-
-    pub(super) fn pass(&mut self, event: &dm_binlog::Event<'_>) {
-        if event.moves_position() {
-            self.offset = event.header.end_offset(self.offset);
-        }
-        match &event.body {
-            Body::Rotate(rotate) if !rotate.artificial => {
-                if let Ok(file) = rotate.file_name() {
-                    self.offset = rotate.position;
-                    self.end.position = BinlogPosition::new(file, rotate.position);
-                }
-            }
-            Body::PreviousGtids(set) => self.end.gtid = Some(GtidSet::MySql(set.clone())),
-            Body::GtidList(list) => self.end.gtid = Some(GtidSet::MariaDb(list.set())),
-            Body::Gtid(gtid) => {
-                self.current = gtid.id.clone().map(Gtid::MySql);
-                self.standalone = false;
-            }
-            Body::MariaDbGtid(gtid) => {
-                self.current = Some(Gtid::MariaDb(gtid.id));
-                self.standalone = gtid.is_standalone();
-                self.in_rows = !self.standalone;
-            }
-            Body::Xid(_) | Body::XaPrepare(_) | Body::TransactionPayload(_) => self.complete(),
-            Body::Query(query) if query.is_commit() || query.is_rollback() => self.complete(),
-            Body::Query(query) if query.is_begin() || query.sql.starts_with(b"XA START") => self.in_rows = true,
-            // outside of BEGIN … XID a query is a transaction by itself; MariaDB says so in the GTID event
-            Body::Query(_) if self.standalone || !self.in_rows => self.complete(),
-            Body::FormatDescription(_) if self.current.is_none() => self.end.position.offset = self.offset,
-            _ => {}
-        }
-    }
-
-    fn complete(&mut self) {
-        if let (Some(gtid), Some(set)) = (self.current.take(), &mut self.end.gtid) {
-            // both have the same flavor, because both come from this stream
-            let _ = set.follow(&gtid);
-        }
-        self.end.position.offset = self.offset;
-        self.standalone = false;
-        self.in_rows = false;
     }
 }

@@ -61,7 +61,7 @@ impl Window {
                 .collect();
             let ancestors = ancestors(source, &readers).await?;
             let mut binlog =
-                Binlog::open(lane.context.subtask.source(*source_idx), source.facts(), start.clone()).await?;
+                Binlog::open(&lane.context.subtask, *source_idx, source.facts(), start.clone()).await?;
             while let Some(item) = binlog.next(&end).await? {
                 match item {
                     Item::Ddl(ddl) if readers.iter().any(|(name, _)| ddl.may_change(name)) => return Err(Error::Stale),

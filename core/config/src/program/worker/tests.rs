@@ -78,5 +78,5 @@ fn long_flags_cover_the_keys() {
 #[test]
 fn keys_without_effect_are_named() {
     assert_eq!(Config::from_toml(SAMPLE).unwrap().0.no_effect(), []);
-    assert_eq!(Config::from_toml("relay-dir = 'x'\nredact-info-log = false").unwrap().0.no_effect().len(), 2);
+    assert_eq!(Config::from_toml("relay-dir = 'x'\nredact-info-log = false").unwrap().0.no_effect().len(), 1);
 }

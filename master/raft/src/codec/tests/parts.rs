@@ -71,6 +71,7 @@ pub(super) fn full(fill: &Fill) -> Parts {
             placement: Some(Placement { session, since: revision }),
             last_worker: Some(worker(1)),
             moving_to: Some(worker(2)),
+            is_relay_paused: true,
         }],
         tasks: vec![Task {
             name: task(),

@@ -1,0 +1,140 @@
+//! `start-relay`, `stop-relay`, `pause-relay`, `resume-relay` and `purge-relay`. The first four change the replicated
+//! state and wait for the worker's report. A purge is a request to the worker.
+
+use std::time::Duration;
+
+use dm_config::SourceConfig;
+use dm_model::SourceId;
+use dm_proto::pb::{self, RelayOp, RelayOpV2, worker_client::WorkerClient};
+use dm_state::{
+    Command, State,
+    command::SetRelay,
+    record::{ConfigText, Source},
+};
+use futures::future::join_all;
+use tokio::time::timeout;
+use tonic::Status;
+
+use super::with_key;
+use crate::{
+    api::{ApiError, PerSource, SourceOutcome, wait},
+    authorization::members::to_worker,
+    context::Context,
+    error::Error,
+    leader::heartbeat,
+    leader_state::LeaderState,
+};
+
+/// Deleting many objects from a bucket is slow.
+const PURGE_LIMIT: Duration = Duration::from_secs(300);
+
+pub(crate) async fn switch(_: &Context, leading: &LeaderState, request: pb::OperateRelayRequest) -> Result<PerSource, ApiError> {
+    let enables = match request.op() {
+        RelayOpV2::StartRelayV2 => true,
+        RelayOpV2::StopRelayV2 => false,
+        op @ RelayOpV2::InvalidRelayOpV2 => return Err(bad_operation(op.as_str_name(), "StartRelayV2, StopRelayV2")),
+    };
+    let state = leading.read().await?;
+    let source = find(&state, &request.source)?;
+    let mut text = with_key(source.config.as_str(), "enable-relay", &enables.to_string());
+    if SourceConfig::parse(&text).is_err() || SourceConfig::enables_relay(&text) != enables {
+        let workaround = "the source file is not in block style, so change it with `operate-source update`";
+        return Err(Error::Unchangeable { key: "enable-relay", workaround }.into());
+    }
+    for (key, value) in [
+        ("relay-binlog-name", request.relay_binlog_name),
+        ("relay-binlog-gtid", request.relay_binlog_gtid),
+        ("relay-dir", request.relay_dir),
+    ] {
+        if !value.is_empty() {
+            text = with_key(&text, key, &serde_json::Value::from(value).to_string());
+        }
+    }
+    SourceConfig::parse(&text)?;
+    let result = set(leading, SetRelay { config: ConfigText::new(text), ..resumed(source) }).await;
+    let note = if request.worker.is_empty() { "" } else { "worker names are ignored: the source's worker writes its relay log" };
+    Ok(PerSource { note: note.to_owned(), sources: vec![outcome(&state, &source.id, result)] })
+}
+
+pub(crate) async fn operate(_: &Context, leading: &LeaderState, request: pb::OperateWorkerRelayRequest) -> Result<PerSource, ApiError> {
+    let is_paused = match request.op() {
+        RelayOp::PauseRelay => true,
+        RelayOp::ResumeRelay => false,
+        op @ (RelayOp::StopRelay | RelayOp::InvalidRelayOp) => return Err(bad_operation(op.as_str_name(), "PauseRelay, ResumeRelay")),
+    };
+    let state = &leading.read().await?;
+    let outcomes = enabled(state, &request.sources)?.into_iter().map(|source| async move {
+        outcome(state, &source.id, set(leading, SetRelay { is_paused, ..resumed(source) }).await)
+    });
+    Ok(PerSource::new(join_all(outcomes).await))
+}
+
+pub(crate) async fn purge(context: &Context, leading: &LeaderState, request: pb::PurgeWorkerRelayRequest) -> Result<PerSource, ApiError> {
+    let (state, mut outcomes) = (leading.read().await?, Vec::new());
+    for Source { id, .. } in enabled(&state, &request.sources)? {
+        let request = pb::PurgeWorkerRelayRequest { sources: vec![id.to_string()], ..request.clone() };
+        let result = match ask_worker(context, &state, id, request).await {
+            Ok(answer) if answer.result => Ok(answer.msg),
+            Ok(answer) => Err(answer.msg),
+            Err(status) => Err(format!("cannot ask the worker of source {id}: {}", status.message())),
+        };
+        outcomes.push(outcome(&state, id, result.map_err(|text| ApiError::RelayFailed { text })));
+    }
+    Ok(PerSource::new(outcomes))
+}
+
+async fn ask_worker(context: &Context, state: &State, id: &SourceId, request: pb::PurgeWorkerRelayRequest) -> Result<pb::CommonWorkerResponse, Status> {
+    let worker = state.worker_of(id).ok_or_else(|| Status::unavailable("the source is not bound"))?;
+    let mut client = WorkerClient::new(context.channel(&worker.addr)?);
+    let answer = timeout(PURGE_LIMIT, client.purge_relay(to_worker(state, &worker.name, request))).await;
+    Ok(answer.map_err(|_| Status::deadline_exceeded("the purge has not finished; repeat the command"))??.into_inner())
+}
+
+/// Proposes the command, and waits until the worker has carried it out or reports an error.
+async fn set(leading: &LeaderState, command: SetRelay) -> Result<String, ApiError> {
+    let (source_id, is_enabled) = (command.source.clone(), SourceConfig::enables_relay(command.config.as_str()));
+    let revision = leading.propose(Command::SetRelay(command)).await?.revision;
+    let mut heartbeats = leading.statuses.version();
+    let reported = async {
+        loop {
+            let state = leading.cluster.local();
+            if state.worker_of(&source_id).is_none() {
+                return Ok("this takes effect when the source is bound to a worker".to_owned());
+            }
+            let report = leading.statuses.of_source(&state, &source_id).unwrap_or_default();
+            if report.relay_revision >= revision.0 || (!is_enabled && report.relay.is_none()) {
+                let text = heartbeat::errors(&report.relay.and_then(|it| it.result).unwrap_or_default()).join("; ");
+                return if text.is_empty() { Ok(text) } else { Err(ApiError::RelayFailed { text }) };
+            }
+            heartbeats.changed().await.map_err(|_| Error::LeadershipLost)?;
+        }
+    };
+    let reported = timeout(wait::LIMIT, reported).await;
+    reported.map_err(|_| Error::WorkerTimeout { source_id, seconds: wait::LIMIT.as_secs() })?
+}
+
+fn resumed(source: &Source) -> SetRelay {
+    SetRelay { source: source.id.clone(), config: source.config.clone(), changed_at: source.config_revision, is_paused: false }
+}
+
+fn find<'a>(state: &'a State, name: &str) -> Result<&'a Source, ApiError> {
+    let found = state.sources().find(|source| source.id.as_str() == name);
+    found.ok_or_else(|| ApiError::SourcesNotFound { sources: vec![name.to_owned()] })
+}
+
+fn enabled<'a>(state: &'a State, names: &[String]) -> Result<Vec<&'a Source>, ApiError> {
+    let check = |name: &String| match find(state, name)? {
+        source if SourceConfig::enables_relay(source.config.as_str()) => Ok(source),
+        source => Err(ApiError::RelayDisabled { source_id: source.id.clone() }),
+    };
+    names.iter().map(check).collect()
+}
+
+fn outcome(state: &State, id: &SourceId, result: Result<String, ApiError>) -> SourceOutcome {
+    let worker = state.worker_of(id).map(|worker| worker.name.to_string()).unwrap_or_default();
+    SourceOutcome { source: id.to_string(), worker, result }
+}
+
+fn bad_operation(op: &str, expected: &'static str) -> ApiError {
+    Error::BadOperation { op: op.to_owned(), expected }.into()
+}
