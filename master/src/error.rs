@@ -118,6 +118,8 @@ pub enum Error {
     BadArgument { what: &'static str, text: String },
     #[error("task {task} only copies, so it can neither validate continuously nor repair rows")]
     CopyOnly { task: String },
+    #[error("task {task} only writes a dump, so it has no target")]
+    NoTarget { task: String },
     #[error(
         "the task was cut over, so a repair would destroy the application's writes to the target (to abandon the cutover: {statement})"
     )]
@@ -287,6 +289,7 @@ impl Coded for Error {
                 Level::High,
                 "If the application uses the target, run `stop-task`. If it uses the source again, run that statement in the target and repeat the repair.",
             ),
+            Self::NoTarget { .. } => master(61265, Level::Medium, "Run this command for the task that loads the dump."),
             Self::CopyOnly { .. } => master(
                 60940,
                 Level::Medium,

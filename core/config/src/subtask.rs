@@ -23,7 +23,7 @@ use crate::{
     db::DbConfig,
     task::{
         Collation, DumpOptions, ExpressionFilter, LoadOptions, Meta, OnRefused, OnlineDdlPatterns, ShardMode,
-        SyncOptions, TaskMode, ValidateOptions, unit,
+        SyncOptions, TaskMode, ValidateOptions,
     },
     timezone::TimeZone,
 };
@@ -112,7 +112,7 @@ impl SubtaskConfig {
             filters: merge_filters(&instance.filters, &source.filters, case),
             expression_filters: instance.expression_filters.clone(),
             dump: instance.dump.clone(),
-            load: adjust_dirs(instance.load.clone(), task.mode, &id),
+            load: with_own_dir(instance.load.clone(), task, &id),
             sync: instance.sync.clone(),
             validate: instance.validate.clone(),
             clean_dump_file: task.clean_dump_file,
@@ -174,25 +174,12 @@ fn merge_filters(
     task.iter().chain(added).cloned().collect()
 }
 
-/// Subtasks of one task must not share a directory. `load` and `load&sync` take it as given: somebody else filled it.
-fn adjust_dirs(mut load: LoadOptions, mode: TaskMode, id: &SubtaskId) -> LoadOptions {
-    match mode {
-        TaskMode::All | TaskMode::Full => {
-            load.dir = if unit::is_s3(&load.dir) {
-                let (path, query) = match load.dir.split_once('?') {
-                    Some((path, query)) => (path, format!("?{query}")),
-                    None => (load.dir.as_str(), String::new()),
-                };
-                format!("{}/{}.{}{query}", path.trim_end_matches('/'), id.task, id.source)
-            } else {
-                format!("{}.{}", load.dir.trim_end_matches('/'), id.task)
-            };
-        }
-        TaskMode::Incremental | TaskMode::Dump | TaskMode::Load | TaskMode::LoadAndSync => {}
-    }
-    if load.sorting_dir_physical.is_empty() {
-        load.sorting_dir_physical =
-            if unit::is_s3(&load.dir) { format!("./sorting.{}", id.task) } else { format!("{}.sorting", load.dir) };
+/// Sources that dump into the same `dir` get a subfolder each, because their files would have the same names.
+fn with_own_dir(mut load: LoadOptions, task: &TaskConfig, id: &SubtaskId) -> LoadOptions {
+    if task.mode == TaskMode::Dump && task.instances.iter().filter(|it| it.load.dir == load.dir).count() > 1 {
+        let (path, query) = load.dir.split_at(load.dir.find('?').unwrap_or(load.dir.len()));
+        let folder = id.source.as_str().replace(|c: char| !c.is_alphanumeric() && c != '-', "_");
+        load.dir = format!("{}/{folder}{query}", path.trim_end_matches('/'));
     }
     load
 }

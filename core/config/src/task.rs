@@ -26,7 +26,7 @@ pub use self::{
         TaskMode, ValidationMode,
     },
     expression::ExpressionFilter,
-    unit::{DumpOptions, LoadOptions, SyncOptions, ValidateOptions},
+    unit::{DumpOptions, FileOptions, LoadOptions, SyncOptions, ValidateOptions},
 };
 use crate::{Error, SecretKey, Warning, db, db::DbConfig, timezone::TimeZone, yaml};
 
@@ -165,8 +165,10 @@ impl TaskConfig {
             None | Some("") => Collation::Loose,
             Some(text) => Collation::parse(text).ok_or_else(|| Error::Collation { text: text.to_owned() })?,
         };
-        let target = raw.target_database.take().ok_or(Error::NoTarget {})?;
-        let target_db = target.resolve("target-database", Self::DEFAULT_PORT, timezone.as_ref(), None)?;
+        let target = raw.target_database.take().or_else(|| (!mode.has_target()).then(Default::default));
+        let target = target.ok_or(Error::NoTarget {})?;
+        let resolve = || target.resolve("target-database", Self::DEFAULT_PORT, timezone.as_ref(), None);
+        let target_db = if mode.has_target() { resolve()? } else { DbConfig::default() };
         let instances = instance::check(&mut raw, mode, &mut warnings)?;
         check::import_modes(&instances, mode, shard_mode)?;
         check::foreign_keys(&instances, &target_db)?;
@@ -194,8 +196,12 @@ impl TaskConfig {
         Ok((task, warnings))
     }
 
-    /// The connection to the target, with the password decrypted and the task's time zone set.
+    /// The connection to the target, with the password decrypted and the task's time zone set. For `task-mode: dump`
+    /// it is empty, so that nothing can connect with it.
     pub fn target_database(&self, key: Option<&SecretKey>) -> Result<DbConfig, Error> {
+        if !self.mode.has_target() {
+            return Ok(DbConfig::default());
+        }
         let mut db = self.target.resolve("target-database", Self::DEFAULT_PORT, self.timezone.as_ref(), key)?;
         db.session.entry("foreign_key_checks".to_owned()).or_insert_with(|| "0".to_owned());
         Ok(db)

@@ -102,6 +102,18 @@ impl Backend for Bucket {
         Ok(())
     }
 
+    async fn link(&self, from: &str, to: &str) -> Result<(), Cause> {
+        match self.head(to).await {
+            Ok(_) => Err(Cause::AlreadyExists),
+            // The library cannot set the storage class of a server-side copy.
+            Err(Cause::NotFound) if !self.attributes.is_empty() => {
+                self.put(to, self.get(from).await?, IfExists::Fail).await
+            }
+            Err(Cause::NotFound) => Ok(self.store.copy(&self.key(from)?, &self.key(to)?).await?),
+            Err(cause) => Err(cause),
+        }
+    }
+
     async fn delete(&self, path: &str) -> Result<(), Cause> {
         Ok(self.store.delete(&self.key(path)?).await?)
     }

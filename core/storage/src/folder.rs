@@ -79,6 +79,15 @@ impl Backend for Folder {
         self.blocking(path, move |path| Ok(put(path, &content, if_exists)?)).await
     }
 
+    async fn link(&self, from: &str, to: &str) -> Result<(), Cause> {
+        let from = self.root.join(from);
+        self.blocking(to, move |to| {
+            link(&from, to)?;
+            Ok(File::open(to.parent().unwrap_or(to))?.sync_all()?)
+        })
+        .await
+    }
+
     async fn delete(&self, path: &str) -> Result<(), Cause> {
         self.blocking(path, |path| Ok(fs::remove_file(path)?)).await
     }

@@ -126,6 +126,16 @@ impl Storage {
         self.write(name, content, IfExists::Fail).await
     }
 
+    /// Gives a file a name that is not taken. On S3 this is a check, a server-side copy and a deletion. After an
+    /// interruption, the file may have both names.
+    ///
+    /// # Errors
+    /// As [`Self::create`], and [`Error::is_not_found`].
+    pub async fn rename(&self, from: &str, to: &str) -> Result<(), Error> {
+        self.backend.link(&self.path(from)?, &self.path(to)?).await.map_err(|cause| self.error("write", to, cause))?;
+        self.delete(from).await
+    }
+
     /// Deletes a file if it exists.
     ///
     /// # Errors

@@ -8,6 +8,7 @@ pub mod source;
 pub mod task;
 mod yaml;
 
+use dm_config::redact::url_credentials;
 use serde_json::Value;
 
 use crate::{Error, schema};
@@ -21,6 +22,8 @@ const SECRETS: [&str; 5] = [
     "/target_config/security/ssl_key_content",
     "/source_config/full_migrate_conf/security/ssl_key_content",
 ];
+/// May be an S3 URL with credentials.
+const DATA_DIR: &str = "/source_config/full_migrate_conf/data_dir";
 
 /// Parses an object of a schema in the OpenAPI document, such as `Task`, and fills in its defaults.
 ///
@@ -31,12 +34,15 @@ pub fn parse(schema_name: &str, json: &[u8]) -> Result<Value, Error> {
     schema::conform(&schema::reference(schema_name), &value, schema_name).map_err(Error::Invalid)
 }
 
-/// Replaces passwords, even empty ones, and private keys with `******`.
+/// Replaces passwords, even empty ones, private keys and S3 credentials with `******`.
 pub fn mask(mut object: Value) -> Value {
     for pointer in SECRETS {
         if let Some(secret) = object.pointer_mut(pointer).filter(|it| pointer.ends_with("password") || **it != "") {
             *secret = MASK.into();
         }
+    }
+    if let Some(Value::String(url)) = object.pointer_mut(DATA_DIR) {
+        *url = url_credentials(url);
     }
     object
 }
@@ -52,6 +58,10 @@ pub fn unmask(mut object: Value, stored: &Value) -> Result<Value, Error> {
         if let Some(secret) = object.pointer_mut(pointer).filter(|it| **it == MASK) {
             *secret = stored.pointer(pointer).filter(|_| is_same_target).ok_or(Error::MaskedSecret)?.clone();
         }
+    }
+    if let Some(url) = object.pointer_mut(DATA_DIR).filter(|it| schema::text(it).contains(MASK)) {
+        let same = stored.pointer(DATA_DIR).filter(|it| *url == url_credentials(schema::text(it)));
+        *url = same.ok_or(Error::MaskedSecret)?.clone();
     }
     Ok(object)
 }

@@ -94,7 +94,7 @@ Task:
   required: [name, task_mode, on_duplicate, target_config, table_migrate_rule, source_config]
   properties:
     name: {type: string, example: shop}
-    task_mode: {type: string, enum: [all, full, incremental, dump, load], description: Tasks in mode dump or load cannot be created.}
+    task_mode: {type: string, enum: [all, full, incremental, dump, load], description: Mode dump writes to data_dir and ignores target_config. Mode load reads data_dir.}
     shard_mode: {type: string, enum: [pessimistic, optimistic]}
     strict_optimistic_shard_mode: {type: boolean, default: false}
     meta_schema: {type: string, default: dm-meta, description: The target database for checkpoints. A task file defaults to dm_meta.}
@@ -156,7 +156,7 @@ TaskSourceConfig:
     incr_migrate_conf: {$ref: TaskIncrMigrateConf}
     source_conf: {type: array, items: {$ref: TaskSourceConf}}
 TaskFullMigrateConf:
-  description: The full copy. It writes no files and imports with SQL, so the fields from data_dir on have no effect.
+  description: The full copy. It imports with SQL, so the fields from sorting_dir on have no effect.
   type: object
   properties:
     export_threads: {type: integer, minimum: 0, default: 4}
@@ -164,7 +164,7 @@ TaskFullMigrateConf:
     consistency: {type: string, description: "auto, flush, lock or none."}
     import_mode: {type: string, enum: [logical, physical, import-into], description: Only logical is supported.}
     on_duplicate_logical: {type: string, enum: [replace, error, ignore], description: Overrides on_duplicate; replace never stops.}
-    data_dir: {type: string}
+    data_dir: {type: string, description: The folder or S3 URL in the modes dump and load.}
     sorting_dir: {type: string}
     disk_quota: {type: string}
     checksum: {type: string, enum: [required, optional, "off"]}

@@ -27,7 +27,8 @@ use tokio::time::timeout;
 
 use super::{ApiError, PerSource, task::select, wait};
 use crate::{
-    context::Context, error::Error, leader::fence::config_of, leader_state::LeaderState, precheck::gather, tables,
+    context::Context, error::Error, leader::fence::config_with_target, leader_state::LeaderState, precheck::gather,
+    tables,
 };
 
 /// For one source.
@@ -57,7 +58,7 @@ async fn one(
     id: &SubtaskId,
     request: &OperateSchemaRequest,
 ) -> Result<String, Error> {
-    let subtask = config_of(context, state, id)?;
+    let subtask = config_with_target(context, state, id)?;
     let target = gather::meta_tables(&subtask).await?;
     let table = TableName::new(&request.database, &request.table);
     let create_sql = match request.op() {

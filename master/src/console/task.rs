@@ -81,13 +81,20 @@ fn setup(state: &State, task: &TaskName) -> Option<Setup> {
         Some((subtask.id.source.to_string(), address(&source.from)))
     });
     Some(Setup {
-        copies: config.mode.has_load(),
+        copies: config.mode.has_dump() || config.mode.has_load(),
+        dumps: !config.mode.has_target(),
         replicates: config.mode.has_sync(),
         merges_shards: config.shard_mode.is_some(),
         is_reverse: text.starts_with(rollback_plan::HEADER),
-        target: address(&config.target),
+        target: if config.mode.has_target() { address(&config.target) } else { dump_directories(&config) },
         sources: sources.collect(),
     })
+}
+
+fn dump_directories(task: &TaskConfig) -> String {
+    let mut all: Vec<_> = task.instances.iter().filter_map(|it| Some(it.load.address().ok()?.to_string())).collect();
+    all.dedup();
+    all.join(", ")
 }
 
 async fn past(visit: &Visit, task: &str) -> Result<Past, Failure> {

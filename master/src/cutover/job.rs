@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::obstacle::{Failure, Obstacle};
-use crate::{context::Context, error::Error, leader::fence::config_of};
+use crate::{context::Context, error::Error, leader::fence::config_with_target};
 
 /// How often a long step says how far it is.
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
@@ -76,8 +76,9 @@ impl CutoverJob {
     ) -> Result<Option<Self>, Error> {
         let Ok(task) = TaskName::parse(request.task.clone()) else { return Ok(None) };
         let state = context.cluster.read().await?;
-        let sources =
-            state.subtasks_of_task(&task).map(|subtask| JobSource::new(config_of(context, &state, &subtask.id)?));
+        let sources = state
+            .subtasks_of_task(&task)
+            .map(|subtask| JobSource::new(config_with_target(context, &state, &subtask.id)?));
         let sources = sources.collect::<Result<Vec<_>, _>>()?;
         let Some(target) = sources.first().map(|source| source.config.target.clone()) else { return Ok(None) };
         let skipped = request.skip.iter().map(|text| {

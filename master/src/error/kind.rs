@@ -66,6 +66,7 @@ impl Error {
             | Self::DmCheckpoint { .. }
             | Self::PlanNotShown
             | Self::CopyOnly { .. }
+            | Self::NoTarget { .. }
             | Self::CutOver { .. }
             | Self::ChangesNotValidated { .. }
             | Self::CopyRules { .. }

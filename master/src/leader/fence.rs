@@ -57,13 +57,17 @@ pub async fn fence_off(
     let state = &leading.cluster.local();
     let fences = epochs.into_iter().map(|(subtask, epoch)| async move {
         let shown = async {
-            let target = target(leading, &config_of(context, state, &subtask)?, epoch);
+            let config = config_of(context, state, &subtask)?;
+            let target = target(leading, &config, epoch);
             let fence = async {
                 take_over(&target, options(Foreign::Refuse)).await?;
                 Ok(())
             };
-            within_limit(&subtask, fence).await?;
-            info!(%subtask, %epoch, "target fenced off");
+            // The writer of a dump is fenced by its successor, in the dump's directory.
+            if config.mode.has_target() {
+                within_limit(&subtask, fence).await?;
+                info!(%subtask, %epoch, "target fenced off");
+            }
             let confirm = ConfirmFence { subtask: subtask.clone(), epoch };
             leading.propose(Command::ConfirmFence(confirm)).await.map(|_| ())
         };
@@ -77,7 +81,8 @@ pub async fn fence_off(
 /// worker can write. Fails with the first target's error. It may be repeated.
 pub async fn remove_meta(leading: &LeaderState, subtasks: &[SubtaskConfig], foreign: Foreign) -> Result<(), Error> {
     let epochs = ownerless_epochs(leading, subtasks.iter().map(|subtask| subtask.id.clone()).collect()).await?;
-    let removals = subtasks.iter().filter_map(|subtask| Some((subtask, *epochs.get(&subtask.id)?)));
+    let with_meta = subtasks.iter().filter(|subtask| subtask.mode.has_target());
+    let removals = with_meta.filter_map(|subtask| Some((subtask, *epochs.get(&subtask.id)?)));
     let removals = removals.map(|(subtask, epoch)| async move {
         let target = target(leading, subtask, epoch);
         within_limit(&subtask.id, remove_all(&target, options(foreign))).await?;
@@ -212,6 +217,12 @@ pub fn config_of(context: &Context, state: &State, id: &SubtaskId) -> Result<Sub
     let (task, _) = TaskConfig::parse(subtask.config.as_str())?;
     let (source, _) = SourceConfig::parse(source.config.as_str())?;
     Ok(SubtaskConfig::resolve(&task, &source, context.secret_key.as_ref())?)
+}
+
+/// As [`config_of`], for a command that needs the target.
+pub fn config_with_target(context: &Context, state: &State, id: &SubtaskId) -> Result<SubtaskConfig, Error> {
+    let config = config_of(context, state, id)?;
+    if config.mode.has_target() { Ok(config) } else { Err(Error::NoTarget { task: id.task.to_string() }) }
 }
 
 fn target(leading: &LeaderState, config: &SubtaskConfig, epoch: Epoch) -> FenceTarget {

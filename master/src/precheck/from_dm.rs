@@ -54,7 +54,7 @@ pub fn text(plans: &[Planned]) -> String {
 /// Plans for the subtasks in `new`. `subtasks` are all of the task, because they may share target tables.
 pub async fn plans(subtasks: &[SubtaskConfig], new: &[SubtaskId], flags: StartFlags) -> Result<Vec<Planned>, Error> {
     let mut found = Vec::new();
-    for (idx, subtask) in subtasks.iter().enumerate().filter(|(_, subtask)| new.contains(&subtask.id)) {
+    for (idx, subtask) in subtasks.iter().enumerate().filter(|(_, it)| new.contains(&it.id) && it.mode.has_target()) {
         found.extend(limited(subtask, Box::pin(read(subtask, flags))).await?.map(|left| (idx, left)));
     }
     if found.is_empty() {
@@ -185,11 +185,13 @@ async fn look_at(subtask: &SubtaskConfig) -> Result<(GatheredSource, GatheredTar
     let Both { source, target } = gather::look(subtask, &Steps::default()).await;
     let source = source.map_err(|unseen| match unseen {
         Unseen::Failed(error) => Error::of_database(Scope::Upstream, error),
-        Unseen::Silent => Error::SourceSilent { source_id: subtask.id.source.clone(), seconds: LIMIT.as_secs() },
+        Unseen::Silent | Unseen::NoTarget => {
+            Error::SourceSilent { source_id: subtask.id.source.clone(), seconds: LIMIT.as_secs() }
+        }
     })?;
     let target = target.map_err(|unseen| match unseen {
         Unseen::Failed(error) => Error::of_database(Scope::Downstream, error),
-        Unseen::Silent => silent(subtask),
+        Unseen::Silent | Unseen::NoTarget => silent(subtask),
     })?;
     Ok((source, target))
 }

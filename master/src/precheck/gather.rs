@@ -34,12 +34,15 @@ pub type Seen<T> = Result<T, Unseen>;
 pub enum Unseen {
     Failed(Error),
     Silent,
+    /// The task only writes a dump.
+    NoTarget,
 }
 
 impl fmt::Display for Unseen {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Failed(error) => Chain(error).fmt(f),
+            Self::NoTarget => f.write_str("the task has no target"),
             Self::Silent => write!(f, "no answer within {} s", LIMIT.as_secs()),
         }
     }
@@ -99,6 +102,9 @@ pub struct GatheredTarget {
 /// Reads the source, and then those tables of the target to which its tables go.
 pub async fn look(subtask: &SubtaskConfig, steps: &Steps) -> Both {
     let source = limited(look_at_source(subtask, steps)).await;
+    if !subtask.mode.has_target() {
+        return Both { source, target: Err(Unseen::NoTarget) };
+    }
     let wanted: Vec<TableName> = source
         .as_ref()
         .map(|source| source.tables.iter().filter_map(|table| table.target.clone().ok()).collect())

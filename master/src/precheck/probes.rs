@@ -44,7 +44,7 @@ pub async fn of_task(
             probes.push((probe, format!("source {}", subtask.id.source)));
         }
     }
-    if let Some(first) = subtasks.first() {
+    if let Some(first) = subtasks.first().filter(|it| it.mode.has_target()) {
         // Appliers are opened only when there is work for them, so a smaller limit may be enough.
         let n_needed = subtasks.iter().map(|subtask| u64::from(subtask.sync.worker_count) + 3).sum();
         let check = connections(&first.target, n_needed, CheckState::Warn).boxed();

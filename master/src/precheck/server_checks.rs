@@ -154,6 +154,7 @@ pub fn of_target(subtasks: &[SubtaskConfig], seen: &[Both], is_ignored: &dyn Fn(
     let (Some(subtask), Some(first)) = (subtasks.first(), seen.first()) else { return Vec::new() };
     let extra = address(&subtask.target);
     match &first.target {
+        Err(_) if !subtask.mode.has_target() => Vec::new(),
         Err(error) => vec![cannot_connect("target", error, extra)],
         Ok(_) if is_ignored("target_privilege") => Vec::new(),
         Ok(target) => {

@@ -31,6 +31,12 @@ pub fn of_task(
     trials: &[Trials],
     is_ignored: &dyn Fn(&str) -> bool,
 ) -> Vec<Check> {
+    if !task.mode.has_target() {
+        let sources = subtasks.iter().zip(seen).filter(|_| !is_ignored("table_schema"));
+        return sources
+            .filter_map(|(subtask, both)| Some(of_dump(subtask, &both.source.as_ref().ok()?.tables)))
+            .collect();
+    }
     let mut checks = vec![routes(task, subtasks, seen)];
     if is_ignored("table_schema") {
         return checks;
@@ -61,6 +67,32 @@ pub fn of_task(
         checks.push(Check::new(TABLE_DEF, STRUCTURE_DESC, findings, "", extra));
     }
     checks
+}
+
+fn of_dump(subtask: &SubtaskConfig, tables: &[SourceTable]) -> Check {
+    const NO_SNAPSHOT: &str = "the storage engine has no snapshots, so writes during the dump make it inconsistent";
+    let mut problems = Problems::default();
+    for table in tables {
+        let engine = readable(&mut problems, table).and_then(|table| table.engine.as_deref());
+        if engine.is_some_and(|engine| !TRANSACTIONAL.contains(&engine.to_lowercase().as_str())) {
+            problems.add(CheckState::Warn, &table.name, NO_SNAPSHOT);
+        }
+    }
+    let mut findings = problems.findings();
+    findings.extend(tables.is_empty().then(|| Finding::warn("`block-allow-list` matches no table of the source")));
+    Check::new(TABLE_DEF, STRUCTURE_DESC, findings, "", format!("source {}", subtask.id.source))
+}
+
+/// The definition of a table that DM can read. For any other, it adds the problem.
+fn readable<'a>(problems: &mut Problems, source: &'a SourceTable) -> Option<&'a Table> {
+    let problem = match &source.table_def {
+        Ok(table) if !table.is_system_versioned() => return Some(table),
+        Ok(_) => "system-versioned tables cannot be migrated. Exclude them with `ignore-tables` in `block-allow-list`"
+            .to_owned(),
+        Err(error) => format!("the table definition cannot be parsed: {error}"),
+    };
+    problems.add(CheckState::Fail, &source.name, problem);
+    None
 }
 
 /// Problems of tables. Tables with the same problem are named together.
@@ -138,17 +170,7 @@ fn foreign_keys(table: &Table, parents: Parents) -> Option<String> {
 
 fn table_def(problems: &mut Problems, source: &SourceTable, target: &GatheredTarget, parents: Parents) {
     let name = &source.name;
-    let table = match &source.table_def {
-        Ok(table) => table,
-        Err(error) => {
-            return problems.add(CheckState::Fail, name, format!("the table definition cannot be parsed: {error}"));
-        }
-    };
-    if table.is_system_versioned() {
-        let text = "system-versioned tables cannot be migrated. Exclude them with `ignore-tables` in \
-                    `block-allow-list`";
-        return problems.add(CheckState::Fail, name, text);
-    }
+    let Some(table) = readable(problems, source) else { return };
     if table.identity().is_none() {
         let text = "no primary key or NOT NULL unique key, so each replicated UPDATE or DELETE may scan the target table. Add a primary key if the table is large";
         problems.add(CheckState::Warn, name, text);

@@ -182,7 +182,7 @@ async fn what_is_not_built() -> Result<()> {
     let dmctl = bench.dmctl();
     let good = bench.task("unbuilt", "all", &["src"], "bad_task");
     for (from, to) in
-        [("task-mode: all", "task-mode: dump"), ("{pool-size: 2}", "{pool-size: 2, import-mode: \"physical\"}")]
+        [("threads: 2", "extra-args: --filetype csv"), ("{pool-size: 2}", "{pool-size: 2, import-mode: \"physical\"}")]
     {
         let text = good.replace(from, to);
         ensure!(text != good, "{from} is not in the text");

@@ -64,6 +64,7 @@ pub const LAWS: &[Law] = &[
     law("dm-binlog", Pure, &["dm-model"]),
     law("dm-row", Pure, &["dm-expression", "dm-model", "dm-ddl", "dm-binlog"]),
     law("dm-snapshot", Pure, &["dm-fence", "dm-model", "dm-ddl", "dm-binlog", "dm-row"]),
+    law("dm-dump", Io, &["dm-model", "dm-config", "dm-storage"]),
     law("dm-schema", Pure, &["dm-fence", "dm-model", "dm-ddl", "dm-translate", "dm-rules", "dm-binlog"]),
     law(
         "dm-replication",
@@ -150,6 +151,7 @@ pub const LAWS: &[Law] = &[
             "dm-binlog",
             "dm-row",
             "dm-snapshot",
+            "dm-dump",
             "dm-schema",
             "dm-replication",
             "dm-validation",

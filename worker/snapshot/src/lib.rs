@@ -27,6 +27,7 @@
 
 pub mod bound;
 pub mod copy;
+pub mod dump;
 pub mod duplicates;
 pub mod fk_group;
 pub mod ledger;

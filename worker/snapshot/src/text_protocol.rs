@@ -22,7 +22,7 @@ use dm_row::{
 use super::{ChunkKey, Error, bound::Bound};
 
 /// Prefix of a string that is returned unconverted, in its column's charset. Valid UTF-8 never contains this byte.
-const RAW_MARK: u8 = 0xFF;
+pub(super) const RAW_MARK: u8 = 0xFF;
 
 /// A column of a result set, or a constant that is written with each row.
 #[derive(Debug, Clone)]
@@ -173,18 +173,7 @@ pub(super) fn write_text(
         return Ok(());
     };
     match kind {
-        TextKind::Number => {
-            let is_number = |byte: &u8| byte.is_ascii_digit() || matches!(byte, b'+' | b'-' | b'.' | b'e' | b'E');
-            if bytes.is_empty() || !bytes.iter().all(is_number) {
-                return Err(unreadable(bytes, "number"));
-            }
-            // Year 0000 and zero-filled numbers have leading zeros, which change nothing.
-            out.extend_from_slice(bytes);
-            // `-0` would be parsed as the integer 0; `-0e0` keeps the sign.
-            if bytes == b"-0" {
-                out.extend_from_slice(b"e0");
-            }
-        }
+        TextKind::Number => write_number(bytes, out)?,
         TextKind::Bit => plan.write(&Value::Bit(bytes), out)?,
         TextKind::Text if bytes.first() == Some(&RAW_MARK) => match plan.charset() {
             Some(charset) if !charset.can_write(&bytes[1..]) => return Err(Error::NoCharacter),
@@ -205,6 +194,20 @@ pub(super) fn write_text(
         }
         TextKind::Set => plan.write(&Value::Set(number(bytes)?), out)?,
         TextKind::Vector => plan.write(&Value::Vector(bytes), out)?,
+    }
+    Ok(())
+}
+
+pub(super) fn write_number(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+    let is_number = |byte: &u8| byte.is_ascii_digit() || matches!(byte, b'+' | b'-' | b'.' | b'e' | b'E');
+    if bytes.is_empty() || !bytes.iter().all(is_number) {
+        return Err(unreadable(bytes, "number"));
+    }
+    // Year 0000 and zero-filled numbers have leading zeros, which change nothing.
+    out.extend_from_slice(bytes);
+    // `-0` would be parsed as the integer 0; `-0e0` keeps the sign.
+    if bytes == b"-0" {
+        out.extend_from_slice(b"e0");
     }
     Ok(())
 }

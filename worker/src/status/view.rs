@@ -269,7 +269,7 @@ impl StatusView {
     /// would mean that this worker has read the target.
     pub(super) fn inherit(&mut self, former: &Former, now: UnixMillis) {
         self.unit = Some(former.unit);
-        if former.unit == UnitKind::Load {
+        if matches!(former.unit, UnitKind::Dump | UnitKind::Load) {
             // Scripts expect the field. The measurements are in the target, which a paused subtask does not read.
             self.unit_view = UnitView::Load(LoadView { location: former.location.clone(), ..LoadView::default() });
         }

@@ -15,6 +15,7 @@
 
 mod copy;
 mod dm_load;
+pub mod dump;
 mod duplicates;
 pub mod error;
 mod identity;

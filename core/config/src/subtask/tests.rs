@@ -77,17 +77,18 @@ fn source_filters_follow_the_tasks_and_lose_on_equal_patterns() {
 }
 
 #[test]
-fn directories_of_full_copies_are_the_subtasks_own() {
-    for (mode, dir, adjusted, sorting) in [
-        ("all", "./d/", "./d.shop", "./d.shop.sorting"),
-        ("full", "s3://b/p?region=x", "s3://b/p/shop.a?region=x", "./sorting.shop"),
-        ("load", "./d", "./d", "./d.sorting"),
-        ("load&sync", "s3://b/p", "s3://b/p", "./sorting.shop"),
+fn sources_that_dump_into_one_directory_get_subfolders() {
+    for (mode, dir, other, resolved) in [
+        ("dump", "./d/", "./d/", "./d/a"),
+        ("dump", "s3://b/p?region=x", "s3://b/p?region=x", "s3://b/p/a?region=x"),
+        ("dump", "./d", "./e", "./d"),
+        ("load", "./d", "./d", "./d"),
     ] {
-        let task = TASK.replace("task-mode: all", &format!("task-mode: {mode}"));
-        let task = task.replace("{source-id: a}", &format!("{{source-id: a, loader: {{dir: '{dir}'}}}}"));
-        let load = resolve(&task, SOURCE).unwrap().load;
-        assert_eq!((load.dir.as_str(), load.sorting_dir_physical.as_str()), (adjusted, sorting), "{mode}");
+        let instances =
+            format!("{{source-id: a, loader: {{dir: '{dir}'}}}}, {{source-id: b, loader: {{dir: '{other}'}}}}");
+        let task =
+            format!("{{name: t, task-mode: {mode}, target-database: {{host: h}}, mysql-instances: [{instances}]}}");
+        assert_eq!(resolve(&task, SOURCE).unwrap().load.dir, resolved);
     }
 }
 
@@ -119,11 +120,12 @@ fn passwords_are_decrypted_with_the_clusters_key() {
 #[test]
 fn what_cannot_be_done_yet_is_refused_with_a_workaround() {
     let physical = TASK.replace("{source-id: a}", "{source-id: a, loader: {import-mode: physical}}");
-    refusals(&physical, SOURCE, expect!["not supported yet: `import-mode: physical`; use `import-mode: logical`"]);
     refusals(
-        &TASK.replace("task-mode: all", "task-mode: dump"),
+        &physical,
         SOURCE,
-        expect!["not supported yet: `task-mode: dump`; use `all`, `full` or `incremental`"],
+        expect![
+            "not supported yet: `import-mode: physical`; use `import-mode: logical`, or dump and import with TiDB Lightning: see docs/operations/large-databases.md"
+        ],
     );
     let subtask = resolve(&physical, SOURCE).unwrap();
     assert_eq!(subtask.refusals()[0].code().number, 60010);
@@ -137,7 +139,7 @@ fn a_full_copy_of_other_tables_than_the_rules_say_is_refused() {
         &task("-t 2 -B shop"),
         SOURCE,
         expect![
-            "not supported yet: `-B` in `extra-args` of `mydumpers`; remove it, and say in `block-allow-list` which tables are replicated"
+            "not supported yet: `-B` in `extra-args` of `mydumpers`; remove it; docs/operations/dump.md lists the supported flags and the alternatives"
         ],
     );
     let is_refused = |task: &str| !resolve(task, SOURCE).unwrap().refusals().is_empty();

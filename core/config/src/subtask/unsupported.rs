@@ -12,13 +12,17 @@ pub(super) fn of(subtask: &SubtaskConfig) -> Vec<Error> {
     let mut refuse = |key, what: String, workaround| refusals.push(Error::NotSupportedYet { key, what, workaround });
     if subtask.mode.has_load() && subtask.load.import_mode != ImportMode::Logical {
         let what = format!("`import-mode: {}`", subtask.load.import_mode);
-        refuse("import-mode", what, "use `import-mode: logical`");
+        refuse(
+            "import-mode",
+            what,
+            "use `import-mode: logical`, or dump and import with TiDB Lightning: see docs/operations/large-databases.md",
+        );
     }
     if subtask.mode.has_dump()
         && let Err(flag) = ExtraArgs::parse(&subtask.dump.extra_args)
     {
         let what = format!("`{flag}` in `extra-args` of `mydumpers`");
-        refuse("extra-args", what, "remove it, and say in `block-allow-list` which tables are replicated");
+        refuse("extra-args", what, "remove it; docs/operations/dump.md lists the supported flags and the alternatives");
     }
     refusals
 }

@@ -1,5 +1,16 @@
 //! Parses `extra-args` of `mydumpers` in a task file: command-line flags for Dumpling, the original DM's dump tool.
-//! This program copies tables itself, so each flag is mapped to a setting, ignored with a warning, or refused.
+//! This program copies tables itself, so each flag is mapped to a setting or refused.
+
+use crate::size;
+
+/// How the files of a dump are compressed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Compression {
+    #[default]
+    None,
+    Gzip,
+    Zstd,
+}
 
 /// How the full copy finds its snapshot position: the binlog position that corresponds to the copied rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -24,7 +35,10 @@ pub struct ExtraArgs {
     /// `--where`
     pub filter: Option<String>,
     pub consistency: SnapshotConsistency,
-    /// Flags that have no effect here.
+    pub file_bytes: Option<u64>,
+    pub statement_bytes: Option<u64>,
+    pub compression: Compression,
+    /// The flags that only concern files. The direct copy ignores them.
     pub ignored: Vec<String>,
 }
 
@@ -47,13 +61,14 @@ impl ExtraArgs {
                 value = words.next_if(|next| !next.starts_with('-'));
             }
             let number = || value.as_deref().and_then(|text| text.parse::<u64>().ok()).filter(|n| *n > 0);
+            let is_on = matches!(value.as_deref(), None | Some("true"));
             match flag.as_str() {
                 "-t" | "--threads" => {
                     args.threads = Some(number().and_then(|n| u32::try_from(n).ok()).ok_or_else(refuse)?);
                 }
                 "-r" | "--rows" => args.rows = Some(number().ok_or_else(refuse)?),
                 "--where" => args.filter = Some(value.ok_or_else(refuse)?),
-                "--no-locks" => args.consistency = SnapshotConsistency::None,
+                "--no-locks" if is_on => args.consistency = SnapshotConsistency::None,
                 "--consistency" => {
                     args.consistency = match value.as_deref() {
                         Some("auto") => SnapshotConsistency::Auto,
@@ -63,24 +78,23 @@ impl ExtraArgs {
                         Some(_) | None => return Err(refuse()),
                     };
                 }
-                // They concern files and how these are written.
-                "-F"
-                | "--filesize"
-                | "-s"
-                | "--statement-size"
-                | "-W"
-                | "--no-views"
-                | "--escape-backslash"
-                | "--transactional-consistency"
-                | "--ca"
-                | "--cert"
-                | "--key"
-                | "-o"
-                | "--output"
-                | "--filetype"
-                | "--compress"
-                | "--params" => args.ignored.push(flag),
-                // -B, -T, -f and --snapshot would copy other rows than the rules say.
+                "-s" | "--statement-size" => args.statement_bytes = Some(number().ok_or_else(refuse)?),
+                "-F" | "--filesize" => {
+                    args.file_bytes = Some(value.as_deref().and_then(size::parse_mebibytes).ok_or_else(refuse)?);
+                    args.ignored.push(flag);
+                }
+                "-c" | "--compress" => {
+                    args.compression = match value.as_deref() {
+                        Some("no-compression") => Compression::None,
+                        Some("gzip" | "gz") => Compression::Gzip,
+                        Some("zstd" | "zst") => Compression::Zstd,
+                        Some(_) | None => return Err(refuse()),
+                    };
+                    args.ignored.push(flag);
+                }
+                // These ask for what happens anyway.
+                "--filetype" if value.as_deref() == Some("sql") => {}
+                _ if !takes_value && is_on => {}
                 _ => return Err(refuse()),
             }
         }
@@ -122,10 +136,18 @@ mod tests {
     }
 
     #[test]
-    fn what_concerns_files_is_ignored_by_name() {
-        let options = ExtraArgs::parse("-F 64MiB --escape-backslash --no-views --no-locks").unwrap();
-        assert_eq!(options.ignored, ["-F", "--escape-backslash", "--no-views"]);
+    fn file_flags_are_parsed_and_listed() {
+        let options = ExtraArgs::parse("-F 64MiB -c zstd --escape-backslash --no-views --no-locks").unwrap();
+        assert_eq!(options.ignored, ["-F", "-c"]);
+        assert_eq!((options.file_bytes, options.compression), (Some(64 << 20), Compression::Zstd));
         assert_eq!(options.consistency, SnapshotConsistency::None);
+    }
+
+    #[test]
+    fn flags_that_cannot_be_honoured_are_refused_by_name() {
+        for text in ["--ca x", "-o /etc", "--params a=b", "--filetype csv", "--compress snappy", "--no-views=false"] {
+            assert_eq!(ExtraArgs::parse(text).unwrap_err(), text.split(' ').next().unwrap());
+        }
     }
 
     #[test]

@@ -1,10 +1,11 @@
 //! Task file keys of the original DM that are accepted but have no effect here, each with the reason. A warning is
 //! given only if the value asks for something else than what happens anyway.
 
-use super::{extra_args::ExtraArgs, raw, unit};
+use super::{TaskMode, extra_args::ExtraArgs, raw};
 use crate::Warning;
 
-const COPY_IN_MEMORY: &str = "the full copy writes no files";
+const COPY_IN_MEMORY: &str = "this task mode writes no files; use `task-mode: dump` to get a dump";
+const KEEPS_DUMP: &str = "a task deletes neither its complete dump nor files that it did not write";
 const IN_UTC: &str = "rows are read and written in UTC, in which every TIMESTAMP keeps its value, so `where` and the target's own \
      DATETIME defaults use UTC; only expression filters use the task's zone";
 const ALWAYS_COMMITTED: &str = "the position is committed with every transaction";
@@ -19,12 +20,21 @@ pub(super) fn of(raw: &raw::Task) -> Vec<Warning> {
     let named = raw.loaders.iter().flat_map(|loaders| loaders.values().flatten());
     let loaders: Vec<&raw::Load> = named.chain(instances().filter_map(|one| one.loader.as_ref())).collect();
     let syncer = |given: fn(&raw::Sync) -> bool| syncers.iter().any(|syncer| given(syncer));
-    let is_s3 = |loader: &&raw::Load| loader.dir.as_deref().is_some_and(unit::is_s3);
+    let mode = raw.task_mode.as_deref().and_then(TaskMode::parse).unwrap_or(TaskMode::All);
+    let has_files = mode == TaskMode::Dump || mode.reads_dump();
+    let has_dir = loaders.iter().any(|loader| is_other(&loader.dir, "./dumped_data"));
+    let has_routes = raw.routes.as_ref().is_some_and(|routes| !routes.is_empty());
     let flushes_later = raw.experimental.as_ref().is_some_and(|raw| raw.async_checkpoint_flush == Some(true));
     let has_zone = raw.timezone.as_deref().is_some_and(|zone| !zone.is_empty());
     let mut warnings: Vec<Warning> = [
-        ("clean-dump-file: false", raw.clean_dump_file == Some(false), COPY_IN_MEMORY),
-        ("dir: s3://…", loaders.iter().any(is_s3), COPY_IN_MEMORY),
+        ("clean-dump-file: false", !has_files && raw.clean_dump_file == Some(false), COPY_IN_MEMORY),
+        ("clean-dump-file: true", has_files && raw.clean_dump_file == Some(true), KEEPS_DUMP),
+        ("dir", !has_files && has_dir, COPY_IN_MEMORY),
+        (
+            "routes",
+            mode == TaskMode::Dump && has_routes,
+            "a dump has the source's names; routes apply when it is loaded",
+        ),
         ("queue-size", syncer(|raw| raw.queue_size.is_some()), "memory limits how far replication reads ahead"),
         ("async-checkpoint-flush", flushes_later, ALWAYS_COMMITTED),
         (
@@ -44,7 +54,8 @@ pub(super) fn of(raw: &raw::Task) -> Vec<Warning> {
     }
     let named = raw.mydumpers.iter().flat_map(|dumpers| dumpers.values().flatten());
     let dumpers = named.chain(instances().filter_map(|one| one.mydumper.as_ref()));
-    let of_units = dumpers.flat_map(of_dumper).chain(loaders.iter().copied().flat_map(of_loader));
+    let of_units =
+        dumpers.flat_map(|dumper| of_dumper(dumper, mode)).chain(loaders.iter().copied().flat_map(of_loader));
     let of_validators = raw.validators.iter().flat_map(|named| named.values().flatten()).flat_map(of_validator);
     for warning in of_units.chain(syncers.iter().copied().flat_map(of_syncer)).chain(of_validators) {
         if !warnings.contains(&warning) {
@@ -62,21 +73,20 @@ pub(super) fn of(raw: &raw::Task) -> Vec<Warning> {
     warnings
 }
 
-fn of_dumper(raw: &raw::Dump) -> Vec<Warning> {
+fn of_dumper(raw: &raw::Dump, mode: TaskMode) -> Vec<Warning> {
     let mut warnings = Warning::no_effects([
         ("mydumper-path", is_other(&raw.mydumper_path, "./bin/mydumper"), "the worker reads the source itself"),
         ("skip-tz-utc: false", raw.skip_tz_utc == Some(false), "the full copy always reads and writes in UTC"),
     ]);
     let extra = raw.extra_args.as_deref().and_then(|text| ExtraArgs::parse(text).ok()).unwrap_or_default();
-    let why = "the full copy writes no files, and connects with the settings of the source file";
-    warnings.extend(extra.ignored.iter().map(|flag| Warning::no_effect(&format!("extra-args: {flag}"), why)));
+    let ignored = extra.ignored.iter().filter(|_| mode != TaskMode::Dump);
+    warnings.extend(ignored.map(|flag| Warning::no_effect(&format!("extra-args: {flag}"), COPY_IN_MEMORY)));
     warnings
 }
 
 fn of_loader(raw: &raw::Load) -> Vec<Warning> {
     const LOGICAL: &str = "it belongs to the physical import, and the full copy writes with SQL";
     Warning::no_effects([
-        ("dir", is_other(&raw.dir, "./dumped_data") && !raw.dir.as_deref().is_some_and(unit::is_s3), COPY_IN_MEMORY),
         ("sorting-dir-physical", is_other(&raw.sorting_dir_physical, ""), LOGICAL),
         ("on-duplicate-physical", is_other(&raw.on_duplicate_physical, "none"), LOGICAL),
         ("disk-quota-physical", is_other(&raw.disk_quota_physical, "0"), LOGICAL),
@@ -122,7 +132,7 @@ mod tests {
 
     #[test]
     fn keys_of_the_units_are_named() {
-        let dumper = ["mydumper-path: x", "skip-tz-utc: false", "extra-args: -F"];
+        let dumper = ["mydumper-path: x", "skip-tz-utc: false", "extra-args: -F 9"];
         let loader =
             ["dir: /x", "checksum-physical: required", "analyze: required", "range-concurrency: 2", "pd-addr: x"];
         for (section, keys) in [("mydumpers", &dumper[..]), ("loaders", &loader), ("syncers", &["compact: false"])] {

@@ -17,7 +17,8 @@ pub type Named<T> = BTreeMap<String, Option<T>>;
 pub struct Task {
     /// The task's name, unique in the cluster. Required.
     pub name: Option<String>,
-    /// `all` copies and then replicates, `full` only copies, `incremental` only replicates. Required.
+    /// `all` copies and then replicates, `full` only copies, `incremental` only replicates. `dump` writes files to
+    /// `dir`, `load` loads them, and `load&sync` then replicates. Required.
     pub task_mode: Option<String>,
     /// How DDL on merged shards is coordinated: `optimistic` or `pessimistic`. If unset, such DDL pauses the subtask.
     /// Default: none.
@@ -44,7 +45,7 @@ pub struct Task {
     /// If the target lacks a collation, `loose` substitutes another, and `strict` reports an error. Default: `loose`.
     #[serde(rename = "collation_compatible")]
     pub collation_compatible: Option<String>,
-    /// The connection to the target. Required.
+    /// The connection to the target. Only `task-mode: dump` can omit it. Required.
     pub target_database: Option<Db>,
     /// The sources of the task, each with the rules that apply to it. Required.
     pub mysql_instances: Option<Vec<Option<Instance>>>,
@@ -81,7 +82,7 @@ pub struct Task {
     pub throttle: Option<RawThrottle>,
     /// Named settings for continuous validation.
     pub validators: Option<Named<Validate>>,
-    /// Ignored: the full copy writes no files.
+    /// Ignored: `all` and `full` write no files, and `dump` and `load` never delete a dump.
     pub clean_dump_file: Option<bool>,
     /// Ignored: experimental settings of the original DM.
     pub experimental: Option<Experimental>,
@@ -194,8 +195,9 @@ pub struct Dump {
     pub condition: Option<String>,
     /// Ignored: the full copy always uses UTC.
     pub skip_tz_utc: Option<bool>,
-    /// Dumpling flags. `--consistency` (`auto`, `flush`, `lock`, `none`), `--no-locks`, `--threads`, `--rows` and
-    /// `--where` take effect. Default: none.
+    /// Dumpling flags. `--consistency` (`auto`, `flush`, `lock`, `none`), `--no-locks`, `--threads`, `--rows`,
+    /// `--statement-size` and `--where` take effect; for a dump, also `--filesize` and `--compress` (`gzip`, `zstd`).
+    /// Default: none.
     pub extra_args: Option<String>,
 }
 
@@ -205,7 +207,7 @@ pub struct Dump {
 pub struct Load {
     /// The upper limit for connections that write the full copy. Default: `16`.
     pub pool_size: Option<u32>,
-    /// Ignored: the full copy writes no files.
+    /// The folder or `s3://` URL of the dump in the modes `dump`, `load` and `load&sync`. Default: `./dumped_data`.
     pub dir: Option<String>,
     /// Ignored: there is no physical import.
     pub sorting_dir_physical: Option<String>,

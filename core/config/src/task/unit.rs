@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     choices::{DeferIndexes, ImportMode, Necessity, OnDuplicate, OnDuplicatePhysical, ValidationMode},
-    extra_args::ExtraArgs,
+    extra_args::{Compression, ExtraArgs},
     raw,
 };
 use crate::{Error, duration::GoDuration, size, storage::Address};
@@ -31,7 +31,31 @@ pub struct DumpOptions {
     pub mydumper_path: String,
 }
 
+/// How `task-mode: dump` writes its files. Each thread holds one file in memory, so both are capped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FileOptions {
+    pub n_threads: usize,
+    /// Before compression.
+    pub file_bytes: usize,
+    pub statement_bytes: usize,
+    pub compression: Compression,
+}
+
 impl DumpOptions {
+    /// The settings for `task-mode: dump`. Flags in `extra-args` override keys.
+    pub fn files(&self) -> FileOptions {
+        let extra = ExtraArgs::parse(&self.extra_args).unwrap_or_default();
+        let size = |n_bytes: u64, default: usize| {
+            if n_bytes == 0 { default } else { n_bytes.clamp(1 << 10, 256 << 20) as usize }
+        };
+        FileOptions {
+            n_threads: extra.threads.unwrap_or(self.threads).clamp(1, 16) as usize,
+            file_bytes: size(extra.file_bytes.unwrap_or(self.chunk_filesize_bytes), 256 << 20),
+            statement_bytes: size(self.statement_size_bytes, 1_000_000),
+            compression: extra.compression,
+        }
+    }
+
     /// The condition for the rows that are copied: `--where` of `extra-args`, else `where`.
     pub fn row_condition(&self) -> Option<String> {
         let given = ExtraArgs::parse(&self.extra_args).ok().and_then(|extra| extra.filter);
@@ -97,10 +121,11 @@ impl DumpOptions {
     /// `threads` is the instance's `mydumper-thread`.
     pub(crate) fn check(raw: raw::Dump, threads: Option<u32>) -> Result<Self, Error> {
         let filesize = non_empty(raw.chunk_filesize).unwrap_or_else(|| "64".to_owned());
+        let extra = raw.extra_args.as_deref().and_then(|text| ExtraArgs::parse(text).ok()).unwrap_or_default();
         Ok(Self {
             threads: positive(threads).or(positive(raw.threads)).unwrap_or(4),
             chunk_filesize_bytes: size::parse_mebibytes(&filesize).ok_or(Error::ChunkFilesize { text: filesize })?,
-            statement_size_bytes: raw.statement_size.unwrap_or(0),
+            statement_size_bytes: extra.statement_bytes.or(raw.statement_size).unwrap_or(0),
             rows: raw.rows.filter(|rows| *rows > 0).unwrap_or(200_000),
             condition: raw.condition.unwrap_or_default(),
             skip_tz_utc: raw.skip_tz_utc.unwrap_or(true),

@@ -216,8 +216,7 @@ fn describe_units(Instance { dump, load, sync, .. }: &Instance) -> Value {
             "export_threads": dump.threads,
             "import_threads": load.pool_size,
             "consistency": dump.extra_args.strip_prefix("--consistency ").filter(|mode| !mode.contains(' ')),
-            // The query of an S3 URL has credentials.
-            "data_dir": load.dir.split('?').next(),
+            "data_dir": load.dir,
             "import_mode": load.import_mode,
             "on_duplicate_logical": Some(load.on_duplicate_logical).filter(|it| *it == OnDuplicate::Replace),
         },
@@ -257,7 +256,9 @@ fn settings(task: &TaskConfig) -> BTreeSet<(String, String, String)> {
     for instance in &task.instances {
         let mut fields = json!(instance);
         fields["block_allow_list"] = rules::selection(&instance.block_allow_list);
-        fields["load"]["dir"] = Value::Null;
+        if task.mode != TaskMode::Dump && !task.mode.reads_dump() {
+            fields["load"]["dir"] = Value::Null;
+        }
         for unordered in ["routes", "filters"] {
             fields[unordered] = json!(items(&fields[unordered]).iter().map(Value::to_string).collect::<BTreeSet<_>>());
         }

@@ -25,7 +25,11 @@ pub(crate) async fn list(
     let task = task.ok_or_else(|| ApiError::task_not_found(&request.task))?;
     let mut workers = BTreeMap::new();
     for subtask in state.subtasks_of_task(&task) {
-        if leading.statuses.latest(&subtask.id).is_some_and(|it| it.report.unit == Some(UnitKind::Load)) {
+        if leading
+            .statuses
+            .latest(&subtask.id)
+            .is_some_and(|it| matches!(it.report.unit, Some(UnitKind::Dump | UnitKind::Load)))
+        {
             workers.extend(state.worker_of(&subtask.id.source).map(|worker| (&worker.name, worker)));
         }
     }

@@ -9,7 +9,7 @@ use dm_state::{State, record::DesiredStage};
 use dm_validation::cutover::rollback_plan::{HEADER, reverse_name};
 use tokio::time::timeout;
 
-use crate::{context::Context, error::Error, leader::fence::config_of};
+use crate::{context::Context, error::Error, leader::fence::config_with_target};
 
 /// A task can be resumed while its target is down.
 const TARGET_WAIT: Duration = Duration::from_secs(3);
@@ -28,7 +28,7 @@ pub(super) fn check_resume(state: &State, task: &TaskName) -> Result<(), Error> 
 
 /// `None` if the task was not cut over, or the target does not answer.
 pub(super) async fn cutover_warning(context: &Context, state: &State, ids: &[SubtaskId]) -> Option<String> {
-    let config = config_of(context, state, ids.first()?).ok()?;
+    let config = config_with_target(context, state, ids.first()?).ok()?;
     let mut store = timeout(TARGET_WAIT, ValidationStore::connect(&config)).await.ok()?.ok()?;
     let settings = timeout(TARGET_WAIT, store.settings()).await.ok()?.ok()?;
     settings.is_cut_over.then(|| {

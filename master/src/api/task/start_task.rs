@@ -122,7 +122,7 @@ pub(super) async fn start_latched(
     if !request.remove_meta && plans.is_empty() {
         msg += &uncopied(&parsed.subtasks, &new).await;
     }
-    if request.take_over {
+    if request.take_over && parsed.task.mode.has_target() {
         outgrow(context, leading, &parsed.subtasks).await?;
     }
     let foreign = if request.take_over { Foreign::TakeOver } else { Foreign::Refuse };

@@ -196,7 +196,7 @@ enum SubtaskPhase {
 impl SubtaskPhase {
     fn of(subtask: &Subtask, config: &SubtaskConfig) -> Self {
         let replicates = subtask.progress.as_ref().is_some_and(|progress| progress.unit == UnitKind::Sync);
-        match (replicates || !config.mode.has_load(), subtask.desired_stage) {
+        match (replicates || !(config.mode.has_dump() || config.mode.has_load()), subtask.desired_stage) {
             (false, _) => Self::Copying,
             (true, DesiredStage::Running) => Self::Replicating,
             (true, DesiredStage::Paused | DesiredStage::Stopped) => Self::Paused,

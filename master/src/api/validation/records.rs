@@ -14,7 +14,7 @@ use crate::{
     api::{ApiError, status::of_subtask, task::select},
     context::Context,
     error::Error,
-    leader::fence::config_of,
+    leader::fence::config_with_target,
     leader_state::LeaderState,
 };
 
@@ -43,7 +43,7 @@ impl Records {
         for id in select(&state, &task, sources)? {
             let shown = state.subtask(&id).map(|it| of_subtask(&state, it, leading.statuses.latest(&id)).stage());
             let stage = shown.and_then(dm_proto::convert::stage_of).unwrap_or(Stage::New);
-            let config = config_of(context, &state, &id)?;
+            let config = config_with_target(context, &state, &id)?;
             let opened = Box::pin(Self::open(config, stage)).await;
             all.push(opened.map_err(|error| Error::of_database(Scope::Downstream, error))?);
         }

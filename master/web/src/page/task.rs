@@ -29,6 +29,8 @@ use crate::{
 #[derive(Debug, Clone, Default)]
 pub struct Setup {
     pub copies: bool,
+    /// The task writes files, and `target` is their directory.
+    pub dumps: bool,
     pub replicates: bool,
     pub merges_shards: bool,
     /// A cutover has started this task as the way back.
@@ -118,9 +120,9 @@ fn tabs(task: &Task, setup: &Setup, current: &str) -> Markup {
     let n_locks = groups.map(|it| &it.target).collect::<BTreeSet<_>>().len() as u64;
     let tabs = [
         Some(("", "Summary", 0)),
-        Some(("tables", "Tables", 0)),
+        (!setup.dumps || task.is_copying()).then_some(("tables", "Tables", 0)),
         setup.merges_shards.then_some(("shards", "Shard DDL", n_locks)),
-        Some(("differences", "Differences", task.n_differences())),
+        (!setup.dumps).then_some(("differences", "Differences", task.n_differences())),
         Some(("timeline", "Timeline", 0)),
         setup.replicates.then_some(("cutover", "Cutover", 0)),
         Some(("config", "Task file", 0)),

@@ -118,6 +118,8 @@ pub enum Error {
         source: dm_snapshot::Error,
     },
     #[error(transparent)]
+    DumpDirectory(#[from] dm_dump::Error),
+    #[error(transparent)]
     Engine(#[from] CannotRollBack),
     #[error(transparent)]
     Triggers(#[from] Triggers),
@@ -208,6 +210,7 @@ impl Error {
             // The table was altered after the view began; the next view has the new table definition.
             Self::Read(mysql_async::Error::Server(error)) if matches!(error.code, 1412 | 1146 | 1054) => Retry::Backoff,
             Self::Read(error) => dm_mysql::retry(error),
+            Self::DumpDirectory(error) => error.retry(),
             // A replica may only be behind.
             Self::ListMoves
             | Self::Altered { .. }
@@ -256,6 +259,7 @@ impl Coded for Error {
             Self::NotSeen { .. } | Self::Unordered(_) => gtid_check::MISSING,
             Self::Mapping { source: dm_snapshot::Error::Mapping(error), .. } => error.code(),
             Self::Mapping { .. } => READ,
+            Self::DumpDirectory(error) => error.code(),
             Self::Engine(error) => error.code(),
             Self::Triggers(error) => error.code(),
             Self::CreateTable { source, .. } | Self::CreateSchema { source, .. } => {

@@ -24,7 +24,7 @@ use super::{
     options::SnapshotConsistency,
     read_lock::{LockOutcome, ReadLock},
 };
-use crate::unit::{ownership::Ownership, source::Source};
+use crate::{status::StatusCell, unit::source::Source};
 
 /// Connections with one snapshot position.
 #[derive(Debug)]
@@ -41,14 +41,15 @@ const PAUSE_BETWEEN_TRIES: Duration = Duration::from_millis(200);
 /// Opens `n` readers, and waits for as long as the source is too busy to be locked. `tables` are the tables that
 /// `LOCK TABLES` names. Cancel safe.
 pub(super) async fn open(
-    ownership: &Ownership,
+    source: &Source,
+    cell: &StatusCell,
     n: usize,
     consistency: SnapshotConsistency,
     tables: &[TableName],
 ) -> Result<ReadView, Error> {
-    let mut lock = ReadLock::new(&ownership.source.connector, consistency, tables, &ownership.context.cell);
+    let mut lock = ReadLock::new(&source.connector, consistency, tables, cell);
     loop {
-        if let Some(view) = Box::pin(try_open(&ownership.source, n, consistency, &lock)).await? {
+        if let Some(view) = Box::pin(try_open(source, n, consistency, &lock)).await? {
             return Ok(view);
         }
         lock.back_off().await;

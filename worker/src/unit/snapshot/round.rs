@@ -128,7 +128,7 @@ impl SnapshotRun<'_> {
             // beforehand whether it has executed those GTIDs.
             let timeline = locked(&self.ledger).timeline()?;
             let server_with_copy = read_view::server_with(&mut conn, timeline.newest()).await?;
-            let mut view = read_view::open(ownership, n, consistency, &names).await?;
+            let mut view = read_view::open(&ownership.source, &ownership.context.cell, n, consistency, &names).await?;
             if let Some(newest) = timeline.newest()
                 && !view.snapshot_position.go_on_from(newest, server_with_copy.as_deref())
             {

@@ -91,7 +91,8 @@ impl OpenedSnapshot {
         let identities = identity::all(&mut conn).await?;
         let names: Vec<TableName> = tables.values().flatten().map(|(entry, _)| entry.name.clone()).collect();
         // Prepared XA transactions do not matter: the table's stream applies them where they are committed.
-        let mut view = read_view::open(&ownership, 1, options.consistency, &names).await?;
+        let mut view =
+            read_view::open(&ownership.source, &ownership.context.cell, 1, options.consistency, &names).await?;
         let mut create_sqls = BTreeMap::new();
         for (table, before) in &tables {
             let now = source::table_def(&mut conn, table).await?;

@@ -56,9 +56,9 @@ pub(super) fn render(task: &Task, setup: &Setup, past: &Past) -> Markup {
     let way_back = if setup.is_reverse { (current, "This task".into()) } else { (Step::Pending, "Optional".into()) };
     let stages = [
         Some(("Check", (Step::Done, "Complete".to_owned()))),
-        Some(("Copy", copy)),
+        Some((if setup.dumps { "Dump" } else { "Copy" }, copy)),
         setup.replicates.then_some(("Catch up", catch_up)),
-        Some(("Validate", validate)),
+        (!setup.dumps).then_some(("Validate", validate)),
         setup.replicates.then_some(("Cutover", cutover)),
         (setup.replicates && !setup.merges_shards).then_some(("Way back", way_back)),
     ];

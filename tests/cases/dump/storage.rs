@@ -1,0 +1,113 @@
+//! Folders and buckets behave alike, and a bucket's errors and credentials are handled with care.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use dm_config::storage::Address;
+use dm_model::error::{Report, Retry};
+use dm_storage::{Bytes, Storage};
+use dm_tests::{
+    contents, http,
+    server::{
+        Version,
+        s3::{S3Server, SECRET_KEY},
+    },
+};
+
+use crate::fixture::{Fixture, LIMIT};
+
+fn open(address: &str) -> Result<Storage> {
+    Ok(Storage::open(&Address::parse(address)?)?)
+}
+
+async fn listing_error(address: &str) -> Result<Report> {
+    let error = open(address)?.list().await.unwrap_err();
+    Ok(Report::of(&error, error.retry()))
+}
+
+async fn check_contract(storage: Storage) -> Result<()> {
+    const ODD: &str = "a%2Eb ä+#.sql";
+    let large = Bytes::from(b"0123456789".repeat(500_000));
+    assert_eq!(storage.list().await?, []);
+    storage.child("sub")?.create(ODD, large.clone()).await?;
+    storage.create("sub/x", "1".into()).await?;
+    assert!(storage.create("sub/x", "2".into()).await.unwrap_err().is_already_exists());
+    storage.rename(&format!("sub/{ODD}"), ODD).await?;
+    assert!(storage.rename("sub/x", ODD).await.unwrap_err().is_already_exists());
+    assert!(storage.rename("missing", "y").await.unwrap_err().is_not_found());
+    assert!(storage.get("missing").await.unwrap_err().is_not_found());
+    storage.delete("missing").await?;
+    assert_eq!(Vec::from_iter(storage.list_all().await?.into_iter().map(|it| it.name)), [ODD, "sub/x"]);
+    assert_eq!((storage.list().await?.len(), storage.get("sub/x").await?), (1, "1".into()));
+
+    let (mut reader, mut stale, mut read) = (storage.read(ODD, 7).await?, storage.read(ODD, 3).await?, Vec::new());
+    while let Some(block) = reader.next().await? {
+        read.extend_from_slice(&block);
+    }
+    assert!(read == large[7..]);
+    storage.put(ODD, large.slice(1..)).await?;
+    assert!(stale.next().await.unwrap_err().to_string().ends_with(&format!("{ODD}` at offset 3")));
+    for name in ["../x", "/x", "sub/../../x", ""] {
+        assert!(storage.put(name, Bytes::new()).await.is_err() && storage.delete(name).await.is_err(), "{name}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_contract_holds_in_a_folder() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    check_contract(open(&format!("{}/new", folder.path().display()))?).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_contract_holds_on_s3() -> Result<()> {
+    let s3 = S3Server::start().await?;
+    check_contract(s3.storage("a/b")?).await?;
+    let report = listing_error(&s3.url("a").replace("dumps", "missing")).await?;
+    ensure!(report.code == 61261 && report.raw_cause.contains("NoSuchBucket"), "{report}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_silent_bucket_times_out() -> Result<()> {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let url =
+        format!("s3://b/p?endpoint=http://{}&access-key=a&secret-access-key=b&timeout=100ms", silent.local_addr()?);
+    let report = listing_error(&url).await?;
+    assert_eq!(
+        (report.code, report.retry, report.message.as_str()),
+        (61260, Retry::Backoff, "cannot list `s3://b/p/`")
+    );
+    ensure!(report.raw_cause.contains("timed out"), "{report}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dump_on_s3_shows_no_credentials() -> Result<()> {
+    let (s3, fixture) = tokio::try_join!(S3Server::start(), Fixture::start(Version::MARIADB_10_11, 1))?;
+    let dmctl = fixture.cluster.dmctl();
+    let mut shown = vec![fixture.start_dump(&format!("{}-wrong", s3.url("out")), "").await?.to_string()];
+    shown.push(fixture.wait_stage("Paused").await?.to_string());
+    ensure!(shown[1].contains("61261") && shown[1].contains("SignatureDoesNotMatch"), "{}", shown[1]);
+    dmctl.ok(&["stop-task", "dump"]).await?;
+
+    fixture.start_dump(&s3.url("out"), "rows: 300").await?;
+    fixture.wait_stage("Finished").await?;
+    shown.push(dmctl.ok(&["config", "task", "dump"]).await?.to_string());
+    for path in
+        ["/api/v1/tasks/dump?with_status=true", "/dashboard/task?name=dump", "/dashboard/task?name=dump&tab=config"]
+    {
+        shown.push(http::get_within(LIMIT, &fixture.cluster.master_addrs()[0], path).await?.body);
+    }
+    for text in shown {
+        ensure!(text.contains("s3://dumps/out") && !text.contains(SECRET_KEY), "{text}");
+    }
+    assert_eq!(fixture.cluster.log_lines_with(SECRET_KEY), [""; 0]);
+
+    let storage = s3.storage("out")?;
+    fs::create_dir(fixture.out())?;
+    for entry in storage.list().await? {
+        fs::write(fixture.out().join(&entry.name), storage.get(&entry.name).await?)?;
+    }
+    contents::same((&fixture.source, "shop"), (&fixture.myloader(Version::MARIADB_10_11).await?, "shop")).await
+}

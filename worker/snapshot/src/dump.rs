@@ -1,0 +1,99 @@
+//! Builds the SELECT for a chunk of a dump, and renders its rows for the data files.
+//!
+//! Unlike the direct copy, it writes only literals that TiDB Lightning's parser knows: NULL, numbers, quoted strings
+//! and `x'…'`. A row never contains a line break, because myloader finds the end of a statement by lines.
+
+use dm_ddl::table::{Column, DataType, Table};
+use dm_model::{TableName, name::quote_identifier};
+use dm_row::literal::{Dialect, text::push_hex};
+
+use super::{
+    Chunk, ChunkKey, Error, select,
+    text_protocol::{RAW_MARK, TextKind, selected_value, write_number},
+};
+
+/// How one table is dumped. Generated columns are left out.
+#[derive(Debug)]
+pub struct TableDump {
+    name: TableName,
+    table_def: Table,
+    kinds: Vec<TextKind>,
+}
+
+impl TableDump {
+    /// Prepares the dump of a table with this definition.
+    pub fn new(name: TableName, table_def: Table) -> Self {
+        let kinds = stored(&table_def).map(|column| kind_of(column, &table_def)).collect();
+        Self { name, table_def, kinds }
+    }
+
+    /// The SELECT that reads a chunk in key order. `filter` is the task's `where`.
+    pub fn select(&self, chunk: &Chunk, filter: Option<&str>) -> Vec<u8> {
+        let table = &self.table_def;
+        let values: Vec<String> =
+            stored(table).zip(&self.kinds).map(|(column, kind)| selected_value(table, column, *kind)).collect();
+        let list = if values.is_empty() { "NULL".to_owned() } else { values.join(",") };
+        select::chunk(&self.name, table, ChunkKey::of(table).as_ref(), &list, filter, chunk, true)
+    }
+
+    /// `INSERT INTO … VALUES`, without the database, which loaders take from the file name.
+    pub fn insert(&self) -> String {
+        let columns: Vec<String> = stored(&self.table_def).map(|column| quote_identifier(&column.name)).collect();
+        format!("INSERT INTO {} ({}) VALUES", quote_identifier(&self.name.table), columns.join(","))
+    }
+
+    /// Appends a row of [`Self::select`]'s result as `(…)`.
+    ///
+    /// # Errors
+    /// The row does not match the select list.
+    pub fn row(&self, values: &[Option<&[u8]>], out: &mut Vec<u8>) -> Result<(), Error> {
+        if values.len() != self.kinds.len().max(1) {
+            return Err(Error::Answer { n_values: values.len(), n_columns: self.kinds.len() });
+        }
+        out.push(b'(');
+        for (idx, (kind, value)) in self.kinds.iter().zip(values).enumerate() {
+            if idx > 0 {
+                out.push(b',');
+            }
+            match (kind, *value) {
+                (_, None) => out.extend_from_slice(b"NULL"),
+                (TextKind::Number | TextKind::Enum | TextKind::Set, Some(digits)) => write_number(digits, out)?,
+                (TextKind::Text, Some([RAW_MARK, raw @ ..])) => push_hex(out, raw, 0),
+                (TextKind::Text | TextKind::Quoted, Some(text)) => push_string(text, out),
+                (TextKind::Bit | TextKind::Binary { .. } | TextKind::Vector, Some(bytes)) => push_hex(out, bytes, 0),
+            }
+        }
+        out.push(b')');
+        Ok(())
+    }
+}
+
+fn stored(table: &Table) -> impl Iterator<Item = &Column> {
+    table.columns.iter().filter(|column| column.generated.is_none())
+}
+
+/// ENUM and SET values are written by name, unless a name is ambiguous: an empty one looks like the error value, and
+/// SHOW CREATE TABLE prints `?` for characters outside utf8mb3.
+fn kind_of(column: &Column, table: &Table) -> TextKind {
+    let is_clear = |member: &String| !member.is_empty() && !member.contains('?');
+    match &column.data_type {
+        DataType::Enum { members } | DataType::Set { members } if members.iter().all(is_clear) => TextKind::Text,
+        _ => TextKind::of(column, table, Dialect::MySql),
+    }
+}
+
+fn push_string(text: &[u8], out: &mut Vec<u8>) {
+    out.reserve(text.len() + 2);
+    out.push(b'\'');
+    for &byte in text {
+        match byte {
+            0 => out.extend_from_slice(b"\\0"),
+            b'\n' => out.extend_from_slice(b"\\n"),
+            b'\r' => out.extend_from_slice(b"\\r"),
+            0x1A => out.extend_from_slice(b"\\Z"),
+            b'\'' | b'\\' => out.extend_from_slice(&[b'\\', byte]),
+            _ => out.push(byte),
+        }
+    }
+    out.push(b'\'');
+}

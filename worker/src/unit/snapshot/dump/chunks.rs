@@ -1,0 +1,163 @@
+//! Reads the chunks of a dump on several connections and stages their files. Each connection holds one file in memory.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+};
+
+use dm_config::task::FileOptions;
+use dm_dump::{
+    directory::Attempt,
+    files::{File, Inserts, data_name},
+};
+use dm_mysql::error_number;
+use dm_snapshot::{
+    Chunk,
+    dump::TableDump,
+    ledger::{Counts, TableCounts},
+};
+use mysql_async::{Conn, prelude::Queryable};
+use tokio::task::{JoinError, spawn_blocking};
+
+use super::tables::SourceTable;
+use crate::unit::snapshot::{error::Error, options::CopyOptions, read_view, source};
+
+pub(super) struct ChunkQueue {
+    attempt: Arc<Attempt>,
+    files: FileOptions,
+    filter: Option<String>,
+    tables: Vec<QueuedTable>,
+    /// The indexes of table and chunk.
+    jobs: Vec<(usize, usize)>,
+    next_job: AtomicUsize,
+}
+
+struct QueuedTable {
+    source: SourceTable,
+    dump: TableDump,
+    chunks: Vec<Chunk>,
+    progress: Progress,
+}
+
+#[derive(Default)]
+struct Progress {
+    n_rows: AtomicU64,
+    n_bytes: AtomicU64,
+    n_chunks_done: AtomicU64,
+    n_rows_done: AtomicU64,
+}
+
+impl ChunkQueue {
+    /// Splits the tables into chunks. Small tables come first, which shortens the time in which DDL on any of them
+    /// would restart the dump.
+    pub(super) async fn plan(
+        reader: &mut Conn,
+        sources: Vec<SourceTable>,
+        options: &CopyOptions,
+        files: FileOptions,
+        attempt: Arc<Attempt>,
+    ) -> Result<Self, Error> {
+        let (mut tables, mut jobs) = (Vec::new(), Vec::new());
+        for table in sources {
+            let chunks = source::split(reader, &table.entry.name, &table.table_def, &table.entry, options).await?;
+            read_view::release(reader).await?;
+            jobs.extend((0..chunks.len()).map(|chunk_idx| (tables.len(), chunk_idx)));
+            let dump = TableDump::new(table.entry.name.clone(), table.table_def.clone());
+            tables.push(QueuedTable { source: table, dump, chunks, progress: Progress::default() });
+        }
+        jobs.sort_by_key(|(table_idx, _)| tables[*table_idx].chunks.len());
+        Ok(Self { attempt, files, filter: options.filter.clone(), tables, jobs, next_job: AtomicUsize::new(0) })
+    }
+
+    /// Dumps chunks until none is left.
+    pub(super) async fn work(self: Arc<Self>, mut reader: Conn) -> Result<(), Error> {
+        while let Some(&(table_idx, chunk_idx)) = self.jobs.get(self.next_job.fetch_add(1, Relaxed)) {
+            let table = &self.tables[table_idx];
+            if chunk_idx == 0 {
+                self.store(File::table(&table.source.entry.name, &table.source.create_sql)).await?;
+            }
+            let n_rows = Box::pin(self.dump_chunk(table, chunk_idx, &mut reader)).await?;
+            table.progress.n_rows_done.fetch_add(n_rows, Relaxed);
+            table.progress.n_chunks_done.fetch_add(1, Relaxed);
+        }
+        let _closed = reader.disconnect().await;
+        Ok(())
+    }
+
+    /// Compresses and stages a file.
+    pub(super) async fn store(&self, file: File) -> Result<(), Error> {
+        let compression = self.files.compression;
+        let file = joined(spawn_blocking(move || file.compress(compression)).await).await?;
+        Ok(self.attempt.write(file).await?)
+    }
+
+    pub(super) fn counts(&self) -> Counts {
+        let tables: Vec<TableCounts> = self.tables.iter().map(QueuedTable::counts).collect();
+        let sum = |field: fn(&TableCounts) -> u64| tables.iter().map(field).sum::<u64>();
+        Counts {
+            n_rows: sum(|table| table.n_rows),
+            n_bytes: sum(|table| table.n_bytes),
+            n_tables: tables.len() as u64,
+            n_tables_done: sum(|table| u64::from(table.n_chunks_done == table.n_chunks)),
+            n_chunks: sum(|table| table.n_chunks),
+            n_chunks_done: sum(|table| table.n_chunks_done),
+            tables,
+        }
+    }
+
+    /// Returns the number of rows. An empty chunk has no file.
+    async fn dump_chunk(&self, table: &QueuedTable, chunk_idx: usize, reader: &mut Conn) -> Result<u64, Error> {
+        let (name, head) = (&table.source.entry.name, table.dump.insert());
+        let unreadable = |error: mysql_async::Error| match error_number::number(&error) {
+            // ER_TABLE_DEF_CHANGED, ER_NO_SUCH_TABLE
+            Some(1412 | 1146) => Error::Altered { table: name.clone() },
+            Some(_) | None => Error::Read(error),
+        };
+        let mut inserts = Inserts::new(&head, self.files.statement_bytes);
+        let (mut n_rows, mut n_parts, mut text) = (0, 0, Vec::new());
+        let select = table.dump.select(&table.chunks[chunk_idx], self.filter.as_deref());
+        let mut rows = reader.query_iter(select).await.map_err(unreadable)?;
+        while let Some(row) = rows.next().await.map_err(unreadable)? {
+            text.clear();
+            let rendered = table.dump.row(&source::values(&row), &mut text);
+            rendered.map_err(|error| Error::of_row(name, chunk_idx as u32, error))?;
+            inserts.push(&text);
+            n_rows += 1;
+            table.progress.n_rows.fetch_add(1, Relaxed);
+            table.progress.n_bytes.fetch_add(text.len() as u64, Relaxed);
+            if inserts.size_bytes() >= self.files.file_bytes {
+                self.store(inserts.take(data_name(name, chunk_idx, n_parts))).await?;
+                n_parts += 1;
+            }
+        }
+        drop(rows);
+        table.source.release(reader).await?;
+        if inserts.size_bytes() > 0 {
+            self.store(inserts.take(data_name(name, chunk_idx, n_parts))).await?;
+        }
+        Ok(n_rows)
+    }
+}
+
+impl QueuedTable {
+    fn counts(&self) -> TableCounts {
+        TableCounts {
+            table: self.source.entry.name.clone(),
+            n_chunks: self.chunks.len() as u64,
+            n_chunks_done: self.progress.n_chunks_done.load(Relaxed),
+            n_rows_done: self.progress.n_rows_done.load(Relaxed),
+            n_rows: self.progress.n_rows.load(Relaxed),
+            n_bytes: self.progress.n_bytes.load(Relaxed),
+        }
+    }
+}
+
+/// The result of a task. Its panic is passed on to the supervisor.
+pub(super) async fn joined<T>(result: Result<T, JoinError>) -> T {
+    match result.map_err(JoinError::try_into_panic) {
+        Ok(value) => value,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // Only a runtime that shuts down cancels these tasks, and it drops the caller, too.
+        Err(Err(_)) => std::future::pending().await,
+    }
+}
