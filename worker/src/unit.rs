@@ -100,7 +100,7 @@ pub async fn run(context: UnitContext, stop: Stop) -> UnitEnd {
 
 async fn run_resolved(context: &UnitContext, resolved: &ResolvedSubtask, stop: &Stop) -> UnitEnd {
     if resolved.config.mode == TaskMode::Dump {
-        return Box::pin(snapshot::dump::run(&context, &resolved, &stop)).await;
+        return Box::pin(snapshot::dump::run(context, resolved, stop)).await;
     }
     let mut n_lost = 0;
     loop {

@@ -8,8 +8,10 @@ use dm_model::{TableName, name::quote_identifier};
 use dm_row::literal::{Dialect, text::push_hex};
 
 use super::{
-    Chunk, ChunkKey, Error, select,
-    text_protocol::{RAW_MARK, TextKind, selected_value, write_number},
+    Chunk, ChunkKey, Error,
+    bound::Bound,
+    select,
+    text_protocol::{RAW_MARK, TextColumn, TextKind, key_bound, key_list, key_plans, selected_value, write_number},
 };
 
 /// How one table is dumped. Generated columns are left out.
@@ -18,22 +20,42 @@ pub struct TableDump {
     name: TableName,
     table_def: Table,
     kinds: Vec<TextKind>,
+    key: Option<ChunkKey>,
+    /// Selected again after the values.
+    key_columns: Vec<TextColumn>,
 }
 
 impl TableDump {
     /// Prepares the dump of a table with this definition.
     pub fn new(name: TableName, table_def: Table) -> Self {
         let kinds = stored(&table_def).map(|column| kind_of(column, &table_def)).collect();
-        Self { name, table_def, kinds }
+        let key = ChunkKey::of(&table_def);
+        let key_columns = key.as_ref().map(|key| key_plans(&table_def, key)).unwrap_or_default();
+        Self { name, table_def, kinds, key, key_columns }
+    }
+
+    /// The key by which the table is split.
+    pub fn key(&self) -> Option<&ChunkKey> {
+        self.key.as_ref()
+    }
+
+    /// The key of a result row, or `None` if the table has no key.
+    ///
+    /// # Errors
+    /// The row does not match the select list.
+    pub fn key_of(&self, values: &[Option<&[u8]>]) -> Result<Option<Bound>, Error> {
+        let key_values = values.get(self.kinds.len()..).unwrap_or_default();
+        self.key.is_some().then(|| key_bound(&self.key_columns, key_values)).transpose()
     }
 
     /// The SELECT that reads a chunk in key order. `filter` is the task's `where`.
     pub fn select(&self, chunk: &Chunk, filter: Option<&str>) -> Vec<u8> {
         let table = &self.table_def;
-        let values: Vec<String> =
+        let mut values: Vec<String> =
             stored(table).zip(&self.kinds).map(|(column, kind)| selected_value(table, column, *kind)).collect();
+        values.extend(self.key.iter().flat_map(|key| key_list(table, key)));
         let list = if values.is_empty() { "NULL".to_owned() } else { values.join(",") };
-        select::chunk(&self.name, table, ChunkKey::of(table).as_ref(), &list, filter, chunk, true)
+        select::chunk(&self.name, table, self.key(), &list, filter, chunk, true)
     }
 
     /// `INSERT INTO … VALUES`, without the database, which loaders take from the file name.
@@ -47,7 +69,7 @@ impl TableDump {
     /// # Errors
     /// The row does not match the select list.
     pub fn row(&self, values: &[Option<&[u8]>], out: &mut Vec<u8>) -> Result<(), Error> {
-        if values.len() != self.kinds.len().max(1) {
+        if values.len() < self.kinds.len() {
             return Err(Error::Answer { n_values: values.len(), n_columns: self.kinds.len() });
         }
         out.push(b'(');

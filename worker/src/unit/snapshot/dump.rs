@@ -112,7 +112,7 @@ async fn stage(context: &UnitContext, resolved: &ResolvedSubtask, attempt: &Arc<
     }
     let mut readers = JoinSet::new();
     for reader in view.readers {
-        readers.spawn(Arc::clone(&queue).work(reader));
+        readers.spawn(Arc::clone(&queue).work(reader, context.cell.clone()));
     }
     let (begun, mut meter) = (Instant::now(), CopyMeter::default());
     while !readers.is_empty() {

@@ -4,7 +4,7 @@
 //! behind it. So the caller releases the lock after each page, and waits come between pages. Only a table without a key
 //! cannot be continued by another statement, and waits between rows.
 
-use dm_snapshot::{Chunk, copy::Copy};
+use dm_snapshot::{Chunk, Error, bound::Bound, copy::Copy, dump::TableDump};
 use dm_throttle::{Limiter, Pacer};
 
 /// The assumed size of a row until one has been read.
@@ -20,8 +20,43 @@ pub(super) enum AfterRow {
     EndPage,
 }
 
+/// How a table is read, for the direct copy or for a dump.
+pub(super) trait ChunkQuery: Sync {
+    fn has_key(&self) -> bool;
+    fn ordered_select(&self, chunk: &Chunk, filter: Option<&str>) -> Vec<u8>;
+    fn row_key(&self, values: &[Option<&[u8]>]) -> Result<Option<Bound>, Error>;
+}
+
+impl ChunkQuery for Copy {
+    fn has_key(&self) -> bool {
+        self.key().is_some()
+    }
+
+    fn ordered_select(&self, chunk: &Chunk, filter: Option<&str>) -> Vec<u8> {
+        self.select(chunk, filter, true)
+    }
+
+    fn row_key(&self, values: &[Option<&[u8]>]) -> Result<Option<Bound>, Error> {
+        self.key_of(values)
+    }
+}
+
+impl ChunkQuery for TableDump {
+    fn has_key(&self) -> bool {
+        self.key().is_some()
+    }
+
+    fn ordered_select(&self, chunk: &Chunk, filter: Option<&str>) -> Vec<u8> {
+        self.select(chunk, filter)
+    }
+
+    fn row_key(&self, values: &[Option<&[u8]>]) -> Result<Option<Bound>, Error> {
+        self.key_of(values)
+    }
+}
+
 pub(super) struct Pages<'a> {
-    copy: &'a Copy,
+    query: &'a dyn ChunkQuery,
     filter: Option<&'a str>,
     limiter: &'a Limiter,
     pacer: Pacer<'a>,
@@ -36,9 +71,9 @@ pub(super) struct Pages<'a> {
 }
 
 impl<'a> Pages<'a> {
-    pub(super) fn new(copy: &'a Copy, chunk: &Chunk, filter: Option<&'a str>, limiter: &'a Limiter) -> Self {
+    pub(super) fn new(query: &'a dyn ChunkQuery, chunk: &Chunk, filter: Option<&'a str>, limiter: &'a Limiter) -> Self {
         let (pacer, rest) = (limiter.pacer(), chunk.clone());
-        Self { copy, filter, limiter, pacer, rest, has_more: true, n_rows: 0, n_bytes: 0, max_rows: u64::MAX }
+        Self { query, filter, limiter, pacer, rest, has_more: true, n_rows: 0, n_bytes: 0, max_rows: u64::MAX }
     }
 
     /// After a page: whether another one follows.
@@ -52,20 +87,16 @@ impl<'a> Pages<'a> {
             return None;
         }
         self.pacer.rest().await;
-        let has_key = self.copy.key().is_some();
+        let has_key = self.query.has_key();
         let limit = self.page_rows().filter(|_| has_key);
         (self.n_rows, self.n_bytes, self.max_rows) = (0, 0, limit.unwrap_or(u64::MAX));
-        let mut sql = self.copy.select(&self.rest, self.filter, has_key);
+        let mut sql = self.query.ordered_select(&self.rest, self.filter);
         sql.extend(limit.map(|limit| format!(" LIMIT {limit}")).unwrap_or_default().bytes());
         Some(sql)
     }
 
     /// Accounts for a row that takes `n_bytes` in a statement. A limit that was set or lowered meanwhile ends the page.
-    pub(super) async fn count(
-        &mut self,
-        values: &[Option<&[u8]>],
-        n_bytes: usize,
-    ) -> Result<AfterRow, dm_snapshot::Error> {
+    pub(super) async fn count(&mut self, values: &[Option<&[u8]>], n_bytes: usize) -> Result<AfterRow, Error> {
         self.n_rows += 1;
         self.n_bytes += n_bytes as u64;
         self.limiter.charge(1, n_bytes as u64);
@@ -73,7 +104,7 @@ impl<'a> Pages<'a> {
         if self.n_rows < self.max_rows && self.page_rows().is_none_or(|n_rows| self.n_rows < n_rows + n_rows / 2) {
             return Ok(AfterRow::Continue);
         }
-        let Some(key) = self.copy.key_of(values)? else {
+        let Some(key) = self.query.row_key(values)? else {
             (self.n_rows, self.n_bytes) = (0, 0);
             self.limiter.ready().await;
             return Ok(AfterRow::Flush);

@@ -20,7 +20,15 @@ use mysql_async::{Conn, prelude::Queryable};
 use tokio::task::{JoinError, spawn_blocking};
 
 use super::tables::SourceTable;
-use crate::unit::snapshot::{error::Error, options::CopyOptions, read_view, source};
+use crate::{
+    status::StatusCell,
+    unit::snapshot::{
+        error::Error,
+        options::CopyOptions,
+        pages::{AfterRow, Pages},
+        read_view, source,
+    },
+};
 
 pub(super) struct ChunkQueue {
     attempt: Arc<Attempt>,
@@ -70,13 +78,15 @@ impl ChunkQueue {
     }
 
     /// Dumps chunks until none is left.
-    pub(super) async fn work(self: Arc<Self>, mut reader: Conn) -> Result<(), Error> {
+    pub(super) async fn work(self: Arc<Self>, mut reader: Conn, cell: StatusCell) -> Result<(), Error> {
         while let Some(&(table_idx, chunk_idx)) = self.jobs.get(self.next_job.fetch_add(1, Relaxed)) {
             let table = &self.tables[table_idx];
             if chunk_idx == 0 {
                 self.store(File::table(&table.source.entry.name, &table.source.create_sql)).await?;
             }
-            let n_rows = Box::pin(self.dump_chunk(table, chunk_idx, &mut reader)).await?;
+            let pages =
+                Pages::new(&table.dump, &table.chunks[chunk_idx], self.filter.as_deref(), &cell.throttle().copy);
+            let n_rows = Box::pin(self.dump_chunk(table, chunk_idx, pages, &mut reader)).await?;
             table.progress.n_rows_done.fetch_add(n_rows, Relaxed);
             table.progress.n_chunks_done.fetch_add(1, Relaxed);
         }
@@ -106,7 +116,13 @@ impl ChunkQueue {
     }
 
     /// Returns the number of rows. An empty chunk has no file.
-    async fn dump_chunk(&self, table: &QueuedTable, chunk_idx: usize, reader: &mut Conn) -> Result<u64, Error> {
+    async fn dump_chunk(
+        &self,
+        table: &QueuedTable,
+        chunk_idx: usize,
+        mut pages: Pages<'_>,
+        reader: &mut Conn,
+    ) -> Result<u64, Error> {
         let (name, head) = (&table.source.entry.name, table.dump.insert());
         let unreadable = |error: mysql_async::Error| match error_number::number(&error) {
             // ER_TABLE_DEF_CHANGED, ER_NO_SUCH_TABLE
@@ -115,23 +131,28 @@ impl ChunkQueue {
         };
         let mut inserts = Inserts::new(&head, self.files.statement_bytes);
         let (mut n_rows, mut n_parts, mut text) = (0, 0, Vec::new());
-        let select = table.dump.select(&table.chunks[chunk_idx], self.filter.as_deref());
-        let mut rows = reader.query_iter(select).await.map_err(unreadable)?;
-        while let Some(row) = rows.next().await.map_err(unreadable)? {
-            text.clear();
-            let rendered = table.dump.row(&source::values(&row), &mut text);
-            rendered.map_err(|error| Error::of_row(name, chunk_idx as u32, error))?;
-            inserts.push(&text);
-            n_rows += 1;
-            table.progress.n_rows.fetch_add(1, Relaxed);
-            table.progress.n_bytes.fetch_add(text.len() as u64, Relaxed);
-            if inserts.size_bytes() >= self.files.file_bytes {
-                self.store(inserts.take(data_name(name, chunk_idx, n_parts))).await?;
-                n_parts += 1;
+        let invalid = |error| Error::of_row(name, chunk_idx as u32, error);
+        while let Some(select) = pages.next_select().await {
+            let mut rows = reader.query_iter(select).await.map_err(unreadable)?;
+            while let Some(row) = rows.next().await.map_err(unreadable)? {
+                text.clear();
+                let values = source::values(&row);
+                table.dump.row(&values, &mut text).map_err(invalid)?;
+                inserts.push(&text);
+                n_rows += 1;
+                table.progress.n_rows.fetch_add(1, Relaxed);
+                table.progress.n_bytes.fetch_add(text.len() as u64, Relaxed);
+                if inserts.size_bytes() >= self.files.file_bytes {
+                    self.store(inserts.take(data_name(name, chunk_idx, n_parts))).await?;
+                    n_parts += 1;
+                }
+                if pages.count(&values, text.len()).await.map_err(invalid)? == AfterRow::EndPage {
+                    break;
+                }
             }
+            rows.drop_result().await.map_err(unreadable)?;
+            table.source.release(reader).await?;
         }
-        drop(rows);
-        table.source.release(reader).await?;
         if inserts.size_bytes() > 0 {
             self.store(inserts.take(data_name(name, chunk_idx, n_parts))).await?;
         }
