@@ -64,9 +64,13 @@ pub(crate) fn render(summary: &Summary) -> anyhow::Result<String> {
 /// A failing relay log does not stop a task, but it needs attention.
 fn with_relay(status: String, response: &QueryStatusListResponse, subtasks: &[(&str, &SubTaskStatus)]) -> String {
     let sources = response.sources.iter().filter_map(|it| it.source_status.as_ref());
-    let mut failing = sources.filter(|it| it.relay_status.iter().flat_map(|it| &it.result).any(|it| !it.errors.is_empty()));
+    let mut failing =
+        sources.filter(|it| it.relay_status.iter().flat_map(|it| &it.result).any(|it| !it.errors.is_empty()));
     match failing.find(|it| status == "Running" && subtasks.iter().any(|(source, _)| *source == it.source)) {
-        Some(it) => format!("Error - Relay status is Error. Please run `query-status -s {}` to get more details.", shell_word(&it.source)),
+        Some(it) => format!(
+            "Error - Relay status is Error. Please run `query-status -s {}` to get more details.",
+            shell_word(&it.source)
+        ),
         None => status,
     }
 }

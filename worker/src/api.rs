@@ -1,6 +1,6 @@
-//! The gRPC service on a worker's own port. It is read-only: it returns the worker's configuration, and the rows that
-//! the target has rejected (`dmctl show-refused-row`). Commands arrive on the worker's connection to the DM-master
-//! leader instead.
+//! The gRPC service on a worker's own port. It returns the worker's configuration and the rows that the target
+//! has rejected (`dmctl show-refused-row`), and purges relay logs. Other commands arrive on the worker's connection to
+//! the DM-master leader.
 //!
 //! The `Board` holds one status *cell* for each subtask (one task on one source) of this worker.
 
@@ -53,6 +53,20 @@ impl Worker for WorkerService {
     ) -> Result<Response<pb::ListCopyProgressResponse>, Status> {
         let tables = self.board.copy_progress(&request.get_ref().task);
         Ok(Response::new(pb::ListCopyProgressResponse { result: true, msg: String::new(), tables }))
+    }
+
+    async fn purge_relay(
+        &self,
+        request: Request<pb::PurgeWorkerRelayRequest>,
+    ) -> Result<Response<pb::CommonWorkerResponse>, Status> {
+        let pb::PurgeWorkerRelayRequest { mut sources, filename, sub_dir } = request.into_inner();
+        let source = SourceId::parse(sources.pop().unwrap_or_default())
+            .map_err(|it| Status::invalid_argument(it.to_string()))?;
+        let (result, msg) = match self.board.relay(&source).purge_before(&sub_dir, &filename).await {
+            Ok(purged) => (true, format!("files deleted: {} ({} bytes)", purged.n_files, purged.n_bytes)),
+            Err(error) => (false, error.to_report().to_string()),
+        };
+        Ok(Response::new(pb::CommonWorkerResponse { result, msg, ..Default::default() }))
     }
 
     async fn show_refused_rows(

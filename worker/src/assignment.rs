@@ -18,6 +18,7 @@ use dm_proto::{
     convert::{location_of, stage_of, unit_of},
     pb, session,
 };
+use dm_relay::Consumer;
 
 /// How the passwords in the texts of tasks and sources are decrypted.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,6 +50,16 @@ pub struct Assignments {
     pub former: BTreeMap<SubtaskId, Former>,
     /// Subtasks that must end. This worker owns them until it has released them.
     pub ending: BTreeSet<(SubtaskId, Epoch)>,
+    pub relays: Vec<RelayAssignment>,
+}
+
+/// A source whose relay log this worker writes.
+#[derive(Debug, Clone, PartialEq)]
+pub struct RelayAssignment {
+    pub source_yaml: String,
+    pub is_paused: bool,
+    pub revision: u64,
+    pub consumers: Vec<Consumer>,
 }
 
 impl Assignments {
@@ -62,6 +73,7 @@ impl Assignments {
     pub fn end_all(&mut self) {
         let ended = std::mem::take(&mut self.subtasks);
         self.ending.extend(ended.into_iter().map(|(id, assignment)| (id, assignment.epoch)));
+        self.relays.clear();
         // the same assignments, sent again, must be noticed as new
         self.revision = 0;
     }
@@ -225,6 +237,28 @@ pub fn parse_ending(wire: Vec<session::Ending>) -> BTreeSet<(SubtaskId, Epoch)> 
         Some((id, Epoch(one.epoch)))
     };
     wire.into_iter().filter_map(parse).collect()
+}
+
+/// `texts` are the task files to which the consumers refer.
+pub fn parse_relays(
+    wire: Vec<session::RelayAssignment>,
+    texts: Vec<String>,
+    key: &PasswordKey,
+) -> Vec<RelayAssignment> {
+    let texts: Vec<Arc<str>> = texts.into_iter().map(Into::into).collect();
+    let consumer = |one: session::RelayConsumer| Consumer {
+        task: one.task,
+        task_yaml: texts.get(one.task_text as usize).cloned().unwrap_or_default(),
+        key: key.known().cloned(),
+        has_start_time: one.has_start_time,
+    };
+    let relay = |one: session::RelayAssignment| RelayAssignment {
+        source_yaml: one.source_yaml,
+        is_paused: one.paused,
+        revision: one.revision,
+        consumers: one.consumers.into_iter().map(consumer).collect(),
+    };
+    wire.into_iter().map(relay).collect()
 }
 
 fn parse_operator(wire: &session::Operator) -> Option<Operator> {

@@ -119,6 +119,7 @@ async fn run(config: ResolvedWorker, tls: Option<Tls>, secret_key: Option<Secret
         tasks.clone(),
         session.acted(),
         locks,
+        supervisor::relays::Relays::new(&config),
     );
     let routes = api.merge(serve::status_routes(metrics)).fallback(serve::no_such_path);
     let http = tasks.spawn("http", serve::serve_with(listener, routes, tls, shutdown.clone()));

@@ -7,6 +7,7 @@
 //! `dm_`, while `OfTools` series keep the names of Dumpling and Lightning.
 
 mod process;
+mod relay;
 mod table;
 
 use std::sync::Arc;
@@ -60,12 +61,22 @@ impl Collector for WorkerCollector {
                 }
             }
         }
-        for table::ReadSeries { series, read } in READ.iter().filter(|read| read.series.names == self.names) {
+        for table::ReadSeries { series, read } in
+            READ.iter().chain(relay::RELAY).filter(|read| read.series.names == self.names)
+        {
             let mut out = encoder.encode_descriptor(series.name, series.help, None, type_of(series))?;
             match read {
                 SeriesSource::Process(read) => {
                     for (values, value) in read(&self.process) {
                         self.sample(&mut out, series, None, &values, &value)?;
+                    }
+                }
+                SeriesSource::Relay(read) => {
+                    for (source, status) in self.board.relay_statuses() {
+                        for (mut values, value) in read(&status, self.board.relay(&source).counters()) {
+                            values.push(source.to_string());
+                            self.sample(&mut out, series, None, &values, &value)?;
+                        }
                     }
                 }
                 SeriesSource::View(read) => {

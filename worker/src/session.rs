@@ -538,6 +538,7 @@ impl SessionService {
             subtasks,
             former,
             ending: assignment::parse_ending(wire.ending),
+            relays: assignment::parse_relays(wire.relays, wire.relay_texts, &self.secret_key),
         };
         self.desired.send_if_modified(|old| {
             let newer = old.as_ref().is_none_or(|old| old.revision <= next.revision && *old != next);

@@ -20,8 +20,9 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use dm_model::{Epoch, SubtaskId, UnixMillis};
+use dm_model::{Epoch, SourceId, SubtaskId, UnixMillis};
 use dm_proto::{pb, session};
+use dm_relay::Relay;
 use dm_throttle::Throttle;
 use tokio::sync::Notify;
 
@@ -40,6 +41,7 @@ pub struct StatusCell {
     recent_ddls: RecentDdls,
     copy_activity: CopyActivity,
     throttle: Throttle,
+    relay: Relay,
     urgent: Arc<Notify>,
 }
 
@@ -79,6 +81,11 @@ impl StatusCell {
         &self.throttle
     }
 
+    /// The relay log of the subtask's source, which may be disabled.
+    pub(crate) fn relay(&self) -> &Relay {
+        &self.relay
+    }
+
     /// What is counted for `/metrics`.
     pub fn metrics(&self) -> &Arc<SubtaskMetrics> {
         &self.metrics
@@ -93,6 +100,7 @@ impl StatusCell {
 #[derive(Debug, Clone, Default)]
 pub struct Board {
     cells: Arc<Mutex<BTreeMap<SubtaskId, StatusCell>>>,
+    relays: Arc<Mutex<BTreeMap<SourceId, Relay>>>,
     urgent: Arc<Notify>,
 }
 
@@ -130,6 +138,7 @@ impl Board {
             recent_ddls: RecentDdls::default(),
             copy_activity: CopyActivity::default(),
             throttle: Throttle::default(),
+            relay: self.relay(&id.source),
             urgent: Arc::clone(&self.urgent),
         };
         cells.insert(id, cell.clone());
@@ -175,18 +184,33 @@ impl Board {
         cells.flat_map(|(id, cell)| wire::copy_progress(&id, &cell.read())).collect()
     }
 
-    /// Errors that concern a whole source. Sources without an error are left out.
+    /// The sources that have an error or a relay log.
     pub fn source_reports(&self) -> Vec<session::SourceReport> {
-        let mut reports = BTreeMap::new();
+        let mut reports = BTreeMap::<_, session::SourceReport>::new();
         for (id, view) in self.views() {
             if let Some(error) = view.shown_source_error() {
-                reports.entry(id.source).or_insert_with(|| pb::ProcessResult::failed([error]));
+                reports.entry(id.source).or_default().result.get_or_insert_with(|| pb::ProcessResult::failed([error]));
             }
+        }
+        for (source, status) in self.relay_statuses() {
+            let report = reports.entry(source).or_default();
+            (report.relay_revision, report.relay) = (status.revision, Some(wire::relay(status)));
         }
         reports
             .into_iter()
-            .map(|(source, result)| session::SourceReport { source: source.to_string(), result: Some(result) })
+            .map(|(source, report)| session::SourceReport { source: source.to_string(), ..report })
             .collect()
+    }
+
+    /// The handle stays the same, so that running subtasks notice when the relay log is enabled.
+    pub fn relay(&self, source: &SourceId) -> Relay {
+        self.relays.lock().unwrap_or_else(PoisonError::into_inner).entry(source.clone()).or_default().clone()
+    }
+
+    /// Of the enabled relay logs.
+    pub(crate) fn relay_statuses(&self) -> Vec<(SourceId, dm_relay::Status)> {
+        let relays = self.relays.lock().unwrap_or_else(PoisonError::into_inner);
+        relays.iter().filter_map(|(source, relay)| Some((source.clone(), relay.status()?))).collect()
     }
 
     pub fn views(&self) -> Vec<(SubtaskId, StatusView)> {

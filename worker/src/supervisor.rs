@@ -12,6 +12,7 @@ pub mod applied_revision;
 pub mod backoff;
 mod isolation;
 pub mod plan;
+pub mod relays;
 pub mod subtask;
 mod workaround;
 
@@ -25,6 +26,7 @@ use tracing::info;
 use self::{
     applied_revision::AppliedRevision,
     plan::{Have, SupervisorStep, Want},
+    relays::Relays,
 };
 use crate::{
     assignment::Assignments,
@@ -43,6 +45,7 @@ pub struct SupervisorService {
     tasks: Tasks,
     acted: AppliedRevision,
     locks: LockClient,
+    relays: Relays,
     running: BTreeMap<SubtaskId, RunningSubtask>,
     ended_tx: mpsc::UnboundedSender<SubtaskId>,
     ended_rx: mpsc::UnboundedReceiver<SubtaskId>,
@@ -62,10 +65,11 @@ impl SupervisorService {
         tasks: Tasks,
         acted: AppliedRevision,
         locks: LockClient,
+        relays: Relays,
     ) -> Self {
         // one message for each subtask that ends, so its size is limited by the number of subtasks
         let (ended_tx, ended_rx) = mpsc::unbounded_channel();
-        Self { desired, board, metrics, tasks, acted, locks, running: BTreeMap::new(), ended_tx, ended_rx }
+        Self { desired, board, metrics, tasks, acted, locks, relays, running: BTreeMap::new(), ended_tx, ended_rx }
     }
 
     /// Runs until drained or killed.
@@ -111,6 +115,8 @@ impl SupervisorService {
 
     fn reconcile(&mut self) {
         let Some(desired) = self.desired.borrow_and_update().clone() else { return };
+        // First, so that a starting subtask does not ask the source for a binlog that only the relay log has.
+        self.relays.reconcile(&desired, &self.board, &self.tasks);
         let have = self.running.iter().map(|(id, running)| (id.clone(), running.have.clone())).collect();
         let want = desired
             .subtasks
@@ -229,6 +235,7 @@ mod tests {
             Tasks::new(),
             acted.clone(),
             LockClient::channel().0,
+            Relays::default(),
         );
         let [waited_for, revoked] =
             ["a", "b"].map(|source| SubtaskId::new(TaskName::parse("t").unwrap(), SourceId::parse(source).unwrap()));
@@ -239,6 +246,7 @@ mod tests {
             subtasks: [&waited_for, &revoked].map(|id| (id.clone(), assignment())).into(),
             former: BTreeMap::new(),
             ending: BTreeSet::new(),
+            relays: Vec::new(),
         };
         desired.send_replace(Some(wanted.clone()));
         let running = tokio::spawn(service.run(shutdown.clone()));
@@ -271,6 +279,7 @@ mod tests {
             Tasks::new(),
             acted.clone(),
             LockClient::channel().0,
+            Relays::default(),
         );
         let empty = |revision| Assignments {
             revision,
@@ -279,6 +288,7 @@ mod tests {
             subtasks: BTreeMap::new(),
             former: BTreeMap::new(),
             ending: BTreeSet::new(),
+            relays: Vec::new(),
         };
         desired.send_replace(Some(empty(7)));
         assert_eq!(acted.revision(), 0, "nobody has acted yet");

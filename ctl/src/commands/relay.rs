@@ -9,7 +9,8 @@ use crate::{app::Globals, view::outcome};
 pub(super) async fn switch(globals: &Globals, op: RelayOpV2, worker: Vec<String>) -> Result<CommandOutput> {
     let request = OperateRelayRequest { op: op.into(), source: only_source(globals)?, worker, ..Default::default() };
     let response = rpc(connect(globals).await?.operate_relay(request).await)?;
-    let done = if op == RelayOpV2::StartRelayV2 { "Relay log enabled." } else { "Relay log disabled. Its files are kept." };
+    let done =
+        if op == RelayOpV2::StartRelayV2 { "Relay log enabled." } else { "Relay log disabled. Its files are kept." };
     let json = CommandOutput::json(&response, "pb.OperateRelayResponse", response.result)?;
     Ok(json.or_view(globals, || outcome::per_source(response.result, &response.msg, &response.sources, done)))
 }
@@ -24,10 +25,16 @@ pub(super) async fn operate(globals: &Globals, op: RelayOp) -> Result<CommandOut
 }
 
 pub(super) async fn purge(globals: &Globals, filename: String, sub_dir: Option<String>) -> Result<CommandOutput> {
-    let request = PurgeWorkerRelayRequest { sources: vec![only_source(globals)?], filename, sub_dir: sub_dir.unwrap_or_default() };
+    let request = PurgeWorkerRelayRequest {
+        sources: vec![only_source(globals)?],
+        filename,
+        sub_dir: sub_dir.unwrap_or_default(),
+    };
     let response = rpc(connect(globals).await?.purge_worker_relay(request).await)?;
     let json = CommandOutput::json(&response, "pb.PurgeWorkerRelayResponse", response.result)?;
-    Ok(json.or_view(globals, || outcome::per_source(response.result, &response.msg, &response.sources, "Relay log purged.")))
+    Ok(json.or_view(globals, || {
+        outcome::per_source(response.result, &response.msg, &response.sources, "Relay log purged.")
+    }))
 }
 
 fn only_source(globals: &Globals) -> Result<String> {

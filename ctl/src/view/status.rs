@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use dm_proto::pb::{
-    IndexBuild, LoadStatus, ProcessResult, QueryStatusListResponse, RelayStatus, SourceStatus, Stage, SubTaskStatus, SyncStatus,
-    sub_task_status::Status,
+    IndexBuild, LoadStatus, ProcessResult, QueryStatusListResponse, RelayStatus, SourceStatus, Stage, SubTaskStatus,
+    SyncStatus, sub_task_status::Status,
 };
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 

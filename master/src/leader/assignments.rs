@@ -27,7 +27,7 @@ pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
     let mut peers = BTreeSet::new();
     let (mut relays, mut relay_texts) = (Vec::new(), Vec::new());
     for assignment in state.assignment_for(session) {
-        relays.extend(relay(state, &assignment.source, &mut relay_texts));
+        relays.extend(relay(state, assignment.source, &mut relay_texts));
         for (epoch, subtask) in &assignment.owned {
             if assignment.draining || subtask.finished || subtask.desired_stage == DesiredStage::Stopped {
                 ending.push(wire::Ending {
@@ -59,7 +59,15 @@ pub fn for_session(state: &State, session: SessionId) -> wire::Assignments {
         }
     }
     let peer_source_yamls = peers.iter().filter_map(|id| Some(state.source(id)?.config.as_str().to_owned())).collect();
-    wire::Assignments { revision: state.applied().0, subtasks, ending, texts: Vec::new(), peer_source_yamls, relays, relay_texts }
+    wire::Assignments {
+        revision: state.applied().0,
+        subtasks,
+        ending,
+        texts: Vec::new(),
+        peer_source_yamls,
+        relays,
+        relay_texts,
+    }
 }
 
 /// `None` without `enable-relay`. Adds each task file to `texts` once, because a sharded task has many sources.

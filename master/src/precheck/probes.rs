@@ -104,7 +104,7 @@ fn of_source<'a>(subtask: &'a SubtaskConfig, source: &'a GatheredSource) -> impl
     }
     let desc = "check whether the source has views, triggers, stored routines or events";
     probes.push(("table_schema", notices::OBJECTS, desc, notices::objects(subtask, source).boxed()));
-    if subtask.mode.has_sync() && source.facts.log_bin {
+    if subtask.mode.has_sync() && source.facts.log_bin && !subtask.enable_relay {
         let desc = "check whether the source keeps its binlogs long enough";
         probes.push(("binlog_enable", notices::RETENTION, desc, notices::retention(subtask, source).boxed()));
     }

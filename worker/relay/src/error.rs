@@ -41,12 +41,16 @@ impl Error {
     pub fn retry(&self) -> Retry {
         match self {
             Self::Source(error) => error.retry(),
-            Self::Folder { .. } | Self::Bucket(_) | Self::Unavailable(_) | Self::Interrupted(_) | Self::Event { .. } => {
-                Retry::Backoff
-            }
-            Self::Damaged { .. } | Self::Missing { .. } | Self::Needed { .. } | Self::UnknownFile(_) | Self::Disabled => {
-                Retry::Never
-            }
+            Self::Folder { .. }
+            | Self::Bucket(_)
+            | Self::Unavailable(_)
+            | Self::Interrupted(_)
+            | Self::Event { .. } => Retry::Backoff,
+            Self::Damaged { .. }
+            | Self::Missing { .. }
+            | Self::Needed { .. }
+            | Self::UnknownFile(_)
+            | Self::Disabled => Retry::Never,
         }
     }
 

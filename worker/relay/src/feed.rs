@@ -33,7 +33,11 @@ pub(crate) struct Feed {
 
 enum Plan {
     Memory(Bytes),
-    Stored { store: Store, path: String, end: u64 },
+    Stored {
+        store: Store,
+        path: String,
+        end: u64,
+    },
     /// With the number of heartbeats so far.
     Wait(u64),
     Source,
@@ -43,7 +47,15 @@ impl Feed {
     pub(crate) fn new(shared: &Arc<Shared>, db: DbConfig, server: &str) -> Self {
         let state = shared.state.subscribe();
         let subdir = state.borrow().catalog.subdirs.last().map(|last| last.name.clone());
-        Self { shared: Arc::clone(shared), state, db, server: server.to_owned(), detour: None, unreadable: None, subdir }
+        Self {
+            shared: Arc::clone(shared),
+            state,
+            db,
+            server: server.to_owned(),
+            detour: None,
+            unreadable: None,
+            subdir,
+        }
     }
 
     /// Complete, verified events of one file, or `None` while the source has no more. `at` must follow the previous

@@ -17,7 +17,7 @@ use tokio::{task::spawn_blocking, time::timeout};
 const LIMIT: Duration = Duration::from_secs(15);
 
 /// A task of the source.
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 pub struct Consumer {
     pub task: String,
     pub task_yaml: Arc<str>,
@@ -45,7 +45,10 @@ pub(crate) struct Need {
 #[derive(Debug)]
 pub(crate) enum Start {
     /// An empty `server` is unknown.
-    At { server: String, location: Location },
+    At {
+        server: String,
+        location: Location,
+    },
     /// The snapshot position of a full copy that is just beginning.
     Recent,
     Unknown,
@@ -68,7 +71,10 @@ pub(crate) async fn read(consumers: Vec<Consumer>, source: &SourceConfig, flavor
         match Box::pin(of_task(consumer, source.clone(), flavor)).await {
             Ok(more) => needs.extend(more),
             Err(why) => {
-                needs.push(Need { holder: format!("task {task}, whose position is unknown ({why}),"), start: Start::Unknown });
+                needs.push(Need {
+                    holder: format!("task {task}, whose position is unknown ({why}),"),
+                    start: Start::Unknown,
+                });
             }
         }
     }
@@ -116,7 +122,9 @@ async fn stored(config: &SubtaskConfig, flavor: Flavor) -> dm_mysql::Result<Vec<
         }
         let status = ValidationStore::connect(config).await?.status().await?;
         let validated = status.validated.filter(|_| status.mode.follows_changes());
-        needs.extend(validated.map(|at| need("the validator of ", status.source_uuid, Location::new(at.position, None))));
+        needs.extend(
+            validated.map(|at| need("the validator of ", status.source_uuid, Location::new(at.position, None))),
+        );
     } else if !source_position::read(&mut conn, &target).await?.is_empty() {
         let chunks = chunk::load(&mut conn, &target).await?;
         let snapshots: std::collections::HashSet<_> =

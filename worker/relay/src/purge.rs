@@ -44,7 +44,8 @@ pub(crate) async fn before(shared: &Shared, settings: &Settings, subdir: &str, f
     let _exclusive = shared.maintenance.lock().await;
     let (store, catalog) = loaded(shared)?;
     let is_named = |name: &str| subdir.is_empty() || subdir == name || subdir.parse().ok() == number(name);
-    let path = catalog.subdirs.iter().rfind(|it| is_named(&it.name)).map_or(format!("{subdir}/{file}"), |it| it.path(file));
+    let path =
+        catalog.subdirs.iter().rfind(|it| is_named(&it.name)).map_or(format!("{subdir}/{file}"), |it| it.path(file));
     let paths: Vec<_> = catalog.files().map(|(subdir, file)| subdir.path(&file.name)).collect();
     let n_wanted = paths.iter().position(|it| *it == path).ok_or(Error::UnknownFile(path))?;
     let (n_unneeded, holder) = horizon(shared, settings, &store, &catalog).await?;

@@ -35,7 +35,13 @@ pub struct Reader {
 
 impl Reader {
     /// Starts at the first event of a file.
-    pub(crate) fn new(feed: Feed, flavor: Flavor, file: &str, filter: Option<Filter>, until: Option<BinlogPosition>) -> Self {
+    pub(crate) fn new(
+        feed: Feed,
+        flavor: Flavor,
+        file: &str,
+        filter: Option<Filter>,
+        until: Option<BinlogPosition>,
+    ) -> Self {
         let (decoder, at) = (Decoder::new(flavor), BinlogPosition::new(file, FIRST));
         let ready = [events::artificial_rotate(&decoder, &at)].into();
         Self { feed, decoder, at, fetched: Bytes::new(), ready, filter, until }
@@ -47,7 +53,8 @@ impl Reader {
             let head = self.feed.fetch(&self.at, &self.decoder).await?.unwrap_or_default();
             let (header, raw) = events::split(&head).next().ok_or_else(|| invalid(&self.at, "the file is empty"))?;
             (self.at.offset, self.feed.detour) = (offset, None);
-            self.ready = [events::artificial_rotate(&self.decoder, &self.at), events::without_position(header, raw)].into();
+            self.ready =
+                [events::artificial_rotate(&self.decoder, &self.at), events::without_position(header, raw)].into();
             self.decoder.decode(raw).map_err(|error| invalid(&self.at, error))?;
         }
         Ok(())

@@ -72,6 +72,14 @@ impl Relay {
         state.is_writing() && state.catalog.subdirs.last().is_some_and(has)
     }
 
+    /// Whether the relay log is being written, and has no known gap after the beginning of `file`.
+    pub fn retains(&self, file: &str) -> bool {
+        let state = self.shared.state.borrow();
+        let Some(last) = state.catalog.subdirs.last().filter(|_| state.is_writing()) else { return false };
+        let (former, _) = state.catalog.split_at_failover(&last.meta.server);
+        last.begins_by(file) || former.iter().any(|it| it.file(file).is_some())
+    }
+
     /// Adds the relay log's files of `server` to those of the source. Oldest first.
     pub fn add_files(&self, server: &str, files: &mut Vec<BinlogFile>) {
         let state = self.shared.state.borrow();
@@ -106,7 +114,8 @@ impl Relay {
             let Some((subdir, _)) = state.catalog.find(server, &at.file).filter(|_| has) else { return Ok(None) };
             subdir.meta.flavor()
         };
-        let mut reader = Reader::new(Feed::new(&self.shared, settings.db.clone(), server), flavor, &at.file, None, None);
+        let mut reader =
+            Reader::new(Feed::new(&self.shared, settings.db.clone(), server), flavor, &at.file, None, None);
         reader.seek(at.offset).await?;
         Ok(Some(reader))
     }

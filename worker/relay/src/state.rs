@@ -140,7 +140,10 @@ impl State {
     pub(crate) fn expects(&self, server: &str, at: &BinlogPosition) -> bool {
         let Some(last) = self.catalog.subdirs.last() else { return false };
         let end = last.file(&at.file).map_or(0, |file| file.end);
-        self.is_writing() && last.meta.server == server && last.end.position.file == at.file && at.offset <= end + NEAR_BYTES
+        self.is_writing()
+            && last.meta.server == server
+            && last.end.position.file == at.file
+            && at.offset <= end + NEAR_BYTES
     }
 
     pub(crate) fn in_tail(&self, server: &str, at: &BinlogPosition) -> Option<Bytes> {

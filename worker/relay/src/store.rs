@@ -120,7 +120,8 @@ impl Store {
         let (path, flavor) = (subdir.path(&file.name), subdir.meta.flavor());
         let bytes = self.read(&path, FIRST, file.end, &Decoder::new(flavor)).await?;
         let head = Head::decode(flavor, &bytes);
-        let mut head = head.ok_or_else(|| self.damaged(&path, FIRST + bytes.len() as u64, "the GTID list is missing"))?;
+        let mut head =
+            head.ok_or_else(|| self.damaged(&path, FIRST + bytes.len() as u64, "the GTID list is missing"))?;
         head.previous.union(&subdir.meta.purged);
         Ok(head)
     }

@@ -42,7 +42,12 @@ pub(crate) async fn run(shared: &Shared, settings: &Settings, store: &Store) -> 
     }
 }
 
-async fn receive(shared: &Shared, mut pull: Pull, mut tracker: Tracker, tail_bytes: &watch::Sender<usize>) -> Result<Infallible> {
+async fn receive(
+    shared: &Shared,
+    mut pull: Pull,
+    mut tracker: Tracker,
+    tail_bytes: &watch::Sender<usize>,
+) -> Result<Infallible> {
     let mut size = tail_bytes.subscribe();
     loop {
         drop(size.wait_for(|size| *size < MAX_TAIL_BYTES).await);

@@ -65,8 +65,8 @@ impl Series {
 }
 
 /// A histogram of durations in seconds, from 5 µs.
-const TIMES: SeriesKind = SeriesKind::Histogram(Buckets::Exponential(0.000_005, 2.0, 25));
-const SIZES: SeriesKind = SeriesKind::Histogram(Buckets::Exponential(16.0, 2.0, 20));
+pub(crate) const TIMES: SeriesKind = SeriesKind::Histogram(Buckets::Exponential(0.000_005, 2.0, 25));
+pub(crate) const SIZES: SeriesKind = SeriesKind::Histogram(Buckets::Exponential(16.0, 2.0, 20));
 const BATCHES: SeriesKind = SeriesKind::Histogram(Buckets::Linear(1.0, 50.0, 21));
 /// For `from_start`: one initial sample, with no labels besides task, source and worker.
 const PLAIN: &[&[&str]] = &[&[]];

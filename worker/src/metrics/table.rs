@@ -21,12 +21,14 @@ use crate::{
 };
 
 /// Values of the labels beside `task`, `source_id` and `worker`, and the value.
-type Samples<T> = Vec<(Vec<String>, T)>;
+pub(super) type Samples<T> = Vec<(Vec<String>, T)>;
 
 /// Where the values of a series come from.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum SeriesSource {
     View(fn(&StatusView, UnixMillis) -> Samples<f64>),
+    /// The last label is `source_id`.
+    Relay(fn(&dm_relay::Status, &dm_relay::Counters) -> Samples<MetricValue>),
     Process(fn(&ProcessMetrics) -> Samples<MetricValue>),
 }
 

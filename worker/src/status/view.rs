@@ -209,8 +209,8 @@ pub struct StatusView {
     pub progress: ProgressView,
     /// How long the source keeps the binlog from [`oldest_needed_binlog`](Self::oldest_needed_binlog) on.
     pub binlog_retention: Option<Forecast>,
-    /// The oldest position in the source's relay log, while that is being written without an error.
-    pub relay_start: Option<BinlogPosition>,
+    /// The main stream reads the relay log.
+    pub is_relayed: bool,
     /// The limits of the current or last run, with their measurements.
     pub throttle: Vec<Gauge>,
     /// A higher epoch was found in the target.
@@ -249,7 +249,7 @@ impl StatusView {
             copy_blocked_on: None,
             progress: ProgressView::default(),
             binlog_retention: None,
-            relay_start: None,
+            is_relayed: false,
             throttle: Vec::new(),
             fenced: false,
             unsettled: false,

@@ -207,7 +207,7 @@ fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
         block_ddl_owner: String::new(),
         conflict_msg: String::new(),
         synced: moves && is_asked && sync.is_synced && sync.detached.is_empty(),
-        binlog_type: "remote".to_owned(),
+        binlog_type: if view.is_relayed { "local" } else { "remote" }.to_owned(),
         seconds_behind_master: unknown(view.lag_ms(now).map(|lag_ms| lag_ms / 1_000)),
         total_rows: to_i64(sync.total_rows),
         total_rps: to_i64(sync.total_rps),
@@ -229,6 +229,24 @@ fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
         detached_table_count: to_i64(sync.detached.len() as u64),
         // the leader fills it in
         pending_table_commands: 0,
+    }
+}
+
+pub(super) fn relay(status: dm_relay::Status) -> pb::RelayStatus {
+    let failed = status.error.as_ref().map(|error| pb::ProcessResult::failed([error]));
+    let result = failed.or_else(|| status.is_paused.then(pb::ProcessResult::canceled));
+    pb::RelayStatus {
+        master_binlog: position_text(&status.source_end.position),
+        master_binlog_gtid: gtid_text(&status.source_end),
+        relay_sub_dir: status.subdir,
+        relay_binlog: position_text(&status.stored.position),
+        relay_binlog_gtid: gtid_text(&status.stored),
+        relay_catch_up_master: status.is_caught_up,
+        stage: if result.is_some() { pb::Stage::Paused } else { pb::Stage::Running }.into(),
+        result,
+        storage: status.storage,
+        size_bytes: to_i64(status.size_bytes),
+        oldest_binlog: status.oldest_file,
     }
 }
 

@@ -75,7 +75,7 @@ impl Ownership {
         validator: dm_validator::Handle,
     ) -> Result<Self, EarlyEnd> {
         let config = &resolved.config;
-        let source = Source::connect(config, &context.cluster_id).await?;
+        let source = Source::connect(config, &context.cluster_id, context.cell.relay().clone()).await?;
         let target = Connector::new(&config.target, Purpose::Applier);
         let counts = Arc::clone(context.cell.metrics());
         let target = FenceTarget::new(

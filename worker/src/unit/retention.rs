@@ -76,7 +76,7 @@ impl Watcher {
             let view = cell.read();
             // Repeated logins with a wrong password may lock the account.
             let may_ask = Instant::now() >= due && (!is_denied || view.stage == Stage::Running);
-            if let Some(needed) = view.oldest_needed_binlog().filter(|_| may_ask && relayed(&view).is_none()) {
+            if let Some(needed) = view.oldest_needed_binlog().filter(|_| may_ask && relayed(cell, &view).is_none()) {
                 let answer = timeout(ANSWER_LIMIT, self.poll(needed)).await;
                 let answer = answer.unwrap_or(Err(Error::Timeout { seconds: ANSWER_LIMIT.as_secs() }));
                 is_denied = matches!(&answer, Err(error @ Error::Connect { .. }) if error.retry() == Retry::Never);
@@ -126,7 +126,7 @@ impl Watcher {
     /// The previous forecast stays until the age of a new file is known.
     fn show(&self, cell: &StatusCell) {
         let view = cell.read();
-        let Some(forecast) = relayed(&view).or_else(|| self.known.as_ref()?.forecast(&view)) else {
+        let Some(forecast) = relayed(cell, &view).or_else(|| self.known.as_ref()?.forecast(&view)) else {
             return cell.update(|view| drop(view.binlog_retention.take_if(|it| it.risk == Risk::Relayed)));
         };
         if forecast.risk.needs_action() && view.binlog_retention.is_none_or(|shown| shown.risk != forecast.risk) {
@@ -150,9 +150,9 @@ impl Binlogs {
     }
 }
 
-fn relayed(view: &StatusView) -> Option<Forecast> {
+fn relayed(cell: &StatusCell, view: &StatusView) -> Option<Forecast> {
     let needed = &view.oldest_needed_binlog()?.position;
-    (view.relay_start.as_ref()? <= needed).then(|| Forecast::relayed(&needed.file))
+    cell.relay().retains(&needed.file).then(|| Forecast::relayed(&needed.file))
 }
 
 fn activity(view: &StatusView) -> Activity {

@@ -12,6 +12,7 @@ pub mod gtids_at;
 pub mod log;
 pub mod log_end;
 pub mod log_error;
+mod relayed;
 pub mod start_time;
 
 use dm_config::SubtaskConfig;
@@ -22,6 +23,7 @@ use dm_model::{
 };
 pub use dm_mysql::gtid_check;
 use dm_mysql::{Connector, Purpose, ServerFacts, facts, schema};
+use dm_relay::Relay;
 use dm_replication::engine::SourceCharsets;
 use mysql_async::Conn;
 
@@ -42,6 +44,9 @@ pub struct Source {
     pub flavor: Flavor,
     pub charsets: SourceCharsets,
     pub capabilities: dm_translate::Capabilities,
+    pub relay: Relay,
+    /// The server to which file names and offsets refer, if that may be a former one.
+    server: Option<String>,
     /// The task reads by GTID set if there is one, else by file and offset.
     by_gtid: bool,
     server_id: u32,
@@ -53,7 +58,7 @@ pub struct Source {
 
 impl Source {
     /// Asks the server what it is.
-    pub async fn connect(config: &SubtaskConfig, cluster: &ClusterId) -> dm_mysql::Result<Self> {
+    pub async fn connect(config: &SubtaskConfig, cluster: &ClusterId, relay: Relay) -> dm_mysql::Result<Self> {
         let connector = Connector::new(&config.from, Purpose::SourceRead);
         let mut conn = connector.for_purpose(Purpose::Check).connect().await?;
         let facts = facts(&mut conn).await?;
@@ -70,6 +75,8 @@ impl Source {
             replica_uuid: log::replica_uuid(cluster, &config.id),
             second_server_id: log::server_id(config.server_id, &second, &config.id, facts.server_id),
             second_replica_uuid: log::replica_uuid(&second, &config.id),
+            relay,
+            server: None,
             connector,
             facts,
             charsets: charsets?,
@@ -92,6 +99,16 @@ impl Source {
             (source.second_server_id, source.second_replica_uuid) = ids(&self.second_replica_uuid);
         }
         source
+    }
+
+    /// For reading the files of `server`, which the relay log may still have after a failover.
+    pub fn on_server(&self, server: &str) -> Self {
+        Self { server: Some(server.to_owned()), ..self.clone() }
+    }
+
+    /// For reading the server's own files.
+    pub fn without_relay(&self) -> Self {
+        Self { relay: Relay::default(), ..self.clone() }
     }
 
     /// A connection for queries.
@@ -137,6 +154,9 @@ impl Source {
             server_id: self.server_id,
             replica_uuid: self.replica_uuid.clone(),
             above: Vec::new(),
+            relay: self.relay.clone(),
+            server: self.server.clone(),
+            is_relayed: Default::default(),
         }
     }
 
@@ -155,15 +175,22 @@ impl Source {
         status.ok_or_else(|| Report::new(NO_BINLOG, Retry::Never, "the source has no binlog position"))
     }
 
-    /// The names of its binlog files, oldest first.
+    /// The names of the binlog files on the server or in the relay log, oldest first.
     pub async fn log_files(&self) -> Result<Vec<String>, Report> {
         let asked = async {
             let mut conn = self.check_connection().await?;
-            let files = schema::binary_logs(&mut conn).await;
+            let answer = (facts(&mut conn).await?.server_uuid, schema::binary_logs(&mut conn).await?);
             let _ = conn.disconnect().await;
-            files
+            Ok(answer)
         };
-        Ok(asked.await.map_err(of_ours)?.into_iter().map(|file| file.name).collect())
+        let (current, mut files) = asked.await.map_err(of_ours)?;
+        let server = self.server.as_ref().unwrap_or(&current);
+        if *server != current {
+            files.clear();
+        }
+        let _reported_when_read = self.relay.ready().await;
+        self.relay.add_files(server, &mut files);
+        Ok(files.into_iter().map(|file| file.name).collect())
     }
 }
 

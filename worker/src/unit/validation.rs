@@ -57,7 +57,15 @@ pub(super) async fn compare_copy(ownership: &Ownership, stop: &Stop) -> UnitEnd 
 fn subtask(ownership: &Ownership, replication: Replication) -> Subtask {
     let (config, others) = (ownership.config.clone(), ownership.others.clone());
     let limiter = ownership.context.cell.throttle().validation.clone();
-    Subtask { config, peers: Vec::new(), others, epoch: ownership.context.assignment.epoch, replication, limiter }
+    Subtask {
+        config,
+        peers: Vec::new(),
+        others,
+        epoch: ownership.context.assignment.epoch,
+        replication,
+        relay: ownership.source.relay.clone(),
+        limiter,
+    }
 }
 
 /// The task's other subtasks. Sources of other tasks do not resolve.

@@ -15,8 +15,8 @@ use dm_ddl::{ParseContext, table::Table};
 use dm_model::{BinlogPosition, TableName};
 use dm_mysql::ServerFacts;
 
-pub(crate) use self::{ddl::Ddl, text::ImageReader};
 use self::connection::Connection;
+pub(crate) use self::{ddl::Ddl, text::ImageReader};
 use crate::{error::Result, subtask::Subtask};
 
 pub(crate) struct Binlog {
@@ -50,7 +50,12 @@ pub(crate) type Images<'a> = [Option<&'a [Value<'a>]>; 2];
 
 impl Binlog {
     /// `from` is a position on the server that `facts` describes.
-    pub(crate) async fn open(subtask: &Subtask, source_idx: usize, facts: &ServerFacts, from: BinlogPosition) -> Result<Self> {
+    pub(crate) async fn open(
+        subtask: &Subtask,
+        source_idx: usize,
+        facts: &ServerFacts,
+        from: BinlogPosition,
+    ) -> Result<Self> {
         Ok(Self {
             events: Box::pin(Connection::open(subtask, source_idx, facts, &from)).await?,
             decoder: Decoder::new(facts.flavor),

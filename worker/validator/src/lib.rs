@@ -89,7 +89,15 @@ pub async fn compare_idle(config: SubtaskConfig, peers: Vec<SubtaskConfig>) -> R
     };
     let epoch = Box::pin(prepare).await.map_err(|error| error.to_report())?;
     let (others, limiter) = Default::default();
-    let subtask = Subtask { config, peers, others, epoch, replication: Replication::Idle, limiter };
+    let subtask = Subtask {
+        config,
+        peers,
+        others,
+        epoch,
+        replication: Replication::Idle,
+        relay: dm_relay::Relay::default(),
+        limiter,
+    };
     Box::pin(finish_round(subtask)).await
 }
 

@@ -127,9 +127,11 @@ impl Config {
 
     /// Keys and flags of the original DM that are given and have no effect here.
     pub fn no_effect(&self) -> Vec<Warning> {
-        Warning::no_effects([
-            ("redact-info-log = false", self.redact_info_log == Some(false), "values of rows are never logged"),
-        ])
+        Warning::no_effects([(
+            "redact-info-log = false",
+            self.redact_info_log == Some(false),
+            "values of rows are never logged",
+        )])
     }
 
     pub fn from_toml(text: &str) -> Result<(Self, Vec<Warning>), Error> {

@@ -124,7 +124,9 @@ impl Replica {
         };
         let (request, mut command) = (BinlogRequest::new(server_id), Vec::new());
         match begin {
-            DumpStart::Gtids(sids) => request.with_use_gtid(true).with_sids(sids.iter().cloned()).as_cmd().serialize(&mut command),
+            DumpStart::Gtids(sids) => {
+                request.with_use_gtid(true).with_sids(sids.iter().cloned()).as_cmd().serialize(&mut command)
+            }
             DumpStart::Position { file, offset } => {
                 let offset = if skip.is_some() { FIRST_OFFSET } else { *offset };
                 request.with_filename(file.as_bytes()).with_pos(offset).as_cmd().serialize(&mut command);

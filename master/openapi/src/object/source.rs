@@ -5,7 +5,10 @@ use dm_model::Flavor;
 use serde_json::{Value, json};
 
 use super::{MASK, connection, unmask, without_nulls, yaml};
-use crate::{Error, schema::{entries, text}};
+use crate::{
+    Error,
+    schema::{entries, text},
+};
 
 /// The object for a source, with its secrets except those in `relay_dir`.
 pub fn from_config(source: &SourceConfig) -> Value {

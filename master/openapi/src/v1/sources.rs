@@ -84,12 +84,17 @@ pub(super) async fn enable_relay(call: &Call<'_>) -> Outcome {
     let [relay_binlog_name, relay_binlog_gtid, relay_dir] =
         ["relay_binlog_name", "relay_binlog_gtid", "relay_dir"].map(|key| text(&call.body[key]).to_owned());
     let (op, source) = (pb::RelayOpV2::StartRelayV2.into(), call.parameter(NAME));
-    let request = pb::OperateRelayRequest { op, source, worker: Vec::new(), relay_binlog_name, relay_binlog_gtid, relay_dir };
+    let request =
+        pb::OperateRelayRequest { op, source, worker: Vec::new(), relay_binlog_name, relay_binlog_gtid, relay_dir };
     on_all_sources(call.run(request).await?.sources).map(|_| Value::Null)
 }
 
 pub(super) async fn disable_relay(call: &Call<'_>) -> Outcome {
-    let request = pb::OperateRelayRequest { op: pb::RelayOpV2::StopRelayV2.into(), source: call.parameter(NAME), ..Default::default() };
+    let request = pb::OperateRelayRequest {
+        op: pb::RelayOpV2::StopRelayV2.into(),
+        source: call.parameter(NAME),
+        ..Default::default()
+    };
     on_all_sources(call.run(request).await?.sources).map(|_| Value::Null)
 }
 

@@ -28,7 +28,11 @@ use crate::{
 /// Deleting many objects from a bucket is slow.
 const PURGE_LIMIT: Duration = Duration::from_secs(300);
 
-pub(crate) async fn switch(_: &Context, leading: &LeaderState, request: pb::OperateRelayRequest) -> Result<PerSource, ApiError> {
+pub(crate) async fn switch(
+    _: &Context,
+    leading: &LeaderState,
+    request: pb::OperateRelayRequest,
+) -> Result<PerSource, ApiError> {
     let enables = match request.op() {
         RelayOpV2::StartRelayV2 => true,
         RelayOpV2::StopRelayV2 => false,
@@ -52,15 +56,25 @@ pub(crate) async fn switch(_: &Context, leading: &LeaderState, request: pb::Oper
     }
     SourceConfig::parse(&text)?;
     let result = set(leading, SetRelay { config: ConfigText::new(text), ..resumed(source) }).await;
-    let note = if request.worker.is_empty() { "" } else { "worker names are ignored: the source's worker writes its relay log" };
+    let note = if request.worker.is_empty() {
+        ""
+    } else {
+        "worker names are ignored: the source's worker writes its relay log"
+    };
     Ok(PerSource { note: note.to_owned(), sources: vec![outcome(&state, &source.id, result)] })
 }
 
-pub(crate) async fn operate(_: &Context, leading: &LeaderState, request: pb::OperateWorkerRelayRequest) -> Result<PerSource, ApiError> {
+pub(crate) async fn operate(
+    _: &Context,
+    leading: &LeaderState,
+    request: pb::OperateWorkerRelayRequest,
+) -> Result<PerSource, ApiError> {
     let is_paused = match request.op() {
         RelayOp::PauseRelay => true,
         RelayOp::ResumeRelay => false,
-        op @ (RelayOp::StopRelay | RelayOp::InvalidRelayOp) => return Err(bad_operation(op.as_str_name(), "PauseRelay, ResumeRelay")),
+        op @ (RelayOp::StopRelay | RelayOp::InvalidRelayOp) => {
+            return Err(bad_operation(op.as_str_name(), "PauseRelay, ResumeRelay"));
+        }
     };
     let state = &leading.read().await?;
     let outcomes = enabled(state, &request.sources)?.into_iter().map(|source| async move {
@@ -69,7 +83,11 @@ pub(crate) async fn operate(_: &Context, leading: &LeaderState, request: pb::Ope
     Ok(PerSource::new(join_all(outcomes).await))
 }
 
-pub(crate) async fn purge(context: &Context, leading: &LeaderState, request: pb::PurgeWorkerRelayRequest) -> Result<PerSource, ApiError> {
+pub(crate) async fn purge(
+    context: &Context,
+    leading: &LeaderState,
+    request: pb::PurgeWorkerRelayRequest,
+) -> Result<PerSource, ApiError> {
     let (state, mut outcomes) = (leading.read().await?, Vec::new());
     for Source { id, .. } in enabled(&state, &request.sources)? {
         let request = pb::PurgeWorkerRelayRequest { sources: vec![id.to_string()], ..request.clone() };
@@ -83,7 +101,12 @@ pub(crate) async fn purge(context: &Context, leading: &LeaderState, request: pb:
     Ok(PerSource::new(outcomes))
 }
 
-async fn ask_worker(context: &Context, state: &State, id: &SourceId, request: pb::PurgeWorkerRelayRequest) -> Result<pb::CommonWorkerResponse, Status> {
+async fn ask_worker(
+    context: &Context,
+    state: &State,
+    id: &SourceId,
+    request: pb::PurgeWorkerRelayRequest,
+) -> Result<pb::CommonWorkerResponse, Status> {
     let worker = state.worker_of(id).ok_or_else(|| Status::unavailable("the source is not bound"))?;
     let mut client = WorkerClient::new(context.channel(&worker.addr)?);
     let answer = timeout(PURGE_LIMIT, client.purge_relay(to_worker(state, &worker.name, request))).await;
@@ -114,7 +137,12 @@ async fn set(leading: &LeaderState, command: SetRelay) -> Result<String, ApiErro
 }
 
 fn resumed(source: &Source) -> SetRelay {
-    SetRelay { source: source.id.clone(), config: source.config.clone(), changed_at: source.config_revision, is_paused: false }
+    SetRelay {
+        source: source.id.clone(),
+        config: source.config.clone(),
+        changed_at: source.config_revision,
+        is_paused: false,
+    }
 }
 
 fn find<'a>(state: &'a State, name: &str) -> Result<&'a Source, ApiError> {

@@ -55,7 +55,8 @@ async fn check_server(old: &SubtaskConfig, new: &SubtaskConfig) -> Result<(), Er
                     let behind = |report: Report| Error::ServerBehind { task: task.clone(), why: report.message };
                     gtid_check::check(&mut conn, &found, gtids).await.map_err(behind)?;
                     // The relay log may have what the new server has purged.
-                    if let Some(GtidSet::MariaDb(place)) = gtids.first().filter(|_| new.mode.has_sync() && !old.enable_relay)
+                    if let Some(GtidSet::MariaDb(place)) =
+                        gtids.first().filter(|_| new.mode.has_sync() && !old.enable_relay)
                         && let Some(why) = gtid_check::stream_refusal(&source, place).await?
                     {
                         let why = format!("it cannot send its binlog from {place}: {why}");

@@ -60,7 +60,11 @@ impl Transition for SetRelay {
             return Err(Rejection::SourceUnknown { source_id });
         };
         if source.config_revision != self.changed_at {
-            return Err(Rejection::SourceChanged { source_id, expected: self.changed_at, present: source.config_revision });
+            return Err(Rejection::SourceChanged {
+                source_id,
+                expected: self.changed_at,
+                present: source.config_revision,
+            });
         }
         (source.config, source.config_revision, source.is_relay_paused) = (self.config, revision, self.is_paused);
         change.touch_source(&source_id);

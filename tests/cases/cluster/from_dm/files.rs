@@ -91,10 +91,7 @@ async fn keys_without_effect() -> Result<()> {
     )?;
     let text = bench.task("keys", "all", &["keys"], "keys") + "ignore-checking-items: [all]\n";
     let task = |args: &str| bench.file("keys-task.yaml", &text.replace("threads: 2", &format!("extra-args: '{args}'")));
-    says(
-        &dmctl.ok(&["check-task", &task("-F 9")?]).await?,
-        &["`enable: false`", "`timezone`", "`extra-args: -F`"],
-    )?;
+    says(&dmctl.ok(&["check-task", &task("-F 9")?]).await?, &["`enable: false`", "`timezone`", "`extra-args: -F`"])?;
     refused(&dmctl.json(&["check-task", &task("--snapshot 9")?]).await?, 60010)?;
     bench.make_rows("keys_in", 1).await?;
     let table = "CREATE TABLE keys_in.t (id INT PRIMARY KEY, v VARCHAR(64), fine TIMESTAMP DEFAULT NOW(), arrived DATETIME DEFAULT NOW())";

@@ -38,7 +38,8 @@ impl Subdir {
 
     /// The files whose header is in the store.
     pub(crate) fn stored_files(&self) -> &[File] {
-        let is_stored = |it: &File| BinlogPosition::new(&it.name, BinlogPosition::FIRST_OFFSET) < self.meta.stored.position;
+        let is_stored =
+            |it: &File| BinlogPosition::new(&it.name, BinlogPosition::FIRST_OFFSET) < self.meta.stored.position;
         &self.files[..self.files.partition_point(is_stored)]
     }
 
@@ -59,7 +60,7 @@ impl Subdir {
         }
     }
 
-    fn begins_by(&self, file: &str) -> bool {
+    pub(crate) fn begins_by(&self, file: &str) -> bool {
         number(self.files.first().map_or(&self.end.position.file, |first| &first.name)) <= number(file)
     }
 }
@@ -102,7 +103,9 @@ impl Catalog {
     pub(crate) fn n_files_before(&self, server: &str, file: &str) -> usize {
         let is_readable = |subdir: &Subdir| self.readable().iter().any(|it| it.name == subdir.name);
         let is_needed = |subdir: &Subdir, it: &File| {
-            (server.is_empty() || subdir.meta.server == server) && number(&it.name) >= number(file) && is_readable(subdir)
+            (server.is_empty() || subdir.meta.server == server)
+                && number(&it.name) >= number(file)
+                && is_readable(subdir)
         };
         self.files().take_while(|(subdir, it)| !is_needed(subdir, it)).count()
     }

@@ -83,7 +83,10 @@ impl Filter {
 
     /// Whether everything from here on is delivered. MySQL may log known transactions at any time.
     pub(crate) fn is_finished(&self) -> bool {
-        matches!(self.gtids, GtidSet::MariaDb(_)) && self.awaited.is_empty() && !self.is_skipping && self.survivors.is_none()
+        matches!(self.gtids, GtidSet::MariaDb(_))
+            && self.awaited.is_empty()
+            && !self.is_skipping
+            && self.survivors.is_none()
     }
 
     pub(crate) fn judge(&mut self, header: &Header, raw: &[u8]) -> Result<Verdict> {

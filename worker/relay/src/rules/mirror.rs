@@ -94,9 +94,16 @@ impl Mirror {
         let gap = events::gap_before(header, self.at.offset);
         let start = self.at.offset + u64::from(gap);
         if gap > 0 {
-            let n_body = (gap as usize).checked_sub(events::overhead(&self.decoder)).filter(|_| start <= MAX_HEADER_BYTES);
+            let n_body =
+                (gap as usize).checked_sub(events::overhead(&self.decoder)).filter(|_| start <= MAX_HEADER_BYTES);
             let body = vec![0; n_body.ok_or_else(|| invalid(&self.at, "its header has another position"))?];
-            file.extend(events::build(&self.decoder, EventType::IGNORABLE, start as u32, Header::FLAG_IGNORABLE, &body));
+            file.extend(events::build(
+                &self.decoder,
+                EventType::IGNORABLE,
+                start as u32,
+                Header::FLAG_IGNORABLE,
+                &body,
+            ));
         }
         file.extend_from_slice(raw);
         self.at.offset = start + raw.len() as u64;

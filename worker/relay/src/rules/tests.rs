@@ -37,7 +37,8 @@ fn verdicts(own: &str, survivors: Option<&str>, binlog: &[(u32, u64)]) -> Option
     let mut filter = Filter::new(at(FIRST), &gtids("0-1-1"), gtids(own), survivors.map(gtids));
     let mut judge = |raw: Vec<u8>| filter.judge(&Header::read(&raw).unwrap(), &raw).ok();
     let transaction = |&(server, sequence): &(u32, u64)| {
-        let first = judge(event(EventType::MARIADB_GTID, server, 0, &[&sequence.to_le_bytes()[..], &[0; 11]].concat()))?;
+        let first =
+            judge(event(EventType::MARIADB_GTID, server, 0, &[&sequence.to_le_bytes()[..], &[0; 11]].concat()))?;
         assert!(first == Verdict::Lost || judge(event(EventType::XID, server, 0, &[0; 8])) == Some(first));
         Some(first)
     };
@@ -62,9 +63,14 @@ fn a_domain_is_skipped_up_to_the_exact_gtid() {
 
 #[test]
 fn a_reader_never_starts_after_its_gtids() {
-    for (previous, expected) in
-        [("", true), ("0-1-5", true), ("0-2-900", true), ("0-1-6", false), ("0-2-1;0-1-5", false), ("0-1-4,1-1-1", false)]
-    {
+    for (previous, expected) in [
+        ("", true),
+        ("0-1-5", true),
+        ("0-2-900", true),
+        ("0-1-6", false),
+        ("0-2-1;0-1-5", false),
+        ("0-1-4,1-1-1", false),
+    ] {
         assert_eq!(may_start_at(&gtids(previous), &gtids("0-1-5")), expected, "{previous}");
     }
 }
@@ -104,9 +110,13 @@ fn names_cannot_leave_the_folder() {
 fn later_subdirectories_supersede_earlier_ones() {
     let subdirs = vec![subdir("a.1", "a", &["b.1", "b.2"]), subdir("a.2", "a", &["b.2"]), subdir("z.3", "z", &["b.1"])];
     let mut catalog = Catalog { subdirs };
-    let found = [("a", "b.1"), ("a", "b.2"), ("z", "b.1")].map(|(server, file)| &catalog.find(server, file).unwrap().0.name);
+    let found =
+        [("a", "b.1"), ("a", "b.2"), ("z", "b.1")].map(|(server, file)| &catalog.find(server, file).unwrap().0.name);
     assert_eq!(found, ["a.1", "a.2", "z.3"]);
-    assert_eq!([("a", "b.2"), ("z", "b.1"), ("", "b.1")].map(|(server, file)| catalog.n_files_before(server, file)), [1, 3, 0]);
+    assert_eq!(
+        [("a", "b.2"), ("z", "b.1"), ("", "b.1")].map(|(server, file)| catalog.n_files_before(server, file)),
+        [1, 3, 0]
+    );
     catalog.subdirs[1].meta.follows_reset = true;
     assert!(catalog.find("a", "b.1").is_none());
 }

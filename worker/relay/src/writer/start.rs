@@ -37,7 +37,11 @@ pub(super) async fn find(shared: &Shared, settings: &Settings, store: &Store, up
         }
         warn!(reason = ?continuity, end = %last.end, "the relay log continues in a new subdirectory");
         (follows_reset, suffix) = (matches!(continuity, Continuity::Reset), number(&last.name).unwrap_or(0) + 1);
-        starts.push(if follows_reset { Start::Unknown } else { Start::At { server: last.meta.server, location: last.end } });
+        starts.push(if follows_reset {
+            Start::Unknown
+        } else {
+            Start::At { server: last.meta.server, location: last.end }
+        });
     } else {
         let (source, consumers) = (&settings.source, shared.consumers.borrow().clone());
         starts.extend(Start::given(&source.relay_binlog_name, &source.relay_binlog_gtid, flavor));
@@ -50,7 +54,8 @@ pub(super) async fn find(shared: &Shared, settings: &Settings, store: &Store, up
     let end = Location::new(BinlogPosition::new(&upstream.files[first_idx].name, FIRST), Some(upstream.purged.clone()));
     let (server, purged) = (upstream.facts.server_uuid.clone(), upstream.purged.clone());
     let meta = Meta { stored: end.clone(), server, purged, follows_reset };
-    let subdir = Subdir { name: format!("{}.{suffix:06}", upstream.label().await?), meta, files: Vec::new(), end: end.clone() };
+    let subdir =
+        Subdir { name: format!("{}.{suffix:06}", upstream.label().await?), meta, files: Vec::new(), end: end.clone() };
     let index = format!("{}{}\n", shared.state.borrow().catalog.index_text(), subdir.name);
     store.put(INDEX, index).await?;
     store.put(&subdir.path(META), subdir.meta.to_toml()).await?;
@@ -90,7 +95,9 @@ async fn file_idx(upstream: &Upstream, start: &Start) -> Result<usize> {
     let is_here = *server == upstream.facts.server_uuid && !position.is_empty();
     match gtid {
         Some(gtids) if !is_here => upstream.locate(gtids).await,
-        _ if is_here || server.is_empty() => Ok(upstream.files.partition_point(|it| number(&it.name) < number(&position.file))),
+        _ if is_here || server.is_empty() => {
+            Ok(upstream.files.partition_point(|it| number(&it.name) < number(&position.file)))
+        }
         _ => Ok(usize::MAX),
     }
 }

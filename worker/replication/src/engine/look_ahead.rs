@@ -157,6 +157,17 @@ impl LookAhead {
         self.at.offset = self.at.offset.max(header.end_offset(self.at.offset));
     }
 
+    /// The next events are those of another server, whose positions are unrelated.
+    pub fn change_server(&mut self) {
+        (self.from, self.at) = Default::default();
+        self.decoder = Decoder::new(self.config.flavor);
+    }
+
+    /// The number of statements so far.
+    pub fn n_found(&self) -> usize {
+        self.found.len()
+    }
+
     pub fn into_found(self) -> Vec<LaterStatement> {
         self.found
     }

@@ -58,6 +58,9 @@ pub async fn check(
 
 /// The time at which the source created the file, in Unix seconds.
 async fn created(source: &Source, file: &str) -> Result<i64, Report> {
+    // A relay log that is not being written has not noticed a reset.
+    let server = source.without_relay();
+    let source = if server.log_files().await?.iter().any(|name| name == file) { &server } else { source };
     Ok(start_time::first_time(source, file).await?.0 / 1000)
 }
 

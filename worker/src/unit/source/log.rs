@@ -1,4 +1,4 @@
-//! Reads the source's binlog as raw events, with header and checksum.
+//! Reads the source's binlog as raw events, with header and checksum: from the relay log if that has the location.
 //!
 //! Events are decoded, and compressed transactions unpacked, by the engine. If the stream breaks, the driver opens it
 //! again where the engine says. If it cannot be opened and only a person can help (the binlogs were purged, a privilege
@@ -7,7 +7,13 @@
 //! The *engine* is the replication state machine, which does no I/O; the *driver* executes its commands. The *owner* is
 //! the worker that runs the subtask (one task on one source).
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use dm_model::{
     Flavor, GtidSet, Location, SubtaskId,
@@ -15,9 +21,10 @@ use dm_model::{
     gtid::mysql,
 };
 use dm_mysql::{
-    Connector, Purpose, facts,
+    Connector, Purpose, ServerFacts, facts,
     replica::{DumpStart, Events, Replica},
 };
+use dm_relay::{Reader, Relay};
 use mysql_async::{Conn, GnoInterval, Sid, prelude::Queryable};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
@@ -28,6 +35,7 @@ use tracing::info;
 use super::{
     gtid_check,
     log_error::{failed, of_library},
+    relayed::Stream,
 };
 
 /// The source sends a heartbeat when nothing happens for so long.
@@ -71,6 +79,18 @@ pub struct BinlogRequest {
     pub replica_uuid: String,
     /// GTIDs that the target has beyond `location`: the source must have them, too.
     pub above: Vec<GtidSet>,
+    pub relay: Relay,
+    /// The server to which a position refers; `None` for the current one.
+    pub server: Option<String>,
+    /// Set while the events come from the relay log.
+    pub is_relayed: Arc<AtomicBool>,
+}
+
+impl BinlogRequest {
+    /// `None` if the stream is opened by position.
+    pub fn gtids(&self) -> Option<&GtidSet> {
+        self.location.gtid.as_ref().filter(|_| self.by_gtid)
+    }
 }
 
 /// Every owner of a subtask uses the same id, so that the source ends the stream of a former owner. Two subtasks never
@@ -97,43 +117,30 @@ fn stable_hash(text: &str) -> u64 {
 
 /// Reads until the stream ends or the driver has ended. The last message is `Ended`.
 pub async fn read(request: BinlogRequest, events: mpsc::Sender<FromSource>) {
-    let opened = tokio::select! {
+    let mut relay_error = None;
+    let stream = async {
+        let (stream, server_uuid) = Box::pin(open(&request, &mut relay_error)).await?;
+        let _closed = events.send(FromSource::Started { location: request.location.clone(), server_uuid }).await;
+        forward(stream, &request.is_relayed, &events).await
+    };
+    let ended = tokio::select! {
         biased;
         () = events.closed() => return,
-        opened = timeout(OPEN_LIMIT, open(&request)) => opened,
+        ended = stream => ended,
     };
-    let report = match opened {
-        Ok(Ok((stream, server_uuid))) => {
-            let started = FromSource::Started { location: request.location.clone(), server_uuid };
-            if events.send(started).await.is_err() {
-                return;
-            }
-            match forward(stream, &events).await {
-                Some(report) => report,
-                None => return,
-            }
-        }
-        Ok(Err(report)) => report,
-        Err(_) => failed("the source does not open its binlog stream in time", String::new(), Retry::Backoff),
-    };
+    let Err(report) = ended else { return };
+    // What the source lacks may be in the relay log that could not be read.
+    let report = relay_error.filter(|_| report.retry == Retry::Never).unwrap_or(report);
     // the driver may have ended already
     let _ = events.send(FromSource::Ended(report)).await;
 }
 
-/// Passes events on. `None`: the driver has ended.
-async fn forward(mut stream: Events, events: &mpsc::Sender<FromSource>) -> Option<Report> {
+/// Passes events on until the driver has ended.
+async fn forward(mut stream: Stream, is_relayed: &AtomicBool, events: &mpsc::Sender<FromSource>) -> Result<(), Report> {
     let room = Arc::new(Semaphore::new(QUEUE_BYTES as usize));
     loop {
-        let next = tokio::select! {
-            biased;
-            () = events.closed() => return None,
-            next = stream.next() => next,
-        };
-        let raw = match next {
-            Ok(Some(raw)) => raw,
-            Ok(None) => return Some(failed("the source ended its binlog stream", String::new(), Retry::Backoff)),
-            Err(error) => return Some(of_library(&error)),
-        };
+        let raw = stream.next().await?;
+        is_relayed.store(stream.is_relayed(), Ordering::Relaxed);
         let (mut n_bytes, mut arrived) = (raw.len(), vec![raw]);
         while n_bytes < MESSAGE_BYTES
             && let Some(raw) = stream.try_next()
@@ -142,32 +149,60 @@ async fn forward(mut stream: Events, events: &mpsc::Sender<FromSource>) -> Optio
             arrived.push(raw);
         }
         let share = u32::try_from(n_bytes).unwrap_or(QUEUE_BYTES).min(QUEUE_BYTES);
-        let permit = tokio::select! {
-            biased;
-            () = events.closed() => return None,
-            permit = Arc::clone(&room).acquire_many_owned(share) => permit,
-        };
         // the semaphore is never closed
-        let Ok(permit) = permit else { return None };
+        let Ok(permit) = Arc::clone(&room).acquire_many_owned(share).await else { return Ok(()) };
         if events.send(FromSource::Events(arrived, permit)).await.is_err() {
-            return None;
+            return Ok(());
         }
     }
 }
 
-/// Checks on an ordinary connection that the source has all GTIDs that were already applied, then requests the binlog
-/// dump on a replica connection. Returns the events and the server's UUID.
-async fn open(request: &BinlogRequest) -> Result<(Events, String), Report> {
+/// Returns the events and the UUID of their server. A failure of the relay log goes to `relay_error`.
+async fn open(request: &BinlogRequest, relay_error: &mut Option<Report>) -> Result<(Stream, String), Report> {
+    let late = |_| failed("the source does not open its binlog stream in time", String::new(), Retry::Backoff);
+    let (found, identity) = timeout(OPEN_LIMIT, check(request)).await.map_err(late)??;
+    match open_relay(request, &found.server_uuid).await {
+        Ok(Some(reader)) => {
+            let (server, by_gtid) = (reader.server().to_owned(), request.gtids().is_some());
+            info!(location = %request.location, by_gtid, server, "opening the relay log");
+            return Ok((Stream::Relayed { reader: Box::new(reader), by_gtid }, server));
+        }
+        opened => *relay_error = opened.err().map(|error| error.to_report()),
+    }
+    if request.server.as_ref().is_some_and(|server| *server != found.server_uuid) {
+        return Err(failed("the source is another server than before", String::new(), Retry::Backoff));
+    }
+    let events = timeout(OPEN_LIMIT, dump(request, &found, identity)).await.map_err(late)??;
+    Ok((Stream::Direct(events), found.server_uuid))
+}
+
+async fn open_relay(request: &BinlogRequest, current: &str) -> Result<Option<Reader>, dm_relay::Error> {
+    let Some(gtids) = request.gtids() else {
+        return request.relay.open_at(request.server.as_deref().unwrap_or(current), &request.location.position).await;
+    };
+    match request.relay.open_former(current, gtids).await? {
+        Some(reader) => Ok(Some(reader)),
+        None => request.relay.open_after(current, gtids).await,
+    }
+}
+
+/// Checks that the source has all GTIDs that were already applied. Also returns the result of [`identity_sql`].
+async fn check(request: &BinlogRequest) -> Result<(ServerFacts, Option<String>), Report> {
     let of_ours = |error: dm_mysql::Error| Report::of(&error, error.retry());
     let mut conn = request.source.for_purpose(Purpose::Check).connect().await.map_err(of_ours)?;
     let found = facts(&mut conn).await.map_err(of_ours)?;
-    let by_gtid = request.by_gtid && request.location.gtid.is_some();
-    if let Some(read) = request.location.gtid.as_ref().filter(|_| by_gtid) {
+    if let Some(read) = request.gtids() {
         let known: Vec<GtidSet> = [read].into_iter().chain(&request.above).cloned().collect();
         gtid_check::check(&mut conn, &found, &known).await?;
     }
     let asked = identity(&mut conn, found.flavor).await.map_err(|error| of_library(&error))?;
     let _ = conn.disconnect().await;
+    Ok((found, asked))
+}
+
+/// Requests the binlog from the server that [`check`] has found.
+async fn dump(request: &BinlogRequest, found: &ServerFacts, asked: Option<String>) -> Result<Events, Report> {
+    let (by_gtid, of_ours) = (request.gtids().is_some(), |error: dm_mysql::Error| Report::of(&error, error.retry()));
     let mut replica = request.source.for_purpose(Purpose::Replication).replica(SILENCE).await.map_err(of_ours)?;
     // the same address may lead to another server at the next connection
     let answers = replica.ask(identity_sql(found.flavor)).await.map_err(|error| of_library(&error))?;
@@ -189,8 +224,7 @@ async fn open(request: &BinlogRequest) -> Result<(Events, String), Report> {
         }
         (Some(_) | None, _) => DumpStart::Position { file: position.file.clone(), offset: position.offset },
     };
-    let stream = replica.dump(request.server_id, &begin).await.map_err(|error| of_library(&error))?;
-    Ok((stream, found.server_uuid))
+    replica.dump(request.server_id, &begin).await.map_err(|error| of_library(&error))
 }
 
 /// Returns the same text on two connections to one server.
@@ -270,6 +304,9 @@ mod tests {
             server_id: 1,
             replica_uuid: String::new(),
             above: Vec::new(),
+            relay: Relay::default(),
+            server: None,
+            is_relayed: Arc::default(),
         };
         let (events, driver) = mpsc::channel(1);
         drop(driver);

@@ -10,6 +10,7 @@ use dm_mysql::{
     Connector, Purpose, ServerFacts,
     schema::{self, BinlogFile},
 };
+use dm_relay::Relay;
 use dm_runtime::clock;
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::{
@@ -33,17 +34,17 @@ pub struct SourceEnd {
     pub clock_ahead_ms: i64,
     /// By our clock.
     pub answered_at: Option<UnixMillis>,
-    /// Oldest first. The newest one may have grown since.
+    /// On the server or in the relay log, oldest first. The newest one may have grown since.
     pub files: Arc<Vec<BinlogFile>>,
     /// Why the last question was not answered.
     pub error: Option<Report>,
 }
 
 /// Asks until the receiver is dropped.
-pub async fn follow(source: Connector, facts: ServerFacts, end: watch::Sender<SourceEnd>) {
+pub async fn follow(source: Connector, facts: ServerFacts, relay: Relay, end: watch::Sender<SourceEnd>) {
     let source = source.for_purpose(Purpose::Check);
     let mut conn: Option<Conn> = None;
-    let mut files = BinlogFiles::default();
+    let mut files = BinlogFiles { relay, ..BinlogFiles::default() };
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -78,6 +79,7 @@ pub async fn follow(source: Connector, facts: ServerFacts, end: watch::Sender<So
 
 #[derive(Debug, Default)]
 struct BinlogFiles {
+    relay: Relay,
     known: Arc<Vec<BinlogFile>>,
     asked_at: Option<Instant>,
 }
@@ -109,7 +111,9 @@ async fn ask(
     let clock_ahead_ms = theirs.map_or(0, |theirs| theirs - (before.0 + answered_at.0) / 2);
     let location = schema::binlog_status(conn, facts).await?.unwrap_or_default();
     if !location.is_empty() && !files.is_good_for(&location.position.file) {
-        files.known = Arc::new(schema::binary_logs(conn).await?);
+        let mut known = schema::binary_logs(conn).await?;
+        files.relay.add_files(&facts.server_uuid, &mut known);
+        files.known = Arc::new(known);
         files.asked_at = Some(Instant::now());
     }
     Ok(SourceEnd {

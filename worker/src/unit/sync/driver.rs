@@ -219,6 +219,8 @@ impl Driver {
                 DriverEvent::Binlog(ConnectionEvent::Started { location, server_uuid }) => {
                     self.on_started(location, server_uuid)?
                 }
+                DriverEvent::Binlog(ConnectionEvent::Readable)
+                    if !self.ending && self.binlog.switch_to_relay(self.engine.stream_location()) => {}
                 DriverEvent::Binlog(ConnectionEvent::Readable) => {
                     self.on_events()?;
                     self.execute()?;
@@ -403,6 +405,7 @@ impl Driver {
                 && self.stream == StreamId::MAIN
             {
                 sync.probed_at = time;
+                view.is_relayed = self.binlog.is_relayed();
             }
         });
     }

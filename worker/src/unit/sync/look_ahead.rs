@@ -35,6 +35,19 @@ pub(super) struct LogAhead {
     source: Source,
     config: Arc<Config>,
     known: Option<ScannedRange>,
+    former: Option<FormerRange>,
+}
+
+/// The statements that the relay log has of servers from before a failover.
+#[derive(Debug)]
+struct FormerRange {
+    server_uuid: String,
+    from: BinlogPosition,
+    statements: Vec<LaterStatement>,
+    /// How many of them are in the binlog of `server_uuid`.
+    n_own: usize,
+    /// Where the current server's binlog takes over.
+    rest: Location,
 }
 
 /// The statements found in a range of one server's binlog.
@@ -48,25 +61,76 @@ struct ScannedRange {
 
 impl LogAhead {
     pub(super) fn new(source: Source, config: Arc<Config>) -> Self {
-        Self { source, config, known: None }
+        Self { source, config, known: None, former: None }
     }
 
     /// The statements from `from` to the end of the binlog. `asked` is the UUID of the server that `from` refers to.
     pub(super) async fn statements(&mut self, from: &Location, asked: &str) -> Result<Vec<LaterStatement>, Report> {
-        let (server_uuid, until) = (asked.to_owned(), self.end(asked).await?);
+        let (current, until) = self.end().await?;
+        let is_cached = |it: &FormerRange| it.server_uuid == asked && asked != current && it.from <= from.position;
+        if !self.former.as_ref().is_some_and(is_cached) {
+            self.former = Box::pin(self.read_former(from, asked, &current)).await?;
+        }
+        let (mut later, rest) = match &self.former {
+            Some(FormerRange { statements, n_own, rest, .. }) => {
+                let n_passed = statements[..*n_own].partition_point(|it| it.end <= from.position);
+                (statements[n_passed..].to_vec(), rest.clone())
+            }
+            None if asked == current => (Vec::new(), from.clone()),
+            None => return Err(other_server(Retry::Backoff)),
+        };
+        later.extend(self.statements_of_current(&rest, current, until).await?);
+        Ok(later)
+    }
+
+    async fn read_former(&self, from: &Location, asked: &str, current: &str) -> Result<Option<FormerRange>, Report> {
+        let mut ahead = LookAhead::new(Arc::clone(&self.config), from.position.clone(), BinlogPosition::default());
+        let (mut rest, mut n_own) = (from.clone(), None);
+        while let Some((server, next)) = self.scan_former(&rest, current, &mut ahead).await? {
+            n_own.get_or_insert(if server == asked { ahead.n_found() } else { 0 });
+            ahead.change_server();
+            rest = next;
+        }
+        let (server_uuid, from) = (asked.to_owned(), from.position.clone());
+        Ok(n_own.map(|n_own| FormerRange { server_uuid, from, statements: ahead.into_found(), n_own, rest }))
+    }
+
+    /// Scans what the relay log has of one former server after `from`. Returns that server, and where to continue.
+    async fn scan_former(
+        &self,
+        from: &Location,
+        current: &str,
+        ahead: &mut LookAhead,
+    ) -> Result<Option<(String, Location)>, Report> {
+        let request = self.source.look_ahead_from(from.clone());
+        let Some(gtids) = request.gtids() else { return Ok(None) };
+        // If the relay log fails, the current server must have the transactions.
+        let Ok(Some(mut reader)) = Box::pin(request.relay.open_former(current, gtids)).await else { return Ok(None) };
+        while let Some(raw) = reader.next().await.map_err(|error| error.to_report())? {
+            ahead.read(&raw).map_err(|error| Report::of(&error, Retry::Never))?;
+        }
+        Ok(Some((reader.server().to_owned(), Location::new(BinlogPosition::default(), reader.into_gtids()))))
+    }
+
+    async fn statements_of_current(
+        &mut self,
+        from: &Location,
+        server_uuid: String,
+        until: BinlogPosition,
+    ) -> Result<Vec<LaterStatement>, Report> {
         // Reuse the cached range if it contains `from`, and scan only what was logged after it.
         let is_start = |known: &ScannedRange| known.server_uuid == server_uuid && known.from <= from.position;
         let known = match self.known.take().filter(|known| is_start(known) && known.until >= from.position) {
             Some(mut known) => {
                 if known.until < until {
                     let rest = Location::new(known.until.clone(), None);
-                    known.statements.extend(self.read(rest, until.clone()).await?);
+                    known.statements.extend(self.read(&server_uuid, rest, until.clone()).await?);
                     known.until = until;
                 }
                 known
             }
             None => {
-                let statements = self.read(from.clone(), until.clone()).await?;
+                let statements = self.read(&server_uuid, from.clone(), until.clone()).await?;
                 ScannedRange { server_uuid, from: from.position.clone(), until, statements }
             }
         };
@@ -79,15 +143,20 @@ impl LogAhead {
     /// event is its CREATE TABLE. `counted_in` is the UUID of the server that `from` refers to; empty means the current
     /// one.
     pub(super) async fn first_events(&self, from: &Location, counted_in: &str) -> Result<FirstEvents, Report> {
-        let server = &self.source.facts.server_uuid;
-        let end = self.end(server).await?;
-        let Some(position) = first_position(from, counted_in, server, &end) else {
-            return Err(log_error::failed("the source is another server than before", String::new(), Retry::Never));
-        };
-        let mut ahead = LookAhead::for_first_events(Arc::clone(&self.config), position, end);
+        let (server, end) = self.end().await?;
+        if server != self.source.facts.server_uuid {
+            return Err(other_server(Retry::Backoff));
+        }
+        let position = first_position(from, counted_in, &server, &end).ok_or_else(|| other_server(Retry::Never))?;
+        let (mut ahead, mut from) =
+            (LookAhead::for_first_events(Arc::clone(&self.config), position, end), from.clone());
+        while let Some((_, rest)) = self.scan_former(&from, &server, &mut ahead).await? {
+            ahead.change_server();
+            from = rest;
+        }
         if !ahead.is_over() {
             info!(location = %from, "looking in the source's binlog ahead for the tables that it had");
-            self.scan(from.clone(), |raw| ahead.read(raw).map(|()| ahead.is_over().then_some(()))).await?;
+            self.scan(&server, from, |raw| ahead.read(raw).map(|()| ahead.is_over().then_some(()))).await?;
         }
         Ok(ahead.into_first_events())
     }
@@ -95,14 +164,12 @@ impl LogAhead {
     /// Finds the rollbacks inside the transaction that begins at `start`.
     pub(super) async fn rollbacks(&self, start: BinlogPosition, server_uuid: String) -> Result<Input, Report> {
         let mut search = RollbackSearch::new(Arc::clone(&self.config));
-        // Called only to verify that the source is still the same server.
-        self.end(&server_uuid).await?;
-        let found = self.scan(Location::new(start.clone(), None), |raw| search.read(raw)).await?;
+        let found = self.scan(&server_uuid, Location::new(start.clone(), None), |raw| search.read(raw)).await?;
         Ok(Input::Rollbacks { start, server_uuid, found })
     }
 
-    /// The end position of the binlog. Fails if the source is no longer the server `expected_uuid`.
-    async fn end(&self, expected_uuid: &str) -> Result<BinlogPosition, Report> {
+    /// The UUID of the current server, and the end of its binlog.
+    async fn end(&self) -> Result<(String, BinlogPosition), Report> {
         let asked = async {
             let mut conn = self.source.check_connection().await?;
             let facts = facts(&mut conn).await?;
@@ -111,26 +178,24 @@ impl LogAhead {
             Ok((facts.server_uuid, status))
         };
         let (server_uuid, status) = asked.await.map_err(|error: dm_mysql::Error| Report::of(&error, error.retry()))?;
-        if server_uuid != expected_uuid {
-            return Err(log_error::failed("the source is another server than before", String::new(), Retry::Backoff));
-        }
         let end = status.ok_or_else(|| Report::new(NO_BINLOG, Retry::Never, "the source has no binlog position"))?;
-        Ok(end.position)
+        Ok((server_uuid, end.position))
     }
 
-    async fn read(&self, from: Location, until: BinlogPosition) -> Result<Vec<LaterStatement>, Report> {
+    async fn read(&self, server: &str, from: Location, until: BinlogPosition) -> Result<Vec<LaterStatement>, Report> {
         let mut ahead = LookAhead::new(Arc::clone(&self.config), from.position.clone(), until);
         if ahead.is_over() {
             return Ok(Vec::new());
         }
         info!(location = %from, "looking for schema changes in the source's binlog ahead");
-        self.scan(from, |raw| ahead.read(raw).map(|()| ahead.is_over().then_some(()))).await?;
+        self.scan(server, from, |raw| ahead.read(raw).map(|()| ahead.is_over().then_some(()))).await?;
         Ok(ahead.into_found())
     }
 
     /// Gives events to `read` until it has a result.
     async fn scan<T>(
         &self,
+        server: &str,
         from: Location,
         mut read: impl FnMut(&[u8]) -> Result<Option<T>, dm_binlog::Error>,
     ) -> Result<T, Report> {
@@ -138,7 +203,8 @@ impl LogAhead {
         let collecting = async move {
             loop {
                 match events.recv().await {
-                    Some(FromSource::Started { .. }) => {}
+                    Some(FromSource::Started { server_uuid, .. }) if server_uuid == server => {}
+                    Some(FromSource::Started { .. }) => return Err(other_server(Retry::Backoff)),
                     Some(FromSource::Events(arrived, _room)) => {
                         for raw in arrived {
                             if let Some(found) = read(&raw).map_err(|error| Report::of(&error, Retry::Never))? {
@@ -158,7 +224,12 @@ impl LogAhead {
             }
         };
         // The reader exits when the receiver is dropped.
-        let (found, ()) = tokio::join!(collecting, log::read(self.source.look_ahead_from(from), events_tx));
+        let (found, ()) =
+            tokio::join!(collecting, log::read(self.source.on_server(server).look_ahead_from(from), events_tx));
         found
     }
+}
+
+fn other_server(retry: Retry) -> Report {
+    log_error::failed("the source is another server than before", String::new(), retry)
 }

@@ -158,7 +158,10 @@ impl Streams {
         let stored = Metadata { table_defs: table_defs.clone(), suspended: detached };
         let (tasks, source) = (Tasks::new(), &ownership.source);
         let (end_tx, source_end) = watch::channel(SourceEnd::default());
-        tasks.spawn("source-end", log_end::follow(source.connector.clone(), source.facts.clone(), end_tx));
+        tasks.spawn(
+            "source-end",
+            log_end::follow(source.connector.clone(), source.facts.clone(), source.relay.clone(), end_tx),
+        );
         Ok(Self {
             stop: stop.clone(),
             holds: repair::offer(&ownership, &config),

@@ -60,8 +60,7 @@ impl Window {
                 .filter_map(|(shard, reader)| (shard.source_idx == *source_idx).then_some((fold(&shard.name), reader)))
                 .collect();
             let ancestors = ancestors(source, &readers).await?;
-            let mut binlog =
-                Binlog::open(&lane.context.subtask, *source_idx, source.facts(), start.clone()).await?;
+            let mut binlog = Binlog::open(&lane.context.subtask, *source_idx, source.facts(), start.clone()).await?;
             while let Some(item) = binlog.next(&end).await? {
                 match item {
                     Item::Ddl(ddl) if readers.iter().any(|(name, _)| ddl.may_change(name)) => return Err(Error::Stale),

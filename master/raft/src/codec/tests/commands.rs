@@ -98,7 +98,12 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
     for expect in [Expect::Absent, Expect::Present, Expect::Any, Expect::ChangedAt(Revision(7))] {
         all.push(Command::PutSource(PutSource { source: source(1), config: config(), expect }));
     }
-    all.push(Command::SetRelay(SetRelay { source: source(1), config: config(), changed_at: Revision(7), is_paused: true }));
+    all.push(Command::SetRelay(SetRelay {
+        source: source(1),
+        config: config(),
+        changed_at: Revision(7),
+        is_paused: true,
+    }));
     all.push(Command::PutSource(PutSource { source: source(2), config: config(), expect: Expect::Any }));
     for expect in [None, Some(session)] {
         all.push(Command::Assign(Assign { source: source(1), session: SessionId(5), expect }));

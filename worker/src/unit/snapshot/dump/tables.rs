@@ -47,7 +47,7 @@ impl Snapshot {
         n_readers: usize,
         consistency: SnapshotConsistency,
     ) -> Result<Self, Error> {
-        let source = Source::connect(&resolved.config, &context.cluster_id).await?;
+        let source = Source::connect(&resolved.config, &context.cluster_id, context.cell.relay().clone()).await?;
         let mut conn = source.connector.connect().await?;
         if source.facts.log_bin {
             prepared_xa::wait_for_decisions(&mut conn).await?;

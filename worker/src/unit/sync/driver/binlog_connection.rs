@@ -3,8 +3,16 @@
 //! A *stream* is one reader of the binlog. The *engine* is the state machine that consumes its events. All transactions
 //! up to the *low watermark* are committed in the target; the source must also have those committed beyond it.
 
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
 use dm_model::{
-    GtidSet, Location,
+    GtidSet, Location, Pauses,
     error::{Report, Retry},
 };
 use dm_replication::source::reconnect::{DisconnectCause, ReconnectStep, Reconnects};
@@ -23,6 +31,8 @@ use crate::unit::source::{
 
 /// Capacity of the channel from the binlog reader to the engine, in messages of about 64 KB.
 const EVENT_QUEUE: usize = 16;
+/// Between attempts to replace a direct connection by the relay log. Each makes the source scan a file if it fails.
+const SWITCH_PAUSES: Pauses = Pauses::new(Duration::from_secs(2), Duration::from_secs(3600));
 
 /// Dropping it closes the connection.
 #[derive(Debug)]
@@ -32,6 +42,9 @@ pub(super) struct BinlogConnection {
     gtids_ahead: Vec<GtidSet>,
     reconnects: Reconnects,
     state: State,
+    is_relayed: Arc<AtomicBool>,
+    switch_pauses: Pauses,
+    switch_at: Instant,
     /// The events of the last message that the engine has not taken yet.
     unread: std::vec::IntoIter<Vec<u8>>,
 }
@@ -64,6 +77,9 @@ impl BinlogConnection {
             gtids_ahead,
             reconnects: Reconnects::default(),
             state: State::Closed { open_at: Instant::now() },
+            is_relayed: Arc::default(),
+            switch_pauses: SWITCH_PAUSES,
+            switch_at: Instant::now(),
             unread: Vec::new().into_iter(),
         }
     }
@@ -90,6 +106,7 @@ impl BinlogConnection {
             State::Open(_) if self.unread.len() > 0 => ConnectionEvent::Readable,
             State::Open(events) => match events.recv().await {
                 Some(FromSource::Started { location, server_uuid }) => {
+                    self.switch_at = Instant::now() + self.switch_pauses.after_failure();
                     ConnectionEvent::Started { location, server_uuid }
                 }
                 Some(FromSource::Events(arrived, _room)) => {
@@ -120,8 +137,29 @@ impl BinlogConnection {
     pub(super) fn open(&mut self, from: Location, tasks: &Tasks) {
         self.reconnects.opened(clock::monotonic_ms());
         let (events_tx, events) = mpsc::channel(EVENT_QUEUE);
-        tasks.spawn("binlog", log::read(self.source.replicate_from(from, self.gtids_ahead.clone()), events_tx));
+        let request = self.source.replicate_from(from, self.gtids_ahead.clone());
+        self.is_relayed = Arc::clone(&request.is_relayed);
+        tasks.spawn("binlog", log::read(request, events_tx));
         self.state = State::Open(events);
+    }
+
+    pub(super) fn is_relayed(&self) -> bool {
+        self.is_relayed.load(Ordering::Relaxed)
+    }
+
+    /// Closes a direct connection if the relay log has the engine's location by now, and returns whether it did. As
+    /// with [`on_broken`](Self::on_broken), the engine must be waiting for events.
+    pub(super) fn switch_to_relay(&mut self, at: &Location) -> bool {
+        if self.is_relayed() {
+            self.switch_pauses.reset();
+            return false;
+        }
+        let now = Instant::now();
+        let switches = now >= self.switch_at && self.source.relay.is_serving(&at.position);
+        if switches {
+            (self.state, self.unread) = (State::Closed { open_at: now }, Vec::new().into_iter());
+        }
+        switches
     }
 
     /// Schedules a reconnect.

@@ -22,6 +22,7 @@ const EVENT_QUEUE: usize = 4;
 
 /// Scans the binlog files, newest first, for the XA PREPARE that belongs to `commit`.
 pub(super) async fn search(source: &Source, config: &Arc<Config>, commit: UnknownCommit) -> Result<Input, Report> {
+    let source = source.on_server(&commit.server_uuid);
     let mut search = PrepareSearch::new(Arc::clone(config), commit.clone());
     loop {
         info!(xid = %commit.xid, file = search.file(), "looking for the PREPARE of an XA transaction");

@@ -1,0 +1,77 @@
+//! Enables and disables the relay logs of this worker's sources, as the DM-master leader assigns them.
+
+use std::{collections::BTreeMap, path::Path};
+
+use dm_config::{SourceConfig, storage::Address, worker::ResolvedWorker};
+use dm_model::SourceId;
+use dm_relay::{Settings, folder_name};
+use dm_runtime::Tasks;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tracing::{Instrument, error, error_span};
+
+use crate::{
+    assignment::{Assignments, PasswordKey, RelayAssignment},
+    status::Board,
+};
+
+/// Dropping it stops all writers.
+#[derive(Debug, Default)]
+pub struct Relays {
+    worker: String,
+    /// The worker's `relay-dir`, with its name.
+    local_folder: Option<String>,
+    /// The service of a disabled relay log stays, idle, so that two never run for one source.
+    services: BTreeMap<SourceId, DropGuard>,
+}
+
+impl Relays {
+    /// No relay log runs until one is assigned.
+    pub fn new(config: &ResolvedWorker) -> Self {
+        Self {
+            worker: folder_name(config.name.as_str()),
+            local_folder: config.relay_dir.clone(),
+            services: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn reconcile(&mut self, desired: &Assignments, board: &Board, tasks: &Tasks) {
+        let mut wanted = BTreeMap::new();
+        for relay in &desired.relays {
+            match self.settings(relay, &desired.secret_key) {
+                Ok(settings) => {
+                    drop(wanted.insert(settings.source.source_id.clone(), (settings, relay.consumers.clone())))
+                }
+                Err(error) => error!(%error, "cannot start a relay log"),
+            }
+        }
+        for source in self.services.keys().filter(|source| !wanted.contains_key(*source)) {
+            board.relay(source).configure(None, Vec::new());
+        }
+        for (source, (settings, consumers)) in wanted {
+            let (relay, span) = (board.relay(&source), error_span!("relay", %source));
+            relay.configure(Some(settings), consumers);
+            self.services.entry(source).or_insert_with(|| {
+                let stop = CancellationToken::new();
+                tasks.spawn("relay", relay.run(stop.clone()).instrument(span));
+                stop.drop_guard()
+            });
+        }
+    }
+
+    fn settings(&self, relay: &RelayAssignment, key: &PasswordKey) -> Result<Settings, dm_config::Error> {
+        let (source, _) = SourceConfig::parse(&relay.source_yaml)?;
+        let address = match source.relay_address()? {
+            Address::Folder(path) if Path::new(&path).is_relative() => {
+                Address::Folder(self.local_folder.clone().unwrap_or_else(|| format!("{path}/{}", self.worker)))
+            }
+            shared @ (Address::Folder(_) | Address::S3(_)) => shared,
+        };
+        Ok(Settings {
+            db: source.database(key.known())?,
+            source,
+            address,
+            is_paused: relay.is_paused,
+            revision: relay.revision,
+        })
+    }
+}
