@@ -17,6 +17,7 @@ pub mod statements;
 pub mod subtask;
 pub mod sync;
 pub mod tables;
+pub mod throttle;
 pub mod validation;
 
 use std::{
@@ -60,6 +61,10 @@ pub enum Part {
     Snapshot,
     /// Decoding a binlog of 300 MB, and recorded events beside the library's decoder.
     Decode,
+    /// How closely the rate limits are kept.
+    Limits,
+    /// The throughput of an application on the source during a copy.
+    BackOff,
     /// Rows to SQL.
     Statements,
     /// The cost of validation, and the downtime of a cutover.
@@ -153,6 +158,8 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
             Part::Validation => Box::pin(validation::run(options, out, &mut verdicts)).await?,
             Part::Tables => Box::pin(tables::growth(options, out, &mut verdicts)).await?,
             Part::TablesFar => Box::pin(tables::distance(options, out, &mut verdicts)).await?,
+            Part::Limits => Box::pin(throttle::limits::run(out, &mut verdicts)).await?,
+            Part::BackOff => Box::pin(throttle::application::run(options, out, &mut verdicts)).await?,
             Part::Decode => {
                 decode_file::run(options, &data, out, &mut verdicts)?;
                 writeln!(out, "recorded events: every value of every row, beside the library's own decoder")?;

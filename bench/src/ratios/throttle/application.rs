@@ -41,7 +41,10 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         let (mut with, mut without) = (Series::default(), Series::default());
         for _ in 0..options.n_rounds.unwrap_or(if options.quick { 1 } else { 3 }) {
             let [alone, backing_off, unlimited] = Box::pin(round(&pair, &task, n_clients)).await?;
-            writeln!(out, "  transactions/s: {alone:.0} alone, {backing_off:.0} with back-off, {unlimited:.0} without")?;
+            writeln!(
+                out,
+                "  transactions/s: {alone:.0} alone, {backing_off:.0} with back-off, {unlimited:.0} without"
+            )?;
             with.push(backing_off / alone);
             without.push(unlimited / alone);
         }

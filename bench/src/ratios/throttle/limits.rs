@@ -21,7 +21,8 @@ const WINDOW: Duration = Duration::from_secs(8);
 /// A program fails, or the target ends with other rows than the source.
 pub async fn run(out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
     let mut pair = filled_pair(N_ROWS).await?;
-    pair.sections += "throttle: {copy-rows-per-second: 10, replication-rows-per-second: 10, validation-rows-per-second: 10}";
+    pair.sections +=
+        "throttle: {copy-rows-per-second: 10, replication-rows-per-second: 10, validation-rows-per-second: 10}";
     let task = Box::pin(ValidatedTask::prepare(&pair, 1)).await?;
     writeln!(out, "rate limits: averages over {WINDOW:?}")?;
     for work in ["copy", "replication", "validation"] {
@@ -57,7 +58,8 @@ async fn begin(pair: &Pair, task: &ValidatedTask, work: &str) -> Result<()> {
             wait::until("the table", LIMIT, || async { counter(pair, work, "rows").await.map(Some) }).await?;
         }
         "replication" => {
-            let insert = |n| format!("INSERT INTO app.t SELECT -id, name FROM app.t WHERE id > {n} ORDER BY id LIMIT 100");
+            let insert =
+                |n| format!("INSERT INTO app.t SELECT -id, name FROM app.t WHERE id > {n} ORDER BY id LIMIT 100");
             let backlog: Vec<String> = (0..N_ROWS).step_by(100).map(insert).collect();
             pair.on_source(&Vec::from_iter(backlog.iter().map(String::as_str))).await?;
         }
@@ -70,7 +72,8 @@ async fn begin(pair: &Pair, task: &ValidatedTask, work: &str) -> Result<()> {
 }
 
 async fn counter(pair: &Pair, work: &str, unit: &str) -> Result<u64> {
-    let status = |name| format!("SELECT variable_value FROM information_schema.global_status WHERE variable_name = '{name}'");
+    let status =
+        |name| format!("SELECT variable_value FROM information_schema.global_status WHERE variable_name = '{name}'");
     match (work, unit) {
         ("validation", "rows") => pair.source.number(&status("Rows_sent")).await,
         (_, "rows") => pair.target.number("SELECT COUNT(*) FROM app.t").await,
