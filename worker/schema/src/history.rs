@@ -38,6 +38,7 @@ mod from_target;
 pub mod keys;
 pub mod lineage;
 mod redefined;
+pub mod statement_index;
 mod substitutes;
 #[cfg(test)]
 mod tests;

@@ -75,7 +75,17 @@ impl Customers<'_> {
         let status = self.task.status().await?;
         ensure!(status.n_round_rows == u64::from(self.n_tables), "not every row was compared: {status:?}");
         ensure!(self.task.differences().await?.is_empty(), "the target has other rows than the source");
-        Ok(())
+        Box::pin(self.ddl_without_copy()).await
+    }
+
+    /// An incremental task has no stored definitions, and derives each from the binlog ahead.
+    async fn ddl_without_copy(&mut self) -> Result<()> {
+        self.task.dmctl("stop-task t").await?;
+        let task = self.pair.task_yaml().replace("task-mode: all", "task-mode: incremental");
+        std::fs::write(self.task.cluster().folder().join("task.yaml"), task)?;
+        self.task.dmctl("start-task task.yaml --remove-meta").await?;
+        self.backlog("DDL, no copy", |n| format!("ALTER TABLE c{n}.t ADD x INT; UPDATE c{n}.t SET x = 5"), "x = 5")
+            .await
     }
 
     /// Changes every table while the task is paused, and measures until the last one's row meets `condition`.
@@ -111,7 +121,7 @@ impl Customers<'_> {
         let cpu: f64 =
             self.task.pids()?.iter().map(|pid| process::cpu_seconds(*pid) - before.get(pid).unwrap_or(&0.0)).sum();
         let [wall_ms, cpu_ms] = [wall, cpu].map(|seconds| 1_000.0 * seconds / f64::from(self.n_tables));
-        writeln!(self.out, "  {stage:<10} {wall:>6.1} s; per table {wall_ms:>6.2} ms, and {cpu_ms:.2} ms of CPU")?;
+        writeln!(self.out, "  {stage:<12} {wall:>6.1} s; per table {wall_ms:>6.2} ms, and {cpu_ms:.2} ms of CPU")?;
         self.costs.push(Cost { stage, wall_ms, cpu_ms });
         Ok(())
     }

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use dm_model::{
-    BinlogPosition, Location,
+    BinlogPosition, Location, TableName,
     error::{Report, Retry},
 };
 use dm_mysql::{facts, schema};
@@ -16,7 +16,7 @@ use dm_replication::{
     engine::{Config, Input, LookAhead, RollbackSearch},
     tables::table_list::{FirstEvents, first_position},
 };
-use dm_schema::history::LaterStatement;
+use dm_schema::history::{LaterStatement, statement_index::StatementIndex};
 use tokio::sync::mpsc;
 use tracing::info;
 
@@ -43,7 +43,7 @@ struct ScannedRange {
     server_uuid: String,
     from: BinlogPosition,
     until: BinlogPosition,
-    statements: Vec<LaterStatement>,
+    statements: StatementIndex,
 }
 
 impl LogAhead {
@@ -53,6 +53,20 @@ impl LogAhead {
 
     /// The statements from `from` to the end of the binlog. `asked` is the UUID of the server that `from` refers to.
     pub(super) async fn statements(&mut self, from: &Location, asked: &str) -> Result<Vec<LaterStatement>, Report> {
+        Ok(self.scan_to_end(from, asked).await?.after(&from.position).to_vec())
+    }
+
+    /// Those of the [`statements`](Self::statements) that can matter to `table`.
+    pub(super) async fn statements_about(
+        &mut self,
+        table: &TableName,
+        from: &Location,
+        asked: &str,
+    ) -> Result<Vec<LaterStatement>, Report> {
+        Ok(self.scan_to_end(from, asked).await?.about(table, &from.position))
+    }
+
+    async fn scan_to_end(&mut self, from: &Location, asked: &str) -> Result<&StatementIndex, Report> {
         let (server_uuid, until) = (asked.to_owned(), self.end(asked).await?);
         // Reuse the cached range if it contains `from`, and scan only what was logged after it.
         let is_start = |known: &ScannedRange| known.server_uuid == server_uuid && known.from <= from.position;
@@ -60,19 +74,18 @@ impl LogAhead {
             Some(mut known) => {
                 if known.until < until {
                     let rest = Location::new(known.until.clone(), None);
-                    known.statements.extend(self.read(rest, until.clone()).await?);
+                    known.statements.append(self.read(rest, until.clone()).await?);
                     known.until = until;
                 }
                 known
             }
             None => {
-                let statements = self.read(from.clone(), until.clone()).await?;
+                let mut statements = StatementIndex::default();
+                statements.append(self.read(from.clone(), until.clone()).await?);
                 ScannedRange { server_uuid, from: from.position.clone(), until, statements }
             }
         };
-        let later = known.statements.iter().filter(|statement| statement.end > from.position).cloned().collect();
-        self.known = Some(known);
-        Ok(later)
+        Ok(&self.known.insert(known).statements)
     }
 
     /// The first event for each table after `from`, which shows whether the table existed there: it did not if that

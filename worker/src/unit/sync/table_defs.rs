@@ -84,7 +84,7 @@ pub(super) async fn with_later_statements(
     for _ in 0..READS_OF_CHANGING_TABLE {
         let table_def = reader.read(table).await?;
         let renamed = if expected.name == *table { None } else { reader.read(&expected.name).await? };
-        let mut later = log.statements(from.0, from.1).await?;
+        let mut later = log.statements_about(table, from.0, from.1).await?;
         let found = FinalName::of(table, &later);
         if found == expected {
             // After `RENAME TABLE t TO u`, the engine expects the definition of `u` on the last statement.
