@@ -229,11 +229,13 @@ impl Ledger {
                 n_rows_done: 0,
             };
             for row in rows.values() {
-                of_table.n_chunks += 1;
+                // Both parts of a split chunk count as one, because the table's size is estimated from whole chunks.
+                let is_split_off = row.state == ChunkState::Done && row.last_key.is_some();
+                of_table.n_chunks += u64::from(!is_split_off);
                 of_table.n_rows += row.n_rows;
                 of_table.n_bytes += row.n_bytes;
                 if row.state == ChunkState::Done {
-                    of_table.n_chunks_done += 1;
+                    of_table.n_chunks_done += u64::from(!is_split_off);
                     of_table.n_rows_done += row.n_rows;
                 }
             }

@@ -68,6 +68,7 @@ fn every_key_is_in_one_chunk_after_a_split() {
     set(&mut ledger, 0, ChunkState::Done, None, 100);
     set(&mut ledger, 1, ChunkState::Copying, Some(14), 100);
     assert_eq!(complete(&mut ledger), [(Some(key(10)), 0), (Some(key(14)), 0), (Some(key(20)), 1), (None, 1)]);
+    assert_eq!((ledger.counts().n_chunks, ledger.counts().n_chunks_done), (3, 3), "the two parts are one chunk");
     let timeline = ledger.timeline().unwrap();
     assert_eq!(timeline.oldest().map(|snapshot_position| snapshot_position.location.clone()), at(100));
     assert_eq!(timeline.newest().map(|snapshot_position| snapshot_position.location.clone()), at(200));
