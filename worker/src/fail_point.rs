@@ -8,7 +8,7 @@
 pub use dm_mysql::fail_point::pass;
 
 /// In the order in which a subtask passes them.
-pub const POINTS: [&str; 21] = [
+pub const POINTS: [&str; 22] = [
     // the takeover is complete, and nothing else was done
     "taken-over",
     // the full copy: it has a view of the source, has created a target table, has stored the plan
@@ -23,6 +23,8 @@ pub const POINTS: [&str; 21] = [
     "chunk-done",
     "chunk-checkpoint",
     "chunk-checkpoint-done",
+    // a throttled copy has read a part of a chunk
+    "page",
     // the scan of a table without a key has ended, and its shares are not all committed
     "shared-scan",
     // a table's indexes are recorded and not yet dropped; they are built, and still recorded

@@ -116,6 +116,7 @@ pub(crate) const ROWS: &[Row] = &[
     row("plan", Scenario::Copy, 1, 1),
     row("small-chunks", Scenario::Copy, 1, 1),
     row("small-chunks-done", Scenario::Copy, 1, 1),
+    row("page", Scenario::Copy, 5, 12),
     row("chunk", Scenario::Copy, 1, 1),
     row("chunk-done", Scenario::Copy, 1, 1),
     row("rows", Scenario::Copy, 1, 6),

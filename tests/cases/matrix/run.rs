@@ -230,6 +230,9 @@ impl<'a> Run<'a> {
                 },
             }),
         };
+        if self.cell.row.point == "page" {
+            self.texts.task += "throttle: {copy-rows-per-second: 10000}\n";
+        }
         config::begin(self.stream, &self.schema, &self.source_id, &self.texts).await
     }
 

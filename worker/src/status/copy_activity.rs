@@ -14,10 +14,10 @@ const WINDOW: Duration = Duration::from_secs(10);
 /// A shorter observation gives no profile.
 const MIN_WINDOW: Duration = Duration::from_secs(3);
 
-/// Activities overlap: a chunk is converted and written while it is in progress.
+/// Activities overlap: a `Pair` of a reader and a writer converts and writes rows while it exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Activity {
-    Chunk,
+    Pair,
     Converting,
     Writing,
 }
@@ -32,7 +32,7 @@ struct Totals {
     n_active: [u32; 3],
     spent: [Duration; 3],
     updated_at: Option<Instant>,
-    /// When a write last ended, or a chunk began or ended.
+    /// When a write last ended, or a pair began or ended.
     moved_at: Option<Instant>,
     history: VecDeque<(Instant, [Duration; 3])>,
 }
@@ -44,7 +44,7 @@ impl CopyActivity {
     pub(crate) fn begin(&self, activity: Activity) -> Span<'_> {
         let mut totals = self.updated();
         totals.n_active[activity as usize] += 1;
-        if activity == Activity::Chunk {
+        if activity == Activity::Pair {
             totals.moved_at = totals.updated_at;
         }
         Span(self, activity)
@@ -63,11 +63,11 @@ impl CopyActivity {
     /// Summarizes the time since the oldest call within the window. `None` while no chunk is in progress.
     pub(crate) fn profile(&self) -> Option<CopyProfile> {
         let Totals { n_active, spent, moved_at, history, .. } = &mut *self.updated();
-        history.retain(|(at, _)| at.elapsed() < WINDOW && n_active[Activity::Chunk as usize] > 0);
+        history.retain(|(at, _)| at.elapsed() < WINDOW && n_active[Activity::Pair as usize] > 0);
         history.push_back((Instant::now(), *spent));
         let (_, before) = history.front().filter(|(at, _)| at.elapsed() >= MIN_WINDOW)?;
         let millis = |activity: Activity| (spent[activity as usize] - before[activity as usize]).as_millis() as u64;
-        let percent = |activity| (100 * millis(activity)).checked_div(millis(Activity::Chunk));
+        let percent = |activity| (100 * millis(activity)).checked_div(millis(Activity::Pair));
         Some(CopyProfile {
             writing_percent: percent(Activity::Writing)?,
             converting_percent: percent(Activity::Converting)?,

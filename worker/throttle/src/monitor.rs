@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use dm_config::{db::DbConfig, task::throttle::Throttle};
 use dm_insight::throttle::{Gauge, Measure};
-use dm_model::error::Chain;
 use dm_mysql::{
     Connector, Purpose,
     source::load::{LoadProbe, Measurement},
@@ -80,7 +79,7 @@ impl Server {
     async fn measure(&mut self, copy: &Limiter, origin: Instant) -> Gauge {
         let sample = match timeout(SAMPLE_LIMIT, Box::pin(self.sample(copy))).await {
             Ok(Ok(measurement)) => measurement.map_err(str::to_owned),
-            Ok(Err(error)) => Err(Chain(&error).to_string().replace(char::is_control, " ")),
+            Ok(Err(error)) => Err(root_cause(&error)),
             Err(_) => Err("it does not answer".to_owned()),
         };
         self.back_off.record(origin.elapsed(), sample)
@@ -101,4 +100,9 @@ impl Server {
         self.probe = Some(probe);
         Ok(measurement)
     }
+}
+
+/// The server's or the operating system's own message, without control characters.
+fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
+    error.source().map_or_else(|| error.to_string().replace(char::is_control, " "), root_cause)
 }

@@ -9,7 +9,7 @@ use anyhow::Result;
 use dm_tests::{Pair, subtask::LIMIT, validated_task::ValidatedTask, wait};
 use tokio::time::sleep;
 
-use super::filled_pair;
+use super::{ROW_BYTES, filled_pair};
 use crate::ratios::measurements::{Goal, Series, Verdicts};
 
 const N_ROWS: u64 = 200_000;
@@ -59,8 +59,8 @@ async fn begin(pair: &Pair, task: &ValidatedTask, work: &str) -> Result<()> {
         }
         "replication" => {
             let insert =
-                |n| format!("INSERT INTO app.t SELECT -id, name FROM app.t WHERE id > {n} ORDER BY id LIMIT 100");
-            let backlog: Vec<String> = (0..N_ROWS).step_by(100).map(insert).collect();
+                |n| format!("INSERT INTO app.t SELECT {n} + seq, RPAD(seq, {ROW_BYTES}, 'y') FROM app.seq_1_to_100");
+            let backlog: Vec<String> = (N_ROWS..2 * N_ROWS).step_by(100).map(insert).collect();
             pair.on_source(&Vec::from_iter(backlog.iter().map(String::as_str))).await?;
         }
         _ => {

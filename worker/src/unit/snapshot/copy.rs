@@ -398,7 +398,6 @@ async fn write_chunk(
     };
     let mut stop = pin!(stop);
     let mut fallback = None;
-    let _in_progress = round.cell.copy_activity().begin(Activity::Chunk);
     loop {
         let batch = tokio::select! {
             biased;

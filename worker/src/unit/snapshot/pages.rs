@@ -109,6 +109,7 @@ impl<'a> Pages<'a> {
             self.limiter.ready().await;
             return Ok(AfterRow::Flush);
         };
+        crate::fail_point::pass("page");
         (self.rest.lower, self.has_more) = (Some(key), true);
         Ok(AfterRow::EndPage)
     }

@@ -14,6 +14,7 @@ use tokio::{
 };
 
 use super::{Activity, ChunkBatch, CopyRound, PairEnd, WriteEnd, locked, write_chunk};
+use crate::status::copy_activity::Span;
 use crate::unit::target::writer::{WriteRefusal, Writer};
 
 /// With fewer tables there is little to gain, and a lock on one target table should not delay the others.
@@ -29,11 +30,13 @@ pub(super) struct SmallChunks<'a> {
     round: &'a CopyRound,
     held: Vec<(ChunkJob, &'a Copy, ChunkBatch)>,
     due_at: Instant,
+    _in_progress: Span<'a>,
 }
 
 impl<'a> SmallChunks<'a> {
     pub(super) fn new(round: &'a CopyRound) -> Self {
-        Self { round, held: Vec::new(), due_at: Instant::now() }
+        let in_progress = round.cell.copy_activity().begin(Activity::Pair);
+        Self { round, held: Vec::new(), due_at: Instant::now(), _in_progress: in_progress }
     }
 
     /// As [`write_chunk`], except that a small chunk may only be held when this returns `Complete`.
