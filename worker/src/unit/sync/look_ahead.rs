@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use dm_model::{
-    BinlogPosition, Location,
+    BinlogPosition, Location, TableName,
     error::{Report, Retry},
 };
 use dm_mysql::{facts, schema};
@@ -16,7 +16,7 @@ use dm_replication::{
     engine::{Config, Input, LookAhead, RollbackSearch},
     tables::table_list::{FirstEvents, first_position},
 };
-use dm_schema::history::LaterStatement;
+use dm_schema::history::{LaterStatement, statement_index::StatementIndex};
 use tokio::sync::mpsc;
 use tracing::info;
 
@@ -56,7 +56,7 @@ struct ScannedRange {
     server_uuid: String,
     from: BinlogPosition,
     until: BinlogPosition,
-    statements: Vec<LaterStatement>,
+    statements: StatementIndex,
 }
 
 impl LogAhead {
@@ -66,6 +66,25 @@ impl LogAhead {
 
     /// The statements from `from` to the end of the binlog. `asked` is the UUID of the server that `from` refers to.
     pub(super) async fn statements(&mut self, from: &Location, asked: &str) -> Result<Vec<LaterStatement>, Report> {
+        self.select(None, from, asked).await
+    }
+
+    /// At least those of the [`statements`](Self::statements) that can matter to `table`.
+    pub(super) async fn statements_about(
+        &mut self,
+        table: &TableName,
+        from: &Location,
+        asked: &str,
+    ) -> Result<Vec<LaterStatement>, Report> {
+        self.select(Some(table), from, asked).await
+    }
+
+    async fn select(
+        &mut self,
+        table: Option<&TableName>,
+        from: &Location,
+        asked: &str,
+    ) -> Result<Vec<LaterStatement>, Report> {
         let (current, until) = self.end().await?;
         let is_cached = |it: &FormerRange| it.server_uuid == asked && asked != current && it.from <= from.position;
         if !self.former.as_ref().is_some_and(is_cached) {
@@ -79,7 +98,12 @@ impl LogAhead {
             None if asked == current => (Vec::new(), from.clone()),
             None => return Err(other_server(Retry::Backoff)),
         };
-        later.extend(self.statements_of_current(&rest, current, until).await?);
+        let index = self.scan_to_end(&rest, current, until).await?;
+        // A former server's statements may have renamed the table.
+        match table.filter(|_| later.is_empty()) {
+            Some(table) => later = index.about(table, &rest.position),
+            None => later.extend_from_slice(index.after(&rest.position)),
+        }
         Ok(later)
     }
 
@@ -112,31 +136,30 @@ impl LogAhead {
         Ok(Some((reader.server().to_owned(), Location::new(BinlogPosition::default(), reader.into_gtids()))))
     }
 
-    async fn statements_of_current(
+    async fn scan_to_end(
         &mut self,
         from: &Location,
         server_uuid: String,
         until: BinlogPosition,
-    ) -> Result<Vec<LaterStatement>, Report> {
+    ) -> Result<&StatementIndex, Report> {
         // Reuse the cached range if it contains `from`, and scan only what was logged after it.
         let is_start = |known: &ScannedRange| known.server_uuid == server_uuid && known.from <= from.position;
         let known = match self.known.take().filter(|known| is_start(known) && known.until >= from.position) {
             Some(mut known) => {
                 if known.until < until {
                     let rest = Location::new(known.until.clone(), None);
-                    known.statements.extend(self.read(&server_uuid, rest, until.clone()).await?);
+                    known.statements.append(self.read(&server_uuid, rest, until.clone()).await?);
                     known.until = until;
                 }
                 known
             }
             None => {
-                let statements = self.read(&server_uuid, from.clone(), until.clone()).await?;
+                let mut statements = StatementIndex::default();
+                statements.append(self.read(&server_uuid, from.clone(), until.clone()).await?);
                 ScannedRange { server_uuid, from: from.position.clone(), until, statements }
             }
         };
-        let later = known.statements.iter().filter(|statement| statement.end > from.position).cloned().collect();
-        self.known = Some(known);
-        Ok(later)
+        Ok(&self.known.insert(known).statements)
     }
 
     /// The first event for each table after `from`, which shows whether the table existed there: it did not if that
