@@ -2,7 +2,7 @@
 //!
 //! It keeps the position in the source's binlog, the numbering, the rules and the tables' definitions. It does not know
 //! when and by which applier a transaction is committed; it only learns when a DDL has changed the target. Its results
-//! are [`Read`]s, in the order of the source's binlog. An event that has to wait is decoded again later; until then it
+//! are [`Read`](super::read::Read)s, in the order of the source's binlog. An event that has to wait is decoded again later; until then it
 //! has no effect.
 //!
 //! [`Reader`] owns the [`state`](super::state) and dispatches events. The rules are in [`RowsHandler`], [`XaHandler`] and
@@ -34,7 +34,6 @@ use self::{
 use super::{
     Blocked, Command, Config, Counters, Error, RunError, Start,
     ddl::{DdlPipeline, OnlineDdl},
-    read::Read,
     state::{Cursor, DetachedTables, ForeignKeys, Schemas, Sequencer},
 };
 use crate::{
@@ -171,7 +170,7 @@ impl Reader {
     /// Reads the next event if possible.
     ///
     /// # Errors
-    /// The event cannot be replicated. What was read before it is among the [`Read`]s.
+    /// The event cannot be replicated. What was read before it is among the [`Read`](super::read::Read)s.
     pub(super) fn read_event(&mut self) -> Result<Turn, RunError> {
         if self.blocked_on.as_ref().is_some_and(|blocked| !self.is_over(blocked)) {
             return Ok(Turn::Idle);
