@@ -12,6 +12,7 @@ pub mod from_dm;
 pub mod gather;
 mod key_ranges;
 pub mod layout;
+mod load;
 pub(crate) mod notices;
 pub mod probes;
 pub mod progress;
@@ -58,9 +59,14 @@ pub async fn run(
     let listed = prechecks.begin(task.name.as_str());
     let steps = listed.as_ref();
     let looking = join_all(subtasks.iter().map(|subtask| async move {
-        let seen = gather::look(subtask, steps).await;
+        let mut source = gather::source(subtask, steps).await;
+        let of_dump = match source.as_mut().ok().filter(|_| subtask.mode.reads_dump()) {
+            Some(source) => Box::pin(load::check(subtask, subtasks, source)).await,
+            None => None,
+        };
+        let seen = gather::with_target(subtask, source, steps).await;
         let trials = if tries_tables { dry_run::run(subtask, &seen, steps).await } else { dry_run::Trials::default() };
-        (seen, trials)
+        (seen, trials, of_dump)
     }));
     let Ok(seen) = timeout(LIMIT, looking).await else {
         return Ok(PrecheckResult::new(
@@ -68,10 +74,11 @@ pub async fn run(
             limits,
         ));
     };
-    let (seen, trials): (Vec<_>, Vec<_>) = seen.into_iter().unzip();
+    let (seen, trials, of_dumps): (Vec<_>, Vec<_>, Vec<_>) = seen.into_iter().collect();
     let seen = seen.into_iter().map(reached).collect::<Result<Vec<Both>, Error>>()?;
     let mut checks = vec![keys(warnings)];
-    for (subtask, seen) in subtasks.iter().zip(&seen) {
+    checks.extend(of_dumps.into_iter().flatten());
+    for (subtask, seen) in subtasks.iter().zip(&seen).filter(|_| task.mode.has_source()) {
         checks.extend(server_checks::of_source(task, subtask, seen, &is_ignored));
         checks.extend(seen.source.as_ref().ok().and_then(|source| expressions::check(subtask, source)));
     }

@@ -204,6 +204,8 @@ errors! {
         "Please check the addresses in the worker's configuration.";
     60010 Config Medium NotSupportedYet { key: &'static str, what: String, workaround: &'static str } "not supported yet: {what}; {workaround}",
         "Please change the task or source file as the message says.";
+    61320 Config Medium OfflineSource { source_id: String } "source {source_id} has no `from`, so it supports only `task-mode: load`",
+        "Add `from` to the source file and run `operate-source update`, or use `task-mode: load`.";
     60011 Config Medium StartTime { text: String } "error while parse start-time, expected in the format like '2006-01-02 15:04:05': `{text}`",
         "Please write it as `2006-01-02 15:04:05` or `2006-01-02T15:04:05`, if need be with `Z` or `+08:00` at the end.";
     60012 Config Medium Database { key: &'static str, problem: String } "`{key}`: {problem}",

@@ -12,6 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Error, SecretKey, Warning, db, db::DbConfig, duration::GoDuration, storage::Address, yaml};
 
+/// The host of an offline source. RFC 2606 reserves the name, so it never resolves.
+const OFFLINE_HOST: &str = "offline.invalid";
+
 /// A checked source.yaml. The password in `from` is as the user gave it, plain or encrypted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceConfig {
@@ -88,7 +91,7 @@ impl SourceConfig {
             relay_binlog_name: raw.relay_binlog_name.unwrap_or_default(),
             relay_binlog_gtid: raw.relay_binlog_gtid.unwrap_or_default(),
             relay_dir: raw.relay_dir.filter(|dir| !dir.is_empty()).unwrap_or_else(|| "relay-dir".to_owned()),
-            from: raw.from.unwrap_or_default(),
+            from: raw.from.or_else(|| flavor.map(|_| offline())).unwrap_or_default(),
             purge: Purge::check(raw.purge.unwrap_or_default()),
             checker: Checker::check(raw.checker.unwrap_or_default())?,
             server_id: raw.server_id.unwrap_or(0),
@@ -118,10 +121,19 @@ impl SourceConfig {
         })
     }
 
+    /// The file has `flavor` but no `from`: the source is never contacted, and only names the origin of a dump.
+    pub fn is_offline(&self) -> bool {
+        self.from.host.as_deref() == Some(OFFLINE_HOST)
+    }
+
     /// The connection to the source, with the password decrypted.
     pub fn database(&self, key: Option<&SecretKey>) -> Result<DbConfig, Error> {
         self.from.resolve("from", Self::DEFAULT_PORT, None, key)
     }
+}
+
+fn offline() -> db::raw::Db {
+    db::raw::Db { host: Some(OFFLINE_HOST.to_owned()), ..db::raw::Db::default() }
 }
 
 fn check_relay_start(source: &SourceConfig) -> Result<(), Error> {

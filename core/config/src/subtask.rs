@@ -82,6 +82,9 @@ impl SubtaskConfig {
         let instance = task
             .instance(&source.source_id)
             .ok_or_else(|| Error::NoSource { source_id: source.source_id.to_string() })?;
+        if source.is_offline() && task.mode.has_source() {
+            return Err(Error::OfflineSource { source_id: source.source_id.to_string() });
+        }
         let case = CaseSensitivity::of_flag(task.case_sensitive || source.case_sensitive);
         let id = SubtaskId::new(task.name.clone(), source.source_id.clone());
         let mut from = source.database(secret)?;
@@ -106,7 +109,7 @@ impl SubtaskConfig {
             server_id: source.server_id,
             enable_gtid: source.enable_gtid,
             enable_relay: source.enable_relay,
-            meta: instance.meta.clone().filter(|_| task.mode == TaskMode::Incremental),
+            meta: instance.meta.clone().filter(|_| task.mode.takes_meta()),
             block_allow_list: instance.block_allow_list.clone(),
             routes: instance.routes.clone(),
             filters: merge_filters(&instance.filters, &source.filters, case),
@@ -144,13 +147,22 @@ impl SubtaskConfig {
 
     /// Those of these source tables that the subtask migrates. Tables of online schema change tools are not among them.
     pub fn taken_in(&self, names: impl IntoIterator<Item = TableName>) -> Result<BTreeSet<TableName>, Error> {
+        Ok(names.into_iter().filter(self.table_filter()?).collect())
+    }
+
+    /// The predicate of [`taken_in`](Self::taken_in).
+    ///
+    /// # Errors
+    /// As [`rules`](Self::rules).
+    pub fn table_filter(&self) -> Result<impl Fn(&TableName) -> bool + Send + Sync + use<>, Error> {
         let (rules, patterns) = (self.rules()?, &self.online_ddl);
         // The patterns were checked when the task file was read.
         let tools = OnlineDdl::compile(&patterns.shadow_table_rules, &patterns.trash_table_rules)
             .ok()
             .filter(|_| patterns.enabled);
-        let is_real = |name: &TableName| tools.as_ref().is_none_or(|tools| tools.kind(&name.table) == TableKind::Real);
-        Ok(names.into_iter().filter(|name| rules.block_allow.allows_table(name) && is_real(name)).collect())
+        let is_real =
+            move |name: &TableName| tools.as_ref().is_none_or(|tools| tools.kind(&name.table) == TableKind::Real);
+        Ok(move |name: &TableName| rules.block_allow.allows_table(name) && is_real(name))
     }
 
     /// Settings that this version cannot fulfil. A subtask with refusals must not start.

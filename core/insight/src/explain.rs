@@ -40,6 +40,8 @@ pub enum Measured<'a> {
         error: &'a Report,
         is_retried: bool,
     },
+    /// The worker reads a dump once before it loads it.
+    CheckingDump,
     /// All rows are copied, and `n_done` of `n_tables` have their deferred indexes.
     Indexing {
         n_done: u64,
@@ -76,6 +78,9 @@ pub fn explain(measured: &Measured<'_>) -> Bottleneck {
             let retry = if *is_retried { " The worker retries automatically." } else { "" };
             let summary = format!("Error {}: {}.{retry}", error.code, error.message.trim_end_matches('.'));
             Bottleneck::new(Cause::Error, summary).advise(&error.workaround).suggest(NextCommand::QueryStatus)
+        }
+        Measured::CheckingDump => {
+            Bottleneck::new(Cause::Copy, "The worker checks all files of the dump before it loads the first row.")
         }
         Measured::Indexing { n_done, n_tables, running } => indexes::explain(*n_done, *n_tables, running),
         Measured::CopyBlocked(sessions) => {

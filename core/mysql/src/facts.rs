@@ -57,6 +57,12 @@ pub struct ServerFacts {
 }
 
 impl ServerFacts {
+    /// For a source that is not contacted. Everything except the flavor is empty or off.
+    pub fn offline(flavor: Option<Flavor>) -> Self {
+        let unknown = assemble(String::new(), 0, 0, &BTreeMap::new());
+        Self { flavor: flavor.unwrap_or(Flavor::MySql), server_uuid: String::new(), ..unknown }
+    }
+
     pub fn product(&self) -> Product {
         match self.flavor {
             _ if self.is_tidb => Product::TiDb,

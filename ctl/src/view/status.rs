@@ -66,6 +66,10 @@ fn row(source: &SourceStatus, subtask: &SubTaskStatus) -> [String; 7] {
         Some(Status::Load(LoadStatus { indexes: Some(it), .. })) if it.is_current_stage => {
             (String::new(), format!("building indexes, {} of {} tables", it.completed_tables, it.total_tables))
         }
+        Some(Status::Load(LoadStatus { dump_check: Some(it), .. })) => {
+            let [checked, total] = [it.checked_bytes, it.total_bytes].map(|n_bytes| HumanBytes(n_bytes.unsigned_abs()));
+            (String::new(), format!("checking the dump, {checked} of {total}"))
+        }
         Some(Status::Load(load)) => {
             let tables = format!("{} of {} tables", load.completed_tables, load.total_tables);
             (

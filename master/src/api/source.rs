@@ -249,6 +249,9 @@ async fn verify(
     leading: &LeaderState,
     source: &SourceConfig,
 ) -> Result<(ServerFacts, Vec<String>), Error> {
+    if source.is_offline() {
+        return Ok((ServerFacts::offline(source.flavor), Vec::new()));
+    }
     let db = source.database(context.secret_key.as_ref())?;
     password::check_source(context, leading, source).await?;
     let looked = async {

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use dm_config::{SecretKey, SubtaskConfig, db::DbConfig, subtask::Rules, task::TaskMode};
+use dm_config::{SecretKey, SubtaskConfig, db::DbConfig, subtask::Rules};
 use dm_model::{SourceId, TableName, TaskName, error::Scope};
 use dm_mysql::inspector::Inspector;
 use dm_proto::pb;
@@ -183,7 +183,7 @@ impl JobSource {
     }
 
     pub(super) fn is_replicated(&self) -> bool {
-        self.config.mode != TaskMode::Full
+        self.config.mode.has_sync()
     }
 
     pub(super) fn kind(&self, table: &TableName) -> TableKind {

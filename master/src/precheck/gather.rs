@@ -104,7 +104,22 @@ pub struct GatheredTarget {
 
 /// Reads the source, and then those tables of the target to which its tables go.
 pub async fn look(subtask: &SubtaskConfig, steps: &Steps) -> Both {
-    let source = limited(look_at_source(subtask, steps)).await;
+    with_target(subtask, source(subtask, steps).await, steps).await
+}
+
+/// The first half of [`look`]. A source that the task does not contact has no tables.
+pub(super) async fn source(subtask: &SubtaskConfig, steps: &Steps) -> Seen<GatheredSource> {
+    if subtask.mode.has_source() {
+        return limited(look_at_source(subtask, steps)).await;
+    }
+    let facts = ServerFacts::offline(subtask.flavor);
+    let capabilities = capabilities::of_offline_source(&facts);
+    let (grants, account, tables, binlogs, schemas) = Default::default();
+    Ok(GatheredSource { facts, grants, account, tables, binlogs, schemas, capabilities, prepared: None })
+}
+
+/// The second half of [`look`].
+pub(super) async fn with_target(subtask: &SubtaskConfig, source: Seen<GatheredSource>, steps: &Steps) -> Both {
     if !subtask.mode.has_target() {
         return Both { source, target: Err(Unseen::NoTarget) };
     }

@@ -6,7 +6,11 @@
 
 use std::collections::BTreeSet;
 
-use dm_config::{SubtaskConfig, db::DbConfig, task::extra_args::ExtraArgs};
+use dm_config::{
+    SubtaskConfig,
+    db::DbConfig,
+    task::{Meta, extra_args::ExtraArgs},
+};
 use dm_ddl::table::{Column, Table};
 use dm_model::{BinlogPosition, GtidSet, TableName, error::Report};
 use dm_mysql::{Connector, Purpose, binlog_gap::BinlogSettings, inspector::Inspector, probe, schema};
@@ -33,7 +37,7 @@ pub async fn of_task(
     is_ignored: &(dyn Fn(&str) -> bool + Sync),
 ) -> Vec<Check> {
     let mut probes = Vec::new();
-    for (subtask, both) in subtasks.iter().zip(seen) {
+    for (subtask, both) in subtasks.iter().zip(seen).filter(|(subtask, _)| subtask.mode.has_source()) {
         let Ok(source) = &both.source else { continue };
         probes.extend(of_source(subtask, source).map(|probe| (probe, format!("source {}", subtask.id.source))));
         let tables = with_generated_keys(both);
@@ -51,11 +55,12 @@ pub async fn of_task(
         let desc = "check whether the target allows enough connections";
         probes.push((("conn_number", "loader_conn_number_checker", desc, check), String::new()));
     }
-    if subtasks.iter().any(|subtask| subtask.is_sharded() && subtask.mode.has_load()) {
+    let copies = |subtask: &SubtaskConfig| subtask.mode.has_load() && !subtask.mode.reads_dump();
+    if subtasks.iter().any(|subtask| subtask.is_sharded() && copies(subtask)) {
         let (desc, check) = ("check whether shards have the same keys", collisions::find(subtasks, seen).boxed());
         probes.push((("auto_increment_ID", "sharding table key collision checking", desc, check), String::new()));
     }
-    if subtasks.iter().any(|subtask| subtask.mode.has_load()) {
+    if subtasks.iter().any(copies) {
         let (desc, check) =
             ("check whether the key ranges of shards overlap", key_ranges::find(subtasks, seen).boxed());
         probes.push((("auto_increment_ID", "sharding table key range checking", desc, check), String::new()));
@@ -173,19 +178,27 @@ async fn connections(server: &DbConfig, n_needed: u64, too_few: CheckState) -> F
 /// Another check reports a missing file.
 async fn meta(subtask: &SubtaskConfig, source: &GatheredSource) -> Findings {
     let Some(meta) = &subtask.meta else { return Ok(Vec::new()) };
+    Ok(start_problem(subtask, source, meta, "`binlog-gtid`").await?.map(Finding::fail).into_iter().collect())
+}
+
+/// Why the binlog cannot be read from `meta` on. `gtids` names its GTID set in the message.
+pub(super) async fn start_problem(
+    subtask: &SubtaskConfig,
+    source: &GatheredSource,
+    meta: &Meta,
+    gtids: &str,
+) -> dm_mysql::Result<Option<String>> {
     let flavor = source.facts.flavor;
     let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
     let problem = match GtidSet::parse(flavor, &meta.binlog_gtid) {
-        Err(error) => Some(format!("`binlog-gtid` is not valid: {error}")),
+        Err(error) => Some(format!("{gtids} is not valid: {error}")),
         Ok(set) if subtask.enable_gtid && !set.is_empty() => {
             let (executed, purged) =
                 (schema::gtid_executed(&mut conn, flavor).await?, schema::gtid_purged(&mut conn, flavor).await?);
             match (schema::has_executed(&mut conn, &set).await?, subtask.enable_relay || set.contains_set(&purged)) {
-                (false, _) => {
-                    Some(format!("`binlog-gtid` has transactions that the source lacks: {}", set.minus(&executed)))
-                }
+                (false, _) => Some(format!("{gtids} has transactions that the source lacks: {}", set.minus(&executed))),
                 (true, false) => {
-                    Some(format!("the source has purged transactions after `binlog-gtid`: {}", purged.minus(&set)))
+                    Some(format!("the source has purged transactions after {gtids}: {}", purged.minus(&set)))
                 }
                 (true, true) => None,
             }
@@ -203,7 +216,7 @@ async fn meta(subtask: &SubtaskConfig, source: &GatheredSource) -> Findings {
         }
     };
     let _closed = conn.disconnect().await;
-    Ok(problem.map(Finding::fail).into_iter().collect())
+    Ok(problem)
 }
 
 async fn condition(subtask: &SubtaskConfig, source: &GatheredSource, text: String) -> Findings {

@@ -65,6 +65,8 @@ pub const LAWS: &[Law] = &[
     law("dm-row", Pure, &["dm-expression", "dm-model", "dm-ddl", "dm-binlog"]),
     law("dm-snapshot", Pure, &["dm-fence", "dm-model", "dm-ddl", "dm-binlog", "dm-row"]),
     law("dm-dump", Io, &["dm-model", "dm-config", "dm-storage"]),
+    law("dm-dumpfile", Pure, &["dm-model", "dm-config", "dm-ddl", "dm-row", "dm-snapshot"]),
+    law("dm-dumpreader", Io, &["dm-model", "dm-config", "dm-dumpfile", "dm-storage"]),
     law("dm-schema", Pure, &["dm-fence", "dm-model", "dm-ddl", "dm-translate", "dm-rules", "dm-binlog"]),
     law(
         "dm-replication",
@@ -109,6 +111,7 @@ pub const LAWS: &[Law] = &[
         "dm-master",
         Io,
         &[
+            "dm-dumpreader",
             "dm-validator",
             "dm-model",
             "dm-rules",
@@ -137,6 +140,8 @@ pub const LAWS: &[Law] = &[
         "dm-worker",
         Io,
         &[
+            "dm-dumpfile",
+            "dm-dumpreader",
             "dm-storage",
             "dm-model",
             "dm-rules",

@@ -147,6 +147,15 @@ impl Copy {
         (&self.select_list, self.n_selected)
     }
 
+    /// The source's definition, and the indexes of the columns with which the select list begins.
+    pub fn selected_columns(&self) -> (&Table, Vec<usize>) {
+        let columns = (0..).map_while(|index| self.mapping.column(index)).filter_map(|column| match column.from {
+            ValueOrigin::Row { column, .. } => Some(column),
+            ValueOrigin::Constant { .. } => None,
+        });
+        (&self.table_def, columns.collect())
+    }
+
     /// An UPDATE, without its WHERE clause, that assigns all values of a result row.
     ///
     /// # Errors

@@ -250,7 +250,8 @@ impl Ledger {
         counts
     }
 
-    fn chunks(&self, table: &TableName) -> impl Iterator<Item = &ChunkRow> {
+    /// The chunks of a table, by number.
+    pub fn chunks(&self, table: &TableName) -> impl Iterator<Item = &ChunkRow> {
         self.tables.get(table).into_iter().flat_map(BTreeMap::values)
     }
 }

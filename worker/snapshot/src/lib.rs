@@ -48,6 +48,7 @@ use dm_ddl::table::{Column, DataType, IndexKind, Table};
 use dm_row::mapping::{self, index_columns};
 
 use self::bound::Bound;
+pub use self::text_protocol::RAW_MARK;
 
 /// A part of a table: keys above `lower` up to and including `upper`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -22,7 +22,7 @@ use dm_row::{
 use super::{ChunkKey, Error, bound::Bound};
 
 /// Prefix of a string that is returned unconverted, in its column's charset. Valid UTF-8 never contains this byte.
-pub(super) const RAW_MARK: u8 = 0xFF;
+pub const RAW_MARK: u8 = 0xFF;
 
 /// A column of a result set, or a constant that is written with each row.
 #[derive(Debug, Clone)]

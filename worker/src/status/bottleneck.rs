@@ -18,6 +18,7 @@ pub(crate) fn of(view: &StatusView, now: UnixMillis) -> Bottleneck {
         (None, Stage::Stopping | Stage::Stopped) => Measured::Ending,
         (None, Stage::Running) => match (view.sync(), &view.copy_blocked_on, view.load()) {
             (Some(sync), ..) => Measured::Replicating(replication(view, sync, now)),
+            (None, _, Some(load)) if load.dump_check.is_some() => Measured::CheckingDump,
             (None, _, Some(load)) if load.is_indexing() => Measured::Indexing {
                 n_done: load.indexes.finished_tables,
                 n_tables: load.indexes.total_tables,

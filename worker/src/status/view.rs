@@ -53,6 +53,8 @@ pub struct LoadView {
     /// All tables: first those that are being copied, then those that wait, then those that are done.
     pub tables: Arc<[TableView]>,
     pub indexes: IndexesView,
+    /// The bytes read and the total, while a dump is checked before its load.
+    pub dump_check: Option<(u64, u64)>,
 }
 
 impl LoadView {

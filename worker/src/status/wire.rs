@@ -117,6 +117,9 @@ fn load(view: &StatusView, load: &LoadView) -> pb::LoadStatus {
         },
         tables: load.tables.iter().take(MAX_TABLES).map(table).collect(),
         tables_not_shown: to_i64(load.total_tables.saturating_sub(load.tables.len().min(MAX_TABLES) as u64)),
+        dump_check: load
+            .dump_check
+            .map(|(checked, total)| pb::DumpCheck { checked_bytes: to_i64(checked), total_bytes: to_i64(total) }),
         indexes: (load.indexes.total_tables > 0).then(|| deferred_indexes(view, load)),
     }
 }

@@ -20,6 +20,7 @@ mod duplicates;
 pub mod error;
 mod identity;
 mod indexes;
+mod load;
 mod options;
 mod pages;
 mod plan;
@@ -174,6 +175,9 @@ impl<'a> SnapshotRun<'a> {
         }
         self.load_stored().await?;
         if self.ownership.takeover.taken.resume.location.is_empty() {
+            if self.ownership.config.mode.reads_dump() {
+                Box::pin(load::plan::ensure(&mut self)).await?;
+            }
             let mut reporter = JoinSet::new();
             reporter.spawn(self.report());
             if !self.has_all_rows() {
@@ -187,7 +191,8 @@ impl<'a> SnapshotRun<'a> {
     /// Runs rounds until all chunks are copied.
     async fn copy_rows(&mut self) -> Result<(), EarlyEnd> {
         for n_rounds in 1.. {
-            let ended = self.round().await;
+            let reads_dump = self.ownership.config.mode.reads_dump();
+            let ended = if reads_dump { Box::pin(load::round(self)).await } else { self.round().await };
             self.show_duplicates();
             match ended? {
                 RoundEnd::Complete => break,
@@ -301,7 +306,14 @@ impl<'a> SnapshotRun<'a> {
         // detached table may still replay older changes. With `is_left` none does: no table was detached when that flag
         // was stored, so all were detached at later positions.
         let is_passed = !is_fresh && (self.is_left || !self.has_detached_tables) && timeline.is_passed(&next);
-        let filters = if is_passed { Vec::new() } else { self.filters(&timeline).await? };
+        // All rows of a dump are as of the location at which replication starts, so there is nothing to skip. Its file
+        // position may be a replica's, and must not be compared with the source's.
+        let is_from_dump = load::is_plan(&locked(&self.ledger));
+        let (filters, timeline) = match (is_from_dump, is_passed) {
+            (true, _) => Default::default(),
+            (false, true) => (Vec::new(), timeline),
+            (false, false) => (self.filters(&timeline).await?, timeline),
+        };
         let view = CopyMeter::default().view(0, &locked(&self.ledger).counts(), &BTreeMap::new(), location.clone());
         self.show(view);
         if self.is_doubtful {

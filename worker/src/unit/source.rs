@@ -57,15 +57,21 @@ pub struct Source {
 }
 
 impl Source {
-    /// Asks the server what it is.
+    /// Asks the server what it is, unless the task only loads a dump.
     pub async fn connect(config: &SubtaskConfig, cluster: &ClusterId, relay: Relay) -> dm_mysql::Result<Self> {
         let connector = Connector::new(&config.from, Purpose::SourceRead);
-        let mut conn = connector.for_purpose(Purpose::Check).connect().await?;
-        let facts = facts(&mut conn).await?;
-        let capabilities = dm_mysql::capabilities::of_source(&mut conn, &facts).await;
-        let charsets = charsets::read(&mut conn).await;
-        // if the connection does not close, the server ends it
-        let _ = conn.disconnect().await;
+        let (capabilities, charsets, facts) = if config.mode.has_source() {
+            let mut conn = connector.for_purpose(Purpose::Check).connect().await?;
+            let facts = facts(&mut conn).await?;
+            let capabilities = dm_mysql::capabilities::of_source(&mut conn, &facts).await;
+            let charsets = charsets::read(&mut conn).await;
+            // if the connection does not close, the server ends it
+            let _ = conn.disconnect().await;
+            (capabilities?, charsets?, facts)
+        } else {
+            let facts = ServerFacts::offline(config.flavor);
+            (dm_mysql::capabilities::of_offline_source(&facts), SourceCharsets::default(), facts)
+        };
         let cluster = cluster.as_str();
         let second = format!("{cluster}/second");
         Ok(Self {
@@ -79,8 +85,8 @@ impl Source {
             server: None,
             connector,
             facts,
-            charsets: charsets?,
-            capabilities: capabilities?,
+            charsets,
+            capabilities,
         })
     }
 

@@ -39,6 +39,9 @@ pub(super) fn spawn(ownership: &Ownership, mut inbox: Inbox) -> AbortOnDropHandl
 
 /// Compares the result of a task that only copies.
 pub(super) async fn compare_copy(ownership: &Ownership, stop: &Stop) -> UnitEnd {
+    if !ownership.config.mode.has_source() {
+        return UnitEnd::Finished;
+    }
     let location = ownership.copy.as_ref().map(|copy| copy.location.clone()).unwrap_or_default();
     let mut subtask = subtask(ownership, Replication::CopyOnly(location));
     subtask.peers = peers(&ownership.context.desired.borrow(), &ownership.context.secret_key, &ownership.config);

@@ -24,7 +24,7 @@ pub struct Source {
     pub relay_binlog_gtid: Option<String>,
     /// An absolute path or `s3://` URL that all workers share, or a relative path that is local to each. Default: `relay-dir`.
     pub relay_dir: Option<String>,
-    /// The connection to the source. Required.
+    /// The connection to the source. Only a source for `task-mode: load` may omit it, if it sets `flavor`. Required.
     pub from: Option<Db>,
     /// When relay log files that no task needs are deleted.
     pub purge: Option<Purge>,

@@ -34,6 +34,8 @@ pub enum CopyConflict {
     Routed(TableName),
     #[error("{0} was left out")]
     Added(TableName),
+    #[error("`block-allow-list` and `routes` cannot change while a dump is loaded")]
+    Load,
 }
 
 impl CopyRules {
@@ -50,6 +52,9 @@ impl CopyRules {
     /// Why a copy that was planned with these rules cannot continue as `new` says. Tables may leave it. `tables`: those
     /// of the source and those of the plan.
     pub fn conflict(self, new: &SubtaskConfig, tables: BTreeSet<TableName>) -> Result<Option<CopyConflict>, Error> {
+        if new.mode.reads_dump() {
+            return Ok((self != Self::of(new)).then_some(CopyConflict::Load));
+        }
         let Self { case, block_allow_list, online_ddl, routes, row_condition } = self;
         if row_condition != new.dump.row_condition() {
             return Ok(Some(CopyConflict::RowCondition));

@@ -24,5 +24,9 @@ pub(super) fn of(subtask: &SubtaskConfig) -> Vec<Error> {
         let what = format!("`{flag}` in `extra-args` of `mydumpers`");
         refuse("extra-args", what, "remove it; docs/operations/dump.md lists the supported flags and the alternatives");
     }
+    if subtask.mode.reads_dump() && subtask.dump.row_condition().is_some() {
+        let what = format!("`where` with `task-mode: {}`", subtask.mode);
+        refuse("where", what, "pass the condition to the tool that creates the dump");
+    }
     refusals
 }

@@ -136,6 +136,16 @@ impl TaskMode {
         self.has_load() && !self.has_dump()
     }
 
+    /// Whether the task connects to its sources. `load` only reads files.
+    pub fn has_source(self) -> bool {
+        self != Self::Load
+    }
+
+    /// Whether `meta` may give the position at which replication starts.
+    pub fn takes_meta(self) -> bool {
+        self.has_sync() && !self.has_dump()
+    }
+
     /// Whether the task connects to a target. `dump` writes files instead.
     pub fn has_target(self) -> bool {
         self != Self::Dump

@@ -89,7 +89,7 @@ impl NamedSections {
             Some(text) => SourceId::parse(text).map_err(|source| Error::InstanceSourceId { index, source })?,
         };
         let meta = raw.meta.map(Meta::from);
-        if meta.is_some() && mode != TaskMode::Incremental {
+        if meta.is_some() && !mode.takes_meta() {
             warnings.push(Warning(format!("`meta` of mysql-instances[{index}] is ignored: `task-mode` is `{mode}`")));
         }
         if let Some(name) = raw.column_mapping_rules.unwrap_or_default().into_iter().next() {
@@ -127,7 +127,8 @@ impl NamedSections {
 
         let validator = non_empty(raw.validator_config_name);
         let validate = self.validators.one(validator, |name| Error::NoValidator { index, name })?.unwrap_or_default();
-        let validation_mode = if mode.has_load() { ValidationMode::Once } else { ValidationMode::None };
+        let validation_mode =
+            if mode.has_load() && mode.has_source() { ValidationMode::Once } else { ValidationMode::None };
         Ok(Instance {
             source_id,
             meta,

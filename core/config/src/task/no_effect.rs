@@ -42,7 +42,7 @@ pub(super) fn of(raw: &raw::Task) -> Vec<Warning> {
             raw.task_mode.as_deref() != Some("incremental") && syncer(|raw| raw.safe_mode_duration.is_some()),
             "a task with its own full copy repeats no change; the key works with `task-mode: incremental`",
         ),
-        ("timezone", has_zone, IN_UTC),
+        ("timezone", has_zone && !matches!(raw.task_mode.as_deref(), Some("load" | "load&sync")), IN_UTC),
     ]
     .into_iter()
     .filter(|(_, given, _)| *given)

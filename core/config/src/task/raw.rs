@@ -36,8 +36,8 @@ pub struct Task {
     pub ignore_checking_items: Option<Vec<String>>,
     /// The database in the target that holds the checkpoints. Default: `dm_meta`.
     pub meta_schema: Option<String>,
-    /// The time zone of expression filters: an IANA name, or an offset such as `+08:00`. Rows are always transferred in
-    /// UTC. Default: none.
+    /// The time zone of expression filters, and of dump files that state none: an IANA name, or an offset such as
+    /// `+08:00`. Rows are always transferred in UTC. Default: none.
     pub timezone: Option<String>,
     /// Whether rules match database and table names case-sensitively. The source file can enable this, too. Default:
     /// `false`.
@@ -110,7 +110,8 @@ pub struct Experimental {
 pub struct Instance {
     /// The `source-id` of a source file. Required.
     pub source_id: Option<String>,
-    /// Where an incremental task starts if it has no checkpoint. Default: the end of the binlog.
+    /// Where an incremental task starts if it has no checkpoint, or `load&sync` if the dump has no position.
+    /// Default: the end of the binlog.
     pub meta: Option<Meta>,
     /// Names of entries in `routes`. Default: none.
     pub route_rules: Option<Vec<String>>,
@@ -209,6 +210,8 @@ pub struct Load {
     pub pool_size: Option<u32>,
     /// The folder or `s3://` URL of the dump in the modes `dump`, `load` and `load&sync`. Default: `./dumped_data`.
     pub dir: Option<String>,
+    /// Not a key of DM: `false` loads a dump that Dumpling wrote with `--escape-backslash=false`. Default: `true`.
+    pub escape_backslash: Option<bool>,
     /// Ignored: there is no physical import.
     pub sorting_dir_physical: Option<String>,
     /// Only `logical` (also spelled `sql` or `loader`) is supported. Default: `logical`.

@@ -71,6 +71,7 @@ pub struct LoadOptions {
     /// May contain credentials: show [`Self::address`] instead.
     pub dir: String,
     pub sorting_dir_physical: String,
+    pub escape_backslash: bool,
     pub import_mode: ImportMode,
     pub on_duplicate_logical: OnDuplicate,
     pub defer_indexes: DeferIndexes,
@@ -165,6 +166,7 @@ impl LoadOptions {
             pool_size: positive(threads).or(positive(raw.pool_size)).unwrap_or(16),
             dir,
             sorting_dir_physical,
+            escape_backslash: raw.escape_backslash.unwrap_or(true),
             import_mode,
             on_duplicate_logical: one_of(on_duplicate, OnDuplicate::Auto, OnDuplicate::parse)
                 .map_err(|text| Error::OnDuplicate { text })?,

@@ -38,6 +38,33 @@ pub async fn of_source(conn: &mut Conn, facts: &ServerFacts) -> Result<Capabilit
     })
 }
 
+/// For a source that is not contacted. SHOW CREATE TABLE omits a collation only if it is the traditional default of its
+/// charset: the servers that have changed a default always print it.
+pub fn of_offline_source(facts: &ServerFacts) -> Capabilities {
+    const DEFAULTS: [(&str, &str); 8] = [
+        (
+            "general",
+            "armscii8 ascii cp1250 cp1251 cp1256 cp1257 cp850 cp852 cp866 geostd8 greek hebrew keybcs2 koi8r koi8u \
+             latin2 latin7 macce macroman ucs2 utf16 utf16le utf32 utf8mb3 utf8mb4",
+        ),
+        ("swedish", "dec8 latin1 swe7"),
+        ("chinese", "big5 gb18030 gb2312 gbk"),
+        ("japanese", "cp932 eucjpms sjis ujis"),
+        ("korean", "euckr"),
+        ("english", "hp8"),
+        ("thai", "tis620"),
+        ("turkish", "latin5"),
+    ];
+    let mut found = Capabilities::new(facts.product());
+    for (language, charsets) in DEFAULTS {
+        let with_collation = |name| (standard_name(name), standard_name(&format!("{name}_{language}_ci")));
+        found.charsets.extend(charsets.split(' ').map(with_collation));
+    }
+    found.charsets.insert("binary".to_owned(), "binary".to_owned());
+    found.collations = found.charsets.values().cloned().collect();
+    found
+}
+
 pub async fn of_target(conn: &mut Conn, facts: &ServerFacts) -> Result<Capabilities> {
     let mut found = of_source(conn, facts).await?;
     // Errors about the table or about privileges come after the parser has accepted the clause.

@@ -28,7 +28,10 @@ pub(super) async fn check(context: &Context, state: &State, source: &SourceConfi
         let (task, _) = TaskConfig::parse(subtask.config.as_str())?;
         let new = SubtaskConfig::resolve(&task, source, context.secret_key.as_ref())?;
         check_change(subtask, &old, &new)?;
-        if new.mode.has_target() && (&old.from.host, old.from.port) != (&new.from.host, new.from.port) {
+        if new.mode.has_source()
+            && new.mode.has_target()
+            && (&old.from.host, old.from.port) != (&new.from.host, new.from.port)
+        {
             check_server(&old, &new).await?;
         }
     }

@@ -2,6 +2,8 @@
 //!
 //! `ignore-checking-items` does not switch this off: the target would lack rows, and nothing else would notice.
 
+use std::collections::BTreeSet;
+
 use dm_config::SubtaskConfig;
 use dm_fence::ChunkState;
 use dm_model::SubtaskId;
@@ -24,7 +26,7 @@ pub(super) async fn check(subtasks: &[SubtaskConfig], new: &[SubtaskId]) -> Resu
         if chunks.iter().all(|chunk| chunk.state == ChunkState::Planned) {
             continue;
         }
-        let mut names = tables::replicated(subtask).await?;
+        let mut names = if subtask.mode.reads_dump() { BTreeSet::new() } else { tables::replicated(subtask).await? };
         names.extend(chunks.into_iter().map(|chunk| chunk.table));
         if let Some(conflict) = rules.conflict(subtask, names)? {
             return Err(Error::CopyRules { source_id: subtask.id.source.clone(), conflict });

@@ -11,6 +11,7 @@
 //! `Left(EarlyEnd)` ends the whole copy, not only the round: after an error, for example, or because another worker has
 //! taken over. A table's *identity* (creation time and InnoDB id) reveals that it was replaced or altered.
 
+mod segments;
 mod shared_scan;
 
 mod small_chunks;
@@ -38,8 +39,8 @@ use mysql_async::{Conn, prelude::Queryable};
 use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
-pub(super) use self::shared_scan::SharedScans;
 use self::small_chunks::SmallChunks;
+pub(super) use self::{segments::SegmentQueue, shared_scan::SharedScans};
 use super::{
     duplicates::DuplicateRules,
     error::Error,
@@ -198,10 +199,20 @@ async fn chunk_pair<'a>(
     let (name, number) = (job.row.table.clone(), job.row.chunk);
     let (tx, rx) = mpsc::channel(QUEUE);
     let chunk = job.chunk.clone();
-    let mut read = pin!(
+    let read = pin!(
         round.scans.read(table.copy.mapping().source(), tx, |tx| read_chunk(round, table, &chunk, number, reader, tx))
     );
-    let mut write = pin!(small.write(job, &table.copy, writer, rx));
+    transfer(round, &name, read, pin!(small.write(job, &table.copy, writer, rx))).await
+}
+
+/// Runs both halves of a chunk of table `name`. Returns `None` if the pair can continue with the next chunk.
+async fn transfer(
+    round: &CopyRound,
+    name: &TableName,
+    read: impl Future<Output = ReadEnd>,
+    write: impl Future<Output = WriteEnd>,
+) -> Option<PairEnd> {
+    let (mut read, mut write) = (pin!(read), pin!(write));
     let (read, write) = tokio::select! {
         biased;
         write = &mut write => match write {
@@ -220,7 +231,7 @@ async fn chunk_pair<'a>(
         (_, Some(ReadEnd::Failed(error))) => Some(PairEnd::Left(error.into())),
         (_, Some(ReadEnd::Changed)) => {
             warn!(table = %name, "the definition changed while the table was read; it is copied again");
-            locked(&round.changed).insert(name);
+            locked(&round.changed).insert(name.clone());
             None
         }
         (WriteEnd::Complete | WriteEnd::Cut, Some(ReadEnd::Complete | ReadEnd::NotDesired) | None) => None,

@@ -189,6 +189,8 @@ pub enum Error {
     Option { option: String },
     #[error(transparent)]
     Corrupt(#[from] CorruptPlan),
+    #[error(transparent)]
+    Load(#[from] dm_dumpreader::Error),
 }
 
 impl Error {
@@ -209,6 +211,7 @@ impl Error {
             | Self::CreateSchema { source: error, .. } => error.retry(),
             // The table was altered after the view began; the next view has the new table definition.
             Self::Read(mysql_async::Error::Server(error)) if matches!(error.code, 1412 | 1146 | 1054) => Retry::Backoff,
+            Self::Load(error) => error.retry(),
             Self::Read(error) => dm_mysql::retry(error),
             Self::DumpDirectory(error) => error.retry(),
             // A replica may only be behind.
@@ -249,6 +252,7 @@ impl Coded for Error {
             Self::Database(error) => error.code(),
             Self::Translate { source, .. } => source.code(),
             Self::Route(error) => error.code(),
+            Self::Load(error) => error.code(),
             Self::Read(error) => workaround::specific(READ, dm_mysql::error_number::number(error)),
             Self::TableDef { .. }
             | Self::Plan { .. }
@@ -277,6 +281,12 @@ impl Coded for Error {
             Self::Option { .. } => BAD_OPTION,
             Self::Corrupt(_) => dm_mysql::error::CORRUPT_META,
         }
+    }
+}
+
+impl From<dm_dumpfile::Error> for Error {
+    fn from(error: dm_dumpfile::Error) -> Self {
+        Self::Load(error.into())
     }
 }
 

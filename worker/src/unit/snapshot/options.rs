@@ -34,7 +34,7 @@ impl CopyOptions {
 
     pub(super) fn of(config: &SubtaskConfig) -> Result<Self, Error> {
         let extra = ExtraArgs::parse(&config.dump.extra_args).map_err(|option| Error::Option { option })?;
-        let n_readers = extra.threads.unwrap_or(config.dump.threads);
+        let n_readers = if config.mode.reads_dump() { u32::MAX } else { extra.threads.unwrap_or(config.dump.threads) };
         let n_pairs = n_readers.min(config.load.pool_size).min(u32::from(n_appliers(config)));
         Ok(Self {
             n_pairs: usize::try_from(n_pairs).unwrap_or(Self::MAX_PAIRS).clamp(1, Self::MAX_PAIRS),

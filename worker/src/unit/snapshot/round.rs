@@ -23,8 +23,10 @@ use dm_rules::route::Reachability;
 use dm_snapshot::{
     copy::{Copy, Verb},
     duplicates::{CopiedShard, DuplicateAction, RowOrigins, has_stricter_key},
+    ledger::ChunkJob,
     revision,
     snapshot_positions::{self, PartiallyCopied},
+    timeline::SnapshotPosition,
 };
 use dm_translate::Feature;
 use mysql_async::{Conn, prelude::Queryable};
@@ -184,14 +186,25 @@ impl SnapshotRun<'_> {
             };
             wanted.push(target::Wanted { table: &routed.entry.name, create_sql, target: &routed.target.table });
         }
+        let prepared = self.create_targets(tables, &wanted, to).await?;
+        self.changed.extend(changed);
+        self.defer_indexes(to_defer).await?;
+        Ok(prepared)
+    }
+
+    /// Creates the missing target tables. Returns how each wanted table is written, and the definition of its target.
+    pub(super) async fn create_targets(
+        &self,
+        tables: &BTreeMap<TableName, RoutedTable>,
+        wanted: &[target::Wanted<'_>],
+        to: &mut Conn,
+    ) -> Result<(BTreeMap<TableName, TableCopy>, Vec<(TableName, Table)>), Error> {
         let (mut copies, mut targets) = (BTreeMap::new(), Vec::new());
-        for (table_def, wanted) in target::ensure_tables(to, &wanted, self.ownership).await?.into_iter().zip(&wanted) {
+        for (table_def, wanted) in target::ensure_tables(to, wanted, self.ownership).await?.into_iter().zip(wanted) {
             let name = wanted.table;
             copies.insert(name.clone(), self.compile(name, &tables[name], &self.known[name], &table_def)?);
             targets.push((name.clone(), table_def));
         }
-        self.changed.extend(changed);
-        self.defer_indexes(to_defer).await?;
         Ok((copies, targets))
     }
 
@@ -271,7 +284,7 @@ impl SnapshotRun<'_> {
     /// Decides for each table what a duplicate key in the target leads to: it may come from an earlier snapshot of the
     /// same row, or from another shard. `targets` has the target's definition for each source table that is left to
     /// copy.
-    fn duplicate_rules(
+    pub(super) fn duplicate_rules(
         &self,
         tables: &BTreeMap<TableName, RoutedTable>,
         targets: Vec<(TableName, Table)>,
@@ -286,15 +299,19 @@ impl SnapshotRun<'_> {
         let collided = tables.iter().filter(|(name, _)| locked(&self.ledger).has_collided(name));
         let collided: BTreeSet<&TableName> = collided.map(|(_, routed)| &routed.target.table).collect();
         let (begun, mut actions) = (self.begun_merges(tables), BTreeMap::new());
+        // A dump has one snapshot position, and its shards cannot be queried for equal keys.
+        let reads_dump = self.ownership.config.mode.reads_dump();
         for (name, target) in targets {
             let (Some(routed), Some(known)) = (tables.get(&name), self.known.get(&name)) else { continue };
             let copied = self.copied(&name, routed, &begun);
             let origins = RowOrigins {
                 has_older_rows: !known.found_empty && self.options.on_duplicate != OnDuplicate::Error,
-                has_earlier_snapshot: snapshot_positions::must_replace(&known.table_def, &target, copied),
+                has_earlier_snapshot: !reads_dump
+                    && snapshot_positions::must_replace(&known.table_def, &target, copied),
                 // Two distinct rows may collide without this source showing it: another source may feed the target
                 // table (`way_to`), or the target has a unique key that the source lacks.
                 hides_collisions: self.ownership.others.way_to(&routed.target.table) != Reachability::None
+                    || (reads_dump && !routed.is_alone)
                     || has_stricter_key(&known.table_def, &target),
                 // The copy of one of the shards has stopped at a duplicate key before.
                 has_collided: collided.contains(&routed.target.table),
@@ -330,14 +347,30 @@ impl SnapshotRun<'_> {
             }
         }
         let n_pairs = view.readers.len().min(jobs.len()).min(self.rows.len());
+        let round = self.new_round(view.snapshot_position, tables, duplicates, jobs);
+        let mut pairs = JoinSet::new();
+        for (index, reader) in view.readers.into_iter().take(n_pairs).enumerate() {
+            let writer = self.writer(index)?;
+            pairs.spawn(pair(Arc::clone(&round), reader, writer));
+        }
+        self.join_pairs(&round, pairs).await
+    }
+
+    pub(super) fn new_round(
+        &self,
+        snapshot_position: SnapshotPosition,
+        tables: BTreeMap<TableName, TableCopy>,
+        duplicates: DuplicateRules,
+        jobs: VecDeque<ChunkJob>,
+    ) -> Arc<CopyRound> {
         let statement_bytes = super::options::statement_bytes(&self.ownership.config);
         // Stops the pairs of this round, but not the unit.
         let stop = Stop { drain: self.stop.drain.child_token(), kill: self.stop.kill.clone() };
-        let round = Arc::new(CopyRound {
+        Arc::new(CopyRound {
             target: Arc::clone(&self.ownership.target),
-            stop: stop.clone(),
+            stop,
             filter: self.options.filter.clone(),
-            snapshot_position: view.snapshot_position,
+            snapshot_position,
             tables,
             duplicates,
             statement_bytes,
@@ -347,12 +380,14 @@ impl SnapshotRun<'_> {
             changed: Mutex::new(BTreeSet::new()),
             ledger: Arc::clone(&self.ledger),
             cell: self.ownership.context.cell.clone(),
-        });
-        let mut pairs = JoinSet::new();
-        for (index, reader) in view.readers.into_iter().take(n_pairs).enumerate() {
-            let writer = self.writer(index)?;
-            pairs.spawn(pair(Arc::clone(&round), reader, writer));
-        }
+        })
+    }
+
+    pub(super) async fn join_pairs(
+        &mut self,
+        round: &CopyRound,
+        mut pairs: JoinSet<(Writer, PairEnd)>,
+    ) -> Result<RoundEnd, EarlyEnd> {
         // `left` ends the whole copy. `lost` ends only this round, and the copy continues with a new view.
         let mut left: Option<EarlyEnd> = None;
         let mut lost = None;
@@ -378,7 +413,7 @@ impl SnapshotRun<'_> {
                 }
                 PairEnd::Left(early_end) => left = Some(worse(left.take(), early_end)),
             }
-            stop.drain.cancel();
+            round.stop.drain.cancel();
         }
         if let Some(early_end) = left {
             return Err(early_end);

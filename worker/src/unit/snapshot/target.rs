@@ -46,6 +46,20 @@ pub(super) async fn ensure_schemas(
     targets: &[(String, String)],
     sources: &[String],
 ) -> Result<(), Error> {
+    let mut creates = Vec::new();
+    for (schema, target) in missing_schemas(to, ownership, targets, sources).await? {
+        creates.extend(schema::create_schema(from, &schema).await?.map(|sql| (sql, schema, target)));
+    }
+    create_schemas(to, ownership, creates).await
+}
+
+/// The pairs of source and target schema whose target does not exist.
+pub(super) async fn missing_schemas(
+    to: &mut Conn,
+    ownership: &Ownership,
+    targets: &[(String, String)],
+    sources: &[String],
+) -> Result<Vec<(String, String)>, Error> {
     let mut wanted = Vec::new();
     for schema in sources {
         wanted.push((schema.clone(), ownership.rules.router.route_schema(schema)?));
@@ -55,13 +69,25 @@ pub(super) async fn ensure_schemas(
     wanted.dedup_by(|a, b| a.1 == b.1);
     let listed: BTreeSet<String> = schema::schemas(to).await?.into_iter().collect();
     let folded: BTreeSet<String> = listed.iter().map(|name| fold(name)).collect();
-    let (mut missing, mut statements) = (Vec::new(), Vec::new());
+    let mut missing = Vec::new();
     for (schema, target) in wanted {
         let may_exist = folded.contains(&fold(&target)) || schema::is_system(&target);
         if listed.contains(&target) || (may_exist && schema::create_schema(to, &target).await?.is_some()) {
             continue;
         }
-        let Some(sql) = schema::create_schema(from, &schema).await? else { continue };
+        missing.push((schema, target));
+    }
+    Ok(missing)
+}
+
+/// `creates` has the source's CREATE DATABASE statement, its name, and its name in the target.
+pub(super) async fn create_schemas(
+    to: &mut Conn,
+    ownership: &Ownership,
+    creates: Vec<(String, String, String)>,
+) -> Result<(), Error> {
+    let (mut missing, mut statements) = (Vec::new(), Vec::new());
+    for (sql, schema, target) in creates {
         let create = translated(ownership, &sql, &TableName::new(schema.as_str(), "*"))?;
         statements.push(create.rename_database(&|_| target.clone()));
         missing.push(target);
@@ -93,15 +119,27 @@ pub(super) async fn ensure_sequences(from: &mut Conn, to: &mut Conn, ownership: 
 }
 
 async fn make_sequence(from: &mut Conn, to: &mut Conn, name: &TableName, ownership: &Ownership) -> Result<(), Error> {
-    let to_name = |name: &TableName| target_of(ownership, name);
     let sql = format!("SHOW CREATE SEQUENCE {name}");
     let found: Option<(String, String)> =
         from.query_first(&sql).await.map_err(|source| dm_mysql::Error::Execute { sql, source })?;
     let sql = format!("SELECT next_not_cached_value FROM {name}");
     let next: Option<i64> = from.query_first(&sql).await.map_err(|source| dm_mysql::Error::Execute { sql, source })?;
     let (Some((_, create)), Some(next)) = (found, next) else { return Ok(()) };
-    let text = translated(ownership, &create, name)?.rename(&to_name);
+    create_sequence(to, name, &create, Some(next), ownership).await
+}
+
+/// Creates a sequence unless it exists, and raises its next value to `next`.
+pub(super) async fn create_sequence(
+    to: &mut Conn,
+    name: &TableName,
+    create_sql: &str,
+    next: Option<i64>,
+    ownership: &Ownership,
+) -> Result<(), Error> {
+    let to_name = |name: &TableName| target_of(ownership, name);
+    let text = translated(ownership, create_sql, name)?.rename(&to_name);
     run(to, &text).await?;
+    let Some(next) = next else { return Ok(()) };
     Ok(run(to, &format!("SELECT SETVAL({}, {next}, 0)", to_name(name))).await?)
 }
 

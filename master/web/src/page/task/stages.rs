@@ -22,7 +22,7 @@ pub(super) fn render(task: &Task, setup: &Setup, past: &Past) -> Markup {
     let copy = match (setup.copies, is_copied) {
         (false, _) => (Step::Done, "Not needed".into()),
         (true, true) => (Step::Done, "Complete".into()),
-        (true, false) if !task.is_copying() || task.state() == State::Indexing => {
+        (true, false) if !task.is_copying() || matches!(task.state(), State::CheckingDump | State::Indexing) => {
             (current, task.state().look().1.into())
         }
         (true, false) => (

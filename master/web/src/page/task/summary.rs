@@ -6,7 +6,7 @@ use super::{Past, Setup, pipeline, stages, timeline};
 use crate::{
     format::{bytes, count, duration, plural},
     frame::Frame,
-    status::{Subtask, Task, problem::Problem},
+    status::{State, Subtask, Task, problem::Problem},
     ui,
     url::Url,
 };
@@ -62,6 +62,14 @@ fn problem(frame: &Frame, problem: &Problem, past: &Past) -> Markup {
 fn copy_statistics(task: &Task) -> Markup {
     // A new leader has no report of a finished copy.
     let sum = |field| if task.subtasks.iter().any(|it| it.load().is_some()) { task.copied(field) } else { -1 };
+    if task.state() == State::CheckingDump {
+        let checked = sum(|it| it.dump_check.unwrap_or_default().checked_bytes);
+        let total = sum(|it| it.dump_check.unwrap_or_default().total_bytes);
+        return html! {
+            (ui::stat("Checked", bytes(checked), ui::progress(checked, total)))
+            (ui::stat("Dump size", bytes(total), "loaded after the check"))
+        };
+    }
     html! {
         (ui::stat("Copied", bytes(sum(|it| it.finished_bytes)), html! { @if task.is_copying() { (task.copy_progress()) } }))
         (ui::stat("Rows", count(sum(|it| it.finished_rows)), format!("of about {}", count(sum(|it| it.estimate_total_rows)))))

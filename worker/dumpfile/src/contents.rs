@@ -1,0 +1,141 @@
+//! The result of scanning a dump: its definitions, segments and binlog position.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use dm_ddl::table::{Column, DataType, SchemaDefaults, Table};
+use dm_model::{TableName, name::quote_identifier};
+use dm_row::literal::charset::name_of;
+use jiff::Timestamp;
+
+use crate::{
+    decoder::{Encoding, Format},
+    error::Problem,
+    metadata::Position,
+    segment::Segment,
+};
+
+/// What one or more files contain. Tables that the task excludes are omitted.
+#[derive(Debug, Default)]
+pub struct Contents {
+    /// The databases that have a CREATE DATABASE statement.
+    pub databases: BTreeMap<String, SchemaDefaults>,
+    pub tables: BTreeMap<TableName, Arc<Definition>>,
+    pub sequences: BTreeMap<TableName, Sequence>,
+    /// Those of one file are in the order of their offsets.
+    pub segments: Vec<(TableName, Segment)>,
+    /// The distinct positions, including an empty one if a file has none. A consistent dump has exactly one.
+    pub positions: Vec<Position>,
+    /// The number of table definitions that were omitted.
+    pub n_skipped_tables: usize,
+    /// The dump has views, triggers or other objects that are not loaded.
+    pub has_other_objects: bool,
+}
+
+/// A table's definition in the dump.
+#[derive(Debug)]
+pub struct Definition {
+    pub create_sql: String,
+    pub table_def: Table,
+}
+
+/// A MariaDB sequence.
+#[derive(Debug)]
+pub struct Sequence {
+    /// What follows the name in CREATE SEQUENCE: only words, numbers and `=`.
+    pub options: String,
+    pub next_value: Option<i64>,
+}
+
+/// A way in which the dump tool may have altered values. No loader can restore them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Loss {
+    FloatDigits,
+    Characters,
+    RepeatedHour,
+}
+
+impl Loss {
+    /// What may be lost, and how to avoid it.
+    pub fn explanation(self) -> (&'static str, &'static str) {
+        match self {
+            Self::FloatDigits => (
+                "Dumpling, mydumper and mysqldump round FLOAT values to six digits",
+                "If the values have more digits, use `task-mode: all` or a dump written by `task-mode: dump`.",
+            ),
+            Self::Characters => (
+                "the dump has `?` in place of any character that its character set lacks",
+                "Create the dump with --default-character-set=utf8mb4.",
+            ),
+            Self::RepeatedHour => (
+                "TIMESTAMP values in the repeated hour at the end of daylight saving time may be loaded one hour early",
+                "Create the dump in UTC, for example with `dumpling --params time_zone=+00:00`.",
+            ),
+        }
+    }
+
+    fn of(table: &Table, column: &Column, format: &Format) -> Option<Self> {
+        if column.data_type == DataType::Float {
+            return Some(Self::FloatDigits);
+        }
+        if matches!(column.data_type, DataType::Timestamp { .. }) {
+            return format.time_zone_rules()?.following(Timestamp::UNIX_EPOCH).next().map(|_| Self::RepeatedHour);
+        }
+        let charset = name_of(table, column).filter(|_| column.data_type.has_charset())?;
+        let is_narrower = match format.encoding {
+            Encoding::Utf8mb3 => ["utf8mb4", "utf16", "utf16le", "utf32", "gb18030"].contains(&charset),
+            Encoding::Latin1 => !["latin1", "ascii", "binary"].contains(&charset),
+            Encoding::Utf8mb4 | Encoding::Binary | Encoding::ByQuote => false,
+        };
+        is_narrower.then_some(Self::Characters)
+    }
+}
+
+impl Contents {
+    /// Adds the contents of another file.
+    ///
+    /// # Errors
+    /// Both define the same table.
+    pub fn merge(&mut self, other: Self) -> Result<(), Problem> {
+        self.databases.extend(other.databases);
+        self.sequences.extend(other.sequences);
+        self.segments.extend(other.segments);
+        other.positions.into_iter().for_each(|position| self.add_position(position));
+        self.n_skipped_tables += other.n_skipped_tables;
+        self.has_other_objects |= other.has_other_objects;
+        other.tables.into_iter().try_for_each(|(name, definition)| self.add_table(name, definition))
+    }
+
+    pub(crate) fn add_table(&mut self, name: TableName, definition: Arc<Definition>) -> Result<(), Problem> {
+        self.tables.insert(name.clone(), definition).map_or(Ok(()), |_| Err(Problem::DuplicateTable(name)))
+    }
+
+    pub(crate) fn add_position(&mut self, position: Position) {
+        if !self.positions.contains(&position) {
+            self.positions.push(position);
+        }
+    }
+
+    /// A CREATE DATABASE statement with the default character set and collation, as far as the dump has them.
+    pub fn create_database_sql(&self, name: &str) -> String {
+        let SchemaDefaults { charset, collation } = self.databases.get(name).cloned().unwrap_or_default();
+        let charset = charset.map(|name| format!(" CHARACTER SET {name}")).unwrap_or_default();
+        let collation = collation.map(|name| format!(" COLLATE {name}")).unwrap_or_default();
+        format!("CREATE DATABASE {}{charset}{collation}", quote_identifier(name))
+    }
+
+    /// The tables with rows that each kind of loss may affect.
+    pub fn losses(&self) -> BTreeMap<Loss, BTreeSet<&TableName>> {
+        let formats: BTreeMap<_, _> = self.segments.iter().map(|(name, segment)| (name, &segment.format)).collect();
+        let mut losses: BTreeMap<Loss, BTreeSet<&TableName>> = BTreeMap::new();
+        for (name, definition) in &self.tables {
+            let (table, Some(format)) = (&definition.table_def, formats.get(name)) else { continue };
+            for loss in table.columns.iter().filter_map(|column| Loss::of(table, column, format)) {
+                losses.entry(loss).or_default().insert(name);
+            }
+        }
+        losses
+    }
+}

@@ -1,0 +1,131 @@
+//! What can be wrong with a dump file. No message contains a row value.
+
+use std::io;
+
+use dm_model::{
+    TableName,
+    error::{Class, Code, Coded, Level, Scope},
+};
+
+const DAMAGED: Code = Code::new(
+    61300,
+    Class::LoadUnit,
+    Scope::Internal,
+    Level::High,
+    "Replace the file with an intact copy, or create a new dump. Then start or resume the task.",
+);
+const UNSUPPORTED: Code = Code::new(
+    61301,
+    Class::LoadUnit,
+    Scope::Internal,
+    Level::High,
+    "Create the dump with the tool's default output format, or remove this statement or file if you do not need it. Then start or resume the task.",
+);
+const CHARSET: Code = Code::new(
+    61302,
+    Class::LoadUnit,
+    Scope::Internal,
+    Level::High,
+    "If the file's SET NAMES statement is wrong, correct it. Otherwise create the dump in utf8mb4 or binary. Then start or resume the task.",
+);
+const TIME_ZONE: Code = Code::new(
+    61303,
+    Class::LoadUnit,
+    Scope::Internal,
+    Level::High,
+    "Set `timezone` in the task file to the time zone of the session that wrote the dump, and start the task again. Dumpling uses the source's global `time_zone` by default.",
+);
+const COLUMNS: Code = Code::new(
+    61304,
+    Class::LoadUnit,
+    Scope::Internal,
+    Level::High,
+    "Old dump tools omit invisible columns and columns with expression defaults. Create the dump with a current tool or `task-mode: dump`, or exclude the table with `block-allow-list`.",
+);
+const CHANGED: Code = Code::new(
+    61305,
+    Class::LoadUnit,
+    Scope::Internal,
+    Level::High,
+    "Restore the original file and run `resume-task`. To load another dump, run `stop-task`, drop the target tables, and run `start-task --remove-meta`.",
+);
+
+/// A problem and where it was found.
+#[derive(Debug, thiserror::Error)]
+#[error("dump file {file:?} at offset {offset}: {problem}")]
+pub struct Error {
+    pub file: String,
+    /// In bytes, after decompression.
+    pub offset: u64,
+    pub problem: Problem,
+}
+
+/// Why a file cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+pub enum Problem {
+    #[error("cannot decompress it: {0}")]
+    Read(#[from] io::Error),
+    #[error("the file is truncated: {0} is missing")]
+    Truncated(&'static str),
+    #[error("expected {0}")]
+    Expected(&'static str),
+    #[error("a row or statement is longer than {} MiB", .0 >> 20)]
+    TooLong(u64),
+    #[error("{0} is not supported")]
+    Unsupported(&'static str),
+    #[error("the database is unknown; add a USE statement at the top of the file")]
+    NoDatabase,
+    #[error("cannot parse the table definition: {0}")]
+    Definition(Box<dm_ddl::Error>),
+    #[error("the dump has no CREATE TABLE statement for these rows")]
+    NoDefinition,
+    #[error("the dump contains {0} twice")]
+    DuplicateTable(TableName),
+    #[error("the folder also contains this file in another format, so its rows would be loaded twice")]
+    DuplicateFile,
+    #[error("the dump has no values for column {0:?}")]
+    MissingColumn(String),
+    #[error("a row has {n_values} values for {n_columns} columns")]
+    ValueCount { n_values: usize, n_columns: usize },
+    #[error("a value is not valid for the type of column {0:?}")]
+    Value(String),
+    #[error("a value of column {0:?} is not valid in the file's character set")]
+    Encoding(String),
+    #[error("a statement is not valid in the file's character set")]
+    StatementEncoding,
+    #[error("character set {0:?} is not supported")]
+    Charset(String),
+    #[error("the file does not state the time zone of TIMESTAMP column {0:?}")]
+    TimeZone(String),
+    #[error("the file has changed since the load began")]
+    Changed,
+}
+
+impl Problem {
+    /// Adds where it was found.
+    pub fn at(self, file: &str, offset: u64) -> Error {
+        Error { file: file.to_owned(), offset, problem: self }
+    }
+}
+
+impl Coded for Error {
+    fn code(&self) -> Code {
+        match self.problem {
+            Problem::Read(_)
+            | Problem::Truncated(_)
+            | Problem::Expected(_)
+            | Problem::TooLong(_)
+            | Problem::Definition(_)
+            | Problem::Value(_) => DAMAGED,
+            Problem::Unsupported(_)
+            | Problem::NoDatabase
+            | Problem::NoDefinition
+            | Problem::DuplicateTable(_)
+            | Problem::DuplicateFile => UNSUPPORTED,
+            Problem::Encoding(_) | Problem::StatementEncoding | Problem::Charset(_) => CHARSET,
+            Problem::TimeZone(_) => TIME_ZONE,
+            Problem::MissingColumn(_) | Problem::ValueCount { .. } => COLUMNS,
+            Problem::Changed => CHANGED,
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! A buffered byte stream with look-ahead, which tracks the offset and the checksum of what was consumed.
+
+use std::io::Read;
+
+use crate::error::Problem;
+
+const BUFFER_BYTES: usize = 64 << 10;
+/// The largest `max_allowed_packet`.
+pub(crate) const MAX_ROW_BYTES: u64 = 1 << 30;
+/// For comments and all statements except the rows of an INSERT.
+pub(crate) const MAX_STATEMENT_BYTES: u64 = 16 << 20;
+
+pub(crate) struct Input<R> {
+    reader: R,
+    buffer: Vec<u8>,
+    /// `buffer[next..end]` is not consumed yet, and `buffer[hashed..next]` is not in `hasher` yet.
+    hashed: usize,
+    next: usize,
+    end: usize,
+    /// The offset of `buffer[0]` in the file.
+    base: u64,
+    hasher: crc32fast::Hasher,
+    item_offset: u64,
+    max_item_bytes: u64,
+}
+
+impl<R: Read> Input<R> {
+    /// `reader` begins at `offset` of its file.
+    pub(crate) fn new(reader: R, offset: u64) -> Self {
+        Self {
+            reader,
+            buffer: vec![0; BUFFER_BYTES],
+            hashed: 0,
+            next: 0,
+            end: 0,
+            base: offset,
+            hasher: crc32fast::Hasher::new(),
+            item_offset: offset,
+            max_item_bytes: MAX_STATEMENT_BYTES,
+        }
+    }
+
+    pub(crate) fn offset(&self) -> u64 {
+        self.base + self.next as u64
+    }
+
+    /// Marks the start of a row or statement. Reading fails once it is longer than `max_bytes`.
+    pub(crate) fn begin_item(&mut self, max_bytes: u64) {
+        (self.item_offset, self.max_item_bytes) = (self.offset(), max_bytes);
+    }
+
+    /// The offset to report: the exact byte for a syntax error, otherwise the start of the row or statement.
+    pub(crate) fn offset_of(&self, problem: &Problem) -> u64 {
+        let is_exact = matches!(problem, Problem::Read(_) | Problem::Truncated(_) | Problem::Expected(_));
+        if is_exact { self.offset() } else { self.item_offset }
+    }
+
+    /// The CRC-32 of the bytes that were consumed since the previous call.
+    pub(crate) fn take_checksum(&mut self) -> u32 {
+        self.hasher.update(&self.buffer[self.hashed..self.next]);
+        self.hashed = self.next;
+        std::mem::take(&mut self.hasher).finalize()
+    }
+
+    /// At least the next `n_bytes`, unless the file ends before.
+    #[inline]
+    pub(crate) fn ahead(&mut self, n_bytes: usize) -> Result<&[u8], Problem> {
+        if self.end - self.next < n_bytes {
+            self.refill(n_bytes)?;
+        }
+        Ok(&self.buffer[self.next..self.end])
+    }
+
+    fn refill(&mut self, n_bytes: usize) -> Result<(), Problem> {
+        if self.offset() - self.item_offset > self.max_item_bytes {
+            return Err(Problem::TooLong(self.max_item_bytes));
+        }
+        self.hasher.update(&self.buffer[self.hashed..self.next]);
+        self.buffer.copy_within(self.next..self.end, 0);
+        self.base = self.offset();
+        (self.hashed, self.next, self.end) = (0, 0, self.end - self.next);
+        while self.end < n_bytes {
+            match self.reader.read(&mut self.buffer[self.end..])? {
+                0 => break,
+                n_read => self.end += n_read,
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn peek(&mut self) -> Result<Option<u8>, Problem> {
+        Ok(self.ahead(1)?.first().copied())
+    }
+
+    /// Consumes one byte. `missing` describes it if the file has ended.
+    pub(crate) fn byte(&mut self, missing: &'static str) -> Result<u8, Problem> {
+        let Some(byte) = self.peek()? else { return Err(Problem::Truncated(missing)) };
+        self.next += 1;
+        Ok(byte)
+    }
+
+    /// Consumes `text` if it comes next, ignoring ASCII case.
+    #[inline]
+    pub(crate) fn accept(&mut self, text: &[u8]) -> Result<bool, Problem> {
+        let is_next = self.ahead(text.len())?.get(..text.len()).is_some_and(|next| next.eq_ignore_ascii_case(text));
+        self.next += if is_next { text.len() } else { 0 };
+        Ok(is_next)
+    }
+
+    /// Like [`accept`](Self::accept), after optional white space.
+    pub(crate) fn token(&mut self, text: &[u8]) -> Result<bool, Problem> {
+        self.skip_space()?;
+        self.accept(text)
+    }
+
+    /// Like [`token`](Self::token), but `text` is required.
+    pub(crate) fn require(&mut self, text: &[u8], description: &'static str) -> Result<(), Problem> {
+        if self.token(text)? { Ok(()) } else { self.unexpected(description) }
+    }
+
+    /// Fails because something else than `expected` comes next.
+    pub(crate) fn unexpected<T>(&mut self, expected: &'static str) -> Result<T, Problem> {
+        Err(if self.peek()?.is_some() { Problem::Expected(expected) } else { Problem::Truncated(expected) })
+    }
+
+    pub(crate) fn skip_space(&mut self) -> Result<(), Problem> {
+        while self.peek()?.is_some_and(|byte| byte.is_ascii_whitespace()) {
+            self.next += 1;
+        }
+        Ok(())
+    }
+
+    /// Moves bytes to `out` while they match.
+    pub(crate) fn copy_while(&mut self, matches: impl Fn(u8) -> bool, out: &mut Vec<u8>) -> Result<(), Problem> {
+        loop {
+            let ahead = self.ahead(1)?;
+            let stop = ahead.iter().position(|byte| !matches(*byte));
+            let n_bytes = stop.unwrap_or(ahead.len());
+            out.extend_from_slice(&ahead[..n_bytes]);
+            self.next += n_bytes;
+            if stop.is_some() || n_bytes == 0 {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Consumes the rest of the line.
+    pub(crate) fn line(&mut self) -> Result<Vec<u8>, Problem> {
+        let mut line = Vec::new();
+        self.copy_while(|byte| byte != b'\n', &mut line)?;
+        self.accept(b"\n")?;
+        Ok(line)
+    }
+}

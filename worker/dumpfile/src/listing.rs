@@ -1,0 +1,102 @@
+//! Determines from the file names in a folder what each file contains.
+//!
+//! A *prefix* is the `database` or `database.table` part of a name. Tools escape or replace unusual names there, so
+//! prefixes only link files to each other; the real names come from the CREATE statements.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::error::{Error, Problem};
+
+/// How a file is compressed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Compression {
+    None,
+    Gzip,
+    Zstd,
+}
+
+impl Compression {
+    /// Splits a file name into the name of the decompressed file and the compression.
+    pub fn split(file: &str) -> (&str, Self) {
+        match file.rsplit_once('.') {
+            Some((name, "gz" | "gzip")) => (name, Self::Gzip),
+            Some((name, "zst" | "zstd")) => (name, Self::Zstd),
+            Some(_) | None => (file, Self::None),
+        }
+    }
+}
+
+/// The files of a dump. The maps lead from a prefix to a file name.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Listing {
+    pub metadata: Option<String>,
+    pub databases: BTreeMap<String, String>,
+    /// The definitions of tables and sequences.
+    pub tables: BTreeMap<String, String>,
+    /// Data files, whose keys also contain their number; or the files of mysqldump.
+    pub data: BTreeMap<String, String>,
+    /// There are files for views, triggers or other objects that are not loaded.
+    pub has_other_objects: bool,
+}
+
+const OTHER_OBJECTS: [&str; 5] =
+    ["-schema-view", "-schema-triggers", "-schema-post", "-schema-create-tablespace", "-placement-policy-create"];
+
+impl Listing {
+    /// Ignores hidden files, and files that cannot contain rows.
+    ///
+    /// # Errors
+    /// A file has an unsupported format or compression, or exists in two formats.
+    pub fn new<'a>(files: impl IntoIterator<Item = &'a str>) -> Result<Self, Error> {
+        let (mut listing, mut views) = (Self::default(), BTreeSet::new());
+        for file in files.into_iter().filter(|file| !file.starts_with('.')) {
+            let (name, _) = Compression::split(file);
+            match name.rsplit_once('.') {
+                None if name == "metadata" => listing.metadata = Some(file.to_owned()),
+                Some((stem, "sql")) if OTHER_OBJECTS.iter().any(|suffix| stem.ends_with(suffix)) => {
+                    listing.has_other_objects = true;
+                    views.extend(stem.strip_suffix("-schema-view"));
+                }
+                Some((stem, "sql" | "csv")) => listing.add(stem, file)?,
+                None | Some((_, "md5" | "sha256" | "log")) => {}
+                Some((stem, end)) => {
+                    if stem.ends_with(".sql") || stem.ends_with(".csv") || ["dat", "tsv", "parquet"].contains(&end) {
+                        return Err(Problem::Unsupported("this file format or compression").at(file, 0));
+                    }
+                }
+            }
+        }
+        // Each view also has a placeholder table.
+        listing.tables.retain(|prefix, _| !views.contains(prefix.as_str()));
+        Ok(listing)
+    }
+
+    fn add(&mut self, stem: &str, file: &str) -> Result<(), Error> {
+        let table = stem.strip_suffix("-schema").or_else(|| stem.strip_suffix("-schema-sequence"));
+        let (files, key) = match (stem.strip_suffix("-schema-create"), table.filter(|prefix| prefix.contains('.'))) {
+            (Some(prefix), _) => (&mut self.databases, prefix),
+            (None, Some(prefix)) => (&mut self.tables, prefix),
+            (None, None) => (&mut self.data, stem),
+        };
+        files.insert(key.to_owned(), file.to_owned()).map_or(Ok(()), |_| Err(Problem::DuplicateFile.at(file, 0)))
+    }
+
+    /// The prefix of the table to which a key of [`data`](Self::data) belongs.
+    pub fn table_of<'a>(&self, key: &'a str) -> Option<&'a str> {
+        let without_number = |key: &&'a str| {
+            let (rest, number) = key.rsplit_once('.')?;
+            number.bytes().all(|byte| byte.is_ascii_digit()).then_some(rest)
+        };
+        std::iter::successors(Some(key), without_number).find(|prefix| self.tables.contains_key(*prefix))
+    }
+}
+
+/// The database of a table prefix. `names` has the real names of the database prefixes that have a file. Without
+/// that file, a name that mydumper has replaced by a number is unknown.
+pub fn database_of(table_prefix: &str, names: &BTreeMap<String, String>) -> Option<String> {
+    let known = table_prefix.rmatch_indices('.').find_map(|(end, _)| names.get(&table_prefix[..end]));
+    known.cloned().or_else(|| {
+        let escaped = table_prefix.split('.').next().filter(|name| !name.starts_with("mydumper_"))?;
+        Some(percent_encoding::percent_decode_str(escaped).decode_utf8_lossy().into_owned())
+    })
+}

@@ -1,0 +1,100 @@
+//! The unescaped values of one row, and the string syntax that SQL and CSV files share.
+
+use std::{io::Read, ops::Range};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{error::Problem, input::Input};
+
+/// MySQL's limit for a table.
+pub(crate) const MAX_COLUMNS: usize = 4096;
+
+/// How a value was written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Literal {
+    Null,
+    Number,
+    SingleQuoted,
+    DoubleQuoted,
+    /// A hexadecimal or bit literal.
+    Bytes,
+}
+
+/// Whether a backslash in a string begins an escape sequence.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) enum Backslash {
+    #[default]
+    Escapes,
+    Plain,
+}
+
+/// A reusable buffer for a row.
+#[derive(Debug, Default)]
+pub(crate) struct Row {
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) values: Vec<(Literal, Range<usize>)>,
+}
+
+impl Row {
+    pub(crate) fn clear(&mut self) {
+        self.bytes.clear();
+        self.values.clear();
+    }
+
+    /// Adds the value that `read` appends to the buffer.
+    pub(crate) fn push(&mut self, read: impl FnOnce(&mut Vec<u8>) -> Result<Literal, Problem>) -> Result<(), Problem> {
+        if self.values.len() == MAX_COLUMNS {
+            return Err(Problem::Expected("the end of the row"));
+        }
+        let start = self.bytes.len();
+        let literal = read(&mut self.bytes)?;
+        self.values.push((literal, start..self.bytes.len()));
+        Ok(())
+    }
+
+    /// `None` is NULL.
+    pub(crate) fn value(&self, idx: usize) -> Option<&[u8]> {
+        let (literal, range) = self.values.get(idx)?;
+        (*literal != Literal::Null).then(|| &self.bytes[range.clone()])
+    }
+}
+
+/// Reads a string after its opening `quote`. Escape sequences that no dump tool writes are errors, because they
+/// indicate a file that was written without backslash escapes.
+pub(crate) fn read_string(
+    input: &mut Input<impl Read>,
+    quote: u8,
+    backslash: Backslash,
+    out: &mut Vec<u8>,
+) -> Result<(), Problem> {
+    const MISSING: &str = "the end of a string";
+    let escape = if backslash == Backslash::Escapes { b'\\' } else { quote };
+    loop {
+        input.copy_while(|byte| byte != quote && byte != escape, out)?;
+        if input.byte(MISSING)? != quote {
+            out.push(match input.byte(MISSING)? {
+                b'0' => 0,
+                b'n' => b'\n',
+                b'r' => b'\r',
+                b'Z' => 0x1a,
+                byte @ (b'\\' | b'\'' | b'"') => byte,
+                _ => return Err(Problem::Expected("an escape sequence after a backslash")),
+            });
+        } else if input.accept(&[quote])? {
+            out.push(quote);
+        } else {
+            return Ok(());
+        }
+    }
+}
+
+/// Reads the characters of a number. The decoder checks their order.
+pub(crate) fn read_number(input: &mut Input<impl Read>, out: &mut Vec<u8>) -> Result<Literal, Problem> {
+    let start = out.len();
+    input.copy_while(is_in_number, out)?;
+    if out.len() == start { input.unexpected("a literal value") } else { Ok(Literal::Number) }
+}
+
+pub(crate) fn is_in_number(byte: u8) -> bool {
+    matches!(byte, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E')
+}

@@ -1,0 +1,300 @@
+//! The first pass over a file: follows its session settings, collects its definitions, checks every row of the included
+//! tables, and splits these rows into segments.
+
+use std::{io::Read, sync::Arc};
+
+use dm_ddl::{SqlMode, table::parse_create};
+use dm_model::TableName;
+use dm_row::literal::{Dialect, charset::Charset};
+
+use crate::{
+    contents::{Contents, Definition, Sequence},
+    csv,
+    decoder::{Decoder, Encoding, Format, column_runs},
+    error::{Error, Problem},
+    input::Input,
+    listing::Compression,
+    metadata::Position,
+    row::{Backslash, Row},
+    segment::Segment,
+    sql::{self, Insert, Item},
+    statement::Statement,
+};
+
+/// The settings for all files of a dump.
+#[derive(Clone)]
+pub struct Options {
+    /// Whether the task migrates a table.
+    pub includes: Arc<dyn Fn(&TableName) -> bool + Send + Sync>,
+    /// The time zone of files that set none.
+    pub time_zone: Option<String>,
+    /// False for Dumpling's `--escape-backslash=false`, which its files do not record.
+    pub escapes_backslash: bool,
+    /// The `metadata` file has Dumpling's format, so `SET NAMES binary` may be untrue.
+    pub may_be_dumpling: bool,
+    /// A segment ends with the row that reaches this size. Each writer holds one segment in memory.
+    pub segment_bytes: u64,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        let includes = Arc::new(|_: &TableName| true);
+        Self { includes, time_zone: None, escapes_backslash: true, may_be_dumpling: false, segment_bytes: 16 << 20 }
+    }
+}
+
+/// What a file's name says about its contents. The default, nothing, is for mysqldump.
+#[derive(Debug, Clone, Default)]
+pub struct Scope {
+    pub database: Option<String>,
+    /// The only table whose rows the file may contain.
+    pub table: Option<(TableName, Arc<Definition>)>,
+}
+
+/// Adds the contents of `file`, whose decompressed bytes `reader` returns.
+///
+/// # Errors
+/// The file is damaged or not supported. `contents` then has what precedes the error.
+pub fn scan(
+    file: &str,
+    reader: impl Read,
+    scope: Scope,
+    options: &Options,
+    contents: &mut Contents,
+) -> Result<(), Error> {
+    let session = Format {
+        is_csv: Compression::split(file).0.ends_with(".csv"),
+        backslash: if options.escapes_backslash { Backslash::Escapes } else { Backslash::Plain },
+        time_zone: options.time_zone.clone(),
+        ..Format::default()
+    };
+    let (input, row, position) = (Input::new(reader, 0), Row::default(), Position::default());
+    let mut scanner = Scanner { file, options, contents, scope, input, row, session, position, needs_footer: false };
+    scanner.run().map_err(|problem| {
+        let offset = scanner.input.offset_of(&problem);
+        problem.at(file, offset)
+    })
+}
+
+struct Scanner<'a, R> {
+    file: &'a str,
+    options: &'a Options,
+    contents: &'a mut Contents,
+    scope: Scope,
+    input: Input<R>,
+    row: Row,
+    /// Without columns.
+    session: Format,
+    position: Position,
+    /// mysqldump's first comment was read. Its last one proves that the file is complete.
+    needs_footer: bool,
+}
+
+/// Consecutive rows of an included table.
+struct Run {
+    table: TableName,
+    decoder: Decoder,
+    /// The segment that is being filled.
+    segment: Segment,
+}
+
+impl<R: Read> Scanner<'_, R> {
+    fn run(&mut self) -> Result<(), Problem> {
+        self.input.accept("\u{feff}".as_bytes())?;
+        match self.input.ahead(2)? {
+            [] => Err(Problem::Truncated("all of its content")),
+            // Redirecting output in Windows PowerShell writes such files.
+            [0xff, 0xfe, ..] => Err(Problem::Charset("UTF-16".to_owned())),
+            _ if self.session.is_csv => self.scan_csv(),
+            _ => self.scan_sql(),
+        }
+    }
+
+    fn scan_csv(&mut self) -> Result<(), Problem> {
+        let (table, _) = self.scope.table.clone().ok_or(Problem::NoDefinition)?;
+        csv::read_row(&mut self.input, self.session.backslash, &mut self.row)?;
+        let header = (0..self.row.values.len()).map(|idx| self.row.value(idx).unwrap_or_default().to_vec());
+        let mut run = self.begin_run(table, &header.collect::<Vec<_>>())?;
+        while self.input.peek()?.is_some() {
+            csv::read_row(&mut self.input, self.session.backslash, &mut self.row)?;
+            self.add_row(&mut run)?;
+            self.split_if_full(&mut run);
+        }
+        self.split(&mut run);
+        Ok(())
+    }
+
+    fn scan_sql(&mut self) -> Result<(), Problem> {
+        let mut next = sql::read_item(&mut self.input)?;
+        while let Some(item) = next {
+            match item {
+                Item::Insert(insert) => {
+                    next = self.scan_inserts(&insert)?;
+                    continue;
+                }
+                Item::Comment(bytes) => self.apply(Statement::of_comment(&self.lossy_text(&bytes)), &bytes)?,
+                Item::Statement(bytes) => self.apply(Statement::parse(&self.lossy_text(&bytes))?, &bytes)?,
+                Item::StoredPrograms => self.contents.has_other_objects = true,
+            }
+            next = sql::read_item(&mut self.input)?;
+        }
+        self.end_dump()
+    }
+
+    fn end_dump(&mut self) -> Result<(), Problem> {
+        if self.needs_footer {
+            return Err(Problem::Truncated("the final comment `-- Dump completed`"));
+        }
+        if !self.contents.tables.is_empty() {
+            self.contents.add_position(std::mem::take(&mut self.position));
+        }
+        Ok(())
+    }
+
+    /// Scans consecutive statements that begin like `insert`, and returns the item after them.
+    fn scan_inserts(&mut self, insert: &Insert) -> Result<Option<Item>, Problem> {
+        let database = insert.database.as_deref().map(|name| self.lossy_text(name));
+        let table = self.qualify(database, self.lossy_text(&insert.table))?;
+        let is_included = self.scope.table.is_some() || (self.options.includes)(&table);
+        let mut run = is_included.then(|| self.begin_run(table, &insert.columns)).transpose()?;
+        let next = loop {
+            let has_more = sql::read_row(&mut self.input, self.session.backslash, &mut self.row)?;
+            run.iter_mut().try_for_each(|run| self.add_row(run))?;
+            if !has_more {
+                match sql::read_item(&mut self.input)? {
+                    Some(Item::Insert(next)) if next == *insert => {}
+                    other => break other,
+                }
+            }
+            run.iter_mut().for_each(|run| self.split_if_full(run));
+        };
+        run.iter_mut().for_each(|run| self.split(run));
+        Ok(next)
+    }
+
+    fn begin_run(&mut self, table: TableName, columns: &[Vec<u8>]) -> Result<Run, Problem> {
+        let of_file = self.scope.table.as_ref().filter(|(name, _)| *name == table).map(|(_, definition)| definition);
+        let table_def = &of_file.or(self.contents.tables.get(&table)).ok_or(Problem::NoDefinition)?.table_def;
+        let names: Vec<String> = columns.iter().map(|name| self.lossy_text(name)).collect();
+        let format = Format { columns: column_runs(table_def, &names)?, ..self.session.clone() };
+        let decoder = Decoder::new(table_def, &format);
+        let mut run =
+            Run { table, decoder, segment: Segment { file: self.file.to_owned(), format, ..Segment::default() } };
+        self.split(&mut run);
+        Ok(run)
+    }
+
+    fn add_row(&mut self, run: &mut Run) -> Result<(), Problem> {
+        run.segment.n_rows += 1;
+        run.decoder.decode(&mut self.row)
+    }
+
+    fn split_if_full(&mut self, run: &mut Run) {
+        if self.input.offset() - run.segment.offset >= self.options.segment_bytes {
+            self.split(run);
+        }
+    }
+
+    /// Ends the run's segment at the current offset, and begins the next one.
+    fn split(&mut self, run: &mut Run) {
+        let (end, crc32) = (self.input.offset(), self.input.take_checksum());
+        if run.segment.n_rows > 0 {
+            let segment = Segment { size_bytes: end - run.segment.offset, crc32, ..run.segment.clone() };
+            self.contents.segments.push((run.table.clone(), segment));
+        }
+        (run.segment.offset, run.segment.n_rows) = (end, 0);
+    }
+
+    fn apply(&mut self, statement: Statement, bytes: &[u8]) -> Result<(), Problem> {
+        match statement {
+            Statement::Use(database) => self.scope.database = Some(database),
+            Statement::CreateDatabase(name, defaults) => drop(self.contents.databases.insert(name, defaults)),
+            Statement::CreateTable { database, table } => self.create_table(self.qualify(database, table)?, bytes)?,
+            Statement::CreateSequence { name, options } => match self.qualify(None, name)? {
+                name if (self.options.includes)(&name) => {
+                    self.contents.sequences.insert(name, Sequence { options, next_value: None });
+                }
+                _ => self.contents.n_skipped_tables += 1,
+            },
+            Statement::SetSequence { name, next } => {
+                let name = self.qualify(None, name)?;
+                self.contents.sequences.entry(name).and_modify(|sequence| sequence.next_value = Some(next));
+            }
+            Statement::Set { names, time_zone, sql_mode } => self.set(names, time_zone, sql_mode)?,
+            Statement::Position(binlog) => self.position.binlog = binlog,
+            // Some versions of mysqldump 5.7 read the GTID set after the rows, when it no longer matches them.
+            Statement::MySqlGtids(_) if !self.contents.tables.is_empty() => {}
+            Statement::MySqlGtids(gtids) | Statement::MariaDbGtids(gtids) => self.position.gtids = gtids,
+            // A file may be a concatenation of dumps.
+            Statement::Header => {
+                self.end_dump()?;
+                self.needs_footer = true;
+            }
+            Statement::Footer => self.needs_footer = false,
+            Statement::OtherObject => self.contents.has_other_objects = true,
+            Statement::Ignored => {}
+        }
+        Ok(())
+    }
+
+    fn set(
+        &mut self,
+        names: Option<String>,
+        time_zone: Option<String>,
+        sql_mode: Option<String>,
+    ) -> Result<(), Problem> {
+        self.session.encoding = match names.map(|name| name.to_ascii_lowercase()).as_deref() {
+            None => self.session.encoding,
+            Some("utf8mb4") => Encoding::Utf8mb4,
+            Some("utf8" | "utf8mb3") => Encoding::Utf8mb3,
+            Some("latin1") => Encoding::Latin1,
+            Some("binary") if self.options.may_be_dumpling => Encoding::ByQuote,
+            Some("binary") => Encoding::Binary,
+            Some(other) => return Err(Problem::Charset(other.to_owned())),
+        };
+        self.session.time_zone = time_zone.or(self.session.time_zone.take());
+        if let Some(mode) = sql_mode {
+            let is_plain = mode.to_ascii_uppercase().contains("NO_BACKSLASH_ESCAPES");
+            self.session.backslash = if is_plain { Backslash::Plain } else { Backslash::Escapes };
+        }
+        Ok(())
+    }
+
+    fn create_table(&mut self, name: TableName, bytes: &[u8]) -> Result<(), Problem> {
+        // Old versions of mydumper write a sequence as the table that stores its state.
+        let is_sequence = bytes.ends_with(b" SEQUENCE=1");
+        if is_sequence || !(self.options.includes)(&name) {
+            self.contents.has_other_objects |= is_sequence;
+            self.contents.n_skipped_tables += 1;
+            return Ok(());
+        }
+        let create_sql = self.definition_text(bytes).ok_or(Problem::StatementEncoding)?;
+        let parse = |sql: &str| parse_create(sql, SqlMode::default()).map_err(|it| Problem::Definition(Box::new(it)));
+        // The parser refuses CREATE TABLE … SELECT. A comment that only MariaDB executes must not hide the query.
+        if create_sql.contains("/*M!") {
+            parse(&create_sql.replace("/*M!", "/*!"))?;
+        }
+        let (_, _, table_def) = parse(&create_sql)?;
+        self.contents.add_table(name, Arc::new(Definition { create_sql, table_def }))
+    }
+
+    /// Recent versions of mydumper write each definition in its table's default character set.
+    fn definition_text(&self, bytes: &[u8]) -> Option<String> {
+        let in_table_charset = || {
+            let text = String::from_utf8_lossy(bytes);
+            let name = text.split_once(" DEFAULT CHARSET=")?.1.split_whitespace().next()?;
+            Charset::parse(name, Dialect::MySql).decode(bytes).filter(|_| self.session.encoding == Encoding::Binary)
+        };
+        Charset::Utf8.decode(bytes).or_else(in_table_charset).map(String::from)
+    }
+
+    fn qualify(&self, database: Option<String>, table: String) -> Result<TableName, Problem> {
+        Ok(TableName::new(database.or_else(|| self.scope.database.clone()).ok_or(Problem::NoDatabase)?, table))
+    }
+
+    /// Decodes names and statements. mysqldump writes definitions in UTF-8 even after `SET NAMES latin1`.
+    fn lossy_text(&self, bytes: &[u8]) -> String {
+        let latin1 = || Charset::Latin1.decode(bytes).filter(|_| self.session.encoding == Encoding::Latin1);
+        Charset::Utf8.decode(bytes).or_else(latin1).unwrap_or_else(|| String::from_utf8_lossy(bytes)).into_owned()
+    }
+}

@@ -1,0 +1,62 @@
+//! What the first pass has found in a dump, and where replication starts after it.
+
+use dm_config::SubtaskConfig;
+use dm_dumpfile::{
+    Contents,
+    metadata::{Metadata, Position},
+};
+use dm_model::{BinlogPosition, Flavor, Location};
+
+use crate::error::Error;
+
+/// Filled by [`Dump::survey`](crate::Dump::survey).
+#[derive(Debug, Default)]
+pub struct Survey {
+    pub contents: Contents,
+    /// All definitions and the position were read, even if the survey ended early.
+    pub has_all_tables: bool,
+    pub(crate) metadata: Option<Metadata>,
+    /// The file that should have the position.
+    pub(crate) position_file: String,
+}
+
+/// Where replication starts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Start {
+    /// Empty only if the task does not replicate.
+    pub location: Location,
+    /// The dump was made without locks, and may already contain any change up to here.
+    pub consistent_from: Option<Location>,
+    /// The dump has no position, so this is the task's `meta`.
+    pub is_meta: bool,
+}
+
+impl Survey {
+    /// The dump's position or, if it has none, the task's `meta`.
+    ///
+    /// # Errors
+    /// The task replicates and there is no single position, or the GTID set is not one of `flavor`.
+    pub fn start(&self, subtask: &SubtaskConfig, flavor: Flavor) -> Result<Start, Error> {
+        let locate = |position: &Position| position.to_location(flavor).map_err(|_| Error::Gtids(flavor));
+        let own = match (&self.metadata, self.contents.positions.as_slice()) {
+            (Some(Metadata { position, .. }), _) | (None, [position]) => Some(position),
+            (None, [_, _, ..]) if subtask.mode.has_sync() => return Err(Error::SeveralPositions),
+            (None, _) => None,
+        };
+        // mysqldump also writes a GTID set without --source-data, but then it need not match the rows.
+        if let Some(own) = own.filter(|position| !position.binlog.is_empty()) {
+            let later = self.metadata.as_ref().map(|metadata| &metadata.after_connecting);
+            let later = later.filter(|it| !it.binlog.is_empty() && it.binlog != own.binlog).map(locate).transpose()?;
+            return Ok(Start { location: locate(own)?, consistent_from: later, is_meta: false });
+        }
+        let location = match subtask.meta.as_ref().filter(|meta| !meta.is_empty()) {
+            Some(meta) => locate(&Position {
+                binlog: BinlogPosition::new(&meta.binlog_name, meta.binlog_pos.max(BinlogPosition::FIRST_OFFSET)),
+                gtids: meta.binlog_gtid.clone(),
+            })?,
+            None if subtask.mode.has_sync() => return Err(Error::NoPosition(self.position_file.clone())),
+            None => Location::default(),
+        };
+        Ok(Start { is_meta: !location.is_empty(), location, consistent_from: None })
+    }
+}
