@@ -61,7 +61,7 @@ pub async fn run(
     let looking = join_all(subtasks.iter().map(|subtask| async move {
         let mut source = gather::source(subtask, steps).await;
         let of_dump = match source.as_mut().ok().filter(|_| subtask.mode.reads_dump()) {
-            Some(source) => Box::pin(load::check(subtask, subtasks, source)).await,
+            Some(source) => Box::pin(load::check(subtask, source)).await,
             None => None,
         };
         let seen = gather::with_target(subtask, source, steps).await;

@@ -186,9 +186,10 @@ fn merge_filters(
     task.iter().chain(added).cloned().collect()
 }
 
-/// Sources that dump into the same `dir` get a subfolder each, because their files would have the same names.
+/// Sources that dump into or load from the same `dir` get a subfolder each, because their files would have the same names.
 fn with_own_dir(mut load: LoadOptions, task: &TaskConfig, id: &SubtaskId) -> LoadOptions {
-    if task.mode == TaskMode::Dump && task.instances.iter().filter(|it| it.load.dir == load.dir).count() > 1 {
+    let has_files = task.mode == TaskMode::Dump || task.mode.reads_dump();
+    if has_files && task.instances.iter().filter(|it| it.load.dir == load.dir).count() > 1 {
         let (path, query) = load.dir.split_at(load.dir.find('?').unwrap_or(load.dir.len()));
         let folder = id.source.as_str().replace(|c: char| !c.is_alphanumeric() && c != '-', "_");
         load.dir = format!("{}/{folder}{query}", path.trim_end_matches('/'));

@@ -24,19 +24,14 @@ const N_THREADS: usize = 2;
 const MAX_NAMES: usize = 10;
 const WORKER_CHECKS: &str = "The worker checks the whole dump before it writes the first row.";
 
-/// Checks the dump of `subtask`, one of `subtasks`, and puts its tables into `source`. Returns `None` if the load is
+/// Checks the dump of `subtask`, and puts its tables into `source`. Returns `None` if the load is
 /// already complete, because the files are then no longer needed.
-pub(super) async fn check(
-    subtask: &SubtaskConfig,
-    subtasks: &[SubtaskConfig],
-    source: &mut GatheredSource,
-) -> Option<Check> {
+pub(super) async fn check(subtask: &SubtaskConfig, source: &mut GatheredSource) -> Option<Check> {
     if matches!(timeout(LIMIT, is_loaded(subtask)).await, Ok(Ok(true))) {
         return None;
     }
     let mut survey = Survey::default();
-    let mut findings = Vec::from_iter(shared_dir(subtask, subtasks));
-    findings.extend(read(subtask, &mut survey).await.err().map(|error| of_error(subtask, &error)));
+    let mut findings = Vec::from_iter(read(subtask, &mut survey).await.err().map(|error| of_error(subtask, &error)));
     if survey.has_all_tables {
         findings.extend(match survey.start(subtask, source.facts.flavor) {
             Ok(start) if subtask.mode.has_sync() => of_start(subtask, source, &start).await,
@@ -69,14 +64,6 @@ async fn read(subtask: &SubtaskConfig, survey: &mut Survey) -> Result<(), Error>
         () = sleep(READ_LIMIT) => dump.interrupt(),
     }
     reading.await
-}
-
-fn shared_dir(subtask: &SubtaskConfig, subtasks: &[SubtaskConfig]) -> Option<Finding> {
-    let is_same =
-        |it: &&SubtaskConfig| it.load.dir == subtask.load.dir && it.block_allow_list == subtask.block_allow_list;
-    let first = subtasks.iter().find(is_same).filter(|first| first.id != subtask.id)?;
-    let text = format!("source {} has the same `dir`, so the dump would be loaded twice", first.id.source);
-    Some(Finding::fail(text).with_instruction("Give each source a loader with its own `dir`."))
 }
 
 fn of_error(subtask: &SubtaskConfig, error: &Error) -> Finding {
