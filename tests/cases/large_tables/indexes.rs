@@ -52,7 +52,7 @@ async fn ends_equal(pair: &Pair, run: Run, tables: &[&str]) -> Result<()> {
 
 /// Copies [`TWO_TABLES`] until `a` has its indexes, while `b` has neither rows nor indexes.
 async fn halfway() -> Result<(Pair, Run, Gate)> {
-    let pair = start(MariaDb, MariaDb, &format!("{ALWAYS}, mydumper: {{rows: 1}}"), &TWO_TABLES).await?;
+    let pair = start(MariaDb, MariaDb, &format!("{ALWAYS}, mydumper: {{threads: 2}}"), &TWO_TABLES).await?;
     let gate = Gate::close_to_table(&pair.target, "t", "b").await?;
     let run = pair.spawn().await?;
     until_load(&run, "the indexes of `a`", |load| load.indexes.finished_tables == 1).await?;
@@ -156,7 +156,7 @@ async fn tidb_gets_no_alter() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_merged_table_is_indexed_after_its_last_shard() -> Result<()> {
     let mut pair =
-        start(MariaDb, MariaDb, &format!("{ALWAYS}, mydumper: {{rows: 1}}, route-rules: [r]"), &TWO_TABLES).await?;
+        start(MariaDb, MariaDb, &format!("{ALWAYS}, mydumper: {{threads: 2}}, route-rules: [r]"), &TWO_TABLES).await?;
     pair.sections = "shard-mode: optimistic\nroutes: {r: {schema-pattern: app, table-pattern: '*', target-schema: app, target-table: a}}".to_owned();
     let gate = Gate::close_to_table(&pair.target, "t", "b").await?;
     let run = pair.spawn().await?;
