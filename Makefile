@@ -114,7 +114,7 @@ application: setup
 # Tasks read through a binlog file of more than 4 GiB, and resume at its end. Needs 10 GB in TMPDIR.
 .PHONY: large-binlog
 large-binlog: setup
-	DM_BINLOG_MB=4200 cargo test --locked --workspace --test sync large_file -- --test-threads 1 --nocapture
+	DM_BINLOG_MB=4200 cargo test --locked --workspace --test sync --test relay large_file -- --test-threads 1 --nocapture
 
 # Schemathesis sends EXAMPLES generated requests to each operation of the HTTP API, and checks the responses against the
 # OpenAPI document. Needs python3 with venv.

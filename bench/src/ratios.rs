@@ -47,6 +47,8 @@ pub enum Part {
     ReplicationFar,
     /// Production profile: the lag at half load.
     Lag,
+    /// Production profile: the CPU time and the lag that the relay log adds.
+    Relay,
     /// Catching up on four tables, target at `innodb_flush_log_at_trx_commit=1`.
     Sync1,
     /// The same at 2.
@@ -149,6 +151,7 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
                 production::run(Case::Replication(Distance::Far), options, out, &mut verdicts).await?
             }
             Part::Lag => production::run(Case::Lag, options, out, &mut verdicts).await?,
+            Part::Relay => Box::pin(production::relay::run(options, out, &mut verdicts)).await?,
             Part::Sync1 => sync::run(options, &data, sync::Load::Four, 1, out, &mut verdicts).await?,
             Part::Sync2 => sync::run(options, &data, sync::Load::Four, 2, out, &mut verdicts).await?,
             Part::Hot1 => sync::run(options, &data, sync::Load::Hot, 1, out, &mut verdicts).await?,

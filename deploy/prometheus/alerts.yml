@@ -109,6 +109,28 @@ groups:
         labels: {level: warning}
         annotations:
           summary: "Task {{ $labels.task }}, source {{ $labels.source_id }}: the copy hardly advances because of {{ $labels.key }}. See `dmctl explain`."
+      - alert: DM_relay_process_exits_with_error
+        expr: increase(dm_relay_exit_with_error_count[2m]) > 0
+        for: 5m
+        labels: {level: critical}
+        annotations:
+          summary: "Source {{ $labels.source_id }}: the relay log is not being written. See `query-status`."
+      - alert: DM_remain_storage_of_relay_log
+        expr: dm_relay_space{type="available"} < 10 * 1024 * 1024 * 1024
+        labels: {level: critical}
+        annotations:
+          summary: "Source {{ $labels.source_id }}: the disk of the relay log has less than 10 GiB free."
+      - alert: DM_relay_log_data_corruption
+        expr: increase(dm_relay_data_corruption[5m]) > 0
+        labels: {level: emergency}
+        annotations:
+          summary: "Source {{ $labels.source_id }}: the relay log has a damaged event. See the worker's log."
+      - alert: DM_binlog_file_gap_between_master_relay
+        expr: dm_relay_binlog_file{node="master"} - ignoring(node) dm_relay_binlog_file{node="relay"} > 1
+        for: 10m
+        labels: {level: critical}
+        annotations:
+          summary: "Source {{ $labels.source_id }}: the relay log is {{ $value }} files behind the source."
       - alert: DM_validation_rows_differ
         expr: dm_validator_validator_error_count > 0
         for: 5m

@@ -9,6 +9,7 @@ pub mod chart;
 mod contest;
 mod copy;
 mod lag;
+pub mod relay;
 mod replication;
 mod servers;
 mod spirit;

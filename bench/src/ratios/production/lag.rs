@@ -13,6 +13,7 @@ use tokio::time::{Instant, interval, sleep};
 use super::{
     contest::{Contest, LIMIT, Stopwatch},
     replication::{caught_up, start_worker},
+    servers::Servers,
 };
 use crate::ratios::{
     data::SCHEMA,
@@ -36,19 +37,30 @@ pub(super) async fn run(contest: &mut Contest<'_>) -> Result<()> {
         "Lag at {rate:.0} transactions/s (maximum: {live:.0} live, {with_backlog:.0} with a backlog)"
     )?;
     caught_up(&target, &stopwatch, None).await?;
-    let (flags, mut p99) = (format!("--time={SECONDS} --rate={rate:.0}"), Series::default());
+    let mut p99 = Series::default();
     for round in 1..=contest.n_rounds() {
-        let first = round * N_HEARTBEATS;
-        let (_, sent, seen) = tokio::try_join!(size.write(source, &flags), send(source, first), watch(&target, first))?;
-        let mut lags: Vec<Duration> = seen.into_iter().zip(sent).map(|(seen, sent)| seen - sent).collect();
-        lags.sort_unstable();
-        let [median, tail, max] = [50, 99, 100].map(|percent| lags[N_HEARTBEATS * percent / 100 - 1]);
+        let (_, [median, tail, max]) = measure(contest.servers, &target, rate, round).await?;
         writeln!(contest.out, "  round {round} median {median:.0?}, p99 {tail:.0?}, maximum {max:.0?}")?;
         p99.push(1e3 * tail.as_secs_f64());
     }
     contest.verdicts.add("Lag at half load: p99", Goal::AtMost(100.0), " ms", p99);
     caught_up(&target, &stopwatch, None).await?;
     contest.servers.verify(&target).await
+}
+
+/// Writes `rate` transactions per second. Returns their number, and the lag's median, 99th percentile and maximum.
+pub(super) async fn measure(
+    servers: &Servers,
+    target: &Server,
+    rate: f64,
+    round: usize,
+) -> Result<(f64, [Duration; 3])> {
+    let (source, flags, first) = (&servers.source, format!("--time={SECONDS} --rate={rate:.0}"), round * N_HEARTBEATS);
+    let (n_transactions, sent, seen) =
+        tokio::try_join!(servers.size.write(source, &flags), send(source, first), watch(target, first))?;
+    let mut lags: Vec<Duration> = seen.into_iter().zip(sent).map(|(seen, sent)| seen - sent).collect();
+    lags.sort_unstable();
+    Ok((n_transactions, [50, 99, 100].map(|percent| lags[N_HEARTBEATS * percent / 100 - 1])))
 }
 
 /// When each heartbeat was committed. Their ids begin with `first`.
