@@ -72,14 +72,27 @@ async fn a_shared_transaction_names_the_refused_table_and_handles_duplicates() -
 
 #[tokio::test]
 async fn cascades_follow_a_schema_change_that_is_rolled_over_all_tables() -> Result<()> {
+    roll_schema_changes("all").await
+}
+
+#[tokio::test]
+async fn cascades_follow_a_rolling_schema_change_without_stored_definitions() -> Result<()> {
+    roll_schema_changes("incremental").await
+}
+
+async fn roll_schema_changes(mode: &'static str) -> Result<()> {
     const N_TABLES: usize = 12;
     let mut pair = Pair::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
-    pair.mode = "all";
+    pair.mode = mode;
     pair.on_source(&["CREATE DATABASE app"]).await?;
     let create = "USE app; CREATE TABLE p# (id INT PRIMARY KEY); INSERT INTO p# VALUES (1), (2), (3), (4), (5); \
         CREATE TABLE c# (id INT PRIMARY KEY, p INT, CONSTRAINT k# FOREIGN KEY (p) REFERENCES p# (id) ON DELETE SET NULL); \
         INSERT INTO c# SELECT id, id FROM p#";
     for_each(&pair.source, N_TABLES, create).await?;
+    if mode == "incremental" {
+        pair.on_target(&["CREATE DATABASE app"]).await?;
+        for_each(&pair.target, N_TABLES, create).await?;
+    }
     pair.begin().await?.drain().await?;
     for change in [
         "ALTER TABLE p# ADD w INT; UPDATE p# SET w = 3; DELETE FROM p# WHERE id = 1",

@@ -25,7 +25,8 @@ impl StatementIndex {
     /// Adds the statements that follow those added before.
     pub fn append(&mut self, statements: Vec<LaterStatement>) {
         for statement in statements {
-            match only_table(&statement) {
+            let table = if let Some([piece]) = statement.pieces.as_deref() { only_table(piece) } else { None };
+            match table {
                 Some(table) => self.local.entry(lower(&table)).or_default().push(self.statements.len()),
                 None => self.general.push(self.statements.len()),
             }
@@ -57,10 +58,10 @@ impl StatementIndex {
     }
 }
 
-/// Renaming a column also changes the foreign keys of child tables, and dropping a key reveals a former child.
-fn only_table(statement: &LaterStatement) -> Option<TableName> {
+/// The piece's table, if the piece says nothing about any other. Renaming a column also changes the foreign keys of
+/// child tables, and dropping a key reveals a former child.
+pub fn only_table(piece: &Piece) -> Option<TableName> {
     use StatementKind::{AlterTable, CreateIndex, DropIndex, TruncateTable};
-    let [piece] = statement.pieces.as_deref()? else { return None };
     let is_local = matches!(piece.kind(), AlterTable | CreateIndex | DropIndex | TruncateTable)
         && piece.is_modelled()
         && piece.tables().count() == 1

@@ -29,6 +29,7 @@ use dm_schema::{
     history::{
         LaterStatement, Since,
         foreign_keys::{self, KeysThen},
+        statement_index::only_table,
     },
     table_defs::{Knowledge, SourceTableDef},
 };
@@ -59,11 +60,11 @@ pub(in crate::engine) struct ForeignKeys {
     dropped_schemas: BTreeSet<String>,
     /// Tables whose name, or the name of a column, a DDL of this run has changed.
     renamed: BTreeSet<TableName>,
-    /// Tables of which only the keys are certain, not the columns. Valid until the next DDL.
+    /// Tables of which only the keys are certain, not the columns. Valid until a DDL may concern them.
     looked_up: BTreeMap<TableName, Arc<Table>>,
     /// The version of the table definitions from which `cascades` was made.
     version: Option<u64>,
-    /// Present if `cascades` depends on tracked definitions alone, and on no lookup that a DDL may outdate.
+    /// Present if `cascades` depends on nothing but the tracked definitions and `looked_up`.
     basis: Option<CascadeBasis>,
     cascades: Arc<Cascades>,
     /// The tables that `cascades` connects.
@@ -140,7 +141,12 @@ impl ForeignKeys {
     /// Updates the set of child tables for a DDL piece. Call it before the piece is applied to the table definitions,
     /// because the table's definition may be unknown afterwards.
     pub(in crate::engine) fn note_foreign_keys(&mut self, schemas: &Schemas, piece: &Piece) {
-        self.looked_up.clear();
+        if let Some(table) = only_table(piece) {
+            self.looked_up.remove(&table);
+        } else if !self.looked_up.is_empty() {
+            self.looked_up.clear();
+            self.basis = None;
+        }
         self.version = None;
         let Some(table) = piece.target() else { return };
         if piece.renamed_to().is_some() || piece.renamed_columns().next().is_some() {
@@ -343,7 +349,7 @@ impl ForeignKeyResolver<'_> {
             return self.derive_cascades();
         }
         let is_ours = |link: &Link| self.config.merges.others.way_to(&link.target) == Reachability::None;
-        let needs_no_lookup = keys.looked_up.is_empty() && keys.dropped_schemas.is_empty() && links.iter().all(is_ours);
+        let needs_no_lookup = keys.dropped_schemas.is_empty() && links.iter().all(is_ours);
         let basis = needs_no_lookup.then(|| CascadeBasis::of(&links)).flatten();
         let links = self.without_unmarked_shards(links)?;
         let acting = links.iter().filter(|link| crate::tables::catalog::is_replicated(self.config, &link.parent));
