@@ -27,11 +27,12 @@ async fn every_table_of_a_copy_is_listed() -> Result<()> {
     migration.target.execute(&["DROP DATABASE shop"]).await?;
     let gate = Gate::close_to_table(&migration.target, "shop", "orders").await?;
     migration.dmctl(&["start-task", "--remove-meta", "task.yaml"]).await?;
-    wait::until("all tables but one", LIMIT, || async {
+    wait::until("all tables", LIMIT, || async {
         let request = pb::ListCopyProgressRequest { task: "shop".into() };
         let tables = migration.client("master1").await?.list_copy_progress(request).await?.into_inner().tables;
-        let n_done = tables.iter().filter(|it| it.state == "done" && it.finished_rows == 1).count();
-        ensure!((tables.len(), n_done) == (26, 25) && tables[0].table == "`shop`.`orders`", "{tables:?}");
+        // Other small tables may share the blocked transaction.
+        let is_blocked = tables.iter().any(|it| it.table == "`shop`.`orders`" && it.state != "done");
+        ensure!(tables.len() == 26 && is_blocked, "{tables:?}");
         Ok(Some(()))
     })
     .await?;

@@ -340,14 +340,14 @@ async fn rows_that_others_changed_in_the_target_are_counted(bench: Bench) -> Res
         ])
         .await?;
     bench.settle_same(&run, &["app"]).await?;
-    ensure!(run.view().n_rows_diverged == 0, "a target in step has not diverged");
+    ensure!(run.view().counts.n_rows_diverged == 0, "a target in step has not diverged");
     bench.on_target(&["DELETE FROM app.t"]).await?;
     bench.on_source(&["UPDATE app.t SET v = 9 WHERE id = 1"]).await?;
     bench.settle(&run).await?;
-    ensure!(run.view().n_rows_diverged == 1);
+    ensure!(run.view().counts.n_rows_diverged == 1);
     bench.on_source(&["DELETE FROM app.t WHERE id = 2"]).await?;
     bench.settle(&run).await?;
-    ensure!(run.view().n_rows_diverged == 2);
+    ensure!(run.view().counts.n_rows_diverged == 2);
     ensure!(run.cell.metrics().count("syncer_diverged_rows_total", &[]) == 2);
     run.drain().await
 }

@@ -160,7 +160,7 @@ impl Group {
     pub(crate) async fn finish(self) -> Result<()> {
         self.same().await?;
         for run in self.runs {
-            ensure!(run.view().n_rows_diverged == 0, "a change did not find its row");
+            ensure!(run.view().counts.n_rows_diverged == 0, "a change did not find its row");
             run.drain().await?;
         }
         Ok(())

@@ -33,7 +33,7 @@ async fn tables_of_every_kind_take_rows() -> Result<()> {
         }
         pair.settle_same(&run, &["app"]).await?;
     }
-    assert_eq!(run.view().n_rows_diverged, 0);
+    assert_eq!(run.view().counts.n_rows_diverged, 0);
     let regions: Vec<Row> = pair.target.root().await?.query("SHOW TABLE dm_meta.dm_applier_progress REGIONS").await?;
     ensure!(regions.len() > 4, "each of the four progress rows has a region: {regions:?}");
 

@@ -269,7 +269,9 @@ pub(super) const READ: &[ReadSeries] = &[
     view("loader_estimated_rows", "rows that the full copy will write, estimated", TSW, |view, _| {
         one(view.load().map_or(0.0, |load| load.total_rows as f64))
     }),
-    view("loader_finished_bytes", "bytes that the full copy has written", TSW, |view, _| one(view.copied_bytes as f64)),
+    view("loader_finished_bytes", "bytes that the full copy has written", TSW, |view, _| {
+        one(view.counts.copied_bytes as f64)
+    }),
     view(
         "loader_duplicate_rows",
         "rows that the full copy has replaced or ignored",

@@ -75,6 +75,11 @@ impl CopyActivity {
         })
     }
 
+    /// Forgets the past, so that waits for a limit that has since been lifted are not blamed on the source.
+    pub(crate) fn restart_window(&self) {
+        self.updated().history.clear();
+    }
+
     fn updated(&self) -> MutexGuard<'_, Totals> {
         let mut totals = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (now, n_active) = (Instant::now(), totals.n_active);

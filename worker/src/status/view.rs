@@ -195,6 +195,19 @@ pub struct ProgressView {
     pub applied_until: Option<UnixMillis>,
 }
 
+/// Counters that outlive a run of the subtask.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LifetimeCounts {
+    /// Bytes that the full copy of this subtask has written. The number stays when replication follows.
+    pub copied_bytes: u64,
+    /// Rows that replication has written, over all runs on this worker.
+    pub n_rows_synced: u64,
+    /// Bytes of binlog that replication has read, over all runs on this worker.
+    pub n_bytes_read: u64,
+    /// Rows that were not in the target as the source's changes expected them, over all runs on this worker.
+    pub n_rows_diverged: u64,
+}
+
 #[derive(Debug, Clone, PartialEq)]
 pub struct StatusView {
     pub epoch: Epoch,
@@ -224,16 +237,9 @@ pub struct StatusView {
     pub start_time_consumed: bool,
     /// Why the source cannot be asked about itself.
     pub source_error: Option<Report>,
-    /// Bytes that the full copy of this subtask has written. The number stays when replication follows.
-    pub copied_bytes: u64,
     /// Rows that the full copy has replaced or ignored, by source table.
     pub duplicate_rows: BTreeMap<TableName, u64>,
-    /// Rows that replication has written, over all runs on this worker.
-    pub n_rows_synced: u64,
-    /// Bytes of binlog that replication has read, over all runs on this worker.
-    pub n_bytes_read: u64,
-    /// Rows that were not in the target as the source's changes expected them, over all runs on this worker.
-    pub n_rows_diverged: u64,
+    pub counts: LifetimeCounts,
     /// The validator's last status. It stays while the subtask is paused.
     pub validation: Option<dm_validation::record::Status>,
 }
@@ -258,11 +264,8 @@ impl StatusView {
             consumed_operators: Vec::new(),
             start_time_consumed: false,
             source_error: None,
-            copied_bytes: 0,
             duplicate_rows: BTreeMap::new(),
-            n_rows_synced: 0,
-            n_bytes_read: 0,
-            n_rows_diverged: 0,
+            counts: LifetimeCounts::default(),
             validation: None,
         }
     }
@@ -338,7 +341,7 @@ impl StatusView {
     /// Saves the full copy's byte count, which must outlive its `LoadView`.
     pub(super) fn remember(&mut self) {
         if let Some(load) = self.load() {
-            self.copied_bytes = load.finished_bytes;
+            self.counts.copied_bytes = load.finished_bytes;
         }
     }
 }

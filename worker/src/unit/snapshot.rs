@@ -435,7 +435,7 @@ impl<'a> SnapshotRun<'a> {
     fn show(&self, load: LoadView) {
         let cell = &self.ownership.context.cell;
         if self.is_replicating() {
-            cell.update(|view| view.copied_bytes = load.finished_bytes);
+            cell.update(|view| view.counts.copied_bytes = load.finished_bytes);
         } else {
             show(cell, load);
         }

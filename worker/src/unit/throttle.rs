@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 
 use dm_config::{SubtaskConfig, TaskConfig, task::TaskMode};
+use dm_insight::throttle::Gauge;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -23,7 +24,12 @@ pub(super) async fn follow(
             Err(error) => warn!(%error, "cannot read the new task file; the throttle settings are unchanged"),
         }
         let changed = async { desired.wait_for(|it| it.task_yaml != file).await.is_ok() };
-        let publish = |gauges| cell.update(|view| view.throttle = gauges);
+        let publish = |gauges: Vec<Gauge>| {
+            if gauges.iter().any(|gauge| gauge.limiting_for.is_some()) {
+                cell.copy_activity().restart_window();
+            }
+            cell.update(|view| view.throttle = gauges);
+        };
         tokio::select! {
             biased;
             never = cell.throttle().enforce(&settings, source, &config.target, publish) => match never {},

@@ -29,7 +29,7 @@ const WINDOW: Duration = Duration::from_secs(5);
 const CASES: [(u32, u32); 2] = [(40, 25), (12, 4)];
 
 /// # Errors
-/// A program or the application fails, or the copy ends during the measurement of the back-off.
+/// A program or the application fails, or the copy does not back off.
 pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts) -> Result<()> {
     let n_cores = std::thread::available_parallelism()?.get().min(8) as u64;
     let mut pair = filled_pair(ROWS_PER_CORE * n_cores).await?;
@@ -64,7 +64,8 @@ async fn round(pair: &Pair, task: &ValidatedTask, n_clients: u32) -> Result<[f64
     // The window includes the time that the copy needs to react.
     wait::until("the table", LIMIT, || async { pair.on_target(&["DESCRIBE app.t"]).await.map(Some) }).await?;
     let backing_off = throughput(&n_done, 2 * WINDOW).await;
-    ensure!(task.dmctl("query-status t").await?["sources"][0]["subTaskStatus"][0]["unit"] == "Load", "the copy ended");
+    let explanation = task.dmctl("explain t").await?["subtasks"][0]["explanation"].take();
+    ensure!(explanation["cause"] == "source-busy", "the copy is not backing off: {explanation}");
     task.dmctl("throttle t --max-threads-running 0").await?;
     let unlimited = throughput(&n_done, WINDOW).await;
     clients.try_join_next().transpose()?.transpose()?;

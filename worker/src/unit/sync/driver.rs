@@ -280,7 +280,7 @@ impl Driver {
             // An UPDATE or DELETE did not find its row, for example. Have the validator compare these tables.
             diverged.tables.iter().for_each(|table| self.ownership.validator.suspect(table.clone()));
             self.divergence_log.report(diverged, std::time::Instant::now());
-            self.ownership.context.cell.update(|view| view.n_rows_diverged += diverged.n_rows);
+            self.ownership.context.cell.update(|view| view.counts.n_rows_diverged += diverged.n_rows);
         }
         match from.answer {
             ApplierAnswer::Opened => self.feed(Input::ApplierOpened { applier }),

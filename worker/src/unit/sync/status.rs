@@ -76,8 +76,8 @@ pub(super) fn begin(cell: &mut StatusView, resume: &Resume) {
     cell.unit_view = UnitView::Sync(SyncView {
         source: cell.sync().map(|sync| sync.source.clone()).unwrap_or_default(),
         synced: resume.location.clone(),
-        total_rows: cell.n_rows_synced,
-        io_bytes: cell.n_bytes_read,
+        total_rows: cell.counts.n_rows_synced,
+        io_bytes: cell.counts.n_bytes_read,
         ..SyncView::default()
     });
 }
@@ -93,11 +93,11 @@ pub(super) fn show(
     metrics: &SubtaskMetrics,
 ) {
     let counters = status.counters;
-    let (last, n_rows_before, n_bytes_before) = (totals.last, cell.n_rows_synced, cell.n_bytes_read);
-    cell.n_rows_synced += counters.n_rows_committed.saturating_sub(last.n_rows_committed);
-    cell.n_bytes_read += counters.n_bytes.saturating_sub(last.n_bytes);
-    metrics.add("syncer_read_bytes_total", &[], cell.n_bytes_read - n_bytes_before);
-    metrics.add("syncer_finished_rows_total", &[], cell.n_rows_synced - n_rows_before);
+    let (last, n_rows_before, n_bytes_before) = (totals.last, cell.counts.n_rows_synced, cell.counts.n_bytes_read);
+    cell.counts.n_rows_synced += counters.n_rows_committed.saturating_sub(last.n_rows_committed);
+    cell.counts.n_bytes_read += counters.n_bytes.saturating_sub(last.n_bytes);
+    metrics.add("syncer_read_bytes_total", &[], cell.counts.n_bytes_read - n_bytes_before);
+    metrics.add("syncer_finished_rows_total", &[], cell.counts.n_rows_synced - n_rows_before);
     totals.last = counters;
     if is_caught_up(status, source) {
         totals.caught_up = furthest(&status.read, &source.location).clone();
@@ -113,10 +113,10 @@ pub(super) fn show(
         source: if source.location.is_empty() { last_source } else { source.location.clone() },
         synced: applied.clone(),
         is_synced,
-        total_rows: cell.n_rows_synced,
+        total_rows: cell.counts.n_rows_synced,
         recent_rps,
         total_rps: counters.n_rows_committed.saturating_mul(1_000) / elapsed_ms,
-        io_bytes: cell.n_bytes_read,
+        io_bytes: cell.counts.n_bytes_read,
         blocked_on: status.blocked_on.as_ref().map(blocked_text),
         n_transactions_in_flight: status.n_transactions_in_flight as u64,
         n_bytes_in_flight: status.n_bytes_in_flight as u64,

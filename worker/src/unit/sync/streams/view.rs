@@ -34,7 +34,7 @@ impl Streams {
             return self.show(probe);
         }
         let cell = &self.ownership.context.cell;
-        cell.update(|view| view.n_rows_synced += n_rows);
+        cell.update(|view| view.counts.n_rows_synced += n_rows);
         cell.metrics().add("syncer_finished_rows_total", &[], n_rows);
     }
 
