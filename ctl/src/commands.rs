@@ -13,7 +13,6 @@ mod migrate;
 mod operate_source;
 mod placement;
 mod query_status;
-mod relay;
 mod shard_ddl_lock;
 mod table;
 mod task;
@@ -24,6 +23,7 @@ use dm_proto::pb::{QueryStatusListRequest, RelayOp, RelayOpV2, TaskOp, master_cl
 use dm_runtime::token::TokenChannel;
 use prost::Message;
 
+use self::operate_source::relay;
 use crate::{
     app::{self, Globals},
     args::CtlCommand,

@@ -1,5 +1,7 @@
 //! `operate-source create|update|stop|show`, and the sample of a source file.
 
+pub(super) mod relay;
+
 use anyhow::{Result, bail};
 use dm_proto::pb::{OperateSourceRequest, OperateSourceResponse, SourceOp};
 

@@ -94,6 +94,7 @@ fn index_build(build: &IndexBuild) -> String {
 
 fn relay_note(relay: &RelayStatus) -> String {
     let state = match relay.stage() {
+        _ if relay.result.as_ref().is_some_and(|result| !result.errors.is_empty()) => bad("failing"),
         Stage::Paused => notable("paused"),
         _ if relay.relay_catch_up_master => good("current"),
         _ => notable("catching up"),

@@ -65,6 +65,8 @@ async fn files_are_purged_by_age_and_by_space() -> Result<()> {
     let second = it.file().await?;
     it.expire().await?;
     File::open(first)?.set_modified(SystemTime::UNIX_EPOCH)?;
+    // This makes the worker list the files again.
+    it.ok("resume-relay -s one").await?;
     it.says("query-status -s one", &format!("\"oldestBinlog\": \"{second}")).await?;
     it.source("update", &format!("{ENABLED}purge: {{interval: 1, remain-space: 999999999}}")).await?;
     it.says("query-status -s one", &format!("\"oldestBinlog\": \"{}", it.file().await?)).await

@@ -11,7 +11,7 @@ use dm_tests::{
 use serde_json::Value;
 use tempfile::TempDir;
 
-pub(crate) const LIMIT: Duration = Duration::from_secs(180);
+const LIMIT: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_millis(250);
 pub(crate) const ENABLED: &str = "enable-relay: true\n";
 
@@ -76,8 +76,7 @@ impl Fixture {
     }
 
     pub(crate) async fn until(&self, what: &str, check: impl AsyncFn() -> Result<()>) -> Result<()> {
-        let limit = std::env::var("RELAY_LIMIT").map_or(LIMIT, |_| LIMIT / 4);
-        let Err(error) = wait::until_every(POLL, what, limit, || async { Box::pin(check()).await.map(Some) }).await
+        let Err(error) = wait::until_every(POLL, what, LIMIT, || async { Box::pin(check()).await.map(Some) }).await
         else {
             return Ok(());
         };

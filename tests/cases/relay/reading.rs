@@ -22,10 +22,7 @@ async fn outlives_the_binlog(source: Version, gtid: bool) -> Result<()> {
     it.expire().await?;
     it.resumes().await?;
     it.says("query-status t", "\"binlogType\": \"local\"").await?;
-    let out = Command::new(it.pair.source.binlog_tool())
-        .args(["--no-defaults", "--verify-binlog-checksum", "-v"])
-        .arg(path)
-        .output()?;
+    let out = Command::new(it.pair.source.binlog_tool()).args(["--verify-binlog-checksum", "-v"]).arg(path).output()?;
     let n_rows = String::from_utf8_lossy(&out.stdout).matches("### INSERT INTO `shop`.`log`").count();
     ensure!(out.status.success() && n_rows == 40, "{n_rows} rows: {}", String::from_utf8_lossy(&out.stderr));
     Ok(())

@@ -143,14 +143,15 @@ async fn source_failover(version: Version) -> Result<()> {
     drop(std::mem::replace(&mut it.pair.source, standby));
     it.pair.on_source(&["FLUSH BINARY LOGS", "ALTER TABLE shop.late ADD b INT FIRST"]).await?;
     it.pair.source.purge_binlogs_to(&it.file().await?).await?;
-    proxy.switch(it.pair.source.port());
     it.write().await?;
+    it.pair.on_source(&["FLUSH BINARY LOGS"]).await?;
+    proxy.switch(it.pair.source.port());
     it.expire().await?;
     ensure!(it.status("/relayStatus/relaySubDir").await?.ends_with(".000002"));
     let purge = format!("purge-relay -s one -f {}", it.file().await?);
     it.says(&purge, "task t needs").await?;
     it.resumes().await?;
-    it.says(&purge, "files deleted: 2").await?;
+    it.says(&purge, "files deleted: 3").await?;
     let index = fs::read_to_string(it.status("/relayStatus/storage").await? + "server-uuid.index")?;
     ensure!(index.trim() == it.status("/relayStatus/relaySubDir").await?, "{index}");
     Ok(())

@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use dm_model::{BinlogPosition, GtidSet};
+use dm_model::{BinlogPosition, GtidSet, Location};
 use dm_mysql::schema::BinlogFile;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -72,12 +72,18 @@ impl Relay {
         state.is_writing() && state.catalog.subdirs.last().is_some_and(has)
     }
 
-    /// Whether the relay log is being written, and has no known gap after the beginning of `file`.
-    pub fn retains(&self, file: &str) -> bool {
+    /// Whether the writer is connected to the source, and has no error.
+    pub fn is_writing(&self) -> bool {
+        self.shared.state.borrow().is_writing()
+    }
+
+    /// The end of the relay log, if that has no known gap after the beginning of `file`.
+    pub fn end_after(&self, file: &str) -> Option<Location> {
         let state = self.shared.state.borrow();
-        let Some(last) = state.catalog.subdirs.last().filter(|_| state.is_writing()) else { return false };
+        let last = state.catalog.subdirs.last()?;
         let (former, _) = state.catalog.split_at_failover(&last.meta.server);
-        last.begins_by(file) || former.iter().any(|it| it.file(file).is_some())
+        let has = last.file(file).is_some() || former.iter().any(|it| it.file(file).is_some());
+        has.then(|| last.meta.stored.clone())
     }
 
     /// Adds the relay log's files of `server` to those of the source. Oldest first.

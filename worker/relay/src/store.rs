@@ -17,7 +17,7 @@ use crate::{
     rules::{
         catalog::{File, Subdir},
         events::{self, FIRST, Head},
-        gtids::FileSearch,
+        gtids::{FileSearch, may_start_at},
         layout::{META, Meta},
     },
 };
@@ -130,7 +130,7 @@ impl Store {
     pub(crate) async fn locate<'a>(&self, subdir: &'a Subdir, gtids: &GtidSet) -> Result<Option<&'a File>> {
         let mut search = FileSearch::new(subdir.stored_files().len());
         while let Some(idx) = search.probe() {
-            search.narrow(&self.head(subdir, &subdir.files[idx]).await?.previous, gtids);
+            search.narrow(may_start_at(&self.head(subdir, &subdir.files[idx]).await?.previous, gtids));
         }
         Ok(search.found().map(|idx| &subdir.files[idx]))
     }

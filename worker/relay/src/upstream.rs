@@ -100,10 +100,11 @@ impl Upstream {
     }
 
     /// The index of the newest file before which a reader with `gtids` needs nothing, or else of the oldest.
+    /// The server may lack some of `gtids`, if a failover has lost them.
     pub(crate) async fn locate(&self, gtids: &GtidSet) -> Result<usize> {
         let mut search = FileSearch::new(self.files.len());
         while let Some(idx) = search.probe() {
-            search.narrow(&self.head(&self.files[idx].name).await?.previous, gtids);
+            search.narrow(gtids.contains_set(&self.head(&self.files[idx].name).await?.previous.to_position()));
         }
         Ok(search.found().unwrap_or(0))
     }

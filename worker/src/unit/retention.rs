@@ -76,8 +76,8 @@ impl Watcher {
             let view = cell.read();
             // Repeated logins with a wrong password may lock the account.
             let may_ask = Instant::now() >= due && (!is_denied || view.stage == Stage::Running);
-            if let Some(needed) = view.oldest_needed_binlog().filter(|_| may_ask && relayed(cell, &view).is_none()) {
-                let answer = timeout(ANSWER_LIMIT, self.poll(needed)).await;
+            if let Some(needed) = needed_of_source(cell, &view).filter(|_| may_ask && relayed(cell, &view).is_none()) {
+                let answer = timeout(ANSWER_LIMIT, self.poll(&needed)).await;
                 let answer = answer.unwrap_or(Err(Error::Timeout { seconds: ANSWER_LIMIT.as_secs() }));
                 is_denied = matches!(&answer, Err(error @ Error::Connect { .. }) if error.retry() == Retry::Never);
                 let answer = answer.inspect_err(|error| debug!(%error, "cannot read the binlog retention"));
@@ -126,7 +126,7 @@ impl Watcher {
     /// The previous forecast stays until the age of a new file is known.
     fn show(&self, cell: &StatusCell) {
         let view = cell.read();
-        let Some(forecast) = relayed(cell, &view).or_else(|| self.known.as_ref()?.forecast(&view)) else {
+        let Some(forecast) = relayed(cell, &view).or_else(|| self.known.as_ref()?.forecast(cell, &view)) else {
             return cell.update(|view| drop(view.binlog_retention.take_if(|it| it.risk == Risk::Relayed)));
         };
         if forecast.risk.needs_action() && view.binlog_retention.is_none_or(|shown| shown.risk != forecast.risk) {
@@ -144,15 +144,22 @@ impl Binlogs {
         self.tracker.oldest_if_purged(&needed.position).filter(|_| has_all).unwrap_or(&needed.position)
     }
 
-    fn forecast(&self, view: &StatusView) -> Option<Forecast> {
+    fn forecast(&self, cell: &StatusCell, view: &StatusView) -> Option<Forecast> {
         let now = self.listed_at.1.saturating_add(self.listed_at.0.elapsed().as_secs());
-        self.tracker.forecast(self.resume_position(view.oldest_needed_binlog()?), activity(view), now)
+        self.tracker.forecast(self.resume_position(&needed_of_source(cell, view)?), activity(view), now)
     }
 }
 
 fn relayed(cell: &StatusCell, view: &StatusView) -> Option<Forecast> {
     let needed = &view.oldest_needed_binlog()?.position;
-    cell.relay().retains(&needed.file).then(|| Forecast::relayed(&needed.file))
+    (cell.relay().is_writing() && cell.relay().end_after(&needed.file).is_some())
+        .then(|| Forecast::relayed(&needed.file))
+}
+
+/// While the relay log is paused or fails, the source must keep only what follows it.
+fn needed_of_source(cell: &StatusCell, view: &StatusView) -> Option<Location> {
+    let needed = view.oldest_needed_binlog()?;
+    Some(cell.relay().end_after(&needed.position.file).unwrap_or_else(|| needed.clone()))
 }
 
 fn activity(view: &StatusView) -> Activity {

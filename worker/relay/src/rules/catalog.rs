@@ -60,7 +60,7 @@ impl Subdir {
         }
     }
 
-    pub(crate) fn begins_by(&self, file: &str) -> bool {
+    fn begins_by(&self, file: &str) -> bool {
         number(self.files.first().map_or(&self.end.position.file, |first| &first.name)) <= number(file)
     }
 }

@@ -9,7 +9,8 @@ use dm_model::{
 use super::events::{Tracker, invalid};
 use crate::error::Result;
 
-/// Whether a reader that has `gtids` needs nothing before a file whose header has `previous`.
+/// Whether a reader that has `gtids` needs nothing before a file whose header has `previous`. The server must have
+/// logged `gtids`.
 pub(crate) fn may_start_at(previous: &GtidSet, gtids: &GtidSet) -> bool {
     match (previous, gtids) {
         (GtidSet::MariaDb(previous), GtidSet::MariaDb(gtids)) => previous
@@ -19,7 +20,7 @@ pub(crate) fn may_start_at(previous: &GtidSet, gtids: &GtidSet) -> bool {
     }
 }
 
-/// A binary search for the newest file that a reader [may start at](may_start_at).
+/// A binary search for the newest file that is early enough.
 #[derive(Debug)]
 pub(crate) struct FileSearch {
     low: usize,
@@ -36,9 +37,9 @@ impl FileSearch {
         (self.low < self.high).then(|| self.low.midpoint(self.high))
     }
 
-    pub(crate) fn narrow(&mut self, previous: &GtidSet, gtids: &GtidSet) {
+    pub(crate) fn narrow(&mut self, is_early_enough: bool) {
         let idx = self.low.midpoint(self.high);
-        if may_start_at(previous, gtids) { self.low = idx + 1 } else { self.high = idx }
+        if is_early_enough { self.low = idx + 1 } else { self.high = idx }
     }
 
     pub(crate) fn found(&self) -> Option<usize> {

@@ -3,10 +3,13 @@
 use anyhow::{Result, bail, ensure};
 use dm_proto::pb::{OperateRelayRequest, OperateWorkerRelayRequest, PurgeWorkerRelayRequest, RelayOp, RelayOpV2};
 
-use super::{CommandOutput, connect, rpc};
-use crate::{app::Globals, view::outcome};
+use crate::{
+    app::Globals,
+    commands::{CommandOutput, connect, rpc},
+    view::outcome,
+};
 
-pub(super) async fn switch(globals: &Globals, op: RelayOpV2, worker: Vec<String>) -> Result<CommandOutput> {
+pub(crate) async fn switch(globals: &Globals, op: RelayOpV2, worker: Vec<String>) -> Result<CommandOutput> {
     let request = OperateRelayRequest { op: op.into(), source: only_source(globals)?, worker, ..Default::default() };
     let response = rpc(connect(globals).await?.operate_relay(request).await)?;
     let done =
@@ -15,7 +18,7 @@ pub(super) async fn switch(globals: &Globals, op: RelayOpV2, worker: Vec<String>
     Ok(json.or_view(globals, || outcome::per_source(response.result, &response.msg, &response.sources, done)))
 }
 
-pub(super) async fn operate(globals: &Globals, op: RelayOp) -> Result<CommandOutput> {
+pub(crate) async fn operate(globals: &Globals, op: RelayOp) -> Result<CommandOutput> {
     ensure!(!globals.sources.is_empty(), "must specify at least one source (`-s` / `--source`)");
     let request = OperateWorkerRelayRequest { op: op.into(), sources: globals.sources.clone() };
     let response = rpc(connect(globals).await?.operate_worker_relay_task(request).await)?;
@@ -24,7 +27,7 @@ pub(super) async fn operate(globals: &Globals, op: RelayOp) -> Result<CommandOut
     Ok(json.or_view(globals, || outcome::per_source(response.result, &response.msg, &response.sources, done)))
 }
 
-pub(super) async fn purge(globals: &Globals, filename: String, sub_dir: Option<String>) -> Result<CommandOutput> {
+pub(crate) async fn purge(globals: &Globals, filename: String, sub_dir: Option<String>) -> Result<CommandOutput> {
     let request = PurgeWorkerRelayRequest {
         sources: vec![only_source(globals)?],
         filename,
