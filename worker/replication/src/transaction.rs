@@ -64,7 +64,8 @@ impl Transaction {
     /// Every key of every change, sorted, without duplicates. The XID is a key too, so that XA COMMIT waits for its XA
     /// PREPARE.
     pub(crate) fn keys(&self) -> Vec<u64> {
-        let mut keys: Vec<u64> = self.changes.iter().flat_map(|change| change.keys().iter().copied()).collect();
+        let mut keys = Vec::with_capacity(self.changes.len());
+        self.changes.iter().for_each(|change| keys.extend_from_slice(change.keys()));
         keys.extend(self.xa.as_ref().map(|stored| stored.xid().key()));
         keys.sort_unstable();
         keys.dedup();

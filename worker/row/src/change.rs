@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use dm_binlog::Value;
 use dm_model::TableName;
+use smallvec::SmallVec;
 
 pub use crate::literal_row::{Edit, Identity, LiteralRow, RowKey};
 use crate::{
@@ -27,7 +28,7 @@ pub enum ChangeKind {
 pub struct RowChange {
     pub(crate) mapping: Arc<Mapping>,
     pub(crate) edit: Edit,
-    pub(crate) keys: Vec<u64>,
+    pub(crate) keys: SmallVec<[u64; 2]>,
     pub(crate) children: Option<Box<Children>>,
 }
 
@@ -49,7 +50,7 @@ impl Mapping {
         after: Option<&[Value<'_>]>,
     ) -> Result<RowChange, Error> {
         let (edit, keys) = self.edit(before, after)?;
-        Ok(RowChange { mapping: Arc::clone(self), edit, keys, children: None })
+        Ok(RowChange { mapping: Arc::clone(self), edit, keys: SmallVec::from_slice(&keys), children: None })
     }
 }
 

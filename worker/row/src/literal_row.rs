@@ -4,17 +4,20 @@
 
 use std::fmt;
 
+use smallvec::SmallVec;
+
 /// The SQL literals of one row, in one buffer. Literals are valid on a session with `SET NAMES utf8mb4`,
 /// `time_zone = '+00:00'` and an `sql_mode` without `NO_BACKSLASH_ESCAPES` and `NO_ZERO_*`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct LiteralRow {
     text: Vec<u8>,
-    ends: Vec<u32>,
+    /// Inline for keys and narrow rows.
+    ends: SmallVec<[u32; 4]>,
 }
 
 impl LiteralRow {
     pub fn with_capacity(n_columns: usize, n_bytes: usize) -> Self {
-        Self { text: Vec::with_capacity(n_bytes), ends: Vec::with_capacity(n_columns) }
+        Self { text: Vec::with_capacity(n_bytes), ends: SmallVec::with_capacity(n_columns) }
     }
 
     /// Adds one literal, written by `write` at the end of the buffer. An error leaves the row as it was.

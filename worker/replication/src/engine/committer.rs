@@ -45,7 +45,8 @@ pub(super) struct Committer {
     /// Which transactions must wait for which, because they change the same key or table definition.
     graph: Graph,
     watermark: Watermark,
-    transactions: BTreeMap<SequenceNumber, Transaction>,
+    /// The unsent ones. Boxed, because a B-tree moves its values at every removal.
+    transactions: BTreeMap<SequenceNumber, Box<Transaction>>,
     /// Transactions whose changes are not computed yet, with the bytes that they use meanwhile.
     postponed: BTreeMap<SequenceNumber, usize>,
     ddls: BTreeMap<SequenceNumber, Ddl>,
@@ -145,7 +146,7 @@ impl Committer {
                 }
                 self.graph.add_relaxed(number, load(&transaction), transaction.keys(), uses, &relaxed);
                 self.n_bytes += transaction.n_bytes;
-                self.transactions.insert(number, transaction);
+                self.transactions.insert(number, Box::new(transaction));
             }
             Work::Postponed { n_bytes, keys, uses } => {
                 self.graph.add(number, TransactionLoad::Postponed, keys, uses);
@@ -164,7 +165,7 @@ impl Committer {
         let Some(n_bytes) = self.postponed.remove(&number) else { return };
         self.n_bytes = self.n_bytes.saturating_sub(n_bytes) + transaction.n_bytes;
         self.graph.complete(number, load(&transaction), transaction.keys());
-        self.transactions.insert(number, transaction);
+        self.transactions.insert(number, Box::new(transaction));
     }
 
     /// Why no event may be read at the moment because of limited space. `n_bytes`: memory used by the transaction that

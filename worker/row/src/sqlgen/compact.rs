@@ -79,7 +79,7 @@ pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<RowOp
             }
             at
         } else {
-            steps.push(RowOperation { mapping, edit, keys: Cow::Borrowed(&change.keys), n_changes: 1 });
+            steps.push(RowOperation { mapping, edit, keys: Cow::Borrowed(change.keys()), n_changes: 1 });
             steps.len() - 1
         };
         for key in &change.keys {

@@ -31,8 +31,10 @@ pub(in crate::engine) enum IdleProgress {
 }
 
 impl Committer {
-    /// How long ready rows wait for a busy applier before another one is opened.
-    const LINGER_MS: i64 = 50;
+    /// How long a few ready rows wait for a busy applier before they get another one. It adds to the lag.
+    const LINGER_MS: i64 = 5;
+    /// The same under a backlog, when large batches matter more.
+    const BACKLOG_LINGER_MS: i64 = 50;
     /// A piece of a DDL is slow after this time.
     const SLOW_DDL_MS: i64 = 250;
 
@@ -185,7 +187,7 @@ impl Committer {
     }
 
     fn send_batch(&mut self, applier: u16, numbers: Vec<SequenceNumber>) {
-        let mut transactions: Vec<(SequenceNumber, Transaction)> = Vec::with_capacity(numbers.len());
+        let mut transactions: Vec<(SequenceNumber, Box<Transaction>)> = Vec::with_capacity(numbers.len());
         for number in numbers {
             transactions.extend(self.transactions.remove(&number).map(|transaction| (number, transaction)));
         }
@@ -243,7 +245,9 @@ impl Committer {
 
     /// No applier got work for a while, so all of them are busy with something long.
     fn has_waited(&self, now: UnixMillis) -> bool {
-        self.clock.progress_at.is_some_and(|last| ms_since(last, now) >= Self::LINGER_MS)
+        let has_backlog = self.graph.len() >= self.config.limits.batch_rows;
+        let linger_ms = if has_backlog { Self::BACKLOG_LINGER_MS } else { Self::LINGER_MS };
+        self.clock.progress_at.is_some_and(|last| ms_since(last, now) >= linger_ms)
     }
 
     /// How many more batches the concurrency limit allows.

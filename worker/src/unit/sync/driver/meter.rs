@@ -127,9 +127,8 @@ impl Meter {
 
     /// The engine has handled an event of `n_bytes`, and has these counters now.
     pub(super) fn handled(&mut self, n_bytes: usize, counters: Counters) {
-        let now = Instant::now();
         observe(self.often.size.as_ref(), n_bytes as f64);
-        let (took, before) = ((now - self.idle_since).as_secs_f64(), self.before);
+        let before = self.before;
         let (inserts, updates, deletes) = (
             counters.n_inserts.saturating_sub(before.n_inserts),
             counters.n_updates.saturating_sub(before.n_updates),
@@ -137,6 +136,12 @@ impl Meter {
         );
         let n_filtered = counters.n_rows_filtered.saturating_sub(before.n_rows_filtered);
         let n_rows = inserts + updates + deletes;
+        // Timing a table map or a BEGIN costs as much as handling it, so it is timed with the event that follows.
+        if n_rows + n_filtered == 0 && counters.n_transactions == before.n_transactions {
+            return;
+        }
+        let now = Instant::now();
+        let took = (now - self.idle_since).as_secs_f64();
         for (n, histogram) in [inserts, updates, deletes].into_iter().zip(&self.often.transform) {
             if n > 0 {
                 observe(histogram.as_ref(), took);
