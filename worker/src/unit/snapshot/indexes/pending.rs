@@ -37,7 +37,8 @@ use crate::{
 };
 
 /// MySQL's default of 1 MiB, shared by all threads and indexes of an ALTER, costs several merge passes.
-const SORT_BUFFER: (&str, &str) = ("innodb_ddl_buffer_size", "GREATEST(@@innodb_ddl_buffer_size, 64 << 20)");
+/// 8 MiB saved a seventh of the target's CPU time, and 64 MiB saved less.
+const SORT_BUFFER: (&str, &str) = ("innodb_ddl_buffer_size", "GREATEST(@@innodb_ddl_buffer_size, 8 << 20)");
 /// Makes the server refuse to drop an index that another table's foreign key refers to.
 const CHECK_FOREIGN_KEYS: (&str, &str) = ("foreign_key_checks", "1");
 
