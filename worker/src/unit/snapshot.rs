@@ -16,7 +16,6 @@
 mod copy;
 mod dm_load;
 pub mod dump;
-mod duplicates;
 pub mod error;
 mod identity;
 mod indexes;
@@ -25,9 +24,7 @@ mod options;
 mod pages;
 mod plan;
 mod planned_table;
-mod prepared_xa;
 mod progress;
-mod read_lock;
 mod read_view;
 mod round;
 mod single_tables;

@@ -11,6 +11,7 @@
 //! `Left(EarlyEnd)` ends the whole copy, not only the round: after an error, for example, or because another worker has
 //! taken over. A table's *identity* (creation time and InnoDB id) reveals that it was replaced or altered.
 
+mod duplicates;
 mod segments;
 mod shared_scan;
 
@@ -42,7 +43,6 @@ use tracing::{debug, warn};
 use self::small_chunks::SmallChunks;
 pub(super) use self::{segments::SegmentQueue, shared_scan::SharedScans};
 use super::{
-    duplicates::DuplicateRules,
     error::Error,
     identity::{self, TableIdentity},
     pages::{AfterRow, Pages},

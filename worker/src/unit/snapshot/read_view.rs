@@ -7,6 +7,9 @@
 //! is first tried without a lock. Otherwise the snapshots start under a read lock or, if none can be had, in an
 //! interval without commits.
 
+pub(super) mod prepared_xa;
+mod read_lock;
+
 use std::time::Duration;
 
 use dm_model::{
@@ -19,11 +22,8 @@ use futures::future::try_join_all;
 use mysql_async::{Conn, prelude::Queryable};
 use tracing::{info, warn};
 
-use super::{
-    error::Error,
-    options::SnapshotConsistency,
-    read_lock::{LockOutcome, ReadLock},
-};
+use self::read_lock::{LockOutcome, ReadLock};
+use super::{error::Error, options::SnapshotConsistency};
 use crate::{status::StatusCell, unit::source::Source};
 
 /// Connections with one snapshot position.

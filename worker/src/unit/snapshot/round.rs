@@ -35,13 +35,11 @@ use tracing::info;
 
 use super::{
     SnapshotRun,
-    copy::{CopyRound, PairEnd, SharedScans, TableCopy, locked, pair},
-    duplicates::DuplicateRules,
+    copy::{CopyRound, DuplicateRules, PairEnd, SharedScans, TableCopy, locked, pair},
     error::Error,
     identity,
     plan::RoutedTable,
     planned_table::PlannedTable,
-    prepared_xa,
     read_view::{self, ReadView},
     source, target,
 };
@@ -116,7 +114,7 @@ impl SnapshotRun<'_> {
         // commit or roll back. Only the first view needs this, because replication reads the binlog from there.
         let is_first = locked(&self.ledger).timeline()?.newest().is_none();
         if ownership.config.mode.has_sync() && is_first {
-            prepared_xa::wait_for_decisions(&mut conn).await?;
+            read_view::prepared_xa::wait_for_decisions(&mut conn).await?;
         }
         let mut opened = None;
         // The table list is not part of a snapshot. Read it before and after opening the view, and retry until both

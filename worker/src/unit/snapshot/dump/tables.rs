@@ -16,7 +16,6 @@ use crate::unit::{
         error::Error,
         identity::{self, TableIdentity},
         options::SnapshotConsistency,
-        prepared_xa,
         read_view::{self, ReadView},
         source,
     },
@@ -50,7 +49,7 @@ impl Snapshot {
         let source = Source::connect(&resolved.config, &context.cluster_id, context.cell.relay().clone()).await?;
         let mut conn = source.connector.connect().await?;
         if source.facts.log_bin {
-            prepared_xa::wait_for_decisions(&mut conn).await?;
+            read_view::prepared_xa::wait_for_decisions(&mut conn).await?;
         }
         for _ in 0..TRIES {
             let before = read_tables(&mut conn, resolved).await?;
@@ -95,8 +94,11 @@ async fn read_tables(conn: &mut Conn, resolved: &ResolvedSubtask) -> Result<Vec<
     let entries = source::list(conn, &resolved.rules, resolved.online_ddl.as_ref()).await?;
     let mut identities = identity::all(conn).await?;
     let mut tables = Vec::with_capacity(entries.len());
-    for entry in entries {
-        let (create_sql, table_def) = source::table_def(conn, &entry.name).await?.ok_or(Error::ListMoves)?;
+    let names: Vec<&TableName> = entries.iter().map(|entry| &entry.name).collect();
+    let statements = schema::create_tables(conn, &names).await?;
+    for (entry, create_sql) in entries.into_iter().zip(statements) {
+        let create_sql = create_sql.ok_or(Error::ListMoves)?;
+        let table_def = source::parse(&entry.name, &create_sql)?;
         let identity = identities.remove(&entry.name).unwrap_or_default();
         tables.push(SourceTable { entry, create_sql, table_def, identity });
     }

@@ -14,8 +14,8 @@ use mysql_async::{Conn, prelude::Queryable};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use super::{error::Error, options::SnapshotConsistency};
 use crate::status::StatusCell;
+use crate::unit::snapshot::{error::Error, options::SnapshotConsistency};
 
 /// For the whole statement. The server's own timeouts apply to each table separately.
 const ACQUIRE_LIMIT: Duration = Duration::from_millis(800);

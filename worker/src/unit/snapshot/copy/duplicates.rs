@@ -19,17 +19,17 @@ use dm_snapshot::{
 };
 use mysql_async::{Row, prelude::Queryable};
 
-use super::error::Error;
+use crate::unit::snapshot::error::Error;
 
 /// How one round treats duplicate keys.
 #[derive(Debug)]
-pub(super) struct DuplicateRules {
-    pub(super) source: Connector,
-    pub(super) filter: Option<String>,
+pub(in crate::unit::snapshot) struct DuplicateRules {
+    pub(in crate::unit::snapshot) source: Connector,
+    pub(in crate::unit::snapshot) filter: Option<String>,
     /// By source table, with the definition of its target table.
-    pub(super) actions: BTreeMap<TableName, (DuplicateAction, Table)>,
+    pub(in crate::unit::snapshot) actions: BTreeMap<TableName, (DuplicateAction, Table)>,
     /// By target table.
-    pub(super) shards: BTreeMap<TableName, Vec<CopiedShard>>,
+    pub(in crate::unit::snapshot) shards: BTreeMap<TableName, Vec<CopiedShard>>,
 }
 
 impl DuplicateRules {
@@ -37,7 +37,12 @@ impl DuplicateRules {
     ///
     /// # Errors
     /// [`Error::Collision`], or the source cannot be read.
-    pub(super) async fn verb(&self, copy: &Copy, chunk: &Chunk, message: String) -> Result<Verb, Error> {
+    pub(in crate::unit::snapshot) async fn verb(
+        &self,
+        copy: &Copy,
+        chunk: &Chunk,
+        message: String,
+    ) -> Result<Verb, Error> {
         let mapping = copy.mapping();
         let message = match self.actions.get(mapping.source()) {
             None | Some((DuplicateAction::Stop, _)) => message,
