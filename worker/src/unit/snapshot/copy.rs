@@ -41,7 +41,7 @@ use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
 use self::small_chunks::SmallChunks;
-pub(super) use self::{segments::SegmentQueue, shared_scan::SharedScans};
+pub(super) use self::{duplicates::DuplicateRules, segments::SegmentQueue, shared_scan::SharedScans};
 use super::{
     error::Error,
     identity::{self, TableIdentity},
