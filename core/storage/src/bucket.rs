@@ -109,7 +109,11 @@ impl Backend for Bucket {
             Err(Cause::NotFound) if !self.attributes.is_empty() => {
                 self.put(to, self.get(from).await?, IfExists::Fail).await
             }
-            Err(Cause::NotFound) => Ok(self.store.copy(&self.key(from)?, &self.key(to)?).await?),
+            Err(Cause::NotFound) => match self.store.copy(&self.key(from)?, &self.key(to)?).await {
+                Ok(()) => Ok(()),
+                // Not every server answers 404 if the source of a copy is missing.
+                Err(error) => self.head(from).await.and(Err(error.into())),
+            },
             Err(cause) => Err(cause),
         }
     }

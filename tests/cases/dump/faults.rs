@@ -38,9 +38,10 @@ async fn survives(signal: Signal) -> Result<()> {
     let (gate, worker) = start_held(&fixture).await?;
     fixture.source.execute(&["DELETE FROM shop.t WHERE id > 300", "UPDATE shop.t SET v = 1"]).await?;
     fixture.cluster.process(&worker)?.signal(signal)?;
-    gate.disconnect().await?;
+    // The successor's snapshot lacks the row at which the gate holds the former owner.
     fixture.wait_stage("Finished").await?;
     ensure!(n_staged(&fixture)? == 0);
+    gate.disconnect().await?;
     if signal == Signal::SIGSTOP {
         fixture.cluster.process(&worker)?.signal(Signal::SIGCONT)?;
         let sql = "SELECT COUNT(*) FROM information_schema.innodb_trx";

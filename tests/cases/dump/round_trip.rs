@@ -77,3 +77,16 @@ async fn round_trip(from: Version, to: Version, compression: &str, extension: &s
     let same = || async { contents::same((&fixture.source, "shop"), (&target, "shop")).await.map(Some) };
     wait::until("equal rows", LIMIT, same).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_throttled_dump_reads_every_row_once() -> Result<()> {
+    let fixture = Fixture::start(Version::MARIADB_10_11, 1).await?;
+    fixture.source.execute_as_root(&["SET GLOBAL log_output = 'TABLE', GLOBAL general_log = 1"]).await?;
+    fixture
+        .start_task("name: dump\ntask-mode: dump\nthrottle: {copy-rows-per-second: 400}\n", "loader: {dir: out}")
+        .await?;
+    fixture.wait_stage("Finished").await?;
+    let pages = "SELECT COUNT(*) FROM mysql.general_log WHERE argument LIKE 'SELECT `id`,`v`% LIMIT %'";
+    ensure!(fixture.source.root().await?.query_first::<u64, _>(pages).await? > Some(2));
+    contents::same((&fixture.source, "shop"), (&fixture.myloader(Version::MARIADB_10_11).await?, "shop")).await
+}

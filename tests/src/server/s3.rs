@@ -25,6 +25,8 @@ pub struct S3Server {
     process: Process,
     port: u16,
     _folder: TempDir,
+    /// SeaweedFS always creates these in /tmp.
+    sockets: Vec<String>,
 }
 
 impl S3Server {
@@ -42,12 +44,15 @@ impl S3Server {
                      -master.volumeSizeLimitMB=1024 -volume.max=32 -volume.minFreeSpace=0 -filer.localSocket=filer.sock \
                      -s3 -s3.config=s3.json -s3.localSocket=s3.sock -s3.port.iceberg=0";
         let mut args: Vec<String> = fixed.split(' ').map(str::to_owned).collect();
+        let mut sockets = Vec::new();
         for part in ["master", "volume", "filer", "s3"] {
             args.push(format!("-{part}.port={}", if part == "s3" { port } else { free_port()? }));
-            args.push(format!("-{part}.port.grpc={}", free_port()?));
+            let grpc_port = free_port()?;
+            args.push(format!("-{part}.port.grpc={grpc_port}"));
+            sockets.push(format!("/tmp/seaweedfs-{part}-grpc-{grpc_port}.sock"));
         }
         let process = Process::start(folder.path(), "seaweedfs", &program()?, &args, &[])?;
-        let server = Self { process, port, _folder: folder };
+        let server = Self { process, port, _folder: folder, sockets };
         // The first write of an administrator creates the bucket.
         let storage = &Storage::open(&Address::parse(&format!("{}&timeout=1s", server.url("ready")))?)?;
         let write = || async move { Ok(Some(storage.put("probe", Bytes::from_static(b"1")).await?)) };
@@ -80,6 +85,14 @@ impl S3Server {
     /// The prefix is invalid.
     pub fn storage(&self, prefix: &str) -> Result<Storage> {
         Ok(Storage::open(&Address::parse(&self.url(prefix))?)?)
+    }
+}
+
+impl Drop for S3Server {
+    fn drop(&mut self) {
+        for socket in &self.sockets {
+            let _absent = fs::remove_file(socket);
+        }
     }
 }
 
