@@ -82,7 +82,7 @@ fn sources_that_dump_into_one_directory_get_subfolders() {
         ("dump", "./d/", "./d/", "./d/a"),
         ("dump", "s3://b/p?region=x", "s3://b/p?region=x", "s3://b/p/a?region=x"),
         ("dump", "./d", "./e", "./d"),
-        ("load", "./d", "./d", "./d"),
+        ("load", "./d", "./d", "./d/a"),
     ] {
         let instances =
             format!("{{source-id: a, loader: {{dir: '{dir}'}}}}, {{source-id: b, loader: {{dir: '{other}'}}}}");
