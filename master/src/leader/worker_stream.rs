@@ -330,11 +330,12 @@ async fn finish(
                 info!(%worker, session = %stream.session, "stream broke, dialling the worker");
                 let (leading, stream, addr) = (Arc::clone(leading), stream.clone(), addr.to_owned());
                 context.tasks.spawn("redial", async move {
-                    // A killed process may lose its stream before its port is closed, so one answer proves nothing.
+                    // A killed process may lose its stream before its port is closed. Until then, a connection is
+                    // accepted or reset, which proves nothing.
                     for _ in 0..REDIALS {
                         let result = redial(&addr).await;
                         leading.sessions.redialled(&stream, result);
-                        if result != Redial::Answered {
+                        if result == Redial::Refused {
                             break;
                         }
                         sleep(REDIAL_PAUSE).await;

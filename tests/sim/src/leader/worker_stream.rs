@@ -192,7 +192,7 @@ async fn finish(leading: &Arc<Leading>, stream: &SessionStream, addr: &str, outb
                     for _ in 0..REDIALS {
                         let result = dial(leading.service.node, &addr).await;
                         leading.sessions.redialled(&stream, result);
-                        if result != Redial::Answered {
+                        if result == Redial::Refused {
                             break;
                         }
                         sleep(REDIAL_PAUSE).await;
