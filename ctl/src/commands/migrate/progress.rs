@@ -177,6 +177,9 @@ impl Progress {
             self.samples.clear();
             return "creating tables and taking a snapshot".to_owned();
         }
+        if self.copies.values().all(|it| it.progress == "100.00 %") {
+            return "complete, running the final checks".to_owned();
+        }
         let n_rows = self.sum(|it| it.finished_rows);
         let mut parts = vec![format!("{}%", self.percent()), counted(n_rows, "row")];
         let mut left = longest(self.copies.values().map(|it| it.eta_seconds));
