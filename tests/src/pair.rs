@@ -121,6 +121,10 @@ impl Pair {
 
     pub fn source_yaml(&self) -> String {
         let port = self.source_port.unwrap_or_else(|| self.source.port());
+        if self.mode == "load" {
+            // Without an address, so that a load cannot depend on its source.
+            return format!("source-id: one\nflavor: {}\n", self.source.kind().as_str());
+        }
         config_text::source("one", &config_text::database(port), self.gtid)
     }
 

@@ -9,6 +9,7 @@ pub mod lossy_proxy;
 pub mod options;
 pub mod process;
 pub mod replica;
+pub mod mysqldump;
 pub mod s3;
 pub mod source_proxy;
 pub mod stand_in;

@@ -32,6 +32,8 @@ pub(crate) enum Scenario {
     Sync,
     /// The first owner makes the full copy, and later ones replicate.
     Copy,
+    /// The first owner loads a mysqldump file that was written under load, and later ones replicate.
+    Load,
     /// As `Copy`, and two tables get their indexes after their rows: four ALTERs.
     Indexes,
     /// As `Copy`, and several appliers write a table without a key.
@@ -52,7 +54,7 @@ pub(crate) enum Scenario {
 
 impl Scenario {
     pub(crate) fn copies(self) -> bool {
-        matches!(self, Self::Copy | Self::Indexes | Self::Keyless)
+        matches!(self, Self::Copy | Self::Load | Self::Indexes | Self::Keyless)
     }
 }
 
@@ -126,6 +128,12 @@ pub(crate) const ROWS: &[Row] = &[
     row("chunk-checkpoint-done", Scenario::Copy, 1, 5),
     row("copy-complete", Scenario::Copy, 1, 1),
     row("unit-change", Scenario::Copy, 1, 1),
+    row("plan", Scenario::Load, 1, 1),
+    row("target-table", Scenario::Load, 1, 4),
+    row("commit", Scenario::Load, 1, 9),
+    row("chunk-done", Scenario::Load, 1, 3),
+    row("chunk-checkpoint", Scenario::Load, 1, 5),
+    row("copy-complete", Scenario::Load, 1, 1),
     row("indexes-recorded", Scenario::Indexes, 1, 2),
     row("intent", Scenario::Indexes, 1, 4),
     row("ddl", Scenario::Indexes, 1, 2),
@@ -185,6 +193,7 @@ impl Cell {
         match self.row.scenario {
             Scenario::Sync
             | Scenario::Copy
+            | Scenario::Load
             | Scenario::Indexes
             | Scenario::Keyless
             | Scenario::LostCommit

@@ -8,7 +8,7 @@ use dm_tests::{
     Server,
     binlog_text::{self, Since, Tail},
     cluster::Dmctl,
-    server::{Loss, LossyProxy},
+    server::{Loss, LossyProxy, mysqldump},
     wait,
     writer::Writer,
 };
@@ -173,6 +173,7 @@ impl<'a> Run<'a> {
             }
             Scenario::Sync
             | Scenario::Copy
+            | Scenario::Load
             | Scenario::Indexes
             | Scenario::Keyless
             | Scenario::Takeover
@@ -230,6 +231,12 @@ impl<'a> Run<'a> {
                 },
             }),
         };
+        if self.cell.row.scenario == Scenario::Load {
+            let file = self.stream.cluster.folder().join(format!("{}.sql", self.schema));
+            mysqldump::run(self.source, &file, &["--master-data=2", "--databases", &self.schema]).await?;
+            let loader = format!("dir: '{}', pool-size", file.display());
+            self.texts.task = self.texts.task.replace("mode: all", "mode: load&sync").replace("pool-size", &loader);
+        }
         if self.cell.row.point == "page" {
             self.texts.task += "throttle: {copy-rows-per-second: 10000}\n";
         }

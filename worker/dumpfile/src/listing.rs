@@ -48,7 +48,7 @@ impl Listing {
     /// # Errors
     /// A file has an unsupported format or compression, or exists in two formats.
     pub fn new<'a>(files: impl IntoIterator<Item = &'a str>) -> Result<Self, Error> {
-        let (mut listing, mut views) = (Self::default(), BTreeSet::new());
+        let (mut listing, mut views, mut texts) = (Self::default(), BTreeSet::new(), Vec::new());
         for file in files.into_iter().filter(|file| !file.starts_with('.')) {
             let (name, _) = Compression::split(file);
             match name.rsplit_once('.') {
@@ -58,6 +58,7 @@ impl Listing {
                     views.extend(stem.strip_suffix("-schema-view"));
                 }
                 Some((stem, "sql" | "csv")) => listing.add(stem, file)?,
+                Some((stem, "txt")) => texts.push((stem, file)),
                 None | Some((_, "md5" | "sha256" | "log")) => {}
                 Some((stem, end)) => {
                     if stem.ends_with(".sql") || stem.ends_with(".csv") || ["dat", "tsv", "parquet"].contains(&end) {
@@ -65,6 +66,9 @@ impl Listing {
                     }
                 }
             }
+        }
+        if let Some((_, file)) = texts.iter().find(|(stem, _)| listing.data.contains_key(*stem)) {
+            return Err(Problem::Unsupported("the output of `mysqldump --tab`").at(file, 0));
         }
         // Each view also has a placeholder table.
         listing.tables.retain(|prefix, _| !views.contains(prefix.as_str()));

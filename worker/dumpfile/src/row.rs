@@ -78,7 +78,7 @@ pub(crate) fn read_string(
                 b'r' => b'\r',
                 b'Z' => 0x1a,
                 byte @ (b'\\' | b'\'' | b'"') => byte,
-                _ => return Err(Problem::Expected("an escape sequence after a backslash")),
+                _ => return Err(Problem::Expected("an escape sequence (see `escape-backslash`)")),
             });
         } else if input.accept(&[quote])? {
             out.push(quote);

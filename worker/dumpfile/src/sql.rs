@@ -11,7 +11,7 @@ use crate::{
 /// A top-level part of a file.
 #[derive(Debug)]
 pub(crate) enum Item {
-    /// A line comment, without its dashes.
+    /// A comment, without its delimiters.
     Comment(Vec<u8>),
     /// The rows follow; read them with [`read_row`].
     Insert(Insert),
@@ -41,12 +41,22 @@ pub(crate) fn read_item(input: &mut Input<impl Read>) -> Result<Option<Item>, Pr
         Item::Insert(read_insert(input)?)
     } else if input.accept(b"--")? || input.accept(b"#")? || accept_sandbox_command(input)? {
         Item::Comment(input.line()?)
+    } else if input.accept(b"/* ")? {
+        Item::Comment(read_block_comment(input)?)
     } else if input.accept(b"DELIMITER ")? {
         skip_stored_programs(input)?;
         Item::StoredPrograms
     } else {
         Item::Statement(read_statement(input)?)
     }))
+}
+
+fn read_block_comment(input: &mut Input<impl Read>) -> Result<Vec<u8>, Problem> {
+    let mut text = Vec::new();
+    while !input.accept(b"*/")? {
+        text.push(input.byte("the end of a comment")?);
+    }
+    Ok(text)
 }
 
 /// mariadb-dump's first line is a client command without a semicolon.

@@ -113,8 +113,7 @@ fn position(text: &str) -> Option<Statement> {
     if let Some(found) = pattern!(r"^change .*_log_file='([^']+)',\s*[a-z]+_log_pos=([0-9]+)").captures(text) {
         return Some(Statement::Position(BinlogPosition::new(&found[1], found[2].parse().ok()?)));
     }
-    // `--set-gtid-purged=COMMENTED` puts the statement into a comment.
-    let mysql = capture(pattern!(r"^(?:/\* )?set @@global.gtid_purged=.*'\+?([^']*)'$"), text);
+    let mysql = capture(pattern!(r"^set @@global.gtid_purged=.*'\+?([^']*)';?$"), text);
     let mariadb = || capture(pattern!("^set global gtid_slave_pos='([^']*)'"), text);
     mysql.map(Statement::MySqlGtids).or_else(|| mariadb().map(Statement::MariaDbGtids))
 }

@@ -102,7 +102,6 @@ fn nothing_but_literals_and_definitions_is_accepted() {
         "CREATE TABLE t (a INT)",
         "CREATE TABLE u (a INT) SELECT 1 a",
         "CREATE TABLE u (a INT) /*M! SELECT 1 a */",
-        "/* hidden */ CREATE TABLE u (a INT)",
         "\\! rm secret",
     ] {
         let error = contents(format!("USE d; CREATE TABLE t (a TEXT, b INT); {sql};").as_bytes()).expect_err(sql);
@@ -158,7 +157,7 @@ fn no_file_with_rows_is_ignored_or_listed_twice() {
     let listing = Listing::new(["d.1-schema.sql.gz", "d.v-schema.sql", "d.v-schema-view.sql", "d.1-metadata"]).unwrap();
     assert_eq!(["d.1", "d.1.00001.00002"].map(|key| listing.table_of(key)), [Some("d.1"); 2]);
     assert_eq!(["d.v", "d.1.old"].map(|key| listing.table_of(key)), [None; 2]);
-    for other in ["d.t.0.sql.gz", "d.t.0.csv", "d.t.1.sql.snappy", "d.t.1.parquet", "d.t.1.dat.zst"] {
+    for other in ["d.t.0.sql.gz", "d.t.0.csv", "d.t.0.txt", "d.t.1.sql.snappy", "d.t.1.parquet", "d.t.1.dat.zst"] {
         assert_eq!(Listing::new(["d.t.0.sql", other]).unwrap_err().file, other);
     }
 }

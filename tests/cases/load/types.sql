@@ -1,0 +1,29 @@
+SET NAMES utf8mb4, time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO';
+CREATE DATABASE shop CHARACTER SET latin1;
+USE shop;
+CREATE TABLE numbers (
+  id INT AUTO_INCREMENT PRIMARY KEY, t TINYINT, m MEDIUMINT UNSIGNED, u BIGINT UNSIGNED, s BIGINT, f FLOAT, d DOUBLE,
+  c DECIMAL(65,30), b1 BIT, b64 BIT(64), twice INT AS (t * 2)
+);
+INSERT INTO numbers (id, t, m, u, s, f, d, c, b1, b64) VALUES
+  (0, -128, 16777215, 18446744073709551615, -9223372036854775808, 1.5, 1.7976931348623157e308,
+   -12345678901234567890123456789012345.123456789012345678901234567890, 1, 0xFF5C27220A0D1A00),
+  (1, 0, 0, 0, 0, -0.25, 0.30000000000000004e0, 0, 0, 49),
+  (2, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL);
+CREATE TABLE times (id INT PRIMARY KEY, d DATE, t TIME(6), dt DATETIME(6), ts TIMESTAMP(6) NULL, y YEAR);
+INSERT INTO times VALUES
+  (1, '9999-12-31', '-838:59:58.999999', '1000-01-01 00:00:00.000001', '2038-01-19 03:14:07.999999', 2155),
+  (2, '0000-00-00', '00:00:00', '0000-00-00 00:00:00', '0000-00-00 00:00:00', 0),
+  (3, NULL, NULL, NULL, '1970-01-01 00:00:01', NULL);
+CREATE TABLE strings (
+  id INT PRIMARY KEY, latin VARCHAR(20), utf8 TEXT CHARSET utf8mb4, wide VARCHAR(9) CHARSET utf16, gbk CHAR(9) CHARSET gbk,
+  e ENUM('2', '1', 'é', 'it''s'), s SET('a', 'é', '4'), j JSON, bin BINARY(4), bytes BLOB
+) COMMENT 'a; "b" -- c';
+INSERT INTO strings VALUES
+  (1, 'é€', '😀\0\n\r\Z\t\\n''"),(', '😀\\', _gbk 0x955C, 'é', 'a,é', '{"a": "é\\"😀"}', 0x27, 0xFF005C27220A1A),
+  (2, 'Ã©', 'NULL', '\\N', '中', '1', '4', '[]', '', ''),
+  (3, '', '', '', '', 'it''s', '', NULL, NULL, NULL);
+CREATE TABLE `no key.x` (a INT, `b c` TEXT);
+INSERT INTO `no key.x` VALUES (1, 'x'), (1, 'x'), (NULL, NULL);
+CREATE TABLE nothing (id INT PRIMARY KEY);
+CREATE VIEW ids AS SELECT id FROM numbers;

@@ -1,0 +1,25 @@
+//! Runs the mysqldump or mariadb-dump that belongs to a server.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, ensure};
+use tokio::process::Command;
+
+use super::{Server, ServerKind};
+
+/// Writes a consistent dump to `file`. `args` name the databases.
+///
+/// # Errors
+/// The tool is missing or fails.
+pub async fn run(server: &Server, file: &Path, args: &[&str]) -> Result<()> {
+    let program = match server.kind() {
+        ServerKind::MariaDb => PathBuf::from("mariadb-dump"),
+        ServerKind::MySql => server.binlog_tool().with_file_name("root/bin/mysqldump"),
+    };
+    let mut command = Command::new(program);
+    command.args(["--no-defaults", "-h127.0.0.1", "-udm", "-pdm", "--single-transaction"]);
+    command.arg(format!("-P{}", server.port())).arg("--result-file").arg(file).args(args);
+    let output = command.output().await?;
+    ensure!(output.status.success(), "mysqldump: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
+}
