@@ -232,6 +232,9 @@ impl<'a> Run<'a> {
             }),
         };
         if self.cell.row.scenario == Scenario::Load {
+            // Cells share their sources, where two global read locks under writes can wait for each other.
+            static DUMPING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+            let _alone = DUMPING.lock().await;
             let file = self.stream.cluster.folder().join(format!("{}.sql", self.schema));
             mysqldump::run(self.source, &file, &["--master-data=2", "--databases", &self.schema]).await?;
             let loader = format!("dir: '{}', pool-size", file.display());
