@@ -7,11 +7,11 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{Server, ServerOptions, Version};
+use dm_tests::{Server, ServerOptions, Version, wait};
 use futures::future::try_join_all;
 use tokio::process::Command;
 
-use super::spirit::Spirit;
+use super::{contest::LIMIT, spirit::Spirit};
 use crate::ratios::{
     data::{self, N_TABLES, SCHEMA},
     process::want_programs,
@@ -107,7 +107,10 @@ impl Size {
         self.write(&source, &format!("--time=0 --events={}", self.n_transactions)).await?;
         source.execute(&[&format!("INSERT INTO {SCHEMA}.heartbeat VALUES (0)")]).await?;
         for (mut server, name) in [(source, "source"), (target, "target")] {
-            server.execute(&["SET GLOBAL innodb_fast_shutdown = 0"]).await?;
+            // Otherwise the purge would take place during each measurement.
+            let history = "SELECT count FROM information_schema.innodb_metrics WHERE name = 'trx_rseg_history_len'";
+            wait::until("the purge", LIMIT, || async { Ok((server.number(history).await? < 500).then_some(())) })
+                .await?;
             server.stop().await?;
             output(Command::new("mv").arg(server.dir().join("data")).arg(folder.join(name))).await?;
         }
