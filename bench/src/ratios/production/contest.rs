@@ -109,7 +109,7 @@ impl Contest<'_> {
         title: &str,
         n_rows: f64,
         mut entries: Vec<Entry<C>>,
-        run: impl AsyncFn(&C) -> Result<(Cost, Server)>,
+        run: impl AsyncFn(&C) -> Result<Cost>,
     ) -> Result<()> {
         writeln!(self.out, "{title}: {n_rows} rows, buffer pool of {} MB", self.servers.size.buffer_pool_mb)?;
         entries.retain(|Entry(_, name, _)| !self.options.ours_only || name == OURS || name == BASELINE);
@@ -117,8 +117,7 @@ impl Contest<'_> {
         for round in 0..self.n_rounds() {
             for at in (0..entries.len()).map(|turn| (turn + round) % entries.len()) {
                 let Entry(contender, name, _) = &entries[at];
-                let (cost, target) = Box::pin(run(contender)).await.with_context(|| name.clone())?;
-                self.servers.verify(&target).await.with_context(|| name.clone())?;
+                let cost = Box::pin(run(contender)).await.with_context(|| name.clone())?;
                 let Cost { seconds, program_cpu, target_cpu } = cost;
                 writeln!(
                     self.out,

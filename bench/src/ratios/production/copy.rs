@@ -43,7 +43,7 @@ pub(super) async fn run(contest: &mut Contest<'_>, distance: Distance) -> Result
     contest.hold(&distance.title("Full copy"), n_rows, entries, async |it| copy(servers, it, distance).await).await
 }
 
-async fn copy(servers: &Servers, contender: &Contender, distance: Distance) -> Result<(Cost, Server)> {
+async fn copy(servers: &Servers, contender: &Contender, distance: Distance) -> Result<Cost> {
     let (source, target) = (&servers.source, servers.empty_target().await?);
     let (port, _proxy) = distance.link(&target).await?;
     let stopwatch = Stopwatch::start(&target)?;
@@ -64,14 +64,15 @@ async fn copy(servers: &Servers, contender: &Contender, distance: Distance) -> R
             spirit.copied().await?;
             let cost = stopwatch.read(Some(spirit.pid()))?;
             spirit.kill().await?;
-            return Ok((cost, target));
+            return servers.verify(&target).await.map(|()| cost);
         }
         Contender::Clients(scripts) => {
             target.execute(&[&format!("CREATE DATABASE {SCHEMA}")]).await?;
             execute(&target, scripts).await?;
         }
     }
-    Ok((stopwatch.read(None)?, target))
+    let cost = stopwatch.read(None)?;
+    servers.verify(&target).await.map(|()| cost)
 }
 
 /// Loads the tables without their secondary indexes, which Debian's myloader cannot defer by itself.

@@ -29,14 +29,15 @@ pub(super) async fn run(contest: &mut Contest<'_>) -> Result<()> {
     let target = contest.servers.target_before_backlog().await?;
     let stopwatch = Stopwatch::start(&target)?;
     let _subtask = start_worker(&env::current_exe()?, source, target.port())?;
-    let with_backlog = size.n_transactions as f64 / caught_up(&target, &stopwatch, None).await?.seconds;
+    let with_backlog =
+        size.n_transactions as f64 / caught_up(contest.servers, &target, &stopwatch, None).await?.seconds;
     let live = size.write(source, &format!("--time={SECONDS}")).await? / SECONDS as f64;
     let rate = with_backlog.min(live) / 2.0;
     writeln!(
         contest.out,
         "Lag at {rate:.0} transactions/s (maximum: {live:.0} live, {with_backlog:.0} with a backlog)"
     )?;
-    caught_up(&target, &stopwatch, None).await?;
+    caught_up(contest.servers, &target, &stopwatch, None).await?;
     let mut p99 = Series::default();
     for round in 1..=contest.n_rounds() {
         let (_, [median, tail, max]) = measure(contest.servers, &target, rate, round).await?;
@@ -44,8 +45,7 @@ pub(super) async fn run(contest: &mut Contest<'_>) -> Result<()> {
         p99.push(1e3 * tail.as_secs_f64());
     }
     contest.verdicts.add("Lag at half load: p99", Goal::AtMost(100.0), " ms", p99);
-    caught_up(&target, &stopwatch, None).await?;
-    contest.servers.verify(&target).await
+    caught_up(contest.servers, &target, &stopwatch, None).await.map(drop)
 }
 
 /// Writes `rate` transactions per second. Returns their number, and the lag's median, 99th percentile and maximum.

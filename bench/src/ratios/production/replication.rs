@@ -52,7 +52,7 @@ async fn best_replica(contest: &mut Contest<'_>) -> Result<u32> {
     }
     let mut best = (f64::MAX, 0);
     for n_workers in [4, 16, 64] {
-        let (cost, _) = Box::pin(catch_up(contest.servers, &Contender::Replica(n_workers), Distance::Near)).await?;
+        let cost = Box::pin(catch_up(contest.servers, &Contender::Replica(n_workers), Distance::Near)).await?;
         writeln!(contest.out, "trial: a replica with {n_workers} workers takes {:.2} s", cost.seconds)?;
         if cost.seconds < best.0 {
             best = (cost.seconds, n_workers);
@@ -61,7 +61,7 @@ async fn best_replica(contest: &mut Contest<'_>) -> Result<u32> {
     Ok(best.1)
 }
 
-async fn catch_up(servers: &Servers, contender: &Contender, distance: Distance) -> Result<(Cost, Server)> {
+async fn catch_up(servers: &Servers, contender: &Contender, distance: Distance) -> Result<Cost> {
     let (source, target) = (&servers.source, servers.target_before_backlog().await?);
     // A replica runs in the target, so the distance lies between it and the source.
     let (port, _proxy) =
@@ -70,7 +70,7 @@ async fn catch_up(servers: &Servers, contender: &Contender, distance: Distance) 
     let cost = match contender {
         Contender::Worker(program) => {
             let subtask = start_worker(program, source, port)?;
-            caught_up(&target, &stopwatch, Some(subtask.pid())).await?
+            caught_up(servers, &target, &stopwatch, Some(subtask.pid())).await?
         }
         Contender::Replica(n_workers) => {
             let settings = format!("SET GLOBAL replica_parallel_workers = {n_workers}");
@@ -81,16 +81,16 @@ async fn catch_up(servers: &Servers, contender: &Contender, distance: Distance) 
             target
                 .execute(&[&settings, "SET GLOBAL replica_preserve_commit_order = OFF", &follow, "START REPLICA"])
                 .await?;
-            caught_up(&target, &stopwatch, None).await?
+            caught_up(servers, &target, &stopwatch, None).await?
         }
         Contender::Spirit => {
             let spirit = Spirit::start(source, port, distance)?;
-            let cost = caught_up(&target, &stopwatch, Some(spirit.pid())).await?;
+            let cost = caught_up(servers, &target, &stopwatch, Some(spirit.pid())).await?;
             spirit.kill().await?;
             cost
         }
     };
-    Ok((cost, target))
+    Ok(cost)
 }
 
 pub(super) fn start_worker(program: &Path, source: &Server, target_port: u16) -> Result<Subtask> {
@@ -99,8 +99,13 @@ pub(super) fn start_worker(program: &Path, source: &Server, target_port: u16) ->
 }
 
 /// The cost up to the last row change. Contenders commit out of order, so the backlog's last row does not mark the end:
-/// InnoDB's row counters must stand still, too.
-pub(super) async fn caught_up(target: &Server, stopwatch: &Stopwatch, pid: Option<u32>) -> Result<Cost> {
+/// InnoDB's row counters must stand still, too, and the tables must be equal.
+pub(super) async fn caught_up(
+    servers: &Servers,
+    target: &Server,
+    stopwatch: &Stopwatch,
+    pid: Option<u32>,
+) -> Result<Cost> {
     const CHANGES: &str = "SELECT SUM(count) FROM information_schema.innodb_metrics \
                            WHERE name IN ('dml_inserts', 'dml_updates', 'dml_deletes')";
     let has_last_row = format!("SELECT COUNT(*) FROM {SCHEMA}.heartbeat");
@@ -112,9 +117,15 @@ pub(super) async fn caught_up(target: &Server, stopwatch: &Stopwatch, pid: Optio
         let quiet_seconds = now.seconds - last.seconds;
         if n_now >= n_changes + N_NOISE_ROWS {
             (n_changes, last) = (n_now, now);
-        } else if quiet_seconds >= QUIET_SECONDS && session.query_first(&has_last_row).await? != Some(0) {
+        } else if quiet_seconds >= QUIET_SECONDS
+            && session.query_first(&has_last_row).await? != Some(0)
+            && servers.verify(target).await.is_ok()
+        {
             return Ok(last);
         }
-        ensure!(quiet_seconds < 30.0 && last.seconds < LIMIT.as_secs_f64(), "the backlog is not being applied");
+        ensure!(
+            quiet_seconds < 30.0 && last.seconds < LIMIT.as_secs_f64(),
+            "the target does not become equal to the source"
+        );
     }
 }
