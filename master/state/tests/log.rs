@@ -115,6 +115,12 @@ fn command(kind: u8, a: usize, b: usize, c: usize, state: &State) -> Command {
             desired_stage,
             sharding: None,
         }),
+        18 if b == 0 => Command::ThrottleTask(ThrottleTask {
+            task: task(a),
+            expect: state.task(&task(a)).map_or(Revision(0), |it| it.config_revision),
+            config: ConfigText::new("t"),
+            files: vec![(ConfigText::new("t"), vec![source(c)])],
+        }),
         18 => Command::UpdateTask(UpdateTask {
             task: task(a),
             config: ConfigText::new("z"),
