@@ -6,10 +6,10 @@
 
 pub mod delay_proxy;
 pub mod lossy_proxy;
+pub mod mysqldump;
 pub mod options;
 pub mod process;
 pub mod replica;
-pub mod mysqldump;
 pub mod s3;
 pub mod source_proxy;
 pub mod stand_in;
