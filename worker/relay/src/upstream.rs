@@ -89,7 +89,7 @@ impl Upstream {
         };
         // A source closes the older of two connections with one ID. This range is above the IDs of subtasks.
         let events = replica.dump(u32::MAX - rand::random_range(0..1_u32 << 25), &start).await.map_err(failed)?;
-        Ok(Pull { events, mirror, flavor, from: from.clone() })
+        Ok(Pull { events, mirror, flavor, from: from.clone(), last_len: 0 })
     }
 
     pub(crate) async fn head(&self, file: &str) -> Result<Head> {
@@ -121,6 +121,8 @@ pub(crate) struct Pull {
     mirror: Mirror,
     flavor: Flavor,
     from: BinlogPosition,
+    /// Of the previous chunk. It predicts the next one's, because growing a buffer copies it to new pages.
+    last_len: usize,
 }
 
 impl Pull {
@@ -141,7 +143,8 @@ impl Pull {
     }
 
     async fn receive(&mut self) -> Result<Option<Chunk>> {
-        let (start, mut bytes, mut step) = (self.mirror.at.clone(), Vec::new(), Step::Continue);
+        let (start, mut step) = (self.mirror.at.clone(), Step::Continue);
+        let mut bytes = Vec::<u8>::with_capacity(self.last_len.min(CHUNK_BYTES) * 9 / 8);
         while step == Step::Continue && bytes.len() < CHUNK_BYTES {
             let raw = match self.events.try_next() {
                 Some(raw) => raw,
@@ -152,6 +155,7 @@ impl Pull {
             };
             step = self.mirror.push(&raw, &mut bytes)?;
         }
+        self.last_len = bytes.len();
         Ok((!bytes.is_empty()).then(|| Chunk { start, bytes: bytes.into() }))
     }
 

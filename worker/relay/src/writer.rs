@@ -3,6 +3,7 @@
 //! Received events go to the shared tail, where readers get them at once. They are stored concurrently, so the latency
 //! of the disk or bucket is not part of a task's lag. If the process dies, its successor fetches them again.
 
+mod batching;
 mod start;
 
 use std::{
@@ -13,6 +14,7 @@ use std::{
 use tokio::{sync::watch, time::timeout};
 use tracing::info;
 
+use self::batching::Batching;
 use crate::{
     error::Result,
     rules::{
@@ -48,11 +50,11 @@ async fn receive(
     mut tracker: Tracker,
     tail_bytes: &watch::Sender<usize>,
 ) -> Result<Infallible> {
-    let mut size = tail_bytes.subscribe();
+    let (mut size, mut batching) = (tail_bytes.subscribe(), Batching::new());
     loop {
         drop(size.wait_for(|size| *size < MAX_TAIL_BYTES).await);
         let began = Instant::now();
-        let Some(chunk) = pull.next().await? else {
+        let Some(chunk) = batching.receive(&mut pull).await? else {
             shared.state.send_modify(on_heartbeat);
             continue;
         };
