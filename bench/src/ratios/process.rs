@@ -2,7 +2,7 @@
 //!
 //! A process that is gone reads as zero.
 
-use std::fs;
+use std::{collections::BTreeMap, fs, path::PathBuf, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::resource::{UsageWho, getrusage};
@@ -15,6 +15,42 @@ pub fn cpu_seconds(pid: u32) -> f64 {
     let ticks = |at: usize| fields.get(at).and_then(|text| text.parse::<f64>().ok()).unwrap_or(0.0);
     // the kernel reports in USER_HZ, which is 100 on Linux
     (ticks(11) + ticks(12)) / 100.0
+}
+
+/// Runs `work`, and also returns the CPU seconds that each process has used meanwhile, with nanosecond resolution.
+///
+/// A thread that exits loses up to its last second. Tokio's blocking threads are idle for longer before they exit.
+///
+/// # Errors
+/// `work` fails, or the kernel has no scheduler statistics of a process.
+pub async fn cpu_seconds_during<T, const N: usize>(
+    pids: [u32; N],
+    mut work: impl Future<Output = Result<T>> + Unpin,
+) -> Result<(T, [f64; N])> {
+    let mut threads = pids.map(thread_nanos);
+    let total = |threads: &BTreeMap<PathBuf, u64>| threads.values().sum::<u64>();
+    let before = threads.each_ref().map(total);
+    ensure!(!before.contains(&0), "cannot read the schedstat files of the processes {pids:?}");
+    loop {
+        let ended = tokio::time::timeout(Duration::from_secs(1), &mut work).await;
+        for (known, pid) in threads.iter_mut().zip(pids) {
+            known.extend(thread_nanos(pid));
+        }
+        if let Ok(output) = ended {
+            let seconds = |idx: usize| total(&threads[idx]).saturating_sub(before[idx]) as f64 / 1e9;
+            return Ok((output?, std::array::from_fn(seconds)));
+        }
+    }
+}
+
+/// The CPU nanoseconds of each thread.
+fn thread_nanos(pid: u32) -> BTreeMap<PathBuf, u64> {
+    let read = |thread: fs::DirEntry| {
+        let stat = fs::read_to_string(thread.path().join("schedstat")).ok()?;
+        let nanos = stat.split(' ').next()?.parse::<u64>().ok()?;
+        Some((thread.path(), nanos))
+    };
+    fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten().filter_map(read).collect()
 }
 
 /// The largest resident size so far, in MB.

@@ -7,6 +7,7 @@ use std::{env, time::Duration};
 
 use anyhow::{Result, ensure};
 use dm_tests::Server;
+use futures::future::try_join_all;
 use mysql_async::prelude::Queryable;
 use tokio::time::{Instant, interval, sleep};
 
@@ -39,7 +40,7 @@ pub(super) async fn run(contest: &mut Contest<'_>) -> Result<()> {
     caught_up(&target, &stopwatch, None).await?;
     let mut p99 = Series::default();
     for round in 1..=contest.n_rounds() {
-        let (_, [median, tail, max]) = measure(contest.servers, &target, rate, round).await?;
+        let (_, [[median, tail, max]]) = measure(contest.servers, [&target], rate, round).await?;
         writeln!(contest.out, "  round {round} median {median:.0?}, p99 {tail:.0?}, maximum {max:.0?}")?;
         p99.push(1e3 * tail.as_secs_f64());
     }
@@ -48,19 +49,23 @@ pub(super) async fn run(contest: &mut Contest<'_>) -> Result<()> {
     contest.servers.verify(&target).await
 }
 
-/// Writes `rate` transactions per second. Returns their number, and the lag's median, 99th percentile and maximum.
-pub(super) async fn measure(
+/// Writes `rate` transactions per second. Returns their number, and each target's median, p99 and maximum lag.
+pub(super) async fn measure<const N: usize>(
     servers: &Servers,
-    target: &Server,
+    targets: [&Server; N],
     rate: f64,
     round: usize,
-) -> Result<(f64, [Duration; 3])> {
+) -> Result<(f64, [[Duration; 3]; N])> {
     let (source, flags, first) = (&servers.source, format!("--time={SECONDS} --rate={rate:.0}"), round * N_HEARTBEATS);
+    let watching = try_join_all(targets.map(|target| watch(target, first)));
     let (n_transactions, sent, seen) =
-        tokio::try_join!(servers.size.write(source, &flags), send(source, first), watch(target, first))?;
-    let mut lags: Vec<Duration> = seen.into_iter().zip(sent).map(|(seen, sent)| seen - sent).collect();
-    lags.sort_unstable();
-    Ok((n_transactions, [50, 99, 100].map(|percent| lags[N_HEARTBEATS * percent / 100 - 1])))
+        tokio::try_join!(servers.size.write(source, &flags), send(source, first), watching)?;
+    let percentiles = |idx: usize| {
+        let mut lags: Vec<Duration> = seen[idx].iter().zip(&sent).map(|(seen, sent)| *seen - *sent).collect();
+        lags.sort_unstable();
+        [50, 99, 100].map(|percent: usize| lags[N_HEARTBEATS * percent / 100 - 1])
+    };
+    Ok((n_transactions, std::array::from_fn(percentiles)))
 }
 
 /// When each heartbeat was committed. Their ids begin with `first`.

@@ -64,6 +64,13 @@ impl Servers {
         Server::start_from(Version::MYSQL_8_4, self.size.options(TARGET_ID), &self.folder.join("target")).await
     }
 
+    /// Caches all data and does not sync its commits, so that disk stalls do not hide small differences in the worker.
+    pub(super) async fn fast_target_before_backlog(&self) -> Result<Server> {
+        let pool = format!("--innodb-buffer-pool-size={}M", 8 * self.size.buffer_pool_mb);
+        let options = self.size.options(TARGET_ID).with(pool).with_flush(2).with("--sync-binlog=0");
+        Server::start_from(Version::MYSQL_8_4, options, &self.folder.join("target")).await
+    }
+
     /// Fails unless the target has the source's rows and indexes.
     pub(super) async fn verify(&self, target: &Server) -> Result<()> {
         let indexes = format!(
