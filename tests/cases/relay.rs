@@ -4,6 +4,8 @@
 mod commands;
 #[path = "relay/fixture.rs"]
 mod fixture;
+#[path = "relay/history.rs"]
+mod history;
 #[path = "relay/reading.rs"]
 mod reading;
 #[path = "relay/survival.rs"]

@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    continuity,
     error::Error,
     feed::Feed,
     needs::Consumer,
@@ -122,6 +123,9 @@ impl Relay {
         };
         let mut reader =
             Reader::new(Feed::new(&self.shared, settings.db.clone(), server), flavor, &at.file, None, None);
+        if self.is_obsolete(&settings).await? {
+            return Ok(None);
+        }
         reader.seek(at.offset).await?;
         Ok(Some(reader))
     }
@@ -182,11 +186,20 @@ impl Relay {
         gtids: &GtidSet,
         survivors: Option<GtidSet>,
     ) -> Result<Option<Reader>, Error> {
+        let feed = Feed::new(&self.shared, settings.db.clone(), &subdir.meta.server);
         let Some(file) = store.locate(subdir, gtids).await? else { return Ok(None) };
+        let is_readable = || self.shared.state.borrow().catalog.readable().iter().any(|it| it.name == subdir.name);
+        if self.is_obsolete(settings).await? || !is_readable() {
+            return Ok(None);
+        }
         let (head, until) = (store.head(subdir, file).await?, survivors.is_some().then(|| subdir.end.position.clone()));
         let filter = Filter::new(BinlogPosition::new(&file.name, FIRST), &head.previous, gtids.clone(), survivors);
-        let feed = Feed::new(&self.shared, settings.db.clone(), &subdir.meta.server);
         Ok(Some(Reader::new(feed, subdir.meta.flavor(), &file.name, Some(filter), until)))
+    }
+
+    /// A writer that is paused, failing or still connecting has not noticed a reset of the source's binlog.
+    async fn is_obsolete(&self, settings: &Settings) -> Result<bool, Error> {
+        Ok(!self.is_writing() && Box::pin(continuity::is_reset(&self.shared, &settings.db)).await?)
     }
 
     /// `None` while the relay log is disabled.

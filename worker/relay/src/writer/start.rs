@@ -5,6 +5,7 @@ use dm_model::{BinlogPosition, Location};
 use tracing::warn;
 
 use crate::{
+    continuity::{Continuity, compare},
     error::Result,
     needs::{self, Start},
     rules::{
@@ -16,16 +17,6 @@ use crate::{
     store::Store,
     upstream::Upstream,
 };
-
-/// How the source's binlog relates to the last subdirectory.
-#[derive(Debug)]
-enum Continuity {
-    Intact(Decoder),
-    OtherServer,
-    /// The source has purged the end of the subdirectory, or lost it in a crash.
-    EndMissing,
-    Reset,
-}
 
 pub(super) async fn find(shared: &Shared, settings: &Settings, store: &Store, upstream: &Upstream) -> Result<Tracker> {
     let (last, flavor) = (shared.state.borrow().catalog.subdirs.last().cloned(), upstream.facts.flavor);
@@ -61,28 +52,6 @@ pub(super) async fn find(shared: &Shared, settings: &Settings, store: &Store, up
     store.put(&subdir.path(META), subdir.meta.to_toml()).await?;
     shared.state.send_modify(|state| state.catalog.subdirs.push(subdir));
     Ok(Tracker::new(Decoder::new(flavor), end))
-}
-
-async fn compare(store: &Store, last: &Subdir, upstream: &Upstream) -> Result<Continuity> {
-    if last.meta.server != upstream.facts.server_uuid {
-        return Ok(Continuity::OtherServer);
-    }
-    let (end, mut decoder) = (&last.end.position, Decoder::new(last.meta.flavor()));
-    let size = |name: &str| upstream.files.iter().find(|it| it.name == name).map(|it| it.n_bytes);
-    if let Some(file) = last.files.last().filter(|file| size(&file.name).is_some()) {
-        let (ours, theirs) = (store.head(last, file).await?, upstream.head(&file.name).await?);
-        if ours.created != theirs.created {
-            return Ok(Continuity::Reset);
-        }
-        decoder = ours.decoder;
-    }
-    Ok(if size(&end.file) >= Some(end.offset) {
-        Continuity::Intact(decoder)
-    } else if upstream.files.iter().any(|it| number(&it.name) > number(&end.file)) {
-        Continuity::EndMissing
-    } else {
-        Continuity::Reset
-    })
 }
 
 /// The first of the source's files that `start` needs; beyond the last if it needs none of them.

@@ -1,0 +1,60 @@
+//! Checks that the relay log and the source's binlog have the same history. File names and GTIDs do not prove that: a
+//! server uses them again after a reset.
+
+use dm_binlog::Decoder;
+use dm_config::db::DbConfig;
+
+use crate::{
+    error::Result,
+    rules::{catalog::Subdir, layout::number},
+    state::Shared,
+    store::Store,
+    upstream::Upstream,
+};
+
+/// How the source's binlog relates to the last subdirectory.
+#[derive(Debug)]
+pub(crate) enum Continuity {
+    Intact(Decoder),
+    OtherServer,
+    /// The source has purged the end of the subdirectory, or lost it in a crash.
+    EndMissing,
+    Reset,
+}
+
+/// `upstream` must not be older than `last`.
+pub(crate) async fn compare(store: &Store, last: &Subdir, upstream: &Upstream) -> Result<Continuity> {
+    if last.meta.server != upstream.facts.server_uuid {
+        return Ok(Continuity::OtherServer);
+    }
+    let (end, mut decoder) = (&last.end.position, Decoder::new(last.meta.flavor()));
+    let size = |name: &str| upstream.files.iter().find(|it| it.name == name).map(|it| it.n_bytes);
+    if let Some(file) = last.files.last().filter(|file| size(&file.name).is_some()) {
+        let (ours, theirs) = (store.head(last, file).await?, upstream.head(&file.name).await?);
+        if ours.created != theirs.created {
+            return Ok(Continuity::Reset);
+        }
+        decoder = ours.decoder;
+    }
+    Ok(if size(&end.file) >= Some(end.offset) {
+        Continuity::Intact(decoder)
+    } else if upstream.files.iter().any(|it| number(&it.name) > number(&end.file)) {
+        Continuity::EndMissing
+    } else {
+        Continuity::Reset
+    })
+}
+
+/// Whether the source's binlog was reset after the last subdirectory was written.
+pub(crate) async fn is_reset(shared: &Shared, db: &DbConfig) -> Result<bool> {
+    let loaded = {
+        let state = shared.state.borrow();
+        state.store.clone().zip(state.catalog.subdirs.last().cloned())
+    };
+    let Some((store, mut last)) = loaded else { return Ok(false) };
+    let n_stored = last.stored_files().len();
+    last.files.truncate(n_stored);
+    let upstream = Upstream::inspect(db).await?;
+    let continuity = Box::pin(compare(&store, &last, &upstream)).await?;
+    Ok(matches!(continuity, Continuity::Reset))
+}
