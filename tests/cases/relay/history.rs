@@ -37,3 +37,13 @@ async fn a_paused_relay_log_is_not_read_after_a_reset() -> Result<()> {
     it.pair.source.execute_as_root(&["RESET MASTER"]).await?;
     copies_again(&it).await
 }
+
+#[tokio::test]
+async fn a_reset_pauses_a_running_task() -> Result<()> {
+    let it = with_history().await?;
+    it.says("query-status t", "\"local\"").await?;
+    it.pair.source.execute_as_root(&["RESET MASTER"]).await?;
+    it.says("query-status t", "61227").await?;
+    it.ok("stop-task t").await?;
+    copies_again(&it).await
+}

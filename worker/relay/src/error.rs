@@ -28,6 +28,8 @@ pub enum Error {
     Event { at: BinlogPosition, reason: String },
     #[error("neither the relay log nor the source has the binlog at {at}")]
     Missing { at: BinlogPosition, source: dm_mysql::Error },
+    #[error("the source's binlog was reset, so the position in the relay log is no longer valid")]
+    Reset,
     #[error("cannot purge the relay log: {holder} needs {file}")]
     Needed { holder: String, file: String },
     #[error("the relay log has no file {0:?}")]
@@ -48,6 +50,7 @@ impl Error {
             | Self::Event { .. } => Retry::Backoff,
             Self::Damaged { .. }
             | Self::Missing { .. }
+            | Self::Reset
             | Self::Needed { .. }
             | Self::UnknownFile(_)
             | Self::Disabled => Retry::Never,
@@ -86,6 +89,11 @@ impl Coded for Error {
                 Scope::Upstream,
                 "If another worker has the file in its local relay log, move the source there with `transfer-source`. \
                  Otherwise the task requires a new copy.",
+            ),
+            Self::Reset => code(
+                61227,
+                Scope::Upstream,
+                "Copy the data again: run `stop-task`, drop the target tables, and run `start-task --remove-meta`.",
             ),
             Self::Needed { .. } => {
                 code(30037, Scope::Internal, "Purge only up to that file, or let the task catch up first.")

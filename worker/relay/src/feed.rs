@@ -11,6 +11,7 @@ use tokio::{sync::watch, time::timeout};
 use tracing::{info, warn};
 
 use crate::{
+    continuity,
     error::{Error, Result},
     state::{STALL, Shared, State},
     store::Store,
@@ -86,6 +87,9 @@ impl Feed {
     fn plan(&mut self, at: &BinlogPosition) -> Result<Plan> {
         let state = self.state.borrow_and_update();
         if state.catalog.subdirs.last().is_some_and(|last| Some(&last.name) != self.subdir.as_ref()) {
+            if self.subdir.as_deref().is_some_and(|name| state.catalog.precedes_reset(name)) {
+                return Err(Error::Reset);
+            }
             return Err(Error::Interrupted("the relay log continues in a new subdirectory"));
         }
         if let Some(bytes) = state.in_tail(&self.server, at) {
@@ -108,6 +112,15 @@ impl Feed {
                 let upstream = Upstream::inspect(&self.db).await?;
                 if upstream.facts.server_uuid != self.server {
                     return Err(self.explain(OTHER_SERVER));
+                }
+                // A failing store must not keep the reader from the source.
+                let check = timeout(STALL, Box::pin(continuity::is_reset(&self.shared, &self.db)));
+                let is_reset = matches!(check.await, Ok(Ok(true)));
+                // The writer may have begun the next subdirectory meanwhile.
+                if is_reset
+                    || self.subdir.as_deref().is_some_and(|name| self.state.borrow().catalog.precedes_reset(name))
+                {
+                    return Err(Error::Reset);
                 }
                 info!(position = %at, "reading from the source instead of the relay log");
                 self.detour.insert(upstream.pull(at).await?)

@@ -188,8 +188,7 @@ impl Relay {
     ) -> Result<Option<Reader>, Error> {
         let feed = Feed::new(&self.shared, settings.db.clone(), &subdir.meta.server);
         let Some(file) = store.locate(subdir, gtids).await? else { return Ok(None) };
-        let is_readable = || self.shared.state.borrow().catalog.readable().iter().any(|it| it.name == subdir.name);
-        if self.is_obsolete(settings).await? || !is_readable() {
+        if self.is_obsolete(settings).await? || self.shared.state.borrow().catalog.precedes_reset(&subdir.name) {
             return Ok(None);
         }
         let (head, until) = (store.head(subdir, file).await?, survivors.is_some().then(|| subdir.end.position.clone()));

@@ -77,6 +77,11 @@ impl Catalog {
         &self.subdirs[self.subdirs.iter().rposition(|it| it.meta.follows_reset).unwrap_or(0)..]
     }
 
+    /// Whether the subdirectory with this name is from before a reset.
+    pub(crate) fn precedes_reset(&self, name: &str) -> bool {
+        self.subdirs.iter().skip_while(|it| it.name != name).skip(1).any(|it| it.meta.follows_reset)
+    }
+
     /// The readable subdirectories before and since the failover to `server`.
     pub(crate) fn split_at_failover(&self, server: &str) -> (&[Subdir], &[Subdir]) {
         let all = self.readable();
