@@ -39,10 +39,21 @@ pub(crate) async fn compare(store: &Store, last: &Subdir, upstream: &Upstream) -
     Ok(if size(&end.file) >= Some(end.offset) {
         Continuity::Intact(decoder)
     } else if upstream.files.iter().any(|it| number(&it.name) > number(&end.file)) {
-        Continuity::EndMissing
+        if size(&end.file).is_some() || has_purged(upstream, last).await? {
+            Continuity::EndMissing
+        } else {
+            Continuity::Reset
+        }
     } else {
         Continuity::Reset
     })
+}
+
+/// Whether all transactions of `last` precede the source's oldest file.
+async fn has_purged(upstream: &Upstream, last: &Subdir) -> Result<bool> {
+    let mut purged = upstream.head(&upstream.files[0].name).await?.previous;
+    purged.union(&upstream.purged);
+    Ok(last.end.gtid.as_ref().is_none_or(|end| purged.contains_set(&end.to_position())))
 }
 
 /// Whether the source's binlog was reset after the last subdirectory was written.
