@@ -1,6 +1,7 @@
 //! The source uses the file names and GTIDs of the relay log for other transactions.
 
 use anyhow::Result;
+use dm_tests::{Server, ServerKind, ServerOptions};
 
 use crate::fixture::{ENABLED, Fixture};
 
@@ -45,5 +46,16 @@ async fn a_reset_pauses_a_running_task() -> Result<()> {
     it.pair.source.execute_as_root(&["RESET MASTER"]).await?;
     it.says("query-status t", "61227").await?;
     it.ok("stop-task t").await?;
+    copies_again(&it).await
+}
+
+#[tokio::test]
+async fn a_reused_source_id_gets_no_rows_of_the_former_server() -> Result<()> {
+    let mut it = with_history().await?;
+    it.ok("stop-task t").await?;
+    it.ok("operate-source stop one").await?;
+    it.pair.source = Server::start(ServerKind::MariaDb, ServerOptions::default()).await?;
+    it.pair.on_source(&["CREATE DATABASE shop CHARSET latin1", "CREATE TABLE shop.log (note LONGTEXT)"]).await?;
+    it.source("create", ENABLED).await?;
     copies_again(&it).await
 }

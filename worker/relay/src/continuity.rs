@@ -3,10 +3,11 @@
 
 use dm_binlog::Decoder;
 use dm_config::db::DbConfig;
+use dm_model::GtidSet;
 
 use crate::{
     error::Result,
-    rules::{catalog::Subdir, layout::number},
+    rules::{catalog::Subdir, gtids::may_start_at, layout::number},
     state::Shared,
     store::Store,
     upstream::Upstream,
@@ -68,4 +69,27 @@ pub(crate) async fn is_reset(shared: &Shared, db: &DbConfig) -> Result<bool> {
     let upstream = Upstream::inspect(db).await?;
     let continuity = Box::pin(compare(&store, &last, &upstream)).await?;
     Ok(matches!(continuity, Continuity::Reset))
+}
+
+/// Whether a reader with `gtids` must ignore a former server's files. Unrelated MariaDB servers with one `server_id`
+/// assign the same GTIDs, so such files are read only where the current server's do not go back far enough.
+pub(crate) async fn is_superseded(
+    shared: &Shared,
+    store: &Store,
+    former: &Subdir,
+    upstream: &Upstream,
+    gtids: &GtidSet,
+) -> Result<bool> {
+    let (current, label) = (&upstream.facts.server_uuid, upstream.label().await?);
+    if former.meta.server == *current || !former.name.starts_with(&format!("{label}.")) {
+        return Ok(false);
+    }
+    let subdirs = shared.state.borrow().catalog.split_at_failover(current).1.to_vec();
+    for subdir in &subdirs {
+        if store.locate(subdir, gtids).await?.is_some() {
+            return Ok(true);
+        }
+    }
+    let oldest = upstream.head(&upstream.files[0].name).await?;
+    Ok(may_start_at(&oldest.previous, gtids))
 }

@@ -160,8 +160,11 @@ impl Relay {
         let mut subdirs = self.shared.state.borrow().catalog.split_at_failover(current).0.to_vec();
         subdirs.retain(|it| it.reaches(gtids) && it.has_more_than(gtids));
         for subdir in &subdirs {
-            let survivors = Upstream::inspect(&loaded.0.db).await?.executed;
-            if let Some(mut reader) = self.open_in(&loaded, subdir, gtids, Some(survivors)).await?
+            let upstream = Upstream::inspect(&loaded.0.db).await?;
+            if Box::pin(continuity::is_superseded(&self.shared, &loaded.1, subdir, &upstream, gtids)).await? {
+                continue;
+            }
+            if let Some(mut reader) = self.open_in(&loaded, subdir, gtids, Some(upstream.executed)).await?
                 && reader.has_transaction().await?
             {
                 return Ok(Some(reader));
