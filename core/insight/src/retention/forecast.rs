@@ -84,8 +84,9 @@ impl Forecast {
         Self {
             by_purges: Some(Duration::ZERO),
             advice:
-                "Copy the data again: `table copy` if only a detached table needs the file, otherwise `stop-task`, \
-                     drop the target tables, and `start-task --remove-meta`."
+                "If a relay log has the file, run `start-relay`, or `transfer-source` to the worker that wrote it. \
+                 If not, copy the data again: `table copy` if only a detached table needs the file, otherwise \
+                 `stop-task`, drop the target tables, and `start-task --remove-meta`."
                     .to_owned(),
             ..Self::untimed(file, Risk::Purged, format!("the source has purged {file}, which the task still needs"))
         }

@@ -12,7 +12,8 @@ const GET_EVENT: Code = Code::new(
     Class::SyncUnit,
     Scope::Upstream,
     Level::High,
-    "Please check if the binlog file could be parsed by `mysqlbinlog`, and whether it still exists on the source.",
+    "Please check if the binlog file could be parsed by `mysqlbinlog`, and whether it still exists on the source. \
+     If a relay log has it, run `start-relay`, or `transfer-source` to the worker that wrote it, then `resume-task`.",
 );
 
 /// An error about the log itself.
