@@ -155,6 +155,10 @@ impl State {
     }
 
     pub(crate) fn status(&self, settings: &Settings) -> Status {
+        // A new storage may take long to answer. Until then, the catalog is that of the previous one.
+        if self.settings.as_ref().is_some_and(|loaded| loaded.address != settings.address) {
+            return Self::default().status(settings);
+        }
         let has_effect = settings.is_paused || self.error.is_some() || self.heard_at.is_some();
         let mut status = Status {
             revision: self.settings.as_ref().filter(|_| has_effect).map_or(0, |it| it.revision),
