@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    continuity,
     error::Error,
     feed::Feed,
     needs::Consumer,
@@ -122,6 +123,9 @@ impl Relay {
         };
         let mut reader =
             Reader::new(Feed::new(&self.shared, settings.db.clone(), server), flavor, &at.file, None, None);
+        if self.is_obsolete(&settings).await? {
+            return Ok(None);
+        }
         reader.seek(at.offset).await?;
         Ok(Some(reader))
     }
@@ -156,8 +160,11 @@ impl Relay {
         let mut subdirs = self.shared.state.borrow().catalog.split_at_failover(current).0.to_vec();
         subdirs.retain(|it| it.reaches(gtids) && it.has_more_than(gtids));
         for subdir in &subdirs {
-            let survivors = Upstream::inspect(&loaded.0.db).await?.executed;
-            if let Some(mut reader) = self.open_in(&loaded, subdir, gtids, Some(survivors)).await?
+            let upstream = Upstream::inspect(&loaded.0.db).await?;
+            if Box::pin(continuity::is_superseded(&self.shared, &loaded.1, subdir, &upstream, gtids)).await? {
+                continue;
+            }
+            if let Some(mut reader) = self.open_in(&loaded, subdir, gtids, Some(upstream.executed)).await?
                 && reader.has_transaction().await?
             {
                 return Ok(Some(reader));
@@ -182,11 +189,19 @@ impl Relay {
         gtids: &GtidSet,
         survivors: Option<GtidSet>,
     ) -> Result<Option<Reader>, Error> {
+        let feed = Feed::new(&self.shared, settings.db.clone(), &subdir.meta.server);
         let Some(file) = store.locate(subdir, gtids).await? else { return Ok(None) };
+        if self.is_obsolete(settings).await? || self.shared.state.borrow().catalog.precedes_reset(&subdir.name) {
+            return Ok(None);
+        }
         let (head, until) = (store.head(subdir, file).await?, survivors.is_some().then(|| subdir.end.position.clone()));
         let filter = Filter::new(BinlogPosition::new(&file.name, FIRST), &head.previous, gtids.clone(), survivors);
-        let feed = Feed::new(&self.shared, settings.db.clone(), &subdir.meta.server);
         Ok(Some(Reader::new(feed, subdir.meta.flavor(), &file.name, Some(filter), until)))
+    }
+
+    /// A writer that is paused, failing or still connecting has not noticed a reset of the source's binlog.
+    async fn is_obsolete(&self, settings: &Settings) -> Result<bool, Error> {
+        Ok(!self.is_writing() && Box::pin(continuity::is_reset(&self.shared, &settings.db)).await?)
     }
 
     /// `None` while the relay log is disabled.

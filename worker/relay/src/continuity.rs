@@ -1,0 +1,95 @@
+//! Checks that the relay log and the source's binlog have the same history. File names and GTIDs do not prove that: a
+//! server uses them again after a reset.
+
+use dm_binlog::Decoder;
+use dm_config::db::DbConfig;
+use dm_model::GtidSet;
+
+use crate::{
+    error::Result,
+    rules::{catalog::Subdir, gtids::may_start_at, layout::number},
+    state::Shared,
+    store::Store,
+    upstream::Upstream,
+};
+
+/// How the source's binlog relates to the last subdirectory.
+#[derive(Debug)]
+pub(crate) enum Continuity {
+    Intact(Decoder),
+    OtherServer,
+    /// The source has purged the end of the subdirectory, or lost it in a crash.
+    EndMissing,
+    Reset,
+}
+
+/// `upstream` must not be older than `last`.
+pub(crate) async fn compare(store: &Store, last: &Subdir, upstream: &Upstream) -> Result<Continuity> {
+    if last.meta.server != upstream.facts.server_uuid {
+        return Ok(Continuity::OtherServer);
+    }
+    let (end, mut decoder) = (&last.end.position, Decoder::new(last.meta.flavor()));
+    let size = |name: &str| upstream.files.iter().find(|it| it.name == name).map(|it| it.n_bytes);
+    if let Some(file) = last.files.last().filter(|file| size(&file.name).is_some()) {
+        let (ours, theirs) = (store.head(last, file).await?, upstream.head(&file.name).await?);
+        if ours.created != theirs.created {
+            return Ok(Continuity::Reset);
+        }
+        decoder = ours.decoder;
+    }
+    Ok(if size(&end.file) >= Some(end.offset) {
+        Continuity::Intact(decoder)
+    } else if upstream.files.iter().any(|it| number(&it.name) > number(&end.file)) {
+        if size(&end.file).is_some() || has_purged(upstream, last).await? {
+            Continuity::EndMissing
+        } else {
+            Continuity::Reset
+        }
+    } else {
+        Continuity::Reset
+    })
+}
+
+/// Whether all transactions of `last` precede the source's oldest file.
+async fn has_purged(upstream: &Upstream, last: &Subdir) -> Result<bool> {
+    let mut purged = upstream.head(&upstream.files[0].name).await?.previous;
+    purged.union(&upstream.purged);
+    Ok(last.end.gtid.as_ref().is_none_or(|end| purged.contains_set(&end.to_position())))
+}
+
+/// Whether the source's binlog was reset after the last subdirectory was written.
+pub(crate) async fn is_reset(shared: &Shared, db: &DbConfig) -> Result<bool> {
+    let loaded = {
+        let state = shared.state.borrow();
+        state.store.clone().zip(state.catalog.subdirs.last().cloned())
+    };
+    let Some((store, mut last)) = loaded else { return Ok(false) };
+    let n_stored = last.stored_files().len();
+    last.files.truncate(n_stored);
+    let upstream = Upstream::inspect(db).await?;
+    let continuity = Box::pin(compare(&store, &last, &upstream)).await?;
+    Ok(matches!(continuity, Continuity::Reset))
+}
+
+/// Whether a reader with `gtids` must ignore a former server's files. Unrelated MariaDB servers with one `server_id`
+/// assign the same GTIDs, so such files are read only where the current server's do not go back far enough.
+pub(crate) async fn is_superseded(
+    shared: &Shared,
+    store: &Store,
+    former: &Subdir,
+    upstream: &Upstream,
+    gtids: &GtidSet,
+) -> Result<bool> {
+    let (current, label) = (&upstream.facts.server_uuid, upstream.label().await?);
+    if former.meta.server == *current || !former.name.starts_with(&format!("{label}.")) {
+        return Ok(false);
+    }
+    let subdirs = shared.state.borrow().catalog.split_at_failover(current).1.to_vec();
+    for subdir in &subdirs {
+        if store.locate(subdir, gtids).await?.is_some() {
+            return Ok(true);
+        }
+    }
+    let oldest = upstream.head(&upstream.files[0].name).await?;
+    Ok(may_start_at(&oldest.previous, gtids))
+}
