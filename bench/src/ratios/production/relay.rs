@@ -81,8 +81,8 @@ async fn run_live(
     verdicts.add("Relay log: added lag, median", Goal::AtMost(20.0), " ms", median);
     verdicts.add("Relay log: added lag, p99", Goal::AtMost(20.0), " ms", tail);
     for contender in pair {
-        caught_up(&contender.target, &Stopwatch::start(&contender.target)?, None).await?;
-        contender.verify(servers).await?;
+        caught_up(servers, &contender.target, &Stopwatch::start(&contender.target)?, None).await?;
+        contender.verify_origin().await?;
     }
     Ok(())
 }
@@ -124,10 +124,10 @@ impl Contender {
         let apply = Box::pin(async {
             dmctl.ok(&["operate-source", "create", "source.yaml"]).await?;
             dmctl.ok(&["start-task", "task.yaml"]).await?;
-            caught_up(&self.target, &stopwatch, None).await
+            caught_up(servers, &self.target, &stopwatch, None).await
         });
         let (_, [seconds]) = cpu_seconds_during([self.pid], apply).await?;
-        self.verify(servers).await?;
+        self.verify_origin().await?;
         Ok(seconds)
     }
 
@@ -144,9 +144,9 @@ impl Contender {
         Ok(seconds)
     }
 
-    async fn verify(&self, servers: &Servers) -> Result<()> {
+    async fn verify_origin(&self) -> Result<()> {
         let status = self.cluster.dmctl().ok(&["query-status", "t"]).await?.to_string();
         ensure!(status.contains("\"local\"") == self.has_relay, "the task reads the wrong binlog: {status}");
-        servers.verify(&self.target).await
+        Ok(())
     }
 }
