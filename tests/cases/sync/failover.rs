@@ -352,3 +352,33 @@ on_pairs!(binlogs_that_were_reset_and_grew_again_are_refused:
     mariadb_to_mariadb = (MariaDb, MariaDb, false),
     mysql_to_mysql = (MySql, MySql, false),
 );
+
+/// The same statements after the reset make the old position and the old GTIDs valid again.
+async fn a_reset_between_two_connections_is_refused(mut bench: Bench) -> Result<()> {
+    let address = Middleman::start(bench.source.port()).await?;
+    bench.source_port = Some(address.port());
+    let reset = match bench.source.kind() {
+        ServerKind::MariaDb => "RESET MASTER",
+        ServerKind::MySql => "RESET BINARY LOGS AND GTIDS",
+    };
+    let run = bench.begin().await?;
+    bench.on_source(&TABLES).await?;
+    write(&bench.source, 0, 20).await?;
+    bench.settle(&run).await?;
+    wait_a_second_of_the_server(&bench).await?;
+    // Nothing listens at this port.
+    address.switch(1);
+    bench.on_source(&["DROP DATABASE app", reset]).await?;
+    bench.on_source(&TABLES).await?;
+    write(&bench.source, 0, 40).await?;
+    address.switch(bench.source.port());
+    let failure = run.failure().await?;
+    ensure!(failure.report.code == 60033, "{:?}", failure.report);
+    ensure!(bench.number_on_target("SELECT COUNT(*) FROM app.t").await? == 20);
+    Ok(())
+}
+
+on_pairs!(a_reset_between_two_connections_is_refused:
+    mariadb_to_mariadb = (MariaDb, MariaDb, false),
+    mysql_to_mysql = (MySql, MySql, true),
+);

@@ -1,4 +1,4 @@
-//! Detects, when replication starts, that the source's binlog was reset since the checkpoint (`Resume`) was stored. Its
+//! Detects, at each start and reconnect, that the source's binlog was reset since the checkpoint (`Resume`) was stored. Its
 //! file name and offset would then point at unrelated events.
 //!
 //! A server whose binlogs were reset uses the same file names again. But the first event of each file has the time at
@@ -6,8 +6,12 @@
 //! the same server. Without GTIDs there is no other way. With GTIDs it is needed, too: after a reset the server assigns
 //! the same GTIDs again, and they look like the old ones as soon as there are as many.
 
+use dm_binlog::{Body, Decoder, EventType};
 use dm_fence::Resume;
-use dm_model::error::{Class, Code, Level, Report, Retry, Scope};
+use dm_model::{
+    Flavor,
+    error::{Class, Code, Level, Report, Retry, Scope},
+};
 use dm_mysql::fence::task_fact::BinlogFileIdentity;
 use tracing::info;
 
@@ -62,6 +66,55 @@ async fn created(source: &Source, file: &str) -> Result<i64, Report> {
     let server = source.without_relay();
     let source = if server.log_files().await?.iter().any(|name| name == file) { &server } else { source };
     Ok(start_time::first_time(source, file).await?.0 / 1000)
+}
+
+/// Detects a reset between two connections of a running stream. Each connection begins with a rotate event, which names
+/// the file, and with that file's format description, which has its creation time.
+#[derive(Debug)]
+pub struct ResetDetector {
+    flavor: Flavor,
+    decoder: Decoder,
+    server: String,
+    file: String,
+    last: Option<BinlogFileIdentity>,
+}
+
+impl ResetDetector {
+    pub fn new(flavor: Flavor) -> Self {
+        Self { flavor, decoder: Decoder::new(flavor), server: String::new(), file: String::new(), last: None }
+    }
+
+    pub fn connected(&mut self, server: &str) {
+        *self = Self { server: server.to_owned(), last: self.last.take(), ..Self::new(self.flavor) };
+    }
+
+    /// Takes every event of the connection. Damaged ones are left to the engine.
+    ///
+    /// # Errors
+    /// 60033 if the file that was read last has another creation time now.
+    pub fn observe(&mut self, raw: &[u8]) -> Result<(), Report> {
+        const TYPE_OFFSET: usize = 4;
+        if !matches!(
+            raw.get(TYPE_OFFSET).copied().map(EventType),
+            Some(EventType::ROTATE | EventType::FORMAT_DESCRIPTION)
+        ) {
+            return Ok(());
+        }
+        let Ok(event) = self.decoder.decode(raw) else { return Ok(()) };
+        if let Body::Rotate(rotate) = event.body {
+            self.file = String::from_utf8_lossy(rotate.file).into_owned();
+        } else if !self.file.is_empty() && event.header.timestamp > 0 {
+            let (file, created) = (std::mem::take(&mut self.file), i64::from(event.header.timestamp));
+            if let Some(last) = &self.last
+                && (&last.server, &last.file) == (&self.server, &file)
+                && last.created != created
+            {
+                return Err(reset(&file, last.created, created));
+            }
+            self.last = Some(BinlogFileIdentity { created, file, server: self.server.clone() });
+        }
+        Ok(())
+    }
 }
 
 /// The source has another file under the same name.

@@ -25,6 +25,7 @@ use tracing::warn;
 
 use crate::unit::source::{
     Source,
+    file_identity::ResetDetector,
     log::{self, FromSource},
     log_error,
 };
@@ -41,6 +42,7 @@ pub(super) struct BinlogConnection {
     /// The transactions that are committed above the stream's low watermark.
     gtids_ahead: Vec<GtidSet>,
     reconnects: Reconnects,
+    resets: ResetDetector,
     state: State,
     is_relayed: Arc<AtomicBool>,
     switch_pauses: Pauses,
@@ -73,6 +75,7 @@ pub(super) enum ConnectionEvent {
 impl BinlogConnection {
     pub(super) fn new(source: Source, gtids_ahead: Vec<GtidSet>) -> Self {
         Self {
+            resets: ResetDetector::new(source.flavor),
             source,
             gtids_ahead,
             reconnects: Reconnects::default(),
@@ -106,10 +109,14 @@ impl BinlogConnection {
             State::Open(_) if self.unread.len() > 0 => ConnectionEvent::Readable,
             State::Open(events) => match events.recv().await {
                 Some(FromSource::Started { location, server_uuid }) => {
+                    self.resets.connected(&server_uuid);
                     self.switch_at = Instant::now() + self.switch_pauses.after_failure();
                     ConnectionEvent::Started { location, server_uuid }
                 }
                 Some(FromSource::Events(arrived, _room)) => {
+                    if let Err(report) = arrived.iter().try_for_each(|raw| self.resets.observe(raw)) {
+                        return ConnectionEvent::Broken(report, DisconnectCause::Contents);
+                    }
                     self.unread = arrived.into_iter();
                     ConnectionEvent::Readable
                 }
