@@ -77,6 +77,8 @@ pub async fn run(env: &mut Environment, options: &Options, console: &Console) ->
 
     if let Some(prometheus) = prometheus {
         console.step("Run the queries of all dashboards and alerts in Prometheus");
+        // The relay alerts have data only while a source has a relay log.
+        env.dmctl()?.ok(&["start-relay", "-s", "source-1"]).await?;
         console.line(format!("All {} queries have data.", prometheus.check().await?));
     }
     let proof = if options.wants_proof { Some(prove(env, console).await?) } else { None };

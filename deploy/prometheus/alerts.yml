@@ -116,7 +116,7 @@ groups:
         annotations:
           summary: "Source {{ $labels.source_id }}: the relay log is not being written. See `query-status`."
       - alert: DM_remain_storage_of_relay_log
-        expr: dm_relay_space{type="available"} < 10 * 1024 * 1024 * 1024
+        expr: dm_relay_space{type="available"} < 10737418240
         labels: {level: critical}
         annotations:
           summary: "Source {{ $labels.source_id }}: the disk of the relay log has less than 10 GiB free."
