@@ -107,6 +107,9 @@ pub struct ChunkKey {
     pub order: Order,
     /// The name of the index, as the server knows it.
     pub index: String,
+    /// Whether the server finds the next few rows after a key cheaply. It scans the index from its start for a range of
+    /// a leading ENUM or SET column, and sorts the whole range if the index mixes ASC and DESC.
+    pub is_seekable: bool,
 }
 
 impl ChunkKey {
@@ -123,7 +126,10 @@ impl ChunkKey {
                 _ => Order::Server,
             };
             let name = if index.kind == IndexKind::Primary { "PRIMARY".to_owned() } else { index.name.clone() };
-            not_null.then(|| Self { columns: columns.iter().map(|(at, _)| *at).collect(), order, index: name })
+            let is_seekable = !matches!(columns.first()?.1.data_type, DataType::Enum { .. } | DataType::Set { .. })
+                && index.parts.iter().zip(index.parts.iter().skip(1)).all(|(a, b)| a.descending == b.descending);
+            let columns = columns.iter().map(|(at, _)| *at).collect();
+            not_null.then_some(Self { columns, order, index: name, is_seekable })
         })
     }
 }

@@ -402,3 +402,13 @@ proptest! {
         prop_assert_eq!(Some(&target), states.last());
     }
 }
+
+#[test]
+fn a_leading_enum_or_mixed_directions_prevent_seeking() {
+    for (key, expected) in
+        [("a", true), ("a, e", true), ("a DESC, b DESC", true), ("e, a", false), ("a, b DESC", false)]
+    {
+        let table_def = table(&format!("CREATE TABLE t (a INT, b INT, e ENUM('x'), PRIMARY KEY ({key}))"));
+        assert_eq!(ChunkKey::of(&table_def).expect("key").is_seekable, expected, "{key}");
+    }
+}

@@ -1,8 +1,8 @@
 //! Reads a chunk within the copy's rate limit: with one SELECT while there is no limit, and otherwise in short *pages*.
 //!
 //! A SELECT holds a metadata lock. If it waited for the limit, a DDL in the source would wait too, and the application
-//! behind it. So the caller releases the lock after each page, and waits come between pages. Only a table without a key
-//! cannot be continued by another statement, and waits between rows.
+//! behind it. So the caller releases the lock after each page, and waits come between pages. Only a table without a
+//! [seekable](dm_snapshot::ChunkKey::is_seekable) key keeps one statement for the chunk, and waits between rows.
 
 use dm_snapshot::{Chunk, Error, bound::Bound, copy::Copy, dump::TableDump};
 use dm_throttle::{Limiter, Pacer};
@@ -22,14 +22,14 @@ pub(super) enum AfterRow {
 
 /// How a table is read, for the direct copy or for a dump.
 pub(super) trait ChunkQuery: Sync {
-    fn has_key(&self) -> bool;
+    fn is_seekable(&self) -> bool;
     fn ordered_select(&self, chunk: &Chunk, filter: Option<&str>) -> Vec<u8>;
     fn row_key(&self, values: &[Option<&[u8]>]) -> Result<Option<Bound>, Error>;
 }
 
 impl ChunkQuery for Copy {
-    fn has_key(&self) -> bool {
-        self.key().is_some()
+    fn is_seekable(&self) -> bool {
+        self.key().is_some_and(|key| key.is_seekable)
     }
 
     fn ordered_select(&self, chunk: &Chunk, filter: Option<&str>) -> Vec<u8> {
@@ -42,8 +42,8 @@ impl ChunkQuery for Copy {
 }
 
 impl ChunkQuery for TableDump {
-    fn has_key(&self) -> bool {
-        self.key().is_some()
+    fn is_seekable(&self) -> bool {
+        self.key().is_some_and(|key| key.is_seekable)
     }
 
     fn ordered_select(&self, chunk: &Chunk, filter: Option<&str>) -> Vec<u8> {
@@ -87,8 +87,8 @@ impl<'a> Pages<'a> {
             return None;
         }
         self.pacer.rest().await;
-        let has_key = self.query.has_key();
-        let limit = self.page_rows().filter(|_| has_key);
+        let is_seekable = self.query.is_seekable();
+        let limit = self.page_rows().filter(|_| is_seekable);
         (self.n_rows, self.n_bytes, self.max_rows) = (0, 0, limit.unwrap_or(u64::MAX));
         let mut sql = self.query.ordered_select(&self.rest, self.filter);
         sql.extend(limit.map(|limit| format!(" LIMIT {limit}")).unwrap_or_default().bytes());
@@ -104,7 +104,7 @@ impl<'a> Pages<'a> {
         if self.n_rows < self.max_rows && self.page_rows().is_none_or(|n_rows| self.n_rows < n_rows + n_rows / 2) {
             return Ok(AfterRow::Continue);
         }
-        let Some(key) = self.query.row_key(values)? else {
+        let Some(key) = self.query.row_key(values)?.filter(|_| self.query.is_seekable()) else {
             (self.n_rows, self.n_bytes) = (0, 0);
             self.limiter.ready().await;
             return Ok(AfterRow::Flush);
