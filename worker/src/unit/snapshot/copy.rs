@@ -249,7 +249,14 @@ async fn read_chunk(
     let mut pages = Pages::new(&table.copy, chunk, round.filter.as_deref(), &round.cell.throttle().copy);
     while let Some(sql) = pages.next_select().await {
         let page = read_page(round, table, (number, sql), &mut pages, reader, &tx);
-        if let Err(end) = round.cell.copy_activity().converting(Box::pin(page)).await {
+        let read = round.cell.copy_activity().converting(Box::pin(page)).await;
+        if let Err(end) = read {
+            // A SELECT that has failed keeps its metadata lock.
+            if matches!(end, ReadEnd::Changed)
+                && let Err(Error::Read(error)) = Box::pin(read_view::release(reader)).await
+            {
+                return ReadEnd::Lost(error);
+            }
             return end;
         }
     }
