@@ -46,7 +46,7 @@ fn view(op: TaskOp, task: &str, response: &OperateTaskResponse) -> String {
             format!("Task {task} paused on {sources}. Continue it with: dmctl resume-task {}", shell_word(task))
         }
         TaskOp::Resume => format!("Task {task} resumed on {sources}."),
-        _ => format!("Task {task} stopped on {sources}. Its data and checkpoint stay in the target."),
+        _ => format!("Task {task} stopped on {sources}. Its data and any checkpoint are kept."),
     };
     outcome::per_source(response.result, &response.msg, &response.sources, &done)
 }

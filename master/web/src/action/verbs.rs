@@ -78,7 +78,7 @@ pub static STOP: Verb = Verb {
     arguments: &["task"],
     options: &["source"],
     switches: &[("force", "Stop the task even if the target is unreachable, so that its writers cannot be fenced.")],
-    effect: "The task is removed from the cluster. Its data and its checkpoint stay in the target.",
+    effect: "The task is removed from the cluster. Its data and any checkpoint are kept.",
     risk: "Replication ends. To continue later, you need the task file, and the source must still have the \
         binlogs.",
     done: "Task stopped.",
