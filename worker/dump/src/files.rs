@@ -47,7 +47,7 @@ impl File {
 
     /// The `metadata` file. It has no position if `location` is empty.
     pub fn metadata(location: &Location, started_at: &str, finished_at: &str) -> Self {
-        let mut text = format!("Started dump at: {started_at}\n");
+        let mut text = format!("Started dump at: {started_at}\nFLOAT values: exact\n");
         if !location.is_empty() {
             let (position, gtid) = (&location.position, location.gtid.as_ref().map(ToString::to_string));
             let (file, offset, gtid) = (&position.file, position.offset, gtid.unwrap_or_default());

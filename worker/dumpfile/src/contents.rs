@@ -32,6 +32,8 @@ pub struct Contents {
     pub n_skipped_tables: usize,
     /// The dump has views, triggers or other objects that are not loaded.
     pub has_other_objects: bool,
+    /// `metadata` declares that FLOAT values are not rounded.
+    pub has_exact_floats: bool,
 }
 
 /// A table's definition in the dump.
@@ -135,6 +137,9 @@ impl Contents {
             for loss in table.columns.iter().filter_map(|column| Loss::of(table, column, format)) {
                 losses.entry(loss).or_default().insert(name);
             }
+        }
+        if self.has_exact_floats {
+            losses.remove(&Loss::FloatDigits);
         }
         losses
     }

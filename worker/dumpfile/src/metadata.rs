@@ -34,6 +34,8 @@ pub struct Metadata {
     /// The row counts that mydumper records, by the `database.table` prefix of the file names.
     pub n_rows: BTreeMap<String, u64>,
     pub is_ini: bool,
+    /// Only `task-mode: dump` declares this.
+    pub has_exact_floats: bool,
 }
 
 impl Metadata {
@@ -56,6 +58,8 @@ impl Metadata {
             if line.starts_with("SHOW ") || line.starts_with('[') {
                 metadata.is_ini |= line.starts_with('[');
                 section = line;
+            } else if line == "FLOAT values: exact" {
+                metadata.has_exact_floats = true;
             } else {
                 metadata.read_line(section, line).map_err(|problem| problem.at(file, offset))?;
             }

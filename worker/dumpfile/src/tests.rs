@@ -67,6 +67,15 @@ fn strings_are_read_in_the_character_set_of_their_tool() {
 }
 
 #[test]
+fn exact_floats_are_no_loss() {
+    let mut found = contents(b"USE d; CREATE TABLE t (f FLOAT); INSERT INTO t VALUES (1);").unwrap();
+    assert_eq!(found.losses().len(), 1);
+    let metadata = Metadata::parse("metadata", "FLOAT values: exact\nFinished dump at: 2026").unwrap();
+    found.has_exact_floats = metadata.has_exact_floats;
+    assert!(found.losses().is_empty());
+}
+
+#[test]
 fn members_and_bits_become_numbers_and_bytes() {
     let of = |data_type, literal: &str| value("NAMES utf8mb4", data_type, literal.as_bytes());
     assert_eq!(["'1'", "1", "''", "'3'"].map(|it| of("ENUM('2','1')", it)), ["2", "1", "0", "61300"]);

@@ -117,6 +117,7 @@ impl Dump {
 
     async fn survey_folder(&self, metadata: Metadata, survey: &mut Survey) -> Result<(), Error> {
         let options = Options { may_be_dumpling: !metadata.is_ini, ..self.options.clone() };
+        survey.contents.has_exact_floats = metadata.has_exact_floats;
         survey.metadata = Some(metadata.clone());
         let tables = self.read_definitions(&options, survey).await?;
         survey.has_all_tables = true;
