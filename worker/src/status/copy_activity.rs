@@ -35,6 +35,7 @@ struct Totals {
     /// When a write last ended, or a pair began or ended.
     moved_at: Option<Instant>,
     history: VecDeque<(Instant, [Duration; 3])>,
+    reads_dump: bool,
 }
 
 /// The activity lasts until this is dropped.
@@ -62,7 +63,7 @@ impl CopyActivity {
 
     /// Summarizes the time since the oldest call within the window. `None` while no chunk is in progress.
     pub(crate) fn profile(&self) -> Option<CopyProfile> {
-        let Totals { n_active, spent, moved_at, history, .. } = &mut *self.updated();
+        let Totals { n_active, spent, moved_at, history, reads_dump, .. } = &mut *self.updated();
         history.retain(|(at, _)| at.elapsed() < WINDOW && n_active[Activity::Pair as usize] > 0);
         history.push_back((Instant::now(), *spent));
         let (_, before) = history.front().filter(|(at, _)| at.elapsed() >= MIN_WINDOW)?;
@@ -72,7 +73,13 @@ impl CopyActivity {
             writing_percent: percent(Activity::Writing)?,
             converting_percent: percent(Activity::Converting)?,
             commit_age: moved_at.as_ref()?.elapsed(),
+            reads_dump: *reads_dump,
         })
+    }
+
+    /// Records whether the rows come from a dump or from the source.
+    pub(crate) fn set_reads_dump(&self, reads_dump: bool) {
+        self.updated().reads_dump = reads_dump;
     }
 
     /// Forgets the past, so that waits for a limit that has since been lifted are not blamed on the source.

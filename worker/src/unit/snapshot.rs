@@ -189,6 +189,7 @@ impl<'a> SnapshotRun<'a> {
     async fn copy_rows(&mut self) -> Result<(), EarlyEnd> {
         for n_rounds in 1.. {
             let reads_dump = self.ownership.config.mode.reads_dump();
+            self.ownership.context.cell.copy_activity().set_reads_dump(reads_dump);
             let ended = if reads_dump { Box::pin(load::round(self)).await } else { self.round().await };
             self.show_duplicates();
             match ended? {

@@ -34,6 +34,8 @@ pub struct CopyProfile {
     pub converting_percent: u64,
     /// The time since the last commit.
     pub commit_age: Duration,
+    /// The rows come from a dump instead of the source.
+    pub reads_dump: bool,
 }
 
 impl Copying<'_> {
@@ -44,6 +46,13 @@ impl Copying<'_> {
             }
             (Some(back_off), _) if back_off.cause != Cause::RateLimit => return back_off,
             (Some(rate_limit), _) => rate_limit,
+            (None, Some(it)) if it.commit_age >= STALL && it.reads_dump => {
+                let age = duration(it.commit_age);
+                let summary = format!("The load is reading the dump, and has committed nothing for {age}.");
+                let advice =
+                    "Check the storage at `dir`. After a restart, a compressed file is read from its beginning.";
+                return Bottleneck::new(Cause::Copy, summary).advise(advice);
+            }
             (None, Some(it)) if it.commit_age >= STALL => return stalled(Cause::Source, "source", it.commit_age),
             (None, Some(it)) => slowest_stage(it),
             (None, None) => Bottleneck::new(Cause::Copy, "The full copy is under way."),
@@ -64,11 +73,16 @@ fn stalled(cause: Cause, server: &str, age: Duration) -> Bottleneck {
 fn slowest_stage(profile: CopyProfile) -> Bottleneck {
     let idle_percent = 100_u64.saturating_sub(profile.writing_percent);
     let (cause, awaited, percent, advice) = if profile.writing_percent >= SATURATED {
-        let advice =
-            "If the target has spare CPU and disk capacity, raise `threads` in the task's `mydumpers` section.";
+        let advice = if profile.reads_dump {
+            "If the target has spare CPU and disk capacity, raise `pool-size` in the task's `loaders` section, up to 8."
+        } else {
+            "If the target has spare CPU and disk capacity, raise `threads` in the task's `mydumpers` section."
+        };
         (Cause::CopyTarget, "the target", profile.writing_percent, advice)
     } else if profile.converting_percent * 2 >= idle_percent {
         (Cause::CopyWorker, "the worker to convert rows", idle_percent, "To go faster, give the worker more CPU.")
+    } else if profile.reads_dump {
+        (Cause::Copy, "the dump files", idle_percent, "To go faster, use faster storage, or a dump with more files.")
     } else {
         let advice = "To go faster, check the source's disk, and the bandwidth between the source and the worker.";
         (Cause::CopySource, "rows from the source", idle_percent, advice)
@@ -84,7 +98,12 @@ mod tests {
     use crate::throttle::Measure;
 
     fn explain(writing_percent: u64, converting_percent: u64, age_seconds: u64, throttle: &[Gauge]) -> Bottleneck {
-        let profile = CopyProfile { writing_percent, converting_percent, commit_age: Duration::from_secs(age_seconds) };
+        let profile = CopyProfile {
+            writing_percent,
+            converting_percent,
+            commit_age: Duration::from_secs(age_seconds),
+            reads_dump: false,
+        };
         Copying { time_left: Some(Duration::from_secs(60)), profile: Some(profile), throttle }.explain()
     }
 
@@ -98,6 +117,15 @@ mod tests {
             (explain(0, 0, 20, &[]), Cause::Source, false),
         ] {
             assert_eq!((found.cause, found.summary.contains("left"), found.needs_action), (cause, moves, !moves));
+        }
+    }
+
+    #[test]
+    fn a_load_never_blames_the_source() {
+        for commit_age in [Duration::ZERO, STALL] {
+            let profile = CopyProfile { writing_percent: 10, converting_percent: 5, commit_age, reads_dump: true };
+            let found = Copying { time_left: None, profile: Some(profile), throttle: &[] }.explain();
+            assert_eq!((found.cause, found.summary.contains("the dump")), (Cause::Copy, true));
         }
     }
 
