@@ -75,6 +75,8 @@ pub enum Problem {
     Unsupported(&'static str),
     #[error("the database is unknown; add a USE statement at the top of the file")]
     NoDatabase,
+    #[error("a table with ENGINE={0} stores its rows elsewhere; exclude it with `block-allow-list`")]
+    ExternalEngine(&'static str),
     #[error("cannot parse the table definition: {0}")]
     Definition(Box<dm_ddl::Error>),
     #[error("the dump has no CREATE TABLE statement for these rows")]
@@ -119,6 +121,7 @@ impl Coded for Error {
             | Problem::Value(_) => DAMAGED,
             Problem::Unsupported(_)
             | Problem::NoDatabase
+            | Problem::ExternalEngine(_)
             | Problem::NoDefinition
             | Problem::DuplicateTable(_)
             | Problem::DuplicateFile => UNSUPPORTED,

@@ -3,7 +3,10 @@
 
 use std::{io::Read, sync::Arc};
 
-use dm_ddl::{SqlMode, table::parse_create};
+use dm_ddl::{
+    SqlMode,
+    table::{Table, parse_create},
+};
 use dm_model::TableName;
 use dm_row::literal::{Dialect, charset::Charset};
 
@@ -20,6 +23,10 @@ use crate::{
     sql::{self, Insert, Item},
     statement::Statement,
 };
+
+/// With these engines, a dump could make the target access other tables, its own files, or other servers.
+const EXTERNAL_ENGINES: [&str; 8] =
+    ["CONNECT", "FEDERATED", "FEDERATEDX", "MERGE", "MRG_MYISAM", "OQGRAPH", "SPHINX", "SPIDER"];
 
 /// The settings for all files of a dump.
 #[derive(Clone)]
@@ -74,6 +81,15 @@ pub fn scan(
         let offset = scanner.input.offset_of(&problem);
         problem.at(file, offset)
     })
+}
+
+fn parse_definition(sql: &str) -> Result<Table, Problem> {
+    let (_, _, table) = parse_create(sql, SqlMode::default()).map_err(|it| Problem::Definition(Box::new(it)))?;
+    let engine = table.engine.as_deref().unwrap_or_default().trim();
+    if let Some(name) = EXTERNAL_ENGINES.into_iter().find(|name| name.eq_ignore_ascii_case(engine)) {
+        return Err(Problem::ExternalEngine(name));
+    }
+    Ok(table)
 }
 
 struct Scanner<'a, R> {
@@ -269,12 +285,11 @@ impl<R: Read> Scanner<'_, R> {
             return Ok(());
         }
         let create_sql = self.definition_text(bytes).ok_or(Problem::StatementEncoding)?;
-        let parse = |sql: &str| parse_create(sql, SqlMode::default()).map_err(|it| Problem::Definition(Box::new(it)));
         // The parser refuses CREATE TABLE … SELECT. A comment that only MariaDB executes must not hide the query.
         if create_sql.contains("/*M!") {
-            parse(&create_sql.replace("/*M!", "/*!"))?;
+            parse_definition(&create_sql.replace("/*M!", "/*!"))?;
         }
-        let (_, _, table_def) = parse(&create_sql)?;
+        let table_def = parse_definition(&create_sql)?;
         self.contents.add_table(name, Arc::new(Definition { create_sql, table_def }))
     }
 

@@ -76,6 +76,14 @@ fn exact_floats_are_no_loss() {
 }
 
 #[test]
+fn engines_that_store_rows_elsewhere_are_refused() {
+    for options in ["ENGINE=MRG_MyISAM UNION=(other.v) INSERT_METHOD=LAST", "ENGINE='connect'"] {
+        let error = contents(format!("CREATE TABLE d.t (a INT) {options};").as_bytes()).unwrap_err();
+        assert!(matches!(error.problem, Problem::ExternalEngine(_)), "{options}");
+    }
+}
+
+#[test]
 fn members_and_bits_become_numbers_and_bytes() {
     let of = |data_type, literal: &str| value("NAMES utf8mb4", data_type, literal.as_bytes());
     assert_eq!(["'1'", "1", "''", "'3'"].map(|it| of("ENUM('2','1')", it)), ["2", "1", "0", "61300"]);
