@@ -59,7 +59,8 @@ pub fn of_task(
         let mut findings = translation::refusals(trials);
         findings.extend(problems.findings());
         findings.extend(triggers(target));
-        if source.tables.is_empty() {
+        // The check of the dump reports why it has found no table.
+        if source.tables.is_empty() && !subtask.mode.reads_dump() {
             findings
                 .push(Finding::warn("`block-allow-list` matches no table of the source: nothing would be migrated"));
         }
