@@ -21,7 +21,7 @@ use crate::{
     row::{Backslash, Row},
     segment::Segment,
     sql::{self, Insert, Item},
-    statement::Statement,
+    statement::{Statement, has_ambiguous_comment},
 };
 
 /// With these engines, a dump could make the target access other tables, its own files, or other servers.
@@ -285,9 +285,15 @@ impl<R: Read> Scanner<'_, R> {
             return Ok(());
         }
         let create_sql = self.definition_text(bytes).ok_or(Problem::StatementEncoding)?;
-        // The parser refuses CREATE TABLE … SELECT. A comment that only MariaDB executes must not hide the query.
-        if create_sql.contains("/*M!") {
+        // The parser refuses CREATE TABLE … SELECT. A comment that only some servers execute must not hide the query.
+        if create_sql.contains("/*M!") || create_sql.contains("/*T!") {
+            let for_mysql = create_sql.replace("/*T!", "/*  ");
+            parse_definition(&for_mysql)?;
+            parse_definition(&for_mysql.replace("/*M!", "/*!"))?;
             parse_definition(&create_sql.replace("/*M!", "/*!"))?;
+            if has_ambiguous_comment(&create_sql) {
+                return Err(Problem::Expected("an executable comment without open quotes or nested comments"));
+            }
         }
         let table_def = parse_definition(&create_sql)?;
         self.contents.add_table(name, Arc::new(Definition { create_sql, table_def }))

@@ -88,6 +88,13 @@ impl Statement {
     }
 }
 
+/// Whether a comment for MariaDB or TiDB may end at another place for a server that skips it.
+pub(crate) fn has_ambiguous_comment(sql: &str) -> bool {
+    let plain = pattern!(r"^(?:[a-z0-9_\s\[\](),=+.]|'[^'\\]*'|`[^`]*`)*$");
+    let mut comments = pattern!(r"/\*[MT]!").split(sql).skip(1);
+    comments.any(|rest| rest.split_once("*/").is_none_or(|(body, _)| body.contains("/*") || !plain.is_match(body)))
+}
+
 fn create(text: &str, bare: &str) -> Option<Statement> {
     // Old versions of mysqldump put a placeholder table for each view into a version comment, which `text` still has.
     if let Some(found) = pattern!(r"^create table (?:if not exists )?(?:(NAME)\.)?(NAME)").captures(text) {

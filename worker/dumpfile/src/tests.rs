@@ -84,6 +84,14 @@ fn engines_that_store_rows_elsewhere_are_refused() {
 }
 
 #[test]
+fn executable_comments_cannot_hide_a_query() {
+    let is_accepted = |options: &str| contents(format!("CREATE TABLE d.t (a INT) {options};").as_bytes()).is_ok();
+    assert!(is_accepted("/*T! COMMENT 'x' */"));
+    assert!(!is_accepted("/*T! COMMENT ' */ SELECT user() a /* ' */"));
+    assert!(!is_accepted("/*T! COMMENT ' */ /* ' */"));
+}
+
+#[test]
 fn members_and_bits_become_numbers_and_bytes() {
     let of = |data_type, literal: &str| value("NAMES utf8mb4", data_type, literal.as_bytes());
     assert_eq!(["'1'", "1", "''", "'3'"].map(|it| of("ENUM('2','1')", it)), ["2", "1", "0", "61300"]);
