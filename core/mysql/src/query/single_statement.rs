@@ -11,6 +11,8 @@ use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
 
 use crate::text::binary;
 
+const RELEASE: &str = "DEALLOCATE PREPARE dm_sql";
+
 /// A row of SHOW WARNINGS: level, number and message.
 pub type Warning = (String, u16, String);
 
@@ -62,10 +64,11 @@ impl SingleStatement {
     }
 
     /// The statement as a request of a [`pipeline`](super::pipeline). Its rows are the server's [`Warning`]s, possibly
-    /// repeated. The session keeps one prepared statement until it ends.
+    /// repeated. If it fails, the session keeps its prepared statement until the next one.
     pub fn request(&self) -> Vec<String> {
         const WARNINGS: &str = "SHOW WARNINGS";
-        self.preparation().chain([WARNINGS, self.execution(), WARNINGS]).map(str::to_owned).collect()
+        let release = (!self.preparation.is_empty()).then_some(RELEASE);
+        self.preparation().chain([WARNINGS, self.execution(), WARNINGS]).chain(release).map(str::to_owned).collect()
     }
 
     /// The statements that must precede [`execution`](Self::execution) in the session. They commit nothing.
@@ -81,7 +84,7 @@ impl SingleStatement {
 /// Frees the session's prepared statement, if it has one: it counts towards `max_prepared_stmt_count`.
 pub(crate) async fn release(conn: &mut Conn) -> mysql_async::Result<()> {
     // The client library would log the refusal as an error.
-    match conn.query_drop("DEALLOCATE PREPARE dm_sql").with_subscriber(NoSubscriber::default()).await {
+    match conn.query_drop(RELEASE).with_subscriber(NoSubscriber::default()).await {
         Err(mysql_async::Error::Server(error)) if !crate::error_number::ends_connection(error.code) => Ok(()),
         other => other,
     }
