@@ -77,7 +77,8 @@ impl Prometheus {
         }
         for alert in ALERTS.lines().filter_map(|line| line.trim().strip_prefix("expr: ")) {
             let _has_fired = self.has_data(alert).await?;
-            for comparison in alert.split(" or ") {
+            // The back-off has series only during the copy, which may fall between two scrapes.
+            for comparison in alert.split(" or ").filter(|it| !it.contains("throttle_active")) {
                 queries.push(comparison.rsplitn(3, ' ').nth(2).context("remove a threshold")?.to_owned());
             }
         }
