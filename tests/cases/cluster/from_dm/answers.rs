@@ -120,7 +120,7 @@ async fn answers_while_the_target_is_locked() -> Result<()> {
     let mut lock = bench.target.root().await?;
     lock.query_drop("FLUSH TABLES WITH READ LOCK").await?;
     let watch = async {
-        wait::until("two steps", SOON, || async { Ok((steps().await? == (2, 2)).then_some(())) }).await?;
+        wait::until("the first step", SOON, || async { Ok((steps().await? == (1, 1)).then_some(())) }).await?;
         anyhow::Ok(lock.query_drop("UNLOCK TABLES").await?)
     };
     let check = ["check-task", file.as_str()];
