@@ -49,6 +49,7 @@ pub struct Summary {
 
 /// What is left to do in a directory.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "one value for each run")]
 pub enum Opened {
     /// The source has to be dumped from the beginning.
     Begun(Attempt),
