@@ -82,8 +82,8 @@ impl Proof {
     /// Waits until every table has a result that holds at the ends of `watch`.
     pub(super) async fn wait(&self, job: &CutoverJob, watch: &Watch<'_>) -> Result<(), Failure> {
         let ends: Vec<_> = watch.ends().collect();
-        for (validator, (source, end)) in self.0.iter().zip(ends) {
-            validator.wait(job, source, end).await?;
+        for ((validator, (source, end)), server) in self.0.iter().zip(ends).zip(watch.servers()) {
+            validator.wait(job, source, server, end).await?;
         }
         Ok(())
     }
@@ -91,7 +91,7 @@ impl Proof {
 
 impl Validator {
     /// The timeout begins anew whenever a scan advances.
-    async fn wait(&self, job: &CutoverJob, source: &JobSource, end: &Location) -> Result<(), Failure> {
+    async fn wait(&self, job: &CutoverJob, source: &JobSource, server: &str, end: &Location) -> Result<(), Failure> {
         let mut store = ValidationStore::connect(&source.config).await?;
         let (mut advanced_at, mut said_at, mut n_rows) = (Instant::now(), Instant::now(), 0);
         let patience = if job.may_compare() { job.timeout().max(URGENT_FOR) } else { Duration::ZERO };
@@ -104,7 +104,7 @@ impl Validator {
                     tables.iter().filter(|it| it.state == TableState::Pending && job.skips(&it.target)).count();
                 n_pending = n_pending.saturating_sub(n_skipped as u64);
             }
-            let Some(missing) = self.missing(&status, n_pending, job.may_compare().then_some(end)) else {
+            let Some(missing) = self.missing(&status, n_pending, server, job.may_compare().then_some(end)) else {
                 return Ok(());
             };
             if self.is_idle && job.may_compare() {
@@ -138,7 +138,7 @@ impl Validator {
     }
 
     /// What the validator has yet to do, as a message; `None` if its results are complete up to `end`.
-    fn missing(&self, status: &Status, n_pending: u64, end: Option<&Location>) -> Option<String> {
+    fn missing(&self, status: &Status, n_pending: u64, server: &str, end: Option<&Location>) -> Option<String> {
         // The cutover compares an idle subtask itself, so a dry run accepts its last round.
         let is_last_round = self.is_idle && end.is_none() && status.mode == Mode::Once;
         if (status.mode != Mode::Full || status.is_stopped) && !is_last_round {
@@ -154,7 +154,10 @@ impl Validator {
             ));
         }
         let Some(end) = end else { return status.error.as_ref().map(|error| error.message.clone()) };
-        let has_reached = status.validated.as_ref().is_some_and(|validated| validated.has_reached(end));
+        // MariaDB's GTID position forgets the last GTID of `end` as soon as another server ID writes to its domain.
+        let is_past =
+            |it: &Location| it.mariadb_gtids().is_some() && status.source_uuid == server && it.position > end.position;
+        let has_reached = status.validated.as_ref().is_some_and(|it| it.has_reached(end) || is_past(it));
         (!has_reached).then(|| format!("changes up to {end} are still to be compared"))
     }
 }

@@ -73,6 +73,11 @@ impl<'a> Watch<'a> {
         self.job.sources.iter().zip(self.last.iter().map(|look| &look.end))
     }
 
+    /// The server to which each of [`ends`](Self::ends) belongs.
+    pub(super) fn servers(&self) -> Vec<&str> {
+        self.last.iter().map(|look| look.server_uuid.as_str()).collect()
+    }
+
     pub(super) fn positions(&self) -> Vec<pb::CutoverSource> {
         let position = |(source, end): (&JobSource, &Location)| pb::CutoverSource {
             source: source.id().to_string(),
