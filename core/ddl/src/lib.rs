@@ -46,6 +46,7 @@ pub use piece::Piece;
 pub use piece::editor::Editor;
 pub use piece::split::{as_given, pieces, renames_together, split};
 pub use piece::time_zone_use::ZoneUse;
+pub use syntax::condition::Condition;
 pub use syntax::lexer::ParseContext;
 pub use syntax::script::statements;
 pub use syntax::sql_mode::SqlMode;

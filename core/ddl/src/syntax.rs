@@ -3,6 +3,7 @@
 
 pub mod alter;
 pub mod column;
+pub(crate) mod condition;
 pub mod create_table;
 pub mod effects;
 pub mod index;

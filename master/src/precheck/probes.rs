@@ -102,9 +102,9 @@ fn of_source<'a>(subtask: &'a SubtaskConfig, source: &'a GatheredSource) -> impl
             connections(&subtask.from, n_needed, CheckState::Fail),
         );
         probes.push(("conn_number", "dumper_conn_number_checker", desc, check.boxed()));
-        if let Some(text) = subtask.dump.row_condition() {
+        if let Ok(Some(filter)) = subtask.dump.filter() {
             let desc = "check whether `where` fits every table";
-            probes.push(("table_schema", "dump condition check", desc, condition(subtask, source, text).boxed()));
+            probes.push(("table_schema", "dump condition check", desc, condition(subtask, source, filter).boxed()));
         }
     }
     let desc = "check whether the source has views, triggers, stored routines or events";
@@ -221,11 +221,11 @@ pub(super) async fn start_problem(
     Ok(problem)
 }
 
-async fn condition(subtask: &SubtaskConfig, source: &GatheredSource, text: String) -> Findings {
+async fn condition(subtask: &SubtaskConfig, source: &GatheredSource, filter: dm_ddl::Condition) -> Findings {
     let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
     let mut findings = Vec::new();
     for table in &source.tables {
-        let error = probe::condition_error(&mut conn, &table.name, &text).await?;
+        let error = probe::condition_error(&mut conn, &table.name, &filter).await?;
         findings.extend(error.map(|error| Finding::fail(format!("`where` does not fit {}: {error}", table.name))));
     }
     let _closed = conn.disconnect().await;

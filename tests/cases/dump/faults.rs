@@ -108,3 +108,18 @@ async fn existing_files_are_never_replaced() -> Result<()> {
     ensure!(answer.contains("61263") && metadata.exists(), "{answer}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_condition_is_one_expression_whatever_the_task_ignores() -> Result<()> {
+    let fixture = Fixture::start(MARIADB, 1).await?;
+    let attack = "1); COMMIT; SET SESSION TRANSACTION READ WRITE; RESET MASTER; SELECT (1";
+    for key in [format!("where: '{attack}'"), format!("extra-args: \"--where '{attack}'\"")] {
+        let head = "name: dump\ntask-mode: dump\nignore-checking-items: [all]\n";
+        let answer = fixture.start_task(head, &format!("mydumper: {{{key}}}")).await.unwrap_err();
+        ensure!(answer.to_string().contains("60013"), "{answer}");
+    }
+    fixture.start_dump("out", "where: \"CONCAT(id, CHAR(59 USING ascii)) LIKE '1_;' -- ten rows\"").await?;
+    fixture.wait_stage("Finished").await?;
+    ensure!(fixture.myloader(MARIADB).await?.number("SELECT COUNT(*) FROM shop.t").await? == 10);
+    Ok(())
+}

@@ -29,7 +29,7 @@ pub const LAWS: &[Law] = &[
     law("dm-access", Pure, &["dm-model"]),
     law("dm-redact", Pure, &[]),
     law("dm-rules", Pure, &["dm-model"]),
-    law("dm-config", Pure, &["dm-model", "dm-projection", "dm-rules", "dm-expression"]),
+    law("dm-config", Pure, &["dm-model", "dm-projection", "dm-rules", "dm-ddl", "dm-expression"]),
     law("dm-ddl", Pure, &["dm-model", "dm-rules"]),
     law("dm-translate", Pure, &["dm-model", "dm-ddl"]),
     law("dm-checkpoint", Pure, &["dm-model", "dm-ddl"]),

@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use dm_ddl::table::Table;
+use dm_ddl::{Condition, table::Table};
 use dm_row::{
     literal::{text::push_binary, write_to},
     mapping::{Mapping, Spec, ValueOrigin},
@@ -91,7 +91,7 @@ impl Copy {
     }
 
     /// The SELECT that reads a chunk. `ordered` sorts by key, which is required to checkpoint within the chunk.
-    pub fn select(&self, chunk: &Chunk, filter: Option<&str>, ordered: bool) -> Vec<u8> {
+    pub fn select(&self, chunk: &Chunk, filter: Option<&Condition>, ordered: bool) -> Vec<u8> {
         let name = self.mapping.source();
         select::chunk(name, &self.table_def, self.key.as_ref(), &self.select_list, filter, chunk, ordered)
     }

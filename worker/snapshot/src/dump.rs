@@ -3,7 +3,10 @@
 //! Unlike the direct copy, it writes only literals that TiDB Lightning's parser knows: NULL, numbers, quoted strings
 //! and `x'…'`. A row never contains a line break, because myloader finds the end of a statement by lines.
 
-use dm_ddl::table::{Column, DataType, Table};
+use dm_ddl::{
+    Condition,
+    table::{Column, DataType, Table},
+};
 use dm_model::{TableName, name::quote_identifier};
 use dm_row::literal::{Dialect, text::push_hex};
 
@@ -49,7 +52,7 @@ impl TableDump {
     }
 
     /// The SELECT that reads a chunk in key order. `filter` is the task's `where`.
-    pub fn select(&self, chunk: &Chunk, filter: Option<&str>) -> Vec<u8> {
+    pub fn select(&self, chunk: &Chunk, filter: Option<&Condition>) -> Vec<u8> {
         let table = &self.table_def;
         let mut values: Vec<String> =
             stored(table).zip(&self.kinds).map(|(column, kind)| selected_value(table, column, *kind)).collect();

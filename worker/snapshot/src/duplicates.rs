@@ -4,7 +4,10 @@
 //! value has since moved to another row. Otherwise it is a *collision* with a different row that the task has copied,
 //! as when two shards both have `id = 1`. An outdated row may be replaced; replacing in a collision would lose data.
 
-use dm_ddl::table::{Index, Table};
+use dm_ddl::{
+    Condition,
+    table::{Index, Table},
+};
 use dm_model::{TableName, name::quote_identifier};
 use dm_row::mapping::index_columns;
 
@@ -66,20 +69,18 @@ pub struct CopiedShard {
 impl CopiedShard {
     /// For each unique key of `target` that the source can look up by index: its column list, and a WHERE condition for
     /// the rows of this shard that collide with a row of `other`. `filter` is the task's `where`.
-    pub fn shared_keys(&self, other: &Self, target: &Table, filter: Option<&str>) -> Vec<(String, String)> {
-        let filter = filter.unwrap_or("TRUE");
+    pub fn shared_keys(&self, other: &Self, target: &Table, filter: Option<&Condition>) -> Vec<(String, Condition)> {
         let condition = |key: &Index| {
             let mut columns = Vec::new();
             for name in index_columns(key)? {
                 if self.table_def.column(name).is_some() && other.table_def.column(name).is_some() {
-                    columns.push(quote_identifier(name));
+                    columns.push(name);
                 } else if self.extracted_value(name)? != other.extracted_value(name)? {
                     return None;
                 }
             }
-            let columns = columns.join(",");
-            let sql = format!("({filter}) AND ({columns}) IN (SELECT {columns} FROM {} WHERE ({filter}))", other.name);
-            Some((columns, sql))
+            let list = Vec::from_iter(columns.iter().map(|name| quote_identifier(name))).join(",");
+            Some((list, Condition::occurs_in(&columns, &other.name, filter)))
         };
         target.unique_keys().filter(|key| is_unique_in(&other.table_def, key)).filter_map(condition).collect()
     }

@@ -3,7 +3,7 @@
 //!
 //! The caller executes one query at a time, because each result determines the next query.
 
-use dm_ddl::table::Table;
+use dm_ddl::{Condition, table::Table};
 use dm_model::TableName;
 
 use super::{
@@ -20,7 +20,7 @@ pub struct Probes<'a> {
     name: &'a TableName,
     table: &'a Table,
     key: &'a ChunkKey,
-    filter: Option<&'a str>,
+    filter: Option<&'a Condition>,
     n_rows: u64,
     columns: Vec<TextColumn>,
     bounds: Vec<Bound>,
@@ -36,7 +36,13 @@ enum NextProbe {
 
 impl<'a> Probes<'a> {
     /// `n_rows`: rows of a chunk, see [`Estimate::chunk_rows`](super::Estimate::chunk_rows).
-    pub fn new(name: &'a TableName, table: &'a Table, key: &'a ChunkKey, filter: Option<&'a str>, n_rows: u64) -> Self {
+    pub fn new(
+        name: &'a TableName,
+        table: &'a Table,
+        key: &'a ChunkKey,
+        filter: Option<&'a Condition>,
+        n_rows: u64,
+    ) -> Self {
         let columns = key_plans(table, key);
         Self { name, table, key, filter, n_rows: n_rows.max(1), columns, bounds: Vec::new(), next: NextProbe::Probe }
     }

@@ -1,9 +1,9 @@
 //! Builds the source queries of the full copy: those that split a table into chunks (key ranges), and those that read a
 //! chunk, such as `SELECT … FROM t WHERE id>100 AND id<=200`.
 //!
-//! `filter` is the task's `where` option. It is added verbatim, in parentheses.
+//! `filter` is the task's `where` option.
 
-use dm_ddl::table::Table;
+use dm_ddl::{Condition, table::Table};
 use dm_model::{TableName, name::quote_identifier};
 use dm_row::literal::write_to;
 
@@ -53,7 +53,7 @@ pub(crate) fn probe(
     name: &TableName,
     table: &Table,
     key: &ChunkKey,
-    filter: Option<&str>,
+    filter: Option<&Condition>,
     after: Option<&Bound>,
     n_rows: u64,
 ) -> Vec<u8> {
@@ -66,7 +66,7 @@ pub(crate) fn probe(
 }
 
 /// The query for the largest key, which becomes the last chunk bound.
-pub(crate) fn last_key(name: &TableName, table: &Table, key: &ChunkKey, filter: Option<&str>) -> Vec<u8> {
+pub(crate) fn last_key(name: &TableName, table: &Table, key: &ChunkKey, filter: Option<&Condition>) -> Vec<u8> {
     let columns = key_columns(table, key);
     let mut sql = Vec::new();
     write_to(&mut sql, format_args!("SELECT {} FROM {name}", key_list(table, key).join(",")));
@@ -81,7 +81,7 @@ pub(super) fn chunk(
     table: &Table,
     key: Option<&ChunkKey>,
     select_list: &str,
-    filter: Option<&str>,
+    filter: Option<&Condition>,
     chunk: &Chunk,
     ordered: bool,
 ) -> Vec<u8> {
@@ -112,11 +112,8 @@ pub(super) fn key_columns(table: &Table, key: &ChunkKey) -> Vec<String> {
         .collect()
 }
 
-fn filter_text(filter: Option<&str>) -> Vec<u8> {
-    match filter.map(str::trim).filter(|filter| !filter.is_empty()) {
-        Some(filter) => format!("({filter})").into_bytes(),
-        None => Vec::new(),
-    }
+fn filter_text(filter: Option<&Condition>) -> Vec<u8> {
+    filter.map(Condition::to_string).unwrap_or_default().into_bytes()
 }
 
 fn push_where(sql: &mut Vec<u8>, conditions: &[Vec<u8>]) {

@@ -97,7 +97,11 @@ fn texts_of_questions_and_chunks() {
     let copy_by_id = copy(BY_ID);
     let chunk = Chunk { lower: Some(Bound::of_integer(5)), upper: Some(Bound::of_integer(9)) };
     expect!["SELECT `id`,`v`,`id` FROM `src`.`t` WHERE `id`>5 AND `id`<=9 AND (v > 1 OR v IS NULL) ORDER BY `id`"]
-        .assert_eq(&text(copy_by_id.select(&chunk, Some("v > 1 OR v IS NULL"), true)));
+        .assert_eq(&text(copy_by_id.select(
+            &chunk,
+            Some(&dm_ddl::Condition::parse("v > 1 OR v IS NULL").unwrap()),
+            true,
+        )));
     expect!["SELECT `id`,`v`,`id` FROM `src`.`t`"].assert_eq(&text(copy_by_id.select(&Chunk::ALL, None, false)));
     let table_def = table("CREATE TABLE t (a INT, b DATE, PRIMARY KEY (b, a))");
     let key = ChunkKey::of(&table_def).expect("key");

@@ -39,8 +39,8 @@ pub struct Db {
     /// Ignored: the server reports its packet size itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_allowed_packet: Option<i64>,
-    /// Session variables for each connection. `time_zone`, `sql_mode` and `autocommit` cannot be overridden. Default:
-    /// none.
+    /// Session variables for each connection. `time_zone`, `sql_mode`, `autocommit` and `character_set_client` cannot
+    /// be overridden. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub session: Option<BTreeMap<String, Option<String>>>,
     /// TLS for this connection. Default: no TLS.

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use dm_ddl::Condition;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -60,6 +61,15 @@ impl DumpOptions {
     pub fn row_condition(&self) -> Option<String> {
         let given = ExtraArgs::parse(&self.extra_args).ok().and_then(|extra| extra.filter);
         Some(given.as_deref().unwrap_or(&self.condition).trim().to_owned()).filter(|text| !text.is_empty())
+    }
+
+    /// [`Self::row_condition`] in the form that a query may contain.
+    ///
+    /// # Errors
+    /// None for the options of a parsed task file.
+    pub fn filter(&self) -> Result<Option<Condition>, Error> {
+        let Some(text) = self.row_condition() else { return Ok(None) };
+        Condition::parse(&text).map(Some).map_err(|expected| Error::Value { key: "where", text, expected })
     }
 }
 
@@ -123,7 +133,7 @@ impl DumpOptions {
     pub(crate) fn check(raw: raw::Dump, threads: Option<u32>) -> Result<Self, Error> {
         let filesize = non_empty(raw.chunk_filesize).unwrap_or_else(|| "64".to_owned());
         let extra = raw.extra_args.as_deref().and_then(|text| ExtraArgs::parse(text).ok()).unwrap_or_default();
-        Ok(Self {
+        let options = Self {
             threads: positive(threads).or(positive(raw.threads)).unwrap_or(4),
             chunk_filesize_bytes: size::parse_mebibytes(&filesize).ok_or(Error::ChunkFilesize { text: filesize })?,
             statement_size_bytes: extra.statement_bytes.or(raw.statement_size).unwrap_or(0),
@@ -132,7 +142,9 @@ impl DumpOptions {
             skip_tz_utc: raw.skip_tz_utc.unwrap_or(true),
             extra_args: raw.extra_args.unwrap_or_default(),
             mydumper_path: raw.mydumper_path.unwrap_or_else(|| "./bin/mydumper".to_owned()),
-        })
+        };
+        options.filter()?;
+        Ok(options)
     }
 }
 

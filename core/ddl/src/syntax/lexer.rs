@@ -226,12 +226,16 @@ impl Lexer<'_> {
         if self.byte(0) != Some(b'.') {
             self.skip_word();
             let word = &self.bytes[start..self.at];
+            // The number ends with its exponent: `1e1ENGINE` is two tokens.
+            if let Some(len) = exponent_form_len(word).filter(|_| !after_dot) {
+                self.at = start + len;
+                self.push(TokenKind::Number, start);
+                return;
+            }
             let all_digits = word.iter().all(u8::is_ascii_digit);
             let prefixed =
                 |p: &[u8], ok: fn(&u8) -> bool| word.len() > 2 && word.starts_with(p) && word.iter().skip(2).all(ok);
-            let number = prefixed(b"0x", u8::is_ascii_hexdigit)
-                || prefixed(b"0b", |b| matches!(b, b'0' | b'1'))
-                || is_exponent_form(word);
+            let number = prefixed(b"0x", u8::is_ascii_hexdigit) || prefixed(b"0b", |b| matches!(b, b'0' | b'1'));
             // `1e+5`: the sign is not part of the word.
             let cut_exponent = word.len() > 1
                 && matches!(word.last(), Some(b'e' | b'E'))
@@ -410,12 +414,12 @@ impl Lexer<'_> {
     }
 }
 
-fn is_exponent_form(word: &[u8]) -> bool {
-    let digits = word.iter().take_while(|b| b.is_ascii_digit()).count();
-    digits > 0
-        && matches!(word.get(digits), Some(b'e' | b'E'))
-        && word.len() > digits + 1
-        && word[digits + 1..].iter().all(u8::is_ascii_digit)
+/// The length of a number such as `1e5` at the start of `word`.
+fn exponent_form_len(word: &[u8]) -> Option<usize> {
+    let n_digits = |from: usize| word.iter().skip(from).take_while(|b| b.is_ascii_digit()).count();
+    let mantissa = n_digits(0);
+    let exponent = n_digits(mantissa + 1);
+    (matches!(word.get(mantissa), Some(b'e' | b'E')) && exponent > 0).then_some(mantissa + 1 + exponent)
 }
 
 /// The identifier without its enclosing quotes, and with doubled quotes unescaped.

@@ -1,6 +1,7 @@
 //! Read-only queries for the *precheck*, which validates a task before it starts: binlog filters, free connections, and
 //! whether a binlog position, GTID set or WHERE condition given by the user is valid on the server.
 
+use dm_ddl::Condition;
 use dm_model::{BinlogPosition, Flavor, GtidSet, TableName, gtid::mariadb};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
@@ -141,9 +142,9 @@ fn gtids_of(event: &Row, offset: u64) -> Option<String> {
 }
 
 /// What the server says against a condition on a table. The query is only prepared, never executed.
-pub async fn condition_error(conn: &mut Conn, table: &TableName, condition: &str) -> Result<Option<String>> {
+pub async fn condition_error(conn: &mut Conn, table: &TableName, condition: &Condition) -> Result<Option<String>> {
     const DOING: &str = "try the task's `where`";
-    match conn.prep(format!("SELECT 1 FROM {table} WHERE ({condition})")).await {
+    match conn.prep(format!("SELECT 1 FROM {table} WHERE {condition}")).await {
         Ok(statement) => conn.close(statement).await.map(|()| None).map_err(Error::query(DOING)),
         Err(mysql_async::Error::Server(error)) => Ok(Some(error.message)),
         Err(source) => Err(Error::Query { doing: DOING, source }),

@@ -54,8 +54,8 @@ pub enum ForeignKeyChecks {
     AsConfigured,
 }
 
-/// Variables that the user cannot override.
-const OURS: [&str; 3] = ["time_zone", "sql_mode", "autocommit"];
+/// Variables that the user cannot override. In a client charset such as gbk, an escaped value could end its string.
+const OURS: [&str; 4] = ["time_zone", "sql_mode", "autocommit", "character_set_client"];
 
 pub(crate) fn statements(
     purpose: Purpose,
@@ -249,5 +249,10 @@ mod tests {
     fn names_that_are_no_identifiers_do_not_reach_the_server() {
         assert!(!all(Purpose::Check, "9.7.4", &[("a = 1; DROP TABLE t", "1")]).contains("DROP"));
         assert!(all(Purpose::Check, "9.7.4", &[("sql_require_primary_key", "OFF")]).contains("= OFF"));
+    }
+
+    #[test]
+    fn the_server_always_reads_statements_as_utf8() {
+        assert!(!all(Purpose::SourceRead, "9.7.4", &[("character_set_client", "gbk")]).contains("gbk"));
     }
 }

@@ -24,6 +24,7 @@ use std::{
     time::Duration,
 };
 
+use dm_ddl::Condition;
 use dm_fence::{ChunkRow, ChunkState};
 use dm_model::{TableName, error::Report};
 use dm_mysql::{
@@ -86,7 +87,7 @@ pub(super) struct CopyRound {
     pub(super) target: Arc<FenceTarget>,
     pub(super) stop: Stop,
     /// The user's WHERE condition for the rows to copy.
-    pub(super) filter: Option<String>,
+    pub(super) filter: Option<Condition>,
     /// The position of the view that all readers have.
     pub(super) snapshot_position: SnapshotPosition,
     pub(super) tables: BTreeMap<TableName, TableCopy>,
@@ -246,7 +247,7 @@ async fn read_chunk(
     reader: &mut Conn,
     tx: mpsc::Sender<ChunkBatch>,
 ) -> ReadEnd {
-    let mut pages = Pages::new(&table.copy, chunk, round.filter.as_deref(), &round.cell.throttle().copy);
+    let mut pages = Pages::new(&table.copy, chunk, round.filter.as_ref(), &round.cell.throttle().copy);
     while let Some(sql) = pages.next_select().await {
         let page = read_page(round, table, (number, sql), &mut pages, reader, &tx);
         let read = round.cell.copy_activity().converting(Box::pin(page)).await;

@@ -9,6 +9,7 @@ use dm_config::{
     SubtaskConfig,
     task::{DeferIndexes, OnDuplicate, extra_args::ExtraArgs},
 };
+use dm_ddl::Condition;
 use dm_row::sqlgen;
 
 use super::error::Error;
@@ -21,7 +22,7 @@ pub(super) struct CopyOptions {
     pub(super) chunk_bytes: u64,
     pub(super) chunk_rows: u64,
     /// The task's `where`.
-    pub(super) filter: Option<String>,
+    pub(super) filter: Option<Condition>,
     pub(super) consistency: SnapshotConsistency,
     pub(super) on_duplicate: OnDuplicate,
     /// Settings that have no effect here.
@@ -40,7 +41,7 @@ impl CopyOptions {
             n_pairs: usize::try_from(n_pairs).unwrap_or(Self::MAX_PAIRS).clamp(1, Self::MAX_PAIRS),
             chunk_bytes: config.dump.chunk_filesize_bytes.max(1 << 16),
             chunk_rows: extra.rows.unwrap_or(config.dump.rows).max(1),
-            filter: config.dump.row_condition(),
+            filter: config.dump.filter().map_err(|_| Error::Option { option: "--where".to_owned() })?,
             consistency: extra.consistency,
             on_duplicate: config.load.on_duplicate_logical,
             ignored: extra.ignored,

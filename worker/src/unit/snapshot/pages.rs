@@ -4,6 +4,7 @@
 //! behind it. So the caller releases the lock after each page, and waits come between pages. Only a table without a
 //! [seekable](dm_snapshot::ChunkKey::is_seekable) key keeps one statement for the chunk, and waits between rows.
 
+use dm_ddl::Condition;
 use dm_snapshot::{Chunk, Error, bound::Bound, copy::Copy, dump::TableDump};
 use dm_throttle::{Limiter, Pacer};
 
@@ -23,7 +24,7 @@ pub(super) enum AfterRow {
 /// How a table is read, for the direct copy or for a dump.
 pub(super) trait ChunkQuery: Sync {
     fn is_seekable(&self) -> bool;
-    fn ordered_select(&self, chunk: &Chunk, filter: Option<&str>) -> Vec<u8>;
+    fn ordered_select(&self, chunk: &Chunk, filter: Option<&Condition>) -> Vec<u8>;
     fn row_key(&self, values: &[Option<&[u8]>]) -> Result<Option<Bound>, Error>;
 }
 
@@ -32,7 +33,7 @@ impl ChunkQuery for Copy {
         self.key().is_some_and(|key| key.is_seekable)
     }
 
-    fn ordered_select(&self, chunk: &Chunk, filter: Option<&str>) -> Vec<u8> {
+    fn ordered_select(&self, chunk: &Chunk, filter: Option<&Condition>) -> Vec<u8> {
         self.select(chunk, filter, true)
     }
 
@@ -46,7 +47,7 @@ impl ChunkQuery for TableDump {
         self.key().is_some_and(|key| key.is_seekable)
     }
 
-    fn ordered_select(&self, chunk: &Chunk, filter: Option<&str>) -> Vec<u8> {
+    fn ordered_select(&self, chunk: &Chunk, filter: Option<&Condition>) -> Vec<u8> {
         self.select(chunk, filter)
     }
 
@@ -57,7 +58,7 @@ impl ChunkQuery for TableDump {
 
 pub(super) struct Pages<'a> {
     query: &'a dyn ChunkQuery,
-    filter: Option<&'a str>,
+    filter: Option<&'a Condition>,
     limiter: &'a Limiter,
     pacer: Pacer<'a>,
     /// What the current or next SELECT covers.
@@ -71,7 +72,12 @@ pub(super) struct Pages<'a> {
 }
 
 impl<'a> Pages<'a> {
-    pub(super) fn new(query: &'a dyn ChunkQuery, chunk: &Chunk, filter: Option<&'a str>, limiter: &'a Limiter) -> Self {
+    pub(super) fn new(
+        query: &'a dyn ChunkQuery,
+        chunk: &Chunk,
+        filter: Option<&'a Condition>,
+        limiter: &'a Limiter,
+    ) -> Self {
         let (pacer, rest) = (limiter.pacer(), chunk.clone());
         Self { query, filter, limiter, pacer, rest, has_more: true, n_rows: 0, n_bytes: 0, max_rows: u64::MAX }
     }

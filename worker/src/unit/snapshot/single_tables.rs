@@ -116,7 +116,7 @@ impl OpenedSnapshot {
         let chunks = source::split(reader, name, table_def, entry, &self.options).await?;
         let limiter = &self.ownership.context.cell.throttle().copy;
         for (number, chunk) in (0_u32..).zip(&chunks) {
-            let mut pages = Pages::new(&table.copy, chunk, self.options.filter.as_deref(), limiter);
+            let mut pages = Pages::new(&table.copy, chunk, self.options.filter.as_ref(), limiter);
             let mut check = if number == 0 { IdentityCheck::Full } else { IdentityCheck::CreationTime };
             while let Some(sql) = pages.next_select().await {
                 lock_unchanged(reader, &table, table_def, std::mem::replace(&mut check, IdentityCheck::CreationTime))

@@ -97,7 +97,7 @@ pub(super) async fn split(
     let estimate = Estimate { n_rows: entry.rows, n_bytes: entry.data_bytes };
     let chunk_bytes = options.chunk_bytes_of(estimate);
     let failed = |source| Error::Plan { table: table.clone(), source };
-    let filter = options.filter.as_deref();
+    let filter = options.filter.as_ref();
     if key.order == Order::Integer {
         let mut ranges = Ranges::new(table, table_def, &key, estimate, chunk_bytes);
         while let Some(question) = ranges.question() {

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use dm_ddl::table::Table;
+use dm_ddl::{Condition, table::Table};
 use dm_model::TableName;
 use dm_mysql::Connector;
 use dm_snapshot::{
@@ -25,7 +25,7 @@ use crate::unit::snapshot::error::Error;
 #[derive(Debug)]
 pub(in crate::unit::snapshot) struct DuplicateRules {
     pub(in crate::unit::snapshot) source: Connector,
-    pub(in crate::unit::snapshot) filter: Option<String>,
+    pub(in crate::unit::snapshot) filter: Option<Condition>,
     /// By source table, with the definition of its target table.
     pub(in crate::unit::snapshot) actions: BTreeMap<TableName, (DuplicateAction, Table)>,
     /// By target table.
@@ -72,7 +72,7 @@ impl DuplicateRules {
         let mut conn = self.source.connect().await?;
         let mut found = None;
         'shards: for other in shards.iter().filter(|other| other.name != own.name) {
-            for (columns, condition) in own.shared_keys(other, target, self.filter.as_deref()) {
+            for (columns, condition) in own.shared_keys(other, target, self.filter.as_ref()) {
                 let mut sql = copy.select(chunk, Some(&condition), false);
                 sql.extend_from_slice(b" LIMIT 1");
                 if conn.query_first::<Row, _>(sql).await.map_err(Error::Read)?.is_some() {

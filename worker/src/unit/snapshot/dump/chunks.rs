@@ -9,6 +9,7 @@ use std::{
 };
 
 use dm_config::task::FileOptions;
+use dm_ddl::Condition;
 use dm_dump::{
     directory::Attempt,
     files::{File, Inserts, data_name},
@@ -36,7 +37,7 @@ use crate::{
 pub(super) struct ChunkQueue {
     attempt: Arc<Attempt>,
     files: FileOptions,
-    filter: Option<String>,
+    filter: Option<Condition>,
     tables: Vec<QueuedTable>,
     /// The indexes of table and chunk.
     jobs: Vec<(usize, usize)>,
@@ -96,8 +97,7 @@ impl ChunkQueue {
             if chunk_idx == 0 {
                 self.store(File::table(&table.source.entry.name, &table.source.create_sql)).await?;
             }
-            let pages =
-                Pages::new(&table.dump, &table.chunks[chunk_idx], self.filter.as_deref(), &cell.throttle().copy);
+            let pages = Pages::new(&table.dump, &table.chunks[chunk_idx], self.filter.as_ref(), &cell.throttle().copy);
             let n_rows = Box::pin(self.dump_chunk(table, chunk_idx, pages, &mut reader)).await?;
             table.progress.n_rows_done.fetch_add(n_rows, Relaxed);
             table.progress.n_chunks_done.fetch_add(1, Relaxed);
