@@ -4,9 +4,9 @@
 //! A *step* is one of the statements into which a DDL is translated. Its `Unsupported` error is prepared in advance,
 //! and reported if the target rejects the step with a matching error number.
 
-use dm_ddl::Piece;
 use dm_ddl::alter::Change;
 use dm_ddl::table::Table;
+use dm_ddl::{Piece, is_external_engine, named_engines};
 use dm_model::error::{Class, Code, Coded, Level, Report, Retry, Scope};
 use dm_model::shell_word;
 
@@ -39,6 +39,13 @@ const UNREADABLE: Code = Code::new(
     Level::High,
     "Create or change the table in the target yourself, and report the statement",
 );
+const ENGINE: Code = Code::new(
+    60503,
+    Class::Functional,
+    Scope::Upstream,
+    Level::High,
+    "Add the table to `ignore-tables` of the `block-allow-list`, then run `stop-task` and `start-task`",
+);
 /// The error numbers with which the target rejects a change as unsupported.
 const NOT_SUPPORTED: [u16; 14] =
     [VALUE_FOUND, 1071, 1090, 1170, 1235, 1553, 1674, 3106, 3108, 3770, 3780, 3837, 3855, 8200];
@@ -53,6 +60,8 @@ pub enum Refusal {
     Collation { name: String, nearest: String },
     #[error("{}", .0.message)]
     Unsupported(Unsupported),
+    #[error("DM does not create a table with ENGINE={name} in the target; exclude it with `block-allow-list`")]
+    Engine { name: String },
     #[error("cannot translate the statement")]
     Unreadable(#[from] dm_ddl::Error),
 }
@@ -73,6 +82,7 @@ impl Coded for Refusal {
         match self {
             Self::Collation { .. } => COLLATION,
             Self::Unsupported(_) => UNSUPPORTED,
+            Self::Engine { .. } => ENGINE,
             Self::Unreadable(_) => UNREADABLE,
         }
     }
@@ -147,6 +157,17 @@ impl Unsupported {
         };
         Self::tidb_cannot(what, page)
     }
+}
+
+/// Refuses a storage engine that has no substitute, before the table exists: a TRUNCATE of a MERGE table would empty
+/// other tables of the target.
+pub(crate) fn check_engines(piece: &Piece, target: Product) -> Result<(), Refusal> {
+    // TiDB stores the rows of these engines like any others.
+    let lacks_rollback = |name: &str| target != Product::TiDb && matches!(name, "BLACKHOLE" | "COLUMNSTORE");
+    let mut engines = named_engines(piece.statement()).into_iter();
+    engines
+        .find(|name| is_external_engine(name) || lacks_rollback(name))
+        .map_or(Ok(()), |name| Err(Refusal::Engine { name }))
 }
 
 /// The command that executes these statements in place of the refused one.

@@ -34,7 +34,7 @@ use crate::collation::{CollationPolicy, is_similar};
 use crate::expression::mentions;
 use crate::implicit_keys::ImplicitKeys;
 use crate::mapping::is_bytes;
-use crate::refusal::{Refusal, Unsupported, VALUE_REFUSED};
+use crate::refusal::{Refusal, Unsupported, VALUE_REFUSED, check_engines};
 use crate::rewrite::Rewrite;
 use crate::source_ddl::{SourceDdl, Subject};
 use crate::text::{table_of, without_version_comments};
@@ -78,6 +78,7 @@ impl Translator {
     /// # Errors
     /// The target has nothing that gives the same rows, or the policy forbids a substitute.
     pub fn translate(&self, piece: &Piece, subject: Subject<'_>) -> Result<Translation, Refusal> {
+        check_engines(piece, self.servers.target.product)?;
         match &piece.statement().body {
             Body::Database(_) | Body::CreateTable(_) => self.definition(piece, subject.target),
             Body::AlterTable(_) => self.alter(piece, subject),
@@ -100,6 +101,7 @@ impl Translator {
     pub fn translate_create(&self, sql: &str, schema: &str) -> Result<(Piece, BTreeSet<String>), Refusal> {
         let context = ParseContext { flavor: self.servers.source.product.flavor(), ..ParseContext::default() };
         let piece = pieces(&without_comments(sql, &context)?, &context, schema)?.pop().ok_or(dm_ddl::Error::Empty)?;
+        check_engines(&piece, self.servers.target.product)?;
         let Translation { steps, warnings } = self.definition(&piece, None)?;
         Ok((steps.into_iter().next().ok_or(dm_ddl::Error::Empty)?.piece, warnings))
     }

@@ -65,3 +65,30 @@ async fn hidden_sql_is_not_executed_in_mysql() -> Result<()> {
 async fn hidden_sql_is_not_executed_in_tidb() -> Result<()> {
     hidden_sql_is_not_executed(Version::MARIADB_10_11, Version::TIDB).await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_merge_table_cannot_empty_another_table_of_the_target() -> Result<()> {
+    const SECRET: [&str; 3] = [
+        "CREATE DATABASE other",
+        "CREATE TABLE other.secret (id INT) ENGINE=MyISAM",
+        "INSERT INTO other.secret VALUES (1)",
+    ];
+    let mut bench = Bench::start(Version::MARIADB_10_11, Version::MARIADB_10_11, true).await?;
+    bench.instance = "block-allow-list: b".to_owned();
+    bench.sections = "block-allow-list: {b: {do-dbs: [shop]}}".to_owned();
+    bench.on_target(&SECRET).await?;
+    bench.source.execute(&SECRET).await?;
+    let run = bench.begin().await?;
+    let create = "CREATE TABLE shop.m (id INT) ENGINE=MERGE UNION=(other.secret)";
+    bench.source.execute(&["CREATE DATABASE shop", create, "TRUNCATE shop.m", "DROP TABLE shop.m"]).await?;
+    let failure = format!("{:?}", run.failure().await?);
+    ensure!(failure.contains("60503"), "{failure}");
+
+    bench.sections =
+        "block-allow-list: {b: {do-dbs: [shop], ignore-tables: [{db-name: shop, tbl-name: m}]}}".to_owned();
+    bench.source.execute(&["CREATE TABLE shop.t (id INT PRIMARY KEY)", "INSERT INTO shop.t VALUES (1)"]).await?;
+    let run = bench.begin().await?;
+    bench.settle_same(&run, &["shop"]).await?;
+    assert_eq!(bench.number_on_target("SELECT COUNT(*) FROM other.secret").await?, 1);
+    Ok(())
+}

@@ -83,7 +83,7 @@ pub enum Problem {
     #[error("the database is unknown; add a USE statement at the top of the file")]
     NoDatabase,
     #[error("a table with ENGINE={0} stores its rows elsewhere; exclude it with `block-allow-list`")]
-    ExternalEngine(&'static str),
+    ExternalEngine(Box<str>),
     #[error("cannot parse the table definition: {0}")]
     Definition(Box<dm_ddl::Error>),
     #[error("the dump has no CREATE TABLE statement for these rows")]

@@ -24,10 +24,6 @@ use crate::{
     statement::{Statement, has_ambiguous_comment},
 };
 
-/// With these engines, a dump could make the target access other tables, its own files, or other servers.
-const EXTERNAL_ENGINES: [&str; 8] =
-    ["CONNECT", "FEDERATED", "FEDERATEDX", "MERGE", "MRG_MYISAM", "OQGRAPH", "SPHINX", "SPIDER"];
-
 /// The settings for all files of a dump.
 #[derive(Clone)]
 pub struct Options {
@@ -85,9 +81,8 @@ pub fn scan(
 
 fn parse_definition(sql: &str) -> Result<Table, Problem> {
     let (_, _, table) = parse_create(sql, SqlMode::default()).map_err(|it| Problem::Definition(Box::new(it)))?;
-    let engine = table.engine.as_deref().unwrap_or_default().trim();
-    if let Some(name) = EXTERNAL_ENGINES.into_iter().find(|name| name.eq_ignore_ascii_case(engine)) {
-        return Err(Problem::ExternalEngine(name));
+    if let Some(name) = table.engine.as_deref().filter(|name| dm_ddl::is_external_engine(name)) {
+        return Err(Problem::ExternalEngine(name.into()));
     }
     Ok(table)
 }

@@ -2,11 +2,11 @@
 //!
 //! Rows are written in transactions that may be interrupted and repeated. A table without transactions would keep a
 //! part of them. So MyISAM, Aria, MEMORY and similar engines become InnoDB, and options that only they have are
-//! removed.
+//! removed. Engines that do not store the rows themselves have no substitute, and are only detected here.
 
 use dm_model::name::quote_identifier;
 
-use crate::syntax::lexer::{Span, Token, TokenKind};
+use crate::syntax::lexer::{Span, Token, TokenKind, is_plain_word};
 use crate::syntax::parser::TokenizedText;
 use crate::syntax::statement::{Statement, StatementKind};
 use crate::table::{Index, IndexOn, parse_create};
@@ -16,15 +16,35 @@ const REPLACED: [&str; 6] = ["MYISAM", "ARIA", "MEMORY", "HEAP", "CSV", "ARCHIVE
 /// An option that is accepted everywhere, any number of times, and has no effect.
 const NOTHING: &str = "ROW_FORMAT=DEFAULT";
 
-/// The edits that make the table transactional, in text order; empty for most statements.
-pub(crate) fn edits(statement: &Statement) -> Vec<(Span, String)> {
+/// Whether a table of this engine could make a server access other tables, its own files, or other servers.
+///
+/// A name that is not a plain word counts as such, because MySQL also reads `MÉRGE` and `'MERG\E '` as MERGE.
+pub fn is_external_engine(name: &str) -> bool {
+    const EXTERNAL: [&str; 8] =
+        ["CONNECT", "FEDERATED", "FEDERATEDX", "MERGE", "MRG_MYISAM", "OQGRAPH", "SPHINX", "SPIDER"];
+    !is_plain_word(name) || EXTERNAL.iter().any(|known| known.eq_ignore_ascii_case(name))
+}
+
+/// The engines that a CREATE or ALTER TABLE names for the table or its partitions, in upper case. The UNION option
+/// stands for MERGE.
+pub fn named_engines(statement: &Statement) -> Vec<String> {
+    let source = &statement.source;
+    let engine = |(name, value, _): (&Token, &Token, u32)| match (word(source, name).as_str(), value.kind) {
+        ("UNION", TokenKind::Symbol('(')) => Some("MERGE".to_owned()),
+        ("ENGINE", TokenKind::Word | TokenKind::QuotedName | TokenKind::Text) => Some(word(source, value)),
+        _ => None,
+    };
+    options(statement).into_iter().filter_map(engine).collect()
+}
+
+/// Each `name [=] value` that may be an option of the table or a partition, with its depth in parentheses.
+fn options(statement: &Statement) -> Vec<(&Token, &Token, u32)> {
     if !matches!(statement.kind, StatementKind::CreateTable | StatementKind::AlterTable) {
         return Vec::new();
     }
-    let (mut edits, mut depth, mut is_partitioned) = (Vec::new(), 0_u32, false);
+    let (mut options, mut depth, mut is_partitioned, mut is_column) = (Vec::new(), 0_u32, false, false);
     let source = &statement.source;
     let tokens = &source.lexed.tokens;
-    let mut is_replaced = false;
     for (at, token) in tokens.iter().enumerate() {
         match token.kind {
             TokenKind::Symbol('(') => depth += 1,
@@ -33,10 +53,23 @@ pub(crate) fn edits(statement: &Statement) -> Vec<(Span, String)> {
         }
         is_partitioned |= depth == 0 && is_word(source, token, "PARTITION");
         // Inside parentheses, `ENGINE` is a column name unless it is in a partition definition.
-        if depth > 0 && !is_partitioned {
+        if !is_column && (depth == 0 || is_partitioned) {
+            options.extend(option_value(tokens, at).map(|value| (token, value, depth)));
+        }
+        // After a dot, a reserved word is a name.
+        is_column = ["CHANGE", "COLUMN"].iter().any(|keyword| is_word(source, token, keyword))
+            && tokens[..at].last().is_some_and(|previous| previous.kind != TokenKind::Symbol('.'));
+    }
+    options
+}
+
+/// The edits that make the table transactional, in text order; empty for most statements.
+pub(crate) fn edits(statement: &Statement) -> Vec<(Span, String)> {
+    let (source, mut edits, mut is_replaced) = (&statement.source, Vec::new(), false);
+    for (token, value, depth) in options(statement) {
+        if matches!(value.kind, TokenKind::Symbol(_)) {
             continue;
         }
-        let Some(value) = option_value(tokens, at) else { continue };
         let text = word(source, value);
         if is_word(source, token, "ENGINE") && REPLACED.contains(&text.as_str()) {
             edits.push((value.span, "InnoDB".to_owned()));
@@ -104,8 +137,7 @@ fn word(source: &TokenizedText, token: &Token) -> String {
 fn option_value(tokens: &[Token], at: usize) -> Option<&Token> {
     let is_name = tokens.get(at)?.kind == TokenKind::Word;
     let next = tokens.get(at + 1).filter(|_| is_name)?;
-    let value = if next.kind == TokenKind::Symbol('=') { tokens.get(at + 2)? } else { next };
-    (!matches!(value.kind, TokenKind::Symbol(_))).then_some(value)
+    if next.kind == TokenKind::Symbol('=') { tokens.get(at + 2) } else { Some(next) }
 }
 
 #[cfg(test)]

@@ -346,3 +346,27 @@ fn a_foreign_key_keeps_its_name_if_the_new_one_is_too_long() {
     let renamed = [RenamedTable { in_source: names.clone(), in_target: names, table_def }];
     assert!(Translator { servers, policy: CollationPolicy::Loose }.after_renames(&piece, &renamed).unwrap().is_empty());
 }
+
+#[test]
+fn engines_that_store_rows_elsewhere_are_refused_in_every_spelling() {
+    for sql in [
+        "CREATE TABLE t (a INT) ENGINE=InnoDB ENGINE merge",
+        "CREATE TABLE t (a INT) ENGINE=`MÉRGE`",
+        r"CREATE TABLE t (a INT) ENGINE='MERG\E'",
+        "CREATE TABLE t (a INT) MAX_ROWS=1e1ENGINE MERGE CHECKSUM 1e0UNION (o.s)",
+        "CREATE TABLE t (a INT) PARTITION BY HASH (a) (PARTITION p STORAGE ENGINE SPIDER)",
+        "CREATE TABLE t ENGINE=CONNECT",
+        "ALTER TABLE t ADD b INT, ENGINE=FEDERATED",
+        "ALTER TABLE d.change ENGINE=MRG_MyISAM",
+        "ALTER TABLE t UNION=(o.s)",
+    ] {
+        assert!(matches!(translate("(a INT)", sql), Err(Refusal::Engine { .. })), "{sql}");
+    }
+    for sql in [
+        "ALTER TABLE t CHANGE engine spider INT",
+        "ALTER TABLE t ENGINE='MyISAM'",
+        "CREATE TABLE t (engine TEXT, CHECK (engine = 'merge')) COMMENT 'ENGINE=MERGE'",
+    ] {
+        assert!(translate("(engine INT)", sql).is_ok(), "{sql}");
+    }
+}
