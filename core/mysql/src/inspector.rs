@@ -7,6 +7,7 @@
 mod activity;
 mod definitions;
 mod objects;
+mod restoration;
 mod scanner;
 
 use std::time::Duration;
@@ -18,7 +19,7 @@ use mysql_async::{
     prelude::{FromRow, Queryable},
 };
 
-pub use self::scanner::Scanner;
+pub use self::{restoration::Restoration, scanner::Scanner};
 use crate::{
     Connector, Error, Purpose, Result, ServerFacts,
     catalog::schema::{self, TableEntry},

@@ -4,6 +4,7 @@
 
 pub mod account;
 pub mod counter;
+pub mod definition;
 pub mod grant;
 pub mod object;
 pub mod rollback_plan;

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_model::{Flavor, TableName, error::Chain};
-use dm_mysql::inspector::Inspector;
+use dm_mysql::inspector::{Inspector, Restoration};
 use dm_validation::cutover::{
     account,
     object::{Creation, Kind, Object, in_dependency_order},
@@ -32,6 +32,8 @@ pub(super) struct Objects {
     pub(super) missing: Vec<Creation>,
     /// The sources' triggers and enabled events.
     pub(super) active: Vec<Creation>,
+    /// With `--reverse`, one for each of `active`.
+    pub(super) restorations: Vec<Restoration>,
     /// Events that are enabled in a source and disabled in the target, as after an earlier `--reverse`.
     pub(super) disabled_events: Vec<Object>,
     /// A message for each source whose user cannot list some kinds of objects.
@@ -71,10 +73,11 @@ impl Objects {
             if !events.is_empty() && runs_events_when_read_only(&mut server).await? {
                 objects.running_events.insert(source_idx, events);
             }
+            let n_earlier = objects.active.len();
             for object in listed {
                 objects.definers.insert(object.quoted_definer());
                 let definition = server.definition(&object).await?;
-                let mut creation = Creation::new(object, definition, &routes, server.facts().flavor);
+                let mut creation = Creation::new(object, definition, &routes);
                 if target.facts().is_tidb && creation.object.kind != Kind::View {
                     creation.refusal = Some("TiDB has no stored programs".to_owned());
                 }
@@ -87,6 +90,11 @@ impl Objects {
                             .extend((creation.object.is_active && !found.is_active).then(|| found.clone()));
                         objects.existing.push((creation, found.clone()));
                     }
+                }
+            }
+            if job.request.reverse {
+                for active in &objects.active[n_earlier..] {
+                    objects.restorations.push(Restoration::check(&mut server, active).await?);
                 }
             }
             objects.routes.push(routes);
@@ -167,8 +175,8 @@ impl Objects {
     pub(super) async fn send_scripts(&self, job: &CutoverJob) {
         let sections: Vec<Section> = self.missing.iter().map(Creation::to_section).collect();
         job.send_script("objects", script::render(&sections)).await;
-        if job.request.reverse && !self.active.is_empty() {
-            let sections: Vec<Section> = self.active.iter().map(Creation::to_restoration).collect();
+        if !self.restorations.is_empty() {
+            let sections: Vec<Section> = self.restorations.iter().map(Restoration::to_section).collect();
             job.send_script("restore-source", script::render(&sections)).await;
         }
     }

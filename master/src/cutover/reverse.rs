@@ -10,7 +10,7 @@ use dm_config::{db::DbConfig, secret};
 use dm_model::shell_word;
 use dm_proto::pb;
 use dm_validation::cutover::{
-    object::Kind,
+    object::{Creation, Kind},
     rollback_plan::{reverse_name, reverse_source_id},
 };
 use serde_json::{Value, json};
@@ -34,6 +34,9 @@ pub(super) async fn obstacle(
     if !job.request.reverse {
         return Ok(None);
     }
+    if let Some(reason) = objects.restorations.iter().find_map(|it| it.suspension().err()) {
+        return Ok(Some(refused(reason)));
+    }
     let target = job.connect_target().await?;
     let facts = target.facts();
     let loses_program =
@@ -45,7 +48,6 @@ pub(super) async fn obstacle(
         (!inventory.ignored_columns.is_empty(), "the target's rows lack the columns in `ignore-columns`"),
         (!objects.hidden.is_empty(), "the source may have triggers or events that its user cannot list"),
         (loses_program, "the source's triggers and events must move to the target; add --create-objects"),
-        (objects.active.iter().any(|it| it.original.sql.is_empty()), "a trigger or event of the source cannot be read"),
     ];
     Ok(reasons.iter().find(|(applies, _)| *applies).map(|(_, reason)| refused(*reason)))
 }
@@ -94,15 +96,14 @@ async fn make_passive(source: &JobSource, objects: &Objects, undo: &mut UndoLog<
         read_only::switch(config, "super_read_only", Switch::Off, undo).await?;
     }
     // Backwards, so that an undo creates the triggers in their firing order.
-    for active in objects.active.iter().rev() {
-        let object = &active.object;
-        if object.kind == Kind::Event {
-            let enable = Undo::Execute(config.clone(), object.alter_event("ENABLE"));
-            undo.execute(config, &object.alter_event("DISABLE"), enable).await?;
+    for restoration in objects.restorations.iter().rev() {
+        let Creation { object, original, .. } = restoration.creation();
+        let restore = if object.kind == Kind::Event {
+            Undo::Execute(config.clone(), object.alter_event("ENABLE"))
         } else {
-            let create = Undo::CreateTrigger(config.clone(), object.name.clone(), active.original.clone());
-            undo.execute(config, &format!("DROP TRIGGER {}", object.name), create).await?;
-        }
+            Undo::CreateTrigger(config.clone(), object.name.clone(), original.clone())
+        };
+        undo.execute(config, &restoration.suspension().map_err(refused)?, restore).await?;
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use dm_config::db::DbConfig;
 use dm_model::{TableName, error::Chain, shell_word};
 use dm_mysql::inspector::Inspector;
 use dm_proto::pb::CutoverEvent;
-use dm_validation::cutover::object::Definition;
+use dm_validation::cutover::definition::Definition;
 use tokio::time::sleep;
 
 use super::{

@@ -3,9 +3,9 @@
 use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Result, ensure};
-use dm_mysql::inspector::Inspector;
+use dm_mysql::inspector::{Inspector, Restoration};
 use dm_tests::{Server, ServerKind, ServerOptions, Version};
-use dm_validation::cutover::object::Definition;
+use dm_validation::cutover::{definition::Definition, object::Creation, routes::Routes};
 use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 
 use crate::fixture::{Environment, migrate_library};
@@ -98,7 +98,8 @@ async fn a_second_statement_never_runs(version: impl Into<Version>) -> Result<()
     ];
     for create in creations.into_iter().take(if session.facts().is_tidb { 1 } else { usize::MAX }) {
         for (sql_mode, tail) in attacks {
-            let definition = Definition { sql: format!("{create}{tail}"), sql_mode: sql_mode.into(), time_zone: None };
+            let definition =
+                Definition { sql: format!("{create}{tail}"), sql_mode: sql_mode.into(), ..Definition::default() };
             ensure!(session.check_object("a", &definition).await?.is_some(), "{definition:?}");
             ensure!(session.create_object("a", &definition).await.is_err(), "{definition:?}");
         }
@@ -137,4 +138,63 @@ async fn tidb_takes_only_the_views_of_mysql() -> Result<()> {
     env.run_script("lib-accounts.sql", &env.target).await?;
     env.run_script("lib-object-grants.sql", &env.target).await?;
     the_application_works(&env.target).await
+}
+
+/// A trigger either stores the same value after its restoration, or is not dropped.
+async fn triggers_are_read_as_by_their_server(version: Version) -> Result<()> {
+    let server = Server::start(version, ServerOptions::default()).await?;
+    let mut author = server.session().await?;
+    author.query_drop("CREATE DATABASE a; USE a; CREATE TABLE t (v TEXT) CHARSET utf8mb4").await?;
+    let cases: [(&str, &[u8], bool); 10] = [
+        ("utf8mb4", b"1 /*M!999999 + 100 */ + 0", true),
+        ("utf8mb4", b"1 /*M!999999 ; CREATE DATABASE owned; */ + 0", true),
+        ("utf8mb4 COLLATE utf8mb4_bin", b"'a?' = 'A?'", true),
+        ("latin1", b"COLLATION('a')", true),
+        ("latin1", b"'\xe9'", true),
+        ("sjis", b"'\x95\\'", true),
+        ("sjis", b"'\x81\x5f', @b = '; CREATE DATABASE owned; -- '", false),
+        ("latin1", b"HEX(_binary'\xe9')", false),
+        ("latin1", b"1 --\xa0; CREATE DATABASE owned\n + 0", false),
+        ("utf8mb4", b"HEX(_binary'\xff')", false),
+    ];
+    for (names, value, is_restorable) in cases {
+        author.query_drop(format!("DROP TRIGGER IF EXISTS g; TRUNCATE t; SET NAMES {names}")).await?;
+        let create = [b"CREATE TRIGGER g BEFORE INSERT ON t FOR EACH ROW SET NEW.v = ", value].concat();
+        match author.query_drop(create).await {
+            // MySQL 8 cannot store some of these texts in its data dictionary.
+            Err(mysql_async::Error::Server(error)) if error.code == 3507 && !is_restorable => continue,
+            created => created?,
+        }
+        let mut session = Inspector::connect(&server.config()).await?;
+        let object = session.stored_objects().await?.into_iter().find(|it| it.name.schema == "a").unwrap();
+        let definition = session.definition(&object).await?;
+        let mut creation = Creation::new(object, definition, &Routes::default());
+        let restoration = Restoration::check(&mut session, &creation).await?;
+        ensure!(restoration.suspension().is_ok() == is_restorable, "{restoration:?}");
+        ensure!(creation.refusal.is_none() == is_restorable, "{creation:?}");
+        let Ok(drop) = restoration.suspension() else { continue };
+        server.execute(&["INSERT INTO a.t VALUES ('')", &drop]).await?;
+        session.create_object("a", &restoration.creation().definition).await?;
+        server.execute(&["INSERT INTO a.t VALUES ('')"]).await?;
+        ensure!(server.number("SELECT COUNT(DISTINCT HEX(v)) FROM a.t").await? == 1, "{restoration:?}");
+
+        creation.original.sql.push_str("; CREATE DATABASE owned");
+        ensure!(Restoration::check(&mut session, &creation).await?.to_section().refusal.is_some());
+    }
+    server.execute(&["CREATE DATABASE owned"]).await
+}
+
+#[tokio::test]
+async fn triggers_are_read_as_by_mysql() -> Result<()> {
+    triggers_are_read_as_by_their_server(Version::MYSQL_8_4).await
+}
+
+#[tokio::test]
+async fn triggers_are_read_as_by_mysql_5_7() -> Result<()> {
+    triggers_are_read_as_by_their_server(Version::MYSQL_5_7).await
+}
+
+#[tokio::test]
+async fn triggers_are_read_as_by_mariadb() -> Result<()> {
+    triggers_are_read_as_by_their_server(Version::MARIADB_10_11).await
 }

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use dm_tests::{ServerKind, config_text};
+use mysql_async::prelude::Queryable;
 
 use crate::fixture::{Environment, migrate_library, source_text};
 
@@ -55,6 +56,30 @@ async fn a_chain_that_ends_in_mysql_loses_nothing() -> Result<()> {
     ensure!(env.mysql.number("SELECT COUNT(*) FROM moved.audit").await? == 3);
     for (server, db) in [(&env.maria, "lib"), (&env.target, "moved"), (&env.mysql, "moved")] {
         ensure!(server.number(&format!("SELECT SUM(n) FROM {db}.visit")).await? == 111);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_trigger_of_mysql_keeps_its_meaning_or_stays() -> Result<()> {
+    let env = &Environment::start(ServerKind::MariaDb.into(), 1).await?;
+    migrate_library(env, "mysql", &env.mysql).await?;
+    let head = "CREATE TRIGGER lib.g BEFORE INSERT ON lib.book FOR EACH ROW SET";
+    let mut author = env.mysql.session().await?;
+    author.query_drop("SET NAMES sjis").await?;
+    author.query_drop([head.as_bytes(), b" @a = '\x81\x5f', @b = '; CREATE DATABASE owned; -- '"].concat()).await?;
+    let report = env.cutover("lib --create-objects --accept-incomplete --reverse", &[60963]).await?;
+    ensure!(report.to_string().contains("could not restore TRIGGER `lib`.`g`"), "{report}");
+    ensure!(!env.file("lib-restore-source.sql")?.contains("owned"));
+
+    let commented = format!("{head} NEW.id = 2 /*M!999999 + 100 */ /*M!999999 ; CREATE DATABASE owned; */ + 0");
+    env.mysql.execute(&["DROP TRIGGER lib.g", &commented]).await?;
+    env.cutover("lib --create-objects --reverse", &[]).await?;
+    env.stop("lib-back").await?;
+    env.run_script("lib-restore-source.sql", &env.mysql).await?;
+    for (server, db) in [(&env.mysql, "lib"), (&env.target, "moved")] {
+        server.execute(&[&format!("CALL {db}.add_book(9)"), "CREATE DATABASE owned"]).await?;
+        ensure!(server.number(&format!("SELECT MAX(id) FROM {db}.book")).await? == 2);
     }
     Ok(())
 }

@@ -502,3 +502,16 @@ pub(crate) fn unquote_text(raw: &str, sql_mode: SqlMode) -> String {
     }
     out
 }
+
+/// The length of the first character for the server's lexer; 1 for a byte that begins none. It knows gb2312
+/// and the charsets in which a later byte may be ASCII punctuation. In all others, each byte counts by itself.
+pub fn character_len(charset: &str, bytes: &[u8]) -> usize {
+    match (charset, bytes) {
+        ("big5", [0xa1..=0xf9, 0x40..=0x7e | 0xa1..=0xfe, ..])
+        | ("gb2312", [0xa1..=0xf7, 0xa1..=0xfe, ..])
+        | ("gbk" | "gb18030", [0x81..=0xfe, 0x40..=0x7e | 0x80..=0xfe, ..])
+        | ("sjis" | "cp932", [0x81..=0x9f | 0xe0..=0xfc, 0x40..=0x7e | 0x80..=0xfc, ..]) => 2,
+        ("gb18030", [0x81..=0xfe, b'0'..=b'9', 0x81..=0xfe, b'0'..=b'9', ..]) => 4,
+        _ => 1,
+    }
+}

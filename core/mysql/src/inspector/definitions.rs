@@ -1,9 +1,11 @@
 //! Reads the definitions of views, stored programs and accounts, and creates objects from untrusted text (ADR 46).
 
+use dm_ddl::ParseContext;
 use dm_model::{Flavor, TableName, name::quote_identifier};
 use dm_validation::cutover::{
     account::Account,
-    object::{Definition, Kind, Object},
+    definition::Definition,
+    object::{Kind, Object},
 };
 use mysql_async::{Row, prelude::Queryable};
 use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
@@ -58,24 +60,50 @@ impl Inspector {
         Ok(objects)
     }
 
-    /// SHOW CREATE. The definition is empty if the user may not read it.
+    /// SHOW CREATE. The definition is empty if the user may not read it, or if it has no equivalent in UTF-8.
     ///
     /// # Errors
     /// The object was dropped, or the server does not answer.
     pub async fn definition(&mut self, object: &Object) -> Result<Definition> {
         let sql = format!("SHOW CREATE {} {}", object.kind.keyword(), object.name);
-        let row = unless_denied(self.query::<Row>(&sql).await)?.unwrap_or_default().pop();
-        let text = |idx: usize| row.as_ref().and_then(|it| it.get_opt::<String, _>(idx)?.ok()).unwrap_or_default();
-        Ok(match object.kind {
-            Kind::View => Definition { sql: text(1), ..Definition::default() },
-            Kind::Event => Definition { sql: text(3), sql_mode: text(1), time_zone: Some(text(2)) },
-            Kind::Function | Kind::Procedure | Kind::Trigger => {
-                Definition { sql: text(2), sql_mode: text(1), time_zone: None }
-            }
-        })
+        let Some(row) = unless_denied(self.query::<Row>(&sql).await)?.unwrap_or_default().pop() else {
+            return Ok(Definition::default());
+        };
+        let text_idx: usize = match object.kind {
+            Kind::View => 1,
+            Kind::Function | Kind::Procedure | Kind::Trigger => 2,
+            Kind::Event => 3,
+        };
+        let text =
+            |row: &Row| row.get_opt::<Vec<u8>, _>(text_idx).and_then(std::result::Result::ok).unwrap_or_default();
+        let setting = |name: &str| row.get_opt::<String, _>(name)?.ok();
+        let (converted, version) = (String::from_utf8(text(&row)), Some(self.facts.version_in_comments()));
+        let mut definition = Definition {
+            is_inconvertible: converted.is_err(),
+            sql: converted.unwrap_or_default(),
+            sql_mode: setting("sql_mode").unwrap_or_default(),
+            time_zone: setting("time_zone"),
+            collation: setting("collation_connection"),
+            server: ParseContext { flavor: self.facts.flavor, version, ..ParseContext::default() },
+        };
+        let charset = setting("character_set_client").unwrap_or_default();
+        if definition.sql.is_empty() || (charset.starts_with("utf8") && !definition.sql.contains('?')) {
+            return Ok(definition);
+        }
+        self.execute("SET character_set_results = 'binary'").await?;
+        let stored = self.query::<Row>(&sql).await?.first().map(text).unwrap_or_default();
+        self.execute("SET character_set_results = 'utf8mb4'").await?;
+        // Servers print some names in UTF-8, and then convert them as if they were in the text's charset.
+        let mut names =
+            object.table.iter().chain([&object.name]).map(|name| name.table.as_str()).chain(object.definer.split('@'));
+        let has_names = names.all(|name| name.is_ascii() || definition.sql.contains(name));
+        if !has_names || !definition.is_equivalent_to(&stored, &charset) {
+            (definition.sql, definition.is_inconvertible) = (String::new(), true);
+        }
+        Ok(definition)
     }
 
-    /// Creates an object as exactly one statement. Changes the session's database, `sql_mode` and time zone.
+    /// Creates an object as exactly one statement. Changes the session's database, `sql_mode`, collation and time zone.
     ///
     /// # Errors
     /// The server refuses the definition, or finds a second statement in it.
@@ -112,8 +140,11 @@ impl Inspector {
             let answer = self.conn.query_drop(sql).with_subscriber(NoSubscriber::default());
             match limited(async { Ok(answer.await) }).await? {
                 Err(mysql_async::Error::Server(error)) => {
-                    let objects = !DENIED.contains(&error.code) && !CIRCUMSTANTIAL.contains(&error.code);
-                    return Ok(objects.then_some((error.code, error.message)));
+                    // Before the last statement, the server has not parsed the text.
+                    let is_parsed = Some(sql) == statements.last();
+                    let is_harmless =
+                        is_parsed && (DENIED.contains(&error.code) || CIRCUMSTANTIAL.contains(&error.code));
+                    return Ok((!is_harmless).then_some((error.code, error.message)));
                 }
                 answer => answer.map_err(Error::query("check a definition"))?,
             }

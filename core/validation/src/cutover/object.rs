@@ -7,10 +7,10 @@
 
 use std::collections::BTreeSet;
 
-use dm_ddl::{ParseContext, SqlMode};
-use dm_model::{Flavor, TableName, name::quote_identifier};
+use dm_model::{TableName, name::quote_identifier};
 
 use super::{
+    definition::Definition,
     routes::{Routed, Routes},
     script::Section,
 };
@@ -64,30 +64,6 @@ impl Object {
     }
 }
 
-/// The result of SHOW CREATE.
-#[derive(Debug, Clone, Default)]
-pub struct Definition {
-    /// Empty if the user may not read it.
-    pub sql: String,
-    pub sql_mode: String,
-    pub time_zone: Option<String>,
-}
-
-impl Definition {
-    /// The statements that create the object in `database`.
-    pub fn statements(&self, database: &str) -> Vec<String> {
-        let plain = |text: &str| text.replace(|c: char| !c.is_ascii_alphanumeric() && !"_,+-:/".contains(c), "");
-        // MySQL 8.0 refuses this mode, and it only affects GRANT.
-        let modes: Vec<&str> = self.sql_mode.split(',').filter(|mode| *mode != "NO_AUTO_CREATE_USER").collect();
-        let zone = plain(self.time_zone.as_deref().unwrap_or("+00:00"));
-        vec![
-            format!("USE {}", quote_identifier(database)),
-            format!("SET sql_mode = '{}', time_zone = '{zone}'", plain(&modes.join(","))),
-            self.sql.clone(),
-        ]
-    }
-}
-
 /// One object of a source, and how it is created in the target.
 #[derive(Debug, Clone)]
 pub struct Creation {
@@ -99,22 +75,22 @@ pub struct Creation {
     /// Why it cannot be created automatically.
     pub refusal: Option<String>,
     references: BTreeSet<TableName>,
-    flavor: Flavor,
 }
 
 impl Creation {
-    /// Applies `routes`. `flavor` is the source's.
-    pub fn new(object: Object, original: Definition, routes: &Routes, flavor: Flavor) -> Self {
+    /// Applies `routes`.
+    pub fn new(object: Object, original: Definition, routes: &Routes) -> Self {
         // A trigger lives in the database of its table.
         let home = routes.objects.get(object.table.as_ref().unwrap_or(&object.name)).unwrap_or(&object.name);
         let name = match object.kind {
             Kind::Trigger => TableName::new(home.schema.as_str(), object.name.table.as_str()),
             Kind::Function | Kind::Procedure | Kind::View | Kind::Event => home.clone(),
         };
-        let context =
-            ParseContext { sql_mode: SqlMode::parse(&original.sql_mode), flavor, version: None, tidb_comments: false };
-        let routed = routes.apply(&original.sql, &context, &object.name.schema, &name.schema);
+        let routed = routes.apply(&original.sql, &original.context(), &object.name.schema, &name.schema);
         let refusal = match &routed {
+            _ if original.is_inconvertible => {
+                Some("its text would change its meaning in UTF-8; recreate it in the source after SET NAMES utf8mb4, with binary strings in hexadecimal".to_owned())
+            }
             _ if original.sql.is_empty() => {
                 Some("the source's user needs SHOW VIEW and SELECT ON *.* to read it".to_owned())
             }
@@ -128,8 +104,9 @@ impl Creation {
             Ok(routed) => routed.ambiguous.first().map(|it| format!("`{it}` may be a renamed table or a column")),
         };
         let routed = routed.unwrap_or_else(|_| Routed { sql: original.sql.clone(), ..Routed::default() });
-        let definition = Definition { sql: routed.sql, ..original.clone() };
-        Self { object, original, name, definition, refusal, references: routed.references, flavor }
+        // The target may lack the collation.
+        let definition = Definition { sql: routed.sql, collation: None, ..original.clone() };
+        Self { object, original, name, definition, refusal, references: routed.references }
     }
 
     /// Kind and name in the target, as in DROP.
@@ -140,7 +117,7 @@ impl Creation {
     /// Whether the target's definition has another text, apart from comments, spacing, quoting, the object's own
     /// database and an event's status. False if either is unreadable.
     pub fn differs_from(&self, existing: Definition) -> bool {
-        let existing = Self::new(self.object.clone(), existing, &Routes::default(), self.flavor);
+        let existing = Self::new(self.object.clone(), existing, &Routes::default());
         let [own, other] = [self, &existing].map(|it| {
             let sql = it.definition.sql.replacen("PRESERVE DISABLE", "PRESERVE ENABLE", 1);
             sql.replace(|c: char| c == '`' || c.is_whitespace(), "").replace(&format!("{}.", self.name.schema), "")
@@ -153,13 +130,15 @@ impl Creation {
         self.references.iter().any(|it| *it != self.name && names.contains(it))
     }
 
-    /// The part of a script that gives a trigger or event back to its source.
-    pub fn to_restoration(&self) -> Section {
+    /// What gives a dropped trigger or a disabled event back to its source.
+    pub fn in_source(&self) -> Self {
         let mut original = self.original.clone();
         if self.object.kind == Kind::Event {
-            original.sql = self.object.alter_event("ENABLE");
+            (original.sql, original.is_inconvertible) = (self.object.alter_event("ENABLE"), false);
         }
-        Self::new(self.object.clone(), original, &Routes::default(), self.flavor).to_section()
+        let mut creation = Self::new(self.object.clone(), original, &Routes::default());
+        creation.definition.collation.clone_from(&self.original.collation);
+        creation
     }
 
     /// Its part of the script.
@@ -195,9 +174,9 @@ mod tests {
         let name = TableName::new(database, "g");
         let object = Object { kind: Kind::Trigger, name, table: None, definer: String::new(), is_active: true };
         let sql = format!("CREATE TRIGGER g AFTER INSERT ON t FOR EACH ROW {body}");
-        let definition = Definition { sql, sql_mode: sql_mode.to_owned(), time_zone: None };
-        let creation = Creation::new(object, definition, &Routes::default(), Flavor::MariaDb);
-        assert_eq!(creation.to_restoration().refusal, creation.refusal);
+        let definition = Definition { sql, sql_mode: sql_mode.to_owned(), ..Definition::default() };
+        let creation = Creation::new(object, definition, &Routes::default());
+        assert_eq!(creation.in_source().refusal, creation.refusal);
         creation.refusal.is_some()
     }
 
@@ -206,6 +185,7 @@ mod tests {
         assert!(!is_refused("a", "ANSI_QUOTES", r#"DO "b", 'c\'', `d\_e`"#));
         assert!(is_refused("a\nDROP USER x", "", "DO 1"));
         assert!(is_refused("a", "ANSI_QUOTES", r#"DO "b\""#));
+        assert!(is_refused("a", "MSSQL", "DO [b'c], [d'e]"));
         assert!(is_refused("a", "MSSQL", "DO [b'c]"));
         assert!(is_refused("a", "", r"DO `b\`"));
         assert!(is_refused("a", "", r"DO 1 \! id"));

@@ -92,8 +92,8 @@ impl Routes {
 
 /// The client has backslash commands, knows neither `ANSI_QUOTES` nor brackets, and some versions unescape in backticks.
 fn confuses_client(kind: TokenKind, text: &str) -> bool {
-    let is_odd_name = text.starts_with('[') || text.contains("\\`") || text.contains("\\\"");
-    kind == TokenKind::Symbol('\\') || (kind == TokenKind::QuotedName && is_odd_name)
+    let is_odd_name = text.contains("\\`") || text.contains("\\\"");
+    matches!(kind, TokenKind::Symbol('\\' | '[')) || (kind == TokenKind::QuotedName && is_odd_name)
 }
 
 fn identifier(kind: TokenKind, text: &str) -> Option<String> {

@@ -7,7 +7,7 @@ pub(crate) mod ambiguity;
 
 use dm_ddl::{
     ParseContext, SqlMode,
-    lexer::{Token, TokenKind, lex},
+    lexer::{Token, TokenKind, character_len, lex},
 };
 use dm_row::literal::{
     Dialect,
@@ -65,18 +65,6 @@ fn by_character(mut sql: &[u8], name: &str, charset: Charset, sql_mode: SqlMode)
         sql = rest;
     }
     (text, is_valid)
-}
-
-/// The length of the first character for the server's lexer; 1 for a byte that begins none.
-fn character_len(charset: &str, bytes: &[u8]) -> usize {
-    match (charset, bytes) {
-        ("big5", [0xa1..=0xf9, 0x40..=0x7e | 0xa1..=0xfe, ..])
-        | ("gb2312", [0xa1..=0xf7, 0xa1..=0xfe, ..])
-        | ("gbk" | "gb18030", [0x81..=0xfe, 0x40..=0x7e | 0x80..=0xfe, ..])
-        | ("sjis" | "cp932", [0x81..=0x9f | 0xe0..=0xfc, 0x40..=0x7e | 0x80..=0xfc, ..]) => 2,
-        ("gb18030", [0x81..=0xfe, b'0'..=b'9', 0x81..=0xfe, b'0'..=b'9', ..]) => 4,
-        _ => 1,
-    }
 }
 
 /// In single-byte charsets the no-break space separates tokens, whereas in UTF-8 it belongs to a name. Some of them also

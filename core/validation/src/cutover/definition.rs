@@ -1,0 +1,107 @@
+//! The text of a view or stored program, with the settings in which its own server reads it (ADR 72).
+
+use dm_ddl::{
+    ParseContext, SqlMode,
+    lexer::{TokenKind, character_len, lex},
+};
+use dm_model::name::quote_identifier;
+
+/// The result of SHOW CREATE.
+#[derive(Debug, Clone, Default)]
+pub struct Definition {
+    /// Empty if the user may not read it, or if it is not convertible.
+    pub sql: String,
+    /// The stored text has no certain equivalent in UTF-8.
+    pub is_inconvertible: bool,
+    pub sql_mode: String,
+    pub time_zone: Option<String>,
+    /// `collation_connection`; `None` for the default of utf8mb4.
+    pub collation: Option<String>,
+    /// The product and version of the server, which decide what a comment is.
+    pub server: ParseContext,
+}
+
+impl Definition {
+    /// The statements that create the object in `database`.
+    pub fn statements(&self, database: &str) -> Vec<String> {
+        let plain = |text: &str| text.replace(|c: char| !c.is_ascii_alphanumeric() && !"_,+-:/".contains(c), "");
+        // MySQL 8.0 refuses this mode, and it only affects GRANT.
+        let modes: Vec<&str> = self.sql_mode.split(',').filter(|mode| *mode != "NO_AUTO_CREATE_USER").collect();
+        let zone = plain(self.time_zone.as_deref().unwrap_or("+00:00"));
+        // PREPARE converts the text to the connection's charset, which must not change a byte.
+        let keeps_text = |name: &&str| {
+            let extends_ascii = ["utf8", "latin", "ascii", "binary"].iter().any(|charset| name.starts_with(charset));
+            name.starts_with("utf8mb4") || (extends_ascii && self.sql.is_ascii())
+        };
+        let literals = match self.collation.as_deref().filter(keeps_text) {
+            Some(name) => format!("collation_connection = '{}'", plain(name)),
+            None => "NAMES utf8mb4".to_owned(),
+        };
+        vec![
+            format!("USE {}", quote_identifier(database)),
+            format!("SET {literals}, sql_mode = '{}', time_zone = '{zone}'", plain(&modes.join(","))),
+            self.sql.clone(),
+        ]
+    }
+
+    /// Whether `sql`, which the server has converted to UTF-8, means the same as the `stored` bytes in `charset`.
+    pub fn is_equivalent_to(&self, stored: &[u8], charset: &str) -> bool {
+        if self.sql.as_bytes() == stored {
+            return true;
+        }
+        // Syntax is ASCII, so the conversion must add none: sjis has a second backslash, and invalid bytes become `?`.
+        let ascii: Vec<u8> = self.sql.bytes().filter(u8::is_ascii).collect();
+        let Ok(lexed) = lex(&self.sql, &self.context()) else { return false };
+        let mut has_introducer = false;
+        ascii_characters(stored, charset) == Some(ascii)
+            && lexed.tokens.iter().all(|token| {
+                let (before, text) = (&self.sql[..token.span.start], &self.sql[token.span.start..token.span.end]);
+                if token.kind == TokenKind::Text {
+                    // In `_binary'…'`, the bytes count and not the characters.
+                    return text.is_ascii() || !has_introducer;
+                }
+                has_introducer = text.starts_with('_');
+                // In UTF-8 every non-ASCII character belongs to a name. Elsewhere it may be a space or begin a comment.
+                let may_separate = text.contains(char::is_whitespace) || before.ends_with("--");
+                text.is_ascii() || token.kind != TokenKind::Word || !may_separate
+            })
+    }
+
+    pub(super) fn context(&self) -> ParseContext {
+        ParseContext { sql_mode: SqlMode::parse(&self.sql_mode), tidb_comments: false, ..self.server }
+    }
+}
+
+/// `None` if a backslash precedes a multi-byte character: the server's lexer then skips only the first byte.
+fn ascii_characters(mut text: &[u8], charset: &str) -> Option<Vec<u8>> {
+    let (mut ascii, mut is_escaped) = (Vec::new(), false);
+    while let Some((character, rest)) = text.split_at_checked(character_len(charset, text)) {
+        match character {
+            [byte] if byte.is_ascii() => ascii.push(*byte),
+            [_, _, ..] if is_escaped => return None,
+            _ => {}
+        }
+        is_escaped = !is_escaped && character == b"\\";
+        text = rest;
+    }
+    Some(ascii)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_conversion_must_keep_tokens_and_values() {
+        let is_kept = |charset, stored: &[u8], sql: &str| {
+            Definition { sql: sql.to_owned(), ..Definition::default() }.is_equivalent_to(stored, charset)
+        };
+        assert!(is_kept("sjis", b"DO '\x95\\', \x95\\", "DO '表', 表"));
+        assert!(is_kept("latin1", b"DO '\xe9\xa0' -- \xe9", "DO 'é\u{a0}' -- é"));
+        assert!(!is_kept("sjis", b"DO '\x81\x5f', '; DO 1 -- '", r"DO '\', '; DO 1 -- '"));
+        assert!(!is_kept("sjis", b"DO '\\\x95\\'; DO 1 -- '", r"DO '\表'; DO 1 -- '"));
+        assert!(!is_kept("latin1", b"DO 1 --\xa0; DO 2", "DO 1 --\u{a0}; DO 2"));
+        assert!(!is_kept("latin1", b"DO _binary'\xe9'", "DO _binary'é'"));
+        assert!(!is_kept("utf8mb3", "DO '😀'".as_bytes(), "DO '????'"));
+    }
+}
