@@ -100,6 +100,7 @@ impl BootOptions {
         };
         token::from_env(token::CLUSTER_TOKEN_ENV)?;
         dm_mysql::password::allow(&config.allowed_passwords);
+        dm_storage::allow_endpoints(&config.allowed_s3_endpoints);
         let access = AccessOptions {
             admin_token: token::from_env(token::ADMIN_TOKEN_ENV)?.as_deref().map(Digest::of),
             allowed_hosts: config.allowed_hosts,

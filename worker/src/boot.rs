@@ -50,6 +50,7 @@ pub fn start(file: Option<String>, flags: Config) -> Result<()> {
     let tls = tls.transpose().context("set up TLS")?;
     token::from_env(token::CLUSTER_TOKEN_ENV)?;
     dm_mysql::password::allow(&config.allowed_passwords);
+    dm_storage::allow_endpoints(&config.allowed_s3_endpoints);
     let secret_key = config.secret_key_path.as_deref().map(read_key).transpose()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the runtime")?;
     let ended = runtime.block_on(run(config, tls, secret_key));

@@ -76,6 +76,9 @@ struct Flags {
     /// directories and files that `password-file` may name, comma separated
     #[arg(long, value_delimiter = ',')]
     allowed_password_paths: Option<Vec<String>>,
+    /// endpoints that may receive the S3 credentials of this process, comma separated
+    #[arg(long, value_delimiter = ',')]
+    allowed_s3_endpoints: Option<Vec<String>>,
     /// path of file that contains list of trusted SSL CAs
     #[arg(long)]
     ssl_ca: Option<String>,
@@ -149,6 +152,7 @@ pub fn parse(args: Vec<String>) -> WorkerInvocation {
             secret_key_path: flags.secret_key_path,
             allowed_password_env: flags.allowed_password_env,
             allowed_password_paths: flags.allowed_password_paths,
+            allowed_s3_endpoints: flags.allowed_s3_endpoints,
         },
     };
     WorkerInvocation::Run { file: flags.config, flags: Box::new(config) }

@@ -1,5 +1,6 @@
 //! A prefix in an S3-compatible bucket, through `object_store`.
 
+pub(crate) mod own_credentials;
 mod transport;
 
 use std::{error::Error, ops::Range};
@@ -51,6 +52,8 @@ impl Bucket {
         if let Some((key_id, secret_key)) = address.access_key.clone().zip(address.secret_access_key.clone()) {
             let credential = AwsCredential { key_id, secret_key, token: address.session_token.clone() };
             builder = builder.with_credentials(std::sync::Arc::new(StaticCredentialProvider::new(credential)));
+        } else {
+            own_credentials::check(address)?;
         }
         let attributes = address.storage_class.iter().map(|class| (Attribute::StorageClass, class.clone())).collect();
         Ok(Self { store: builder.build()?, prefix: address.prefix.clone(), attributes })

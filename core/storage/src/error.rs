@@ -25,6 +25,13 @@ const UNEXPECTED_FILE: Code = Code::new(
     Level::High,
     "Check the address, and that no other program changes the files there. Then resume.",
 );
+const NOT_ALLOWED: Code = Code::new(
+    61269,
+    Class::Functional,
+    Scope::Internal,
+    Level::High,
+    "Add `access-key` and `secret-access-key` to the URL. Or add the endpoint to `allowed-s3-endpoints` on every dm-master and dm-worker, and restart them.",
+);
 
 /// A failed operation on a file or folder.
 #[derive(Debug, thiserror::Error)]
@@ -44,6 +51,8 @@ pub(crate) enum Cause {
     AlreadyExists,
     #[error("the file changed while it was read")]
     Changed,
+    #[error("this process may not send its own S3 credentials to {0}")]
+    NotAllowed(String),
     #[error("{0}")]
     Refused(String),
     #[error("{0}")]
@@ -80,6 +89,7 @@ impl Coded for Error {
         match self.cause {
             Cause::Unavailable(_) => UNAVAILABLE,
             Cause::Refused(_) => REFUSED,
+            Cause::NotAllowed(_) => NOT_ALLOWED,
             Cause::NotFound | Cause::AlreadyExists | Cause::Changed => UNEXPECTED_FILE,
         }
     }

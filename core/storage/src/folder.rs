@@ -1,11 +1,12 @@
 //! A local or shared folder. A file is written under a temporary name, synced, and then gets its final name, so a write
-//! never follows a symbolic link. Only regular files are listed and read.
+//! never follows a symbolic link. Only regular files are listed and read. New files and folders are accessible
+//! only to their owner.
 
 use std::{
-    fs::{self, File, Metadata},
+    fs::{self, DirBuilder, File, Metadata},
     io::{self, Write},
     ops::Range,
-    os::unix::fs::FileExt,
+    os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt},
     path::{Path, PathBuf},
 };
 
@@ -123,9 +124,9 @@ fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 
 fn put(path: &Path, content: &[u8], if_exists: IfExists) -> io::Result<()> {
     let (folder, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidFilename)?;
-    fs::create_dir_all(folder)?;
+    DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     let temporary = folder.join(format!(".{}.{:08x}.tmp", name.display(), Uuid::new_v4().as_fields().0));
-    let mut file = File::create_new(&temporary)?;
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
     let written = file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| match if_exists {
         IfExists::Replace => fs::rename(&temporary, path),
         IfExists::Fail => link(&temporary, path),

@@ -20,7 +20,7 @@ use std::{fmt, sync::Arc};
 pub use bytes::Bytes;
 use dm_config::storage::Address;
 
-pub use crate::{backend::Entry, error::Error, folder::temporary_file_of};
+pub use crate::{backend::Entry, bucket::own_credentials::allow_endpoints, error::Error, folder::temporary_file_of};
 use crate::{
     backend::{Backend, Depth, IfExists},
     bucket::Bucket,
@@ -54,7 +54,7 @@ impl Storage {
     /// variables, and credentials also from the instance's role.
     ///
     /// # Errors
-    /// The S3 settings are invalid.
+    /// The S3 settings are invalid, or the address has no keys and its endpoint is not [allowed](allow_endpoints).
     pub fn open(address: &Address) -> Result<Self, Error> {
         let root = address.to_string().trim_end_matches('/').to_owned();
         let backend: Arc<dyn Backend> = match address {

@@ -25,8 +25,11 @@ pub(crate) struct Fixture {
 impl Fixture {
     /// `shop.t` has the ids 1 to 900.
     pub(crate) async fn start(version: Version, n_workers: usize) -> Result<Self> {
+        Self::start_with(version, Options { n_masters: 1, n_workers, ..Options::default() }).await
+    }
+
+    pub(crate) async fn start_with(version: Version, options: Options) -> Result<Self> {
         let folder = tempfile::tempdir()?;
-        let options = Options { n_masters: 1, n_workers, ..Options::default() };
         let (cluster, source) =
             tokio::try_join!(Cluster::start(folder.path(), options), Server::start(version, ServerOptions::default()))?;
         let rows: Vec<String> = (1..=900).map(|id| format!("({id}, 0)")).collect();

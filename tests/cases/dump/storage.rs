@@ -1,16 +1,17 @@
 //! Folders and buckets behave alike, and a bucket's errors and credentials are handled with care.
 
-use std::fs;
+use std::{fs, os::unix::fs::PermissionsExt};
 
 use anyhow::{Result, ensure};
 use dm_config::storage::Address;
 use dm_model::error::{Report, Retry};
 use dm_storage::{Bytes, Storage};
 use dm_tests::{
+    cluster::Options,
     contents, http,
     server::{
         Version,
-        s3::{S3Server, SECRET_KEY},
+        s3::{ACCESS_KEY, S3Server, SECRET_KEY},
     },
 };
 
@@ -56,7 +57,29 @@ async fn check_contract(storage: Storage) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_contract_holds_in_a_folder() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    check_contract(open(&format!("{}/new", folder.path().display()))?).await
+    check_contract(open(&format!("{}/new", folder.path().display()))?).await?;
+    for name in ["new", "new/sub", "new/sub/x"] {
+        assert_eq!(fs::metadata(folder.path().join(name))?.permissions().mode() & 0o077, 0, "{name}");
+    }
+    Ok(())
+}
+
+#[test]
+fn own_credentials_go_only_to_allowed_endpoints() {
+    dm_storage::allow_endpoints(&["https://minio.test/".to_owned()]);
+    for (parameters, code) in [
+        ("region=eu-central-1", None),
+        ("endpoint=https://MinIO.test:443", None),
+        ("endpoint=https://other.test&access-key=a&secret-access-key=b", None),
+        ("endpoint=https://other.test&session-token=a", Some(61269)),
+        ("endpoint=https://minio.test.other.test", Some(61269)),
+        ("endpoint=https://minio.test:9000", Some(61269)),
+        ("endpoint=http://minio.test", Some(61269)),
+        ("region=other.us-east-1.elb", Some(61261)),
+    ] {
+        let error = Storage::open(&Address::parse(&format!("s3://b/p?{parameters}")).unwrap()).err();
+        assert_eq!(error.map(|it| Report::of(&it, it.retry()).code), code, "{parameters}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -110,4 +133,29 @@ async fn a_dump_on_s3_shows_no_credentials() -> Result<()> {
         fs::write(fixture.out().join(&entry.name), storage.get(&entry.name).await?)?;
     }
     contents::same((&fixture.source, "shop"), (&fixture.myloader(Version::MARIADB_10_11).await?, "shop")).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_uses_its_own_credentials_where_its_flag_allows() -> Result<()> {
+    let s3 = S3Server::start().await?;
+    let with_keys = s3.url("out");
+    let (url, _) = with_keys.split_once('&').unwrap();
+    let keys = [("AWS_ACCESS_KEY_ID", ACCESS_KEY), ("AWS_SECRET_ACCESS_KEY", SECRET_KEY)];
+    let options = Options {
+        n_masters: 1,
+        n_workers: 1,
+        worker_args: vec![format!("--allowed-s3-endpoints={}", url.split_once('=').unwrap().1)],
+        worker_env: keys.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
+        ..Options::default()
+    };
+    let fixture = Fixture::start_with(Version::MARIADB_10_11, options).await?;
+    fixture.start_dump(&url.replace("127.0.0.1", "localhost"), "").await?;
+    let status = fixture.wait_stage("Paused").await?;
+    ensure!(status.to_string().contains("61269"), "{status}");
+    fixture.cluster.dmctl().ok(&["stop-task", "dump"]).await?;
+
+    fixture.start_dump(url, "").await?;
+    fixture.wait_stage("Finished").await?;
+    ensure!(!s3.storage("out")?.get("metadata").await?.is_empty());
+    Ok(())
 }

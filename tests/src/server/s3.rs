@@ -17,7 +17,8 @@ use crate::{
 
 /// The secret access key in [`S3Server::url`]. No log or status may contain it.
 pub const SECRET_KEY: &str = "s3+secret/of-the-tests";
-const ACCESS_KEY: &str = "dm-access-id";
+/// The ID of [`SECRET_KEY`].
+pub const ACCESS_KEY: &str = "dm-access-id";
 
 /// A running server. Dropping it kills the server and deletes its files.
 #[derive(Debug)]

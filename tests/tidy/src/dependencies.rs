@@ -117,6 +117,7 @@ pub const LAWS: &[Law] = &[
         Io,
         &[
             "dm-dumpreader",
+            "dm-storage",
             "dm-validator",
             "dm-model",
             "dm-projection",

@@ -20,6 +20,7 @@ impl master::ResolvedMaster {
         let mut file =
             File::new(&self.log, self.tls.as_ref(), self.secret_key_path.as_deref(), &self.allowed_passwords);
         file.set("name", self.name.as_str());
+        file.set("allowed-s3-endpoints", self.allowed_s3_endpoints.clone());
         file.set("master-addr", self.master_addr.as_str());
         file.set("advertise-addr", self.advertise_addr.as_str());
         file.set("status-addr", self.status_addr.as_deref().unwrap_or_default());
@@ -53,6 +54,7 @@ impl worker::ResolvedWorker {
         let mut file =
             File::new(&self.log, self.tls.as_ref(), self.secret_key_path.as_deref(), &self.allowed_passwords);
         file.set("name", self.name.as_str());
+        file.set("allowed-s3-endpoints", self.allowed_s3_endpoints.clone());
         file.set("worker-addr", self.worker_addr.as_str());
         file.set("advertise-addr", self.advertise_addr.as_str());
         file.set("status-addr", self.status_addr.as_deref().unwrap_or_default());
@@ -109,7 +111,7 @@ mod tests {
     #[test]
     fn a_program_runs_the_same_with_the_file_that_it_shows() {
         let more = |sample: &str| {
-            ["status-", "ssl-", "cert-", "secret-key", "allowed-password", "self-fence"]
+            ["status-", "ssl-", "cert-", "secret-key", "allowed-password", "allowed-s3", "self-fence"]
                 .iter()
                 .fold(sample.to_owned(), |text, key| text.replace(&format!("# {key}"), key))
         };

@@ -151,6 +151,7 @@ pub struct ResolvedMaster {
     pub v1_sources_path: Option<String>,
     pub secret_key_path: Option<String>,
     pub allowed_passwords: AllowedPasswords,
+    pub allowed_s3_endpoints: Vec<String>,
     pub raft_profile: RaftProfile,
     pub webhook: Option<WebhookConfig>,
 }
@@ -211,6 +212,7 @@ pub const LONG_FLAGS: &[&str] = &[
     "secret-key-path",
     "allowed-password-env",
     "allowed-password-paths",
+    "allowed-s3-endpoints",
 ];
 
 const NO_ETCD: &str = "it tuned the embedded etcd, which this version does not have";
@@ -247,6 +249,7 @@ const KEYS: Keys = Keys {
         "secret-key-path",
         "allowed-password-env",
         "allowed-password-paths",
+        "allowed-s3-endpoints",
         "raft.profile",
         "webhook.url",
         "webhook.authorization",
@@ -381,6 +384,7 @@ impl Config {
             openapi: self.openapi.or(experimental).unwrap_or(true),
             v1_sources_path: set(self.v1_sources_path),
             allowed_passwords: self.secrets.allowed_passwords()?,
+            allowed_s3_endpoints: self.secrets.allowed_s3_endpoints()?,
             secret_key_path: set(self.secrets.secret_key_path),
             raft_profile: RaftProfile::parse(profile)?,
             webhook: self.webhook,

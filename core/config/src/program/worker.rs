@@ -77,6 +77,7 @@ pub struct ResolvedWorker {
     /// The key of encrypted passwords, for masters that cannot send it.
     pub secret_key_path: Option<String>,
     pub allowed_passwords: AllowedPasswords,
+    pub allowed_s3_endpoints: Vec<String>,
 }
 
 /// The address of a worker that is started without flags.
@@ -106,6 +107,7 @@ pub const LONG_FLAGS: &[&str] = &[
     "secret-key-path",
     "allowed-password-env",
     "allowed-password-paths",
+    "allowed-s3-endpoints",
     "ssl-ca",
     "ssl-cert",
     "ssl-key",
@@ -135,6 +137,7 @@ const KEYS: Keys = Keys {
         "secret-key-path",
         "allowed-password-env",
         "allowed-password-paths",
+        "allowed-s3-endpoints",
     ],
     ignored: &[("relay-keepalive-ttl", "relay does not change how long a worker may be silent; use `keepalive-ttl`")],
 };
@@ -218,6 +221,7 @@ impl Config {
             self_fence_after: self.self_fence_after.map(|after| after.0).filter(|after| !after.is_zero()),
             redact_info_log: self.redact_info_log.unwrap_or(false),
             allowed_passwords: self.secrets.allowed_passwords()?,
+            allowed_s3_endpoints: self.secrets.allowed_s3_endpoints()?,
             secret_key_path: set(self.secrets.secret_key_path),
         })
     }
