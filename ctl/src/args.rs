@@ -723,6 +723,11 @@ impl Output {
         }
     }
 
+    /// Whether the user has asked for JSON, rather than getting DM's output by default.
+    pub(crate) fn is_explicit_json(&self) -> bool {
+        self.format == Some(OutputFormat::Json)
+    }
+
     pub(crate) fn is_table(&self) -> bool {
         self.format.map_or_else(|| std::io::stdout().is_terminal(), |format| format == OutputFormat::Table)
     }

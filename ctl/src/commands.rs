@@ -46,9 +46,13 @@ impl CommandOutput {
         Ok(Self { ok, text: json::render(message, name)? })
     }
 
-    /// With what the precheck found, which is one of the answer's strings, for people to read.
-    fn with_report(self, report: &str) -> Self {
-        Self { text: precheck::unfold(self.text, report), ..self }
+    /// Unescapes the precheck's report as DM does, except with `--output json`: the result is not valid JSON.
+    fn with_report(self, globals: &Globals, report: &str) -> Self {
+        if globals.output.is_explicit_json() {
+            self
+        } else {
+            Self { text: precheck::unfold(self.text, report), ..self }
+        }
     }
 
     /// Replaces DM's output by the text of `view` on a terminal, and with `--output table`.

@@ -147,6 +147,19 @@ async fn status_has_dms_shape() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn output_json_is_valid_despite_warnings() -> Result<()> {
+    let bench = Bench::start(ServerKind::MariaDb, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+    bench.create_source("one").await?;
+    bench.at_source(&["CREATE DATABASE shop", "CREATE TABLE shop.keyless (v INT)"]).await?;
+    let file = bench.file("shop.yaml", &bench.task("shop", "all", &["one"], "shop"))?;
+    for command in ["check-task", "start-task"] {
+        let text = bench.dmctl().run(&[command, &file, "--output", "json"]).await?.stdout;
+        ensure!(serde_json::from_str::<Value>(&text)?["result"] == true && text.contains("keyless"), "{text}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn full_ends() -> Result<()> {
     let bench = &start().await?;
     bench.make_rows("only_full", 300).await?;

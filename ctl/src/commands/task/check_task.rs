@@ -31,7 +31,7 @@ pub(crate) async fn run(globals: &Globals, args: CheckTask) -> Result<CommandOut
     if globals.output.is_table() {
         return Ok(CommandOutput { ok: response.result, text: view::precheck::render(&response) });
     }
-    Ok(CommandOutput::json(&response, "pb.CheckTaskResponse", response.result)?.with_report(&response.msg))
+    Ok(CommandOutput::json(&response, "pb.CheckTaskResponse", response.result)?.with_report(globals, &response.msg))
 }
 
 /// Waits for a request that runs the precheck. On a terminal, a bar shows how far it has come.

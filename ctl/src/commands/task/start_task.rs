@@ -37,8 +37,8 @@ pub(crate) async fn run(globals: &Globals, args: StartTask) -> Result<CommandOut
 
 /// `task_text` is the content of the task file.
 pub(crate) fn output(globals: &Globals, task_text: &str, response: &StartTaskResponse) -> Result<CommandOutput> {
-    let json =
-        CommandOutput::json(response, "pb.StartTaskResponse", response.result)?.with_report(&response.check_result);
+    let json = CommandOutput::json(response, "pb.StartTaskResponse", response.result)?
+        .with_report(globals, &response.check_result);
     // The master refuses a file that does not parse, and then no name is printed.
     let name = || TaskConfig::parse(task_text).map(|(task, _)| task.name.to_string()).unwrap_or_default();
     Ok(json.or_view(globals, || outcome::started(&name(), response)))
