@@ -208,7 +208,7 @@ pub(crate) const COUNTED: &[Series] = &[
     ),
     counted(
         "syncer_exit_with_error_count",
-        "times that replication stopped with an error",
+        "times that an error stopped replication or suspended a table",
         SeriesKind::Counter,
         &["task", "source_id", "resumable_err"],
         EXITS,

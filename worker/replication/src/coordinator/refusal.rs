@@ -5,11 +5,11 @@
 //!
 //! The *main stream* (binlog reader) applies all tables except *detached* ones, which are suspended, being copied, or
 //! applied by a *catch-up stream* that rereads the binlog. For a shard of a merged table, a duplicate key is retried
-//! with backoff, and another rejected row first restarts the stream.
+//! for a while, and another rejected row first restarts the stream.
 
 use std::time::Duration;
 
-use dm_fence::StreamId;
+use dm_fence::{SequenceNumber, StreamId};
 use dm_model::{Pauses, TableName, UnixMillis, error::Report};
 
 use super::Coordinator;
@@ -18,6 +18,9 @@ use crate::{stop::RunError, table_stream::TableState};
 /// Maximum number of stream restarts per table. A restart rereads the merged table, which other shards may have
 /// altered.
 const MAX_RESTARTS: u32 = 3;
+/// With `on-refused-row: stop`, how long a shard's duplicate key is retried. It outlasts the failover of the worker that
+/// has the other shard.
+const DUPLICATE_KEY_PATIENCE_MS: i64 = 10_000;
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(500), Duration::from_secs(60));
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,6 +65,8 @@ pub(super) struct Retries {
     pauses: Pauses,
     /// Start and end of the backoff.
     wait: (UnixMillis, UnixMillis),
+    /// The transaction at which the last try began, and since when nothing has advanced that could free the key.
+    stuck: (Option<SequenceNumber>, UnixMillis),
 }
 
 impl Retries {
@@ -98,8 +103,16 @@ impl Coordinator {
         if !partners.is_empty() {
             return Reaction::Follow { tables, partners };
         }
+        let next = tables.first().and_then(|table| self.row(table)?.next_transaction());
+        let may_be_freed = tables.first().is_some_and(|table| self.is_other_shard_catching_up(stream, table));
         match (kind, tables.first().and_then(|table| self.retries_of_shard(table, now))) {
             (RefusalKind::DuplicateKey, Some(retries)) => {
+                if may_be_freed || next.is_none() || retries.stuck.0 != next {
+                    retries.stuck = (next, now);
+                }
+                if !suspends_at_row && now.0 - retries.stuck.1.0 >= DUPLICATE_KEY_PATIENCE_MS {
+                    return Reaction::Fail;
+                }
                 let pause_ms = i64::try_from(retries.pauses.after_failure().as_millis()).unwrap_or_default();
                 retries.wait = (now, UnixMillis(now.0.saturating_add(pause_ms)));
                 Reaction::Suspend { tables, state: TableState::DuplicateKey(Box::new(report.clone())) }
@@ -116,6 +129,11 @@ impl Coordinator {
         }
     }
 
+    fn is_other_shard_catching_up(&self, stream: StreamId, table: &TableName) -> bool {
+        let mut others = self.rows().filter(|row| row.is_detached() && row.stream().is_some_and(|it| it != stream));
+        others.any(|row| self.target_of(&row.table) == self.target_of(table))
+    }
+
     /// Tables that are catching up outside the stream, with targets in the same schemas as `tables`. One of their next
     /// DDLs may free a name.
     fn behind_in_schemas(&self, stream: StreamId, tables: &[TableName]) -> Vec<TableName> {
@@ -128,6 +146,11 @@ impl Coordinator {
     /// `None` unless a shard-DDL lock guards the table's target.
     fn retries_of_shard(&mut self, table: &TableName, now: UnixMillis) -> Option<&mut Retries> {
         self.target_of(table).filter(|it| self.config.merges.is_sharded && self.merged_targets().contains(it))?;
-        Some(self.retries.entry(table.clone()).or_insert(Retries { n_restarts: 0, pauses: PAUSES, wait: (now, now) }))
+        Some(self.retries.entry(table.clone()).or_insert(Retries {
+            n_restarts: 0,
+            pauses: PAUSES,
+            wait: (now, now),
+            stuck: (None, now),
+        }))
     }
 }

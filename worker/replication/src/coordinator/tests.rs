@@ -125,6 +125,23 @@ fn a_row_of_a_shard_is_tried_again() {
 }
 
 #[test]
+fn a_duplicate_key_that_stays_is_a_refused_row() {
+    let ([stream, other], report) = (StreamId::CATCH_UP, report());
+    for (suspends_at_row, of_m2, stops) in
+        [(false, StreamId::MAIN, true), (true, StreamId::MAIN, false), (false, other, false)]
+    {
+        let rows = vec![row("m1", TableState::Applied(stream), &[]), row("m2", TableState::Applied(of_m2), &[])];
+        let mut core = coordinator(rows);
+        let fails = [0, 9_000, 10_000].map(|now| {
+            let failure =
+                StreamFailure { stream, suspends_at_row, ..failure(&report, "m1", RefusalKind::DuplicateKey) };
+            core.on_failure(failure, UnixMillis(now)) == Reaction::Fail
+        });
+        assert_eq!(fails, [false, false, stops]);
+    }
+}
+
+#[test]
 fn a_fk_group_is_copied_when_all_its_tables_are_marked() {
     let (mut core, fk_group) = (coordinator(vec![row("child", TO_COPY, &[])]), vec![name("child"), name("parent")]);
     assert_eq!(core.copy_planner().copy_step(None, NOW), Some(CopyStep::Mark(vec![name("parent")])));

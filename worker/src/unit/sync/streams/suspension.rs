@@ -55,7 +55,11 @@ impl Streams {
                 info!(%stream, error = %failure.report, "the merged target may have changed: the stream begins again");
                 return self.close_stream(stream).await.map(drop);
             }
-            Reaction::Suspend { tables, state } => (tables, state, Vec::new()),
+            Reaction::Suspend { tables, state } => {
+                let resumable = if matches!(state, TableState::DuplicateKey(_)) { "true" } else { "false" };
+                self.ownership.context.cell.metrics().add("syncer_exit_with_error_count", &[resumable], 1);
+                (tables, state, Vec::new())
+            }
             // These tables need no operator: they retry once `partners` have caught up or share their stream.
             Reaction::Follow { tables, partners } => (tables, TableState::Ready, partners),
             Reaction::Fail => return Err(failure.into()),
