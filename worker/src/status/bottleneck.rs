@@ -37,7 +37,7 @@ pub(crate) fn of(view: &StatusView, now: UnixMillis) -> Bottleneck {
 
 fn replication<'a>(view: &'a StatusView, sync: &'a SyncView, now: UnixMillis) -> Replication<'a> {
     Replication {
-        lag: view.lag_ms(now).map(Duration::from_millis),
+        lag: view.main_stream_lag_ms(now).map(Duration::from_millis),
         profile: &sync.profile,
         probe_age: age(sync.probed_at.unwrap_or(now), now),
         running_ddl: sync.running_ddls.first().map(String::as_str),

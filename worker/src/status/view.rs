@@ -190,9 +190,11 @@ pub struct ProgressView {
     pub source_ts_ms: i64,
     pub chunks_done: u64,
     pub chunks_total: u64,
-    /// Everything that the source had committed at this time, by our clock, is in the target. The lag is the time
-    /// since.
+    /// Everything that the source had committed at this time, by our clock, is in the target, except for detached
+    /// tables.
     pub applied_until: Option<UnixMillis>,
+    /// The same time for each detached table.
+    pub detached_until: BTreeMap<TableName, UnixMillis>,
 }
 
 /// Counters that outlive a run of the subtask.
@@ -328,6 +330,13 @@ impl StatusView {
     /// The replication lag in milliseconds: the time since the latest timestamp up to which all changes are in the
     /// target. `None` while that is not known. It also grows while the subtask is blocked, paused, or hangs.
     pub fn lag_ms(&self, now: UnixMillis) -> Option<u64> {
+        let of_detached =
+            self.progress.detached_until.values().map(|until| u64::try_from(now.0 - until.0).unwrap_or(0));
+        Some(of_detached.fold(self.main_stream_lag_ms(now)?, u64::max))
+    }
+
+    /// As [`lag_ms`](Self::lag_ms), for the tables that are not detached.
+    pub fn main_stream_lag_ms(&self, now: UnixMillis) -> Option<u64> {
         self.sync()?;
         let until = self.progress.applied_until?;
         Some(u64::try_from(now.0 - until.0).unwrap_or(0))

@@ -11,7 +11,10 @@ use dm_fence::Resume;
 use dm_insight::profile::Profiler;
 use dm_model::{BinlogPosition, Location, UnixMillis};
 use dm_mysql::schema::BinlogFile;
-use dm_replication::engine::{Blocked, Counters, Status};
+use dm_replication::{
+    engine::{Blocked, Counters, Status},
+    table_stream::{TableState, TableStream},
+};
 
 use crate::{
     counters::SubtaskMetrics,
@@ -82,6 +85,26 @@ pub(super) fn begin(cell: &mut StatusView, resume: &Resume) {
     });
 }
 
+/// Updates the lag of the detached tables, each given with the status of its catch-up stream. Must precede [`show`],
+/// because a table that has just left the main stream is as far behind as that stream was.
+pub(super) fn show_detached<'a>(
+    progress: &mut ProgressView,
+    tables: impl Iterator<Item = (&'a TableStream, Option<&'a Status>)>,
+    source: &SourceEnd,
+) {
+    let by_our_clock = |ts: UnixMillis| UnixMillis(ts.0.saturating_sub(source.clock_ahead_ms));
+    let times = tables.filter_map(|(row, catch_up)| {
+        let since = Some(row.reason.since).filter(|since| since.0 > 0);
+        // There, `since` is the timestamp of the DDL.
+        let at_ddl = since.filter(|_| matches!(row.reason.state, TableState::AtShardDdl(_))).map(by_our_clock);
+        let known = at_ddl.or(progress.detached_until.get(&row.table).copied());
+        let until = known.or_else(|| since.into_iter().chain(progress.applied_until).min());
+        let committed = catch_up.and_then(|status| status.lag.last_committed).map(by_our_clock);
+        Some((row.table.clone(), until.max(committed)?))
+    });
+    progress.detached_until = times.collect();
+}
+
 /// Updates the status. `now` is our wall clock, `monotonic_ms` a clock that does not jump.
 pub(super) fn show(
     cell: &mut StatusView,
@@ -135,13 +158,13 @@ pub(super) fn show(
         ..SyncView::default()
     };
     let applied_until = applied_until(status, source, now, cell.progress.applied_until);
+    let detached_until = std::mem::take(&mut cell.progress.detached_until);
+    cell.unit_view = UnitView::Sync(view);
+    cell.progress = ProgressView { applied_until, detached_until, ..progress(status) };
     // the lag left over from before a pause is not a valid sample
-    if let Some(until) = applied_until.filter(|_| has_spoken(source)) {
-        let lag_ms = u64::try_from(now.0 - until.0).unwrap_or(0);
+    if let Some(lag_ms) = cell.lag_ms(now).filter(|_| has_spoken(source)) {
         metrics.observe("syncer_replication_lag", &[], lag_ms as f64 / 1_000.0);
     }
-    cell.unit_view = UnitView::Sync(view);
-    cell.progress = ProgressView { applied_until, ..progress(status) };
     cell.source_error = source.error.clone();
 }
 

@@ -258,3 +258,22 @@ fn rates_are_recent_and_totals_go_on_over_runs() {
         assert_eq!(metrics.count("syncer_finished_rows_total", &[]), 500 * run);
     }
 }
+
+#[test]
+fn the_lag_is_that_of_the_table_that_is_furthest_behind() {
+    let (cell, end) = (cell(), source(at(1, 900)));
+    let progress = dm_fence::TableProgress::at(dm_fence::ReadPoint::default());
+    let row = TableStream::new(dm_model::TableName::new("s", "t"), progress, TableState::Ready, UnixMillis(1_500_000));
+    let lag_with = |tables: &[(&TableStream, Option<&Status>)], now_secs| {
+        cell.update(|view| show_detached(&mut view.progress, tables.iter().copied(), &end));
+        lag_secs(&look(&cell, &status(at(1, 900)), &end, now_secs), now_secs)
+    };
+    // The table is suspended while the main stream is 500 s behind. Then that stream catches up.
+    look(&cell, &status(at(1, 500)), &end, 1_500);
+    assert_eq!(lag_with(&[(&row, None)], 1_600), 600);
+    assert_eq!(lag_with(&[(&row, None)], 1_700), 700);
+    let mut catch_up = status(at(1, 700));
+    catch_up.lag.last_committed = Some(UnixMillis(1_650_000));
+    assert_eq!(lag_with(&[(&row, Some(&catch_up))], 1_700), 50);
+    assert_eq!(lag_with(&[], 1_700), 0);
+}

@@ -1,4 +1,4 @@
-//! The status of all streams together. Lag and rates are the main stream's; the position is the oldest of any table.
+//! The status of all streams together. Rates are the main stream's; lag and position are the oldest table's.
 //!
 //! The *main stream* (binlog reader) applies all tables except *detached* ones, which are suspended, being copied, or
 //! applied by a *catch-up stream* that rereads the binlog. A stream's `reached` is the position up to which it has
@@ -71,13 +71,16 @@ impl Streams {
         self.long_ddls.show(&mut running_ddls);
         let awaited_ddl = explain_stall(&main.waits);
         let validation = self.ownership.validator.status();
+        let behind = self.core.rows().filter(|row| row.is_detached());
+        let behind = behind.map(|row| (row, row.stream().and_then(|it| self.running.get(it)).map(|it| &it.status)));
         let (cell, totals) = (&self.ownership.context.cell, &mut self.totals);
         cell.update(|view| {
+            status::show_detached(&mut view.progress, behind, &source);
             status::show(view, &status, &source, clock::wall(), clock::monotonic_ms(), totals, cell.metrics());
             if let Some(probe) = probe {
                 let is_read = source.location.is_empty() || status.read.has_reached(&source.location);
                 let binlog = if is_read { Binlog::Exhausted } else { Binlog::HasMore };
-                let lag = view.lag_ms(clock::wall()).map(Duration::from_millis);
+                let lag = view.main_stream_lag_ms(clock::wall()).map(Duration::from_millis);
                 totals.profiler.record(clock::monotonic_ms(), *probe, binlog, lag);
             }
             if let UnitView::Sync(sync) = &mut view.unit_view {
