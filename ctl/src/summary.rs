@@ -79,7 +79,7 @@ fn task_status(task: &str, subtasks: &[(&str, &SubTaskStatus)]) -> String {
     let has_error = |subtask: &SubTaskStatus| {
         subtask.stage() == Stage::Paused && subtask.result.as_ref().is_some_and(|result| !result.errors.is_empty())
     };
-    if subtasks.iter().any(|(_, subtask)| has_error(subtask)) {
+    if subtasks.iter().any(|(_, subtask)| has_error(subtask) || subtask.failed_tables().next().is_some()) {
         return format!(
             "Error - Some error occurred in subtask. Please run `query-status {}` to get more details.",
             shell_word(task)

@@ -9,6 +9,8 @@ pub mod progress;
 pub mod report;
 pub mod sessions;
 pub mod statuses;
+pub(crate) mod subtask_status;
+pub(crate) mod task_state;
 
 use dm_raft::node::LeaderToken;
 use dm_runtime::clock;

@@ -14,6 +14,7 @@ pub mod insight;
 pub mod json;
 mod pass_through;
 mod shared_texts;
+pub mod state;
 pub mod validation;
 
 /// dmctl and masters.

@@ -11,6 +11,22 @@ pub const VALID: &str = "valid";
 pub const DIFFERENT: &str = "different";
 /// The verdict if nothing is known to differ, but some tables were not compared.
 pub const INCOMPLETE: &str = "incomplete";
+/// The verdict instead of `valid` if the source may have changes that the comparison does not cover.
+pub const STALE: &str = "stale";
+
+impl pb::ValidationStatus {
+    /// Turns the verdict `valid` into `stale`. Other verdicts stay.
+    pub fn mark_stale(&mut self, reason: &str) {
+        if let Some(comparison) = self.comparison.as_mut().filter(|it| it.verdict == VALID) {
+            (comparison.verdict, comparison.stale_reason) = (STALE.to_owned(), reason.to_owned());
+        }
+    }
+
+    /// Why the verdict is `stale`; `None` for other verdicts.
+    pub fn stale_reason(&self) -> Option<&str> {
+        self.comparison.as_ref().filter(|it| it.verdict == STALE).map(|it| it.stale_reason.as_str())
+    }
+}
 
 /// The value of a `verdict` field.
 pub fn verdict_text(verdict: Verdict) -> &'static str {
@@ -69,6 +85,7 @@ fn comparison(status: &Status) -> pb::ValidationComparison {
         open_differences: status.differences.n_open,
         ignored_differences: status.differences.n_ignored,
         budget_percent: status.budget.percent(),
+        stale_reason: String::new(),
         waiting: status.waiting.clone().unwrap_or_default(),
     }
 }

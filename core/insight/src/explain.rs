@@ -76,7 +76,8 @@ pub fn explain(measured: &Measured<'_>) -> Bottleneck {
         Measured::Finished => Bottleneck::new(Cause::None, "The full copy is complete."),
         Measured::Failed { error, is_retried } => {
             let retry = if *is_retried { " The worker retries automatically." } else { "" };
-            let summary = format!("Error {}: {}.{retry}", error.code, error.message.trim_end_matches('.'));
+            let summary =
+                format!("Error {}: {}.{retry}", error.code, without_locations(&error.message).trim_end_matches('.'));
             Bottleneck::new(Cause::Error, summary).advise(&error.workaround).suggest(NextCommand::QueryStatus)
         }
         Measured::CheckingDump => {
@@ -90,4 +91,11 @@ pub fn explain(measured: &Measured<'_>) -> Bottleneck {
         Measured::Copying(copying) => copying.explain(),
         Measured::Replicating(replication) => replication.explain(),
     }
+}
+
+/// Removes `startLocation: […], endLocation: […]: ` from a text that quotes an error of replication.
+pub fn without_locations(text: &str) -> String {
+    let parts =
+        text.split_once("startLocation: [").and_then(|(before, rest)| Some([before, rest.split_once("]: ")?.1]));
+    parts.map_or_else(|| text.to_owned(), |parts| parts.concat())
 }

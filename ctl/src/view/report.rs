@@ -4,7 +4,7 @@
 
 use dm_proto::{
     pb::{ReportedTable, ValidationReportResponse},
-    validation::{DIFFERENT, INCOMPLETE, VALID},
+    validation::{DIFFERENT, INCOMPLETE, STALE, VALID},
 };
 use indicatif::HumanCount;
 
@@ -55,6 +55,7 @@ fn conclusion(report: &ValidationReportResponse) -> String {
     let n_compared = report.tables.iter().filter(|it| !it.compared_at.is_empty()).count();
     let meaning = match report.verdict.as_str() {
         VALID => "No difference is open.",
+        STALE => "The comparison is out of date: the target may lack later changes. `dmctl query-status` shows why.",
         DIFFERENT => "The target differs from the sources.",
         INCOMPLETE => "Not everything has been compared.",
         _ => "",

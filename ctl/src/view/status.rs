@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
-use dm_proto::pb::{
-    IndexBuild, LoadStatus, ProcessResult, QueryStatusListResponse, RelayStatus, SourceStatus, Stage, SubTaskStatus,
-    SyncStatus, sub_task_status::Status,
+use dm_proto::{
+    pb::{
+        IndexBuild, LoadStatus, ProcessResult, QueryStatusListResponse, RelayStatus, SourceStatus, Stage,
+        SubTaskStatus, SyncStatus, sub_task_status::Status,
+    },
+    state::State,
 };
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 
@@ -44,45 +47,42 @@ pub(crate) fn render(response: &QueryStatusListResponse) -> String {
         }
     }
     rows.sort();
-    let rows = table(["TASK", "SOURCE", "WORKER", "STAGE", "UNIT", "LAG", "PROGRESS"], rows);
+    let rows = table(["TASK", "SOURCE", "WORKER", "STAGE", "UNIT", "STATE", "LAG", "PROGRESS"], rows);
     page([rows, list("Errors", errors), list("Detached tables", detached), list("Notes", notes), response.msg.clone()])
 }
 
-fn row(source: &SourceStatus, subtask: &SubTaskStatus) -> [String; 7] {
-    let name = subtask.stage().as_str_name().replace("InvalidStage", "");
-    let stage = match subtask.stage() {
-        _ if subtask.result.as_ref().is_some_and(|result| !result.errors.is_empty()) => bad(name),
-        Stage::Running | Stage::Finished => good(name),
-        _ => notable(name),
+fn row(source: &SourceStatus, subtask: &SubTaskStatus) -> [String; 8] {
+    let condition = subtask.condition();
+    let state = match condition {
+        State::Paused | State::Stopped | State::Unknown => notable(condition.as_str()),
+        _ if condition.needs_attention() => bad(condition.as_str()),
+        _ => good(condition.as_str()),
     };
-    let (lag, progress) = match &subtask.status {
+    let has_lag = subtask.sync().is_some() || subtask.lag_seconds() >= 0;
+    let lag = if has_lag { seconds(subtask.lag_seconds()) } else { String::new() };
+    let progress = match &subtask.status {
         Some(Status::Sync(sync)) => {
             let left = if sync.synced { "synced".to_owned() } else { format!("{} left", bytes(sync.remaining_bytes)) };
-            (
-                seconds(sync.seconds_behind_master),
-                format!("{left}, {} rows/s, at {}", count(sync.recent_rps), sync.syncer_binlog),
-            )
+            format!("{left}, {} rows/s, at {}", count(sync.recent_rps), sync.syncer_binlog)
         }
         Some(Status::Load(LoadStatus { indexes: Some(it), .. })) if it.is_current_stage => {
-            (String::new(), format!("building indexes, {} of {} tables", it.completed_tables, it.total_tables))
+            format!("building indexes, {} of {} tables", it.completed_tables, it.total_tables)
         }
         Some(Status::Load(LoadStatus { dump_check: Some(it), .. })) => {
             let [checked, total] = [it.checked_bytes, it.total_bytes].map(|n_bytes| HumanBytes(n_bytes.unsigned_abs()));
-            (String::new(), format!("checking the dump, {checked} of {total}"))
+            format!("checking the dump, {checked} of {total}")
         }
         Some(Status::Load(load)) => {
             let tables = format!("{} of {} tables", load.completed_tables, load.total_tables);
-            (
-                String::new(),
-                format!("{}, {tables}, {}/s, {} left", load.progress, bytes(load.bps), seconds(load.eta_seconds)),
-            )
+            format!("{}, {tables}, {}/s, {} left", load.progress, bytes(load.bps), seconds(load.eta_seconds))
         }
-        Some(Status::Dump(dump)) => (String::new(), dump.progress.clone()),
-        Some(Status::Msg(text)) => (String::new(), text.clone()),
-        Some(Status::Check(_)) | None => Default::default(),
+        Some(Status::Dump(dump)) => dump.progress.clone(),
+        Some(Status::Msg(text)) => text.clone(),
+        Some(Status::Check(_)) | None => String::new(),
     };
+    let stage = subtask.stage().as_str_name().replace("InvalidStage", "");
     let unit = subtask.unit().as_str_name().replace("InvalidUnit", "");
-    [subtask.name.clone(), source.source.clone(), source.worker.clone(), stage, unit, lag, progress]
+    [subtask.name.clone(), source.source.clone(), source.worker.clone(), stage, unit, state, lag, progress]
 }
 
 fn index_build(build: &IndexBuild) -> String {
@@ -174,7 +174,7 @@ fn count(value: i64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use dm_proto::pb::{ProcessError, QueryStatusResponse, UnitType};
+    use dm_proto::pb::{ProcessError, QueryStatusResponse, TaskState, UnitType};
     use expect_test::expect;
 
     use super::*;
@@ -182,7 +182,6 @@ mod tests {
     #[test]
     fn a_subtask_is_one_line_with_units_and_its_error_is_below() {
         let sync = SyncStatus {
-            seconds_behind_master: 600,
             remaining_bytes: 3 << 20,
             recent_rps: 12_000,
             syncer_binlog: "(bin.000001, 4)".into(),
@@ -197,6 +196,7 @@ mod tests {
         let subtask = SubTaskStatus {
             name: "shop".into(),
             stage: Stage::Paused.into(),
+            state: Some(TaskState { condition: "error".into(), lag_seconds: 600, ..Default::default() }),
             unit: UnitType::Sync.into(),
             result: Some(ProcessResult { errors: vec![error], ..Default::default() }),
             status: Some(Status::Sync(sync)),
@@ -205,8 +205,8 @@ mod tests {
         let source_status = Some(SourceStatus { source: "mysql-01".into(), worker: "w1".into(), ..Default::default() });
         let sources = vec![QueryStatusResponse { source_status, sub_task_status: vec![subtask], ..Default::default() }];
         expect![[r#"
-            TASK  SOURCE    WORKER  STAGE   UNIT  LAG  PROGRESS
-            shop  mysql-01  w1      Paused  Sync  10m  3.00 MiB left, 12,000 rows/s, at (bin.000001, 4)
+            TASK  SOURCE    WORKER  STAGE   UNIT  STATE  LAG  PROGRESS
+            shop  mysql-01  w1      Paused  Sync  error  10m  3.00 MiB left, 12,000 rows/s, at (bin.000001, 4)
 
             Errors
               - shop on mysql-01: it broke (error 7)

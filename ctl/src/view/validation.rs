@@ -48,6 +48,8 @@ pub(super) fn notes(validator: &ValidationStatus) -> Vec<String> {
     let mut text = format!("validation: {}", summary(std::slice::from_ref(validator)));
     if has_verdict(validator, DIFFERENT) {
         text = bad(format!("{text}. Run: dmctl validation report {}", shell_word(&validator.task)));
+    } else if let Some(reason) = validator.stale_reason() {
+        text = format!("validation is stale, because {reason}");
     }
     let mut notes = vec![text];
     let waiting = validator.comparison.iter().filter(|it| !it.waiting.is_empty());

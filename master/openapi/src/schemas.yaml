@@ -273,7 +273,18 @@ SubTaskStatus:
     dump_status: {$ref: DumpStatus}
     load_status: {$ref: LoadStatus}
     sync_status: {$ref: SyncStatus}
-    error_msg: {type: string}
+    error_msg: {type: string, description: "The subtask's error, or else those of its suspended tables."}
+    state: {$ref: SubTaskState}
+SubTaskState:
+  description: Not in DM. The state that dmctl and the console show.
+  type: object
+  required: [phase, condition, lag_seconds, caught_up, actor]
+  properties:
+    phase: {type: string, description: "What the subtask is doing, such as copying or replicating."}
+    condition: {type: string, description: "The phase, or a more urgent problem, such as shard-ddl."}
+    lag_seconds: {type: integer, format: int64, description: "Of the table that is furthest behind; -1 if it is unknown."}
+    caught_up: {type: boolean}
+    actor: {type: string, description: "Who must act; empty if nobody has to."}
 DumpStatus:
   description: Appears together with load_status, because the full copy reads and writes in one pass.
   type: object

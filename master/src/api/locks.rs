@@ -17,8 +17,8 @@ use dm_proto::{
 use dm_shard::{LockView, Mode, Shard};
 use jiff::Timestamp;
 
-use super::{ApiError, StateView, status};
-use crate::context::Context;
+use super::{ApiError, StateView};
+use crate::{context::Context, leader_state::subtask_status};
 
 pub(crate) fn show(
     _context: &Context,
@@ -96,7 +96,7 @@ fn progress(view: &StateView, id: &SubtaskId) -> pb::MissingSource {
         ..pb::MissingSource::default()
     };
     let Some(subtask) = view.state().subtask(id) else { return shown };
-    let status = status::of_subtask(view.state(), subtask, view.leading().and_then(|it| it.statuses.latest(id)));
+    let status = subtask_status::of(view.state(), subtask, view.leading().map(|it| &it.statuses));
     shown.stage = match subtask.owner {
         Some(_) => format!("{} in unit {}", status.stage().as_str_name(), status.unit().as_str_name()),
         None => "without a dm-worker".to_owned(),
@@ -104,7 +104,8 @@ fn progress(view: &StateView, id: &SubtaskId) -> pb::MissingSource {
     if let Some(Body::Sync(sync)) = status.status {
         shown.syncer_binlog = sync.syncer_binlog;
         shown.master_binlog = sync.master_binlog;
-        shown.seconds_behind_master = sync.seconds_behind_master;
+        // The lag of the shards that already wait does not explain why another is missing.
+        shown.seconds_behind_master = sync.main_stream_lag_seconds;
     } else if let Some(low) = subtask.progress.as_ref().and_then(|progress| progress.low_watermark.as_ref()) {
         shown.syncer_binlog = position_text(&low.location.position);
     }

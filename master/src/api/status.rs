@@ -10,22 +10,19 @@ pub(crate) mod timeline;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_insight::explain::Measured;
 use dm_model::{SourceId, SubtaskId, TaskName};
-use dm_proto::pb::{self, sub_task_status::Status as Body};
-use dm_shard::{DdlKind, LockView, Locks, Shard};
-use dm_state::{
-    State,
-    record::{DesiredStage, Subtask},
+use dm_proto::{
+    pb::{self, sub_task_status::Status as Body},
+    state::SILENCE_MS,
 };
+use dm_shard::{DdlKind, LockView, Locks, Shard};
+use dm_state::{State, record::Subtask};
 
 use super::{ApiError, StateView};
-use crate::{context::Context, leader_state::statuses::Reported};
-
-/// Workers report twice a second, so one without a report for this long may hang.
-const SILENCE_MS: i64 = 2_000;
-
-const NO_REPORT: &str = "waiting for the first report of the dm-worker";
+use crate::{
+    context::Context,
+    leader_state::{statuses::Statuses, subtask_status},
+};
 
 pub(crate) fn query(
     _context: &Context,
@@ -38,12 +35,12 @@ pub(crate) fn query(
     };
     let state = view.state();
     let sources = sources(state, task.as_ref(), &request.sources)?;
-    let latest = |id: &SubtaskId| view.leading().and_then(|leading| leading.statuses.latest(id));
+    let statuses = view.leading().map(|leading| &leading.statuses);
     let mut locks = BTreeMap::new();
     let sources = sources
         .iter()
         .map(|source| {
-            let mut shown = of_source(state, source, task.as_ref(), &latest);
+            let mut shown = of_source(state, source, task.as_ref(), statuses);
             if let Some(status) = &mut shown.source_status
                 && let Some(report) = view.leading().and_then(|leading| leading.statuses.of_source(state, source))
             {
@@ -55,24 +52,14 @@ pub(crate) fn query(
                     complete(sync, state, &SubtaskId::new(task, source.clone()), &mut locks);
                 }
             }
-            if view.leading().is_none() {
-                for status in &mut shown.sub_task_status {
-                    if status.status == Some(Body::Msg(NO_REPORT.to_owned())) {
-                        status.status = Some(Body::Msg("only a leader knows what the dm-worker says".to_owned()));
-                    }
-                }
-            }
             shown
         })
         .collect();
     Ok(pb::QueryStatusListResponse { result: true, msg: view.note(), sources })
 }
 
-/// Adds what only the masters know. `locks` keeps the list of each task for its other sources.
+/// Adds what the shard-DDL locks know. `locks` keeps the list of each task for its other sources.
 fn complete(sync: &mut pb::SyncStatus, state: &State, id: &SubtaskId, locks: &mut BTreeMap<TaskName, Vec<LockView>>) {
-    let n_pending = state.subtask(id).map_or(0, |subtask| subtask.table_commands.len());
-    sync.pending_table_commands = i64::try_from(n_pending).unwrap_or(i64::MAX);
-    sync.synced &= n_pending == 0;
     let own = |shards: &[Shard]| -> Vec<String> {
         shards.iter().filter(|shard| shard.source == id.source).map(|shard| shard.table.to_string()).collect()
     };
@@ -112,7 +99,7 @@ fn of_source(
     state: &State,
     source: &SourceId,
     task: Option<&TaskName>,
-    latest: &dyn Fn(&SubtaskId) -> Option<Reported>,
+    statuses: Option<&Statuses>,
 ) -> pb::QueryStatusResponse {
     let mut response = pb::QueryStatusResponse {
         result: true,
@@ -139,57 +126,12 @@ fn of_source(
         return response;
     }
     response.sub_task_status =
-        subtasks.into_iter().map(|subtask| of_subtask(state, subtask, latest(&subtask.id))).collect();
+        subtasks.into_iter().map(|subtask| subtask_status::of(state, subtask, statuses)).collect();
     let oldest_ms = response.sub_task_status.iter().map(|status| status.report_age_ms).max().unwrap_or(0);
     if let (Some(status), true) = (&response.source_status, oldest_ms > SILENCE_MS && response.msg.is_empty()) {
         response.msg = format!("dm-worker {} is silent for {oldest_ms} ms: this is what it said then", status.worker);
     }
     response
-}
-
-/// What the owner has reported under the present epoch, or else what the state knows.
-pub(super) fn of_subtask(state: &State, subtask: &Subtask, reported: Option<Reported>) -> pb::SubTaskStatus {
-    let explained =
-        |measured| Some(dm_proto::insight::explanation(&subtask.id, dm_insight::explain::explain(&measured)));
-    let is_present = |reported: &Reported| {
-        subtask.finished || subtask.owner.is_some_and(|owner| owner.epoch == reported.report.epoch)
-    };
-    if let Some(Reported { at, report, .. }) = reported.filter(is_present)
-        && let Some(status) = report.shown
-    {
-        let report_age_ms = i64::try_from(at.elapsed().as_millis()).unwrap_or(i64::MAX);
-        // A finished subtask is not reported any more, so its report does not grow old.
-        let report_age_ms = if subtask.finished { 0 } else { report_age_ms };
-        let mut status = pb::SubTaskStatus { report_age_ms, ..status.into_message() };
-        if report_age_ms > SILENCE_MS {
-            status.explanation = explained(Measured::Silent(at.elapsed()));
-        }
-        return status;
-    }
-    let stage = state.shown_stage(&subtask.id).unwrap_or(dm_model::Stage::New);
-    let unit = subtask.progress.as_ref().map_or(pb::UnitType::InvalidUnit, |progress| progress.unit.into());
-    let result = match subtask.desired_stage {
-        DesiredStage::Paused => Some(pb::ProcessResult::canceled()),
-        DesiredStage::Running | DesiredStage::Stopped => None,
-    };
-    let (msg, measured) = match (&subtask.owner, subtask.finished) {
-        (_, true) => ("the full copy is complete", Measured::Finished),
-        (Some(_), false) => (NO_REPORT, Measured::Unreported),
-        (None, false) if subtask.is_unstarted() => {
-            ("created, but not started: `resume-task` starts it", Measured::Paused)
-        }
-        (None, false) => ("waiting for a dm-worker", Measured::Unassigned),
-    };
-    let is_paused = subtask.desired_stage != DesiredStage::Running && !subtask.finished;
-    pb::SubTaskStatus {
-        name: subtask.id.task.to_string(),
-        stage: pb::Stage::from(stage).into(),
-        unit: unit.into(),
-        result,
-        status: Some(Body::Msg(msg.to_owned())),
-        explanation: explained(if is_paused { Measured::Paused } else { measured }),
-        ..pb::SubTaskStatus::default()
-    }
 }
 
 #[cfg(test)]
@@ -198,7 +140,7 @@ mod tests {
     use dm_state::{
         Command, EntryMetadata, apply,
         command::{Bootstrap, CreateTask, Expect, NewSubtask, OpenSession, PutSource, RegisterWorker},
-        record::ConfigText,
+        record::{ConfigText, DesiredStage},
     };
 
     use super::*;
@@ -223,7 +165,7 @@ mod tests {
 
     fn shown(state: &State, task: Option<&str>) -> pb::QueryStatusResponse {
         let task = task.map(|task| TaskName::parse(task).unwrap());
-        of_source(state, &SourceId::parse("s").unwrap(), task.as_ref(), &|_| None)
+        of_source(state, &SourceId::parse("s").unwrap(), task.as_ref(), Some(&Statuses::default()))
     }
 
     #[test]

@@ -5,7 +5,10 @@
 //! The check compares locations. The flag `synced` is not enough, because it may be about an earlier end of the binlog.
 
 use dm_model::{BinlogPosition, GtidSet, Location};
-use dm_proto::pb::{self, sub_task_status::Status};
+use dm_proto::{
+    pb::{self, sub_task_status::Status},
+    state::State,
+};
 
 use super::{job::JobSource, obstacle::Obstacle};
 
@@ -16,7 +19,7 @@ pub(super) fn of(source: &JobSource, end: &Location, task: &pb::QueryStatusListR
         return Some(Obstacle::Behind { id, missing: format!("its status is not known ({})", task.msg) });
     };
     let missing = match &subtask.status {
-        _ if subtask.stage() == pb::Stage::Finished => return None,
+        _ if subtask.phase() == State::Finished => return None,
         Some(Status::Sync(sync)) => match missing(sync, end, end.gtid.as_ref().filter(|_| source.config.enable_gtid)) {
             Some(missing) => missing,
             None => {
@@ -28,14 +31,13 @@ pub(super) fn of(source: &JobSource, end: &Location, task: &pb::QueryStatusListR
         Some(Status::Dump(_) | Status::Load(_)) => "the full copy is not complete".to_owned(),
         Some(Status::Check(_)) | None => "replication has not begun".to_owned(),
     };
-    let needs_operator = subtask.stage() == pb::Stage::Paused && subtask.resumes_in_seconds <= 0;
+    let needs_operator = matches!(subtask.phase(), State::Paused | State::Error);
     Some(if needs_operator { Obstacle::Paused { id, missing } } else { Obstacle::Behind { id, missing } })
 }
 
 /// Whether the subtask is finished, or paused until somebody resumes it.
 pub(super) fn is_idle(source: &JobSource, task: &pb::QueryStatusListResponse) -> bool {
-    subtask(source, task)
-        .is_some_and(|it| matches!(it.stage(), pb::Stage::Finished | pb::Stage::Paused) && it.resumes_in_seconds <= 0)
+    subtask(source, task).is_some_and(|it| matches!(it.phase(), State::Finished | State::Paused | State::Error))
 }
 
 fn subtask<'a>(source: &JobSource, task: &'a pb::QueryStatusListResponse) -> Option<&'a pb::SubTaskStatus> {

@@ -86,7 +86,7 @@ impl Recorder {
         let state = leading.cluster.local();
         let mut observations: BTreeMap<&TaskName, Vec<Observation>> = BTreeMap::new();
         for subtask in state.subtasks() {
-            let (seen, throughput) = observe(&state, subtask, leading.statuses.latest(&subtask.id));
+            let (seen, throughput) = observe(&state, subtask, Some(&leading.statuses));
             if !subtask.finished {
                 self.sampler.record(SeriesId::new(&subtask.id, subtask.created), seen.lag_seconds, throughput);
             }

@@ -66,6 +66,11 @@ fn status(n_tasks: i64) -> pb::QueryStatusListResponse {
     let subtask = |n: i64| pb::SubTaskStatus {
         name: format!("task-{n}"),
         stage: pb::Stage::Running.into(),
+        state: Some(pb::TaskState {
+            condition: if n % 10 == 9 { "retrying" } else { "catching-up" }.into(),
+            lag_seconds: n * 37 % 101,
+            ..Default::default()
+        }),
         result: (n % 10 == 9).then(|| pb::ProcessResult { errors: vec![error.clone()], ..Default::default() }),
         status: Some(Status::Sync(pb::SyncStatus { seconds_behind_master: n * 37 % 101, ..Default::default() })),
         ..Default::default()

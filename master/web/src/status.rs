@@ -1,50 +1,32 @@
-//! `query-status` regrouped by task, with one state for each task and subtask.
+//! `query-status` regrouped by task, with the states that the master has decided.
 
 mod last_known;
 pub(crate) mod problem;
 
 use std::collections::BTreeMap;
 
-use dm_proto::pb::{self, DetachedState, Stage, sub_task_status::Status};
-
-pub use self::last_known::LastKnown;
-use crate::{
-    frame::Frame,
-    ui::{self, Tone},
+pub(crate) use dm_proto::state::State;
+use dm_proto::{
+    pb::{self, Stage, sub_task_status::Status},
+    state::SILENCE_MS,
+    validation::{STALE, VALID},
 };
 
-/// Workers report twice a second.
-const SILENCE_MS: i64 = 3_000;
-/// A busy source is never exactly in sync, so a lag up to this counts as caught up.
-const CAUGHT_UP_SECONDS: i64 = 5;
+pub use self::last_known::LastKnown;
+use crate::ui::{self, Tone};
 
-/// The most urgent first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum State {
-    Error,
-    NoWorker,
-    Silent,
-    Retrying,
-    BinlogAtRisk,
-    Differences,
-    TableStopped,
-    ValidationFailing,
-    ShardDdl,
-    Slow,
-    Unknown,
-    Stopped,
-    Paused,
-    CheckingDump,
-    Copying,
-    Indexing,
-    Starting,
-    CatchingUp,
-    Replicating,
-    Finished,
+/// How the console shows a state.
+pub(crate) trait Look: Sized {
+    fn look(self) -> (Tone, &'static str);
+
+    fn badge(self) -> maud::Markup {
+        let (tone, text) = self.look();
+        ui::badge(tone, text)
+    }
 }
 
-impl State {
-    pub(crate) fn look(self) -> (Tone, &'static str) {
+impl Look for State {
+    fn look(self) -> (Tone, &'static str) {
         match self {
             Self::Error => (Tone::Bad, "Error"),
             Self::NoWorker => (Tone::Bad, "No worker"),
@@ -68,15 +50,6 @@ impl State {
             Self::Finished => (Tone::Good, "Finished"),
         }
     }
-
-    pub(crate) fn badge(self) -> maud::Markup {
-        let (tone, text) = self.look();
-        ui::badge(tone, text)
-    }
-
-    pub(crate) fn needs_attention(self) -> bool {
-        self <= Self::Slow
-    }
 }
 
 pub(crate) struct Subtask<'a> {
@@ -88,7 +61,7 @@ pub(crate) struct Subtask<'a> {
 
 impl<'a> Subtask<'a> {
     pub(crate) fn sync(&self) -> Option<&'a pb::SyncStatus> {
-        if let Some(Status::Sync(sync)) = &self.status.status { Some(sync) } else { None }
+        self.status.sync()
     }
 
     pub(crate) fn indexes(&self) -> Option<&'a pb::DeferredIndexes> {
@@ -129,41 +102,6 @@ impl<'a> Subtask<'a> {
     pub(crate) fn is_paused(&self) -> bool {
         matches!(self.status.stage(), Stage::Paused | Stage::Pausing | Stage::Stopped | Stage::Stopping)
     }
-
-    pub(crate) fn is_caught_up(&self) -> bool {
-        self.sync().is_some_and(|it| it.synced || (0..=CAUGHT_UP_SECONDS).contains(&it.seconds_behind_master))
-    }
-
-    fn classify(&self, frame: &Frame) -> State {
-        let has_leader = frame.leaderless_since_ms.is_none();
-        let differs = self.comparison().is_some_and(|it| it.open_differences + it.different_tables > 0);
-        if self.status.stage() == Stage::Finished {
-            return if differs { State::Differences } else { State::Finished };
-        }
-        let has_table = |state| self.detached().iter().any(|table| table.state() == state);
-        let has_failed = !self.errors().is_empty();
-        let rules = [
-            (has_failed && self.status.resumes_in_seconds < 0, State::Error),
-            (!self.has_worker && !self.is_paused(), State::NoWorker),
-            (has_leader && self.has_worker && self.staleness().is_some(), State::Silent),
-            (has_failed, State::Retrying),
-            (self.status.stage() == Stage::Stopped, State::Stopped),
-            (self.binlog_at_risk().is_some(), State::BinlogAtRisk),
-            (self.is_paused(), State::Paused),
-            (differs, State::Differences),
-            (has_table(DetachedState::Suspended) || has_table(DetachedState::NeedsCopy), State::TableStopped),
-            (!self.validation_errors().is_empty(), State::ValidationFailing),
-            (has_table(DetachedState::WaitingForLock), State::ShardDdl),
-            (!has_leader && matches!(self.status.status, Some(Status::Msg(_))), State::Unknown),
-            (self.status.explanation.as_ref().is_some_and(|it| !it.actor.is_empty()), State::Slow),
-            (self.indexes().is_some_and(|it| it.is_current_stage), State::Indexing),
-            (self.load().is_some_and(|it| it.dump_check.is_some()), State::CheckingDump),
-            (self.load().is_some(), State::Copying),
-            (self.sync().is_none(), State::Starting),
-            (!self.is_caught_up(), State::CatchingUp),
-        ];
-        rules.into_iter().find(|(applies, _)| *applies).map_or(State::Replicating, |(_, state)| state)
-    }
 }
 
 pub(crate) struct Task<'a> {
@@ -179,13 +117,12 @@ impl<'a> Task<'a> {
     }
 
     /// The tasks that need attention come first. The others are in the order of their names, which is stable.
-    pub(crate) fn all(frame: &Frame, response: &'a pb::QueryStatusListResponse) -> Vec<Self> {
+    pub(crate) fn all(response: &'a pb::QueryStatusListResponse) -> Vec<Self> {
         let mut by_name = BTreeMap::<&str, Vec<Subtask>>::new();
         for one in &response.sources {
             let Some(source) = &one.source_status else { continue };
             for status in &one.sub_task_status {
-                let mut subtask = Subtask { source, status, has_worker: one.result, state: State::Unknown };
-                subtask.state = subtask.classify(frame);
+                let subtask = Subtask { source, status, has_worker: one.result, state: status.condition() };
                 by_name.entry(&status.name).or_default().push(subtask);
             }
         }
@@ -201,14 +138,14 @@ impl<'a> Task<'a> {
 
     /// The highest lag in seconds; -1 unless that of every source is known.
     pub(crate) fn lag(&self) -> i64 {
-        self.highest(|it| it.sync().map_or(-1, |sync| sync.seconds_behind_master))
+        self.highest(|it| it.status.lag_seconds())
     }
 
     /// Seconds until the copy ends or replication has caught up; -1 if that is unknown or has happened.
     pub(crate) fn time_left(&self) -> i64 {
         let seconds = self.highest(|it| match (it.load(), it.sync()) {
             (Some(load), _) => load.eta_seconds,
-            (_, Some(sync)) if !it.is_caught_up() => sync.remaining_seconds,
+            (_, Some(sync)) if !it.status.is_caught_up() => sync.remaining_seconds,
             _ => 0,
         });
         if seconds == 0 { -1 } else { seconds }
@@ -242,7 +179,13 @@ impl<'a> Task<'a> {
     }
 
     pub(crate) fn is_valid(&self) -> bool {
-        self.subtasks.iter().all(|it| it.comparison().is_some_and(|it| it.verdict == dm_proto::validation::VALID))
+        self.subtasks.iter().all(|it| it.comparison().is_some_and(|it| it.verdict == VALID))
+    }
+
+    /// The verdict would be `valid` if it were current.
+    pub(crate) fn has_stale_verdict(&self) -> bool {
+        let was_valid = |it: &Subtask| it.comparison().is_some_and(|it| it.verdict == VALID || it.verdict == STALE);
+        !self.is_valid() && self.subtasks.iter().all(was_valid)
     }
 
     pub(crate) fn staleness(&self) -> Option<i64> {

@@ -26,7 +26,8 @@ fn frame(query: &str) -> Frame {
 
 fn running(name: &str, lag: i64) -> pb::SubTaskStatus {
     let status = Some(Status::Sync(pb::SyncStatus { seconds_behind_master: lag, ..Default::default() }));
-    pb::SubTaskStatus { name: name.into(), stage: pb::Stage::Running.into(), status, ..Default::default() }
+    let state = Some(pb::TaskState { condition: "catching-up".into(), lag_seconds: lag, ..Default::default() });
+    pb::SubTaskStatus { name: name.into(), state, stage: pb::Stage::Running.into(), status, ..Default::default() }
 }
 
 fn response(sub_task_status: Vec<pb::SubTaskStatus>) -> pb::QueryStatusListResponse {
@@ -43,6 +44,7 @@ fn response(sub_task_status: Vec<pb::SubTaskStatus>) -> pb::QueryStatusListRespo
 fn a_thousand_tasks_are_searched_sorted_and_paged_with_errors_first() {
     let mut subtasks: Vec<_> = (0..1000).map(|n| running(&format!("t{n:03}"), n)).collect();
     subtasks[700].result = Some(pb::ProcessResult { errors: vec![Default::default()], ..Default::default() });
+    subtasks[700].state.as_mut().unwrap().condition = "retrying".into();
     let status = response(subtasks);
     for (query, first, n_rows) in [
         ("", "t700", 50),

@@ -3,7 +3,7 @@
 //! Source `s1` has the shard `s1.t`, and source `s2` has `s2.t`. They are merged into `m.t`.
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{ServerKind, cluster::Options, wait};
+use dm_tests::{ServerKind, cluster::Options, http, wait};
 use serde_json::Value;
 
 use crate::{
@@ -89,6 +89,45 @@ async fn a_refused_shard_ddl_suspends_only_its_table_if_the_task_says_so() -> Re
     merge.ok("table resume merge s2.t").await?;
     merge.synced().await?;
     merge.target_has(KEYS, &["b:1"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_lag_is_that_of_a_waiting_shard() -> Result<()> {
+    let merge = Merge::start(PESSIMISTIC).await?;
+    merge.until("validation report merge", r#""verdict":"valid""#).await?;
+    merge.at_source("SET timestamp = UNIX_TIMESTAMP() - 540; ALTER TABLE s1.t ADD c INT").await?;
+    let status = merge.until("query-status merge -s s1", r#""condition":"shard-ddl""#).await?;
+    says(&status, &[r#""caughtUp":false"#, r#""lagSeconds":"5"#, r#""secondsBehindMaster":"5"#])?;
+    let http = merge.http_status().await?;
+    ensure!(
+        http["state"]["caught_up"] == false && http["sync_status"]["seconds_behind_master"].as_i64() >= Some(539),
+        "{http:#}"
+    );
+    ensure!(merge.metric("dm_syncer_replication_lag_gauge").await? >= 539.0);
+    ensure!(merge.dmctl("validation report merge").await?["verdict"] != "valid");
+    merge.at_source("ALTER TABLE s2.t ADD c INT").await?;
+    merge.until("query-status merge -s s1", r#""caughtUp":true"#).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_duplicate_key_of_a_shard_is_an_error() -> Result<()> {
+    let merge = Merge::start(PESSIMISTIC).await?;
+    merge.at_source("ALTER TABLE s1.t ADD c INT; INSERT INTO s1.t VALUES (9, 1, 1, 1)").await?;
+    merge.at_source("INSERT INTO s2.t VALUES (9, 2, 2); ALTER TABLE s2.t ADD c INT").await?;
+    for stage in ["Running", "Paused"] {
+        wait::until(stage, SOON, || async {
+            let http = merge.http_status().await?;
+            says(&http["error_msg"], &["1062"]).map(|()| (http["stage"] == stage).then_some(()))
+        })
+        .await?;
+        ensure!(merge.metric("dm_syncer_exit_with_error_count").await? >= 1.0);
+    }
+    let status = merge.until("query-status merge -s s1", r#""phase":"error""#).await?;
+    ensure!(status.to_string().matches("startLocation").count() == 1, "{status:#}");
+    merge.0.at_target(&["DELETE FROM m.t WHERE id = 9"]).await?;
+    merge.ok("resume-task merge -s s1").await?;
+    merge.target_has("SELECT c FROM m.t WHERE id = 9", &["1"]).await?;
+    merge.synced().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -201,7 +240,8 @@ impl Merge {
     async fn pause_at(&self, clauses: &str) -> Result<[String; 2]> {
         let positions = [self.alter("s1", clauses).await?, self.alter("s2", clauses).await?];
         let status = self.until("query-status merge -s s1", r#""ErrCode":60832"#).await?;
-        says(&status, &["Paused", "startLocation"]).map(|()| positions)
+        ensure!(status.to_string().matches("startLocation").count() == 1, "{status:#}");
+        says(&status, &["Paused"]).map(|()| positions)
     }
 
     async fn dmctl(&self, line: &str) -> Result<Value> {
@@ -219,6 +259,19 @@ impl Merge {
             says(&answer, &[part]).map(|()| Some(answer))
         })
         .await
+    }
+
+    /// The subtask of `s1` in the HTTP API.
+    async fn http_status(&self) -> Result<Value> {
+        let answer = http::get_within(SOON, &self.0.cluster.master_addrs()[0], "/api/v1/tasks/merge/status").await?;
+        Ok(serde_json::from_str::<Value>(&answer.body)?["data"][0].take())
+    }
+
+    /// The highest sample of one of the worker's metrics.
+    async fn metric(&self, name: &str) -> Result<f64> {
+        let text = scrape(&self.0.cluster.worker_addr("worker1")?).await?;
+        let samples = text.lines().filter_map(|it| it.strip_prefix(name)?.rsplit(' ').next()?.parse().ok());
+        Ok(samples.fold(0.0, f64::max))
     }
 
     async fn synced(&self) -> Result<()> {

@@ -57,6 +57,21 @@ async fn a_difference_is_shown_and_cannot_be_cleared_into_a_valid_report() -> Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_verdict_is_stale_while_an_error_stops_replication() -> Result<()> {
+    let bench = &validated("all").await?;
+    bench.at_target(&["ALTER TABLE shop.t MODIFY id TINYINT"]).await?;
+    bench.add_rows("shop", 100, 50).await?;
+    bench.wait_error("shop").await?;
+    let output = bench.dmctl().run(&["--strict-exit", "validation", "report", "shop", "--output", "table"]).await?;
+    ensure!(output.code == Some(1) && output.stdout.contains("STALE"), "{}", output.stdout);
+    ensure!(ok(bench, "status shop").await?["validators"][0]["comparison"]["verdict"] == "stale");
+    ensure!(bench.subtask("shop").await?["validation"]["comparison"]["verdict"] != "valid");
+    bench.at_target(&["ALTER TABLE shop.t MODIFY id INT"]).await?;
+    bench.dmctl().ok(&["resume-task", "shop"]).await?;
+    until(bench, "report shop", |it| it["verdict"] == "valid").await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn mode_and_budget_change_while_the_task_runs() -> Result<()> {
     let bench = &validated("all").await?;
     let cutover = "update shop --cutover-binlog-pos mysql-bin.000099:4";

@@ -74,6 +74,7 @@ fn status(id: &SubtaskId, view: &StatusView, now: UnixMillis) -> pb::SubTaskStat
         resumes_in_seconds,
         // the leader fills it in: it knows when the report came
         report_age_ms: 0,
+        state: None,
         throttle: view.gauges().iter().map(Into::into).collect(),
         duplicate_rows: duplicate_rows(view),
         binlog_retention: view.binlog_retention.clone().map(Into::into),
@@ -212,6 +213,7 @@ fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
         synced: moves && is_asked && sync.is_synced && sync.detached.is_empty(),
         binlog_type: if view.is_relayed { "local" } else { "remote" }.to_owned(),
         seconds_behind_master: unknown(view.lag_ms(now).map(|lag_ms| lag_ms / 1_000)),
+        main_stream_lag_seconds: unknown(view.main_stream_lag_ms(now).map(|lag_ms| lag_ms / 1_000)),
         total_rows: to_i64(sync.total_rows),
         total_rps: to_i64(sync.total_rps),
         recent_rps: recent,
@@ -228,7 +230,7 @@ fn sync(view: &StatusView, sync: &SyncView, now: UnixMillis) -> pb::SyncStatus {
         safe_mode: sync.safe_mode,
         diverged_rows: to_i64(view.counts.n_rows_diverged),
         prepared_transactions: sync.prepared.clone(),
-        detached_tables: detached::tables(&sync.detached),
+        detached_tables: detached::tables(&sync.detached, view.pause.as_ref()),
         detached_table_count: to_i64(sync.detached.len() as u64),
         // the leader fills it in
         pending_table_commands: 0,

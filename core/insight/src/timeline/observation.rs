@@ -6,9 +6,6 @@ use dm_model::{Epoch, SourceId, UnitKind, UnixMillis};
 
 use crate::text::{duration, truncated};
 
-/// Up to this lag a task is ready for cutover.
-const CUTOVER_LAG_SECONDS: u64 = 5;
-
 /// One subtask at one instant.
 #[derive(Debug, Clone)]
 pub struct Observation {
@@ -18,8 +15,9 @@ pub struct Observation {
     pub health: Health,
     pub unit: Option<UnitKind>,
     pub lag_seconds: Option<u64>,
-    /// Rows were written recently.
-    pub is_writing: bool,
+    pub is_caught_up: bool,
+    /// Rows were written recently, or the main stream has none to write.
+    pub is_advancing: bool,
     pub has_detached_tables: bool,
     /// A table that is not replicated until an operator acts.
     pub suspended_table: Option<String>,
@@ -90,7 +88,8 @@ impl Observation {
             health: Health::Unknown,
             unit: None,
             lag_seconds: None,
-            is_writing: false,
+            is_caught_up: false,
+            is_advancing: false,
             has_detached_tables: false,
             suspended_table: None,
             validation: ValidationState::Off,
@@ -106,8 +105,8 @@ impl Observation {
             (Health::Unknown, _) => Some("its current state is not known"),
             (Health::Unassigned | Health::Paused | Health::Failed { .. }, _) => Some("it is not running"),
             _ if self.unit != Some(UnitKind::Sync) => Some("the full copy is not complete"),
-            _ if !self.is_caught_up() => Some("replication has not caught up"),
             _ if self.has_detached_tables => Some("some tables are suspended or catching up"),
+            _ if !self.is_caught_up => Some("replication has not caught up"),
             (_, ValidationState::Pending) => Some("validation has not compared all tables yet"),
             (_, ValidationState::Incomplete) => Some("validation cannot compare some tables"),
             (Health::Running, ValidationState::Off | ValidationState::Valid) => None,
@@ -116,10 +115,6 @@ impl Observation {
 
     /// The stage alone proves nothing: a subtask is also `Running` while it repeats a statement that keeps failing.
     pub(super) fn makes_progress(&self) -> bool {
-        self.health == Health::Finished || self.health == Health::Running && (self.is_writing || self.is_caught_up())
-    }
-
-    fn is_caught_up(&self) -> bool {
-        self.lag_seconds.is_some_and(|lag| lag <= CUTOVER_LAG_SECONDS)
+        self.health == Health::Finished || self.health == Health::Running && self.is_advancing
     }
 }

@@ -43,7 +43,7 @@ impl SourceMark {
     ) -> Vec<(UnixMillis, EventKind, String)> {
         let mut events = Vec::from_iter(self.observe_owner(seen).map(|(kind, text)| (now, kind, text)));
         // After a restart, the copy unit runs briefly without writing.
-        self.is_copying |= seen.unit == Some(UnitKind::Load) && seen.is_writing;
+        self.is_copying |= seen.unit == Some(UnitKind::Load) && seen.is_advancing;
         if seen.unit == Some(UnitKind::Sync) && std::mem::take(&mut self.is_copying) {
             events.push((now, EventKind::Copied, "The full copy is complete, and replication has begun.".to_owned()));
         }

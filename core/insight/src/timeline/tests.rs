@@ -9,13 +9,14 @@ fn running() -> Observation {
         owner: Some((Epoch(1), "w1".into())),
         health: Health::Running,
         unit: Some(UnitKind::Sync),
-        lag_seconds: Some(0),
+        is_caught_up: true,
+        is_advancing: true,
         ..Observation::new(SourceId::parse("s1").unwrap())
     }
 }
 
 fn behind(health: Health) -> Observation {
-    Observation { health, lag_seconds: Some(99), ..running() }
+    Observation { health, is_caught_up: false, is_advancing: false, ..running() }
 }
 
 fn failed(is_retried: bool) -> Observation {

@@ -7,7 +7,10 @@ use std::{
 
 use dm_migration::start::Start;
 use dm_model::shell_word;
-use dm_proto::pb::{LoadStatus, QueryStatusListResponse, Stage, SubTaskStatus, SyncStatus, sub_task_status::Status};
+use dm_proto::{
+    pb::{LoadStatus, QueryStatusListResponse, SubTaskStatus, SyncStatus, sub_task_status::Status},
+    state::State,
+};
 use indicatif::{FormattedDuration, HumanBytes};
 
 use super::{
@@ -20,7 +23,7 @@ use crate::view;
 const RATE_SAMPLES: usize = 20;
 const MAX_TABLE_BARS: usize = 6;
 
-/// What a subtask does. A task is in the first phase that one of its subtasks is in.
+/// The master's phases, grouped by the line that is shown for them. A task is in the first phase that one of its subtasks is in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
     /// Paused by an error that needs an operator.
@@ -63,17 +66,14 @@ pub(super) struct Progress {
 
 impl Phase {
     fn of(subtask: &SubTaskStatus) -> Self {
-        let has_error = subtask.result.as_ref().is_some_and(|result| !result.errors.is_empty());
-        match (subtask.stage(), &subtask.status) {
-            _ if has_error && subtask.resumes_in_seconds < 0 => Self::Failed,
-            _ if has_error => Self::Retrying,
-            (Stage::Finished, _) => Self::Finished,
-            (Stage::Paused, _) if subtask.result.is_some() => Self::Paused,
-            (Stage::Running, Some(Status::Load(LoadStatus { indexes: Some(it), .. }))) if it.is_current_stage => {
-                Self::Indexing
-            }
-            (Stage::Running, Some(Status::Load(_))) => Self::Copying,
-            (Stage::Running, Some(Status::Sync(_))) => Self::Replicating,
+        match subtask.phase() {
+            State::Error => Self::Failed,
+            State::Retrying => Self::Retrying,
+            State::Paused | State::Stopped => Self::Paused,
+            State::CheckingDump | State::Copying => Self::Copying,
+            State::Indexing => Self::Indexing,
+            State::CatchingUp | State::Replicating => Self::Replicating,
+            State::Finished => Self::Finished,
             _ => Self::Waiting,
         }
     }
@@ -114,9 +114,9 @@ impl Progress {
                         }
                         self.copies.insert(source.to_owned(), load.clone());
                     }
-                    Some(Status::Sync(sync)) => {
+                    Some(Status::Sync(_)) => {
                         self.copies.entry(source.to_owned()).and_modify(complete);
-                        syncs.push(sync);
+                        syncs.push(subtask);
                     }
                     _ => {}
                 }
@@ -147,11 +147,9 @@ impl Progress {
         Update { news, phase, text, bars: if phase == Phase::Copying { self.bars() } else { Vec::new() } }
     }
 
-    fn milestones(&mut self, syncs: &[&SyncStatus], elapsed: Duration) -> Vec<Line> {
+    fn milestones(&mut self, syncs: &[&SubTaskStatus], elapsed: Duration) -> Vec<Line> {
         let mut lines = Vec::from_iter(std::mem::take(&mut self.is_copying).then(|| ("Copied", copied(elapsed))));
-        // A busy source is never `synced`.
-        let is_current = |it: &&SyncStatus| it.synced || (it.seconds_behind_master == 0 && it.total_rows > 0);
-        if !self.was_in_sync && self.problems.is_empty() && syncs.iter().all(is_current) {
+        if !self.was_in_sync && self.problems.is_empty() && syncs.iter().all(|it| it.is_caught_up()) {
             self.was_in_sync = true;
             let next = "To switch over, stop writing to the source, and run in a second terminal:";
             lines.push(("In sync", format!("{next}\n{}", self.command("cutover"))));
@@ -252,9 +250,11 @@ fn longest(mut seconds: impl Iterator<Item = i64>) -> Option<u64> {
     seconds.try_fold(0, |longest, one| Some(u64::try_from(one).ok()?.max(longest)))
 }
 
-fn replication_text(syncs: &[&SyncStatus]) -> String {
-    let sum = |field: fn(&SyncStatus) -> i64| syncs.iter().map(|it| field(it).max(0).unsigned_abs()).sum::<u64>();
-    let lag = longest(syncs.iter().map(|it| it.seconds_behind_master));
+fn replication_text(syncs: &[&SubTaskStatus]) -> String {
+    let sum = |field: fn(&SyncStatus) -> i64| {
+        syncs.iter().filter_map(|it| it.sync()).map(|it| field(it).max(0).unsigned_abs()).sum::<u64>()
+    };
+    let lag = longest(syncs.iter().map(|it| it.lag_seconds()));
     let mut parts = vec![
         format!("lag {}", lag.map_or_else(|| "unknown".to_owned(), duration)),
         format!("{}/s", counted(sum(|it| it.recent_rps), "row")),
@@ -301,28 +301,36 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
 
 #[cfg(test)]
 mod tests {
-    use dm_proto::pb::{DeferredIndexes, IndexBuild, ProcessError, ProcessResult, QueryStatusResponse, SourceStatus};
+    use dm_proto::pb::{
+        DeferredIndexes, IndexBuild, ProcessError, ProcessResult, QueryStatusResponse, SourceStatus, TaskState,
+    };
 
     use super::*;
 
-    fn running(status: Status) -> SubTaskStatus {
-        SubTaskStatus { stage: Stage::Running.into(), status: Some(status), ..Default::default() }
+    fn subtask(phase: State, lag_seconds: i64, status: Status) -> SubTaskStatus {
+        let caught_up = phase == State::Replicating;
+        let state = TaskState { phase: phase.as_str().to_owned(), lag_seconds, caught_up, ..Default::default() };
+        SubTaskStatus { state: Some(state), status: Some(status), ..Default::default() }
     }
 
     fn copying(finished_rows: i64, eta_seconds: i64) -> SubTaskStatus {
         let load = LoadStatus { estimate_total_rows: 1_000, total_tables: 1, ..Default::default() };
-        running(Status::Load(LoadStatus { finished_rows, eta_seconds, ..load }))
+        subtask(State::Copying, -1, Status::Load(LoadStatus { finished_rows, eta_seconds, ..load }))
     }
 
     fn indexing() -> SubTaskStatus {
         let build = IndexBuild { table: "`d`.`t`".to_owned(), elapsed_seconds: 7, percent: 40, ..Default::default() };
         let indexes =
             DeferredIndexes { completed_tables: 1, total_tables: 2, is_current_stage: true, running: vec![build] };
-        running(Status::Load(LoadStatus { indexes: Some(indexes), ..Default::default() }))
+        subtask(State::Indexing, -1, Status::Load(LoadStatus { indexes: Some(indexes), ..Default::default() }))
     }
 
     fn lagging(seconds: i64) -> SubTaskStatus {
-        running(Status::Sync(SyncStatus { seconds_behind_master: seconds, synced: seconds == 0, ..Default::default() }))
+        subtask(
+            if seconds == 0 { State::Replicating } else { State::CatchingUp },
+            seconds,
+            Status::Sync(SyncStatus::default()),
+        )
     }
 
     #[test]
@@ -333,7 +341,7 @@ mod tests {
     #[test]
     fn two_sources_share_one_status_and_news_comes_once() {
         let result = Some(ProcessResult { errors: vec![ProcessError::default()], ..Default::default() });
-        let failed = SubTaskStatus { result, resumes_in_seconds: -1, ..lagging(0) };
+        let failed = SubTaskStatus { result, ..subtask(State::Error, 0, Status::Sync(SyncStatus::default())) };
         let paused = "by an error. When it is fixed: dmctl resume-task shop";
         let steps = [
             ([copying(0, -1), copying(0, -1)], "", "0%, 0 rows"),

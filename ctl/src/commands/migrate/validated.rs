@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use dm_proto::{
     pb::{GetValidationStatusRequest, QueryStatusListResponse, ValidationReportRequest, ValidationStatus},
-    validation::{DIFFERENT, VALID},
+    validation::{DIFFERENT, STALE, VALID},
 };
 
 use super::{screen::labelled, submit::Master};
@@ -33,7 +33,7 @@ impl Validated {
             ("Validated", summary(&validators))
         } else if validators.iter().any(|it| has_verdict(it, DIFFERENT)) {
             ("Different", details())
-        } else if comparisons.all(|it| it.finished_round > 0 && it.pending_tables == 0) {
+        } else if comparisons.all(|it| it.finished_round > 0 && it.pending_tables == 0 && it.verdict != STALE) {
             ("Incomplete", details())
         } else {
             return None;

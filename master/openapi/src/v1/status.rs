@@ -43,6 +43,13 @@ fn of_source(report: &pb::QueryStatusResponse) -> Value {
 pub(super) fn of_subtask(report: &pb::QueryStatusResponse, subtask: &pb::SubTaskStatus) -> Value {
     let mut status = of_source(report);
     status["name"] = json!(subtask.name);
+    status["state"] = json!({
+        "phase": subtask.phase().as_str(),
+        "condition": subtask.condition().as_str(),
+        "lag_seconds": subtask.lag_seconds(),
+        "caught_up": subtask.is_caught_up(),
+        "actor": subtask.actor(),
+    });
     if !report.result || subtask.report_age_ms > SILENCE_MS {
         (status["stage"], status["unit"], status["error_msg"]) = (json!(""), json!(""), json!(report.msg));
         return status;
@@ -60,7 +67,9 @@ pub(super) fn of_subtask(report: &pb::QueryStatusResponse, subtask: &pb::SubTask
         Some(Status::Sync(replication)) => status["sync_status"] = sync(replication),
         Some(Status::Msg(_) | Status::Check(_) | Status::Dump(_)) | None => {}
     }
-    if let Some(text) = errors(subtask.result.as_ref()) {
+    let of_tables = subtask.failed_tables().map(|it| format!("table {}: {}\n", it.table, it.reason));
+    let text: String = errors(subtask.result.as_ref()).unwrap_or_else(|| of_tables.collect());
+    if !text.is_empty() {
         status["error_msg"] = text.into();
     }
     status

@@ -1,6 +1,6 @@
 //! `explain`: the explanations of `query-status`, without the rest.
 
-use dm_proto::pb::{self, sub_task_status::Status as Body};
+use dm_proto::pb;
 
 use crate::{
     api::{ApiError, StateView},
@@ -18,14 +18,10 @@ pub(crate) fn list(
     for response in status.sources {
         let source = response.source_status.unwrap_or_default();
         subtasks.extend(response.sub_task_status.into_iter().map(|status| pb::ExplainedSubtask {
+            seconds_behind_master: status.lag_seconds(),
             task: status.name,
             source: source.source.clone(),
             worker: source.worker.clone(),
-            seconds_behind_master: if let Some(Body::Sync(sync)) = status.status {
-                sync.seconds_behind_master
-            } else {
-                -1
-            },
             explanation: status.explanation,
         }));
     }

@@ -31,7 +31,7 @@ pub(crate) fn get(
     let mut events = Vec::from_iter(events.map(event));
     events.sort_by_key(|event| event.time_ms);
     let missing = state.subtasks_of_task(&task.name).filter_map(|subtask| {
-        let (seen, _) = observe(state, subtask, view.leading().and_then(|it| it.statuses.latest(&subtask.id)));
+        let (seen, _) = observe(state, subtask, view.leading().map(|it| &it.statuses));
         Some(format!("{}: {}", seen.source, seen.missing_for_cutover()?))
     });
     Ok(pb::GetTimelineResponse {

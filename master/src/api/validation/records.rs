@@ -7,15 +7,15 @@
 use dm_config::SubtaskConfig;
 use dm_model::{Stage, TaskName, error::Scope};
 use dm_mysql::validation::{Selection, ValidationStore, configured_mode};
-use dm_proto::pb;
+use dm_proto::{pb, state::State};
 use dm_validation::record::{Budget, Mode, Settings, Status, StoredDifference, TableState, TableStatus};
 
 use crate::{
-    api::{ApiError, status::of_subtask, task::select},
+    api::{ApiError, task::select},
     context::Context,
     error::Error,
     leader::fence::config_with_target,
-    leader_state::LeaderState,
+    leader_state::{LeaderState, subtask_status, task_state},
 };
 
 /// Differences per query.
@@ -27,6 +27,8 @@ pub(super) struct Records {
     pub(super) status: Status,
     /// The subtask's stage.
     pub(super) stage: Stage,
+    subtask: pb::SubTaskStatus,
+    is_cut_over: bool,
 }
 
 impl Records {
@@ -41,27 +43,31 @@ impl Records {
         let state = leading.read().await?;
         let mut all = Vec::new();
         for id in select(&state, &task, sources)? {
-            let shown = state.subtask(&id).map(|it| of_subtask(&state, it, leading.statuses.latest(&id)).stage());
-            let stage = shown.and_then(dm_proto::convert::stage_of).unwrap_or(Stage::New);
+            let shown = state.subtask(&id).map(|it| subtask_status::of(&state, it, Some(&leading.statuses)));
             let config = config_with_target(context, &state, &id)?;
-            let opened = Box::pin(Self::open(config, stage)).await;
+            let opened = Box::pin(Self::open(config, shown.unwrap_or_default())).await;
             all.push(opened.map_err(|error| Error::of_database(Scope::Downstream, error))?);
         }
         Ok(all)
     }
 
-    async fn open(config: SubtaskConfig, stage: Stage) -> Result<Self, dm_mysql::Error> {
+    async fn open(config: SubtaskConfig, subtask: pb::SubTaskStatus) -> Result<Self, dm_mysql::Error> {
         let mut store = ValidationStore::connect(&config).await?;
         let mut settings = store.settings().await?;
         let mode = settings.mode.unwrap_or(configured_mode(&config));
         settings.mode = Some(if mode.follows_changes() && !config.mode.has_sync() { Mode::Once } else { mode });
         settings.budget = settings.budget.or(Budget::from_percent(config.validate.budget_percent));
+        let stage = dm_proto::convert::stage_of(subtask.stage()).unwrap_or(Stage::New);
+        let is_cut_over = settings.is_cut_over;
         let status = with_settings(store.status().await?, settings);
-        Ok(Self { config, store, status, stage })
+        Ok(Self { config, store, status, stage, subtask, is_cut_over })
     }
 
     pub(super) fn to_message(&self) -> pb::ValidationStatus {
-        dm_proto::validation::status(&self.config.id, &self.status, self.stage)
+        let message = dm_proto::validation::status(&self.config.id, &self.status, self.stage);
+        // The verdict of a completed cutover is final, whatever the source logs afterwards.
+        let is_final = self.is_cut_over && self.subtask.phase() == State::Paused;
+        if is_final { message } else { task_state::with_current_verdict(message, &self.subtask) }
     }
 
     pub(super) fn check_replicates(&self) -> Result<(), Error> {

@@ -6,7 +6,10 @@ use std::collections::BTreeMap;
 
 use dm_model::{Stage, TableName};
 use dm_mysql::validation::Selection;
-use dm_proto::{pb, validation::verdict_text};
+use dm_proto::{
+    pb,
+    validation::{STALE, verdict_text},
+};
 use dm_runtime::clock;
 use dm_validation::record::{DifferenceCounts, DifferenceState, Gap, Mode, TableState, TableStatus, Verdict};
 
@@ -30,7 +33,12 @@ pub(crate) async fn create(
 ) -> Result<pb::ValidationReportResponse, ApiError> {
     let mut report = pb::ValidationReportResponse::default();
     let (mut listing, mut verdict) = (Listing::<pb::ValidationError>::default(), Verdict::Valid);
+    let mut is_stale = false;
     for mut records in Records::of_task(context, leading, &request.task_name, &[]).await? {
+        if let Some(reason) = records.to_message().stale_reason() {
+            is_stale = true;
+            report.caveats.push(format!("{}: its latest changes, because {reason}.", records.config.id.source));
+        }
         verdict = verdict.max(add_subtask(&mut report, &mut listing, &mut records).await?);
     }
     report.caveats.extend(GENERAL_CAVEATS.map(str::to_owned));
@@ -38,7 +46,7 @@ pub(crate) async fn create(
         result: true,
         msg: listing.note(),
         task: request.task_name,
-        verdict: verdict_text(verdict).to_owned(),
+        verdict: if is_stale && verdict == Verdict::Valid { STALE } else { verdict_text(verdict) }.to_owned(),
         created_at: time_text(clock::wall()),
         differences: listing.items,
         ..report

@@ -17,10 +17,10 @@ use crate::{
 const MAX_DETAILS: usize = 100;
 
 /// The failed statement that an action is about, from the status of its task.
-pub fn failed_statement(frame: &Frame, action: &Action, status: &pb::QueryStatusListResponse) -> Option<String> {
+pub fn failed_statement(action: &Action, status: &pb::QueryStatusListResponse) -> Option<String> {
     let is_same =
         |other: &Action| ["source", "binlog-pos"].iter().all(|it| action.has(it) && other.get(it) == action.get(it));
-    let tasks = Task::all(frame, status);
+    let tasks = Task::all(status);
     let problem = tasks.iter().flat_map(Problem::all).find(|problem| problem.actions.iter().any(is_same))?;
     Some(Parts::of(&problem.error).statement.to_owned()).filter(|it| !it.is_empty())
 }

@@ -9,7 +9,7 @@ use crate::{
     format::{self, UNKNOWN, count, duration, plural},
     frame::Frame,
     layout::{self, Kind},
-    status::{State, Task, problem::Problem},
+    status::{Look, State, Task, problem::Problem},
     ui::{self, listing::Listing},
     url::Url,
 };
@@ -28,7 +28,7 @@ const FILTERS: [(&str, Filter); 4] = [
 
 /// `status` is the answer for all tasks.
 pub fn render(frame: &Frame, status: &pb::QueryStatusListResponse) -> String {
-    let tasks = Task::all(frame, status);
+    let tasks = Task::all(status);
     let urgent = &tasks[..tasks.partition_point(|task| task.state().needs_attention())];
     let subtitle = format!("{} on {}", plural(tasks.len(), "task"), plural(status.sources.len(), "source"));
     let body = html! {
@@ -142,12 +142,13 @@ fn list(frame: &Frame, tasks: &[Task]) -> Markup {
 
 fn row(task: &Task) -> Markup {
     let first = &task.subtasks[0];
-    let (waits_for, actor) = match (task.state(), &first.status.explanation) {
-        (State::Error, _) => ("a fix of the error", "operator"),
-        (State::Differences, _) => ("a repair", "operator"),
-        (State::ValidationFailing, _) => ("validation", "operator"),
-        (State::Replicating | State::Finished | State::Unknown, _) | (_, None) => (UNKNOWN, ""),
-        (_, Some(explanation)) => (explanation.title.as_str(), explanation.actor.as_str()),
+    let actor = first.status.actor();
+    let waits_for = match (task.state(), &first.status.explanation) {
+        (State::Error, _) => "a fix of the error",
+        (State::Differences, _) => "a repair",
+        (State::ValidationFailing, _) => "validation",
+        (State::Replicating | State::Finished | State::Unknown, _) | (_, None) => UNKNOWN,
+        (_, Some(explanation)) => explanation.title.as_str(),
     };
     html! {
         tr data-key=(task.name) data-task=(task.name) data-state=(task.state().look().1) {

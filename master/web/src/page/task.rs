@@ -20,7 +20,7 @@ use crate::{
     format::{count, duration, plural},
     frame::{Fetched, Frame},
     layout::{self, Kind},
-    status::{Subtask, Task},
+    status::{Look, Subtask, Task},
     ui,
     url::Url,
 };
@@ -74,7 +74,7 @@ pub enum Tab {
 
 /// `status` is the answer for this task. Returns `None` if the task does not exist.
 pub fn render(frame: &Frame, status: &pb::QueryStatusListResponse, setup: &Setup, tab: &Tab) -> Option<String> {
-    let Some(task) = Task::all(frame, status).pop() else {
+    let Some(task) = Task::all(status).pop() else {
         // A cutover may stop its task.
         let Tab::Cutover(_, Some(run)) = tab else { return None };
         let name = frame.param("name");

@@ -41,6 +41,8 @@ impl LastKnown {
                     continue;
                 }
                 status.report_age_ms = now_ms - time_ms;
+                status.state.iter_mut().for_each(|it| it.caught_up = false);
+                status.validation.iter_mut().for_each(|it| it.mark_stale("there is no current report"));
             }
         }
     }

@@ -25,6 +25,7 @@ pub(super) fn render(
     let mode = validators().flatten().next().map_or("none", |it| it.mode.as_str());
     let verdict = match task.n_differences() {
         0 if task.is_valid() => "Valid",
+        0 if task.has_stale_verdict() => "Stale",
         0 => "Incomplete",
         _ => "Different",
     };

@@ -7,7 +7,7 @@ use super::{Past, Setup};
 use crate::{
     format::{bytes, count, duration, plural},
     frame::Frame,
-    status::{State, Subtask, Task},
+    status::{Look, State, Subtask, Task},
     ui::{self, Tone, listing::Listing},
 };
 

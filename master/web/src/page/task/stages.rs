@@ -6,7 +6,7 @@ use maud::Markup;
 use super::{Past, Setup};
 use crate::{
     format::{count, duration, plural},
-    status::{State, Task},
+    status::{Look, State, Task},
     ui::{self, Step, Tone},
 };
 
@@ -15,10 +15,7 @@ pub(super) fn render(task: &Task, setup: &Setup, past: &Past) -> Markup {
     let is_copied = !setup.copies
         || task.subtasks.iter().all(|it| it.status.unit() == UnitType::Sync || it.status.stage() == Stage::Finished);
     let is_cut_over = task.is_paused() && past.is_cut_over();
-    let keeps_up = task
-        .subtasks
-        .iter()
-        .all(|it| it.is_caught_up() && it.state >= State::Differences && !it.is_paused() && it.detached().is_empty());
+    let keeps_up = task.subtasks.iter().all(|it| it.status.is_caught_up());
     let copy = match (setup.copies, is_copied) {
         (false, _) => (Step::Done, "Not needed".into()),
         (true, true) => (Step::Done, "Complete".into()),
@@ -42,6 +39,7 @@ pub(super) fn render(task: &Task, setup: &Setup, past: &Past) -> Markup {
     };
     let validate = match task.n_differences() {
         0 if task.is_valid() || is_cut_over => (Step::Done, "No differences".into()),
+        0 if task.has_stale_verdict() => (Step::Pending, "Stale".into()),
         0 if task.compared(|it| it.total_tables) == 0 => (Step::Pending, "No result yet".into()),
         0 => (Step::Current(Tone::Busy), compared_tables(task)),
         n_open => (Step::Current(Tone::Bad), plural(n_open, "difference")),

@@ -6,7 +6,7 @@ use super::{Past, Setup, pipeline, stages, timeline};
 use crate::{
     format::{bytes, count, duration, plural},
     frame::Frame,
-    status::{State, Subtask, Task, problem::Problem},
+    status::{Look, State, Subtask, Task, problem::Problem},
     ui,
     url::Url,
 };

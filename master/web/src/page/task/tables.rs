@@ -12,7 +12,7 @@ use crate::{
     action::{Action, verbs},
     format::{self, UNKNOWN, count, duration, plural},
     frame::{Fetched, Frame},
-    status::{State, Subtask, Task},
+    status::{Look, State, Subtask, Task},
     ui::{self, Tone, listing::Listing},
 };
 

@@ -1,0 +1,169 @@
+//! Decides the state of a task on one source, and whether its validation verdict is current (ADR 73). Pure.
+
+use dm_proto::{
+    pb::{self, DetachedState, Stage, sub_task_status::Status},
+    state::{SILENCE_MS, State},
+};
+
+/// A busy source is never exactly in sync, so a lag up to this counts as caught up.
+const CAUGHT_UP_SECONDS: i64 = 5;
+
+/// What the master knows besides the worker's report.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Facts {
+    pub(super) is_leader: bool,
+    pub(super) has_worker: bool,
+    pub(super) is_source_failing: bool,
+    /// The last reported lag plus the age of that report; -1 if it is not known.
+    pub(super) lag_seconds: i64,
+}
+
+pub(super) fn decide(status: &pb::SubTaskStatus, facts: &Facts) -> pb::TaskState {
+    let phase = phase(status, facts);
+    let at_bottleneck = status.explanation.as_ref().map_or("", |it| it.actor.as_str());
+    let validation = status.validation.as_ref();
+    let comparison = validation.and_then(|it| it.comparison.as_ref());
+    let differs = comparison.is_some_and(|it| it.open_differences + it.different_tables > 0);
+    let is_binlog_at_risk = status.binlog_retention.as_ref().is_some_and(|it| !it.advice.is_empty());
+    let has_table = |state| status.sync().is_some_and(|it| it.detached_tables.iter().any(|it| it.state() == state));
+    // The first rule that applies wins.
+    let rules = [
+        (phase == State::Finished && differs, State::Differences, "operator"),
+        (phase == State::Finished, phase, ""),
+        (phase.needs_attention(), phase, "operator"),
+        (status.report_age_ms > SILENCE_MS, State::Silent, "operator"),
+        (facts.is_source_failing, State::Retrying, "source's DBA"),
+        (is_binlog_at_risk && phase != State::Stopped, State::BinlogAtRisk, "source's DBA"),
+        (matches!(phase, State::Paused | State::Stopped), phase, "operator"),
+        (differs, State::Differences, "operator"),
+        (has_table(DetachedState::Suspended) || has_table(DetachedState::NeedsCopy), State::TableStopped, "operator"),
+        (validation.is_some_and(|it| has_error(it.result.as_ref())), State::ValidationFailing, "operator"),
+        (has_table(DetachedState::WaitingForLock), State::ShardDdl, "source's DBA"),
+        (phase != State::Unknown && !at_bottleneck.is_empty(), State::Slow, at_bottleneck),
+    ];
+    let (_, condition, actor) = rules.into_iter().find(|(applies, ..)| *applies).unwrap_or((true, phase, ""));
+    pb::TaskState {
+        phase: phase.as_str().to_owned(),
+        condition: condition.as_str().to_owned(),
+        lag_seconds: facts.lag_seconds,
+        caught_up: phase == State::Replicating,
+        actor: actor.to_owned(),
+    }
+}
+
+/// Replaces `valid` by `stale` unless the comparison covers the source as it is now. `status` has its state decided.
+pub(crate) fn with_current_verdict(
+    mut validation: pb::ValidationStatus,
+    status: &pb::SubTaskStatus,
+) -> pb::ValidationStatus {
+    // The worker of a paused subtask keeps polling the end of the binlog.
+    let is_at_end = |it: &pb::SyncStatus| {
+        has_all_tables(it) && !it.master_binlog.is_empty() && it.syncer_binlog == it.master_binlog
+    };
+    let is_source_unchanged =
+        status.phase() == State::Paused && status.report_age_ms <= SILENCE_MS && status.sync().is_some_and(is_at_end);
+    if status.phase() == State::Finished {
+        return validation;
+    }
+    if !status.is_caught_up() && !is_source_unchanged {
+        validation.mark_stale(&format!("replication has not caught up ({})", status.condition().as_str()));
+    } else if has_error(validation.result.as_ref()) {
+        validation.mark_stale("validation is failing");
+    } else if validation.stage() == Stage::Stopped {
+        validation.mark_stale("validation is stopped");
+    }
+    validation
+}
+
+/// Whether a lag is known, and small enough to count as caught up.
+pub(super) fn is_negligible(lag_seconds: i64) -> bool {
+    (0..=CAUGHT_UP_SECONDS).contains(&lag_seconds)
+}
+
+fn phase(status: &pb::SubTaskStatus, facts: &Facts) -> State {
+    let has_failed = has_error(status.result.as_ref());
+    match (status.stage(), &status.status) {
+        (Stage::Finished, _) => State::Finished,
+        _ if has_failed && status.resumes_in_seconds < 0 => State::Error,
+        (Stage::Stopped, _) => State::Stopped,
+        // Until the first report, a new leader does not know which error has paused the subtask.
+        (Stage::Paused, Some(Status::Msg(_))) if status.result.is_none() => State::Unknown,
+        (Stage::Paused | Stage::Pausing, _) if !has_failed => State::Paused,
+        _ if !facts.has_worker => State::NoWorker,
+        _ if !facts.is_leader => State::Unknown,
+        _ if status.report_age_ms > SILENCE_MS => State::Silent,
+        _ if has_failed => State::Retrying,
+        (Stage::Running, Some(Status::Load(load))) => match &load.indexes {
+            Some(indexes) if indexes.is_current_stage => State::Indexing,
+            _ if load.dump_check.is_some() => State::CheckingDump,
+            _ => State::Copying,
+        },
+        (Stage::Running, Some(Status::Sync(sync))) => {
+            // Right after a short copy the lag is small even if nothing can be applied.
+            let has_begun = sync.synced || sync.total_rows > 0 || sync.filtered_rows > 0;
+            let is_caught_up = has_begun && has_all_tables(sync) && is_negligible(facts.lag_seconds);
+            if is_caught_up { State::Replicating } else { State::CatchingUp }
+        }
+        _ => State::Starting,
+    }
+}
+
+fn has_all_tables(sync: &pb::SyncStatus) -> bool {
+    sync.detached_table_count == 0 && sync.pending_table_commands == 0
+}
+
+fn has_error(result: Option<&pb::ProcessResult>) -> bool {
+    result.is_some_and(|result| !result.errors.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_proto::validation::VALID;
+
+    use super::*;
+
+    /// Phase, condition, verdict and actor of a valid subtask on a busy source, after `change`.
+    fn after(change: fn(&mut pb::SubTaskStatus, &mut pb::SyncStatus, &mut Facts)) -> String {
+        let comparison = Some(pb::ValidationComparison { verdict: VALID.into(), ..Default::default() });
+        let validation = Some(pb::ValidationStatus { comparison, ..Default::default() });
+        let mut status = pb::SubTaskStatus { stage: Stage::Running.into(), validation, ..Default::default() };
+        let mut sync = pb::SyncStatus { total_rows: 1, syncer_binlog: "(b.1, 4)".into(), ..Default::default() };
+        let mut facts = Facts { is_leader: true, has_worker: true, is_source_failing: false, lag_seconds: 5 };
+        change(&mut status, &mut sync, &mut facts);
+        status.status = Some(Status::Sync(sync));
+        status.state = Some(decide(&status, &facts));
+        let verdict = with_current_verdict(status.validation.clone().unwrap(), &status).comparison.unwrap().verdict;
+        [status.phase().as_str(), status.condition().as_str(), &verdict, status.actor()].join(" ").trim().to_owned()
+    }
+
+    #[test]
+    fn caught_up_needs_a_fresh_report_a_small_lag_and_every_table() {
+        assert_eq!(after(|_, _, _| {}), "replicating replicating valid");
+        assert_eq!(after(|_, _, facts| facts.lag_seconds = 6), "catching-up catching-up stale");
+        assert_eq!(after(|_, _, facts| facts.lag_seconds = -1), "catching-up catching-up stale");
+        assert_eq!(after(|_, sync, _| sync.total_rows = 0), "catching-up catching-up stale");
+        assert_eq!(after(|_, sync, _| sync.pending_table_commands = 1), "catching-up catching-up stale");
+        assert_eq!(after(|it, _, _| it.report_age_ms = 3_001), "silent silent stale operator");
+        assert_eq!(after(|_, _, facts| facts.has_worker = false), "no-worker no-worker stale operator");
+        let at_ddl = after(|_, sync, _| {
+            let table = pb::DetachedTable { state: DetachedState::WaitingForLock.into(), ..Default::default() };
+            (sync.detached_tables, sync.detached_table_count) = (vec![table], 1);
+        });
+        assert_eq!(at_ddl, "catching-up shard-ddl stale source's DBA");
+    }
+
+    #[test]
+    fn a_verdict_is_stale_unless_it_covers_the_present_source() {
+        let failed = after(|it, _, _| {
+            it.result = Some(pb::ProcessResult { errors: vec![Default::default()], ..Default::default() });
+            it.resumes_in_seconds = -1;
+        });
+        assert_eq!(failed, "error error stale operator");
+        assert_eq!(after(|it, _, _| it.set_stage(Stage::Paused)), "paused paused stale operator");
+        let at_end = after(|it, sync, _| (it.stage, sync.master_binlog) = (Stage::Paused.into(), "(b.1, 4)".into()));
+        assert_eq!(at_end, "paused paused valid operator");
+        assert_eq!(after(|it, _, _| it.set_stage(Stage::Finished)), "finished finished valid");
+        let stopped = after(|it, _, _| it.validation.as_mut().unwrap().set_stage(Stage::Stopped));
+        assert_eq!(stopped, "replicating replicating stale");
+    }
+}

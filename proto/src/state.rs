@@ -1,0 +1,118 @@
+//! Typed access to [`pb::TaskState`], which the master decides for all clients (ADR 73).
+
+use crate::{
+    error_text,
+    pb::{self, DetachedState, sub_task_status::Status},
+};
+
+/// Workers report twice a second, so one without a report for this long may hang.
+pub const SILENCE_MS: i64 = 3_000;
+
+/// A phase or a condition, the most urgent first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum State {
+    /// Paused by an error until an operator acts.
+    Error,
+    NoWorker,
+    /// The worker has not reported for [`SILENCE_MS`].
+    Silent,
+    Retrying,
+    BinlogAtRisk,
+    Differences,
+    TableStopped,
+    ValidationFailing,
+    ShardDdl,
+    /// Somebody has to remove a bottleneck.
+    Slow,
+    /// The master that answers has no report, usually because it is not the leader.
+    Unknown,
+    Stopped,
+    Paused,
+    CheckingDump,
+    Copying,
+    Indexing,
+    Starting,
+    CatchingUp,
+    /// Replicating, and caught up.
+    Replicating,
+    Finished,
+}
+
+impl State {
+    const NAMES: [(Self, &str); 20] = [
+        (Self::Error, "error"),
+        (Self::NoWorker, "no-worker"),
+        (Self::Silent, "silent"),
+        (Self::Retrying, "retrying"),
+        (Self::BinlogAtRisk, "binlog-at-risk"),
+        (Self::Differences, "differences"),
+        (Self::TableStopped, "table-suspended"),
+        (Self::ValidationFailing, "validation-failing"),
+        (Self::ShardDdl, "shard-ddl"),
+        (Self::Slow, "slow"),
+        (Self::Unknown, "unknown"),
+        (Self::Stopped, "stopped"),
+        (Self::Paused, "paused"),
+        (Self::CheckingDump, "checking-dump"),
+        (Self::Copying, "copying"),
+        (Self::Indexing, "indexing"),
+        (Self::Starting, "starting"),
+        (Self::CatchingUp, "catching-up"),
+        (Self::Replicating, "replicating"),
+        (Self::Finished, "finished"),
+    ];
+
+    /// The name in the API.
+    pub fn as_str(self) -> &'static str {
+        Self::NAMES.iter().find(|(state, _)| *state == self).map_or("", |(_, name)| name)
+    }
+
+    /// Whether this is a problem rather than a step of a migration.
+    pub fn needs_attention(self) -> bool {
+        self <= Self::Slow
+    }
+
+    fn parse(text: &str) -> Self {
+        Self::NAMES.iter().find(|(_, name)| *name == text).map_or(Self::Unknown, |(state, _)| *state)
+    }
+}
+
+impl pb::SubTaskStatus {
+    /// What the subtask is doing.
+    pub fn phase(&self) -> State {
+        self.state.as_ref().map_or(State::Unknown, |it| State::parse(&it.phase))
+    }
+
+    /// The phase, or a more urgent problem.
+    pub fn condition(&self) -> State {
+        self.state.as_ref().map_or(State::Unknown, |it| State::parse(&it.condition))
+    }
+
+    /// The lag of the table that is furthest behind; -1 if it is not known.
+    pub fn lag_seconds(&self) -> i64 {
+        self.state.as_ref().map_or(-1, |it| it.lag_seconds)
+    }
+
+    /// Whether every table is being replicated with a negligible lag.
+    pub fn is_caught_up(&self) -> bool {
+        self.state.as_ref().is_some_and(|it| it.caught_up)
+    }
+
+    /// Who must act; empty if nobody has to.
+    pub fn actor(&self) -> &str {
+        self.state.as_ref().map_or("", |it| &it.actor)
+    }
+
+    /// `None` unless the subtask has reported on its replication.
+    pub fn sync(&self) -> Option<&pb::SyncStatus> {
+        if let Some(Status::Sync(sync)) = &self.status { Some(sync) } else { None }
+    }
+
+    /// The tables that an error has stopped, which is in their `reason`. The subtask itself may be running.
+    pub fn failed_tables(&self) -> impl Iterator<Item = &pb::DetachedTable> {
+        self.sync().into_iter().flat_map(|sync| &sync.detached_tables).filter(|it| {
+            it.state() == DetachedState::NeedsCopy
+                || it.state() == DetachedState::Suspended && error_text::parse(&it.reason).is_some()
+        })
+    }
+}
