@@ -297,12 +297,12 @@ fn evaluate(source: &SourceConfig, facts: &ServerFacts) -> Result<(), Error> {
 fn fill(text: &str, source: &SourceConfig, facts: &ServerFacts) -> String {
     let mut filled = text.to_owned();
     if source.flavor.is_none() {
-        filled = with_key(&filled, "flavor", flavor_name(facts.flavor));
+        filled = with_line(&filled, "flavor", flavor_name(facts.flavor));
     }
     if source.server_id == 0 {
         // the range that DM uses: far from what people give their servers
         let server_id = 429_000_000 + rand::random::<u32>() % 3_800_000_000;
-        filled = with_key(&filled, "server-id", &server_id.to_string());
+        filled = with_line(&filled, "server-id", &server_id.to_string());
     }
     // a text in another form, such as a single flow mapping, stays as it is; the worker finds out both by itself
     match SourceConfig::parse(&filled) {
@@ -318,7 +318,24 @@ fn flavor_name(flavor: Flavor) -> &'static str {
     }
 }
 
+/// Sets a top-level key of a source file. A file that cannot be edited by lines, such as JSON, is rewritten in block
+/// style, without its comments.
 fn with_key(text: &str, key: &str, value: &str) -> String {
+    let edited = with_line(text, key, value);
+    if top_level(&edited).is_some_and(|keys| keys.contains_key(key)) {
+        return edited;
+    }
+    let lines: Vec<_> = top_level(text).iter().flatten().map(|(key, value)| format!("{key}: {value}")).collect();
+    let (block, config) = (lines.join("\n"), |text: &str| SourceConfig::parse(text).ok().map(|parsed| parsed.0));
+    // The rewrite would turn an unquoted password such as `1.10` into a number.
+    if config(&block) == config(text) { with_line(&block, key, value) } else { edited }
+}
+
+fn top_level(text: &str) -> Option<serde_json::Map<String, serde_json::Value>> {
+    serde_saphyr::from_str(text).ok()
+}
+
+fn with_line(text: &str, key: &str, value: &str) -> String {
     let is_key = |line: &&str| line.strip_prefix(key).is_some_and(|rest| rest.starts_with(':'));
     let mut filled: String = text.split_inclusive('\n').filter(|line| !is_key(line)).collect();
     if !filled.ends_with('\n') {
@@ -331,6 +348,18 @@ fn with_key(text: &str, key: &str, value: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_key_is_set_in_json_and_in_flow_style() {
+        for text in [
+            r#"{"source-id": "a", "from": {"host": "h", "user": "u", "password": "010"}}"#,
+            "{\n  \"source-id\": \"a\",\n  \"enable-relay\": false,\n  \"from\": {\"host\": \"h\", \"user\": \"u\"}\n}\n",
+            "{source-id: a, from: {host: h, user: u, password: 'p: #'}}",
+        ] {
+            let expected = SourceConfig { enable_relay: true, ..SourceConfig::parse(text).unwrap().0 };
+            assert_eq!(SourceConfig::parse(&with_key(text, "enable-relay", "true")).unwrap().0, expected);
+        }
+    }
 
     #[test]
     fn missing_keys_are_added_and_the_rest_stays() {

@@ -36,6 +36,17 @@ async fn a_source_gets_dms_defaults_and_keeps_its_masked_password() -> Result<()
 }
 
 #[tokio::test]
+async fn the_relay_starts_for_a_source_file_in_json() -> Result<()> {
+    let (api, source) = tokio::try_join!(Api::start(1, 1), dm_tests::MariaDb::start())?;
+    let from = json!({"host": "127.0.0.1", "port": source.port(), "user": "dm", "password": "dm"});
+    std::fs::write(api.cluster.folder().join("s1.json"), json!({"source-id": "s1", "from": from}).to_string())?;
+    api.cluster.dmctl().ok(&["operate-source", "create", "s1.json"]).await?;
+    api.cluster.dmctl().ok(&["start-relay", "-s", "s1"]).await?;
+    assert_eq!(api.get("sources/s1/status").await?["data"][0]["relay_status"]["stage"], "Running");
+    Ok(())
+}
+
+#[tokio::test]
 async fn disabling_pauses_tasks_and_a_forced_delete_removes_them() -> Result<()> {
     let (api, databases) = Api::with_task().await?;
     let source = api.get("sources/s1?with_status=true").await?;
