@@ -169,3 +169,24 @@ async fn an_update_cannot_drop_settings_of_a_task_file() -> Result<()> {
     assert_eq!(api.get("tasks/shop").await?["omitted_settings"], json!(["dump.condition"]));
     api.fails(61001, "PUT tasks/shop", &body).await
 }
+
+#[tokio::test]
+async fn a_definition_is_deleted_just_after_the_copy() -> Result<()> {
+    let (api, databases) = Api::with_task().await?;
+    api.post("tasks/shop/stop").await?;
+    for table in ["items", "notes"] {
+        api.expect(204, &format!("DELETE tasks/shop/sources/s1/schemas/shop/{table}"), NO_BODY).await?;
+    }
+    assert_eq!(api.get("tasks/shop/sources/s1/schemas/shop").await?, json!([]));
+    for (sql, expected) in [
+        (["ALTER TABLE shop.items ADD n INT FIRST", "INSERT INTO shop.items VALUES (0, 3)"], "1,2,3"),
+        (["INSERT INTO shop.notes VALUES (1)", "DELETE FROM shop.items WHERE id = 1"], "2,3"),
+    ] {
+        databases.source.execute(&sql).await?;
+        api.post("tasks/shop/start").await?;
+        databases.arrived(expected).await?;
+        api.post("tasks/shop/stop").await?;
+    }
+    assert_eq!(databases.target.number("SELECT COUNT(*) FROM store.notes").await?, 1);
+    Ok(())
+}

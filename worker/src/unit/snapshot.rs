@@ -237,7 +237,7 @@ impl<'a> SnapshotRun<'a> {
         for row in stored {
             let is_planned = locked(&self.ledger).tables().any(|table| *table == row.table);
             // Replication stores later versions of a definition too. The oldest comes first, and is the copy's.
-            if is_planned && !row.create_sql.is_empty() && !self.known.contains_key(&row.table) {
+            if is_planned && !row.planned_sql().is_empty() && !self.known.contains_key(&row.table) {
                 let known = PlannedTable::read(&row)?;
                 self.known.insert(row.table, known);
             }

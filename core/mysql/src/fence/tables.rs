@@ -92,7 +92,7 @@ const COLUMNS: [(&str, &str); 16] = [
         TABLE_DEF,
         "task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(255), src_table VARCHAR(255), from_sequence_number BIGINT UNSIGNED,
   create_sql MEDIUMTEXT, existence VARCHAR(16),
-  src_created VARCHAR(32), src_table_id BIGINT UNSIGNED, target_was_empty BOOL,
+  src_created VARCHAR(32), src_table_id BIGINT UNSIGNED, target_was_empty BOOL, deleted_sql MEDIUMTEXT,
   PRIMARY KEY (task, source, src_schema(64), src_table(64), from_sequence_number)",
     ),
     (
@@ -177,7 +177,7 @@ const COLUMNS: [(&str, &str); 16] = [
 ];
 
 /// Columns that tables of earlier versions lack: table, column, type.
-const ADDED_COLUMNS: [(&str, &str, &str); 15] = [
+const ADDED_COLUMNS: [(&str, &str, &str); 16] = [
     (PROGRESS, "meta_version", "SMALLINT UNSIGNED NOT NULL DEFAULT 1"),
     (CHUNK, "duplicate_count", "BIGINT"),
     (CHUNK, "has_collided", "BOOL"),
@@ -193,6 +193,7 @@ const ADDED_COLUMNS: [(&str, &str, &str); 15] = [
     (FACT, "listed_rules", "LONGTEXT"),
     (FACT, "ignored_columns", "LONGTEXT"),
     (TABLE_DEF, "existence", "VARCHAR(16)"),
+    (TABLE_DEF, "deleted_sql", "MEDIUMTEXT"),
 ];
 
 /// Creates the schema and missing tables.

@@ -25,6 +25,7 @@ impl PlannedTable {
             created: self.identity.created.clone(),
             table_id: self.identity.number,
             target_was_empty: self.found_empty,
+            deleted_sql: None,
         }
     }
 
@@ -32,7 +33,7 @@ impl PlannedTable {
     pub(super) fn read(row: &TableDefRow) -> Result<Self, Error> {
         let copied = row.copied.clone().unwrap_or_default();
         Ok(Self {
-            table_def: source::parse(&row.table, &row.create_sql)?,
+            table_def: source::parse(&row.table, row.planned_sql())?,
             identity: TableIdentity { created: copied.created, number: copied.table_id },
             found_empty: copied.target_was_empty,
         })

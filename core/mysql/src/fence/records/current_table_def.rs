@@ -18,7 +18,7 @@ use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
     chunk,
-    table_def::{self, TableDefRow},
+    table_def::{self, CopiedTable, TableDefRow},
 };
 use crate::{
     Error, Result,
@@ -64,12 +64,12 @@ pub async fn replace(target: &FenceTarget, table: &TableName, create_sql: String
     }
     // Until the first transaction is committed, the current row is that of the full copy.
     let planned = replaced().find(|row| row.copied.is_some());
-    if let Some(planned) = planned {
+    if let Some(planned) = planned.filter(|_| !create_sql.is_empty()) {
         let chunks = chunk::load(&mut conn, target).await?;
         let mut positions = chunks.iter().filter(|chunk| chunk.table == *table).map(|chunk| &chunk.snapshot);
         // The bounds of the chunks then decide which changes the copy contains.
         let needs_key = positions.next().is_some_and(|first| positions.any(|other| other != first));
-        if create_sql.is_empty() || (needs_key && chunk_key(&planned.create_sql) != chunk_key(&create_sql)) {
+        if needs_key && chunk_key(planned.planned_sql()) != chunk_key(&create_sql) {
             return Ok(TableDefOutcome::InUse);
         }
     }
@@ -80,12 +80,13 @@ pub async fn replace(target: &FenceTarget, table: &TableName, create_sql: String
         literal(&table.schema),
         literal(&table.table)
     );
+    let deleted_sql = planned.filter(|_| create_sql.is_empty()).map(|row| row.planned_sql().to_owned());
     let row = TableDefRow {
         table: table.clone(),
         from_sequence_number: low,
         create_sql,
         existence: dm_fence::Existence::Exists,
-        copied: planned.and_then(|row| row.copied.clone()),
+        copied: planned.and_then(|row| row.copied.clone()).map(|copied| CopiedTable { deleted_sql, ..copied }),
     };
     for sql in [delete_later.into_bytes(), table_def::put(target, &row).sql, b"COMMIT".to_vec()] {
         conn.query_drop(sql).await.map_err(Error::query(DOING))?;

@@ -42,6 +42,15 @@ pub struct CopiedTable {
     pub table_id: Option<u64>,
     /// The target table held no row when the copy was planned.
     pub target_was_empty: bool,
+    /// The row's `create_sql` before `binlog-schema delete` cleared it. The chunk bounds still refer to its key.
+    pub deleted_sql: Option<String>,
+}
+
+impl TableDefRow {
+    /// The definition for the full copy's purposes: `create_sql`, even if an operator has deleted it.
+    pub fn planned_sql(&self) -> &str {
+        self.copied.as_ref().and_then(|copied| copied.deleted_sql.as_deref()).unwrap_or(&self.create_sql)
+    }
 }
 
 /// Writes a table definition.
@@ -50,7 +59,7 @@ pub fn put(target: &FenceTarget, table_def: &TableDefRow) -> SqlWrite {
     let table_id = copied.and_then(|copied| copied.table_id);
     SqlWrite::new(format!(
         "REPLACE INTO {} (task, source, src_schema, src_table, from_sequence_number, create_sql, existence, \
-         src_created, src_table_id, target_was_empty) VALUES ({}, {}, {}, {}, {}, {}, {}, {}, {})",
+         src_created, src_table_id, target_was_empty, deleted_sql) VALUES ({}, {}, {}, {}, {}, {}, {}, {}, {}, {})",
         target.table(tables::TABLE_DEF),
         target.key(),
         literal(&table_def.table.schema),
@@ -60,7 +69,8 @@ pub fn put(target: &FenceTarget, table_def: &TableDefRow) -> SqlWrite {
         literal(table_def.existence.as_str()),
         literal_or_null(copied.and_then(|copied| copied.created.as_deref())),
         table_id.map_or_else(|| "NULL".to_owned(), |id| id.to_string()),
-        copied.map_or_else(|| "NULL".to_owned(), |copied| copied.target_was_empty.to_string())
+        copied.map_or_else(|| "NULL".to_owned(), |copied| copied.target_was_empty.to_string()),
+        literal_or_null(copied.and_then(|copied| copied.deleted_sql.as_deref()))
     ))
 }
 
@@ -158,6 +168,7 @@ pub async fn load_with_schemas(conn: &mut Conn, target: &FenceTarget) -> Result<
                     created: named(row, "src_created")?,
                     table_id: named(row, "src_table_id")?,
                     target_was_empty,
+                    deleted_sql: added(row, "deleted_sql")?,
                 }),
             },
         })
@@ -168,14 +179,18 @@ pub async fn load_with_schemas(conn: &mut Conn, target: &FenceTarget) -> Result<
 /// Earlier versions did not store it, nor whether the rows of a dropped table stayed.
 fn existence(row: &Row, has_text: bool) -> Result<Existence> {
     const COLUMN: &str = "existence";
-    let text: Option<String> = if position(row, COLUMN).is_some() { named(row, COLUMN)? } else { None };
-    match text {
+    match added(row, COLUMN)? {
         Some(text) => {
             Existence::parse(&text).ok_or(Error::CorruptMeta { table: tables::TABLE_DEF, column: COLUMN, text })
         }
         None if has_text => Ok(Existence::Exists),
         None => Ok(Existence::RowsLeft),
     }
+}
+
+/// A column that the table may lack until the next takeover.
+fn added(row: &Row, name: &'static str) -> Result<Option<String>> {
+    if position(row, name).is_some() { named(row, name) } else { Ok(None) }
 }
 
 fn named<T: FromValue>(row: &Row, name: &'static str) -> Result<T> {
