@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use dm_tests::{Pair, Version, subtask::LIMIT, validated_task::ValidatedTask, wait};
+use mysql_async::prelude::Queryable;
 
 use crate::fixture::{expect, pair, script, start};
 
@@ -37,6 +38,26 @@ async fn others_may_add_to_the_target_but_not_change_migrated_rows() -> Result<(
     task.round().await?;
     expect(&task, &["t id=1 n"]).await?;
     replicates(&pair).await
+}
+
+#[tokio::test]
+async fn mode_fast_compares_the_first_rows_of_a_new_table() -> Result<()> {
+    let mut pair = pair(Version::MARIADB_10_11, Version::MARIADB_10_11, "").await?;
+    pair.set_validator("mode: fast");
+    script(&pair.source, "CREATE TABLE old (id INT PRIMARY KEY)").await?;
+    let task = Box::pin(ValidatedTask::prepare(&pair, 1)).await?;
+    task.start().await?;
+    task.until("validation to begin", |it| it.validated.is_some()).await?;
+    let changes = "CREATE TABLE t (id INT PRIMARY KEY, n INT); INSERT INTO t VALUES (1, 0), (2, 0);
+                   SET sql_log_bin = 0; UPDATE t SET n = 1 WHERE id = 2";
+    // Holds replication back, so that the validator reads the DDL and the rows in one pass.
+    let mut locker = pair.target.session().await?;
+    locker.query_drop("FLUSH TABLES WITH READ LOCK").await?;
+    script(&pair.source, changes).await?;
+    locker.disconnect().await?;
+    let end = dm_tests::pair::end_of_log(&pair.source).await?;
+    task.until("the changes", |it| it.validated.as_ref().is_some_and(|it| it.has_reached(&end))).await?;
+    expect(&task, &["t id=2 n"]).await
 }
 
 #[tokio::test]

@@ -22,10 +22,13 @@ use dm_validation::{
     rule::{Outcome, Unlogged},
     table_plan::Scope,
 };
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep},
+};
 
 use crate::{
-    binlog::{Binlog, ImageReader, Item, RowsEvent},
+    binlog::{Binlog, Ddl, ImageReader, Item, RowsEvent},
     catalog::{Catalog, Comparison, Entry},
     compare::{MAX_KEYS, glance, judge},
     context::Lane,
@@ -121,12 +124,8 @@ impl Follower {
         if end.position < self.read.position {
             return Err(Error::BinlogLost);
         }
-        // A table that this list lacks has not been scanned yet, so its scan will see all changes before `end`.
-        let (catalog, began, mut n_bytes) = (lane.context.catalog(), Instant::now(), 0);
-        if !Arc::ptr_eq(&catalog, &self.catalog) {
-            self.tables.retain(|name, _| catalog.tables.contains_key(name));
-            self.catalog = Arc::clone(&catalog);
-        }
+        let (mut catalog, mut began, mut n_bytes) = (self.adopt_catalog(), Instant::now(), 0);
+        let mut has_listed = false;
         let max_keys = lane.context.subtask.limiter.batch_rows(ROW_BYTES).map(|n_rows| self.n_pending() + n_rows);
         while n_bytes < PASS_BYTES && began.elapsed() < PASS_TIME && max_keys.is_none_or(|max| self.n_pending() < max) {
             match self.binlog.next(&end.position).await? {
@@ -142,7 +141,15 @@ impl Follower {
                     for name in ddl.tables_in(&catalog) {
                         self.tables.remove(name);
                     }
+                    let may_add_table = !matches!(ddl, Ddl::Redefined(_));
                     self.job.send(Event::Altered(ddl)).await;
+                    // In mode `fast`, no scan covers a new table's rows. One list has all tables created before `end`.
+                    if may_add_table && !std::mem::replace(&mut has_listed, true) {
+                        let (reply, listed) = oneshot::channel();
+                        self.job.send(Event::CatalogWanted(reply)).await;
+                        let _stopped = listed.await;
+                        (catalog, began) = (self.adopt_catalog(), Instant::now());
+                    }
                 }
                 None => {
                     self.read = Arc::new(end.clone());
@@ -152,6 +159,16 @@ impl Follower {
         }
         self.read = Arc::new(Location::new(self.binlog.boundary().clone(), None));
         Ok(())
+    }
+
+    /// Switches to the session's current list of tables.
+    fn adopt_catalog(&mut self) -> Arc<Catalog> {
+        let catalog = self.job.context.catalog();
+        if !Arc::ptr_eq(&catalog, &self.catalog) {
+            self.tables.retain(|name, _| catalog.tables.contains_key(name));
+            self.catalog = Arc::clone(&catalog);
+        }
+        catalog
     }
 
     fn n_pending(&self) -> u64 {

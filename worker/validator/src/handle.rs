@@ -51,6 +51,8 @@ pub struct Inbox {
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     pub(crate) applied: Applied,
+    /// The first binlog position that replication has reported.
+    pub(crate) began_at: Option<Location>,
     pub(crate) repair_target: Option<RepairTarget>,
     /// How often replication has found each table diverged.
     divergences: BTreeMap<TableName, u64>,
@@ -92,6 +94,9 @@ impl Handle {
         self.progress.send_modify(|progress| {
             for table in applied.detached.difference(&progress.applied.detached) {
                 *progress.detachments.entry(table.clone()).or_default() += 1;
+            }
+            if !applied.location.position.file.is_empty() {
+                progress.began_at.get_or_insert_with(|| applied.location.clone());
             }
             progress.applied = applied;
         });

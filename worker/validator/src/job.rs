@@ -10,7 +10,7 @@ use dm_model::{Location, TableName};
 use dm_runtime::Tasks;
 use dm_validation::record::{ChangeCounts, Difference, RowKey, TableState};
 use futures::FutureExt;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
@@ -47,6 +47,8 @@ pub(crate) enum Event {
     /// Changes of these tables were not compared.
     Skipped(Vec<TableName>),
     Altered(Ddl),
+    /// Is answered once the catalog reflects all earlier `Altered` events.
+    CatalogWanted(oneshot::Sender<()>),
     /// `processed` counts the changes since the last such event.
     Followed {
         validated: Location,

@@ -82,6 +82,10 @@ impl Session<'_> {
                 self.jobs.stop_scans(|name| ddl.may_change(name));
                 self.is_listed &= matches!(ddl, Ddl::Redefined(_));
             }
+            Event::CatalogWanted(reply) => {
+                self.list().await?;
+                let _stopped = reply.send(());
+            }
             // The follower has compared all changes before the binlog location `validated`.
             Event::Followed { validated, processed, pending } => {
                 // The location must not be saved without the tables that were created before it.

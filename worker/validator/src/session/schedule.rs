@@ -12,7 +12,7 @@
 use std::{sync::Arc, time::Duration};
 
 use dm_model::Location;
-use dm_mysql::validation::Selection;
+use dm_mysql::validation::{Selection, configured_mode};
 use dm_runtime::clock;
 use dm_validation::{
     ledger::MAX_DIFFERENCES,
@@ -66,9 +66,12 @@ impl Session<'_> {
             Some(validated) if uuid == self.status.source_uuid => start.clone_from(validated),
             Some(_) | None => {
                 // The first start in `Fast`: no scan will cover the changes that replication has yet to apply, so begin
-                // at replication's location.
+                // at replication's location. A task file's mode also covers what was applied before this session opened.
                 if self.status.mode == Mode::Fast && self.status.source_uuid.is_empty() {
-                    start.clone_from(&self.inbox.progress.borrow().applied.location);
+                    let progress = self.inbox.progress.borrow();
+                    let began_at =
+                        progress.began_at.as_ref().filter(|_| configured_mode(&self.subtask.config) == Mode::Fast);
+                    start.clone_from(began_at.unwrap_or(&progress.applied.location));
                 }
                 // The source has failed over.
                 if self.status.validated.is_some() {
