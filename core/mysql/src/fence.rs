@@ -14,6 +14,7 @@ mod lost_commit;
 pub mod meta_version;
 pub mod outcome;
 pub mod records;
+pub mod release;
 pub mod remove_meta;
 pub mod row;
 mod row_step;

@@ -14,7 +14,7 @@ use dm_model::{ClusterId, Epoch, Flavor, Location, SubtaskId};
 use dm_mysql::{
     Connector, Purpose,
     checkpoint::{self, import},
-    fence::{FenceTarget, RowColumns, TakeoverOptions, newest_epoch, take_over},
+    fence::{FenceTarget, RowColumns, TakeoverOptions, newest_epoch, release, take_over},
     source_position,
 };
 use dm_state::{
@@ -24,7 +24,7 @@ use dm_state::{
 };
 use futures::{StreamExt, stream};
 use tokio::time::timeout;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::LeaderState;
 use crate::{context::Context, error::Error};
@@ -80,13 +80,45 @@ pub async fn fence_off(
 /// Removes the meta data of subtasks that do not exist yet, under an epoch that belongs to nobody, so that no forgotten
 /// worker can write. Fails with the first target's error. It may be repeated.
 pub async fn remove_meta(leading: &LeaderState, subtasks: &[SubtaskConfig], foreign: Foreign) -> Result<(), Error> {
+    remove_each(leading, subtasks, foreign).await.map(drop)
+}
+
+/// As [`remove_meta`] for a deleted task. Afterwards any cluster may start a task of that name.
+pub async fn release_name(leading: &LeaderState, subtasks: &[SubtaskConfig]) -> Result<(), Error> {
+    for target in remove_each(leading, subtasks, Foreign::Refuse).await? {
+        within_limit(&target.subtask, async { Ok(release::release(&target).await?) }).await?;
+    }
+    Ok(())
+}
+
+/// Claims what [`release_name`] of any cluster has left, for subtasks that do not exist yet. A failure is only logged,
+/// because their takeover reports it.
+pub async fn adopt_name(leading: &LeaderState, subtasks: &[SubtaskConfig]) {
+    let state = leading.cluster.local();
+    // No former worker has a newer epoch, and every later one has.
+    let epoch = Epoch::new(state.incarnation(), state.applied());
+    let adoptions = subtasks.iter().filter(|subtask| subtask.mode.has_target()).map(|subtask| async move {
+        let adopt = async { Ok(release::adopt(&target(leading, subtask, epoch)).await?) };
+        if let Err(error) = within_limit(&subtask.id, Box::pin(adopt)).await {
+            warn!(subtask = %subtask.id, error = error.text(), "cannot look for the progress row of a deleted task");
+        }
+    });
+    together(adoptions.collect()).await;
+}
+
+async fn remove_each(
+    leading: &LeaderState,
+    subtasks: &[SubtaskConfig],
+    foreign: Foreign,
+) -> Result<Vec<FenceTarget>, Error> {
     let epochs = ownerless_epochs(leading, subtasks.iter().map(|subtask| subtask.id.clone()).collect()).await?;
     let with_meta = subtasks.iter().filter(|subtask| subtask.mode.has_target());
     let removals = with_meta.filter_map(|subtask| Some((subtask, *epochs.get(&subtask.id)?)));
     let removals = removals.map(|(subtask, epoch)| async move {
         let target = target(leading, subtask, epoch);
         within_limit(&subtask.id, remove_all(&target, options(foreign))).await?;
-        within_limit(&subtask.id, async { Ok(checkpoint::tables::remove(&target).await?) }).await
+        within_limit(&subtask.id, async { Ok(checkpoint::tables::remove(&target).await?) }).await?;
+        Ok::<_, Error>(target)
     });
     together(removals.collect()).await.into_iter().collect()
 }

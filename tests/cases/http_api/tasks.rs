@@ -50,7 +50,8 @@ async fn checkpoints_are_kept_or_removed_as_requested() -> Result<()> {
         api.expect(204, &format!("DELETE tasks/shop?force=true{query}"), NO_BODY).await?;
         databases.target.execute(&["DELETE FROM store.items"]).await?;
         databases.source.execute(&[&format!("INSERT INTO shop.items VALUES ({id})")]).await?;
-        api.expect(201, "POST tasks", &task).await?;
+        let report = api.expect(201, "POST tasks", &task).await?["check_result"].to_string();
+        assert_eq!(report.contains("earlier checkpoint"), !query.is_empty(), "{report}");
         api.post("tasks/shop/start").await?;
         databases.arrived(expected).await?;
     }
@@ -58,6 +59,21 @@ async fn checkpoints_are_kept_or_removed_as_requested() -> Result<()> {
     databases.target.execute(&["DELETE FROM store.items"]).await?;
     api.expect(200, "POST tasks/shop/start", &remove_meta).await?;
     databases.arrived("1,2,3,4").await
+}
+
+#[tokio::test]
+async fn another_cluster_reuses_the_name_of_a_deleted_task() -> Result<()> {
+    let ((first, databases), second) = tokio::try_join!(Api::with_task(), Api::start(1, 1))?;
+    let task = json!({"task": databases.task_object("shop")});
+    first.expect(204, "DELETE tasks/shop?force=true", NO_BODY).await?;
+    databases.target.execute(&["DROP DATABASE store"]).await?;
+    second.expect(201, "POST sources", &json!({"source": databases.source_object("s1")})).await?;
+    second.expect(201, "POST tasks", &task).await?;
+    second.post("tasks/shop/start").await?;
+    databases.arrived("1,2").await?;
+
+    first.expect(201, "POST tasks", &task).await?;
+    first.fails(60001, "POST tasks/shop/start", &json!({"remove_meta": true})).await
 }
 
 #[tokio::test]

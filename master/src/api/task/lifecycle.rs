@@ -17,7 +17,7 @@ use dm_state::{
 use tracing::{info, warn};
 
 use super::{
-    Unfenced, halt, select, set_stage,
+    Unfenced, halt, select, set_stage, start_position,
     start_task::{self, CheckedTask},
     stop,
 };
@@ -28,7 +28,7 @@ use crate::{
     },
     context::Context,
     error::Error,
-    leader::fence::{Foreign, config_of, remove_meta},
+    leader::fence::{config_of, release_name},
     leader_state::LeaderState,
     precheck::{self, FindingLimits, from_dm},
 };
@@ -65,7 +65,7 @@ pub(crate) async fn define(
     let ids: Vec<_> = parsed.subtasks.iter().map(|subtask| subtask.id.clone()).collect();
     leading.propose(Command::ReplaceSubtasks(ReplaceSubtasks { remove, create: unstarted(&parsed, &ids) })).await?;
     info!(%task, "task stored without starting it");
-    Ok(verdict.text())
+    Ok(start_position::resumed_copies(&parsed.subtasks).await + &verdict.text())
 }
 
 /// Starts or resumes subtasks. As in DM, an error that a subtask meets afterwards appears only in its status.
@@ -117,7 +117,7 @@ pub(crate) async fn delete(
     let unfenced = if request.force { Unfenced::Forget } else { Unfenced::Keep };
     require_success(stop(context, leading, &ids, unfenced).await?)?;
     if !request.keep_meta
-        && let Err(error) = remove_meta(leading, &configs, Foreign::Refuse).await
+        && let Err(error) = release_name(leading, &configs).await
     {
         warn!(%task, error = error.text(), "task deleted, but its checkpoints remain in the target");
     }

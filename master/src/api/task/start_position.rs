@@ -6,14 +6,15 @@
 
 use dm_config::{SubtaskConfig, TaskConfig, task::TaskMode};
 use dm_model::{Flavor, Location, SubtaskId, error::Scope};
-use dm_mysql::{Connector, Purpose, ServerFacts, facts, probe, schema};
+use dm_mysql::{Connector, Purpose, ServerFacts, facts, probe, schema, source_position};
 use tokio::time::timeout;
 
 use crate::{
     error::Error,
     leader::fence::{Foreign, store_start},
     leader_state::LeaderState,
-    precheck::gather::LIMIT,
+    precheck::gather::{LIMIT, meta_tables},
+    tables,
 };
 
 /// Stores the start position of each subtask in `new` that needs one, and returns a line about each for the answer.
@@ -44,6 +45,27 @@ pub(super) async fn pin(
         };
     }
     Ok(lines)
+}
+
+/// A line that names the subtasks which will not copy from the beginning, because an earlier task of this name has left
+/// a checkpoint. Empty if there are none.
+pub(super) async fn resumed_copies(subtasks: &[SubtaskConfig]) -> String {
+    let mut sources = Vec::new();
+    for subtask in subtasks.iter().filter(|subtask| subtask.mode.has_load()) {
+        let has_run = async { Ok(source_position::has_run(&meta_tables(subtask).await?).await?) };
+        // The subtask itself reports meta tables that cannot be read.
+        if tables::in_target(subtask, Box::pin(has_run)).await.unwrap_or(false) {
+            sources.push(subtask.id.source.as_str());
+        }
+    }
+    if sources.is_empty() {
+        return String::new();
+    }
+    format!(
+        "The task continues from an earlier checkpoint in the target for {}, so copied rows are not copied again. To \
+         start over, start it with `--remove-meta` (`remove_meta` in the HTTP API).\n",
+        sources.join(", ")
+    )
 }
 
 async fn binlog_end(subtask: &SubtaskConfig) -> dm_mysql::Result<(ServerFacts, Option<Location>)> {

@@ -32,7 +32,7 @@ use crate::{
     },
     context::Context,
     error::Error,
-    leader::fence::{Foreign, config_of, go_on_from_dm, remove_meta, stored_epoch},
+    leader::fence::{Foreign, adopt_name, config_of, go_on_from_dm, remove_meta, stored_epoch},
     leader_state::LeaderState,
     precheck::{
         self, FindingLimits,
@@ -119,7 +119,12 @@ pub(super) async fn start_latched(
     if request.shown_plan.is_some_and(|shown| shown != msg) {
         return Err(ApiError::PlanNotConfirmed { plan: msg });
     }
+    let begun: Vec<_> = parsed.subtasks.iter().filter(|subtask| new.contains(&subtask.id)).cloned().collect();
+    adopt_name(leading, &begun).await;
     if !request.remove_meta && plans.is_empty() {
+        if !request.take_over {
+            msg += &start_position::resumed_copies(&begun).await;
+        }
         msg += &uncopied(&parsed.subtasks, &new).await;
     }
     if request.take_over && parsed.task.mode.has_target() {
@@ -131,8 +136,6 @@ pub(super) async fn start_latched(
         go_on_from_dm(leading, &planned.subtask, &planned.plan, foreign).await?;
     }
     if request.remove_meta {
-        let begun: Vec<SubtaskConfig> =
-            parsed.subtasks.iter().filter(|subtask| new.contains(&subtask.id)).cloned().collect();
         remove_meta(leading, &begun, foreign).await?;
     }
     if parsed.start_time.is_none() {
