@@ -124,6 +124,8 @@ pub enum Error {
         "the task was cut over, so a repair would destroy the application's writes to the target (to abandon the cutover: {statement})"
     )]
     CutOver { statement: String },
+    #[error("task {other} also writes to {table}, and this command could delete or overwrite its rows")]
+    SharedTable { table: dm_model::TableName, other: TaskName },
     #[error("the task has no difference with ID {id} to which the command applies")]
     DifferenceUnknown { id: u64 },
     #[error("the changes of source {source_id} are not being validated")]
@@ -288,6 +290,11 @@ impl Coded for Error {
                 60969,
                 Level::High,
                 "If the application uses the target, run `stop-task`. If it uses the source again, run that statement in the target and repeat the repair.",
+            ),
+            Self::SharedTable { .. } => master(
+                60943,
+                Level::High,
+                "Set `extra-rows: ignore` in the validators of both tasks, and correct rows of this table by hand. Repair other rows by their IDs.",
             ),
             Self::NoTarget { .. } => master(61265, Level::Medium, "Run this command for the task that loads the dump."),
             Self::CopyOnly { .. } => master(

@@ -16,7 +16,15 @@ use dm_state::{
 use tokio::time::timeout;
 use tracing::info;
 
-use super::{ApiError, PerSource, binlog::check_unit, task::select, wait};
+use super::{
+    ApiError, PerSource,
+    binlog::check_unit,
+    task::{
+        select,
+        shared_tables::{SharedTables, target_of},
+    },
+    wait,
+};
 use crate::{context::Context, error::Error, leader::fence::config_of, leader_state::LeaderState, tables};
 
 const COPY_OF_GONE: &str = "is gone from the source, so its remaining changes are left out; its target table is dropped, \
@@ -57,6 +65,11 @@ pub(crate) async fn operate(
         if let Some(table) = Box::pin(find(context, &state, id, &request.table, action)).await? {
             let of_gone = if table.name.table.is_empty() { COPY_OF_SCHEMA } else { COPY_OF_GONE };
             effects.push(if table.is_gone && action == TableAction::Copy { of_gone } else { effect });
+            if action == TableAction::Copy {
+                let config = config_of(context, &state, id)?;
+                let shared = Box::pin(SharedTables::of(context, &state, &config)).await?;
+                shared.require_exclusive(&target_of(&config, &table.name)?)?;
+            }
             let command = TableCommand { table: table.name, action };
             check(leading, id, &command)?;
             found.push((id, command));

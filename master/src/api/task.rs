@@ -10,6 +10,7 @@
 mod direction;
 pub(crate) mod lifecycle;
 pub(crate) mod refused_rows;
+pub(super) mod shared_tables;
 mod start_position;
 pub(crate) mod start_task;
 pub(crate) mod throttle;

@@ -163,6 +163,12 @@ impl PrecheckResult {
         Self { checks: Vec::new(), limits: FindingLimits::default(), is_skipped: true }
     }
 
+    /// Appends a check that the caller has run.
+    pub fn with(mut self, check: Option<Check>) -> Self {
+        self.checks.extend(check);
+        self
+    }
+
     /// All checks with all their findings, whatever the limits.
     pub fn checks(&self) -> &[Check] {
         &self.checks

@@ -160,3 +160,36 @@ async fn too_many_rows_need_a_table_copy() -> Result<()> {
     task.until("no difference is left", |it| it.differences.n_open == 0).await?;
     ends_equal(&pair, &task).await
 }
+
+#[tokio::test]
+async fn the_rows_of_another_task_are_not_deleted() -> Result<()> {
+    let mut pair = pair(MARIA, MARIA, "validate-interval: 1h").await?;
+    pair.instance += ", block-allow-list: b, route-rules: [r]";
+    pair.sections += "block-allow-list: {b: {do-dbs: [app]}}\nroutes: {r: {schema-pattern: app2, target-schema: app}}";
+    let tables = "CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t VALUES (1); CREATE TABLE own LIKE t;
+                  CREATE DATABASE app2; CREATE TABLE app2.t LIKE t; INSERT INTO app2.t VALUES (2)";
+    script(&pair.source, tables).await?;
+    let task = start(&pair, 1).await?;
+    let second = pair.task_yaml().replacen("name: t", "name: second", 1).replace("[app]", "[app2]");
+    std::fs::write(task.cluster().folder().join("second.yaml"), second.replace("127.0.0.1", "localhost"))?;
+    let started = task.dmctl("start-task second.yaml").await?;
+    ensure!(started.to_string().contains("task t also writes to `app`.`t`"), "{started:#}");
+    until_true(&pair, "SELECT COUNT(*) = 2 FROM app.t").await?;
+    script(&pair.target, "INSERT INTO own VALUES (9)").await?;
+    task.round().await?;
+    for command in [["validation", "repair", "t", "--all"], ["table", "copy", "t", "app.t"]] {
+        let answer = task.cluster().dmctl().json(&command).await?.to_string();
+        ensure!(answer.contains("60943") && answer.contains("task second"), "{answer}");
+    }
+
+    let id = pair.target.number(&format!("SELECT id FROM {DIFFERENCES} WHERE src_table = 'own'")).await?;
+    task.dmctl(&format!("validation repair t {id}")).await?;
+    until_true(&pair, "SELECT COUNT(*) = 0 FROM app.own").await?;
+    let ignoring = pair.task_yaml().replace("mode: full", "mode: full, extra-rows: ignore");
+    std::fs::write(task.cluster().folder().join("task.yaml"), ignoring)?;
+    task.dmctl("stop-task t").await?;
+    task.start().await?;
+    task.until("no difference is left", |it| it.differences.n_open == 0).await?;
+    ensure!(pair.target.number("SELECT COUNT(*) FROM app.t").await? == 2);
+    Ok(())
+}

@@ -17,7 +17,7 @@ use dm_state::{
 use tracing::{info, warn};
 
 use super::{
-    Unfenced, halt, select, set_stage, start_position,
+    Unfenced, halt, select, set_stage, shared_tables, start_position,
     start_task::{self, CheckedTask},
     stop,
 };
@@ -62,6 +62,7 @@ pub(crate) async fn define(
     if !verdict.is_passed() {
         return Err(ApiError::PrecheckFailed { report: verdict.text() });
     }
+    let verdict = verdict.with(shared_tables::warning(context, &state, &parsed.subtasks).await);
     let ids: Vec<_> = parsed.subtasks.iter().map(|subtask| subtask.id.clone()).collect();
     leading.propose(Command::ReplaceSubtasks(ReplaceSubtasks { remove, create: unstarted(&parsed, &ids) })).await?;
     info!(%task, "task stored without starting it");

@@ -24,7 +24,7 @@ use dm_state::{
 };
 use tracing::info;
 
-use super::{direction, start_position, unfinished_copy};
+use super::{direction, shared_tables, start_position, unfinished_copy};
 use crate::{
     api::{
         ApiError, PerSource, SourceOutcome, StateView, password,
@@ -106,6 +106,7 @@ pub(super) async fn start_latched(
     if !verdict.is_passed() {
         return Err(ApiError::PrecheckFailed { report: verdict.text() });
     }
+    let verdict = verdict.with(shared_tables::warning(context, &state, &parsed.subtasks).await);
     let flags = StartFlags {
         accepts_replay: request.accept_replay,
         discards_load: request.discard_load,
@@ -192,6 +193,7 @@ pub(crate) async fn check(
     if !verdict.is_passed() {
         return Err(ApiError::PrecheckFailed { report: verdict.text() });
     }
+    let verdict = verdict.with(shared_tables::warning(context, &state, &parsed.subtasks).await);
     let ids = parsed.subtasks.iter().map(|subtask| subtask.id.clone());
     let new: Vec<SubtaskId> = ids.filter(|id| state.subtask(id).is_none_or(|it| it.is_unstarted())).collect();
     let flags = StartFlags {

@@ -16,7 +16,12 @@ use super::{
     listing::{Listing, describe, dm_state_of, row_text},
     records::Records,
 };
-use crate::{api::ApiError, context::Context, error::Error, leader_state::LeaderState};
+use crate::{
+    api::{ApiError, task::shared_tables::SharedTables},
+    context::Context,
+    error::Error,
+    leader_state::LeaderState,
+};
 
 /// The note of a difference that `resolve-error` has closed.
 pub(super) const DECLARED_RESOLVED: &str = "by an operator, without a comparison";
@@ -101,9 +106,19 @@ pub(crate) async fn repair(
         }
     }
     check_ids(&mut all, open).await?;
-    let (mut listing, mut table_copies) = (Listing::<pb::RowRepair>::default(), Vec::new());
+    let state = leading.read().await?;
     for records in &mut all {
         records.check_replicates()?;
+        let (shared, mut selection) = (Box::pin(SharedTables::of(context, &state, &records.config)).await?, open);
+        while !shared.is_empty()
+            && let Some(page) = records.next_page(&mut selection).await?
+        {
+            let mut existing = page.iter().filter(|it| it.difference.kind != DifferenceKind::Missing);
+            existing.try_for_each(|it| shared.require_exclusive(&it.difference.target))?;
+        }
+    }
+    let (mut listing, mut table_copies) = (Listing::<pb::RowRepair>::default(), Vec::new());
+    for records in &mut all {
         let (source, mut needs_copy, mut selection) = (records.config.id.source.clone(), BTreeSet::new(), open);
         for table in records.tables().await? {
             if let TableState::Different(reason) = table.state {

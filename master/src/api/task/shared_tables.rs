@@ -1,0 +1,130 @@
+//! Finds the target tables that another task of this cluster writes to as well.
+//!
+//! A worker knows only its own task, so it takes the other task's rows for extra ones. The master therefore warns at the
+//! start, and refuses the commands that would delete or overwrite them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use dm_config::SubtaskConfig;
+use dm_model::{TableName, TaskName};
+use dm_mysql::inspector::Inspector;
+use dm_state::State;
+use tokio::time::timeout;
+
+use crate::{
+    context::Context,
+    error::Error,
+    leader::fence::{config_with_target, stored_epoch},
+    precheck::{Check, Finding},
+    tables,
+};
+
+/// A target at another address counts as another server if it does not answer within this time.
+const IDENTITY_LIMIT: Duration = Duration::from_secs(10);
+
+/// Target tables of one subtask, each with another task that writes to it.
+#[derive(Default)]
+pub(crate) struct SharedTables(BTreeMap<TableName, TaskName>);
+
+impl SharedTables {
+    /// Asks only the servers of tasks whose rules could lead to one of the subtask's target tables.
+    pub(crate) async fn of(context: &Context, state: &State, own: &SubtaskConfig) -> Result<Self, Error> {
+        let mut shared = Self::default();
+        let others = state.subtasks().filter(|it| it.id.task != own.id.task && own.mode.has_target());
+        let others: Vec<_> = others.filter_map(|it| config_with_target(context, state, &it.id).ok()).collect();
+        if others.is_empty() {
+            return Ok(shared);
+        }
+        let ours = routes(own).await?;
+        for other in others {
+            let rules = other.rules()?;
+            let mut targets: BTreeSet<&TableName> = ours.values().collect();
+            targets.retain(|it| rules.router.way_to(it, &rules.block_allow) != dm_rules::route::Reachability::None);
+            if targets.is_empty() || !has_same_target(context, own, &other).await {
+                continue;
+            }
+            // If its tables cannot be listed, its rules decide.
+            if let Ok(mut theirs) = routes(&other).await {
+                // These are our own rows, as when one task has copied a table and the next replicates it.
+                theirs.retain(|table, target| other.id.source != own.id.source || ours.get(table) != Some(&*target));
+                let theirs: BTreeSet<String> = theirs.values().map(folded).collect();
+                targets.retain(|it| theirs.contains(&folded(it)));
+            }
+            shared.0.extend(targets.into_iter().map(|it| (it.clone(), other.id.task.clone())));
+        }
+        Ok(shared)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Fails if another task writes to this target table.
+    pub(crate) fn require_exclusive(&self, table: &TableName) -> Result<(), Error> {
+        self.0.get(table).map_or(Ok(()), |other| Err(Error::SharedTable { table: table.clone(), other: other.clone() }))
+    }
+}
+
+/// The precheck's warning, with one finding for each other task. Other checks report unreachable servers.
+pub(super) async fn warning(context: &Context, state: &State, subtasks: &[SubtaskConfig]) -> Option<Check> {
+    let mut by_task: BTreeMap<TaskName, BTreeSet<TableName>> = BTreeMap::new();
+    for subtask in subtasks {
+        for (table, other) in Box::pin(SharedTables::of(context, state, subtask)).await.unwrap_or_default().0 {
+            by_task.entry(other).or_default().insert(table);
+        }
+    }
+    let findings = by_task.iter().filter_map(|(other, tables)| {
+        let more = if tables.len() > 1 { format!(" and {} more", tables.len() - 1) } else { String::new() };
+        Some(Finding::warn(format!("task {other} also writes to {}{more}", tables.first()?)))
+    });
+    let instruction = "Merge shards in one task. Separate tasks do not coordinate DDL, and validation reports the other \
+                       task's rows unless both have `extra-rows: ignore`.";
+    let desc = "check whether other tasks write to the same target tables";
+    let check = Check::new("shared target tables", desc, findings.collect(), instruction, String::new());
+    (!by_task.is_empty()).then_some(Check { is_notice: true, ..check })
+}
+
+/// The target of a source table.
+pub(crate) fn target_of(subtask: &SubtaskConfig, table: &TableName) -> Result<TableName, Error> {
+    let routed = subtask.rules()?.router.route_table(table, subtask.id.source.as_str());
+    Ok(routed.map_err(dm_config::Error::from)?.table)
+}
+
+/// The target of each table that the subtask has migrated or will migrate.
+async fn routes(subtask: &SubtaskConfig) -> Result<BTreeMap<TableName, TableName>, Error> {
+    let names = match tables::followed(subtask).await {
+        followed if !subtask.mode.has_source() => followed?,
+        // Before the first start there are no meta tables.
+        followed => &followed.unwrap_or_default() | &tables::replicated(subtask).await?,
+    };
+    let (router, mut routes) = (subtask.rules()?.router, BTreeMap::new());
+    for name in names {
+        let routed = router.route_table(&name, subtask.id.source.as_str()).map_err(dm_config::Error::from)?;
+        routes.insert(name, routed.table);
+    }
+    Ok(routes)
+}
+
+async fn has_same_target(context: &Context, own: &SubtaskConfig, other: &SubtaskConfig) -> bool {
+    let compare = async {
+        let (ours, theirs) = (Inspector::connect(&own.target).await?, Inspector::connect(&other.target).await?);
+        let [a, b] = [ours.facts(), theirs.facts()];
+        let is_same = (&a.server_uuid, &a.hostname, a.port) == (&b.server_uuid, &b.hostname, b.port);
+        if is_same || !(a.is_tidb && b.is_tidb) {
+            return Ok::<_, Error>(is_same);
+        }
+        // The nodes of one TiDB cluster show the same progress rows.
+        let here = stored_epoch(context, &SubtaskConfig { target: own.target.clone(), ..other.clone() }).await?;
+        Ok(here.is_some() && here == stored_epoch(context, other).await?)
+    };
+    (&own.target.host, own.target.port) == (&other.target.host, other.target.port)
+        || matches!(timeout(IDENTITY_LIMIT, Box::pin(compare)).await, Ok(Ok(true)))
+}
+
+/// The target may ignore case.
+fn folded(table: &TableName) -> String {
+    table.to_string().to_lowercase()
+}
