@@ -84,6 +84,11 @@ impl ValidationStore {
         Ok(store)
     }
 
+    /// Switches to the records of another subtask in the same meta schema.
+    pub fn switch_to(&mut self, subtask: &SubtaskId) {
+        self.scope.subtask.clone_from(subtask);
+    }
+
     pub async fn settings(&mut self) -> Result<Settings> {
         type Row = (Option<String>, Option<u32>, bool, u64, bool, Option<String>, bool);
         let columns = "mode, budget, is_stopped, min_round, urgent_until > UNIX_TIMESTAMP(), cutover, is_cut_over";

@@ -189,7 +189,7 @@ impl Reader {
     }
 
     /// A query for the rows that match an SQL condition.
-    fn select(&self, condition: &str) -> String {
+    pub fn select(&self, condition: &str) -> String {
         let list = join(self.fields.iter().map(|field| field.expression.clone()), ", ");
         format!("SELECT {list} FROM {} WHERE {condition}", self.side.name)
     }

@@ -144,7 +144,7 @@ fn check(leading: &LeaderState, id: &SubtaskId, command: &TableCommand) -> Resul
 }
 
 /// Stores the commands, and waits for the subtasks that run. One that an error has paused is resumed.
-async fn store(leading: &LeaderState, commands: &[(&SubtaskId, TableCommand)]) -> Result<(), Error> {
+pub(super) async fn store(leading: &LeaderState, commands: &[(&SubtaskId, TableCommand)]) -> Result<(), Error> {
     let mut running = Vec::new();
     for &(id, ref command) in commands {
         let put = PutTableCommands { subtask: id.clone(), commands: vec![command.clone()] };

@@ -193,3 +193,94 @@ async fn the_rows_of_another_task_are_not_deleted() -> Result<()> {
     ensure!(pair.target.number("SELECT COUNT(*) FROM app.t").await? == 2);
     Ok(())
 }
+
+/// Waits for a duplicate key error, and returns the repair command in its workaround.
+async fn offered_repair(task: &ValidatedTask) -> Result<Option<String>> {
+    let status = wait::until("a duplicate key", LIMIT, || async {
+        Ok(Some(task.dmctl("query-status t").await?.to_string()).filter(|it| it.contains("Error 1062")))
+    });
+    Ok(status
+        .await?
+        .split('`')
+        .find_map(|it| Some(format!("validation repair {}", it.strip_prefix("dmctl validation repair ")?))))
+}
+
+async fn rows_that_block_replication_are_repaired(versions: [Version; 2]) -> Result<()> {
+    let tables = "CREATE TABLE t (id INT PRIMARY KEY, u VARCHAR(9) UNIQUE, n INT); INSERT INTO t VALUES (1, 'a', 1);
+                  CREATE TABLE b (id VARBINARY(99) PRIMARY KEY, n INT)";
+    let (pair, task) = damaged(versions, tables, "INSERT INTO t VALUES (2, 'x', 0), (3, 'y', 0), (9, 'C', 0)").await?;
+    script(&pair.source, "INSERT INTO t VALUES (2, 'b', 2), (3, 'c', 3); UPDATE t SET n = 4 WHERE id = 2").await?;
+    offered_repair(&task).await?.context("an offer")?;
+    task.dmctl("validation repair t --all").await?;
+    ends_equal(&pair, &task).await?;
+    ensure!(task.status().await?.differences.n_repaired == 3);
+
+    // Validation has not seen these rows. The second is legitimate apart from its unique value.
+    let binary = |n| format!("INSERT INTO b VALUES (REPEAT(x'ff00275c0a0d1a22', 12), {n})");
+    let unique = |id| format!("UPDATE t SET u = 'z' WHERE id = {id}");
+    for (damage, change) in [(binary(0), binary(1)), (unique(1), unique(2))] {
+        script(&pair.target, &damage).await?;
+        script(&pair.source, &change).await?;
+        task.dmctl(&offered_repair(&task).await?.context("an offer")?).await?;
+        ends_equal(&pair, &task).await?;
+    }
+
+    // The source has both rows, so neither may be deleted.
+    script(&pair.target, "ALTER TABLE t ADD UNIQUE (n)").await?;
+    script(&pair.source, "INSERT INTO t VALUES (5, 'e', 1)").await?;
+    ensure!(offered_repair(&task).await?.is_none() && task.status().await?.differences.n_open == 0);
+    Ok(())
+}
+
+#[tokio::test]
+async fn rows_that_block_replication_are_repaired_in_mariadb() -> Result<()> {
+    rows_that_block_replication_are_repaired([MARIA; 2]).await
+}
+
+#[tokio::test]
+async fn rows_that_block_replication_are_repaired_in_mysql_8() -> Result<()> {
+    rows_that_block_replication_are_repaired([Version::MYSQL_8_4; 2]).await
+}
+
+#[tokio::test]
+#[ignore = "needs TiDB"]
+async fn rows_that_block_replication_are_repaired_in_tidb() -> Result<()> {
+    rows_that_block_replication_are_repaired([MARIA, Version::TIDB]).await
+}
+
+#[tokio::test]
+async fn a_row_that_blocks_a_suspended_table_is_repaired_without_validation() -> Result<()> {
+    let mut pair = pair(MARIA, MARIA, "").await?;
+    pair.set_validator("mode: none");
+    pair.sections += "on-refused-row: suspend";
+    script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY)").await?;
+    let task = Box::pin(ValidatedTask::prepare(&pair, 1)).await?;
+    task.start().await?;
+    script(&pair.target, "INSERT INTO t VALUES (1)").await?;
+    script(&pair.source, "INSERT INTO t VALUES (1), (2)").await?;
+    task.dmctl(&offered_repair(&task).await?.context("an offer")?).await?;
+    ensure!(refusals(&pair).await?.is_empty());
+    pair.same(&["app"]).await.map(drop)
+}
+
+#[tokio::test]
+async fn a_row_that_blocks_a_shard_is_repaired_unless_another_shard_has_it() -> Result<()> {
+    let mut pair = pair(MARIA, MARIA, "validate-interval: 1h").await?;
+    pair.instance += ", route-rules: [r]";
+    pair.sections += "shard-mode: optimistic\n\
+                      routes: {r: {schema-pattern: app, table-pattern: 't?', target-schema: app, target-table: t}}";
+    script(&pair.source, "CREATE TABLE t1 (id INT PRIMARY KEY, n INT); CREATE TABLE t2 LIKE t1").await?;
+    let task = start(&pair, 1).await?;
+    script(&pair.target, "INSERT INTO t VALUES (1, 0)").await?;
+    task.round().await?;
+    script(&pair.source, "INSERT INTO t2 VALUES (1, 2)").await?;
+    offered_repair(&task).await?;
+    task.dmctl("validation repair t --all").await?;
+    until_true(&pair, "SELECT n = 2 FROM app.t").await?;
+    ensure!(refusals(&pair).await?.is_empty());
+    task.validated(&pair.source).await?;
+
+    script(&pair.source, "INSERT INTO t1 VALUES (1, 1)").await?;
+    ensure!(offered_repair(&task).await?.is_none() && task.status().await?.differences.n_open == 0);
+    Ok(())
+}

@@ -5,12 +5,16 @@
 //! that this worker still owns the subtask.
 
 mod children;
+mod collision;
 mod compact;
 mod group;
 mod locality;
 mod text;
 
-pub use self::children::{of_walk, spare_children};
+pub use self::{
+    children::{of_walk, spare_children},
+    collision::{Collision, collisions},
+};
 use crate::{cascade::Walk, change::RowChange};
 
 /// How changes become statements.

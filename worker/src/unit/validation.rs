@@ -43,8 +43,7 @@ pub(super) async fn compare_copy(ownership: &Ownership, stop: &Stop) -> UnitEnd 
         return UnitEnd::Finished;
     }
     let location = ownership.copy.as_ref().map(|copy| copy.location.clone()).unwrap_or_default();
-    let mut subtask = subtask(ownership, Replication::CopyOnly(location));
-    subtask.peers = peers(&ownership.context.desired.borrow(), &ownership.context.secret_key, &ownership.config);
+    let subtask = subtask(ownership, Replication::CopyOnly(location));
     tokio::select! {
         biased;
         () = stop.requested() => UnitEnd::Drained,
@@ -57,12 +56,13 @@ pub(super) async fn compare_copy(ownership: &Ownership, stop: &Stop) -> UnitEnd 
     }
 }
 
-fn subtask(ownership: &Ownership, replication: Replication) -> Subtask {
+/// The validator's input, with the current peers.
+pub(super) fn subtask(ownership: &Ownership, replication: Replication) -> Subtask {
     let (config, others) = (ownership.config.clone(), ownership.others.clone());
     let limiter = ownership.context.cell.throttle().validation.clone();
     Subtask {
         config,
-        peers: Vec::new(),
+        peers: peers(&ownership.context.desired.borrow(), &ownership.context.secret_key, &ownership.config),
         others,
         epoch: ownership.context.assignment.epoch,
         replication,

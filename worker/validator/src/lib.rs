@@ -38,6 +38,7 @@ use self::{error::Error, session::Session};
 pub use self::{
     handle::{Applied, Handle, Inbox},
     hold::{HoldRequest, RepairTarget, RepairWrite},
+    repair::blocker::Blocker,
     subtask::{Replication, Subtask},
 };
 

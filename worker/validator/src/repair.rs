@@ -9,6 +9,7 @@
 //! meanwhile) and `Waiting` errors leave the requests for a later attempt.
 
 mod batch;
+pub(crate) mod blocker;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -40,6 +41,8 @@ const MAX_IDLE_PASSES: u32 = 5;
 const PASS_PAUSE: Duration = Duration::from_secs(1);
 /// Ends the note of a difference whose repair has committed.
 const WRITTEN: &str = " (row written)";
+/// The note of a difference whose row replication has deleted.
+const UNBLOCKED: &str = "by an operator (the row blocked replication)";
 pub(crate) const REQUESTED: &[DifferenceState] = &[DifferenceState::RepairRequested];
 
 /// The result of one attempt at a difference, with a note or a reason.
@@ -174,7 +177,7 @@ async fn write(job: &Job, batch: &Batch<'_>, hold: &Hold, stored: &StoredDiffere
     let (subtask, note) = (&job.context.subtask, stored.note.trim_end_matches(WRITTEN).to_owned());
     match (batch.action(key), batch.statements(subtask, key)) {
         (Action::Retry, _) => Outcome::Again("the source keeps changing the row".to_owned()),
-        (Action::Nothing, _) if stored.note.ends_with(WRITTEN) => Outcome::Repaired(note),
+        (Action::Nothing, _) if stored.note.ends_with(WRITTEN) || note == UNBLOCKED => Outcome::Repaired(note),
         (Action::Nothing, _) => Outcome::WasEqual,
         (_, Err(refusal)) => Outcome::Refused(refusal.as_str().to_owned()),
         (Action::Delete(_), _) if stored.difference.kind != DifferenceKind::Extra => {

@@ -142,7 +142,9 @@ impl<'a> Session<'a> {
                 self.on_request(Request { table, reply: oneshot::channel().0 });
             }
         }
-        if self.status.is_in_use() {
+        // In every mode, replication may record the row that blocks a suspended table.
+        let has_detached = !self.inbox.progress.borrow().applied.detached.is_empty();
+        if self.status.is_in_use() || has_detached {
             self.status.differences = self.store.difference_counts().await?;
         }
         if self.has_work() {

@@ -2,17 +2,27 @@
 //!
 //! The rows only pass through the leader. It must neither log nor store them.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
-use dm_model::{SubtaskId, TaskName};
+use dm_model::{SubtaskId, TableName, TaskName};
 use dm_proto::pb::{RefusedRow, ShowRefusedRowsRequest, ShowRefusedRowsResponse, worker_client::WorkerClient};
-use dm_state::State;
+use dm_state::{
+    State,
+    record::{DesiredStage, TableAction, TableCommand},
+};
 use futures::future::join_all;
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::select;
-use crate::{api::ApiError, authorization::members::to_worker, context::Context, leader_state::LeaderState};
+use super::{select, set_stage};
+use crate::{
+    api::{ApiError, table},
+    authorization::members::to_worker,
+    context::Context,
+    leader::fence::config_of,
+    leader_state::LeaderState,
+    tables,
+};
 
 /// How long a worker may take to answer.
 const WORKER_LIMIT: Duration = Duration::from_secs(5);
@@ -35,6 +45,35 @@ pub(crate) async fn show(
         }
     }
     Ok(ShowRefusedRowsResponse { result: errors.is_empty(), msg: errors.join("; "), rows })
+}
+
+/// Resumes the subtasks and suspended tables that have stopped at a row of one of these target tables. A subtask that an
+/// operator has paused, or whose worker does not answer, is left to `resume-task`.
+pub(crate) async fn retry(
+    context: &Context,
+    leading: &LeaderState,
+    task: &TaskName,
+    targets: &BTreeSet<TableName>,
+) -> Result<(), ApiError> {
+    let state = leading.read().await?;
+    let running = state.subtasks_of_task(task).filter(|it| it.desired_stage == DesiredStage::Running);
+    let ids: Vec<SubtaskId> = running.map(|it| it.id.clone()).collect();
+    for (id, rows) in ids.iter().zip(join_all(ids.iter().map(|id| fetch(context, &state, id))).await) {
+        let mut rows = rows.unwrap_or_default();
+        rows.retain(|row| targets.iter().any(|it| it.to_string().eq_ignore_ascii_case(&row.target_table)));
+        if rows.is_empty() {
+            continue;
+        }
+        let mut suspended = tables::detached(&config_of(context, &state, id)?).await?;
+        suspended.retain(|it| rows.iter().any(|row| row.source_table == it.to_string()));
+        let commands: Vec<_> =
+            suspended.into_iter().map(|table| (id, TableCommand { table, action: TableAction::Resume })).collect();
+        if commands.is_empty() {
+            set_stage(leading, std::slice::from_ref(id), DesiredStage::Running).await?;
+        }
+        table::store(leading, &commands).await?;
+    }
+    Ok(())
 }
 
 async fn fetch(context: &Context, state: &State, id: &SubtaskId) -> Result<Vec<RefusedRow>, Status> {

@@ -17,7 +17,10 @@ use super::{
     records::Records,
 };
 use crate::{
-    api::{ApiError, task::shared_tables::SharedTables},
+    api::{
+        ApiError,
+        task::{refused_rows, shared_tables::SharedTables},
+    },
     context::Context,
     error::Error,
     leader_state::LeaderState,
@@ -91,7 +94,8 @@ pub(crate) async fn operate(
     Ok(pb::OperateValidationErrorResponse { result: true, msg: msg.to_owned() })
 }
 
-/// Marks open differences for repair. The workers repair them later, from the source's current rows.
+/// Marks open differences for repair. The workers repair them later, from the source's current rows. Replication is
+/// resumed if it has stopped at a row of the same table.
 pub(crate) async fn repair(
     context: &Context,
     leading: &LeaderState,
@@ -117,6 +121,7 @@ pub(crate) async fn repair(
             existing.try_for_each(|it| shared.require_exclusive(&it.difference.target))?;
         }
     }
+    let mut targets = BTreeSet::new();
     let (mut listing, mut table_copies) = (Listing::<pb::RowRepair>::default(), Vec::new());
     for records in &mut all {
         let (source, mut needs_copy, mut selection) = (records.config.id.source.clone(), BTreeSet::new(), open);
@@ -138,7 +143,14 @@ pub(crate) async fn repair(
                 let listed = Selection { ids: Some(&ids), states: open.states, ..Selection::default() };
                 let n_rows = records.store.mark(listed, DifferenceState::RepairRequested, "by an operator").await?;
                 info!(subtask = %records.config.id, n_rows, "repair requested");
+                targets.extend(page.into_iter().map(|it| it.difference.target));
             }
+        }
+    }
+    if let Some(task) = all.pop().map(|it| it.config.id.task).filter(|_| !targets.is_empty()) {
+        // Another command, such as `pause-task`, decides the stage.
+        if let Ok(_latch) = context.latches.take(&task) {
+            Box::pin(refused_rows::retry(context, leading, &task, &targets)).await?;
         }
     }
     Ok(pb::RepairValidationResponse { result: true, msg: listing.note(), repairs: listing.items, table_copies })

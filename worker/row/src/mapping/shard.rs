@@ -69,7 +69,7 @@ impl Mapping {
     }
 
     /// Whether other source tables share the target, so that a row with a given key may belong to one of them.
-    pub(crate) fn is_shard(&self) -> bool {
+    pub fn is_shard(&self) -> bool {
         self.is_shard
     }
 }

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     change::{Identity, LiteralRow, RowKey},
     literal::{Dialect, write_to},
-    mapping::{ColumnComparison, Mapping},
+    mapping::{ColumnComparison, MappedColumn, Mapping},
 };
 
 pub(super) fn write(group: &StatementGroup<'_, '_>, mode: WriteMode) -> Vec<Dml> {
@@ -187,9 +187,7 @@ fn key_columns(mapping: &Mapping, identity: Identity) -> Vec<&str> {
     indexes.iter().filter_map(|index| mapping.column(*index)).map(|column| column.quoted.as_str()).collect()
 }
 
-fn push_condition(sql: &mut Vec<u8>, mapping: &Mapping, key: &RowKey) {
-    /// Arguments of REGEXP_REPLACE that remove `.0` from the ends of numbers, and leave strings alone.
-    const WITHOUT_POINT_ZERO: &str = r#",'"(?:[^"\\\\]++|\\\\.)*+"(*SKIP)(*FAIL)|[.]0(?![0-9])','')"#;
+pub(super) fn push_condition(sql: &mut Vec<u8>, mapping: &Mapping, key: &RowKey) {
     if mapping.unique_key(key.identity).is_some() {
         for (index, column) in key_columns(mapping, key.identity).iter().enumerate() {
             let and = if index == 0 { "" } else { " AND " };
@@ -207,25 +205,33 @@ fn push_condition(sql: &mut Vec<u8>, mapping: &Mapping, key: &RowKey) {
             continue;
         }
         sql.extend_from_slice(and.as_bytes());
-        let mut compare = |before: std::fmt::Arguments<'_>, after: &str| {
-            write_to(sql, before);
-            sql.extend_from_slice(literal);
-            sql.extend_from_slice(after.as_bytes());
-        };
-        match column.equality {
-            ColumnComparison::Json => compare(format_args!("{quoted}=CAST("), " AS JSON)"),
-            ColumnComparison::JsonText => compare(
-                format_args!("BINARY REGEXP_REPLACE({quoted}{WITHOUT_POINT_ZERO}=BINARY REGEXP_REPLACE("),
-                WITHOUT_POINT_ZERO,
-            ),
-            // Rows that the collation considers equal are different rows here, so the bytes are compared, too.
-            ColumnComparison::Collated(charset) if !literal.starts_with(b"x'") && !literal.starts_with(b"_binary'") => {
-                compare(format_args!("{quoted}="), " AND ");
-                compare(format_args!("CAST(CONVERT({quoted} USING {charset}) AS BINARY)=CAST(CONVERT("), "");
-                write_to(sql, format_args!(" USING {charset}) AS BINARY)"));
-            }
-            ColumnComparison::Plain | ColumnComparison::Collated(_) => compare(format_args!("{quoted}="), ""),
+        push_identical(sql, column, literal);
+    }
+}
+
+/// Compares a column with a literal other than NULL, whatever its collation.
+pub(super) fn push_identical(sql: &mut Vec<u8>, column: &MappedColumn, literal: &[u8]) {
+    /// Arguments of REGEXP_REPLACE that remove `.0` from the ends of numbers, and leave strings alone.
+    const WITHOUT_POINT_ZERO: &str = r#",'"(?:[^"\\\\]++|\\\\.)*+"(*SKIP)(*FAIL)|[.]0(?![0-9])','')"#;
+    let quoted = &column.quoted;
+    let mut compare = |before: std::fmt::Arguments<'_>, after: &str| {
+        write_to(sql, before);
+        sql.extend_from_slice(literal);
+        sql.extend_from_slice(after.as_bytes());
+    };
+    match column.equality {
+        ColumnComparison::Json => compare(format_args!("{quoted}=CAST("), " AS JSON)"),
+        ColumnComparison::JsonText => compare(
+            format_args!("BINARY REGEXP_REPLACE({quoted}{WITHOUT_POINT_ZERO}=BINARY REGEXP_REPLACE("),
+            WITHOUT_POINT_ZERO,
+        ),
+        // Rows that the collation considers equal are different rows here, so the bytes are compared, too.
+        ColumnComparison::Collated(charset) if !literal.starts_with(b"x'") && !literal.starts_with(b"_binary'") => {
+            compare(format_args!("{quoted}="), " AND ");
+            compare(format_args!("CAST(CONVERT({quoted} USING {charset}) AS BINARY)=CAST(CONVERT("), "");
+            write_to(sql, format_args!(" USING {charset}) AS BINARY)"));
         }
+        ColumnComparison::Plain | ColumnComparison::Collated(_) => compare(format_args!("{quoted}="), ""),
     }
 }
 

@@ -11,10 +11,11 @@
 mod cascade;
 mod divergence;
 mod left_ddl;
+mod row_by_row;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 
@@ -52,7 +53,10 @@ pub(super) use self::{divergence::DivergenceLog, left_ddl::LeftDdl};
 use super::{config::BUG, ddl_log::DdlLog, running_ddls::DdlStatuses, table_defs};
 use crate::{
     status::refused_row::{RefusedRow, RefusedRows},
-    unit::target::{refused_insert::with_hint, writer::cause_of},
+    unit::{
+        ownership::Ownership,
+        target::{refused_insert::with_hint, writer::cause_of},
+    },
 };
 
 /// The maximum number of attempts for one transaction. With the pauses below that takes about two minutes. Then the
@@ -140,6 +144,8 @@ pub(super) struct Shared {
     pub(super) left_ddls: mpsc::UnboundedSender<LeftDdl>,
     pub(super) ddl_log: Arc<DdlLog>,
     pub(super) refused_rows: RefusedRows,
+    /// Weak, because an applier that waits for a DDL outlives it.
+    pub(super) ownership: Weak<Ownership>,
 }
 
 /// An applier's task.
@@ -255,19 +261,16 @@ impl ApplierTask {
         let written = batch.statements();
         self.spent.writing = Some(since.elapsed());
         self.spent.n_statements = written.len();
-        let done = match self.write(&batch, written).await {
+        match self.write(&batch, written).await {
             // Fewer and larger statements write the same rows faster. But they may fail where the source's own
             // statements did not, because the source changed the rows one after the other. So an error counts only if
             // the rows are also refused when each change is a statement.
             Err(NotCommitted::Refused { outcome, .. }) => {
                 warn!(error = %report_of(&outcome), "the target refused a batch: trying it row by row");
-                let written = batch.single_statements();
-                self.spent.n_statements += written.len();
-                self.write(&batch, written).await
+                Box::pin(row_by_row::write(self, &batch)).await?;
             }
-            done => done,
-        };
-        done.map_err(|not| not.into_end_of(&batch, &self.shared))?;
+            done => done.map_err(|not| not.into_end_of(&batch, &self.shared))?,
+        }
         Ok(ApplierAnswer::Committed(batch.id))
     }
 

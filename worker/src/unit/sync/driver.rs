@@ -137,6 +137,7 @@ impl Driver {
             left_ddls,
             ddl_log,
             refused_rows: ownership.context.cell.refused_rows().clone(),
+            ownership: Arc::downgrade(&ownership),
         });
         let appliers = ApplierPool::new(stream, &start.rows, shared);
         let lookups = Lookups::new(Arc::clone(&ownership), source.clone(), Arc::new(config.clone()));

@@ -14,9 +14,10 @@ use dm_validation::{
 };
 
 use crate::{
-    catalog::Entry,
-    compare::{MAX_KEYS, glance},
-    error::Result,
+    catalog::{Comparison, Entry},
+    compare::{MAX_KEYS, count_detachments, glance},
+    context::Lane,
+    error::{Error, Result},
     job::{Event, Job},
 };
 
@@ -61,10 +62,30 @@ async fn resolve_equal(job: &Job, entry: &Arc<Entry>, open: &[StoredDifference])
             }
             let keys: Vec<Key> = ids.keys().cloned().collect();
             let seen = glance(&mut lane, &comparison, &keys).await?;
-            lane.release();
             ids.retain(|key, _| seen[key].matches(&comparison.plan));
+            // If a source now has the key of an extra row, that row may be blocking the source's INSERT.
+            let may_block = |key: &Key, id: u64| {
+                !seen[key].source.is_absent()
+                    && batch.iter().any(|it| it.id == id && it.difference.kind == DifferenceKind::Extra)
+            };
+            if ids.iter().any(|(key, id)| may_block(key, *id)) {
+                match Box::pin(await_shards(&mut lane, &comparison)).await {
+                    Err(Error::Waiting(_) | Error::Stale) => ids.retain(|key, id| !may_block(key, *id)),
+                    applied => applied?,
+                }
+            }
+            lane.release();
             job.send(Event::Resolved(ids.into_values().collect(), "a later comparison found the rows equal")).await;
         }
     }
     Ok(obsolete)
+}
+
+/// Waits until the target has all changes that the shards have by now. Fails if one of them is or gets detached.
+async fn await_shards(lane: &mut Lane<'_>, comparison: &Comparison) -> Result<()> {
+    let n_detachments = count_detachments(lane, comparison).await?;
+    for source_idx in comparison.source_idxs() {
+        lane.await_replication(source_idx).await?;
+    }
+    if count_detachments(lane, comparison).await? == n_detachments { Ok(()) } else { Err(Error::Stale) }
 }

@@ -1,0 +1,68 @@
+//! SQL conditions for the target rows on which a change would fail with a duplicate key error.
+//!
+//! Keys on expressions or generated columns are not covered, and a prefix key finds only rows with the whole value.
+
+use super::text::{push_condition, push_identical};
+use crate::{
+    change::{Edit, LiteralRow, RowChange, RowKey},
+    literal::text::push_hex,
+    mapping::UniqueKey,
+};
+
+/// Finds the other row that has a change's values in one unique key of the target. The conditions contain row values.
+pub struct Collision {
+    /// The key's columns, quoted.
+    pub columns: Vec<String>,
+    /// Selects that row by the target's collations.
+    pub condition: String,
+    /// Holds if the values are also equal byte by byte, and so under any collation of the source.
+    pub is_identical: String,
+}
+
+/// One for each unique key in which the change's after image has no NULL.
+pub fn collisions(change: &RowChange) -> Vec<Collision> {
+    let (mapping, mut other_row) = (change.mapping(), b"TRUE".to_vec());
+    let after = match change.edit() {
+        Edit::Delete { .. } => return Vec::new(),
+        Edit::Insert { after } => as_text(after),
+        Edit::Update { before, after, .. } => {
+            other_row = b"(".to_vec();
+            let before = RowKey { identity: before.identity, literals: as_text(&before.literals) };
+            push_condition(&mut other_row, mapping, &before);
+            other_row.extend_from_slice(b") IS NOT TRUE");
+            as_text(after)
+        }
+    };
+    let of_key = |key: &UniqueKey| {
+        let (mut columns, mut condition, mut is_identical) = (Vec::new(), other_row.clone(), b"TRUE".to_vec());
+        for &at in &key.columns {
+            let (column, literal) = (mapping.column(at)?, Some(after.get(at)).filter(|it| *it != b"NULL")?);
+            columns.push(column.quoted.clone());
+            condition.extend([format!(" AND {}=", column.quoted).as_bytes(), literal].concat());
+            is_identical.extend_from_slice(b" AND ");
+            push_identical(&mut is_identical, column, literal);
+        }
+        let [condition, is_identical] = [condition, is_identical].map(|sql| String::from_utf8(sql).ok());
+        Some(Collision { columns, condition: condition?, is_identical: is_identical? })
+    };
+    mapping.unique_keys().iter().filter_map(of_key).collect()
+}
+
+/// Rewrites `_binary'…'` literals, which need not be UTF-8, as hexadecimal ones.
+fn as_text(row: &LiteralRow) -> LiteralRow {
+    let unescape = |byte| if byte == b'0' { 0 } else { byte };
+    let mut text = LiteralRow::with_capacity(row.len(), row.n_bytes());
+    for literal in row.iter() {
+        let Some(escaped) = literal.strip_prefix(b"_binary'").and_then(|rest| rest.strip_suffix(b"'")) else {
+            text.push_literal(literal);
+            continue;
+        };
+        let (mut rest, mut bytes, mut hex) = (escaped.iter().copied(), Vec::new(), Vec::new());
+        while let Some(byte) = rest.next() {
+            bytes.extend(if byte == b'\\' { rest.next().map(unescape) } else { Some(byte) });
+        }
+        push_hex(&mut hex, &bytes, 0);
+        text.push_literal(&hex);
+    }
+    text
+}
