@@ -21,6 +21,8 @@ pub struct DdlFindings {
     pub ignored_drops: Vec<String>,
     /// The tables that the DDL names with IF EXISTS and that did not exist.
     pub missing_tables: Vec<TableName>,
+    /// The old and new names in a RENAME TABLE that later statements show to be those of a view.
+    pub renamed_views: Vec<(TableName, TableName)>,
     /// The DDL is a CREATE TABLE IF NOT EXISTS that had no effect, because a view has that name.
     pub has_found_view: bool,
 }

@@ -30,7 +30,7 @@ use crate::{
     is_schema,
     table_map_check::fits_with_row_id,
     tool_table::ToolTable,
-    views::is_removed_as_view,
+    views::{Trace, is_removed_as_view},
 };
 
 /// The reason reported when a table's foreign keys at the requested position cannot be derived.
@@ -65,6 +65,8 @@ pub struct SourceTableDef {
     pub change_of_schema: Option<String>,
     /// Whether the first later statement that removes this name treats it as a view; `None` if there is none.
     pub is_removed_as_view: Option<bool>,
+    /// Evidence for [`Views::is_view`](crate::views::Views::is_view).
+    pub trace: Trace,
 }
 
 impl SourceTableDef {
@@ -78,6 +80,7 @@ impl SourceTableDef {
             lineage: Lineage::of(table, now.as_ref(), later),
             change_of_schema: change_of_schema(&table.schema, later),
             is_removed_as_view: is_removed_as_view(table, later),
+            trace: Trace::of(table, later),
             now,
         }
     }

@@ -48,6 +48,37 @@ impl Views {
     pub fn has_renamed(&self, from: &TableName, to: &TableName) -> bool {
         self.views.contains(to) || (self.views.contains(from) && !self.others.contains(to))
     }
+
+    /// Whether the object's later history shows that it is a view.
+    pub fn is_view(&self, trace: &Trace) -> bool {
+        match trace {
+            Trace::RemovedAsView => true,
+            Trace::LastName(name) => self.contains(name),
+        }
+    }
+}
+
+/// Where an object's later renames lead.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Trace {
+    /// A statement drops or redefines a view under the name that the object has by then.
+    RemovedAsView,
+    LastName(TableName),
+}
+
+impl Trace {
+    pub(crate) fn of(name: &TableName, later: &[LaterStatement]) -> Self {
+        let mut name = name.clone();
+        for statement in later {
+            if statement.removed.iter().any(|removed| matches!(removed, Removed::View(view) if *view == name)) {
+                return Self::RemovedAsView;
+            }
+            for piece in statement.pieces.as_deref().unwrap_or_default() {
+                name = piece.renamed_to().filter(|_| piece.target().as_ref() == Some(&name)).unwrap_or(name);
+            }
+        }
+        Self::LastName(name)
+    }
 }
 
 /// Whether the first later statement that removes the object treats it as a view; `None` if there is none.

@@ -16,7 +16,7 @@ mod ignored_drops;
 mod lost_foreign_keys;
 mod sharing;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use dm_ddl::{
     ForeignKeyFate, Piece, StatementKind, Treatment,
@@ -106,7 +106,12 @@ impl DdlLookup<'_> {
             piece.target().is_none_or(|it| !self.schemas.table_defs.found.missing_tables.contains(&it))
         });
         if statement.kind == StatementKind::RenameTable {
-            return self.learn_renamed_children(&pieces).err();
+            let learned = self.learn_renamed_views(&pieces).and_then(|()| self.learn_renamed_children(&pieces));
+            if learned.is_ok() {
+                self.schemas.table_defs.found.complete_for = Some(transaction);
+                pieces.iter().filter_map(Piece::target).for_each(|table| self.schemas.table_defs.forget_answer(&table));
+            }
+            return learned.err();
         }
         // Ignore the DROP TABLE piece of a table that is converted to a partition.
         pieces.retain(|piece| statement.kind != StatementKind::AlterTable || piece.kind() != StatementKind::DropTable);
@@ -248,6 +253,30 @@ impl DdlLookup<'_> {
         Ok(())
     }
 
+    /// Finds the views of a RENAME TABLE that the source has since dropped or renamed again.
+    fn learn_renamed_views(&mut self, pieces: &[Piece]) -> Result<(), Blocked> {
+        if self.cursor.numbering.was_committed(self.cursor.number()) {
+            return Ok(());
+        }
+        // Whether each name that an earlier piece has assigned is a view's.
+        let mut new_names = BTreeMap::new();
+        for (from, to) in pieces.iter().filter_map(|piece| piece.target().zip(piece.renamed_to())) {
+            let is_view = match new_names.remove(&from) {
+                Some(is_view) => is_view,
+                None if self.is_known_to_exist(&from) || !self.is_replicated_from_here(&from) => false,
+                None => {
+                    let answer =
+                        self.schemas.answer_from(self.cursor, &from, self.cursor.stream.transaction_location())?;
+                    // DROP VIEW IF EXISTS may name a table, so the target must agree.
+                    self.schemas.views.is_view(&answer.trace) && self.table_in_target(&from)?.is_none()
+                }
+            };
+            new_names.insert(to.clone(), is_view);
+            self.schemas.table_defs.found.renamed_views.extend(is_view.then_some((from, to)));
+        }
+        Ok(())
+    }
+
     /// Looks up renamed child tables, because generated foreign key names (`t_ibfk_1`) change with the table name.
     /// MySQL and MariaDB targets rename them correctly, unless a route changes the table name.
     fn learn_renamed_children(&mut self, pieces: &[Piece]) -> Result<(), Blocked> {
@@ -268,8 +297,6 @@ impl DdlLookup<'_> {
             }
             new_names.extend(piece.renamed_to());
         }
-        self.schemas.table_defs.found.complete_for = Some(transaction);
-        pieces.iter().filter_map(Piece::target).for_each(|table| self.schemas.table_defs.forget_answer(&table));
         Ok(())
     }
 

@@ -154,6 +154,13 @@ impl DdlPlanner<'_> {
             {
                 continue;
             }
+            if piece
+                .target()
+                .zip(piece.renamed_to())
+                .is_some_and(|it| self.table_defs.found().renamed_views.contains(&it))
+            {
+                continue;
+            }
             let before = piece.target().and_then(|table| self.table_defs.table(&table));
             // Spell out the NOT NULL and defaults that `explicit_defaults_for_timestamp=OFF` gives TIMESTAMP columns.
             let piece = piece.with_timestamps(event.text.session.timestamps, before).map_err(Error::ParseDdl)?;
