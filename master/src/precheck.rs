@@ -36,6 +36,14 @@ use crate::error::Error;
 /// For everything together.
 const LIMIT: Duration = Duration::from_secs(30 * 60);
 
+/// What the start does with the task's checkpoints in the target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Checkpoints {
+    Kept,
+    /// `--remove-meta`.
+    Removed,
+}
+
 /// Checks a task on all its sources.
 ///
 /// # Errors
@@ -45,6 +53,7 @@ pub async fn run(
     subtasks: &[SubtaskConfig],
     warnings: &[Warning],
     limits: FindingLimits,
+    checkpoints: Checkpoints,
     prechecks: &progress::Prechecks,
 ) -> Result<PrecheckResult, Error> {
     let is_ignored = |item: &str| task.ignore_checking_items.iter().any(|one| one == item || one == "all");
@@ -61,11 +70,11 @@ pub async fn run(
     let looking = join_all(subtasks.iter().map(|subtask| async move {
         let mut source = gather::source(subtask, steps).await;
         let of_dump = match source.as_mut().ok().filter(|_| subtask.mode.reads_dump()) {
-            Some(source) => Box::pin(load::check(subtask, source)).await,
+            Some(source) => Box::pin(load::read(subtask, source, checkpoints)).await,
             None => None,
         };
         let mut seen = gather::with_target(subtask, source, steps).await;
-        let mut checks = Vec::from_iter(of_dump);
+        let mut checks = Vec::from_iter(of_dump.map(|findings| load::check(subtask, &seen, findings)));
         checks.extend(filters::check(subtask, None, &seen));
         filters::columns::project(subtask, &mut seen);
         let trials = if tries_tables { dry_run::run(subtask, &seen, steps).await } else { dry_run::Trials::default() };
@@ -87,7 +96,7 @@ pub async fn run(
     checks.extend(server_checks::of_target(subtasks, &seen, &is_ignored));
     checks.extend(tables::of_task(task, subtasks, &seen, &trials, &is_ignored));
     checks.extend(layout::of_task(task, subtasks, &seen, &is_ignored));
-    checks.extend(probes::of_task(subtasks, &seen, &is_ignored).await);
+    checks.extend(probes::of_task(subtasks, &seen, checkpoints, &is_ignored).await);
     Ok(PrecheckResult::new(checks, limits))
 }
 

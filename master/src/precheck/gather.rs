@@ -63,6 +63,8 @@ pub struct GatheredSource {
     pub account: String,
     /// The tables that the task includes, and where they go. A route that is not valid is an error text.
     pub tables: Vec<SourceTable>,
+    /// False if `tables` come from a dump that was not read completely.
+    pub has_all_tables: bool,
     /// The binlog files, oldest first. They are read only when the task starts at a certain one.
     pub binlogs: Vec<String>,
     pub schemas: Vec<SourceSchema>,
@@ -115,7 +117,17 @@ pub(super) async fn source(subtask: &SubtaskConfig, steps: &Steps) -> Seen<Gathe
     let facts = ServerFacts::offline(subtask.flavor);
     let capabilities = capabilities::of_offline_source(&facts);
     let (grants, account, tables, binlogs, schemas) = Default::default();
-    Ok(GatheredSource { facts, grants, account, tables, binlogs, schemas, capabilities, prepared: None })
+    Ok(GatheredSource {
+        facts,
+        grants,
+        account,
+        tables,
+        has_all_tables: false,
+        binlogs,
+        schemas,
+        capabilities,
+        prepared: None,
+    })
 }
 
 /// The second half of [`look`].
@@ -194,7 +206,17 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
     };
     // if the connection does not close, the server ends it
     let _ = conn.disconnect().await;
-    Ok(GatheredSource { facts, grants, account, tables, binlogs, schemas, capabilities, prepared })
+    Ok(GatheredSource {
+        facts,
+        grants,
+        account,
+        tables,
+        has_all_tables: true,
+        binlogs,
+        schemas,
+        capabilities,
+        prepared,
+    })
 }
 
 async fn look_at_target(

@@ -4,6 +4,8 @@
 //! `Both` holds what the precheck has read from one source and from the target. `has_dump` and `has_load` mean that the
 //! task copies existing rows, and `has_sync` that it replicates the binlog.
 
+mod target_rows;
+
 use std::collections::BTreeSet;
 
 use dm_config::{
@@ -18,7 +20,7 @@ use futures::{FutureExt, future::BoxFuture};
 use tokio::time::timeout;
 
 use super::{
-    collisions,
+    Checkpoints, collisions,
     gather::{Both, GatheredSource, LIMIT},
     key_ranges, notices,
     verdict::{Check, CheckState, Finding},
@@ -34,6 +36,7 @@ type Probe<'a> = (&'static str, &'static str, &'static str, BoxFuture<'a, Findin
 pub async fn of_task(
     subtasks: &[SubtaskConfig],
     seen: &[Both],
+    checkpoints: Checkpoints,
     is_ignored: &(dyn Fn(&str) -> bool + Sync),
 ) -> Vec<Check> {
     let mut probes = Vec::new();
@@ -54,6 +57,11 @@ pub async fn of_task(
         let check = connections(&first.target, n_needed, CheckState::Warn).boxed();
         let desc = "check whether the target allows enough connections";
         probes.push((("conn_number", "loader_conn_number_checker", desc, check), String::new()));
+    }
+    if let Some(first) = subtasks.first().filter(|it| it.mode.has_load()) {
+        let desc = "check whether the target tables are empty";
+        let check = target_rows::find(&first.target, subtasks, seen, checkpoints).boxed();
+        probes.push((("downstream_table_empty", target_rows::NAME, desc, check), String::new()));
     }
     let copies = |subtask: &SubtaskConfig| subtask.mode.has_load() && !subtask.mode.reads_dump();
     if subtasks.iter().any(|subtask| subtask.is_sharded() && copies(subtask)) {
@@ -76,7 +84,7 @@ pub async fn of_task(
             }
             Err(_) => vec![Finding::warn(format!("not checked ({name}): the server does not answer"))],
         };
-        let is_notice = [notices::OBJECTS, notices::RETENTION].contains(&name);
+        let is_notice = [notices::OBJECTS, notices::RETENTION, target_rows::NAME].contains(&name);
         checks.push(Check { is_notice, ..Check::new(name, desc, findings, "", extra) });
     }
     checks

@@ -28,6 +28,8 @@ pub struct Contents {
     pub segments: Vec<(TableName, Segment)>,
     /// The distinct positions, including an empty one if a file has none. A consistent dump has exactly one.
     pub positions: Vec<Position>,
+    /// The tables that have a data file without any content.
+    pub with_empty_files: BTreeSet<TableName>,
     /// The number of table definitions that were omitted.
     pub n_skipped_tables: usize,
     /// The dump has views, triggers or other objects that are not loaded.
@@ -103,6 +105,7 @@ impl Contents {
     pub fn merge(&mut self, other: Self) -> Result<(), Problem> {
         self.databases.extend(other.databases);
         self.sequences.extend(other.sequences);
+        self.with_empty_files.extend(other.with_empty_files);
         self.segments.extend(other.segments);
         other.positions.into_iter().for_each(|position| self.add_position(position));
         self.n_skipped_tables += other.n_skipped_tables;

@@ -4,13 +4,13 @@ use std::io::Read;
 
 use crate::{
     error::Problem,
-    input::{Input, MAX_ROW_BYTES},
+    input::Input,
     row::{Backslash, Literal, Row, read_number, read_string},
 };
 
 /// Reads one line. Its terminator is required, because a truncated number would look valid.
 pub(crate) fn read_row(input: &mut Input<impl Read>, backslash: Backslash, row: &mut Row) -> Result<(), Problem> {
-    input.begin_item(MAX_ROW_BYTES);
+    input.begin_row();
     row.clear();
     loop {
         row.push(|out| {

@@ -76,7 +76,7 @@ pub enum Problem {
     Truncated(&'static str),
     #[error("expected {0}")]
     Expected(&'static str),
-    #[error("a row or statement is longer than {} MiB", .0 >> 20)]
+    #[error("a row, a statement or the metadata is larger than {} MiB", .0 >> 20)]
     TooLong(u64),
     #[error("{0} is not supported")]
     Unsupported(&'static str),

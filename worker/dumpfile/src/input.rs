@@ -2,13 +2,9 @@
 
 use std::io::Read;
 
-use crate::error::Problem;
+use crate::{error::Problem, limits::Limits};
 
 const BUFFER_BYTES: usize = 64 << 10;
-/// The largest `max_allowed_packet`.
-pub(crate) const MAX_ROW_BYTES: u64 = 1 << 30;
-/// For comments and all statements except the rows of an INSERT.
-pub(crate) const MAX_STATEMENT_BYTES: u64 = 16 << 20;
 
 pub(crate) struct Input<R> {
     reader: R,
@@ -22,11 +18,12 @@ pub(crate) struct Input<R> {
     hasher: crc32fast::Hasher,
     item_offset: u64,
     max_item_bytes: u64,
+    limits: Limits,
 }
 
 impl<R: Read> Input<R> {
     /// `reader` begins at `offset` of its file.
-    pub(crate) fn new(reader: R, offset: u64) -> Self {
+    pub(crate) fn new(reader: R, offset: u64, limits: Limits) -> Self {
         Self {
             reader,
             buffer: vec![0; BUFFER_BYTES],
@@ -36,7 +33,8 @@ impl<R: Read> Input<R> {
             base: offset,
             hasher: crc32fast::Hasher::new(),
             item_offset: offset,
-            max_item_bytes: MAX_STATEMENT_BYTES,
+            max_item_bytes: limits.statement_bytes,
+            limits,
         }
     }
 
@@ -44,9 +42,14 @@ impl<R: Read> Input<R> {
         self.base + self.next as u64
     }
 
-    /// Marks the start of a row or statement. Reading fails once it is longer than `max_bytes`.
-    pub(crate) fn begin_item(&mut self, max_bytes: u64) {
-        (self.item_offset, self.max_item_bytes) = (self.offset(), max_bytes);
+    /// Marks the start of a row. Reading fails once it exceeds its limit.
+    pub(crate) fn begin_row(&mut self) {
+        (self.item_offset, self.max_item_bytes) = (self.offset(), self.limits.row_bytes);
+    }
+
+    /// Like [`begin_row`](Self::begin_row), for a statement or comment.
+    pub(crate) fn begin_statement(&mut self) {
+        (self.item_offset, self.max_item_bytes) = (self.offset(), self.limits.statement_bytes);
     }
 
     /// The offset to report: the exact byte for a syntax error, otherwise the start of the row or statement.

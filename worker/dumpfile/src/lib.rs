@@ -2,7 +2,7 @@
 //!
 //! A dump is read twice. [`scan`] streams through a file, checks every value, and splits the rows into [`Segment`]s:
 //! byte ranges with a checksum and everything that is needed to parse them in isolation. [`Rows`] later returns the rows
-//! of one segment as the source would have returned them to the direct copy. Memory is bounded by the largest row.
+//! of one segment as the source would have returned them to the direct copy. [`Limits`] bounds the memory.
 //!
 //! ```
 //! use dm_dumpfile::{Contents, Options, Rows, Scope, scan};
@@ -22,6 +22,7 @@ mod csv;
 mod decoder;
 mod error;
 mod input;
+mod limits;
 pub mod listing;
 pub mod manifest;
 pub mod metadata;
@@ -35,5 +36,6 @@ mod tests;
 
 pub use contents::{Contents, Definition, Loss, Sequence};
 pub use error::{Error, Problem};
+pub use limits::Limits;
 pub use scanner::{Options, Scope, scan};
 pub use segment::{Rows, Segment};

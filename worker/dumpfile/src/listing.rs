@@ -95,6 +95,12 @@ impl Listing {
     }
 }
 
+/// Whether `mydumper --build-empty-files` may have written this data file of a table. Its file numbers have five
+/// digits. Dumpling's are longer, and it writes no empty files.
+pub fn may_be_empty(key: &str, table_prefix: &str) -> bool {
+    key.strip_prefix(table_prefix).is_some_and(|numbers| numbers.split('.').skip(1).all(|number| number.len() == 5))
+}
+
 /// The database of a table prefix. `names` has the real names of the database prefixes that have a file. Without
 /// that file, a name that mydumper has replaced by a number is unknown.
 pub fn database_of(table_prefix: &str, names: &BTreeMap<String, String>) -> Option<String> {

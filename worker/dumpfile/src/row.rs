@@ -26,6 +26,9 @@ pub(crate) enum Backslash {
     #[default]
     Escapes,
     Plain,
+    /// Dumpling escapes by default, but does not record `--escape-backslash=false`. A sequence that it never writes
+    /// reveals that option, and is an error.
+    Presumed,
 }
 
 /// A reusable buffer for a row.
@@ -59,8 +62,7 @@ impl Row {
     }
 }
 
-/// Reads a string after its opening `quote`. Escape sequences that no dump tool writes are errors, because they
-/// indicate a file that was written without backslash escapes.
+/// Reads a string after its opening `quote`, by the section "String Literals" of the MySQL manual.
 pub(crate) fn read_string(
     input: &mut Input<impl Read>,
     quote: u8,
@@ -68,18 +70,29 @@ pub(crate) fn read_string(
     out: &mut Vec<u8>,
 ) -> Result<(), Problem> {
     const MISSING: &str = "the end of a string";
-    let escape = if backslash == Backslash::Escapes { b'\\' } else { quote };
+    let escape = if backslash == Backslash::Plain { quote } else { b'\\' };
     loop {
         input.copy_while(|byte| byte != quote && byte != escape, out)?;
         if input.byte(MISSING)? != quote {
-            out.push(match input.byte(MISSING)? {
+            let byte = match input.byte(MISSING)? {
                 b'0' => 0,
                 b'n' => b'\n',
                 b'r' => b'\r',
                 b'Z' => 0x1a,
                 byte @ (b'\\' | b'\'' | b'"') => byte,
-                _ => return Err(Problem::Expected("an escape sequence (see `escape-backslash`)")),
-            });
+                _ if backslash == Backslash::Presumed => {
+                    return Err(Problem::Expected("an escape sequence of Dumpling (see `escape-backslash`)"));
+                }
+                b'b' => 0x08,
+                b't' => b'\t',
+                byte @ (b'%' | b'_') => {
+                    out.push(b'\\');
+                    byte
+                }
+                // The client library escapes each byte that begins an incomplete multibyte character.
+                byte => byte,
+            };
+            out.push(byte);
         } else if input.accept(&[quote])? {
             out.push(quote);
         } else {

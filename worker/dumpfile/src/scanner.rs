@@ -5,7 +5,7 @@ use std::{io::Read, sync::Arc};
 
 use dm_ddl::{
     SqlMode,
-    table::{Table, parse_create},
+    table::{Column, Table, parse_create},
 };
 use dm_model::TableName;
 use dm_row::literal::{Dialect, charset::Charset};
@@ -16,6 +16,7 @@ use crate::{
     decoder::{Decoder, Encoding, Format, column_runs},
     error::{Error, Problem},
     input::Input,
+    limits::Limits,
     listing::Compression,
     metadata::Position,
     row::{Backslash, Row},
@@ -23,6 +24,9 @@ use crate::{
     sql::{self, Insert, Item},
     statement::{Statement, has_ambiguous_comment},
 };
+
+/// An identifier has up to 64 characters.
+const MAX_NAME_BYTES: usize = 256;
 
 /// The settings for all files of a dump.
 #[derive(Clone)]
@@ -37,12 +41,20 @@ pub struct Options {
     pub may_be_dumpling: bool,
     /// A segment ends with the row that reaches this size. Each writer holds one segment in memory.
     pub segment_bytes: u64,
+    pub limits: Limits,
 }
 
 impl Default for Options {
     fn default() -> Self {
         let includes = Arc::new(|_: &TableName| true);
-        Self { includes, time_zone: None, escapes_backslash: true, may_be_dumpling: false, segment_bytes: 16 << 20 }
+        Self {
+            includes,
+            time_zone: None,
+            escapes_backslash: true,
+            may_be_dumpling: false,
+            segment_bytes: 16 << 20,
+            limits: Limits::default(),
+        }
     }
 }
 
@@ -52,6 +64,8 @@ pub struct Scope {
     pub database: Option<String>,
     /// The only table whose rows the file may contain.
     pub table: Option<(TableName, Arc<Definition>)>,
+    /// An empty file is valid, rather than truncated.
+    pub may_be_empty: bool,
 }
 
 /// Adds the contents of `file`, whose decompressed bytes `reader` returns.
@@ -67,11 +81,15 @@ pub fn scan(
 ) -> Result<(), Error> {
     let session = Format {
         is_csv: Compression::split(file).0.ends_with(".csv"),
-        backslash: if options.escapes_backslash { Backslash::Escapes } else { Backslash::Plain },
+        backslash: match (options.escapes_backslash, options.may_be_dumpling) {
+            (true, true) => Backslash::Presumed,
+            (true, false) => Backslash::Escapes,
+            (false, _) => Backslash::Plain,
+        },
         time_zone: options.time_zone.clone(),
         ..Format::default()
     };
-    let (input, row, position) = (Input::new(reader, 0), Row::default(), Position::default());
+    let (input, row, position) = (Input::new(reader, 0, options.limits.clone()), Row::default(), Position::default());
     let mut scanner = Scanner { file, options, contents, scope, input, row, session, position, needs_footer: false };
     scanner.run().map_err(|problem| {
         let offset = scanner.input.offset_of(&problem);
@@ -85,6 +103,10 @@ fn parse_definition(sql: &str) -> Result<Table, Problem> {
         return Err(Problem::ExternalEngine(name.into()));
     }
     Ok(table)
+}
+
+fn checked_name(name: String) -> Result<String, Problem> {
+    if name.len() > MAX_NAME_BYTES { Err(Problem::Expected("a name of at most 64 characters")) } else { Ok(name) }
 }
 
 struct Scanner<'a, R> {
@@ -113,6 +135,10 @@ impl<R: Read> Scanner<'_, R> {
     fn run(&mut self) -> Result<(), Problem> {
         self.input.accept("\u{feff}".as_bytes())?;
         match self.input.ahead(2)? {
+            [] if self.scope.may_be_empty => {
+                self.contents.with_empty_files.extend(self.scope.table.take().map(|(name, _)| name));
+                Ok(())
+            }
             [] => Err(Problem::Truncated("all of its content")),
             // Redirecting output in Windows PowerShell writes such files.
             [0xff, 0xfe, ..] => Err(Problem::Charset("UTF-16".to_owned())),
@@ -129,10 +155,9 @@ impl<R: Read> Scanner<'_, R> {
         while self.input.peek()?.is_some() {
             csv::read_row(&mut self.input, self.session.backslash, &mut self.row)?;
             self.add_row(&mut run)?;
-            self.split_if_full(&mut run);
+            self.split_if_full(&mut run)?;
         }
-        self.split(&mut run);
-        Ok(())
+        self.split(&mut run)
     }
 
     fn scan_sql(&mut self) -> Result<(), Problem> {
@@ -157,6 +182,7 @@ impl<R: Read> Scanner<'_, R> {
             return Err(Problem::Truncated("the final comment `-- Dump completed`"));
         }
         if !self.contents.tables.is_empty() {
+            self.options.limits.reserve(self.position.binlog.file.len() + self.position.gtids.len())?;
             self.contents.add_position(std::mem::take(&mut self.position));
         }
         Ok(())
@@ -177,9 +203,9 @@ impl<R: Read> Scanner<'_, R> {
                     other => break other,
                 }
             }
-            run.iter_mut().for_each(|run| self.split_if_full(run));
+            run.iter_mut().try_for_each(|run| self.split_if_full(run))?;
         };
-        run.iter_mut().for_each(|run| self.split(run));
+        run.iter_mut().try_for_each(|run| self.split(run))?;
         Ok(next)
     }
 
@@ -191,7 +217,7 @@ impl<R: Read> Scanner<'_, R> {
         let decoder = Decoder::new(table_def, &format);
         let mut run =
             Run { table, decoder, segment: Segment { file: self.file.to_owned(), format, ..Segment::default() } };
-        self.split(&mut run);
+        self.split(&mut run)?;
         Ok(run)
     }
 
@@ -200,29 +226,36 @@ impl<R: Read> Scanner<'_, R> {
         run.decoder.decode(&mut self.row)
     }
 
-    fn split_if_full(&mut self, run: &mut Run) {
+    fn split_if_full(&mut self, run: &mut Run) -> Result<(), Problem> {
         if self.input.offset() - run.segment.offset >= self.options.segment_bytes {
-            self.split(run);
+            self.split(run)?;
         }
+        Ok(())
     }
 
     /// Ends the run's segment at the current offset, and begins the next one.
-    fn split(&mut self, run: &mut Run) {
+    fn split(&mut self, run: &mut Run) -> Result<(), Problem> {
         let (end, crc32) = (self.input.offset(), self.input.take_checksum());
         if run.segment.n_rows > 0 {
+            self.options.limits.reserve(size_of_val(run.segment.format.columns.as_slice()))?;
             let segment = Segment { size_bytes: end - run.segment.offset, crc32, ..run.segment.clone() };
             self.contents.segments.push((run.table.clone(), segment));
         }
         (run.segment.offset, run.segment.n_rows) = (end, 0);
+        Ok(())
     }
 
     fn apply(&mut self, statement: Statement, bytes: &[u8]) -> Result<(), Problem> {
         match statement {
             Statement::Use(database) => self.scope.database = Some(database),
-            Statement::CreateDatabase(name, defaults) => drop(self.contents.databases.insert(name, defaults)),
+            Statement::CreateDatabase(name, defaults) => {
+                self.options.limits.reserve(bytes.len())?;
+                self.contents.databases.insert(checked_name(name)?, defaults);
+            }
             Statement::CreateTable { database, table } => self.create_table(self.qualify(database, table)?, bytes)?,
             Statement::CreateSequence { name, options } => match self.qualify(None, name)? {
                 name if (self.options.includes)(&name) => {
+                    self.options.limits.reserve(bytes.len())?;
                     self.contents.sequences.insert(name, Sequence { options, next_value: None });
                 }
                 _ => self.contents.n_skipped_tables += 1,
@@ -279,6 +312,9 @@ impl<R: Read> Scanner<'_, R> {
             self.contents.n_skipped_tables += 1;
             return Ok(());
         }
+        // The text is also kept in parsed form, where a column is the largest element of a list.
+        let n_elements = bytes.split(|byte| *byte == b',').count();
+        self.options.limits.reserve(2 * bytes.len() + n_elements * size_of::<Column>())?;
         let create_sql = self.definition_text(bytes).ok_or(Problem::StatementEncoding)?;
         // The parser refuses CREATE TABLE … SELECT. A comment that only some servers execute must not hide the query.
         if create_sql.contains("/*M!") || create_sql.contains("/*T!") {
@@ -305,7 +341,8 @@ impl<R: Read> Scanner<'_, R> {
     }
 
     fn qualify(&self, database: Option<String>, table: String) -> Result<TableName, Problem> {
-        Ok(TableName::new(database.or_else(|| self.scope.database.clone()).ok_or(Problem::NoDatabase)?, table))
+        let database = database.or_else(|| self.scope.database.clone()).ok_or(Problem::NoDatabase)?;
+        Ok(TableName::new(checked_name(database)?, checked_name(table)?))
     }
 
     /// Decodes names and statements. mysqldump writes definitions in UTF-8 even after `SET NAMES latin1`.

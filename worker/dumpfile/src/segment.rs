@@ -8,6 +8,7 @@ use crate::{
     decoder::{Decoder, Format},
     error::{Error, Problem},
     input::Input,
+    limits::Limits,
     row::Row,
     sql,
 };
@@ -63,7 +64,7 @@ impl<'a> Rows<'a> {
         };
         Ok(Self {
             segment,
-            input: Input::new(bytes, segment.offset),
+            input: Input::new(bytes, segment.offset, Limits::default()),
             decoder: Decoder::new(table, &segment.format),
             selected: columns.iter().filter(|_| segment.n_rows > 0).map(select).collect::<Result<_, _>>()?,
             row: Row::default(),

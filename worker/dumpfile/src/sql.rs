@@ -4,7 +4,7 @@ use std::io::Read;
 
 use crate::{
     error::Problem,
-    input::{Input, MAX_ROW_BYTES, MAX_STATEMENT_BYTES},
+    input::Input,
     row::{Backslash, Literal, MAX_COLUMNS, Row, read_number, read_string},
 };
 
@@ -32,9 +32,9 @@ pub(crate) struct Insert {
 
 /// Returns `None` at the end of the file.
 pub(crate) fn read_item(input: &mut Input<impl Read>) -> Result<Option<Item>, Problem> {
-    input.begin_item(MAX_STATEMENT_BYTES);
+    input.begin_statement();
     input.skip_space()?;
-    input.begin_item(MAX_STATEMENT_BYTES);
+    input.begin_statement();
     Ok(Some(if input.peek()?.is_none() {
         return Ok(None);
     } else if input.accept(b"INSERT ")? || input.accept(b"REPLACE ")? {
@@ -142,7 +142,7 @@ fn read_identifier(input: &mut Input<impl Read>) -> Result<Vec<u8>, Problem> {
 /// Reads a row and the separator after it. Returns whether the statement has another row.
 pub(crate) fn read_row(input: &mut Input<impl Read>, backslash: Backslash, row: &mut Row) -> Result<bool, Problem> {
     input.skip_space()?;
-    input.begin_item(MAX_ROW_BYTES);
+    input.begin_row();
     row.clear();
     input.require(b"(", "a row")?;
     loop {
@@ -179,6 +179,8 @@ fn read_literal(input: &mut Input<impl Read>, backslash: Backslash, out: &mut Ve
     if input.accept(b"'")? {
         read_string(input, b'\'', backslash, out).map(|()| Literal::SingleQuoted)
     } else if input.accept(b"\"")? {
+        // Double quotes identify mydumper.
+        let backslash = if backslash == Backslash::Presumed { Backslash::Escapes } else { backslash };
         read_string(input, b'"', backslash, out).map(|()| Literal::DoubleQuoted)
     } else if input.accept(b"NULL")? {
         Ok(Literal::Null)

@@ -26,7 +26,7 @@ fn contents(sql: &[u8]) -> Result<Contents, Error> {
 /// Scans a data file of table `t`, and reads each segment on its own from its stored form.
 fn load(columns: &str, file: &str, bytes: &[u8], options: &Options) -> Result<Vec<Values>, Error> {
     let (name, table) = contents(format!("CREATE TABLE d.t ({columns});").as_bytes())?.tables.pop_first().unwrap();
-    let scope = Scope { database: Some("d".into()), table: Some((name, table.clone())) };
+    let scope = Scope { database: Some("d".into()), table: Some((name, table.clone())), may_be_empty: false };
     let (mut found, mut all) = (Contents::default(), Vec::new());
     scan(file, Trickle(bytes), scope, options, &mut found)?;
     for (_, segment) in found.segments {
@@ -64,6 +64,38 @@ fn strings_are_read_in_the_character_set_of_their_tool() {
     assert_eq!(value("SQL_MODE='NO_BACKSLASH_ESCAPES'", "TEXT", br"'\n'''"), r"\\n\'");
     assert_eq!(value("NAMES utf8mb4", latin1, b"'\xff'"), "61302");
     assert_eq!(value("NAMES gbk", "TEXT", b"''"), "61302");
+}
+
+#[test]
+fn escapes_are_read_as_by_the_server_unless_they_reveal_an_option_of_dumpling() {
+    let sql = b"INSERT INTO t VALUES ('\\0\\b\\n\\r\\t\\Z\\%\\_\\z\\N\\\xc3');";
+    let rows = load("b BLOB", "d.t.sql", sql, &Options::default()).unwrap();
+    assert_eq!(rows, [[Some(b"\0\x08\n\r\t\x1a\\%\\_zN\xc3".to_vec())]]);
+    assert_eq!(value("NAMES binary", "BLOB", b"\"\\\xc3\""), r"\xc3");
+    assert_eq!(value("NAMES binary", "TEXT", br"'C:\temp'"), "61300");
+}
+
+#[test]
+fn only_a_data_file_of_mydumper_may_be_empty() {
+    let keys = ["d.t", "d.t.00000", "d.t.00001.00002", "d.t.000000000"];
+    assert_eq!(keys.map(|key| listing::may_be_empty(key, "d.t")), [true, true, true, false]);
+    assert!(contents(b"").is_err());
+}
+
+#[test]
+fn the_precheck_stops_before_any_part_of_a_dump_fills_the_memory() {
+    let members = "'',".repeat(10_000);
+    for rest in [
+        format!("INSERT INTO t VALUES ('{}');", "x".repeat(9 << 20)),
+        format!("SET a='{}';", "x".repeat(1 << 20)),
+        "INSERT INTO t VALUES ('');INSERT INTO t (a) VALUES ('');".repeat(40_000),
+        Vec::from_iter((0..50).map(|n| format!("CREATE TABLE t{n} (a ENUM({members}''));"))).concat(),
+    ] {
+        let sql = format!("USE d; CREATE TABLE t (a LONGBLOB); {rest}");
+        let (mut unread, options) = (sql.as_bytes(), Options { limits: Limits::of_precheck(), ..Options::default() });
+        let error = scan("d.sql", &mut unread, Scope::default(), &options, &mut Contents::default()).unwrap_err();
+        assert!(matches!(error.problem, Problem::TooLong(_)) && !unread.is_empty(), "{}: {error}", &rest[..30]);
+    }
 }
 
 #[test]

@@ -8,8 +8,8 @@ use std::{
 
 use dm_config::{SubtaskConfig, storage::Address};
 use dm_dumpfile::{
-    Contents, Options, Problem, Scope,
-    listing::{Compression, Listing, database_of},
+    Contents, Limits, Options, Problem, Scope,
+    listing::{Compression, Listing, database_of, may_be_empty},
     metadata::Metadata,
 };
 use dm_model::TableName;
@@ -22,9 +22,6 @@ use crate::{
     file::{Files, blocking},
     survey::Survey,
 };
-
-/// mydumper's `metadata` has a section for each table.
-const MAX_METADATA_BYTES: u64 = 256 << 20;
 
 /// The files of a dump.
 pub struct Dump {
@@ -59,7 +56,7 @@ impl Dump {
     ///
     /// # Errors
     /// The storage is unavailable, has no dump, or has files in an unsupported format.
-    pub async fn open(subtask: &SubtaskConfig, n_threads: usize) -> Result<Self, Error> {
+    pub async fn open(subtask: &SubtaskConfig, n_threads: usize, limits: Limits) -> Result<Self, Error> {
         let (storage, file) = open_storage(subtask)?;
         let mut entries = storage.list().await?;
         entries.retain(|entry| file.as_ref().is_none_or(|file| entry.name == *file));
@@ -71,6 +68,7 @@ impl Dump {
             includes: Arc::new(subtask.table_filter().map_err(Box::new)?),
             time_zone: subtask.timezone.as_ref().map(ToString::to_string),
             escapes_backslash: subtask.load.escape_backslash,
+            limits,
             ..Options::default()
         };
         let size_bytes = entries.iter().map(|entry| entry.size_bytes).sum();
@@ -83,7 +81,7 @@ impl Dump {
     }
 
     /// Makes the survey return [`Error::Interrupted`] soon.
-    pub fn interrupt(&self) {
+    pub(crate) fn interrupt(&self) {
         self.files.cancel.cancel();
     }
 
@@ -111,8 +109,13 @@ impl Dump {
 
     async fn read_metadata(&self, name: &str) -> Result<Metadata, Error> {
         let (file, mut bytes) = (self.files.open(name, 0).await?, Vec::new());
-        let bytes = blocking(move || file.take(MAX_METADATA_BYTES).read_to_end(&mut bytes).map(|_| bytes)).await?;
-        Ok(Metadata::parse(name, &String::from_utf8_lossy(&bytes.map_err(|it| Problem::Read(it).at(name, 0))?))?)
+        let max_bytes = self.options.limits.metadata_bytes;
+        let read = blocking(move || file.take(max_bytes + 1).read_to_end(&mut bytes).map(|_| bytes)).await?;
+        let bytes = read.map_err(|it| Problem::Read(it).at(name, 0))?;
+        if bytes.len() as u64 > max_bytes {
+            return Err(Problem::TooLong(max_bytes).at(name, 0).into());
+        }
+        Ok(Metadata::parse(name, &String::from_utf8_lossy(&bytes))?)
     }
 
     async fn survey_folder(&self, metadata: Metadata, survey: &mut Survey) -> Result<(), Error> {
@@ -127,7 +130,8 @@ impl Dump {
             let prefix = self.listing.table_of(key).ok_or_else(|| Problem::NoDefinition.at(file, 0))?;
             let Some(name) = tables.get(prefix) else { continue };
             let table = survey.contents.tables.get(name).map(|definition| (name.clone(), Arc::clone(definition)));
-            jobs.push(Job::new((key, file), Scope { database: Some(name.schema.clone()), table }));
+            let scope = Scope { database: Some(name.schema.clone()), table, may_be_empty: may_be_empty(key, prefix) };
+            jobs.push(Job::new((key, file), scope));
         }
         let scanned: Vec<String> = jobs.iter().map(|job| job.file.clone()).collect();
         self.scan_all(jobs, &options, survey, |_, _| Ok(())).await?;
@@ -149,7 +153,7 @@ impl Dump {
             Ok(())
         };
         self.scan_all(jobs, options, survey, on_database).await?;
-        let scope = |prefix: &str| Scope { database: database_of(prefix, &databases), table: None };
+        let scope = |prefix: &str| Scope { database: database_of(prefix, &databases), ..Scope::default() };
         let jobs = self.listing.tables.iter().map(|file| Job::new(file, scope(file.0))).collect();
         let on_table = |prefix, found: &Contents| {
             tables.extend(found.tables.keys().next().map(|name| (prefix, name.clone())));

@@ -2,14 +2,17 @@
 //!
 //! This is the I/O layer around dm-dumpfile. [`Dump::survey`] checks all files, and a [`SegmentReader`] later fetches
 //! their segments again. Parsing and decompression run on blocking threads. Nothing is written or deleted.
+//! The precheck uses only [`summarize`].
 
 mod dump;
 mod error;
 mod file;
 mod segment_reader;
+mod summary;
 mod survey;
 
 pub use dump::{Dump, open_storage};
 pub use error::Error;
 pub use segment_reader::SegmentReader;
+pub use summary::{Notice, Summary, summarize};
 pub use survey::{Start, Survey};

@@ -37,7 +37,14 @@ impl Survey {
     /// # Errors
     /// The task replicates and there is no single position, or the GTID set is not one of `flavor`.
     pub fn start(&self, subtask: &SubtaskConfig, flavor: Flavor) -> Result<Start, Error> {
-        let locate = |position: &Position| position.to_location(flavor).map_err(|_| Error::Gtids(flavor));
+        let locate = |position: &Position| match position.to_location(flavor) {
+            Ok(location) => Ok(location),
+            // Then `flavor` is only a default, and the task needs no GTIDs.
+            Err(_) if subtask.flavor.is_none() && !subtask.mode.has_source() => {
+                Ok(Location::new(position.binlog.clone(), None))
+            }
+            Err(_) => Err(Error::Gtids(flavor)),
+        };
         let own = match (&self.metadata, self.contents.positions.as_slice()) {
             (Some(Metadata { position, .. }), _) | (None, [position]) => Some(position),
             (None, [_, _, ..]) if subtask.mode.has_sync() => return Err(Error::SeveralPositions),

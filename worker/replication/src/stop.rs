@@ -271,8 +271,8 @@ impl Coded for Error {
                 SyncUnit,
                 Downstream,
                 Level::High,
-                "The table is missing there: somebody has dropped or renamed it. Bring it back under this name, with its rows, \
-                 then `resume-task`.",
+                "The table was dropped or renamed in the target, or the loaded dump lacked it. Run `table copy` for it, or bring it \
+                 back under this name with its rows and run `resume-task`.",
             ),
             Self::Filter { .. } => Code::new(36015, SyncUnit, Internal, Level::High, SKIP),
             Self::KeylessReplay { .. } => Code::new(

@@ -58,7 +58,15 @@ pub(crate) async fn define(
     password::check_target(context, leading, &parsed.task).await?;
     from_dm::forget_passed_meta(&mut parsed.subtasks).await;
     let limits = FindingLimits::default();
-    let verdict = precheck::run(&parsed.task, &parsed.subtasks, &parsed.warnings, limits, &context.prechecks).await?;
+    let verdict = precheck::run(
+        &parsed.task,
+        &parsed.subtasks,
+        &parsed.warnings,
+        limits,
+        precheck::Checkpoints::Kept,
+        &context.prechecks,
+    )
+    .await?;
     if !verdict.is_passed() {
         return Err(ApiError::PrecheckFailed { report: verdict.text() });
     }

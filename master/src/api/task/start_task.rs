@@ -100,9 +100,16 @@ pub(super) async fn start_latched(
     if !request.remove_meta {
         from_dm::forget_passed_meta(&mut parsed.subtasks).await;
     }
-    let verdict =
-        precheck::run(&parsed.task, &parsed.subtasks, &parsed.warnings, FindingLimits::default(), &context.prechecks)
-            .await?;
+    let checkpoints = if request.remove_meta { precheck::Checkpoints::Removed } else { precheck::Checkpoints::Kept };
+    let verdict = precheck::run(
+        &parsed.task,
+        &parsed.subtasks,
+        &parsed.warnings,
+        FindingLimits::default(),
+        checkpoints,
+        &context.prechecks,
+    )
+    .await?;
     if !verdict.is_passed() {
         return Err(ApiError::PrecheckFailed { report: verdict.text() });
     }
@@ -189,7 +196,15 @@ pub(crate) async fn check(
     let mut parsed = parse(context, &state, request.task, &request.start_time)?;
     password::check_target(context, leading, &parsed.task).await?;
     from_dm::forget_passed_meta(&mut parsed.subtasks).await;
-    let verdict = precheck::run(&parsed.task, &parsed.subtasks, &parsed.warnings, limits, &context.prechecks).await?;
+    let verdict = precheck::run(
+        &parsed.task,
+        &parsed.subtasks,
+        &parsed.warnings,
+        limits,
+        precheck::Checkpoints::Kept,
+        &context.prechecks,
+    )
+    .await?;
     if !verdict.is_passed() {
         return Err(ApiError::PrecheckFailed { report: verdict.text() });
     }

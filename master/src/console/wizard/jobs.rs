@@ -138,7 +138,15 @@ async fn check(context: &Context, files: &Files) -> Result<Vec<Finding>, Error> 
     for file in &files.sources {
         subtasks.push(SubtaskConfig::resolve(&task, &SourceConfig::parse(file)?.0, context.secret_key.as_ref())?);
     }
-    let result = precheck::run(&task, &subtasks, &warnings, FindingLimits::default(), &context.prechecks).await?;
+    let result = precheck::run(
+        &task,
+        &subtasks,
+        &warnings,
+        FindingLimits::default(),
+        precheck::Checkpoints::Kept,
+        &context.prechecks,
+    )
+    .await?;
     Ok(result.checks().iter().flat_map(findings).collect())
 }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_checkpoint::replay::Replay;
 use dm_config::subtask::copy_rules::CopyRules;
-use dm_dumpfile::{Contents, Segment};
+use dm_dumpfile::{Contents, Limits, Segment};
 use dm_dumpreader::{Dump, Start, Survey};
 use dm_fence::{ChunkRow, Existence};
 use dm_model::{TableName, name::quote_identifier};
@@ -32,6 +32,7 @@ use crate::{
     unit::{
         end::{EarlyEnd, UnitEnd},
         ownership::Ownership,
+        schema_defaults,
         snapshot::{
             REPORT_EVERY, SnapshotRun, copy::locked, error::Error, identity::TableIdentity, plan::RoutedTable,
             planned_table::PlannedTable, show, target,
@@ -81,7 +82,7 @@ pub(in crate::unit::snapshot) async fn ensure(run: &mut SnapshotRun<'_>) -> Resu
 
 /// Surveys the dump, and shows the progress in the status.
 async fn check_dump(ownership: &Ownership, n_threads: usize) -> Result<Survey, Error> {
-    let (dump, mut survey) = (Dump::open(&ownership.config, n_threads).await?, Survey::default());
+    let (dump, mut survey) = (Dump::open(&ownership.config, n_threads, Limits::default()).await?, Survey::default());
     let report = async {
         loop {
             show(&ownership.context.cell, LoadView { dump_check: Some(dump.progress()), ..LoadView::default() });
@@ -141,8 +142,19 @@ async fn create_databases(
     let targets: Vec<_> =
         tables.iter().map(|(name, it)| (name.schema.clone(), it.target.table.schema.clone())).collect();
     let missing = target::missing_schemas(to, ownership, &targets, &databases(ownership, contents)).await?;
-    let creates =
-        missing.into_iter().map(|(name, target)| (contents.create_database_sql(&name), name, target)).collect();
+    let create_sql = |name: &String| {
+        // `mysqldump shop` writes no CREATE DATABASE.
+        if !contents.databases.contains_key(name) {
+            match ownership.source.charsets.schemas.iter().find(|(schema, _)| schema == name) {
+                Some((_, defaults)) => return schema_defaults::to_create_sql(name, &defaults.to_table()),
+                None => {
+                    warn!(database = %name, "the dump has no CREATE DATABASE: the target's default collation applies")
+                }
+            }
+        }
+        contents.create_database_sql(name)
+    };
+    let creates = missing.into_iter().map(|(name, target)| (create_sql(&name), name, target)).collect();
     target::create_schemas(to, ownership, creates).await
 }
 
