@@ -4,8 +4,12 @@
 mod bad_input;
 #[path = "load/commands.rs"]
 mod commands;
+#[path = "load/differential.rs"]
+mod differential;
 #[path = "load/fixture.rs"]
 mod fixture;
+#[path = "load/generated.rs"]
+mod generated;
 #[path = "load/positions.rs"]
 mod positions;
 #[path = "load/resume.rs"]

@@ -10,7 +10,8 @@ async fn errors_name_the_file_and_nothing_is_written() -> Result<()> {
     let intact = format!("rm -f -- *; cp '{RECORDED}'/mydumper/* .; f=shop.strings.00000.sql");
     for (damage, code, text) in [
         ("truncate -s 400 $f", 61300, "00000.sql\" at offset 400: the file is truncated"),
-        (": > $f", 61300, "00000.sql\" at offset 0"),
+        (": > $f", 61311, "3 rows for `shop`.`strings`"),
+        (": > shop.strings.000000001.sql", 61300, "000000001.sql\" at offset 0"),
         ("gzip $f; truncate -s -3 $f.gz", 61300, "sql.gz\" at offset"),
         ("gzip $f; truncate -s -8 $f.gz; printf 12345678 >> $f.gz", 61300, "checksum"),
         ("zstd -q --rm $f; truncate -s -3 $f.zst", 61300, "sql.zst\" at offset"),

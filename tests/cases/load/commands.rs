@@ -10,17 +10,28 @@ use dm_tests::{
 
 use crate::fixture::Fixture;
 
-async fn expect(cluster: &Cluster, command: &[&str], yaml: &str, text: &str) -> Result<()> {
+const OK: &str = "\"result\": true";
+
+/// Returns the output, which must contain `text`.
+async fn expect(cluster: &Cluster, command: &[&str], yaml: &str, text: &str) -> Result<String> {
     let file = cluster.folder().join("file.yaml");
     std::fs::write(&file, yaml)?;
     let output = cluster.dmctl().run(&[command, &[&*file.to_string_lossy()]].concat()).await?;
     ensure!(output.stdout.contains(text), "{command:?} lacks `{text}`: {output:?}");
-    Ok(())
+    Ok(output.stdout)
+}
+
+async fn until_status(cluster: &Cluster, subject: &str, text: &str) -> Result<()> {
+    wait::until(text, LIMIT, || async {
+        let status = cluster.dmctl().run(&["query-status", subject]).await?.stdout;
+        ensure!(status.contains(text), "{status}");
+        Ok(Some(()))
+    })
+    .await
 }
 
 #[tokio::test]
 async fn a_load_needs_no_source_and_the_precheck_reads_the_dump() -> Result<()> {
-    const OK: &str = "\"result\": true";
     let (fixture, folder) = (Fixture::mariadb("load").await?, tempfile::tempdir()?);
     let cluster = Cluster::start(folder.path(), Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
     let load = fixture.pair.task_yaml();
@@ -33,10 +44,7 @@ async fn a_load_needs_no_source_and_the_precheck_reads_the_dump() -> Result<()> 
     expect(&cluster, &["start-task"], &load, "at offset 2000: the file is truncated").await?;
     fixture.shell("mv intact shop.sql").await?;
     expect(&cluster, &["start-task"], &load, "round FLOAT values").await?;
-    wait::until("the end of the load", LIMIT, || async {
-        Ok(cluster.dmctl().run(&["query-status", "t"]).await?.stdout.contains("\"Finished\"").then_some(()))
-    })
-    .await?;
+    until_status(&cluster, "t", "\"Finished\"").await?;
     fixture.pair.same(&["shop"]).await?;
 
     cluster.dmctl().ok(&["stop-task", "t"]).await?;
@@ -45,5 +53,65 @@ async fn a_load_needs_no_source_and_the_precheck_reads_the_dump() -> Result<()> 
     fixture.pair.on_source(&["CREATE TABLE shop.newer (id INT PRIMARY KEY)", "FLUSH BINARY LOGS"]).await?;
     expect(&cluster, &["check-task"], &sync, "not in the dump: `shop`.`newer`").await?;
     fixture.pair.source.purge_binlogs_to(&fixture.pair.source_end().await?.position.file).await?;
-    expect(&cluster, &["check-task"], &sync, "cannot start at the dump's position").await
+    expect(&cluster, &["check-task"], &sync, "cannot start at the dump's position").await.map(drop)
+}
+
+#[tokio::test]
+async fn the_precheck_names_the_rows_of_a_rehearsal() -> Result<()> {
+    const FILLED: &str = "already have rows: `shop`.`no key.x`, `shop`.`numbers`, `shop`.`strings`, `shop`.`times`";
+    let (fixture, folder) = (Fixture::mariadb("dump").await?, tempfile::tempdir()?);
+    let cluster = Cluster::start(folder.path(), Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+    let task = |name: &str, mode: &str| {
+        fixture.pair.task_yaml().replace("name: t\ntask-mode: dump", &format!("name: {name}\ntask-mode: {mode}"))
+    };
+    let without_flavor =
+        format!("{{source-id: one, enable-gtid: true, from: {}}}", config_text::database(fixture.pair.source.port()));
+    expect(&cluster, &["operate-source", "create"], &without_flavor, OK).await?;
+    fixture.load().await?;
+    ensure!(!expect(&cluster, &["start-task"], &task("t", "load"), OK).await?.contains("have rows"));
+    until_status(&cluster, "t", "\"Finished\"").await?;
+    fixture.pair.same(&["shop"]).await?;
+    cluster.dmctl().ok(&["stop-task", "t"]).await?;
+
+    for mode in ["all", "full", "load", "load&sync"] {
+        expect(&cluster, &["check-task"], &task("u", mode), &format!("target tables {FILLED}")).await?;
+    }
+    for resumes in [task("t", "all"), task("u", "incremental")] {
+        ensure!(!expect(&cluster, &["check-task"], &resumes, OK).await?.contains("have rows"), "{resumes}");
+    }
+    expect(&cluster, &["check-task"], &task("t", "load"), "checkpoint of an earlier load").await?;
+
+    let large = "USE other; CREATE TABLE t (b LONGBLOB); INSERT INTO t VALUES ('";
+    fixture
+        .shell(&format!("rm -- *; (echo \"{large}\"; head -c 9M /dev/zero; echo \"');\") | gzip > a.sql.gz"))
+        .await?;
+    let output = expect(&cluster, &["check-task"], &task("u", "load"), OK).await?;
+    for text in ["read only a part", &format!("may fill {FILLED}"), "default collation applies to `other`"] {
+        ensure!(output.contains(text), "{text}: {output}");
+    }
+    expect(&cluster, &["start-task", "--remove-meta"], &task("t", "all"), FILLED).await.map(drop)
+}
+
+#[tokio::test]
+async fn the_relay_log_has_the_position_and_table_copy_adds_a_missing_table() -> Result<()> {
+    let (mut fixture, folder) = (Fixture::mariadb("load&sync").await?, tempfile::tempdir()?);
+    let cluster = Cluster::start(folder.path(), Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
+    fixture.pair.gtid = false;
+    let pair = &fixture.pair;
+    expect(&cluster, &["operate-source", "create"], &pair.source_yaml(), OK).await?;
+    cluster.dmctl().ok(&["start-relay", "-s", "one"]).await?;
+    until_status(&cluster, "-sone", "\"relayCatchUpMaster\": true").await?;
+    fixture.mysqldump(&["--master-data=2", "--ignore-table=shop.times", "--ignore-table=shop.strings", "shop"]).await?;
+    pair.on_source(&["DELETE FROM shop.times LIMIT 1", "DELETE FROM shop.numbers LIMIT 1", "FLUSH BINARY LOGS"])
+        .await?;
+    let file = pair.source_end().await?.position.file;
+    until_status(&cluster, "-sone", &format!("\"relayBinlog\": \"({file}")).await?;
+    pair.source.purge_binlogs_to(&file).await?;
+
+    let output = expect(&cluster, &["start-task"], &pair.task_yaml(), "the relay log must have it").await?;
+    ensure!(output.contains("dmctl table copy t "), "{output}");
+    until_status(&cluster, "t", "Run `table copy` for it").await?;
+    cluster.dmctl().ok(&["table", "copy", "t", "shop.times"]).await?;
+    cluster.dmctl().ok(&["table", "copy", "t", "shop.strings"]).await?;
+    wait::until("equal tables", LIMIT, || async { pair.same(&["shop"]).await.map(Some) }).await
 }

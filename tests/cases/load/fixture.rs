@@ -70,7 +70,7 @@ impl Fixture {
 
     /// Empties the target and the folder.
     pub(crate) async fn reset(&self) -> Result<()> {
-        self.pair.on_target(&["DROP DATABASE shop", "DROP DATABASE dm_meta"]).await?;
+        self.pair.on_target(&["DROP DATABASE IF EXISTS shop", "DROP DATABASE dm_meta"]).await?;
         self.shell("rm -f -- *").await
     }
 }

@@ -140,3 +140,26 @@ async fn shards_are_filtered_and_merged_and_a_collision_stops_the_load() -> Resu
     ensure!(dm_tests::contents::tables(&fixture.pair.target, "shop").await?.is_empty());
     Ok(())
 }
+
+#[tokio::test]
+async fn views_are_renamed_and_dropped_after_a_dump_without_create_database() -> Result<()> {
+    let fixture = Fixture::mariadb("load&sync").await?;
+    let before =
+        ["USE shop", "ALTER DATABASE shop COLLATE cp1251_bin", "CREATE VIEW a AS SELECT 1", "CREATE SEQUENCE s"];
+    fixture.pair.on_source(&before).await?;
+    fixture.mysqldump(&["--master-data=2", "shop"]).await?;
+    let after = [
+        "USE shop",
+        "RENAME TABLE ids TO tmp, times TO moments, tmp TO old",
+        "DROP VIEW old",
+        "RENAME TABLE a TO b",
+        "RENAME TABLE b TO c",
+        "RENAME TABLE s TO tickets",
+        "DELETE FROM moments LIMIT 1",
+    ];
+    fixture.pair.on_source(&after).await?;
+    fixture.load_and_sync().await?;
+    let collation = "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = 'shop'";
+    ensure!(fixture.pair.target.text(collation).await? == "cp1251_bin");
+    Ok(())
+}

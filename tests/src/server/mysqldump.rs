@@ -1,4 +1,4 @@
-//! Runs the mysqldump or mariadb-dump that belongs to a server.
+//! Runs the mysqldump or mariadb-dump that belongs to a server, and its command-line client.
 
 use std::path::{Path, PathBuf};
 
@@ -21,5 +21,23 @@ pub async fn run(server: &Server, file: &Path, args: &[&str]) -> Result<()> {
     command.arg(format!("-P{}", server.port())).arg("--result-file").arg(file).args(args);
     let output = command.output().await?;
     ensure!(output.status.success(), "mysqldump: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
+}
+
+/// Executes `file` with the command-line client, in a session with utf8mb4 and UTC. `args` may name a database.
+///
+/// # Errors
+/// The client is missing, or a statement fails.
+pub async fn restore(server: &Server, file: &Path, args: &[&str]) -> Result<()> {
+    let program = match server.kind() {
+        ServerKind::MariaDb => PathBuf::from("mariadb"),
+        ServerKind::MySql => server.binlog_tool().with_file_name("root/bin/mysql"),
+    };
+    let mut command = Command::new(program);
+    command.args(["--no-defaults", "-h127.0.0.1", "-udm", "-pdm", "--default-character-set=utf8mb4"]);
+    command.arg("--init-command=SET time_zone = '+00:00', sql_mode = ''").arg(format!("-P{}", server.port()));
+    let output = command.args(args).stdin(std::fs::File::open(file)?).output().await?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "mysql < {}: {}", file.display(), errors.lines().last().unwrap_or_default());
     Ok(())
 }
