@@ -53,12 +53,13 @@ impl GtidsBefore {
 
 /// Whether every change before `other` is certainly also before `location`.
 pub fn has_reached(location: &Location, other: &Location, binlog: Binlog) -> bool {
+    let has_order = binlog == Binlog::Same && location.position.try_cmp(&other.position).is_some();
     match (&location.gtid, &other.gtid) {
-        (Some(set @ GtidSet::MariaDb(_)), Some(theirs)) if binlog == Binlog::Same => {
-            set == theirs || location.position >= other.position
+        (Some(set @ GtidSet::MariaDb(_)), Some(theirs)) if has_order => {
+            set == theirs || location.position.has_reached(&other.position)
         }
         (Some(set), Some(theirs)) => set.contains_set(&theirs.to_position()),
-        (None, _) | (_, None) => location.position >= other.position,
+        (None, _) | (_, None) => location.position.has_reached(&other.position),
     }
 }
 

@@ -61,7 +61,7 @@ impl Replay {
     pub fn of_rows(&self, table: &TableName, end: &BinlogPosition, gtid: Option<&Gtid>) -> Written {
         // A table's checkpoint may be inside a transaction, which its GTID set does not show. And all events of a compressed
         // transaction end at one position.
-        if self.point(table).is_some_and(|point| *end < point.position && includes(point, end, gtid)) {
+        if self.point(table).is_some_and(|point| end.is_before(&point.position) && includes(point, end, gtid)) {
             Written::Yes
         } else if self.covers(end, gtid) {
             Written::Maybe
@@ -103,7 +103,7 @@ fn includes(location: &Location, end: &BinlogPosition, gtid: Option<&Gtid>) -> b
         // `on` leaves MariaDB's GTIDs only in an accepted replay.
         (Some(GtidSet::MariaDb(set)), Some(Gtid::MariaDb(gtid))) => seems_contained(set, gtid),
         (Some(set), Some(gtid)) => set.contains(gtid),
-        (None, _) | (_, None) => *end <= location.position,
+        (None, _) | (_, None) => location.position.has_reached(end),
     }
 }
 

@@ -27,7 +27,7 @@ impl Location {
     ///
     /// MariaDB assigns its numbers again after a reset. So unless the last transactions are the same, the positions must agree.
     pub fn has_reached(&self, other: &Self) -> bool {
-        let is_past = self.position >= other.position;
+        let is_past = self.position.has_reached(&other.position);
         match (&self.gtid, other.gtid.as_ref().filter(|set| !set.is_empty())) {
             (Some(GtidSet::MariaDb(ours)), Some(GtidSet::MariaDb(theirs))) => {
                 theirs.iter().all(|last| ours.last_in(last.domain) == Some(last) || (is_past && ours.contains(last)))

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 /// File and offset, as in `(mysql-bin.000003, 1234)`. Offsets are 64 bit: a binlog file may pass 4 GiB.
 ///
-/// Order: by the number at the end of the file name, then by offset. Names with different bases have the order of
-/// their texts, which only matters for keeping maps.
+/// `Ord` is for maps and sorted output. Rules use [`try_cmp`](Self::try_cmp), because file numbers start over when a
+/// server restarts with another `log_bin_basename`.
 #[derive(Debug, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct BinlogPosition {
     pub file: String,
@@ -33,6 +33,23 @@ impl BinlogPosition {
             return None;
         }
         Some((base, number.parse().ok()?))
+    }
+
+    /// The order in one server's binlog; `None` if the files have different base names. The empty position is first.
+    pub fn try_cmp(&self, other: &Self) -> Option<Ordering> {
+        let has_order = self.file == other.file
+            || self.split_file().zip(other.split_file()).is_none_or(|((ours, _), (theirs, _))| ours == theirs);
+        has_order.then(|| self.cmp(other))
+    }
+
+    /// Whether this position is known to be before `other`.
+    pub fn is_before(&self, other: &Self) -> bool {
+        self.try_cmp(other).is_some_and(Ordering::is_lt)
+    }
+
+    /// Whether this position is known to be at or after `other`.
+    pub fn has_reached(&self, other: &Self) -> bool {
+        self.try_cmp(other).is_some_and(Ordering::is_ge)
     }
 
     /// Reads what people give to commands: as [`parse`](Self::parse), and the original DM's relay log suffix in the
@@ -105,6 +122,13 @@ mod tests {
         let a = BinlogPosition::new("mysql-bin.999999", 10);
         let b = BinlogPosition::new("mysql-bin.1000000", 4);
         assert!(a < b);
+    }
+
+    #[test]
+    fn files_with_different_base_names_have_no_order() {
+        let (old, new) = (BinlogPosition::new("bin.000003", 4), BinlogPosition::new("another.000001", 4));
+        assert!(!old.has_reached(&new) && !new.is_before(&old));
+        assert!(BinlogPosition::default().is_before(&new));
     }
 
     #[test]

@@ -89,7 +89,7 @@ fn check_position(state: &State, id: &SubtaskId, at: &BinlogPosition) -> Result<
     }
     let watermark = state.subtask(id).and_then(|subtask| subtask.progress.as_ref()?.low_watermark.as_ref());
     match watermark.map(|it| &it.location.position) {
-        Some(reached) if at < reached => Err(Error::PositionPassed { reached: reached.clone() }),
+        Some(reached) if at.is_before(reached) => Err(Error::PositionPassed { reached: reached.clone() }),
         Some(_) | None => Ok(()),
     }
 }

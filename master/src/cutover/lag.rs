@@ -71,7 +71,9 @@ fn missing(sync: &pb::SyncStatus, end: &Location, gtids: Option<&GtidSet>) -> Op
     let mut text = match gtids.filter(|set| !set.is_empty()) {
         Some(set) if has_reached_by_gtid(set) => return None,
         Some(set) => format!("it has the GTIDs {} of {set}", sync.syncer_binlog_gtid),
-        None if BinlogPosition::parse(&sync.syncer_binlog).is_some_and(|has| has >= end.position) => return None,
+        None if BinlogPosition::parse(&sync.syncer_binlog).is_some_and(|has| has.has_reached(&end.position)) => {
+            return None;
+        }
         None => format!("it is at {}, and the binlog ends at {}", sync.syncer_binlog, end.position),
     };
     if sync.remaining_seconds > 0 {

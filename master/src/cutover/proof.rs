@@ -155,8 +155,9 @@ impl Validator {
         }
         let Some(end) = end else { return status.error.as_ref().map(|error| error.message.clone()) };
         // MariaDB's GTID position forgets the last GTID of `end` as soon as another server ID writes to its domain.
-        let is_past =
-            |it: &Location| it.mariadb_gtids().is_some() && status.source_uuid == server && it.position > end.position;
+        let is_past = |it: &Location| {
+            it.mariadb_gtids().is_some() && status.source_uuid == server && end.position.is_before(&it.position)
+        };
         let has_reached = status.validated.as_ref().is_some_and(|it| it.has_reached(end) || is_past(it));
         (!has_reached).then(|| format!("changes up to {end} are still to be compared"))
     }

@@ -53,7 +53,7 @@ impl<'a> Watch<'a> {
             let now = BinlogScan::read(&mut server).await?;
             let (id, flavor) = (source.id().clone(), server.facts().flavor);
             let (from, until) = (&last.end.position, &now.end.position);
-            if now.server_uuid != last.server_uuid || until.is_empty() || until < from {
+            if now.server_uuid != last.server_uuid || until.is_empty() || !until.has_reached(from) {
                 obstacles.push(Obstacle::OtherBinlog { id });
             } else if let Some(what) =
                 server.find_event(from, until, |kind, info| written(kind, info, flavor, source)).await?

@@ -231,6 +231,7 @@ impl BeforeCopy {
                 .zip(location.gtid.as_ref())
                 .is_some_and(|(read, all)| !all.is_empty() && read.contains_set(&all.to_position()))
         };
-        self.is_at(server, read) || if own == server { read.position > location.position } else { has_all() }
+        let order = read.position.try_cmp(&location.position).filter(|_| own == server);
+        self.is_at(server, read) || order.map_or_else(has_all, std::cmp::Ordering::is_gt)
     }
 }

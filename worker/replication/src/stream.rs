@@ -101,7 +101,7 @@ impl Stream {
     /// The current event ended between transactions, so nothing before it has to be read again. A stream that is opened
     /// by GTID begins with the first events of its file, which are before what was read.
     pub(crate) fn pass(&mut self) -> BinlogPosition {
-        if self.is_foreign || self.event_end > self.read.position {
+        if self.is_foreign || !self.read.position.has_reached(&self.event_end) {
             self.is_foreign = false;
             self.read.position.clone_from(&self.event_end);
         }

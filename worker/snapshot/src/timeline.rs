@@ -1,7 +1,7 @@
 //! Orders the *snapshot positions* of a full copy (the binlog positions as of which its parts were read), and
 //! determines which of them precede a given binlog change.
 //!
-//! File positions are comparable only within one server's binlog; across servers, GTIDs are required. The sequence
+//! File positions are comparable only for one server and base name; otherwise GTIDs are required. The sequence
 //! numbers of MariaDB GTIDs can decrease, so such a GTID counts as reached only when the reader's GTID set shows that
 //! this exact transaction was read.
 
@@ -12,7 +12,7 @@ use dm_model::{
     gtid::{Gtid, mariadb},
 };
 
-/// The order cannot be determined: there are two servers and no GTIDs.
+/// The order cannot be determined: there are two servers or binlog base names, and no GTIDs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("positions of different servers have no order, and their GTIDs do not determine one")]
 pub struct Unordered;
@@ -53,8 +53,30 @@ fn is_same(server: &str, other: &str) -> bool {
 }
 
 impl SnapshotPosition {
+    fn shares_binlog(&self, server: &str, position: &BinlogPosition) -> bool {
+        is_same(&self.server, server) && self.location.position.try_cmp(position).is_some()
+    }
+
+    /// Whether a change is later, if file positions determine that.
+    fn precedes_by_position(&self, change: &ChangePosition<'_>) -> Option<bool> {
+        let Location { position, gtid } = &self.location;
+        if !self.shares_binlog(change.server, change.end) {
+            return None;
+        }
+        // MySQL keeps its GTIDs if the binlog files are deleted, but numbers the new files from 1.
+        let has_new_gtid = |seen: &GtidSet| {
+            change.gtid.is_some_and(|gtid| !seen.contains(gtid))
+                || change.read.gtid.as_ref().is_some_and(|read| !seen.contains_set(read))
+        };
+        let is_later = position.is_before(change.end);
+        let is_renumbered = !is_later
+            && position.file != change.end.file
+            && matches!(gtid, Some(seen @ GtidSet::MySql(_)) if has_new_gtid(seen));
+        (!is_renumbered).then_some(is_later)
+    }
+
     fn compare(&self, other: &Self) -> Result<Ordering, Unordered> {
-        if is_same(&self.server, &other.server) {
+        if self.shares_binlog(&other.server, &other.location.position) {
             return Ok(self.location.position.cmp(&other.location.position));
         }
         let (Some(ours), Some(theirs)) = (&self.location.gtid, &other.location.gtid) else { return Err(Unordered) };
@@ -71,7 +93,8 @@ impl SnapshotPosition {
     /// taken.
     #[must_use]
     pub fn go_on_from(&mut self, earlier: &Self, server_with_earlier: Option<&str>) -> bool {
-        if is_same(&self.server, &earlier.server) || server_with_earlier == Some(&self.server) {
+        if self.shares_binlog(&earlier.server, &earlier.location.position) || server_with_earlier == Some(&self.server)
+        {
             self.location.add_earlier(&earlier.location);
         }
         earlier.is_seen_from(self)
@@ -80,7 +103,7 @@ impl SnapshotPosition {
     /// True when a later snapshot certainly contains everything that this one does. This is not so on a replica that is
     /// behind, on a server with another history, and after a reset of the binlogs.
     fn is_seen_from(&self, later: &Self) -> bool {
-        let is_same = is_same(&self.server, &later.server);
+        let is_same = self.shares_binlog(&later.server, &later.location.position);
         let has_all = match (&self.location.gtid, &later.location.gtid) {
             // On one server, MariaDB's sequence numbers may decrease if replicas write, too.
             (Some(GtidSet::MariaDb(_)), _) if is_same => true,
@@ -142,15 +165,22 @@ impl Timeline {
     /// transactions in a different order, so there all GTIDs of the newest snapshot must have been read.
     pub fn is_passed(&self, change: &ChangePosition<'_>) -> bool {
         self.newest().is_none_or(|newest| {
-            if is_same(&newest.server, change.server) {
-                return *change.end > newest.location.position;
+            if let Some(is_passed) = newest.precedes_by_position(change) {
+                return is_passed;
             }
             match (&newest.location.gtid, &change.read.gtid) {
                 (Some(GtidSet::MariaDb(seen)), Some(_)) => {
                     seen.iter().all(|gtid| self.has_read(gtid, change.read) == Ok(true))
                 }
                 (Some(seen), Some(read)) => read.contains_set(seen),
-                (Some(_), None) | (None, Some(_) | None) => false,
+                // A reader without GTIDs has begun in the snapshots' files, and has followed a rotation out of them.
+                (Some(_), None) | (None, Some(_) | None) => {
+                    is_same(&newest.server, change.server)
+                        && self
+                            .snapshot_positions
+                            .iter()
+                            .all(|it| it.shares_binlog(change.server, &newest.location.position))
+                }
             }
         })
     }
@@ -167,8 +197,8 @@ impl Timeline {
 
     /// False when the snapshot contains the change.
     fn is_before(&self, snapshot: &SnapshotPosition, change: &ChangePosition<'_>) -> Result<bool, Unordered> {
-        if is_same(&snapshot.server, change.server) {
-            return Ok(*change.end > snapshot.location.position);
+        if let Some(is_before) = snapshot.precedes_by_position(change) {
+            return Ok(is_before);
         }
         match (&snapshot.location.gtid, change.gtid) {
             (Some(GtidSet::MariaDb(seen)), Some(Gtid::MariaDb(gtid))) => match seen.last_in(gtid.domain) {

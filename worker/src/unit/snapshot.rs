@@ -117,7 +117,7 @@ struct SnapshotRun<'a> {
     is_doubtful: bool,
     /// Replication has left the copy behind, and its snapshot positions must be ignored. Either replication was
     /// restarted at another position (`--start-time`, for example), where the binlog may have a different history, or
-    /// it has passed them all on MariaDB, whose GTIDs could seem older again after a failover.
+    /// it has passed them all.
     is_left: bool,
     /// Some tables are *detached*: replication's main binlog reader skips them, for example because they are suspended.
     /// They catch up later from their own positions, which may still be before the snapshot positions.

@@ -83,7 +83,7 @@ impl Binlog {
                 && let Some(raw) = inner.next_raw()?
             {
                 (raw.to_vec(), Some(*header))
-            } else if self.position >= *end {
+            } else if self.position.has_reached(end) {
                 (self.payload, self.boundary) = (None, end.clone());
                 return Ok(None);
             } else {

@@ -137,6 +137,10 @@ impl Context {
                 }
                 if began.elapsed() > MAX_LAG {
                     self.shared().stalled_at = Some(Instant::now());
+                    // Replication may have passed `end` unnoticed, so the caller must ask the source again.
+                    if applied.position.try_cmp(&end.position).is_none() {
+                        return Err(Error::Waiting("replication to reach the renamed binlog".to_owned()));
+                    }
                 }
             }
         }
@@ -176,7 +180,7 @@ impl Lane<'_> {
             let end = source.binlog_end().await?;
             // The GTIDs may lack the last transactions before the position. Replication need not reach the position
             // itself if only a rotation precedes it, so later GTIDs are awaited instead.
-            if context.reach(source_idx, &end).await?.position < end.position {
+            if !context.reach(source_idx, &end).await?.position.has_reached(&end.position) {
                 sleep(POLL).await;
                 context.reach(source_idx, &source.binlog_end().await?).await?;
             }

@@ -121,7 +121,7 @@ pub(crate) async fn run(job: Job, from: Location) -> Result<()> {
 impl Follower {
     /// Reads keys up to `end`, or as many as a pass may have.
     async fn collect(&mut self, lane: &mut Lane<'_>, end: &Location) -> Result<()> {
-        if end.position < self.read.position {
+        if !end.position.has_reached(&self.read.position) {
             return Err(Error::BinlogLost);
         }
         let (mut catalog, mut began, mut n_bytes) = (self.adopt_catalog(), Instant::now(), 0);

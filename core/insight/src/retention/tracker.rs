@@ -46,13 +46,13 @@ impl Tracker {
     /// Takes the next listing. Another server, or one whose binlog was reset, starts over.
     pub fn observe(&mut self, next: Listing) {
         let last = &self.listing;
-        let Some(end) = last.files.last().filter(|end| next.server == last.server && next.files.last() >= Some(end))
-        else {
+        let is_continued = |end: &BinlogPosition| next.files.last().is_some_and(|it| it.has_reached(end));
+        let Some(end) = last.files.last().filter(|end| next.server == last.server && is_continued(end)) else {
             *self = Self::new(next);
             return;
         };
         let mut n_written = self.written.back().map_or(0, |(_, n_bytes)| *n_bytes);
-        for file in next.files.iter().filter(|file| *file > end) {
+        for file in next.files.iter().filter(|file| end.is_before(file)) {
             let is_new = file.file != end.file;
             n_written = n_written.saturating_add(if is_new { file.offset } else { file.offset - end.offset });
             if is_new && next.at.saturating_sub(last.at) <= MAX_LISTING_GAP_SECONDS {
@@ -73,7 +73,7 @@ impl Tracker {
 
     /// The end of the oldest file, if `position` is in an even older one.
     pub fn oldest_if_purged(&self, position: &BinlogPosition) -> Option<&BinlogPosition> {
-        self.listing.files.first().filter(|oldest| position < oldest && position.file != oldest.file)
+        self.listing.files.first().filter(|oldest| position.is_before(oldest) && position.file != oldest.file)
     }
 
     /// The files whose creation time a forecast for `needed` lacks. Pass it to [`set_created`](Self::set_created).

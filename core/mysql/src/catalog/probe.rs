@@ -60,7 +60,8 @@ pub async fn is_event_start(conn: &mut Conn, file: &str, offset: u64) -> Result<
 /// The binlog cannot be read.
 pub async fn may_start_statement(conn: &mut Conn, at: &BinlogPosition) -> Result<bool> {
     let facts = crate::facts(conn).await?;
-    let is_written = crate::schema::binlog_status(conn, &facts).await?.is_some_and(|end| *at < end.position);
+    let is_written =
+        crate::schema::binlog_status(conn, &facts).await?.is_some_and(|end| !at.has_reached(&end.position));
     if !is_written || !crate::schema::binary_logs(conn).await?.iter().any(|file| *file.name == *at.file) {
         return Ok(true);
     }

@@ -18,7 +18,7 @@ use dm_checkpoint::{
 };
 use dm_ddl::{SqlMode, table::parse_create};
 use dm_fence::{IntentState, Resume, StreamId};
-use dm_model::{Flavor, Location, TableName};
+use dm_model::{Location, TableName};
 use mysql_async::Conn;
 use sha2::{Digest, Sha256};
 
@@ -119,12 +119,8 @@ async fn write_rows(
     // DM would resume after the changes that a suspended table still lacks.
     let has_all_tables = crate::fence::records::table_stream::is_empty(conn, target).await?;
     is_ready &= has_all_tables;
-    // On another server, later transactions of MariaDB may have lower numbers than the copy, and would seem to be in it.
-    if has_passed_copy
-        && has_all_tables
-        && target.source_flavor == Flavor::MariaDb
-        && !task_fact::load(conn, target).await?.is_copy_left
-    {
+    // Passing the copy is final: later file numbers or MariaDB GTIDs may be lower, and would seem to be in it.
+    if has_passed_copy && has_all_tables && !task_fact::load(conn, target).await?.is_copy_left {
         let (facts, condition) = (target.table(FACT), target.condition());
         execute(conn, &format!("UPDATE {facts} SET is_copy_left = TRUE WHERE {condition}")).await?;
     }

@@ -44,7 +44,8 @@ impl Inspector {
     ) -> Result<Option<T>> {
         let files = limited(schema::binary_logs(&mut self.conn)).await?;
         let starts = files.into_iter().map(|file| BinlogPosition::new(file.name, BinlogPosition::FIRST_OFFSET));
-        let starts: Vec<_> = std::iter::once(from.clone()).chain(starts.filter(|start| start > from)).collect();
+        let starts: Vec<_> =
+            std::iter::once(from.clone()).chain(starts.filter(|start| from.is_before(start))).collect();
         for mut at in starts {
             let mut n_events = PAGE_EVENTS;
             while at < *until {

@@ -38,7 +38,7 @@ impl SafeMode {
         self.holders.retain(|holder| match holder {
             SafeModeReason::Task | SafeModeReason::UntilTime(_) => true,
             SafeModeReason::UntilTransaction(last) => transaction <= *last,
-            SafeModeReason::UntilPosition(last) => end <= last,
+            SafeModeReason::UntilPosition(last) => last.has_reached(end),
             SafeModeReason::UntilSourceTime(last) => src_ts.is_none_or(|at| at <= *last),
         });
         self.is_on()

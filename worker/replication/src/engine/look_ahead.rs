@@ -93,7 +93,7 @@ impl LookAhead {
 
     /// True when everything before the end was read.
     pub fn is_over(&self) -> bool {
-        self.at >= self.until
+        self.at.has_reached(&self.until)
     }
 
     /// Takes the next event, header included.

@@ -34,9 +34,9 @@ impl StatementIndex {
         }
     }
 
-    /// The statements that end after `from`.
+    /// The statements that end after `from`. Those in files with another base name must all be later.
     pub fn after(&self, from: &BinlogPosition) -> &[LaterStatement] {
-        &self.statements[self.statements.partition_point(|it| it.end <= *from)..]
+        &self.statements[self.statements.partition_point(|it| from.has_reached(&it.end))..]
     }
 
     /// As [`after`](Self::after), without the local statements of tables that cannot be related to `table`. Any table

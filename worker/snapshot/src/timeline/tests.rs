@@ -240,3 +240,22 @@ fn binlog_positions_of_different_servers_are_not_compared() {
     let rank = |server| timeline.rank(&ChangePosition { server, read: &location, end: &end, gtid: None });
     assert_eq!((rank("a"), rank("b")), (Ok(Rank(1)), Err(Unordered)));
 }
+
+#[test]
+fn a_lower_file_number_does_not_bring_the_copy_back() {
+    let gtids =
+        |last: u32| GtidSet::parse(Flavor::MySql, &format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-{last}")).ok();
+    for (file, copied, read, is_passed) in [
+        ("another.000001", gtids(5), gtids(5), true),
+        ("another.000001", None, None, true),
+        ("bin.000001", gtids(5), gtids(6), true),
+        ("bin.000001", gtids(5), gtids(4), false),
+        ("former.000009", gtids(5), gtids(4), false),
+    ] {
+        let location = Location::new(BinlogPosition::new("bin.000003", 900), copied);
+        let timeline = Timeline::new([SnapshotPosition { server: "a".into(), location }]).unwrap();
+        let read = Location::new(BinlogPosition::new(file, 200), read);
+        let change = ChangePosition { server: "a", read: &read, end: &read.position, gtid: None };
+        assert_eq!(timeline.is_passed(&change), is_passed, "{read}");
+    }
+}

@@ -20,14 +20,14 @@ pub async fn find(source: &Source, position: &BinlogPosition) -> Result<Option<G
     let purged = schema::gtid_purged(&mut conn, source.flavor).await;
     let _closed = conn.disconnect().await;
     let (purged, end) = (purged.map_err(of_ours)?, source.end_of_log().await?.position);
-    if *position > end || !source.facts.has_gtid() {
+    if end.is_before(position) || !source.facts.has_gtid() {
         return Ok(None);
     }
     let (mut events, mut decoder) = (open(source, &position.file), Decoder::new(source.flavor));
     let mut boundary = TransactionBoundary::new(source.flavor, &position.file);
     loop {
         let here = BinlogPosition::new(boundary.end.position.file.clone(), boundary.offset);
-        if here >= *position && boundary.current.is_some() {
+        if !here.is_before(position) && boundary.current.is_some() {
             return Ok(None);
         }
         if here == end {
@@ -40,7 +40,7 @@ pub async fn find(source: &Source, position: &BinlogPosition) -> Result<Option<G
             Body::Heartbeat { .. } => break,
             Body::Gtid(gtid) if gtid.id.is_none() => return Ok(None),
             Body::Query(_) if boundary.begins_transaction(&event.body) => return Ok(None),
-            Body::Gtid(_) | Body::MariaDbGtid(_) if here >= *position => break,
+            Body::Gtid(_) | Body::MariaDbGtid(_) if !here.is_before(position) => break,
             _ => boundary.pass(&event),
         }
     }

@@ -123,5 +123,5 @@ pub(super) fn operators(wanted: &[Operator]) -> Vec<binlog_operator::Operator> {
 
 /// The ids of the `binlog` commands that are no longer needed, because everything before `reached` is committed.
 pub(super) fn used_up(wanted: &[Operator], reached: &BinlogPosition) -> Vec<u64> {
-    wanted.iter().filter(|operator| operator.position < *reached).map(|operator| operator.id).collect()
+    wanted.iter().filter(|operator| operator.position.is_before(reached)).map(|operator| operator.id).collect()
 }

@@ -86,13 +86,14 @@ impl LogAhead {
         asked: &str,
     ) -> Result<Vec<LaterStatement>, Report> {
         let (current, until) = self.end().await?;
-        let is_cached = |it: &FormerRange| it.server_uuid == asked && asked != current && it.from <= from.position;
+        let is_cached =
+            |it: &FormerRange| it.server_uuid == asked && asked != current && from.position.has_reached(&it.from);
         if !self.former.as_ref().is_some_and(is_cached) {
             self.former = Box::pin(self.read_former(from, asked, &current)).await?;
         }
         let (mut later, rest) = match &self.former {
             Some(FormerRange { statements, n_own, rest, .. }) => {
-                let n_passed = statements[..*n_own].partition_point(|it| it.end <= from.position);
+                let n_passed = statements[..*n_own].partition_point(|it| from.position.has_reached(&it.end));
                 (statements[n_passed..].to_vec(), rest.clone())
             }
             None if asked == current => (Vec::new(), from.clone()),
@@ -143,22 +144,19 @@ impl LogAhead {
         until: BinlogPosition,
     ) -> Result<&StatementIndex, Report> {
         // Reuse the cached range if it contains `from`, and scan only what was logged after it.
-        let is_start = |known: &ScannedRange| known.server_uuid == server_uuid && known.from <= from.position;
-        let known = match self.known.take().filter(|known| is_start(known) && known.until >= from.position) {
-            Some(mut known) => {
-                if known.until < until {
-                    let rest = Location::new(known.until.clone(), None);
-                    known.statements.append(self.read(&server_uuid, rest, until.clone()).await?);
-                    known.until = until;
-                }
-                known
-            }
-            None => {
-                let mut statements = StatementIndex::default();
-                statements.append(self.read(&server_uuid, from.clone(), until.clone()).await?);
-                ScannedRange { server_uuid, from: from.position.clone(), until, statements }
-            }
+        let is_start =
+            |known: &ScannedRange| known.server_uuid == server_uuid && from.position.has_reached(&known.from);
+        let is_end = |end: &BinlogPosition| end.has_reached(&from.position) && until.has_reached(end);
+        let (start, rest, mut statements) = match self.known.take().filter(|it| is_start(it) && is_end(&it.until)) {
+            Some(known) => (known.from, Location::new(known.until, None), known.statements),
+            None => (from.position.clone(), from.clone(), StatementIndex::default()),
         };
+        let found = self.read(&server_uuid, rest, until.clone()).await?;
+        // Statements from files with several base names cannot be searched for a later position.
+        let is_reusable = found.iter().all(|it| it.end.try_cmp(&until).is_some());
+        statements.append(found);
+        let server_uuid = if is_reusable { server_uuid } else { String::new() };
+        let known = ScannedRange { server_uuid, from: start, until, statements };
         Ok(&self.known.insert(known).statements)
     }
 

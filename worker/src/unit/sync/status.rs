@@ -181,7 +181,7 @@ fn progress(status: &Status) -> ProgressView {
 /// Of two locations up to which everything is committed, the later one. If the GTID sets are equal, the later position
 /// is right: a stream that is opened by GTID begins with the position of its file's start.
 fn furthest<'a>(ours: &'a Location, known: &'a Location) -> &'a Location {
-    let is_as_far = ours.has_reached(known) && ours.position >= known.position;
+    let is_as_far = ours.has_reached(known) && !ours.position.is_before(&known.position);
     if known.has_reached(ours) && !is_as_far { known } else { ours }
 }
 
@@ -232,9 +232,10 @@ fn remaining_bytes(from: &BinlogPosition, source: &SourceEnd) -> Option<u64> {
     if from.file == end.file {
         return Some(end.offset.saturating_sub(from.offset));
     }
-    let between = |file: &&BinlogFile| file.name >= from.file && file.name < end.file;
+    let between = source.files.iter().skip_while(|file| file.name != from.file);
+    let is_before_end = |file: &&BinlogFile| !BinlogPosition::new(&file.name, u64::MAX).has_reached(end);
     let first = source.files.iter().find(|file| file.name == from.file)?;
-    let n_bytes: u64 = source.files.iter().filter(between).map(|file| file.n_bytes).sum();
+    let n_bytes: u64 = between.take_while(is_before_end).map(|file| file.n_bytes).sum();
     Some((n_bytes + end.offset).saturating_sub(from.offset.min(first.n_bytes)))
 }
 

@@ -125,7 +125,10 @@ impl Session<'_> {
         let (Some(start), Some(validated)) = (self.round_start.take(), &self.status.validated) else { return };
         let has_covered_all = self.ledger.tables().all(|table| table.round >= self.status.round);
         // Within one binlog file, reading on is cheap.
-        if has_covered_all && validated.position < start.position && validated.position.file != start.position.file {
+        if has_covered_all
+            && validated.position.is_before(&start.position)
+            && validated.position.file != start.position.file
+        {
             self.status.validated = Some(start);
             self.jobs.retain(|kind| *kind != JobKind::Follower);
         }

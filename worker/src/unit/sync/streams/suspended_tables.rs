@@ -5,7 +5,7 @@
 //! `dm_table_stream`, with its state and progress. A *partner* is a table that it must resume with. `core` is the
 //! coordinator, which holds these rows.
 
-use dm_model::{TableName, error::Retry, shell_word};
+use dm_model::{BinlogPosition, TableName, error::Retry, shell_word};
 use dm_replication::{
     coordinator::{Coordinator, CopyWait},
     engine::Status,
@@ -49,11 +49,12 @@ impl SuspendedTables<'_> {
         }
         let position = self.running.restart_point(row).1.position.clone();
         let needs_log = !row.is_to_copy() && row.progress.start.source_uuid == self.ownership.source.facts.server_uuid;
+        let newest = source.files.last().map(|file| BinlogPosition::new(&file.name, file.n_bytes));
         match source.files.iter().position(|file| file.name == position.file) {
             Some(0) if needs_log && source.files.len() > 1 => {
                 reason.push_str("; it needs the source's oldest binlog: do not purge it")
             }
-            None if needs_log && source.files.first().is_some_and(|first| first.name > position.file) => {
+            None if needs_log && newest.is_some_and(|newest| !newest.is_before(&position)) => {
                 reason.push_str("; the binlog that it needs is purged, so it has to be copied again");
             }
             Some(_) | None => {}
