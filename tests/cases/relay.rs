@@ -8,5 +8,7 @@ mod fixture;
 mod history;
 #[path = "relay/reading.rs"]
 mod reading;
+#[path = "relay/renamed.rs"]
+mod renamed;
 #[path = "relay/survival.rs"]
 mod survival;

@@ -129,6 +129,15 @@ impl Server {
         self.start_again().await
     }
 
+    /// Restarts the server with further arguments, which override earlier ones.
+    ///
+    /// # Errors
+    /// It does not stop or start.
+    pub async fn restart_with(&mut self, arguments: &[&str]) -> Result<()> {
+        self.instance.arguments.extend(arguments.iter().map(ToString::to_string));
+        self.restart().await
+    }
+
     /// How the product reaches it, as user `dm` with all privileges.
     pub fn config(&self) -> DbConfig {
         self.config_as("dm", Self::DM_PASSWORD)

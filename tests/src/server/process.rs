@@ -37,7 +37,7 @@ pub(super) struct Instance {
     port: u16,
     program: PathBuf,
     binlog_tool: PathBuf,
-    arguments: Vec<String>,
+    pub(super) arguments: Vec<String>,
     time_zone: Option<String>,
     child: Option<Child>,
     /// Set if somebody else runs the server.

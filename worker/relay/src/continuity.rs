@@ -7,7 +7,7 @@ use dm_model::GtidSet;
 
 use crate::{
     error::Result,
-    rules::{catalog::Subdir, gtids::may_start_at, layout::number},
+    rules::{catalog::Subdir, gtids::may_start_at, layout::start_of},
     state::Shared,
     store::Store,
     upstream::Upstream,
@@ -18,6 +18,8 @@ use crate::{
 pub(crate) enum Continuity {
     Intact(Decoder),
     OtherServer,
+    /// The files continue with another base name.
+    Renamed,
     /// The source has purged the end of the subdirectory, or lost it in a crash.
     EndMissing,
     Reset,
@@ -38,8 +40,8 @@ pub(crate) async fn compare(store: &Store, last: &Subdir, upstream: &Upstream) -
         decoder = ours.decoder;
     }
     Ok(if size(&end.file) >= Some(end.offset) {
-        Continuity::Intact(decoder)
-    } else if upstream.files.iter().any(|it| number(&it.name) > number(&end.file)) {
+        if last.ends_with_rename() { Continuity::Renamed } else { Continuity::Intact(decoder) }
+    } else if upstream.files.last().is_some_and(|it| !end.has_reached(&start_of(&it.name))) {
         if size(&end.file).is_some() || has_purged(upstream, last).await? {
             Continuity::EndMissing
         } else {

@@ -103,7 +103,7 @@ impl Reader {
     }
 
     fn has_ended(&self) -> bool {
-        self.until.as_ref().is_some_and(|until| self.at >= *until)
+        self.until.as_ref().is_some_and(|until| self.at.has_reached(until))
     }
 
     async fn advance(&mut self) -> Result<()> {

@@ -15,7 +15,12 @@ use crate::{
     needs::Consumer,
     purge::{self, Purged},
     reader::Reader,
-    rules::{catalog::Subdir, events::FIRST, gtids::Filter, layout::number},
+    rules::{
+        catalog::Subdir,
+        events::FIRST,
+        gtids::Filter,
+        layout::{number, start_of},
+    },
     service,
     state::{Counters, Settings, Shared, Status},
     store::Store,
@@ -82,8 +87,12 @@ impl Relay {
     pub fn end_after(&self, file: &str) -> Option<Location> {
         let state = self.shared.state.borrow();
         let last = state.catalog.subdirs.last()?;
-        let (former, _) = state.catalog.split_at_failover(&last.meta.server);
-        let has = last.file(file).is_some() || former.iter().any(|it| it.file(file).is_some());
+        let (former, own) = state.catalog.split_at_failover(&last.meta.server);
+        let renamed = own
+            .windows(2)
+            .rev()
+            .take_while(|pair| pair[0].ends_with_rename() && pair[1].file(&pair[0].end.position.file).is_some());
+        let has = renamed.map(|pair| &pair[0]).chain([last]).chain(former).any(|it| it.file(file).is_some());
         has.then(|| last.meta.stored.clone())
     }
 
@@ -91,9 +100,16 @@ impl Relay {
     pub fn add_files(&self, server: &str, files: &mut Vec<BinlogFile>) {
         let state = self.shared.state.borrow();
         let own = state.catalog.readable().iter().filter(|it| it.meta.server == server).flat_map(|it| &it.files);
-        files.extend(own.map(|file| BinlogFile { name: file.name.clone(), n_bytes: file.end }));
-        files.sort_by_key(|file| number(&file.name));
-        files.dedup_by(|a, b| a.name == b.name);
+        let mut older: Vec<_> = own.map(|file| BinlogFile { name: file.name.clone(), n_bytes: file.end }).collect();
+        let mut names: std::collections::BTreeSet<_> = files.iter().map(|file| file.name.clone()).collect();
+        let mut newer = older.split_off(older.iter().take_while(|file| !names.contains(&file.name)).count());
+        older.retain(|file| names.insert(file.name.clone()));
+        newer.retain(|file| names.insert(file.name.clone()));
+        *files = older.into_iter().chain(std::mem::take(files)).chain(newer).collect();
+        // Numbers order only the files with one base name.
+        for series in files.chunk_by_mut(|a, b| start_of(&a.name).try_cmp(&start_of(&b.name)).is_some()) {
+            series.sort_by_key(|file| number(&file.name));
+        }
     }
 
     /// A value of `gtid_purged` from when the source still had `file`, if the relay log has that file.

@@ -173,8 +173,9 @@ impl State {
         if let Some(last) = self.catalog.subdirs.last() {
             (status.subdir, status.stored) = (last.name.clone(), last.meta.stored.clone());
             status.oldest_file = last.files.first().map(|file| file.name.clone()).unwrap_or_default();
-            status.is_caught_up =
-                self.error.is_none() && !self.source_end.is_empty() && last.end.position >= self.source_end.position;
+            status.is_caught_up = self.error.is_none()
+                && !self.source_end.is_empty()
+                && last.end.position.has_reached(&self.source_end.position);
         }
         status
     }

@@ -130,7 +130,7 @@ impl Pull {
     pub(crate) async fn next(&mut self) -> Result<Option<Chunk>> {
         loop {
             let Some(chunk) = self.receive().await? else { return Ok(None) };
-            if chunk.start >= self.from {
+            if !chunk.start.is_before(&self.from) {
                 return Ok(Some(chunk));
             }
             if let Some(bytes) = chunk.bytes_from(&self.from) {

@@ -16,7 +16,7 @@ use tracing::info;
 
 use self::batching::Batching;
 use crate::{
-    error::Result,
+    error::{Error, Result},
     rules::{
         events::Tracker,
         layout::{META, Meta},
@@ -60,6 +60,7 @@ async fn receive(
         };
         let (now, n_bytes) = (Instant::now(), chunk.bytes.len());
         tracker.pass_all(&chunk.bytes)?;
+        let is_renamed = chunk.start.try_cmp(&tracker.end().position).is_none();
         shared.counters.read_duration.observe((now - began).as_secs_f64());
         shared.counters.transform_duration.observe(now.elapsed().as_secs_f64());
         shared.state.send_modify(|state| {
@@ -70,6 +71,9 @@ async fn receive(
             state.tail.push_back(chunk);
             state.heard_at = Some(now);
         });
+        if is_renamed {
+            return Err(Error::Interrupted("the source's binlog continues with another base name"));
+        }
         tail_bytes.send_if_modified(|size| {
             *size += n_bytes;
             *size >= FLUSH_BYTES

@@ -1,13 +1,13 @@
 //! Which files the relay log has, and which of them holds a binlog position.
 //!
 //! A *subdirectory* is a gapless series of one server's files. A new one begins after a failover of the source, and
-//! when the source no longer has the end of the last one.
+//! when the source no longer has the end of the last one, or has changed the base name of its files.
 
 use std::time::SystemTime;
 
 use dm_model::{BinlogPosition, GtidSet, Location};
 
-use super::layout::{Meta, number};
+use super::layout::{Meta, start_of};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct File {
@@ -38,8 +38,7 @@ impl Subdir {
 
     /// The files whose header is in the store.
     pub(crate) fn stored_files(&self) -> &[File] {
-        let is_stored =
-            |it: &File| BinlogPosition::new(&it.name, BinlogPosition::FIRST_OFFSET) < self.meta.stored.position;
+        let is_stored = |it: &File| !start_of(&it.name).has_reached(&self.meta.stored.position);
         &self.files[..self.files.partition_point(is_stored)]
     }
 
@@ -60,8 +59,13 @@ impl Subdir {
         }
     }
 
+    /// Whether the last file rotates to one with another base name, which belongs in the next subdirectory.
+    pub(crate) fn ends_with_rename(&self) -> bool {
+        self.files.last().is_some_and(|last| start_of(&last.name).try_cmp(&self.end.position).is_none())
+    }
+
     fn begins_by(&self, file: &str) -> bool {
-        number(self.files.first().map_or(&self.end.position.file, |first| &first.name)) <= number(file)
+        start_of(file).has_reached(&start_of(self.files.first().map_or(&self.end.position.file, |first| &first.name)))
     }
 }
 
@@ -107,10 +111,11 @@ impl Catalog {
     /// unknown, and matches all.
     pub(crate) fn n_files_before(&self, server: &str, file: &str) -> usize {
         let is_readable = |subdir: &Subdir| self.readable().iter().any(|it| it.name == subdir.name);
+        let is_own = |subdir: &Subdir| (server.is_empty() || subdir.meta.server == server) && is_readable(subdir);
+        // Only the file's place in the catalog shows that files with another base name are older.
+        let is_listed = self.files().any(|(subdir, it)| it.name == file && is_own(subdir));
         let is_needed = |subdir: &Subdir, it: &File| {
-            (server.is_empty() || subdir.meta.server == server)
-                && number(&it.name) >= number(file)
-                && is_readable(subdir)
+            start_of(&it.name).try_cmp(&start_of(file)).map_or(!is_listed, std::cmp::Ordering::is_ge) && is_own(subdir)
         };
         self.files().take_while(|(subdir, it)| !is_needed(subdir, it)).count()
     }

@@ -23,6 +23,11 @@ pub(crate) fn number(name: &str) -> Option<u64> {
     name.rsplit_once('.').filter(|_| !is_unsafe)?.1.parse().ok()
 }
 
+/// The position of a file's first event, by which files are compared.
+pub(crate) fn start_of(file: &str) -> BinlogPosition {
+    BinlogPosition::new(file, BinlogPosition::FIRST_OFFSET)
+}
+
 /// Describes a subdirectory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Meta {

@@ -78,7 +78,7 @@ impl Mirror {
         if rotate.artificial && next.file == self.at.file {
             return Ok(Step::Continue);
         }
-        if number(&next.file) <= number(&self.at.file) {
+        if number(&next.file).is_none() || self.at.has_reached(&next) {
             return Err(invalid(&self.at, format!("it rotates to {:?}", next.file)));
         }
         if rotate.artificial {

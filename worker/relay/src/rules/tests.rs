@@ -128,3 +128,10 @@ fn a_truncated_meta_file_is_refused() {
     assert_eq!(Meta::decode(text.as_bytes()), Some(meta));
     assert!((0..text.len() - 1).all(|len| Meta::decode(&text.as_bytes()[..len]).is_none()));
 }
+
+#[test]
+fn files_are_found_and_kept_across_a_change_of_the_base_name() {
+    let catalog = Catalog { subdirs: vec![subdir("a.1", "a", &["b.7", "b.8"]), subdir("a.2", "a", &["n.1", "n.2"])] };
+    assert_eq!(["b.8", "n.1"].map(|file| &catalog.find("a", file).unwrap().0.name), ["a.1", "a.2"]);
+    assert_eq!(["b.8", "b.9", "n.1", "n.2", "x.9"].map(|file| catalog.n_files_before("a", file)), [1, 2, 2, 3, 0]);
+}

@@ -11,7 +11,7 @@ use crate::{
     rules::{
         catalog::Subdir,
         events::{FIRST, Tracker},
-        layout::{INDEX, META, Meta, number},
+        layout::{INDEX, META, Meta, number, start_of},
     },
     state::{Settings, Shared},
     store::Store,
@@ -65,7 +65,9 @@ async fn file_idx(upstream: &Upstream, start: &Start) -> Result<usize> {
     match gtid {
         Some(gtids) if !is_here => upstream.locate(gtids).await,
         _ if is_here || server.is_empty() => {
-            Ok(upstream.files.partition_point(|it| number(&it.name) < number(&position.file)))
+            let listed = upstream.files.iter().position(|it| it.name == position.file);
+            let older = upstream.files.iter().rposition(|it| start_of(&it.name).is_before(position));
+            Ok(listed.or(older.map(|idx| idx + 1)).unwrap_or(0))
         }
         _ => Ok(usize::MAX),
     }
