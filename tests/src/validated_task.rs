@@ -122,6 +122,11 @@ impl ValidatedTask {
         Ok(self.cluster.process(owner)?.pid())
     }
 
+    /// The cluster, for killing and starting its processes.
+    pub fn cluster_mut(&mut self) -> &mut Cluster {
+        &mut self.cluster
+    }
+
     /// The process IDs of the master and the workers.
     pub fn pids(&mut self) -> Result<Vec<u32>> {
         let names = [self.cluster.master_names(), self.cluster.worker_names()].concat();

@@ -112,8 +112,8 @@ impl Assignment {
     }
 }
 
-/// What the leader knows of a subtask that other workers have run. Only for display, until this worker has read the
-/// target.
+/// What the leader knows of a subtask that other workers have run. It is shown until this worker has read the
+/// target, and proves that there was a checkpoint.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Former {
     pub unit: UnitKind,

@@ -144,9 +144,15 @@ impl SubtaskConfig {
 
     /// Compiles the rules. Cannot fail for a subtask that [`resolve`](Self::resolve) returned.
     pub fn rules(&self) -> Result<Rules, Error> {
+        let selected = BlockAllowList::compile(&self.block_allow_list, self.case)?;
+        let router = Router::compile(&self.routes, self.case)?;
         Ok(Rules {
-            block_allow: BlockAllowList::compile(&self.block_allow_list, self.case)?,
-            router: Router::compile(&self.routes, self.case)?,
+            block_allow: if self.mode.has_target() {
+                selected.protecting(&self.meta_schema, &router)
+            } else {
+                selected
+            },
+            router,
             event_filter: EventFilter::compile(&self.filters, self.case)?,
             ignored_columns: IgnoredColumns::compile(&self.ignore_columns, self.case, &mut Regexes::default())?,
             expression_filters: self

@@ -181,7 +181,8 @@ impl TaskConfig {
             on_refused_row: check::on_refused("on-refused-row", raw.on_refused_row)?,
             on_refused_ddl: check::on_refused("on-refused-ddl", raw.on_refused_ddl)?,
             ignore_checking_items,
-            meta_schema: unit::non_empty(raw.meta_schema).unwrap_or_else(|| "dm_meta".to_owned()),
+            meta_schema: unit::non_empty(raw.meta_schema)
+                .unwrap_or_else(|| dm_rules::block_allow::DEFAULT_META_SCHEMA.to_owned()),
             timezone,
             case_sensitive: raw.case_sensitive.unwrap_or(false),
             collation,

@@ -9,7 +9,11 @@ use serde::{Deserialize, Serialize};
 use crate::{
     CaseSensitivity, Error, Regexes,
     pattern::{Pattern, PatternError},
+    route::Router,
 };
+
+/// The default of `meta-schema`.
+pub const DEFAULT_META_SCHEMA: &str = "dm_meta";
 
 /// One entry of `block-allow-list` in a task file.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -50,6 +54,8 @@ pub struct BlockAllowList {
     do_tables: Vec<(Pattern, Pattern)>,
     ignore_tables: Vec<(Pattern, Pattern)>,
     except_tables: Vec<(Pattern, Pattern)>,
+    /// The target's meta schema, and the routes that may lead a source database of that name elsewhere.
+    meta_schema: Option<(String, Router)>,
 }
 
 impl BlockAllowList {
@@ -82,11 +88,29 @@ impl BlockAllowList {
             do_tables: tables("do-tables", &rule.do_tables)?,
             ignore_tables: tables("ignore-tables", &rule.ignore_tables)?,
             except_tables: tables("except-tables", &rule.except_tables)?,
+            meta_schema: None,
         })
+    }
+
+    /// Also excludes source databases with the name of a [meta schema](is_meta_schema), except for what `router` leads
+    /// elsewhere. No route may have a meta schema as its target.
+    #[must_use]
+    pub fn protecting(self, meta_schema: &str, router: &Router) -> Self {
+        Self { meta_schema: Some((meta_schema.to_owned(), router.clone())), ..self }
     }
 
     /// Whether a statement about the schema as a whole (CREATE DATABASE) is replicated.
     pub fn allows_schema(&self, schema: &str) -> bool {
+        self.selects_schema(schema) && !self.is_protected(schema, |router| router.route_schema(schema))
+    }
+
+    fn is_protected(&self, schema: &str, route: impl FnOnce(&Router) -> Result<String, Error>) -> bool {
+        self.meta_schema.as_ref().is_some_and(|(own, router)| {
+            is_meta_schema(schema, own) && route(router).is_ok_and(|target| is_meta_schema(&target, own))
+        })
+    }
+
+    fn selects_schema(&self, schema: &str) -> bool {
         if is_system_schema(schema) {
             return false;
         }
@@ -97,7 +121,13 @@ impl BlockAllowList {
     /// Whether the rows and the definition of a table are replicated. Tables in which a migration stores its progress
     /// never are.
     pub fn allows_table(&self, table: &TableName) -> bool {
-        if !self.allows_schema(&table.schema) || table.is_migration_progress() {
+        self.selects_table(table)
+            && !self.is_protected(&table.schema, |router| router.route_table(table, "").map(|it| it.table.schema))
+    }
+
+    /// As [`allows_table`](Self::allows_table), but regardless of the meta schema.
+    pub fn selects_table(&self, table: &TableName) -> bool {
+        if !self.selects_schema(&table.schema) || table.is_migration_progress() {
             return false;
         }
         let any = |pairs: &[(Pattern, Pattern)]| {
@@ -124,6 +154,11 @@ impl BlockAllowList {
         let names = self.do_tables.iter().map(name).collect();
         if self.do_tables.is_empty() { None } else { names }
     }
+}
+
+/// Whether a target database is the task's `own` meta schema, or the default one, which other tasks may use.
+pub fn is_meta_schema(schema: &str, own: &str) -> bool {
+    [own, DEFAULT_META_SCHEMA].iter().any(|name| name.eq_ignore_ascii_case(schema))
 }
 
 /// System schemas, in any spelling. They are never replicated, whatever the rules say.

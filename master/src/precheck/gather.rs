@@ -19,6 +19,7 @@ use dm_mysql::{
     privileges::{Grants, grants},
     probe, schema, xa,
 };
+use dm_rules::block_allow::DEFAULT_META_SCHEMA;
 use dm_translate::Capabilities;
 use tokio::time::timeout;
 
@@ -172,13 +173,24 @@ async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<Gather
     // these were compiled before, when the subtask was resolved
     if let Ok(rules) = subtask.rules() {
         let mut entries = schema::table_names(&mut conn).await?;
-        entries.retain(|entry| entry.is_table() && rules.block_allow.allows_table(&entry.name));
+        // A custom `meta-schema` must not hide a database of the application.
+        let is_hidden = |name: &TableName| {
+            name.schema != DEFAULT_META_SCHEMA
+                && !rules.block_allow.allows_table(name)
+                && rules.block_allow.selects_table(name)
+        };
+        entries.retain(|entry| {
+            entry.is_table() && (rules.block_allow.allows_table(&entry.name) || is_hidden(&entry.name))
+        });
         steps.expect_more(entries.len());
         for entry in entries {
             steps.advance();
             let target = rules.router.route_table(&entry.name, subtask.id.source.as_str());
             let extracted = target.as_ref().map(|target| target.extracted.clone()).unwrap_or_default();
-            let target = target.map(|target| target.table).map_err(|error| error.to_string());
+            let target = match is_hidden(&entry.name) {
+                true => Err("its target is in the meta schema; choose another `meta-schema`".to_owned()),
+                false => target.map(|target| target.table).map_err(|error| error.to_string()),
+            };
             let Some(create) = schema::create_table(&mut conn, &entry.name).await? else { continue };
             let table_def = table_def(&create, &facts);
             tables.push(SourceTable { name: entry.name, target, extracted, create_sql: create, table_def });

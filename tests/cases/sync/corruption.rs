@@ -356,3 +356,46 @@ on_pairs!(rows_that_others_changed_in_the_target_are_counted:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
     mysql_to_mysql = (MySql, MySql, true),
 );
+
+#[tokio::test]
+async fn the_source_cannot_drop_the_checkpoint_and_its_loss_stops_the_task() -> Result<()> {
+    let mut pair = dm_tests::Pair::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
+    pair.mode = "all";
+    pair.on_source(&TABLES).await?;
+    pair.on_source(&["CREATE DATABASE dm_meta", "CREATE TABLE dm_meta.stray (id INT PRIMARY KEY)"]).await?;
+    let mut task = dm_tests::validated_task::ValidatedTask::prepare(&pair, 1).await?;
+    let hiding = pair.task_yaml().replace("meta-schema: dm_meta", "meta-schema: app");
+    std::fs::write(task.cluster().folder().join("hiding.yaml"), hiding)?;
+    let refusal = task.cluster().dmctl().run(&["check-task", "hiding.yaml"]).await?.stdout;
+    ensure!(refusal.contains("choose another `meta-schema`"), "{refusal}");
+
+    let limit = dm_tests::subtask::LIMIT;
+    let replicates = async |sql: &str| {
+        pair.on_source(&[sql, "INSERT INTO app.bag VALUES (1, 'x')"]).await?;
+        wait::until("equal rows", limit, || async { pair.same(&["app"]).await.map(Some) }).await
+    };
+    task.dmctl("start-task task.yaml").await?;
+    replicates("INSERT INTO dm_meta.stray VALUES (1)").await?;
+    ensure!(
+        pair.target.number("SELECT COUNT(*) FROM information_schema.tables WHERE table_name = 'stray'").await? == 0
+    );
+    replicates("DROP DATABASE dm_meta").await?;
+
+    pair.on_target(&["DROP DATABASE dm_meta"]).await?;
+    pair.on_source(&["INSERT INTO app.bag VALUES (2, 'x')"]).await?;
+    let mut n_logged = 0;
+    for is_successor in [false, true] {
+        if is_successor {
+            task.cluster_mut().process("worker1")?.kill()?;
+            n_logged = task.cluster().log_lines_with("has vanished").len();
+            task.cluster_mut().start_worker("worker1")?;
+        }
+        wait::until_every(20 * wait::PAUSE, "error 60034", limit, || async {
+            let status = task.dmctl("query-status t").await?.to_string();
+            ensure!(status.contains("checkpoint has vanished"), "{status}");
+            Ok((task.cluster().log_lines_with("has vanished").len() > n_logged).then_some(()))
+        })
+        .await?;
+    }
+    Ok(())
+}

@@ -287,6 +287,14 @@ impl StatusView {
         }
     }
 
+    /// Whether this worker or an earlier owner has seen a checkpoint of the subtask in the target.
+    pub(crate) fn has_seen_checkpoint(&self) -> bool {
+        self.sync().is_some_and(|sync| !sync.synced.is_empty())
+            || self.load().is_some_and(|load| load.finished_rows > 0 || !load.location.is_empty())
+            || self.progress.chunks_done > 0
+            || !self.progress.location.is_empty()
+    }
+
     pub fn load(&self) -> Option<&LoadView> {
         match &self.unit_view {
             UnitView::Load(load) => Some(load),

@@ -88,7 +88,7 @@ impl Ownership {
             source.flavor,
         );
         let target = Arc::new(target.on_lost_commit(move |outcome| counts.lost_commit(outcome)));
-        let supported = inspect_target(&target).await?;
+        let supported = inspect_target(&target, &context.cell).await?;
         let translator = Arc::new(capabilities::translator(source.capabilities.clone(), supported, config.collation));
         let options = TakeoverOptions {
             n_appliers: n_appliers(config),
@@ -146,7 +146,7 @@ impl Ownership {
 }
 /// A takeover creates missing rows. Before it does, this checks whether some were deleted. It also asks what the target
 /// supports.
-async fn inspect_target(target: &FenceTarget) -> Result<Capabilities, EarlyEnd> {
+async fn inspect_target(target: &FenceTarget, cell: &crate::status::StatusCell) -> Result<Capabilities, EarlyEnd> {
     /// Waits for a target that does not answer as long as the takeover does.
     const TRIES: u32 = 10;
     let mut n_tries = 0;
@@ -174,6 +174,10 @@ async fn inspect_target(target: &FenceTarget) -> Result<Capabilities, EarlyEnd> 
             Err(error) => return Err(error.into()),
         }
     };
+    // Otherwise the subtask would start over, and write into tables that it has already filled.
+    if present.is_empty() && cell.read().has_seen_checkpoint() {
+        return Err(Failure::new(super::target::no_checkpoint(&target.meta_schema)).into());
+    }
     match missing_applier(&present, n_known) {
         None => Ok(supported),
         Some(report) => Err(Failure::new(report).into()),

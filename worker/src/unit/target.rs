@@ -32,6 +32,15 @@ pub(super) fn missing_applier(present: &[u16], n_known: u16) -> Option<Report> {
     Some(Report::new(ROWS_GONE, Retry::Never, format!("the row of applier {missing} is gone")))
 }
 
+/// The subtask has reported progress, but the target has none of its progress rows.
+pub(super) fn no_checkpoint(meta_schema: &str) -> Report {
+    Report::new(
+        ROWS_GONE,
+        Retry::Never,
+        format!("the task's checkpoint has vanished from `{meta_schema}` in the target"),
+    )
+}
+
 /// There was replication, but no progress row says where to continue.
 pub(super) fn no_appliers() -> Report {
     Report::new(

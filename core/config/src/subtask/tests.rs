@@ -162,3 +162,22 @@ fn what_does_no_harm_is_accepted() {
         task.replace("{source-id: a}", "{source-id: a, syncer: {compact: true, multiple-rows: true, safe-mode: true}}");
     refusals(&task, SOURCE, expect![""]);
 }
+
+#[test]
+fn a_meta_schema_is_never_a_destination() {
+    let routed = |route: &str| {
+        let task = TASK.replace("source-id: a", "source-id: a, route-rules: [r]");
+        resolve(&format!("{task}meta-schema: own\nroutes: {{r: {{{route}}}}}"), SOURCE)
+    };
+    for (route, schema, expected) in [
+        ("schema-pattern: app", "OWN", [false; 3]),
+        ("schema-pattern: app", "dm_meta", [false; 3]),
+        ("schema-pattern: own", "own", [true; 3]),
+        ("schema-pattern: own, table-pattern: a, target-table: a", "own", [false, true, false]),
+    ] {
+        let list = routed(&format!("{route}, target-schema: other")).unwrap().rules().unwrap().block_allow;
+        let [a, b] = ["a", "b"].map(|table| list.allows_table(&TableName::new(schema, table)));
+        assert_eq!([list.allows_schema(schema), a, b], expected, "{route}: {schema}");
+    }
+    assert!(routed("schema-pattern: app, target-schema: Own").unwrap_err().to_string().contains("meta schema"));
+}

@@ -6,7 +6,7 @@ use dm_model::error::Chain;
 use dm_projection::IgnoredColumns;
 use dm_rules::{
     CaseSensitivity, Regexes,
-    block_allow::{BlockAllowList, is_system_schema},
+    block_allow::{BlockAllowList, is_meta_schema, is_system_schema},
     event_filter::EventFilter,
     online_ddl::OnlineDdl,
     route::Router,
@@ -132,13 +132,16 @@ pub(super) fn foreign_keys(instances: &[Instance], target: &DbConfig) -> Result<
     Ok(())
 }
 
-/// Rows that a task writes to `mysql` could create accounts in the target.
+/// Rows that a task writes to `mysql` could create accounts in the target, and DDL in a meta schema could drop checkpoints.
 pub(super) fn target_schemas(task: &TaskConfig) -> Result<(), Error> {
     let routes = task.instances.iter().flat_map(|instance| &instance.routes);
     let routed = routes.map(|route| ("target-schema", &route.target_schema));
     for (key, schema) in routed.chain([("meta-schema", &task.meta_schema)]) {
         if is_system_schema(schema) {
             return Err(Error::Value { key, text: schema.clone(), expected: "allowed: it is a system schema" });
+        }
+        if key == "target-schema" && is_meta_schema(schema, &task.meta_schema) {
+            return Err(Error::Value { key, text: schema.clone(), expected: "allowed: it is a meta schema" });
         }
     }
     Ok(())
