@@ -399,3 +399,17 @@ async fn the_source_cannot_drop_the_checkpoint_and_its_loss_stops_the_task() -> 
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn a_replace_that_changes_nothing_is_no_divergence() -> Result<()> {
+    let pair = dm_tests::Pair::start(ServerKind::MariaDb, ServerKind::MariaDb, true).await?;
+    pair.on_source(&[TABLES[0], &format!("{} ENGINE=MyISAM", TABLES[1])]).await?;
+    pair.on_target(&TABLES[..2]).await?;
+    let run = pair.begin().await?;
+    for rows in ["(1, 'a'), (2, 'b')", "(1, 'a')", "(1, 'a'), (2, 'b')"] {
+        pair.on_source(&[&format!("REPLACE INTO app.t VALUES {rows}")]).await?;
+        pair.settle(&run).await?;
+    }
+    ensure!(run.view().counts.n_rows_diverged == 0);
+    run.drain().await
+}

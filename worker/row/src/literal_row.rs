@@ -112,6 +112,8 @@ pub enum Edit {
         after: LiteralRow,
         /// The value of some unique key of the target changes (bytes are compared, so `a` to `A` counts).
         moves_key: bool,
+        /// False if both images have the same values in all columns that are written.
+        changes_row: bool,
     },
     Delete {
         before: RowKey,

@@ -322,6 +322,10 @@ impl Mapping {
             (Some(before), None) => Edit::Delete { before: self.row_key(before)? },
             (Some(before), Some(after)) => Edit::Update {
                 moves_key: self.moves_key(before, after),
+                changes_row: self.columns.iter().any(|column| match &column.from {
+                    ValueOrigin::Row { column, .. } => before.get(*column) != after.get(*column),
+                    ValueOrigin::Constant { .. } => false,
+                }),
                 before: self.row_key(before)?,
                 after: self.render(after)?,
             },

@@ -27,6 +27,8 @@ pub(super) struct RowOperation<'a> {
     pub(super) keys: Cow<'a, [u64]>,
     /// The number of row changes that were combined into this operation.
     pub(super) n_changes: usize,
+    /// An UPDATE that certainly changes the row. Combined changes may restore the old values.
+    pub(super) changes_row: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -60,7 +62,7 @@ pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<RowOp
         let mapping: &'a Mapping = &change.mapping;
         let edit = match &change.edit {
             Edit::Insert { after } => StepEdit::Insert { after },
-            Edit::Update { before, after, moves_key } => StepEdit::Update { before, after, moves_key: *moves_key },
+            Edit::Update { before, after, moves_key, .. } => StepEdit::Update { before, after, moves_key: *moves_key },
             Edit::Delete { before } => StepEdit::Delete { before, existed: true },
         };
         // The change may join only the last step that it conflicts with.
@@ -71,6 +73,7 @@ pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<RowOp
         {
             step.edit = joined;
             step.n_changes += 1;
+            step.changes_row = false;
             if *step.keys != *change.keys {
                 let keys = step.keys.to_mut();
                 keys.extend_from_slice(&change.keys);
@@ -79,7 +82,8 @@ pub(super) fn compact<'a>(changes: &[&'a RowChange], enabled: bool) -> Vec<RowOp
             }
             at
         } else {
-            steps.push(RowOperation { mapping, edit, keys: Cow::Borrowed(change.keys()), n_changes: 1 });
+            let changes_row = matches!(change.edit, Edit::Update { changes_row: true, .. });
+            steps.push(RowOperation { mapping, edit, keys: Cow::Borrowed(change.keys()), n_changes: 1, changes_row });
             steps.len() - 1
         };
         for key in &change.keys {

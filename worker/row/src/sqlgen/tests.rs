@@ -336,3 +336,13 @@ proptest! {
         prop_assert_eq!(folded, model);
     }
 }
+
+/// MyISAM logs such an UPDATE for a REPLACE that changes nothing.
+#[test]
+fn an_update_with_equal_images_need_not_affect_a_row() {
+    let (equal, changed) = ((Some([1, 1, 1]), Some([1, 1, 1])), (Some([2, 2, 2]), Some([2, 2, 3])));
+    for (changes, expected) in [(&[equal][..], "0..=1"), (&[changed], "1..=1"), (&[equal, changed], "2..=4")] {
+        let text = written(ONE_KEY, WriteMode::NORMAL, changes);
+        assert!(text.trim_end().ends_with(expected), "{text}");
+    }
+}

@@ -69,8 +69,8 @@ fn upsert(mapping: &Mapping, steps: &[&RowOperation<'_>], n_rows: usize) -> Dml 
         let comma = if index == 0 { "" } else { "," };
         write_to(&mut statement.sql, format_args!("{comma}{column}=VALUES({column})"));
     }
-    // An updated row counts as 2 affected rows. Combined changes may restore the old values, which counts as 0 or 1.
-    let n_sure = steps.iter().filter(|step| step.n_changes == 1).count() as u64;
+    // An updated row counts as 2 affected rows, and one that keeps its values as 0 or 1.
+    let n_sure = steps.iter().filter(|step| step.changes_row).count() as u64;
     statement.affected = Affected { min: 2 * n_sure, max: 2 * steps.len() as u64 };
     statement
 }
@@ -163,7 +163,7 @@ fn update(step: &RowOperation<'_>, before: &RowKey, after: &LiteralRow) -> Dml {
     sql.extend_from_slice(b" WHERE ");
     push_condition(&mut sql, step.mapping, before);
     sql.extend_from_slice(b" LIMIT 1");
-    let affected = Affected { min: u64::from(step.n_changes == 1), max: 1 };
+    let affected = Affected { min: u64::from(step.changes_row), max: 1 };
     Dml { sql, n_rows: step.n_changes, affected, walk: None }
 }
 
