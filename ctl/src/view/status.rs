@@ -128,6 +128,7 @@ fn notes_of(subtask: &SubTaskStatus) -> Vec<String> {
     for it in &subtask.duplicate_rows {
         notes.push(notable(format!("rows replaced or ignored by the full copy of {}: {}", it.table, count(it.rows))));
     }
+    notes.extend(subtask.copy_restarts.iter().flat_map(|it| it.lines()).map(|line| notable(line.to_owned())));
     notes.extend(subtask.copy_blocked_on.iter().map(|whom| format!("the copy waits in the source for {whom}")));
     notes.extend(subtask.throttle_notes());
     notes.extend(subtask.validation.iter().flat_map(super::validation::notes));

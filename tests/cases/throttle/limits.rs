@@ -93,3 +93,39 @@ async fn the_console_shows_and_previews_limits() -> Result<()> {
     ensure!(task.dmctl("throttle t").await?["groups"][0]["settings"][1] == "copy-bytes-per-second=0");
     Ok(())
 }
+
+/// Takes 8 s at 200 rows a second, and fits into the socket buffers, so that the source sees an idle session.
+const KEYLESS: &str = "CREATE TABLE app.keyless SELECT seq FROM app.seq_1_to_1600";
+
+#[tokio::test]
+async fn a_table_without_a_key_survives_the_end_of_idle_connections() -> Result<()> {
+    for is_killed in [false, true] {
+        let mut pair = servers(ServerKind::MariaDb, 0).await?;
+        pair.source.execute_as_root(&[KEYLESS, "SET GLOBAL idle_transaction_timeout = 2"]).await?;
+        let task = start(&mut pair, "copy-rows-per-second: 200").await?;
+        copied(&pair, "app.keyless", 1).await?;
+        if is_killed {
+            pair.source.execute_as_root(&["KILL USER dm"]).await?;
+        }
+        copied(&pair, "app.keyless", 1600).await?;
+        converged(&pair).await?;
+        let [restarts, views] = ["copied again", "new view"].map(|text| task.cluster().log_lines_with(text));
+        ensure!(restarts.is_empty() && (is_killed || views.is_empty()), "{restarts:?} {views:?}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_table_that_starts_over_is_shown_with_the_reason() -> Result<()> {
+    let mut pair = servers(ServerKind::MariaDb, 0).await?;
+    pair.on_source(&[KEYLESS]).await?;
+    let mut task = start(&mut pair, "copy-rows-per-second: 10").await?;
+    copied(&pair, "app.keyless", 1).await?;
+    task.kill_owner().await?;
+    wait::until_every(10 * wait::PAUSE, "the reason", LIMIT, || async {
+        let status = task.dmctl("query-status t").await?.to_string();
+        ensure!(status.contains("`app`.`keyless` started over (attempt 2): it has no key"), "{status}");
+        Ok(Some(()))
+    })
+    .await
+}

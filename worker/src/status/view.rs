@@ -195,6 +195,8 @@ pub struct ProgressView {
     pub applied_until: Option<UnixMillis>,
     /// The same time for each detached table.
     pub detached_until: BTreeMap<TableName, UnixMillis>,
+    /// How often each table has started over in the full copy on this worker, and the last reason.
+    pub restarted_tables: BTreeMap<TableName, (u32, String)>,
 }
 
 /// Counters that outlive a run of the subtask.

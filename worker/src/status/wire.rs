@@ -78,10 +78,18 @@ fn status(id: &SubtaskId, view: &StatusView, now: UnixMillis) -> pb::SubTaskStat
         throttle: view.gauges().iter().map(Into::into).collect(),
         duplicate_rows: duplicate_rows(view),
         binlog_retention: view.binlog_retention.clone().map(Into::into),
+        copy_restarts: copy_restarts(view),
         copy_blocked_on: view.copy_blocked_on.clone(),
         explanation: Some(dm_proto::insight::explanation(id, super::bottleneck::of(view, now))),
         status,
     }
+}
+
+fn copy_restarts(view: &StatusView) -> Option<String> {
+    let tables = view.progress.restarted_tables.iter().take(MAX_TABLES);
+    let lines = tables
+        .map(|(table, (n_restarts, reason))| format!("{table} started over (attempt {}): {reason}", n_restarts + 1));
+    Some(Vec::from_iter(lines).join("\n")).filter(|text| !text.is_empty())
 }
 
 fn duplicate_rows(view: &StatusView) -> Vec<pb::DuplicateRows> {

@@ -40,7 +40,7 @@ use std::{
 use dm_fence::{Progress, ProgressRow};
 use dm_model::{
     Stage, TableName, UnitKind,
-    error::{Report, Retry},
+    error::{Chain, Report, Retry},
 };
 use dm_mysql::{
     Purpose,
@@ -109,6 +109,8 @@ struct SnapshotRun<'a> {
     known: BTreeMap<TableName, PlannedTable>,
     /// Tables that have changed in the source while they were read.
     changed: BTreeSet<TableName>,
+    /// The error that ended the last round.
+    interruption: Option<String>,
     /// How often the target has refused a transaction as too large. Later rounds then write smaller ones.
     n_shrinks: u32,
     /// The progress row of each applier, as last read or written by this worker.
@@ -151,6 +153,7 @@ impl<'a> SnapshotRun<'a> {
             estimated: Arc::default(),
             known: BTreeMap::new(),
             changed: BTreeSet::new(),
+            interruption: None,
             n_shrinks: 0,
             rows: ownership.takeover.taken.rows.clone(),
             is_doubtful: false,
@@ -203,6 +206,7 @@ impl<'a> SnapshotRun<'a> {
                         };
                         return Err(Failure::new(report).into());
                     }
+                    self.interruption = error.as_ref().map(|error| Chain(error).to_string());
                     let error = error.map(|error| Report::of(&error, Retry::Backoff).to_string());
                     warn!(error, n_rounds, "going on with a new view of the source");
                     self.join_builders().await?;

@@ -288,6 +288,7 @@ fn problems_of(subtask: &SubTaskStatus) -> Vec<Line> {
     for it in subtask.throttle.iter().filter(|it| it.limiting && it.key.starts_with("max-")) {
         lines.push(("Throttled", format!("the copy is backing off because of --{}; explain has the details", it.key)));
     }
+    lines.extend(subtask.copy_restarts.iter().flat_map(|it| it.lines()).map(|line| ("Warning", line.to_owned())));
     for it in &subtask.duplicate_rows {
         lines.push(("Warning", format!("the copy of {} has replaced rows with duplicate keys", it.table)));
     }

@@ -292,10 +292,29 @@ async fn read_page(
         }
     };
     answer.drop_result().await.map_err(ReadEnd::of)?;
-    if !ends_unchanged(table, reader).await.map_err(ReadEnd::of)? {
-        return Err(ReadEnd::Changed);
-    }
-    tx.send(last).await.map_err(|_| ReadEnd::NotDesired)
+    let end = match ends_unchanged(table, reader).await.map_err(ReadEnd::of) {
+        Ok(true) => Ok(()),
+        Ok(false) => return Err(ReadEnd::Changed),
+        // A proxy or a watchdog sees an idle connection while the last rows are in socket buffers. All of them have
+        // arrived, so a table without a key need not start over.
+        Err(lost @ ReadEnd::Lost(_)) if table.copy.key().is_none() => {
+            if !Box::pin(is_still_unchanged(round, table)).await {
+                return Err(lost);
+            }
+            Err(lost)
+        }
+        Err(end) => return Err(end),
+    };
+    tx.send(last).await.map_err(|_| ReadEnd::NotDesired)?;
+    end
+}
+
+/// The check of [`ends_unchanged`] on a new connection. False if it fails.
+async fn is_still_unchanged(round: &CopyRound, table: &TableCopy) -> bool {
+    let Ok(mut conn) = round.duplicates.source.connect().await else { return false };
+    let now = identity::created(&mut conn, table.copy.mapping().source()).await;
+    let _closed = conn.disconnect().await;
+    matches!(now, Ok(Some(now)) if now.may_be(&table.identity))
 }
 
 /// Checks a table for the last time before its chunk counts as read: it must not have changed since the view began.

@@ -228,7 +228,7 @@ impl SnapshotRun<'_> {
                 Some((CopyDecision::GoesOn, _)) => {}
                 // Only `BeginsAgain` occurs: `evaluate` turns the other two into errors.
                 Some((CopyDecision::BeginsAgain | CopyDecision::Refused | CopyDecision::Count, table)) => {
-                    info!(table = %name, "the table is copied again from its beginning");
+                    self.report_restart(&name, table.1);
                     self.plan_tables(std::slice::from_ref(&name), vec![table], from, to, writer).await?;
                 }
                 None => {
@@ -238,6 +238,27 @@ impl SnapshotRun<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Logs why a table starts over, and shows it in the status if copied rows are discarded.
+    fn report_restart(&self, name: &TableName, routed: &RoutedTable) {
+        let Some(known) = self.known.get(name) else { return };
+        let obstacle = match known.identity.compare(&routed.identity) {
+            _ if self.changed.contains(name) => "it was altered in the source",
+            SameTable::No => "it was altered or replaced in the source",
+            _ if ChunkKey::of(&known.table_def).is_none() => "it has no key at which to resume",
+            SameTable::Likely => "DM needs the PROCESS privilege to rule out a TRUNCATE",
+            SameTable::Certain => "its keys, foreign keys or a schema change require a single snapshot",
+        };
+        let cause = self.interruption.as_ref().map(|error| format!(" (interrupted by: {error})")).unwrap_or_default();
+        let reason = format!("{obstacle}{cause}");
+        info!(table = %name, reason, "the table is copied again from its beginning");
+        if locked(&self.ledger).is_partially_copied(name) {
+            self.ownership.context.cell.announce(|view| {
+                let restarts = view.progress.restarted_tables.entry(name.clone()).or_default();
+                *restarts = (restarts.0 + 1, reason);
+            });
+        }
     }
 
     /// The verdict about each unfinished table; `None` for one that is gone.

@@ -151,6 +151,7 @@ async fn reader(source: &Connector) -> Result<Conn, Error> {
         // nothing anyway.
         "SET SESSION sql_log_bin = 0",
         "SET SESSION net_write_timeout = 86400, net_read_timeout = 86400, wait_timeout = 86400",
+        "SET SESSION idle_transaction_timeout = 0, idle_readonly_transaction_timeout = 0",
         "SET SESSION max_execution_time = 0",
         "SET SESSION max_statement_time = 0",
     ];

@@ -89,6 +89,7 @@ fn notes(subtask: &Subtask) -> Vec<String> {
     let mut notes: Vec<String> = duplicates
         .map(|it| format!("The copy of {} replaced or ignored {}.", it.table, plural(it.rows, "duplicate row")))
         .collect();
+    notes.extend(subtask.status.copy_restarts.iter().flat_map(|it| it.lines()).map(|line| format!("{line}.")));
     let retention = subtask.status.binlog_retention.iter().filter(|it| it.advice.is_empty());
     notes.extend(retention.map(|it| format!("Retention: {}.", it.summary)));
     let explained = || subtask.status.explanation.iter().flat_map(|it| &it.notes);
