@@ -194,6 +194,7 @@ impl<'a> Draft<'a> {
         for waiter in cohort.waiters() {
             self.writers.insert(&waiter.ticket.shard, waiter.after);
             self.record.history.passed.insert(waiter.ticket.clone());
+            self.record.history.enrolled.insert(waiter.ticket.shard.clone());
         }
     }
 

@@ -31,6 +31,10 @@ pub struct History {
     pub(crate) sql_mode: Option<u64>,
     /// The kind of the statements that have led to this record.
     pub(crate) kind: Option<DdlKind>,
+    /// The shards whose definitions the rollouts account for. If one of them lacks a column without having announced
+    /// that, an event filter has hidden its DROP COLUMN. Any other shard counts as never having had the column.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) enrolled: BTreeSet<Shard>,
 }
 
 /// Identifies the DDL at which a shard waits. `number` is its sequence number, which counts the source's transactions.

@@ -187,6 +187,60 @@ async fn the_target_keeps_a_column_while_the_definition_of_a_shard_is_unknown() 
     merge.until("shard-ddl-lock", "is unknown").await.map(drop)
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shard_that_returns_to_the_allow_list_adds_a_column_that_it_never_had() -> Result<()> {
+    const OPTIMISTIC: &str = "task-mode: all\nshard-mode: optimistic";
+    let merge = Merge::servers().await?;
+    merge
+        .at_source(&format!("CREATE DATABASE s3; CREATE TABLE s3.t {TABLE}; INSERT INTO s3.t VALUES (3, 3, 7)"))
+        .await?;
+    merge.start_task(OPTIMISTIC, "s1, s3", "").await?;
+    merge.synced().await?;
+    merge.ok("stop-task merge").await?;
+    merge.start_task(OPTIMISTIC, "s1", "").await?;
+    merge
+        .at_source(
+            "ALTER TABLE s1.t ADD c INT; ALTER TABLE s2.t ADD c INT; UPDATE s1.t SET c = 1; UPDATE s2.t SET c = 2",
+        )
+        .await?;
+    merge.target_has("SELECT SUM(c) FROM m.t", &["3"]).await?;
+    merge.synced().await?;
+    merge.ok("stop-task merge").await?;
+    merge.start_task(OPTIMISTIC, "s1, s3", "").await?;
+    merge.at_source("INSERT INTO s3.t VALUES (4, 4, 7)").await?;
+    merge.target_has("SELECT COUNT(*) FROM m.t", &["4"]).await?;
+    merge.at_source("ALTER TABLE s3.t ADD c INT; UPDATE s3.t SET c = id").await?;
+    merge.target_has("SELECT c FROM m.t ORDER BY id", &["1", "2", "3", "4"]).await?;
+    merge.synced().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shards_of_an_incremental_task_add_a_column_that_they_never_had() -> Result<()> {
+    let merge = Merge::servers().await?;
+    merge
+        .0
+        .at_target(&["CREATE DATABASE m", &format!("CREATE TABLE m.t {TABLE}"), "ALTER TABLE m.t ADD c INT"])
+        .await?;
+    merge
+        .at_source(&format!(
+            "CREATE DATABASE s3; CREATE TABLE s3.t {TABLE}; CREATE DATABASE s4; CREATE TABLE s4.t {TABLE}"
+        ))
+        .await?;
+    merge.alter("s2", "ADD c INT").await?;
+    let start = rows(&merge.0.source, "SHOW MASTER STATUS").await?;
+    let meta = format!(", meta: {{binlog-name: {}, binlog-pos: {}}}", start[0], start[1]);
+    // `s4.t` is altered before the task starts, `s1.t` before its first row, and `s3.t` after it.
+    merge.at_source("ALTER TABLE s4.t ADD c INT; INSERT INTO s4.t VALUES (3, 3, 3, 3)").await?;
+    merge.start_task("task-mode: incremental\nshard-mode: optimistic", "s1, s3, s4", &meta).await?;
+    merge.at_source("INSERT INTO s2.t VALUES (4, 4, 4, 4)").await?;
+    merge.target_has("SELECT c FROM m.t ORDER BY id", &["3", "4"]).await?;
+    merge.at_source("ALTER TABLE s1.t ADD c INT; INSERT INTO s1.t VALUES (5, 5, 5, 5)").await?;
+    merge.target_has("SELECT c FROM m.t ORDER BY id", &["3", "4", "5"]).await?;
+    merge.at_source("INSERT INTO s3.t VALUES (6, 6, 6); ALTER TABLE s3.t ADD c INT; UPDATE s3.t SET c = 6").await?;
+    merge.target_has("SELECT c FROM m.t ORDER BY id", &["3", "4", "5", "6"]).await?;
+    merge.synced().await
+}
+
 impl Merge {
     async fn servers() -> Result<Self> {
         let options = Options { n_masters: 1, n_workers: 1, ..Options::default() };

@@ -50,7 +50,22 @@ impl<'a> Draft<'a> {
                 }
             }
         }
+        draft.record.history.enrolled.extend(shards.keys().copied().cloned());
         draft.record
+    }
+
+    /// Records the missing columns of shards that replicate without having joined: a changed allow list has added
+    /// them, or their definition was unknown until now. They may add those columns later.
+    pub(crate) fn enrol(mut self) -> Record {
+        for (shard, (_, table)) in std::mem::take(&mut self.writers) {
+            if self.record.history.enrolled.insert(shard.clone()) {
+                let missing = self.record.table_def.columns.iter().filter(|it| table.column(&it.name).is_none());
+                for element in Vec::from_iter(missing.map(|it| ElementKey::column(&it.name))) {
+                    self.open(&element).announce(shard, &Definition::Absent, None);
+                }
+            }
+        }
+        self.record
     }
 
     /// Admits a cohort, the joining shards with the same definition, or returns why it must wait. Each column or index

@@ -34,6 +34,7 @@ impl Group {
     pub(crate) fn decide(&mut self, task: &TaskSettings) {
         if task.silent.is_empty() && self.running.is_none() {
             self.assume_record(task);
+            self.record = self.draft(task).map(Draft::enrol);
             let decision = self.next(task);
             if self.are_orders_due(task) {
                 self.orders.contract.clear();
@@ -86,6 +87,7 @@ impl Group {
             !task.gone.contains(&it.shard.source) && self.entry(&it.shard).and_then(MemberEntry::ticket) == Some(it)
         });
         history.rollouts.iter_mut().for_each(|rollout| rollout.retain(|it| self.entry(it).is_some()));
+        history.enrolled.retain(|it| self.entry(it).is_some());
         // Gone sources miss this change. They stay `left_behind` until they return and their shards stop for a new
         // copy.
         history.left_behind.retain(|source| self.present(task).any(|it| it.shard.source == *source && it.has_joined()));

@@ -69,6 +69,7 @@ impl Stage {
     fn command(&mut self, words: &[&str], rest: &str) {
         match *words {
             ["create", name] => self.world.add(name, table(rest), Phase::Joining),
+            ["allow", name] => self.world.add(name, table(rest), Phase::Active),
             // A worker reads the DROP only after the DDL at which the shard has stopped.
             ["drop", name] if self.world.shard(name).phase != Phase::Active => {
                 self.world.shard(name).todo.push_back(DROP_TABLE.to_owned());
