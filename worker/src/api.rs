@@ -1,8 +1,6 @@
 //! The gRPC service on a worker's own port. It returns the worker's configuration, its log and the rows that the target
 //! has rejected (`dmctl show-refused-row`), and purges relay logs. Other commands arrive on the worker's connection to
 //! the DM-master leader.
-//!
-//! The `Board` holds one status *cell* for each subtask (one task on one source) of this worker.
 
 use dm_access::Digest;
 use dm_config::worker::ResolvedWorker;

@@ -1,10 +1,5 @@
 //! Parses the desired state that the DM-master leader sends to this worker. The supervisor then starts, pauses and
 //! stops subtasks to match it.
-//!
-//! An *assignment* gives the worker one *subtask* (one task on one source), with its configuration and pending user
-//! commands. That worker is the subtask's *owner*, and its *epoch* is a fencing token that grows with each new owner. A
-//! *revision* is a position in the masters' Raft log. A *binlog operator* is a stored `binlog skip`, `replace` or
-//! `inject` command. A *unit* is a phase of the subtask: full copy or replication.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -79,6 +74,7 @@ impl Assignments {
     }
 }
 
+/// A subtask with its epoch, configuration and pending user commands, as the leader sends it to its owner.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Assignment {
     pub epoch: Epoch,

@@ -1,9 +1,7 @@
 //! Starts the components of a worker process from its configuration, and waits until the last task has exited.
 //!
-//! The *session* is the connection to the DM-master leader, which assigns subtasks (one task on one source). The
-//! *supervisor* runs them, and they publish their status on the *board*. The *lock client* asks the leader when a
-//! shard's DDL may alter a merged table. At shutdown, `drain` lets transactions in flight finish, and `kill` interrupts
-//! them.
+//! The session receives subtasks from the DM-master leader. The supervisor runs them, and they publish their status on
+//! the board. At shutdown, `drain` lets transactions in flight finish, and `kill` interrupts them.
 
 use std::sync::Arc;
 

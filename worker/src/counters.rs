@@ -1,5 +1,5 @@
-//! Stores the Prometheus metrics of one subtask (one task on one source). They accumulate across pauses and retries on
-//! this worker, and `/metrics` reads them at each scrape.
+//! Stores the Prometheus metrics of one subtask. They accumulate across pauses and retries on this worker, and
+//! `/metrics` reads them at each scrape.
 //!
 //! Callers name a series and pass its label values, except `task`, `source_id` and `worker`, which the scrape adds.
 

@@ -1,9 +1,5 @@
-//! Lists this crate's *fail points*: named places at which a test kills or freezes the worker, to check that recovery
-//! neither loses nor repeats a change. The code marks each with `pass`, which does nothing in production; see
-//! [`dm_mysql::fail_point`].
-//!
-//! In a *takeover*, a worker locks its predecessors out of the target. A *chunk* is a range of rows in the full copy.
-//! An *applier* is a writing connection, and its *progress row* is its checkpoint in the target.
+//! Lists this crate's fail points, at which tests check that recovery neither loses nor repeats a change. The code
+//! marks each with `pass`, which does nothing in production; see [`dm_mysql::fail_point`].
 
 pub use dm_mysql::fail_point::pass;
 

@@ -1,5 +1,5 @@
-//! dm-worker: the process that copies and replicates data. It runs the *subtasks* (one migration task on one source)
-//! that the DM-master leader assigns to it.
+//! dm-worker: the process that copies and replicates data. It runs the subtasks that the DM-master leader assigns to
+//! it.
 //!
 //! Read in this order: [`boot`] (starts the parts of the process), [`session`] (the stream to the leader),
 //! [`supervisor`] (starts and stops subtasks until they are as the leader wants them), [`unit`] (what a subtask does).

@@ -1,8 +1,7 @@
-//! The handle with which a subtask's replication (a *unit*) queries the *shard-DDL lock*. That lock lives in the
-//! DM-master leader, and decides when the DDL of one shard may alter the target table into which shards are merged.
+//! The handle with which a subtask's replication unit queries the leader's shard-DDL lock.
 //!
-//! The unit sends a *report*, with the definition and pending DDL of each of its shards, and its *epoch*, the fencing
-//! token of its assignment. The answer says which shards may continue and which statements to execute.
+//! The unit sends its epoch and a report with the definition and pending DDL of each of its shards. The answer says
+//! which shards may continue and which statements to execute.
 //!
 //! A background task makes the calls, at most one per subtask at a time. A call continues when the unit stops waiting,
 //! so even a large report arrives eventually. The report itself is sent only if the leader does not have it.

@@ -1,10 +1,8 @@
-//! Serves a worker's Prometheus metrics: the original DM's names, labels, types and buckets (spec 15.1), plus new
-//! series.
+//! Serves a worker's Prometheus metrics: the original DM's names, labels, types and buckets, plus new series.
 //!
-//! Each scrape reads the `Board`, which holds one status *cell* per subtask (one task on one source). So a subtask's
-//! series appear when it starts and disappear when it ends, and a scrape never waits for its work. `COUNTED` lists the
-//! series that subtasks update as they run; `READ` lists those computed at scrape time. `OfDm` series get the prefix
-//! `dm_`, while `OfTools` series keep the names of Dumpling and Lightning.
+//! Each scrape reads the `Board`. So a subtask's series appear when it starts and disappear when it ends, and a scrape
+//! never waits for its work. `COUNTED` lists the series that subtasks update as they run; `READ` lists those computed
+//! at scrape time. `OfDm` series get the prefix `dm_`, while `OfTools` series keep the names of Dumpling and Lightning.
 
 mod process;
 mod relay;

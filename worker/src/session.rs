@@ -1,15 +1,11 @@
 //! Maintains the worker's *session*, a leased gRPC stream to the DM-master leader. The worker sends heartbeats with the
-//! status of its subtasks (one task on one source), taken from the `Board`. The leader sends the *desired state*: the
-//! subtasks that the worker's supervisor must run.
+//! status of its subtasks, taken from the `Board`. The leader sends the desired state.
 //!
 //! Owns the session id. When the stream is lost, all known masters are tried until a leader answers. Meanwhile all
 //! subtasks continue: the fence in the target keeps two workers apart, not this stream. When the leader says that the
 //! session has expired, all its subtasks end. The service ends with an error only when a person must act: the name is
 //! taken, or the worker was taken offline. Masters of another cluster are ignored, because an address of ours may
 //! belong to them by now.
-//!
-//! The *fence* is a check in every target transaction that fails once another worker has taken the subtask over. A
-//! *revision* is a position in the masters' Raft log, and orders desired states.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

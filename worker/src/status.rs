@@ -1,12 +1,8 @@
-//! The in-memory status of each subtask (one task on one source). Its *units*, the full copy and replication, write it;
-//! heartbeats to the DM-master leader and `/metrics` read it.
+//! The in-memory status of each subtask. Its units write it; heartbeats to the DM-master leader and `/metrics` read it.
 //!
 //! A lock is held only while fields are copied. The status travels to the leader with each heartbeat, so `query-status`
 //! never asks a busy or hanging worker. Values that must grow while nothing happens (the lag, the age of a pause) are
 //! stored as points in time and computed when they are read ([`wire`]). So they also grow when a unit hangs.
-//!
-//! A subtask's *owner* is the worker that runs it, and the *epoch* is a fencing token that grows with each new owner. A
-//! subtask is *unsettled* if a statement that it sent to the target is unanswered and may still take effect.
 
 pub(crate) mod bottleneck;
 pub(crate) mod copy_activity;
@@ -96,7 +92,7 @@ impl StatusCell {
     }
 }
 
-/// All subtasks of this worker.
+/// One status cell for each subtask of this worker.
 #[derive(Debug, Clone, Default)]
 pub struct Board {
     cells: Arc<Mutex<BTreeMap<SubtaskId, StatusCell>>>,

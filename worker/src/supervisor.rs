@@ -3,10 +3,7 @@
 //! Owns the set of running subtasks. [`plan`] decides what to do, [`subtask`] does it. The supervisor exits when a
 //! drain was requested and all subtasks have ended.
 //!
-//! A *subtask* is one migration task on one source. The DM-master leader's `Assignments` list those of this worker,
-//! each with an *epoch*, a fencing token; a new epoch restarts the subtask. Their *revision* is a position in the Raft
-//! log, which heartbeats acknowledge through `acted`. The `Board` holds each subtask's status. To *drain* is to stop
-//! after the transactions in flight.
+//! A new epoch restarts a subtask. Heartbeats acknowledge the revision of the leader's `Assignments` through `acted`.
 
 pub mod applied_revision;
 pub mod backoff;

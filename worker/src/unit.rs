@@ -1,9 +1,7 @@
-//! Runs a subtask (one task on one source): takes the target over, then runs its *units*, the full copy and
-//! replication.
+//! Runs a subtask: takes the target over, then runs its *units*, the full copy and replication.
 //!
-//! A *takeover* stops earlier workers from committing and reads the progress stored in the target. The [`Ownership`]
-//! that it begins also carries what replication needs from the full copy. To *drain* is to stop after the transactions
-//! in flight. Read [`config`] first, then [`source`] and [`ownership`], then the units.
+//! The [`Ownership`] that the takeover begins also carries what replication needs from the full copy. Read [`config`]
+//! first, then [`source`] and [`ownership`], then the units.
 //!
 //! Units return how they ended, and the supervisor decides on a restart. The exception is a target that has lost
 //! commits: all in-memory state is dropped and the takeover repeats, a few times at most (exactly-once.md rule 4).

@@ -1,4 +1,4 @@
-//! A *segment* is a byte range of a file that contains rows of one table. It is the unit of work of a load.
+//! Segments, the units of work of a load.
 
 use dm_ddl::table::Table;
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,8 @@ use crate::{
     sql,
 };
 
+/// A byte range of a file that contains rows of one table.
+///
 /// Begins at a row, possibly within an INSERT statement. The default is an empty segment, for a table without rows.
 /// Segments are stored in the target, so field names must not change.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

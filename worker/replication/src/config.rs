@@ -1,11 +1,7 @@
 //! What an engine is created from: the subtask's rules, already compiled and validated (`Config`), and the state that
 //! the worker read from the target when it took the subtask over (`Start`).
 //!
-//! One engine serves one stream, that is, one reader of the binlog: the main stream, or a catch-up stream for tables
-//! that are behind (`StreamRole`).
-//!
-//! A *sequence number* counts source transactions. Each *applier* (target connection) has a *progress row* in the
-//! target with the number up to which all are committed, and the *committed-above set* of later ones.
+//! One engine serves one stream ([`StreamRole`]).
 
 use std::{
     collections::{BTreeMap, BTreeSet},

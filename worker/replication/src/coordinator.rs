@@ -1,8 +1,7 @@
 //! Decides which stream of a subtask applies which table (internals/shard-merge.md, "Streams").
 //!
-//! A stream is one reader of the binlog. A table that must wait is suspended: it leaves the main stream, and later
-//! returns through a catch-up stream. Until then it is *detached*. A *row* here is a table's entry in
-//! `dm_table_stream`.
+//! A table that must wait is suspended: it leaves the main stream, and later returns through a catch-up stream. A *row*
+//! here is a table's entry in `dm_table_stream`.
 //!
 //! The coordinator mirrors the target's meta tables and does no I/O. Its methods return rows, which the caller writes
 //! in one fenced transaction and passes to [`Coordinator::committed`]. While streams run, only a suspended table's row
@@ -51,8 +50,7 @@ use crate::{
 ///
 /// For example, `dmctl table suspend` gives a table a row that records its committed transactions. After
 /// `table resume`, the row is `Ready` for a catch-up stream. Once that stream reaches the main stream, the table
-/// returns and its row is removed. A *sequence number* counts source transactions; a *watermark* is the number up to
-/// which a stream has committed all of them.
+/// returns and its row is removed.
 #[derive(Debug)]
 pub struct Coordinator {
     config: Arc<Config>,

@@ -5,11 +5,6 @@
 //! transactions in the target. This module passes inputs on to them and decides when a run ends. Nothing is kept
 //! between runs: a new run starts from the progress rows. A run ends with a [`RunError`] once everything before the
 //! error is committed, or at once when an applier cannot continue.
-//!
-//! An *applier* is a target connection that commits batches; its *progress row* in the target records what is
-//! committed. All transactions up to the *low watermark* are committed, and the *committed-above set* lists later ones
-//! that are too. The *main stream* applies all tables except *detached* ones, for which a *catch-up stream* reads the
-//! binlog again.
 
 #![allow(clippy::result_large_err, reason = "an error comes once in a run")]
 
@@ -220,8 +215,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Handles the result of a *piece*, one target statement of a source DDL. The reader discards its cached
-    /// definitions of the changed tables, and after the last piece releases the rows that waited for the DDL.
+    /// Handles the result of one piece of a DDL. The reader discards its cached definitions of the changed tables, and
+    /// after the last piece releases the rows that waited for the DDL.
     fn ddl_done(&mut self, transaction: SequenceNumber, piece: u32, outcome: DdlOutcome) -> Result<(), RunError> {
         let Some(step) = self.committer.ddl_done(transaction, piece, outcome)? else { return Ok(()) };
         if let Some(part) = step.executed {

@@ -1,12 +1,10 @@
-//! Decides whether a target table is *merged*: fed by several source tables (*shards*), as when a route sends `orders_1`
-//! and `orders_2` to `orders`.
+//! Decides whether a target table is merged, as when a route sends `orders_1` and `orders_2` to `orders`.
 //!
 //! Shards are created and dropped over time, and other sources have their own. So there are several questions, which
 //! differ in the evidence that counts; each method says what depends on its answer. For one particular DDL, the planner
 //! adds the tables that exist at that binlog position.
 //!
-//! A *stream* is one reader of the binlog. The *shard-DDL lock* in the DM-master leader decides when a shard's DDL alters
-//! the merged table; only tasks with a `shard-mode` have one.
+//! Only tasks with a `shard-mode` have a shard-DDL lock.
 
 use std::collections::BTreeSet;
 

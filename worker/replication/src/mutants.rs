@@ -2,10 +2,6 @@
 //!
 //! A mutant is chosen for the current thread. Production code checks for mutants only in tests, and only at the places
 //! named here.
-//!
-//! The *simulation* runs the replication engine on random workloads and faults, and checks the target. A *batch* is a
-//! group of source transactions that commit together. The *watermark* (`Low`) is the restart point, up to which all
-//! must be committed.
 
 use std::cell::Cell;
 

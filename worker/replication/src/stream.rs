@@ -5,8 +5,7 @@
 //! change positions.
 //!
 //! The binlog reader calls `enter` for every event, `announce` at a GTID event, `open` at BEGIN and `finish` at the
-//! commit. The results go into checkpoints and error messages. A `Location` is a file position plus, if the source has
-//! them, a GTID set.
+//! commit. The results go into checkpoints and error messages.
 
 use dm_binlog::Header;
 use dm_model::{BinlogPosition, Location, UnixMillis, gtid::Gtid};

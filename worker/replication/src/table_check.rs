@@ -12,8 +12,8 @@ use dm_model::TableName;
 /// The rows of `dm_table_check`: source tables, each with the DDL that has made its check necessary.
 pub type TablesToCheck = BTreeMap<TableName, SequenceNumber>;
 
-/// The pending checks as one binlog reader (*stream*) sees them. The *coordinator* schedules the comparisons, and
-/// passes the stored list to `notify`. A *piece* is a single operation of a DDL, such as one pair of a RENAME TABLE.
+/// The pending checks as one stream sees them. The coordinator schedules the comparisons, and passes the stored list to
+/// `notify`.
 #[derive(Debug, Default)]
 pub(crate) struct Unchecked {
     committed: TablesToCheck,

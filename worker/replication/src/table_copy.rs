@@ -1,8 +1,8 @@
 //! Chooses the method by which one table is copied while its task runs (internals/table-copy.md).
 //!
 //! A copy into a merged table must never change another shard's rows; if that cannot be guaranteed, it is refused. A
-//! shard is *marked* if extracted columns, which a route fills with its source, schema or table name, identify its
-//! rows. A *repair* is a copy that DM starts itself after a check found differing AUTO_INCREMENT values.
+//! shard is *marked* if extracted columns identify its rows. A *repair* is a copy that DM starts itself after a check
+//! found differing AUTO_INCREMENT values.
 
 mod empty;
 mod error;

@@ -1,6 +1,4 @@
-//! The persistent state of a *detached* table: one row of `dm_table_stream` (internals/shard-merge.md, "Streams"). A
-//! table is detached while the main stream (binlog reader) does not apply it, because it is suspended, being copied, or
-//! applied by a catch-up stream.
+//! The persistent state of a detached table: one row of `dm_table_stream` (internals/shard-merge.md, "Streams").
 //!
 //! A schema can be detached, too. Its row has an empty table name, and says which stream executes its DDLs.
 
@@ -14,6 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::source::ddl_session::DdlSession;
 
+/// A *detached* table: one that the main stream does not apply, because it is suspended, being copied, or applied by a
+/// catch-up stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableStream {
     /// The source table.
@@ -53,9 +53,9 @@ pub enum TargetRows {
     Unknown,
 }
 
-/// What a detached table is doing. For example, a shard (one of several source tables with the same target) is
-/// `AtShardDdl` from its ALTER until the leader's shard-DDL lock lets it pass, then `Ready`, then `Applied` by a
-/// catch-up stream that rereads the binlog, and finally `Applied` by the main stream again.
+/// What a detached table is doing. For example, a shard is `AtShardDdl` from its ALTER until the leader's shard-DDL
+/// lock lets it pass, then `Ready`, then `Applied` by a catch-up stream that rereads the binlog, and finally `Applied`
+/// by the main stream again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TableState {
     /// This stream applies it. With the main stream, the table has returned and its row is removed soon.

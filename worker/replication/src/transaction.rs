@@ -4,9 +4,8 @@
 //! rows, or more than `slice_bytes` of row images, becomes several slices with numbers of their own. They are cut at
 //! fixed sizes, so that the same stream is always numbered in the same way.
 //!
-//! The target records progress by these numbers. *Keys* are hashes of unique-key values, and `uses` lists target tables
-//! and schemas; transactions that conflict on either keep their order. A row is *postponed* while a DDL on its target
-//! table is running. `safe` changes are written idempotently, as REPLACE.
+//! The target records progress by these numbers. Transactions that conflict on their keys or on `uses` keep their
+//! order. `safe` changes are written idempotently, as REPLACE.
 
 pub(crate) mod postponed;
 pub(crate) mod postponed_row;
@@ -26,7 +25,8 @@ use crate::{
     transaction::postponed_row::PostponedRow,
 };
 
-/// A transaction of row changes that is not committed yet.
+/// A transaction of row changes that is not committed yet: a source transaction, or a *slice* of a large one, which has
+/// its own sequence number and commits separately.
 #[derive(Debug)]
 pub(crate) struct Transaction {
     pub changes: Vec<RowChange>,

@@ -5,8 +5,7 @@
 //! module finds the tables that a change can reach; a [`Walk`] finds and changes their rows. The statements are built
 //! from the source's foreign keys, so the target does not need to have them. exactly-once.md has the rules.
 //!
-//! A *link* is one such foreign key, with the target table of its child. An *action* is the DELETE or UPDATE that a
-//! cascade passes down. *The copy* is the initial full copy, which may read tables as of different binlog positions.
+//! An *action* is the DELETE or UPDATE that a cascade passes down.
 
 mod link;
 mod sql;

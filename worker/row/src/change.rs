@@ -1,8 +1,6 @@
-//! A row change that is ready for the target: its row images as SQL literals, and its *conflict keys*. These are hashes
-//! of its unique key values; changes that share one must be applied in binlog order.
+//! A row change that is ready for the target: its row images as SQL literals, and its conflict [`keys`](crate::keys).
 //!
-//! A `Mapping`, the compiled rules for writing one source table to its target table, creates changes from binlog rows.
-//! `sqlgen` turns them into statements.
+//! A `Mapping` creates changes from binlog rows. `sqlgen` turns them into statements.
 
 use std::sync::Arc;
 

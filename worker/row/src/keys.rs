@@ -7,10 +7,6 @@
 //!
 //! Known limitation: if a key column has different types in two shards of one target within one source (for example
 //! INT, and DECIMAL with a smaller scale), equal values of the two types get different hashes.
-//!
-//! `Spec` holds the definitions of the source table and its target table. A `LiteralPlan` renders a column's values as
-//! SQL. A `Fold` maps strings that are equal in a collation to the same bytes. *Shards* are source tables with one
-//! target.
 
 pub mod collation;
 mod hash;

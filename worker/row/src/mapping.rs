@@ -4,10 +4,8 @@
 //!
 //! Operators see error 36027 if the two definitions are incompatible, or if a row does not match its definition.
 //!
-//! *Extracted* columns exist only in the target: the task's route fills them with a constant, such as the source
-//! table's name. A *shard* is one of several source tables with the same target. Statements for tables with ENUM or
-//! generated columns may run without strict SQL mode (`Strictness`), because the source can hold values that it
-//! rejects.
+//! Statements for tables with ENUM or generated columns may run without strict SQL mode (`Strictness`), because the
+//! source can hold values that it rejects.
 
 mod error;
 mod non_strict;

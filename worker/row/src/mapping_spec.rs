@@ -1,5 +1,5 @@
-//! The input for compiling a *mapping*, the rules for writing a source table's rows to its target table: both table
-//! definitions, and the relevant properties of both servers.
+//! The input for compiling a [`Mapping`](crate::mapping::Mapping): both table definitions, and the relevant properties
+//! of both servers.
 
 use dm_ddl::table::{Index, IndexOn, Table};
 use dm_model::TableName;

@@ -1,8 +1,7 @@
 //! Generates the DML for a batch of row changes: few, large statements such as `INSERT … VALUES (1),(2)`, with the same
 //! effect as one statement per change in binlog order.
 //!
-//! Values are already rendered as literals. The caller adds BEGIN, COMMIT and the *fence*, the UPDATE that verifies
-//! that this worker still owns the subtask.
+//! Values are already rendered as literals. The caller adds BEGIN, COMMIT and the fence.
 
 mod children;
 mod collision;

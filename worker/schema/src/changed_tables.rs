@@ -1,5 +1,4 @@
-//! Finds the tables that a DDL changes, and the names that it frees. It works on pieces, the single operations that a
-//! statement is split into: `DROP TABLE a, b` has two pieces, and each frees one name.
+//! Finds the tables that a DDL changes, and the names that it frees. It works on pieces.
 
 use std::collections::BTreeMap;
 

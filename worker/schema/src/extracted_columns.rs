@@ -1,8 +1,8 @@
 //! Removes from a target table's definition the columns that its source tables do not have.
 //!
-//! A route with `extract-table`, `extract-schema` or `extract-source` fills an *extracted column* with part of a name:
-//! for example, rows of `orders_07 (id)` arrive in `orders (id, shard)` with `shard = '07'`. Row events lack that column,
-//! so it must be left out when the target table serves as evidence for a source table's earlier definition.
+//! With `extract-table`, for example, rows of `orders_07 (id)` arrive in `orders (id, shard)` with `shard = '07'`. Row
+//! events lack `shard`, so it must be left out when the target table serves as evidence for a source table's earlier
+//! definition.
 
 use dm_ddl::table::Table;
 

@@ -1,9 +1,8 @@
 //! Derives the definition that a table had at an earlier binlog position; the source shows only the current one.
 //!
-//! The inputs are the *later statements* (the DDL logged after that position, split into single operations called
-//! *pieces*) and the *table map* (the binlog event with the column types of the rows). The current definition applies
-//! if no later statement changed the columns. Otherwise the target's definition applies if replaying the later
-//! statements on it yields the current one. Some DDL can also be undone.
+//! The inputs are the DDL logged after that position ([`LaterStatement`]) and the table map event of the rows. The
+//! current definition applies if no later statement changed the columns. Otherwise the target's definition applies if
+//! replaying the later statements on it yields the current one. Some DDL can also be undone.
 //!
 //! A candidate that may already include a DDL is no evidence of what that DDL replaced (`MODIFY a INT AFTER b`, when
 //! `a` already follows `b`). If the table map cannot decide either, replication stops rather than risk writing values

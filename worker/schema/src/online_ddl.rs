@@ -56,9 +56,9 @@ pub struct Rewritten {
     pub needs: Option<TableName>,
 }
 
-/// Rewrites one binlog statement, given as *pieces*: single operations, such as each pair of a RENAME TABLE. A tool
-/// table is tracked as `Ghost` (with its saved DDL), `Original` (the real table under a name such as `_t_del`), or
-/// `Replaced` (an original whose former name another table has taken).
+/// Rewrites one binlog statement, given as pieces. A tool table is tracked as `Ghost` (with its saved DDL), `Original`
+/// (the real table under a name such as `_t_del`), or `Replaced` (an original whose former name another table has
+/// taken).
 pub struct Rewriter<'a> {
     /// The name patterns that classify a table as real, ghost or trash (the old table after a swap).
     pub patterns: &'a OnlineDdl,

@@ -1,8 +1,8 @@
 //! Tracks the table definitions stored in the target's `dm_table_structure`, and finds those that can be deleted.
 //!
-//! The subtask's next owner resumes after the highest *low watermark* of all appliers: the sequence number up to which
-//! every transaction is committed. For each table it needs the newest definition at or below that number, unless the
-//! table was dropped by then, and all definitions above. A transaction that writes a watermark may delete the others.
+//! The subtask's next owner resumes after the highest low watermark of all appliers. For each table it needs the newest
+//! definition at or below that number, unless the table was dropped by then, and all definitions above. A transaction
+//! that writes a watermark may delete the others.
 //!
 //! The definitions of the full copy (sequence number 0) are always kept: until replication has passed the copy, they
 //! are needed to determine which changes the copy contains. After a restart, the state is rebuilt from the stored rows.
@@ -23,8 +23,7 @@ enum Presence {
 
 /// An in-memory index of the rows of `dm_table_structure`.
 ///
-/// Sequence numbers count source transactions, and an applier is a connection that commits them in the target. With
-/// versions at 0, 10, 20 and 30 and a watermark of 25, only version 10 is obsolete.
+/// With versions at 0, 10, 20 and 30 and a watermark of 25, only version 10 is obsolete.
 #[derive(Debug, Default)]
 pub struct SchemaVersions {
     /// The stored versions of each table, except those of the full copy.

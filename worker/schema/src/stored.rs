@@ -1,9 +1,9 @@
 //! Rows of `dm_table_structure`, the table in the target that holds the versions of each source table's definition.
 //! With them, a restarted subtask can decode row events even if the source has altered the table since.
 //!
-//! A *sequence number* counts source transactions in binlog order; 0 is the state before replication. `Existence` says
-//! whether the table exists, may exist, or was dropped. `dm_kept_rows` lists the target tables that keep rows which the
-//! source has removed, so that validation does not take those for damage.
+//! Sequence number 0 is the state before replication. `Existence` says whether the table exists, may exist, or was
+//! dropped. `dm_kept_rows` lists the target tables that keep rows which the source has removed, so that validation does
+//! not take those for damage.
 
 use std::sync::Arc;
 

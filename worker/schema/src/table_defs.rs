@@ -1,9 +1,9 @@
 //! The schema tracker: holds the source tables' definitions as of the transaction that is being read.
 //!
-//! A definition is loaded from `dm_table_structure`, or results from applying DDL, one *piece* (single operation) at a
-//! time. An unknown definition is requested from the source and derived from its *answer*: the current definition and
-//! the DDL logged since the position being read. Each new definition is stored with the next transaction of any
-//! applier, so that the subtask's next *owner* (the worker that runs it) can decode the same rows.
+//! A definition is loaded from `dm_table_structure`, or results from applying DDL, one piece at a time. An unknown
+//! definition is requested from the source and derived from its *answer*: the current definition and the DDL logged
+//! since the position being read. Each new definition is stored with the next transaction of any applier, so that the
+//! subtask's next owner can decode the same rows.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -153,9 +153,9 @@ impl SourceTableDef {
     }
 }
 
-/// The definitions that one binlog reader knows. Each is valid from a *sequence number*, which counts source
-/// transactions. At a DDL, the reader calls `begin`, plans on a `trial`, and then calls `follow`. For an unknown table,
-/// it calls `ask`, receives the `answer`, and passes the derived definition to `learn`.
+/// The definitions that one binlog reader knows. Each is valid from a sequence number. At a DDL, the reader calls
+/// `begin`, plans on a `trial`, and then calls `follow`. For an unknown table, it calls `ask`, receives the `answer`,
+/// and passes the derived definition to `learn`.
 #[derive(Debug)]
 pub struct TableDefs {
     /// The known definitions, to which DDL is applied in memory.

@@ -1,5 +1,5 @@
-//! A bound is the key value at which a chunk (a key range of the full copy) begins or ends: the 100 in `id <= 100`. It
-//! holds one SQL literal per key column and is stored in `dm_snapshot_chunk`.
+//! A bound is the key value at which a chunk begins or ends: the 100 in `id <= 100`. It holds one SQL literal per key
+//! column and is stored in `dm_snapshot_chunk`.
 //!
 //! DM compares bounds itself only for types whose sort order it knows: integers, dates and binary strings.
 

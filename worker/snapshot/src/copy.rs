@@ -1,5 +1,5 @@
-//! Builds the SQL that copies a chunk (a key range of a table): the SELECT for the source, and the INSERT or REPLACE
-//! that writes its result to the target.
+//! Builds the SQL that copies a chunk: the SELECT for the source, and the INSERT or REPLACE that writes its result to
+//! the target.
 //!
 //! The reading session has `SET NAMES utf8mb4` and `time_zone = '+00:00'`: character strings arrive in UTF-8, binary
 //! strings unchanged, and numbers as digits. A value that is invalid for its column is an error.

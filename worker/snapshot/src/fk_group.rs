@@ -1,12 +1,11 @@
 //! Orders the copy of tables that are connected by foreign keys with `CASCADE` or `SET NULL`.
 //!
 //! When replication replays a cascade, it finds grandchildren through the child rows in the target. So a table's
-//! *snapshot position* (the binlog position as of which it was read) must not be older than that of the table through
-//! which its rows are found. The copy reads parents first; after an interruption, tables that would violate this rule
-//! are copied again.
+//! snapshot position must not be older than that of the table through which its rows are found. The copy reads parents
+//! first; after an interruption, tables that would violate this rule are copied again.
 //!
-//! A `Link` is one such foreign key. Its `followers` are the foreign keys through which its action cascades further.
-//! `can_replay` means that the action is harmless for rows that were read after it happened.
+//! A `Link`'s `followers` are the foreign keys through which its action cascades further. `can_replay` means that the
+//! action is harmless for rows that were read after it happened.
 
 use std::collections::{BTreeMap, BTreeSet};
 

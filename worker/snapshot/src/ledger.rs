@@ -1,9 +1,8 @@
 //! The progress of the full copy: an in-memory image of the target's `dm_snapshot_chunk`, which the caller reads and
 //! writes.
 //!
-//! Each row describes a *chunk*, a key range of a table; a table's chunks form its *plan*. The ledger computes what is
-//! left to copy, splits partially copied chunks, and records each chunk's *snapshot position*: the binlog position as
-//! of which it was read.
+//! Each row describes a chunk. The ledger computes what is left to copy, splits partially copied chunks, and records
+//! each chunk's snapshot position.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! The logic of the full copy: splits each table into *chunks* (key ranges), builds the SQL that copies them, and
-//! determines which binlog changes the copied rows already contain.
+//! The logic of the full copy: splits each table into [`Chunk`]s, builds the SQL that copies them, and determines which
+//! binlog changes the copied rows already contain.
 //!
 //! The crate does no I/O: it returns statements and takes their results. A table's *plan*, its list of chunks, depends
 //! only on its definition and these results, so it can be recomputed until it is stored.

@@ -1,15 +1,14 @@
 //! The overlap filter skips binlog changes that the full copy already contains.
 //!
-//! Each *chunk* (key range) was read as of a binlog position, its *snapshot position*. Changes up to that position are
-//! in the target; later ones are applied. [`Timeline`] gives each change a *rank*, the number of snapshot positions
-//! before it, even if the binlog comes from another server. After the newest position, all filters are dropped.
+//! Changes up to a chunk's snapshot position are in the target; later ones are applied. [`Timeline`] gives each change
+//! a rank, even if the binlog comes from another server. After the newest position, all filters are dropped.
 //!
 //! An uncopied table that shares a target with copied ones had no rows when those were read, so its changes are
 //! filtered like theirs. If it cannot be determined whether the copy contains a change, the result is an error.
 //!
 //! Each copied table has a `TableFilter`. `Single`: all rows were read at one position. `ByChunk`: the position of a
 //! row's chunk decides. `Safe`: filtering by chunk is impossible, so changes between the oldest and the newest position
-//! are applied in safe mode (idempotently, with REPLACE). The copy *holds* a change if its rows already reflect it.
+//! are applied in safe mode. The copy *holds* a change if its rows already reflect it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Splits a table into chunks (key ranges) by querying every n-th key value, as in
+//! Splits a table into chunks by querying every n-th key value, as in
 //! `SELECT k FROM t WHERE k > 5 ORDER BY k LIMIT 1 OFFSET 999`.
 //!
 //! The caller executes one query at a time, because each result determines the next query.

@@ -4,8 +4,6 @@
 //! *cells* of at most half a chunk's rows, and adjacent cells are joined into chunks. `SELECT MIN(id), MAX(id)` trims
 //! the gaps at the ends of a range. The number of queries grows with the number of chunks, not of rows. A missing
 //! estimate is replaced by a proportional share of the enclosing range's estimate.
-//!
-//! *Chunks* are the key ranges that the full copy reads in parallel and checkpoints separately.
 
 use dm_ddl::table::Table;
 use dm_model::TableName;

@@ -1,10 +1,9 @@
-//! Revises the *plan* (the stored list of tables and their key ranges) when an interrupted full copy resumes.
+//! Revises the plan when an interrupted full copy resumes.
 //!
-//! The remaining rows are read at a later *snapshot position*, that is, as of a later binlog position. This module
-//! decides which tables resume, which are copied again, and how their target tables are prepared. Rows that this copy
-//! may not have written are never deleted: the result is then [`CopyDecision::Refused`].
+//! The remaining rows are read at a later snapshot position. This module decides which tables resume, which are copied
+//! again, and how their target tables are prepared. Rows that this copy may not have written are never deleted: the
+//! result is then [`CopyDecision::Refused`].
 //!
-//! *Shards* are source tables with the same target table. The *ledger* holds the stored progress of all key ranges.
 //! `may_go_on` checks that the target's keys allow rows from several snapshot positions to be reconciled.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,5 @@
-//! Builds the source queries of the full copy: those that split a table into chunks (key ranges), and those that read a
-//! chunk, such as `SELECT … FROM t WHERE id>100 AND id<=200`.
+//! Builds the source queries of the full copy: those that split a table into chunks, and those that read a chunk, such
+//! as `SELECT … FROM t WHERE id>100 AND id<=200`.
 //!
 //! `filter` is the task's `where` option.
 

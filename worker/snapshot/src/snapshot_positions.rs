@@ -1,14 +1,13 @@
-//! Keeps a target table consistent when its rows were read at several *snapshot positions* (as of different binlog
-//! positions), for example after an interrupted copy. This is exactly-once.md rule 11.
+//! Keeps a target table consistent when its rows were read at several snapshot positions, for example after an
+//! interrupted copy. This is exactly-once.md rule 11.
 //!
-//! Between two positions, a unique key value may have moved between chunks (key ranges) or shards, and so have been
-//! read twice or not at all. Rows that are read later are therefore written with REPLACE, and all changes between the
-//! positions are replayed in safe mode. Both need a key that identifies every row in the target. Without a unique key,
-//! rows are only inserted, and each table's own position determines which changes are skipped. If neither method is
-//! possible, the copy is refused.
+//! Between two positions, a unique key value may have moved between chunks or shards, and so have been read twice or
+//! not at all. Rows that are read later are therefore written with REPLACE, and all changes between the positions are
+//! replayed in safe mode. Both need a key that identifies every row in the target. Without a unique key, rows are only
+//! inserted, and each table's own position determines which changes are skipped. If neither method is possible, the
+//! copy is refused.
 //!
-//! *Shards* are source tables with the same target. *Safe mode* applies changes idempotently, with REPLACE. A
-//! `TableFilter` tells replication which changes to skip; its variant `Safe` requests the replay. `P` is a snapshot
+//! A `TableFilter` tells replication which changes to skip; its variant `Safe` requests the replay. `P` is a snapshot
 //! position, and `checks_parents` means that the target enforces foreign keys.
 
 use dm_ddl::table::{Column, Table};

@@ -1,6 +1,6 @@
 //! The overlap filter of one table: determines which parts of a row change the full copy already contains.
 //!
-//! A row image is applied only if the change is later than the position at which its chunk (key range) was read. So of
+//! A row image is applied only if the change is later than the position at which its chunk was read. So of
 //! `UPDATE t SET id = 900 WHERE id = 1`, only the delete or only the insert may remain. The caller defines "later", by
 //! binlog position or GTID set. If only the server knows the key order, or a value of another unique key may have moved
 //! between chunks, all changes between the oldest and the newest position are applied in safe mode instead.

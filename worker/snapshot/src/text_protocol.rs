@@ -4,8 +4,7 @@
 //! The reading session has `SET NAMES utf8mb4` and `time_zone = '+00:00'`: character strings arrive in UTF-8, binary
 //! strings unchanged, and numbers as digits. A value that is invalid for its column is an error.
 //!
-//! The full copy uses this for the rows that it writes to the target, and for *bounds*, the key values at which it
-//! splits a table. A `LiteralPlan` renders a column's values as replication does.
+//! The full copy uses this for the rows that it writes to the target, and for the bounds of chunks.
 
 use dm_binlog::Value;
 use dm_ddl::table::{Column, DataType, Table};

@@ -1,8 +1,6 @@
-//! Records the metrics of *fencing*, the protocol that lets only one worker (the *owner*) write a subtask's changes to
-//! the target.
+//! Records the metrics of fencing.
 //!
-//! In a *takeover*, a new owner locks earlier ones out and kills their connections. A *lost commit* is a COMMIT whose
-//! reply never arrived; the *applier* (writing connection) then queries the target for the outcome.
+//! A *lost commit* is a COMMIT whose reply never arrived; the applier then queries the target for the outcome.
 
 use std::time::Duration;
 

@@ -1,10 +1,8 @@
-//! Declares the Prometheus series that a subtask (one task on one source) updates while it runs: their names, types,
-//! labels and buckets.
+//! Declares the Prometheus series that a subtask updates while it runs: their names, types, labels and buckets.
 //!
 //! Most names come from the original DM, so that its dashboards keep working. That is why a few series exist but stay
 //! empty. `syncer` means replication; `dumpling` and `loader` mean the reading and writing sides of the full copy. An
-//! *applier* is a connection that writes to the target, labeled as a queue (`q_0`). The `fence` series describe how a
-//! worker locks the subtask's earlier workers out of the target.
+//! applier is labeled as a queue (`q_0`).
 
 /// Upper bounds of a histogram's buckets.
 #[derive(Debug, Clone, Copy)]
@@ -126,7 +124,7 @@ pub(crate) const LOST_COMMITS: Series = counted(
     &[&["committed"], &["not_committed"], &["unresolved"]],
 );
 
-/// Those with DM's names come first and have to stay as they are: dashboards and alert rules read them (spec 15.1).
+/// Those with DM's names come first and have to stay as they are: dashboards and alert rules read them.
 pub(crate) const COUNTED: &[Series] = &[
     counted(
         "dumpling_exit_with_error_count",

@@ -1,10 +1,8 @@
-//! Makes the gRPC calls to the *shard-DDL lock*, with which the DM-master leader decides when a shard's DDL may alter a
-//! merged target table.
+//! Makes the gRPC calls to the leader's shard-DDL lock.
 //!
-//! The replication (*unit*) of each subtask polls the lock with a *report* of its shards' definitions and pending DDL.
-//! Reports can be megabytes, so each distinct one gets a version, and is uploaded only if the leader lacks that
-//! version. A failed call is only logged, because the unit polls again. The *epoch* is the fencing token of the
-//! subtask's assignment to this worker.
+//! The replication unit of each subtask polls the lock with a report. Reports can be megabytes, so each distinct one
+//! gets a version, and is uploaded only if the leader lacks that version. A failed call is only logged, because the
+//! unit polls again.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

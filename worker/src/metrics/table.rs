@@ -1,11 +1,10 @@
-//! Declares the Prometheus series that are computed at scrape time, from the process or from a subtask's *view*, its
-//! current status. Series that are counted while a subtask runs are in [`counters::series`](crate::counters::series).
+//! Declares the Prometheus series that are computed at scrape time, from the process or from a subtask's status. Series
+//! that are counted while a subtask runs are in [`counters::series`](crate::counters::series).
 //!
-//! The first part is the original DM's (spec 15.1) and must not change, because dashboards and alert rules read it. The
-//! second is new. The third has the names of Dumpling and Lightning, with which the original DM copies data.
+//! The first part is the original DM's and must not change, because dashboards and alert rules read it. The second is
+//! new. The third has the names of Dumpling and Lightning, with which the original DM copies data.
 //!
-//! `load` and `loader` mean the full copy; `sync` and `syncer` mean replication. The *validator* compares source and
-//! target. A *detached* table is suspended, catching up or being copied while the others replicate.
+//! `load` and `loader` mean the full copy; `sync` and `syncer` mean replication.
 
 use dm_insight::throttle::Gauge;
 use dm_model::{BinlogPosition, UnixMillis};

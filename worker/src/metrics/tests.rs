@@ -1,4 +1,4 @@
-//! Compares the scrape with the list in spec 15.1.
+//! Compares the scrape with the original DM's metrics.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -9,7 +9,7 @@ use dm_runtime::metrics::Metrics;
 use super::*;
 use crate::status::{LoadView, SyncView, UnitView};
 
-/// Name, type, labels in any order, bucket bounds (first, second, number). From spec 15.1, what concerns load and sync.
+/// Name, type, labels in any order, bucket bounds (first, second, number). DM's metrics of load and sync.
 const SPEC: &str = "
 worker_task_state gauge task,source_id,worker
 worker_operate_error counter worker,type

@@ -2,9 +2,8 @@
 //!
 //! They are not part of the status view, so no heartbeat or metric can contain them, and `Debug` omits their values.
 //!
-//! A `Mapping` describes the target columns and unique keys of a source table. An UPDATE or DELETE finds its row by the
-//! n-th unique key (`Identity::Key(n)`) or, without a usable key, by all columns. An INSERT is shown with the first
-//! key.
+//! An UPDATE or DELETE finds its row by the n-th unique key (`Identity::Key(n)`) or, without a usable key, by all
+//! columns. An INSERT is shown with the first key.
 
 use std::{
     fmt::{self, Write},

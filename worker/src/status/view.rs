@@ -1,9 +1,5 @@
-//! The status of a subtask (one task on one source), as plain data. The full copy (`Load`) and replication (`Sync`),
-//! its two *units*, update it; `query-status` and `/metrics` are derived from it.
-//!
-//! A *chunk* is a range of rows in the full copy. An *applier* is a connection that writes to the target, and its
-//! *progress row* there is its checkpoint. The *main stream* is the regular binlog reader. Each new *owner* (worker) of
-//! the subtask has a higher *epoch*, and locks earlier owners out of the target in a *takeover*.
+//! The status of a subtask, as plain data. The full copy (`Load`) and replication (`Sync`), its two units, update it;
+//! `query-status` and `/metrics` are derived from it.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,8 +1,7 @@
 //! Converts a subtask's in-memory status (`StatusView`) to the protobuf report in the worker's heartbeats. The
-//! DM-master leader answers `query-status` from it, so the fields match the original DM's (spec 17).
+//! DM-master leader answers `query-status` from it, so the fields match the original DM's.
 //!
-//! `Load` is the full copy and `Sync` is replication. A *detached* table is suspended, catching up or being copied
-//! while the others replicate. A value of -1 means unknown; in `resumes_in_seconds`, that there is no automatic retry.
+//! A value of -1 means unknown; in `resumes_in_seconds`, that there is no automatic retry.
 
 mod detached;
 

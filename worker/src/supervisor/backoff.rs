@@ -51,7 +51,7 @@ impl BackoffRules {
     }
 }
 
-/// DM's codes that no retry can resolve (spec 4.8), in addition to what the error itself says.
+/// DM's codes that no retry can resolve, in addition to what the error itself says.
 const UNRESUMABLE_CODES: [u32; 7] = [36008, 32004, 36027, 11129, 34020, 34021, 11126];
 
 /// What is remembered of one subtask's failures.

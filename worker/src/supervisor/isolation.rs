@@ -3,9 +3,6 @@
 //!
 //! Units that panic or do not react to `kill` are abandoned. The subtask is then reported as unsettled, so the leader
 //! or the next takeover fences whatever they have sent.
-//!
-//! The *units* are the full copy and replication. *Unsettled* means that a statement sent to the target may still take
-//! effect; to *fence* is to make the target reject its commit. `UnitEnd::Drained` is the outcome of a requested stop.
 
 use std::time::Duration;
 

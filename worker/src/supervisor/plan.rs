@@ -3,9 +3,7 @@
 //! A subtask is identified by its epoch: with a new epoch it is started again, even on the same worker.
 //! Instructions with an older epoch than the present one are ignored.
 //!
-//! A *subtask* is one migration task on one source. Its *epoch* is a fencing token that the DM-master leader raises
-//! with each new assignment. The *revision* orders changes within an epoch, such as a pause. *Operators* are pending
-//! user commands, such as `binlog skip`. The worker's supervisor executes the steps.
+//! The revision orders changes within an epoch, such as a pause. The worker's supervisor executes the steps.
 
 use std::collections::BTreeMap;
 

@@ -3,11 +3,9 @@
 //! A unit never restarts itself. It returns how it ended, and this loop decides by the desired state and by [`backoff`]
 //! what comes next. It uses no database itself.
 //!
-//! A *subtask* is one migration task on one source; its *units* are the full copy and replication. The *epoch* is the
-//! fencing token of its assignment to this worker. Each attempt begins with a *takeover*, which locks earlier workers
-//! out of the target. It ends as `Finished` (a copy-only task is complete), `Drained` (stopped on request), `Fenced` (a
-//! worker with a higher epoch has taken over) or `Failed`. `cell` is the status that the DM-master leader sees, and its
-//! `desired_revision` tells the leader which pause or resume request it reflects.
+//! Each attempt begins with a takeover, and ends as `Finished` (a copy-only task is complete), `Drained` (stopped on
+//! request), `Fenced` (a worker with a higher epoch has taken over) or `Failed`. `cell` is the status that the
+//! DM-master leader sees, and its `desired_revision` tells the leader which pause or resume request it reflects.
 
 use std::{sync::Arc, time::Duration};
 

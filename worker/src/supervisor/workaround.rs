@@ -1,6 +1,5 @@
-//! Ensures that every error that pauses a subtask has a *workaround*: the advice that `query-status` prints beside the
-//! error. An error without one gets advice by its code, or else by whether it is retried automatically
-//! (`Retry::Backoff`).
+//! Ensures that every error that pauses a subtask has a workaround. An error without one gets advice by its code, or
+//! else by whether it is retried automatically (`Retry::Backoff`).
 
 use dm_model::error::{Report, Retry};
 

@@ -1,5 +1,5 @@
-//! Parses and validates an *assignment*: the task and source YAML that the DM-master leader sends for a subtask (one
-//! task on one source). The full copy and replication use the result, and never parse or compile these rules again.
+//! Parses and validates the task and source YAML of an assignment. The full copy and replication use the result, and
+//! never parse or compile these rules again.
 
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig, secret, subtask::Rules, task};
 use dm_model::error::{Class, Code, Coded, Level, Report, Retry, Scope};

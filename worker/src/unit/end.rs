@@ -1,7 +1,4 @@
 //! How a unit is asked to stop, and the outcomes with which it can exit.
-//!
-//! A *unit* is the full copy or the replication of a subtask. Each new *owner* (worker) of the subtask has a higher
-//! *epoch*, and *takes the target over*: it stops earlier owners from committing, and reads the stored progress.
 
 use dm_model::{BinlogPosition, error::Report};
 use tokio_util::sync::CancellationToken;

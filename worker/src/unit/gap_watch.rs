@@ -3,8 +3,7 @@
 //! The precheck is not enough: a source can become a replica, or restart with other settings, while the task exists.
 //! A source that does not answer is asked again; replication reports that failure itself.
 //!
-//! Such a *gap* arises on a replica without `log_replica_updates`, or from a filter such as `binlog-ignore-db`. To
-//! *drain* replication is to stop it after the transactions in flight.
+//! Such a *gap* arises on a replica without `log_replica_updates`, or from a filter such as `binlog-ignore-db`.
 
 use std::{pin::pin, time::Duration};
 

@@ -1,10 +1,8 @@
-//! Begins an *ownership*: the period in which this worker may write to the target for a subtask.
+//! Begins an [`Ownership`] of the target.
 //!
-//! It starts with a *takeover*, which writes the worker's *epoch* (higher than any earlier owner's) to all progress
-//! rows, so that earlier owners cannot commit. It ends as soon as the target contradicts this worker's state. A
-//! *progress row* in the target records what one applier (writing connection) has committed. The rows of the *main
-//! stream* belong to the binlog reader; those of the *control stream* guard metadata writes and the DDL of merged
-//! tables.
+//! An ownership starts with a takeover, and ends as soon as the target contradicts this worker's state. The progress
+//! rows of the main stream belong to the binlog reader; those of the *control stream* guard metadata writes and the DDL
+//! of merged tables.
 
 use std::{
     sync::Arc,
@@ -33,7 +31,7 @@ use super::{
     target::{missing_applier, writer::Writer},
 };
 
-/// What all units of one run use.
+/// The period in which this worker may write to the target for a subtask, and what all its units use.
 #[derive(Debug)]
 pub struct Ownership {
     pub context: UnitContext,

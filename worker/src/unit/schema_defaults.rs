@@ -3,8 +3,7 @@
 //! A CREATE TABLE in the binlog may name no charset. The source only reports the current default, which a later ALTER
 //! DATABASE may have changed; rows would then be decoded with the wrong charset.
 //!
-//! A *snapshot position* is the binlog position to which copied rows correspond. `ownership.source` holds the defaults
-//! that were read when this run of the subtask began.
+//! `ownership.source` holds the defaults that were read when this run of the subtask began.
 
 use std::collections::BTreeMap;
 

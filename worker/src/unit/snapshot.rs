@@ -1,17 +1,14 @@
-//! The full copy: copies the source's tables into the target from a consistent read *view* (exactly-once.md).
+//! The full copy: copies the source's tables into the target from a consistent read view (exactly-once.md).
 //!
-//! Tables are split into key ranges, *chunks*. Their progress commits with their rows in `dm_snapshot_chunk`, which the
-//! *ledger* mirrors, so that another worker can continue. A *round* copies the rest with one view. Each view has a
-//! binlog position, its *snapshot position*; the *timeline* orders them. Replication starts at the oldest, which is
-//! stored in the target's *progress rows*, and *filters* drop the changes that later views already included.
+//! The progress of chunks commits with their rows in `dm_snapshot_chunk`, so that another worker can continue. Each
+//! round copies the rest with one view. Replication starts at the oldest snapshot position, which is stored in the
+//! progress rows, and overlap filters drop the changes that later views already included.
 //!
 //! Read in this order: [`options`], [`read_view`], [`source`] and [`target`], [`plan`], [`copy`], [`round`]. The rules
 //! about chunks, SQL generation and skipped changes are in dm-snapshot.
 //!
-//! `Ownership` is this worker's right to write for the subtask (one task on one source), with its configuration and
-//! connectors. It begins with a *takeover*, which locks out earlier owners and reads the progress rows;
-//! `resume.location` is the binlog location found there, and is empty until the copy has completed. An *applier*
-//! (`Writer`) is a target connection with its own progress row. `has_sync()` means that replication follows the copy.
+//! `resume.location`, which the takeover reads from the progress rows, is empty until the copy has completed.
+//! `has_sync()` means that replication follows the copy.
 
 mod copy;
 mod dm_load;
@@ -121,8 +118,8 @@ struct SnapshotRun<'a> {
     /// restarted at another position (`--start-time`, for example), where the binlog may have a different history, or
     /// it has passed them all.
     is_left: bool,
-    /// Some tables are *detached*: replication's main binlog reader skips them, for example because they are suspended.
-    /// They catch up later from their own positions, which may still be before the snapshot positions.
+    /// Some tables are detached. They catch up later from their own positions, which may still be before the snapshot
+    /// positions.
     has_detached_tables: bool,
     indexes: Arc<PendingIndexes>,
     builders: IndexBuilders,
@@ -329,8 +326,8 @@ impl<'a> SnapshotRun<'a> {
         Ok((FullCopy { location, copied, is_fresh }, self.rows))
     }
 
-    /// Builds the filters for changes that the copy already includes. Source tables with the same target table
-    /// (*shards*) are evaluated together, because they share its keys. A `Rank` is an index into the timeline.
+    /// Builds the filters for changes that the copy already includes. The shards of a merged table are evaluated
+    /// together, because they share its keys.
     async fn filters(&self, timeline: &Timeline) -> Result<Vec<(TableName, TableFilter<Rank>)>, Error> {
         let ledger = locked(&self.ledger).clone();
         let mut to = None;

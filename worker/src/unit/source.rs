@@ -3,8 +3,8 @@
 //! Owns the ids under which the subtask connects as a replica. Knows nothing of the target. Errors are returned as
 //! reports; the unit that asked decides what they mean.
 //!
-//! A subtask may have several *streams* (binlog readers), each with a second connection to *look ahead* for later DDL.
-//! All need distinct ids, because a source disconnects the older of two replicas with the same id.
+//! A subtask may have several streams, each with a second connection to look ahead for later DDL. All need distinct
+//! ids, because a source disconnects the older of two replicas with the same id.
 
 pub(super) mod charsets;
 pub mod file_identity;

@@ -4,9 +4,6 @@
 //! executes transactions, [`table_defs`] reads the definitions of tables, and [`driver`] is the event loop of one
 //! stream. [`streams`] runs the main stream and those of tables that are behind. No rule about rows, tables, DDL or
 //! positions is decided here.
-//!
-//! A *stream* is one reader of the binlog. An *applier* is a target connection that commits batches of source
-//! transactions. The *trailing copy* mirrors the progress to the original DM's checkpoint table.
 
 mod applier;
 mod config;

@@ -1,8 +1,8 @@
 //! The interface through which replication reads a consistent snapshot of individual tables, for `dmctl table copy`.
 //! The full copy implements it, so that neither module depends on the other.
 //!
-//! `Ownership` holds the subtask's configuration and connectors. `Copy` generates a table's SELECT and INSERT
-//! statements, and `Verb` chooses between INSERT, INSERT IGNORE and REPLACE.
+//! `Copy` generates a table's SELECT and INSERT statements, and `Verb` chooses between INSERT, INSERT IGNORE and
+//! REPLACE.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,8 +1,7 @@
 //! Checks of the target that the full copy and replication share: tables must be transactional, and no progress row may
 //! be missing.
 //!
-//! A *progress row* in the target records what one applier (writing connection) has committed. Without it, those
-//! transactions could be applied twice.
+//! Without a progress row, the transactions that it records could be applied twice.
 
 pub(super) mod refused_insert;
 pub mod triggers;

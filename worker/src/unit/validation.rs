@@ -1,9 +1,9 @@
-//! Starts the *validator*, which compares a subtask's source tables with the target: beside replication, or once after
-//! a task that only copies. A validation error never stops the subtask.
+//! Starts the validator: beside replication, or once after a task that only copies. A validation error never stops the
+//! subtask.
 //!
-//! A *subtask* is one task on one source. Its *peers* are the same task's subtasks on other sources; they are needed to
-//! validate target tables that merge several sources. `Ownership` holds the configuration of the current run, and
-//! `desired` the latest assignment from the DM-master leader. The `Inbox` receives replication's progress.
+//! The subtask's peers are needed to validate target tables that merge several sources. `Ownership` holds the
+//! configuration of the current run, and `desired` the latest assignment from the DM-master leader. The `Inbox`
+//! receives replication's progress.
 
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
 use dm_runtime::Tasks;

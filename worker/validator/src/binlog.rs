@@ -1,8 +1,8 @@
 //! The validator's own binlog stream. It yields row events and DDL, and ignores transactions: a key whose change is
 //! rolled back is merely compared once more.
 //!
-//! The validator compares source rows with target rows. It reads the binlog, independently of replication, to learn
-//! which rows to compare again, and whether a concurrent change explains a mismatch.
+//! The validator reads the binlog, independently of replication, to learn which rows to compare again, and whether a
+//! concurrent change explains a mismatch.
 
 mod connection;
 mod ddl;

@@ -1,8 +1,7 @@
 //! Lists the source tables that the validator must compare with the target, and builds a *plan* for each: the compared
 //! columns, the key, and a reader (query builder) for each side.
 //!
-//! A *shard* is a source table, and a target table with several is *merged*. Shards may be in the validator's own
-//! source (`OWN`) or in the task's other sources (*peers*). `Scope::Table` compares an unmerged table, and
+//! Shards may be in the validator's own source (`OWN`) or in its peers. `Scope::Table` compares an unmerged table, and
 //! `Scope::Shard` the rows of one shard. `Scope::AllShards` reads every shard, to find rows that only the target has,
 //! or to compare a merged table without a unique key.
 

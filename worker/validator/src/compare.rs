@@ -4,9 +4,8 @@
 //! source, wait for replication, read the target, and check whether the binlog written meanwhile (the *window*)
 //! explains the mismatch. READ UNCOMMITTED shows transactions that are logged but not yet visible.
 //!
-//! A `Lane` holds the connections. *Shards* are source tables that share a target table; they are in the validator's
-//! source (`OWN`) or in a *peer*. A *detached* table is not applied by replication's main stream, so waiting proves
-//! nothing for it. *Kept rows* remain in the target because replication left out a DDL that removed them.
+//! The main stream does not apply a detached table, so waiting proves nothing for it. *Kept rows* remain in the target
+//! because replication left out a DDL that removed them.
 
 pub(crate) mod window;
 

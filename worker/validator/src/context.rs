@@ -1,9 +1,7 @@
 //! What the jobs of a session share: connections, the budget, the list of tables, and replication's progress.
 //!
-//! The *session* is the validator's main loop. Its jobs compare source and target, by scanning tables or by following
-//! changed rows, and take a `Lane` for each piece of work. The *budget* is the share of time that they may work; a
-//! `Pace` enforces it by handing out `Turn`s. `OWN` is the validator's source, and *peers* are the task's other
-//! sources, whose replication progress is read from the target.
+//! Jobs take a `Lane` for each piece of work. A `Pace` enforces the budget by handing out `Turn`s. `OWN` is the
+//! validator's source, and *peers* are the task's other sources, whose replication progress is read from the target.
 
 use std::{
     collections::BTreeSet,

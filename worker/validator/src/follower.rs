@@ -3,10 +3,9 @@
 //! Each pass reads a bounded number of keys and glances at their rows. Those that do not match are carried over to the
 //! next pass. If that has a newer change of the key, it replaces the older one; otherwise the rule decides.
 //!
-//! A *glance* reads source and target without waiting, so it can only prove equality. The *rule* (`judge`) also waits
-//! for replication and accounts for concurrent changes, so it can prove a difference. A table whose changes cannot be
-//! compared is *skipped*, and left to a *scan* of all its rows. A `Lane` holds the connections, the *budget* limits the
-//! share of time spent working, and *shards* are source tables that share a target table.
+//! A glance reads source and target without waiting, so it can only prove equality. The rule (`judge`) also waits for
+//! replication and accounts for concurrent changes, so it can prove a difference. A table whose changes cannot be
+//! compared is *skipped*, and left to a scan.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -256,8 +255,8 @@ impl Follower {
         self.job.send(Event::Followed { validated, processed, pending }).await;
     }
 
-    /// Whether comparing is pointless: the table is outside normal replication (*detached*), or is already known to
-    /// differ as a whole or not to be comparable (`given_up`).
+    /// Whether comparing is pointless: the table is detached, or is already known to differ as a whole or not to be
+    /// comparable (`given_up`).
     fn is_excluded(&self, name: &TableName) -> bool {
         self.job.context.progress.borrow().is_detached(name) || self.job.context.shared().given_up.contains(name)
     }

@@ -1,8 +1,7 @@
 //! The interface between replication and its validator. No call blocks replication.
 //!
-//! The validator compares source and target rows, and needs replication's progress to distinguish lag from damage.
-//! Replication can also request a *scan*, a comparison of a whole table. The *main stream* is replication's binlog
-//! reader; a table is *detached* from it while it is suspended, catching up or being copied.
+//! The validator needs replication's progress to distinguish lag from damage. Replication can also request a scan of a
+//! table.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

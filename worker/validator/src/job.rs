@@ -1,8 +1,7 @@
 //! Jobs are the tasks of a session. They store nothing themselves, but send it events, which arrive in order.
 //!
-//! The *session* is the validator's main loop. A scan, which compares a whole table with the target, sends `Scanned`
-//! after each key range and then `Finished`. The follower, which compares the rows that the binlog changes, sends
-//! `Skipped`, `Altered` and `Followed`. Both send the rows that differ as `Differences`.
+//! A scan sends `Scanned` after each key range and then `Finished`. The follower sends `Skipped`, `Altered` and
+//! `Followed`. Both send the rows that differ as `Differences`.
 
 use std::{panic::AssertUnwindSafe, sync::Arc};
 

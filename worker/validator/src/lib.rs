@@ -6,9 +6,7 @@
 //! A `session` owns the results and starts jobs: a `scan` per table, and the `follower` of changed rows. Both pass keys
 //! to `compare`. A `repair` has replication write its rows during a `hold`.
 //!
-//! A mismatch counts as a difference only if neither replication lag nor a concurrent change explains it. A *subtask*
-//! is one task on one source. A *round* compares all rows of all its tables, and the *budget* is the share of time
-//! during which the validator may work.
+//! A mismatch counts as a difference only if neither replication lag nor a concurrent change explains it.
 
 mod binlog;
 mod catalog;

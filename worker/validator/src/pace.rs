@@ -1,7 +1,7 @@
 //! Keeps a kind of work within the budget: one piece at a time, each followed by a rest in proportion to its duration.
 //!
-//! This limits the validator's load on the databases. The *budget* is the share of time that it may work: at 20%, a
-//! *turn* of one second is followed by four seconds of rest. With an unlimited budget, turns run concurrently.
+//! This limits the validator's load on the databases. With a budget of 20%, a *turn* of one second is followed by four
+//! seconds of rest. With an unlimited budget, turns run concurrently.
 
 use std::{
     sync::{

@@ -3,10 +3,8 @@
 //! A write commits together with a note on its difference, which counts as repaired once the row was read back. Every
 //! attempt reads both sides again, so none repeats a write. What cannot be repaired is reopened with the reason.
 //!
-//! A *difference* is the stored record of a row that differs between source and target. For each batch, replication
-//! pauses (a *hold*) and commits the statements that give the target the source's current rows. A *lane* is a set of
-//! connections to both sides, and *shards* are source tables that share a target table. `Stale` (the table changed
-//! meanwhile) and `Waiting` errors leave the requests for a later attempt.
+//! For each batch, replication pauses (a hold) and commits the statements that give the target the source's current
+//! rows. `Stale` (the table changed meanwhile) and `Waiting` errors leave the requests for a later attempt.
 
 mod batch;
 pub(crate) mod blocker;

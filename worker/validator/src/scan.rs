@@ -1,10 +1,9 @@
 //! Compares all rows of a table, several chunks at a time. Chunks are reported in order, so that one key says where the
 //! scan resumes.
 //!
-//! A *chunk* is a key range. A *pass* walks through the table once, with chunk bounds from its `driver` (source or
-//! target), and the *cursor* is a pass index with the last finished key. If several source tables (*shards*) share a
-//! target table, each scan covers its own rows, and that of the first shard also compares the target with `AllShards`.
-//! A *lane* is a set of connections, granted when the validator's load limit allows.
+//! A *pass* walks through the table once, with chunk bounds from its `driver` (source or target), and the *cursor* is a
+//! pass index with the last finished key. In a merged table, each shard's scan covers its own rows, and that of the
+//! first shard also compares the target with `AllShards`.
 
 mod chunk;
 mod recheck;

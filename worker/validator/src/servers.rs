@@ -1,7 +1,7 @@
 //! Connections that read rows and definitions. Every query is autocommitted, so no snapshot or metadata lock outlives it.
 //!
 //! The validator compares source and target through them. Source index 0 is its own source; the task's other sources
-//! follow. A `Reader` builds the queries for one table and normalizes their rows, and a *chunk* is a key range.
+//! follow. A `Reader` builds the queries for one table and normalizes their rows.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},

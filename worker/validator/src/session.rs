@@ -3,10 +3,8 @@
 //! A session begins with the stored state and ends at the first failure of a server, so recovery from an error is the
 //! same as a takeover.
 //!
-//! A *takeover* is the start of the subtask under a higher *epoch* (fencing token). The jobs compare source and target:
-//! a *scan* compares a whole table, and the *follower* the rows that the binlog changes. A *round* scans every table.
-//! Mode `Once` runs one round, `Fast` the follower, and `Full` the follower and repeated rounds. The *budget* is the
-//! share of time that jobs may work.
+//! A *round* scans every table. Mode `Once` runs one round, `Fast` the follower, and `Full` the follower and repeated
+//! rounds.
 
 mod events;
 mod jobs;
@@ -46,7 +44,7 @@ pub(crate) struct Session<'a> {
     context: Arc<Context>,
     /// Input from replication: its progress, and its requests to scan a table (`waiting` until they are answered).
     inbox: &'a mut Inbox,
-    /// The validator's tables in the target: settings, status, and the rows that differ (*differences*).
+    /// The validator's tables in the target: settings, status, and differences.
     store: ValidationStore,
     is_claimed: bool,
     status: Status,
@@ -271,8 +269,7 @@ impl<'a> Session<'a> {
             return Some("replication to catch up".to_owned());
         }
         let progress = self.inbox.progress.borrow();
-        // `due(None)` yields the tables without a result. A *detached* one is outside normal replication (suspended,
-        // catching up or being copied); the scans of a *stuck* one keep being interrupted.
+        // `due(None)` yields the tables without a result. The scans of a *stuck* table keep being interrupted.
         let detached = self.ledger.due(None).find(|table| progress.is_detached(table));
         let deferred = || self.deferred.values().next().map(|(_, reason)| reason.clone());
         let stuck = self.ledger.due(None).find(|table| self.ledger.is_stuck(table));

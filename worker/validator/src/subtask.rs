@@ -1,5 +1,4 @@
-//! The input of a validator, which compares the source tables of one *subtask* (one task on one source) with the
-//! target. A *merged* table is a target table that several source tables feed, possibly from other sources.
+//! The input of a validator: the subtask whose source tables it compares with the target.
 
 use dm_config::SubtaskConfig;
 use dm_model::{Epoch, Location};

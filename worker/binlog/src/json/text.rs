@@ -1,8 +1,7 @@
 //! Prints MySQL's binary JSON, as found in row events, as the text that the server itself would return. Replication
 //! writes this text to the target.
 //!
-//! `Budget` limits the nodes and bytes visited, so that a corrupt document with overlapping offsets cannot cause
-//! unbounded work. An *opaque* scalar is a SQL value without a JSON type, such as a DECIMAL or a DATE.
+//! An *opaque* scalar is a SQL value without a JSON type, such as a DECIMAL or a DATE.
 
 use std::fmt::Write;
 

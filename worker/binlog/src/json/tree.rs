@@ -1,5 +1,5 @@
 //! A mutable form of a binary JSON document, to which the diffs of MySQL's partial JSON updates are applied. Strings
-//! still borrow from the original. `Budget` limits the work that a corrupt document can cause.
+//! still borrow from the original.
 
 use std::borrow::Cow;
 

@@ -1,5 +1,5 @@
 //! Decodes the rows of a binlog rows event one at a time. Each row has a before image, an after image or both; an image
-//! is a NULL bitmap followed by the non-NULL values. The `DecodePlan` lists the column types.
+//! is a NULL bitmap followed by the non-NULL values.
 //!
 //! `partial_json` means that after images may hold JSON diffs instead of documents. `unpacked_bytes` limits the size of
 //! a decompressed value.

@@ -1,8 +1,7 @@
-//! Tracks the appliers, the target connections that commit batches: which are open, and what each is doing.
+//! Tracks the appliers: which are open, and what each is doing.
 //!
-//! Each applier has one progress row in the target, which only it writes. The row holds the low watermark (every
-//! transaction up to it is committed) and the set of transactions committed above it. The owner of the connection holds
-//! the row itself; this module computes what the next target transaction adds to it.
+//! Each progress row is written only by its applier. The owner of the connection holds the row itself; this module
+//! computes what the next target transaction adds to it.
 
 use std::collections::BTreeSet;
 

@@ -1,12 +1,7 @@
-//! The work that appliers (target connections) execute: batches of row changes, and pieces of DDL.
+//! The work that appliers execute: batches of row changes, and pieces of DDL.
 //!
-//! A batch is a group of source transactions that share one target transaction. A piece is one of the target statements
-//! that a source DDL becomes. A [`Progress`] describes only what the work adds to the applier's progress row, so a
-//! batch can be retried with the same progress and a newer row_version.
-//!
-//! The *progress row* in the target records which source transactions are committed. The *fence* is its UPDATE at the
-//! start of each target transaction, which fails once another worker has taken over. An *intent* is a row written
-//! before a DDL runs, from which the next worker determines whether it ran.
+//! A [`Progress`] describes only what the work adds to the applier's progress row, so a batch can be retried with the
+//! same progress and a newer row_version.
 
 mod pick;
 
@@ -38,7 +33,7 @@ pub struct Metadata {
     pub suspended: Vec<TableStream>,
 }
 
-/// One target transaction: the fence, the table definitions, the rows, COMMIT.
+/// Source transactions that share one target transaction: the fence, the table definitions, the rows, COMMIT.
 #[derive(Debug, Clone)]
 pub struct Batch {
     pub id: BatchId,

@@ -5,10 +5,9 @@
 //! predecessors are *acknowledged*, not only sent (exactly-once.md rule 8). Keys are hashes: if two keys have the same
 //! hash, their transactions wait for each other unnecessarily.
 //!
-//! This lets several target connections commit in parallel. A *key* stands for a unique-key value of a changed row, and
-//! a *sequence number* counts source transactions. The scheduler calls `add` in binlog order, takes ready transactions,
-//! and calls `commit` when the target acknowledges one. A transaction is *postponed* while a running DDL prevents
-//! mapping its rows to the target table, so some of its keys are still unknown.
+//! This lets several target connections commit in parallel. The scheduler calls `add` in binlog order, takes ready
+//! transactions, and calls `commit` when the target acknowledges one. Some keys of a postponed transaction are still
+//! unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,4 @@
-//! Decides when safe mode is on. Safe mode makes writes idempotent: INSERT becomes REPLACE, and UPDATE becomes DELETE
-//! and REPLACE.
+//! Decides when safe mode is on.
 //!
 //! Exactly-once replication does not need it. It is on while there is a reason: the task's setting, a target that does
 //! not support exactly-once, or a part of the stream that may already be in the target.

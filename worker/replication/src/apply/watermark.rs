@@ -1,10 +1,9 @@
-//! Tracks the low watermark: the sequence number up to which every transaction is committed, and its binlog location.
-//! Appliers commit out of order, so some transactions above it may be committed too.
+//! Tracks the low watermark and its binlog location. Appliers commit out of order, so some transactions above it may be
+//! committed too.
 //!
 //! The number and the location must match, or a restart would number the stream differently. Reading cannot resume
-//! between the slices (separately committed parts) of a large source transaction, so the watermark is always at the end
-//! of a source transaction. What is *reported* is not this value but the contents of an acknowledged progress row
-//! (exactly-once.md rule 9).
+//! between the slices of a large source transaction, so the watermark is always at the end of a source transaction.
+//! What is *reported* is not this value but the contents of an acknowledged progress row (exactly-once.md rule 9).
 
 use std::collections::BTreeMap;
 
@@ -92,7 +91,7 @@ impl TransactionEnd {
 /// those that are.
 ///
 /// For example, with transactions 1, 2 and 4 committed, the watermark is 2; the commit of 3 advances it to 4. Each
-/// target connection (*applier*) stores this state in its *progress row*, atomically with the rows that it writes.
+/// applier stores this state in its progress row, atomically with the rows that it writes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Watermark {
     low_watermark: SequenceNumber,

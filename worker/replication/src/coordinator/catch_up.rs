@@ -1,11 +1,6 @@
 //! Decides which suspended tables start a catch-up stream together, and which have to wait.
 //!
-//! A catch-up stream rereads the binlog for tables that are behind the main stream. A table's *partners* are the tables
-//! that it needs in the same stream, for example because of a foreign key or `RENAME TABLE a TO b, c TO a`.
-//!
-//! A table's *row* is its entry in the meta table `dm_table_stream`, with its state and progress. A schema has a row
-//! too while its DDL waits. The *shard-DDL lock* in the DM-master leader decides when a shard's DDL alters the merged
-//! target table.
+//! A schema has a row in `dm_table_stream` too while its DDL waits.
 
 use std::{
     cell::LazyCell,

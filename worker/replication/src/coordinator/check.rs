@@ -5,9 +5,7 @@
 //! target. A table that differs is repaired by a new copy, or suspended for an operator. Only the need for a check is
 //! persisted, so a new owner of the subtask compares again.
 //!
-//! The *main stream* is the subtask's regular binlog reader. A table is compared only while that stream applies it, not
-//! while it is *detached* (suspended, catching up or being copied). DDLs are identified by sequence number, which
-//! counts source transactions.
+//! A table is compared only while the main stream applies it.
 
 use std::time::Duration;
 

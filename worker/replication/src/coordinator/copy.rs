@@ -4,9 +4,7 @@
 //! Attempts and join states are not persisted. A new owner of the subtask reports such a shard as `NeedsCopy`, and
 //! restarts its copy.
 //!
-//! The *shard-DDL lock* in the DM-master leader decides when a shard's DDL alters the merged target table. Its
-//! *verdict* `Skip` accepts the definition. A table's *row* is its entry in the meta table `dm_table_stream`, with its
-//! state and progress. A *foreign-key group* is a set of tables connected by foreign keys.
+//! The lock's verdict `Skip` accepts the definition.
 
 mod planner;
 
@@ -117,8 +115,8 @@ impl TableStream {
     }
 
     /// Whether the copy may be abandoned. A copy may first replay only key changes (`Keys`, `Replaying`), which leaves
-    /// other columns wrong; such rows must not remain unnoticed in a merged table. A *repair*, a copy that DM started
-    /// itself after a comparison, never concerns a merged table.
+    /// other columns wrong; such rows must not remain unnoticed in a merged table. A repair never concerns a merged
+    /// table.
     fn can_give_up_copy(&self) -> bool {
         self.is_to_repair()
             || (self.is_to_copy() && !matches!(self.reason.rows, TargetRows::Keys | TargetRows::Replaying))

@@ -1,11 +1,7 @@
-//! The worker's side of the shard-DDL lock, with which the leader decides when a shard's DDL alters the merged table.
+//! The worker's side of the shard-DDL lock.
 //!
-//! The worker reports the definition and pending DDL of each shard. The answer contains *verdicts* (a shard passes its
-//! DDL, waits, or needs a copy) and *executions* (statements that this worker must run on a merged table).
-//!
-//! A *shard* (or *member*) is a source table that shares its target, the *merged table*, with others. A table's *row*
-//! is its entry in the meta table `dm_table_stream`, with its state and progress. An *intent* is a row written to the
-//! target before a DDL runs, from which a restarted worker determines whether it ran.
+//! The worker reports the definition and pending DDL of each shard. The answer contains verdicts for the shards, and
+//! executions for this worker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -197,8 +193,8 @@ impl Coordinator {
         DdlSession { sql_mode: Some(execution.sql_mode), ..session }
     }
 
-    /// The merged targets with which a stream (binlog reader) starts. A catch-up stream's cascades must not reach the
-    /// rows of a shard that the main stream has created meanwhile.
+    /// The merged targets with which a stream starts. A catch-up stream's cascades must not reach the rows of a shard
+    /// that the main stream has created meanwhile.
     pub fn merged_at_start_of(&self, stream: StreamId) -> BTreeSet<TableName> {
         let merges = &self.config.merges;
         if merges.is_sharded {

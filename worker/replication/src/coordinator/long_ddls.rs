@@ -1,12 +1,10 @@
 //! Suspends the tables that wait for a long-running DDL in the target, so that the others keep replicating.
 //!
-//! They are stored as `Ready`, but get no stream (binlog reader) while this worker sees the DDL running. The wait is
-//! not persisted: the next owner gives them a catch-up stream, which adopts the running DDL, and then suspends them
-//! again. A mistake here can therefore delay a table, but never lets its rows overtake the DDL.
+//! They are stored as `Ready`, but get no stream while this worker sees the DDL running. The wait is not persisted: the
+//! next owner gives them a catch-up stream, which adopts the running DDL, and then suspends them again. A mistake here
+//! can therefore delay a table, but never lets its rows overtake the DDL.
 //!
-//! The *main stream* (binlog reader) applies all tables except *detached* ones, which are suspended, being copied, or
-//! applied by a *catch-up stream* that rereads the binlog. To *adopt* a DDL is to wait for the running statement
-//! instead of sending it again.
+//! To *adopt* a DDL is to wait for the running statement instead of sending it again.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -1,9 +1,8 @@
-//! Returns tables to the main stream once their catch-up stream, a second binlog reader, has reached it.
+//! Returns tables to the main stream once their catch-up stream has reached it.
 //!
 //! Both streams must be paused at the same position, so that no transaction is missed or applied twice.
 //!
-//! A table's *row* is its entry in the meta table `dm_table_stream`, with its state and progress. A `number` counts
-//! transactions in binlog order; GTIDs are compared too, because a source failover may change that order.
+//! GTIDs are compared as well as sequence numbers, because a source failover may change the order of transactions.
 
 use dm_fence::{StreamId, TableProgress};
 

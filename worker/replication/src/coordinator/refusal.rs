@@ -1,4 +1,4 @@
-//! Decides how to react when a stream (a binlog reader with its appliers) cannot apply a row or a DDL.
+//! Decides how to react when a stream cannot apply a row or a DDL.
 //!
 //! Depending on the error, `on-refused-row` and `on-refused-ddl`, the stream restarts, the affected tables are
 //! suspended while the others continue, or the subtask fails.

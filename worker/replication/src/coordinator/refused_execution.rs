@@ -1,10 +1,7 @@
-//! Turns a failed *execution*, the statements that the shard-DDL lock ordered for a merged table, into an ordinary DDL
-//! error of the subtask that ran it.
+//! Turns a failed execution of the shard-DDL lock into an ordinary DDL error of the subtask that ran it.
 //!
 //! The error has the binlog position of the shard whose statements ran, and `binlog` commands for that position change
 //! what the next attempt sends.
-//!
-//! The *shard-DDL lock* in the DM-master leader decides when a shard's DDL alters the merged target table.
 
 use dm_model::{
     TableName,

@@ -1,10 +1,7 @@
-//! The I/O that the engine requests from its driver, the caller that owns all connections.
+//! The I/O that the engine requests from its driver.
 //!
 //! The driver executes commands in the order in which it polls them, and answers with an `Input`. Commands for
-//! different appliers (target connections) run in parallel.
-//!
-//! An applier's *progress row* in the target records which source transactions are committed; all up to the *watermark*
-//! are. An *intent* is a row written before a DDL runs, from which the next worker determines whether it ran.
+//! different appliers run in parallel.
 
 use dm_ddl::effects::Effect;
 use dm_fence::{Progress, SequenceNumber};

@@ -1,11 +1,8 @@
 //! The committing half of the engine: schedules the reader's numbered transactions for the target.
 //!
-//! The committer orders conflicting transactions, groups them into batches for the appliers (target connections), and
-//! tracks the watermark up to which all are committed. It does not interpret events, rules or table definitions. A
-//! transaction is *in flight* until an applier acknowledges its commit.
-//!
-//! Each applier stores the watermark, and the *committed-above set* of later commits, in its *progress row* in the
-//! target. A *piece* is one target statement of a source DDL. Rows are *postponed* while a DDL on their table runs.
+//! The committer orders conflicting transactions, groups them into batches for the appliers, and tracks the watermark
+//! up to which all are committed. It does not interpret events, rules or table definitions. A transaction is *in
+//! flight* until an applier acknowledges its commit.
 
 mod answers;
 mod dispatch;
@@ -83,7 +80,7 @@ struct Clock {
 
 impl Committer {
     /// Headroom in `limit_reached`, which runs only between events: one row event may cut a large transaction into
-    /// several separately numbered *slices*.
+    /// several separately numbered slices.
     const SLICES_PER_EVENT: u64 = 64;
 
     pub(super) fn new(config: Arc<Config>, start: &Start, stored: SchemaVersions) -> Self {

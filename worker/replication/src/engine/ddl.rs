@@ -49,8 +49,6 @@ use super::{
 
 /// Takes one DDL event through the stages, and lends each the state that it needs.
 ///
-/// The *main stream* (binlog reader) applies all tables except *detached* ones, which are suspended, being copied, or
-/// applied by a *catch-up stream* that rereads the binlog. The *committer* schedules the resulting work in the target.
 /// `overlap` determines which changes the full copy already includes.
 pub(super) struct DdlPipeline<'a> {
     pub(super) config: &'a Config,
@@ -73,11 +71,11 @@ impl DdlPipeline<'_> {
     /// Gives the DDL a sequence number of its own, and queues its work for the committer.
     pub(super) fn handle(&mut self, event: DdlEvent<'_>, src_ts: Option<UnixMillis>) -> Result<(), Interrupt> {
         // `is_open`: the DDL is inside a source transaction. Rows that precede it there are committed separately, as a
-        // *slice*.
+        // slice.
         if self.cursor.stream.is_open() && self.cursor.intake.has_rows() {
             self.sequencer.cut_slice(self.cursor, self.detached, self.schemas, src_ts)?;
         }
-        // Sequence numbers count transactions in binlog order. Fail if a source failover has changed that order.
+        // Fail if a source failover has changed the order of transactions.
         if self.cursor.stream.is_open() {
             self.detached.check_begun_ddls(self.cursor)?;
         } else {

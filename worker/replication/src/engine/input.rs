@@ -1,9 +1,7 @@
-//! What the driver, which does all I/O, passes to the engine: binlog events, answers to commands, and clock ticks. Each
-//! variant describes what happens when it is repeated, late or missing.
+//! What the driver passes to the engine: binlog events, answers to commands, and clock ticks. Each variant describes
+//! what happens when it is repeated, late or missing.
 //!
-//! An *applier* is a target connection, and a *piece* one target statement of a source DDL. Each engine serves one
-//! *stream* (binlog reader): the *main stream*, or a *catch-up stream* for *detached* tables, which have fallen behind
-//! and are listed in `dm_table_stream`. Names such as `ReadSource` are the engine's commands to the driver.
+//! Names such as `ReadSource` are the engine's commands to the driver.
 
 use std::sync::Arc;
 

@@ -1,8 +1,5 @@
 //! Describes a long-running DDL to the coordinator, which may suspend the DDL's tables so that the other tables keep
 //! replicating.
-//!
-//! A *stream* is one reader of the binlog. The *coordinator* decides which stream applies which table; a suspended
-//! table leaves its stream and catches up later in another.
 
 use dm_fence::SequenceNumber;
 use dm_model::TableName;

@@ -22,9 +22,9 @@ use crate::{
     tables::table_list::FirstEvents,
 };
 
-/// Parses a statement into *pieces*, its single operations: `DROP TABLE a, b` has two. `is_guarded` records an IF
-/// EXISTS or IF NOT EXISTS, and `removed` the objects that it removes, including views, triggers and routines. `None`
-/// for a statement that changes no table and removes no object.
+/// Parses a statement into pieces. `is_guarded` records an IF EXISTS or IF NOT EXISTS, and `removed` the objects that
+/// it removes, including views, triggers and routines. `None` for a statement that changes no table and removes no
+/// object.
 fn later_statement(text: &Text, end: BinlogPosition, config: &Config) -> Option<LaterStatement> {
     let parsed = text.statement(config);
     let is_guarded = parsed.as_ref().is_ok_and(Statement::is_guarded);

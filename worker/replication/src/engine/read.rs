@@ -1,8 +1,8 @@
 //! The messages from the engine's reader, which decodes and numbers transactions, to its committer, which schedules
-//! them for the target. A *slice* is a separately numbered part of a large source transaction.
+//! them for the target.
 //!
-//! `uses` lists the target tables and schemas (*resources*) that a transaction needs, with shared or exclusive access.
-//! The committer orders transactions by them, much as metadata locks do.
+//! `uses` lists the resources that a transaction needs, with shared or exclusive access. The committer orders
+//! transactions by them, much as metadata locks do.
 
 use dm_ddl::{StatementKind, ZoneUse};
 use dm_fence::{DdlEffect, SequenceNumber};

@@ -91,7 +91,7 @@ pub(super) struct Reader {
     /// The source timestamp of the newest data event, for the replication lag.
     last_ts: Option<UnixMillis>,
     counters: Counters,
-    /// Requests to the *driver*, the caller that does all I/O. Methods such as `source_table` receive the replies.
+    /// Requests to the driver. Methods such as `source_table` receive the replies.
     questions: VecDeque<Command>,
 }
 

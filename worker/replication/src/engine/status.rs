@@ -1,8 +1,7 @@
 //! A read-only view of an engine for `query-status`, metrics and the coordinator: positions, counters, replication lag,
 //! and what the binlog reader is waiting for.
 //!
-//! An *applier* is a target connection; its *progress row* in the target records which source transactions are
-//! committed. Names such as `ReadSource` are the lookups that the engine, which does no I/O, requests from its caller.
+//! Names such as `ReadSource` are the lookups that the engine, which does no I/O, requests from its caller.
 
 use dm_fence::SequenceNumber;
 use dm_insight::profile::{Probe, ReaderState};

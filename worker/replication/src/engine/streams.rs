@@ -1,11 +1,9 @@
 //! The part of the engine's interface with which the coordinator moves tables between streams.
 //!
-//! Each stream (binlog reader) has its own engine. A table returns from a catch-up stream to the main stream while both
-//! are paused at the same transaction boundary.
+//! Each stream has its own engine. A table returns from a catch-up stream to the main stream while both are paused at
+//! the same transaction boundary.
 //!
-//! The *main stream* applies most tables; a *catch-up stream* rereads the binlog for those that fell behind. The
-//! *coordinator* pauses a reader with the input `ReadUntil`, and the reader is *held* once it has stopped there. All
-//! transactions up to a stream's *watermark* are committed in the target.
+//! The coordinator pauses a reader with the input `ReadUntil`, and the reader is *held* once it has stopped there.
 
 use dm_fence::{CommittedAbove, ReadPoint, SequenceNumber, StreamId};
 use dm_schema::StoredTableDef;

@@ -32,7 +32,6 @@ pub fn give_up_binlog(row: &mut TableStream, state: TableState) {
 }
 
 /// Whether the piece preserves all key values. If the definition `before` is unknown, any column may be part of a key.
-/// A *piece* is a single operation of a DDL statement.
 pub(crate) fn are_kept_by(piece: &Piece, before: Option<&Table>) -> bool {
     // Whether the keys survive if column `name` becomes `new`; `None` if it is dropped or renamed.
     let becomes = |name: &str, new: Option<&Column>| {

@@ -1,10 +1,9 @@
-//! Caches each source table's route, target definition and compiled column mapping. Also assigns *resources*: the IDs
-//! of target tables and schemas by which the dependency graph orders transactions.
+//! Caches each source table's route, target definition and compiled column mapping. Also assigns the resources of
+//! target tables and schemas.
 //!
 //! Entries are kept until a DDL invalidates them. The catalog does no I/O: the caller fetches missing definitions.
 //!
-//! A *mapping* converts the rows of a source table to its target's columns. It is checked against a *table map*, the
-//! binlog event with the column types. Rows are *postponed* while a DDL on their target table is uncommitted.
+//! A mapping is checked against the table map event.
 
 #![allow(clippy::result_large_err, reason = "an error comes once in a run")]
 

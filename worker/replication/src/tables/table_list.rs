@@ -5,8 +5,7 @@
 //! resulting *list* is stored once, and each later DDL updates it.
 //!
 //! `DROP TABLE IF EXISTS t` proves neither, and yields `MayExist`. A *row* is a table's stored entry in the target.
-//! *Sequence numbers* count transactions in binlog order; all up to the *low watermark* are committed. `Spelling`
-//! normalizes the case of table names.
+//! `Spelling` normalizes the case of table names.
 
 mod history;
 #[cfg(test)]

@@ -1,9 +1,4 @@
-//! A *link* is a foreign key with `CASCADE` or `SET NULL`, together with the routing and event filters of its child
-//! table. It turns an action on parent rows into the action on their child rows.
-//!
-//! The worker uses links to replay cascades in the target, because most sources do not log them. *Event filters* are
-//! the task's rules that drop, for example, all DELETEs of a table. In a *merged table*, which several source tables
-//! feed, *extracted columns* hold the name of the source, database or table from which a row came.
+//! Turns an action on parent rows into the action on their child rows, along one [`Link`].
 
 use std::sync::Arc;
 
@@ -21,7 +16,8 @@ pub enum CascadeAction {
     Set(Vec<(String, Literal)>),
 }
 
-/// A foreign key of a replicated table that changes the table's rows.
+/// A foreign key with `CASCADE` or `SET NULL`, together with the routing and event filters of its replicated child
+/// table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Link {
     pub parent: TableName,

@@ -1,12 +1,11 @@
-//! A *walk* propagates one change of a parent row through its cascading foreign keys, depth first, as InnoDB does.
+//! A walk propagates one change of a parent row through its cascading foreign keys, depth first, as InnoDB does.
 //!
 //! Before child rows change, the values that their own children reference are read in the same transaction. The walk
 //! stops where no rows are found, so it also handles self-referencing tables and cycles. Memory use is proportional to
 //! the rows of one read.
 //!
 //! The worker replays cascades in the target because most sources do not log them. It calls `take_step`, executes the
-//! step, and passes the rows that it read to `found`, until no step is left. A `Link` is one cascading foreign key;
-//! `Cascades` holds all links by parent table.
+//! step, and passes the rows that it read to `found`, until no step is left.
 
 use std::{collections::BTreeSet, sync::Arc};
 

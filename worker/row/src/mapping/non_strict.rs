@@ -5,9 +5,7 @@
 //! that is too large for the target's type is silently truncated. So a statement is lenient only if the target's
 //! columns are certain to store all of its values.
 //!
-//! `Spec` holds the source and target table definitions. A column's `Room` is the set of non-NULL values that it stores
-//! unchanged. A statement is built with the lenient option, which is blanked out when a value that may not fit is
-//! added.
+//! A statement is built with the lenient option, which is blanked out when a value that may not fit is added.
 
 use std::borrow::Cow;
 

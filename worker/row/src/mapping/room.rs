@@ -1,5 +1,4 @@
-//! Checks whether a target column is certain to store a literal unchanged, so that strict mode may be disabled. A
-//! column's *room* is the set of such values, for example -128 to 127 for `TINYINT`.
+//! Checks whether a target column is certain to store a literal unchanged, so that strict mode may be disabled.
 //!
 //! The check also fails if the result cannot be determined. The statement then runs in strict mode and the server
 //! decides.

@@ -1,11 +1,10 @@
-//! Maps the rows of a *shard*, one of several source tables that are merged into one target table.
+//! Maps the rows of a shard to its merged table.
 //!
 //! While a DDL is rolled out across the shards, the target may be ahead of a shard or behind it. After another shard's
 //! `ADD c INT NOT NULL`, for example, this shard's rows are written with the implicit default 0 for `c`.
 //!
-//! A `Mapping` holds the compiled rules for writing the rows, and `Spec` the two table definitions. `upsertable` allows
-//! an UPDATE to be written as `INSERT … ON DUPLICATE KEY UPDATE`; `replaceable` allows it for a DELETE followed by an
-//! INSERT. A *stream* is a binlog reader; other shards may have their own.
+//! `upsertable` allows an UPDATE to be written as `INSERT … ON DUPLICATE KEY UPDATE`; `replaceable` allows it for a
+//! DELETE followed by an INSERT. Other shards may be in other streams.
 
 use std::sync::Arc;
 

@@ -1,8 +1,7 @@
 //! Statements for the child rows of foreign keys: those that replay the source's cascades, and the
 //! `SET SESSION foreign_key_checks = 0` that keeps safe mode from triggering unwanted cascades in the target.
 //!
-//! *Safe mode* makes changes repeatable: INSERT becomes REPLACE, and UPDATE becomes DELETE and REPLACE. A `Walk` holds
-//! the pending steps of a cascade; a step has `reads` if it must select the keys for the next level first.
+//! A step of a `Walk` has `reads` if it must select the keys for the next level first.
 
 use super::{Affected, Dml};
 use crate::cascade::{CascadeStep, Walk};

@@ -3,13 +3,12 @@
 //! INSERT then UPDATE becomes an INSERT; two UPDATEs become one; anything then DELETE becomes a DELETE of the original
 //! row. DELETE then INSERT of the same key becomes a replacement if the table's mapping allows it.
 //!
-//! Combining moves a change forward, so no change in between may share a conflict key (the hash of a unique key value)
-//! with it. Only rows with a NOT NULL unique key are combined, and that key is compared byte by byte.
+//! Combining moves a change forward, so no change in between may share a conflict key with it. Only rows with a NOT
+//! NULL unique key are combined, and that key is compared byte by byte.
 //!
 //! This saves statements in the target. `Identity::Key(0)` means that the row is found by the target table's first
 //! unique key, which is NOT NULL if `has_row_key()`. `moves_key` means that an UPDATE changes the value of a unique
-//! key. A mapping is `replaceable()` if `INSERT … ON DUPLICATE KEY UPDATE` has the same result as DELETE and INSERT. A
-//! *shard* is one of several source tables with the same target.
+//! key. A mapping is `replaceable()` if `INSERT … ON DUPLICATE KEY UPDATE` has the same result as DELETE and INSERT.
 
 use std::borrow::Cow;
 

@@ -1,11 +1,8 @@
-//! Groups *steps* (operations on single rows) into multi-row statements such as `DELETE … WHERE id IN (1,2)`.
+//! Groups steps into multi-row statements such as `DELETE … WHERE id IN (1,2)`.
 //!
 //! Steps conflict if they share the hash of a unique key value, and must then keep their order. So a step joins the
 //! latest group of its table and statement type only if it conflicts with neither that group nor a later one; otherwise
 //! it starts a new group. Conflicts within a plain INSERT are allowed, because its rows are inserted in order.
-//!
-//! *Safe mode* (`mode.safe`) makes statements repeatable by writing rows with REPLACE. A `Mapping` stands for one
-//! source table and its target table.
 
 use std::collections::BTreeMap;
 

@@ -1,11 +1,9 @@
 //! Writes the INSERT, REPLACE, UPDATE or DELETE for a group of row operations. Each statement comes with its expected
 //! affected-row count, which detects a target that has diverged from the source.
 //!
-//! A *step* is the net operation on one row, combined from `n_changes` binlog changes; `StepEdit::Replace` is a DELETE
-//! followed by an INSERT of the same key. A row is found by the n-th unique key (`Identity::Key(n)`) or by
-//! `AllColumns`. `moves_key` means that an UPDATE changes the value of a unique key. *Safe mode* makes statements
-//! repeatable by using REPLACE. `Mapping::verb` may disable strict SQL mode, and `guard_row` restores it if a value
-//! might be truncated.
+//! A row is found by the n-th unique key (`Identity::Key(n)`) or by `AllColumns`. `moves_key` means that an UPDATE
+//! changes the value of a unique key. `Mapping::verb` may disable strict SQL mode, and `guard_row` restores it if a
+//! value might be truncated.
 
 use super::{
     Affected, Dml, WriteMode,

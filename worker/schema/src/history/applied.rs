@@ -1,12 +1,9 @@
-//! Determines which later statements (DDL logged after the position being read) the target table may already include.
+//! Determines which later statements the target table may already include.
 //!
-//! The target should match the source as of that position, but it may be newer: after `--start-time`, or if it was
-//! loaded from a later dump. If it looks like the result of a statement such as `MODIFY a INT UNSIGNED FIRST`, it is no
-//! evidence of what that statement or an earlier one replaced: a column's position, ENUM or SET members, signedness or
-//! charset.
-//!
-//! A *piece* is a statement that changes one table or database. A table's *lineage* is its history in the source from
-//! the position to the end of the binlog.
+//! The target should match the source as of the position being read, but it may be newer: after `--start-time`, or if
+//! it was loaded from a later dump. If it looks like the result of a statement such as `MODIFY a INT UNSIGNED FIRST`,
+//! it is no evidence of what that statement or an earlier one replaced: a column's position, ENUM or SET members,
+//! signedness or charset.
 
 use dm_ddl::{
     Piece,

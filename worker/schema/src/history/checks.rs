@@ -1,7 +1,6 @@
 //! Estimates which CHECK constraints a table had at an earlier binlog position. They matter because ALTER IGNORE
 //! deletes rows that violate them. The target is no evidence, because it may have been created without them.
 //!
-//! A *lineage* holds the table's later DDL as *pieces* (single operations), and its current definition as `last`.
 //! `Checks::Any` means that the table may have arbitrary constraints.
 
 use dm_ddl::{alter::Change, table::Checks};

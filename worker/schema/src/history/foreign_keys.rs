@@ -1,12 +1,10 @@
 //! Derives the foreign keys that a table had at an earlier binlog position from its current definition.
 //!
-//! Later DDL is undone one piece (single operation) at a time: added keys are removed, and tables and columns get their
-//! former names. `DROP FOREIGN KEY fk` cannot be undone, because the binlog lacks the key's definition; only the target
-//! table may still have it. A statement is *guarded* if it has IF EXISTS or IF NOT EXISTS, and so may have had no
-//! effect.
+//! Later DDL is undone one piece at a time: added keys are removed, and tables and columns get their former names.
+//! `DROP FOREIGN KEY fk` cannot be undone, because the binlog lacks the key's definition; only the target table may
+//! still have it.
 //!
-//! `now` is the current definition, and `then` the state at the position. A *lineage* holds the table's later DDL as
-//! *pieces* (single operations), and its current definition as `last`.
+//! `now` is the current definition, and `then` the state at the position.
 
 use std::iter::repeat;
 

@@ -1,11 +1,10 @@
 //! Reconstructs a source table's definition at an earlier binlog position from its target table.
 //!
-//! The target shows which columns existed, and in which order. Its types, charsets and indexes may be *substitutes* for
+//! The target shows which columns existed, and in which order. Its types, charsets and indexes may be substitutes for
 //! ones that it does not support, such as `CHAR(36)` for MariaDB's `UUID`. So these are taken from the source's current
 //! definition, unless DDL after the position has changed them.
 //!
-//! Throughout, `then` is a definition at the position, `last` is the source's current one, and a *piece* is a single
-//! operation of the DDL in between.
+//! Throughout, `then` is a definition at the position, and `last` is the source's current one.
 
 use std::collections::BTreeSet;
 

@@ -4,7 +4,6 @@
 //! An *implicit* index is one that the server created for `FOREIGN KEY (a)`, and drops silently when another index can
 //! serve that key. The *variants* of a table are the guesses about which of its indexes are implicit.
 //!
-//! A *lineage* holds the table's later DDL as *pieces* (single operations), and its current definition as `last`.
 //! `then` is the definition at the position. The `Tracker` replays DDL on a definition in memory.
 
 use std::collections::BTreeSet;

@@ -1,11 +1,10 @@
-//! Traces a table through all DDL and renames from a binlog position to the end of the binlog: its *lineage*.
+//! Traces a table through all DDL and renames from a binlog position to the end of the binlog.
 //!
 //! Whatever this DDL has not changed can be read from the source's current definition: a column's type and charset, an
 //! index, the default charset. After `ALTER TABLE t MODIFY a BIGINT, RENAME TO u`, table `u` still shows every column
 //! except `a` as it was. Only the rest has to come from the target, whose types and charsets may differ.
 //!
-//! A *piece* is a single operation of a DDL statement: `DROP TABLE a, b` has two. A statement is *guarded* if it has IF
-//! EXISTS or IF NOT EXISTS. `then` is a candidate for the definition at the position.
+//! `then` is a candidate for the definition at the position.
 
 use std::sync::Arc;
 

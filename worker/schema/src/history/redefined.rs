@@ -5,9 +5,8 @@
 //! column decides, but only if it predates the DDL and only one source charset can explain it. A charset that is merely
 //! likely is not enough to decode values that stay in the target.
 //!
-//! A *piece* is a single operation of the later DDL, and `lineage.kept` returns a column that no piece redefines or
-//! drops. `then` is the state at the binlog position being read, `now` the source's current one, and `there` the
-//! target's.
+//! `lineage.kept` returns a column that no later piece redefines or drops. `then` is the state at the binlog position
+//! being read, `now` the source's current one, and `there` the target's.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,11 +3,7 @@
 //! Only unambiguous changes are undone, such as ADD COLUMN and RENAME COLUMN. `MODIFY a BIGINT` does not say what `a`
 //! was, so it needs the table map event of the rows, which has the width and, from MySQL, the signedness of integers.
 //!
-//! A *piece* is a single operation of the later DDL. `known` holds the evidence, including the current definition,
-//! `now`.
-//!
-//! `Since` says what happened to a table after a binlog position. `Since::Changed` holds the pieces that may have
-//! changed its columns or re-created it.
+//! `known` holds the evidence, including the current definition, `now`.
 
 use dm_binlog::table_map::ColumnType;
 use dm_ddl::{
@@ -52,8 +48,8 @@ fn undo(table: &mut Table, piece: &Piece, known: TableFacts<'_>) -> Option<()> {
     }
     let mut added: Vec<&str> = Vec::new();
     let mut renamed: Vec<(&str, &str)> = Vec::new();
-    // A clause with IF EXISTS or IF NOT EXISTS (*guarded*) may have done nothing, so such a column change cannot be
-    // undone. Nor can a MODIFY with FIRST or AFTER, which does not say where the column was.
+    // A clause with IF EXISTS or IF NOT EXISTS may have done nothing, so such a column change cannot be undone. Nor can
+    // a MODIFY with FIRST or AFTER, which does not say where the column was.
     for clause in &alter.clauses {
         match &clause.change {
             Change::AddColumn { if_not_exists: false, def, .. } => added.push(&def.column.name),

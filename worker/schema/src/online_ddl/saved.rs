@@ -15,8 +15,8 @@ use crate::tool_table::GhostDdl;
 
 /// `statements` begin with the CREATE TABLE. `before` is the real table's definition, if it is known.
 ///
-/// Called at the RENAME that puts the ghost in place of the real table. Returns the DDL split into single operations
-/// (*pieces*), or a `Problem` that leaves the decision to an operator.
+/// Called at the RENAME that puts the ghost in place of the real table. Returns the pieces of the DDL, or a `Problem`
+/// that leaves the decision to an operator.
 pub(super) fn pieces(
     statements: &[GhostDdl],
     real: &TableName,

@@ -1,6 +1,5 @@
-//! Converts *detached* tables, which are suspended, catching up or being copied while the others replicate, to protobuf
-//! for `query-status`. The result is part of every heartbeat to the DM-master leader. There may be thousands of tables,
-//! with statements of any length, so lists and strings are truncated.
+//! Converts detached tables to protobuf for `query-status`. The result is part of every heartbeat to the DM-master
+//! leader. There may be thousands of tables, with statements of any length, so lists and strings are truncated.
 
 use std::collections::BTreeSet;
 

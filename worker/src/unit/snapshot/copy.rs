@@ -4,12 +4,10 @@
 //! so the target always records exactly what it holds. A chunk is read only once; if it ends early, it is partially
 //! copied.
 //!
-//! A *chunk* is a range of a table's rows that is copied together. An *applier* is a target connection; with its source
-//! connection it forms a *pair*. All pairs of a *round* read the same consistent *view*. The *ledger* mirrors the
-//! committed checkpoints. To *drain* is to stop after the current transaction.
+//! An applier and its source connection form a *pair*. All pairs of a round read the same consistent view.
 //!
 //! `Left(EarlyEnd)` ends the whole copy, not only the round: after an error, for example, or because another worker has
-//! taken over. A table's *identity* (creation time and InnoDB id) reveals that it was replaced or altered.
+//! taken over.
 
 mod duplicates;
 mod segments;

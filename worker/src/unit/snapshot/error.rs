@@ -1,7 +1,4 @@
 //! Errors of the full copy, with the codes that operators see. Messages never contain values of rows.
-//!
-//! A *chunk* is a range of a table's rows that is copied together. A *view* is a consistent snapshot of the source, and
-//! its binlog position is a *snapshot position*.
 
 use dm_model::{
     Location, TableName,

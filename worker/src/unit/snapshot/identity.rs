@@ -2,7 +2,7 @@
 //! enough: after `RENAME TABLE t TO old, new TO t`, another table may have the same name and columns.
 //!
 //! A table is identified by its `create_time`, exact to a second, and its InnoDB table id. TRUNCATE is detected only by
-//! the id, which needs the PROCESS privilege. A *view* is a connection's consistent snapshot.
+//! the id, which needs the PROCESS privilege.
 
 use std::collections::BTreeMap;
 

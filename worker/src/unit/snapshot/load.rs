@@ -1,6 +1,6 @@
 //! The full copy of `task-mode: load` and `load&sync`, whose rows come from a dump (ADR 62).
 //!
-//! [`plan`] checks the dump and stores each *segment* of a file as a chunk, with its description in `lower_key`. A round
+//! [`plan`] checks the dump and stores each segment of a file as a chunk, with its description in `lower_key`. A round
 //! needs only this plan and the unfinished segments' files, and never queries the source. Everything from routing to
 //! the commit is the direct copy's code.
 

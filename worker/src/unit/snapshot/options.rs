@@ -1,5 +1,5 @@
 //! Derives the options of the full copy from the task's `mydumpers` and `loaders` sections. The original DM used these
-//! to dump tables to files and load them; this tool streams key ranges (*chunks*) directly to the target.
+//! to dump tables to files and load them; this tool streams chunks directly to the target.
 //!
 //! Options that change which rows are copied are followed or refused. Options that only concern files are listed in
 //! `ignored`, for the log. Pure.

@@ -1,12 +1,12 @@
-//! Plans the full copy: splits tables into *chunks* (key ranges), and *revises* the stored plan after an interruption.
+//! Plans the full copy: splits tables into chunks, and revises the stored plan after an interruption.
 //!
-//! A plan belongs to the *view* (consistent snapshot) with which it was made. Replication starts at the oldest view's
-//! position, so tables created later arrive through the binlog. They are added to the plan only if a table must be read
-//! again, was renamed before it was read completely, or shares its target with tables that are still to be read. If
-//! nothing was copied yet, a new plan is made. A plan is stored in one transaction with the table definitions.
+//! A plan belongs to the view with which it was made. Replication starts at the oldest view's position, so tables
+//! created later arrive through the binlog. They are added to the plan only if a table must be read again, was renamed
+//! before it was read completely, or shares its target with tables that are still to be read. If nothing was copied
+//! yet, a new plan is made. A plan is stored in one transaction with the table definitions.
 //!
-//! The *ledger* mirrors the stored chunks. `from` and `to` are connections to the source and the target; `then`, `now`
-//! and `there` are a table's planned, current and target definitions.
+//! `from` and `to` are connections to the source and the target; `then`, `now` and `there` are a table's planned,
+//! current and target definitions.
 //!
 //! A `CopyDecision` says whether an unfinished table resumes (`GoesOn`), is emptied and copied again (`BeginsAgain`),
 //! can do neither (`Refused`), or needs its target's rows counted first (`Count`). `ownership` holds the configuration

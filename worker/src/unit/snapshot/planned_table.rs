@@ -1,7 +1,7 @@
 //! What is known of a source table since its copy was planned.
 //!
 //! When an interrupted full copy resumes, this shows whether the source table has changed, and whether its target table
-//! may be emptied to start over. The *identity* is the table's creation time and InnoDB id.
+//! may be emptied to start over.
 
 use dm_ddl::table::Table;
 use dm_mysql::fence::table_def::{CopiedTable, TableDefRow};

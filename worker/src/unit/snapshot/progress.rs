@@ -1,5 +1,5 @@
 //! Computes the progress of the full copy for `query-status` (a `LoadView`) from the counts of copied rows, bytes and
-//! *chunks* (key ranges of a table). It does no I/O.
+//! chunks. It does no I/O.
 //!
 //! Totals are estimates until the copy is complete. When some chunks of a table are done, its number of rows is
 //! estimated from those; before that, the source's own estimate is used. Bytes are those of the values in statements;

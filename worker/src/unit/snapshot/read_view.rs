@@ -26,7 +26,7 @@ use self::read_lock::{LockOutcome, ReadLock};
 use super::{error::Error, options::SnapshotConsistency};
 use crate::{status::StatusCell, unit::source::Source};
 
-/// Connections with one snapshot position.
+/// A consistent snapshot of the source: connections with one snapshot position.
 #[derive(Debug)]
 pub(super) struct ReadView {
     pub(super) readers: Vec<Conn>,

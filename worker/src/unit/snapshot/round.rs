@@ -2,10 +2,6 @@
 //!
 //! A round ends early when it loses its view or when a table has changed. The next round has another view, so the rest
 //! of the tables has another snapshot position.
-//!
-//! A *view* is a consistent snapshot, and its binlog position is the *snapshot position*. A *chunk* is a range of a
-//! table's rows that is copied together. The *ledger* mirrors the chunks' stored progress. A *pair* is a source and a
-//! target connection that copy one chunk at a time.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -121,7 +117,7 @@ impl SnapshotRun<'_> {
         // agree.
         for _ in 0..LIST_TRIES {
             let before = source::list(&mut conn, &ownership.rules, ownership.online_ddl.as_ref()).await?;
-            // A table's *identity* (creation time and InnoDB id) reveals that it was truncated or replaced.
+            // A table's identity reveals that it was truncated or replaced.
             let identities = identity::all(&mut conn).await?;
             let names: Vec<TableName> = before.iter().map(|entry| entry.name.clone()).collect();
             let (n, consistency) = (self.options.n_pairs, self.options.consistency);
@@ -209,8 +205,7 @@ impl SnapshotRun<'_> {
         Ok((copies, targets))
     }
 
-    /// Whether earlier rounds have copied rows of this table (`own`) or, if several source tables (*shards*) have its
-    /// target table, of any of them (`of_shards`).
+    /// Whether earlier rounds have copied rows of this table (`own`) or of any shard of its target table (`of_shards`).
     pub(super) fn copied(
         &self,
         name: &TableName,

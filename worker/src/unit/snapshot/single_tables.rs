@@ -2,8 +2,7 @@
 //!
 //! A table is locked against DDL only while one of its chunks is read. So it is checked again before each chunk.
 //!
-//! This serves `dmctl table copy`. A *view* is a consistent snapshot, and a *chunk* a key range. A table's *identity*
-//! (creation time and InnoDB id) reveals that it was replaced or truncated.
+//! This serves `dmctl table copy`.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -3,8 +3,8 @@
 //! Asks the source; dm-snapshot decides what follows from the answers. Views, sequences and tables that the
 //! block-allow list excludes are left out here.
 //!
-//! A *chunk* is a key range. An integer key is split by its MIN, MAX and EXPLAIN estimates (`Ranges`); any other key by
-//! querying the boundaries (`Probes`). Both yield one query (*question*) at a time until the split is complete.
+//! An integer key is split by its MIN, MAX and EXPLAIN estimates (`Ranges`); any other key by querying the boundaries
+//! (`Probes`). Both yield one query (*question*) at a time until the split is complete.
 
 use dm_config::subtask::Rules;
 use dm_ddl::{

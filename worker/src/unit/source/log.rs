@@ -3,9 +3,6 @@
 //! Events are decoded, and compressed transactions unpacked, by the engine. If the stream breaks, the driver opens it
 //! again where the engine says. If it cannot be opened and only a person can help (the binlogs were purged, a privilege
 //! is missing), the run ends.
-//!
-//! The *engine* is the replication state machine, which does no I/O; the *driver* executes its commands. The *owner* is
-//! the worker that runs the subtask (one task on one source).
 
 use std::{
     sync::{

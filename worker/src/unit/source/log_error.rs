@@ -1,7 +1,6 @@
 //! Why the source's binlog cannot be read, and whether another try may help.
 //!
-//! A *former owner* is a worker that ran this subtask before. It is *fenced*, that is, rejected and stopped, at its
-//! next write to the target.
+//! A former owner of the subtask is fenced at its next write to the target.
 
 use dm_model::error::{Class, Code, Level, Report, Retry, Scope};
 use dm_mysql::error_number;

@@ -3,10 +3,6 @@
 //! The applier executes jobs in order and answers each. It retries after transient errors, such as a lost connection or
 //! a deadlock. If the target has lost commits, the applier exits and the subtask repeats its takeover. A DDL runs as
 //! one or more statements (pieces); an intent row, written before each, lets a new owner determine whether it ran.
-//!
-//! In a *takeover*, an *owner* (worker) claims the progress rows and rereads them; earlier owners are then *fenced* and
-//! cannot commit. A *batch* is a group of source transactions that commit together. A piece's *fallback* is the
-//! statements that run if the target rejects it.
 
 mod cascade;
 mod divergence;

@@ -1,7 +1,4 @@
 //! Builds the replication engine's configuration from that of the subtask.
-//!
-//! The *engine* is the replication state machine. `Ownership` holds the subtask's configuration and what is known about
-//! both servers. An *applier* is a target connection that commits batches of source transactions.
 
 use dm_config::SubtaskConfig;
 use dm_ddl::Timestamps;

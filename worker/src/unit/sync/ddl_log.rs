@@ -3,8 +3,7 @@
 //!
 //! The statement itself is not logged: defaults and partition bounds may contain user data.
 //!
-//! Each such statement is a *piece*, and the DDL is identified by its sequence number, which counts source
-//! transactions. A *stream* is one reader of the binlog.
+//! A DDL is identified by its sequence number.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,13 +1,9 @@
-//! The event loop of one stream (a binlog reader with its appliers). The driver does the I/O for the replication
-//! engine: it feeds binlog events, answers, requests and timer ticks to the engine, and executes its commands in order.
+//! The event loop of one stream. The driver does the I/O for the replication engine: it feeds binlog events, answers,
+//! requests and timer ticks to the engine, and executes its commands in order.
 //!
 //! The loop exits when the engine is drained or fails, when the target has lost commits, or when the handle is closed.
 //! The driver reports that at once, and then closes all appliers, so that the next owner need not wait for them. An
 //! applier first finishes its current job, which may take hours for a DDL; a kill interrupts the wait.
-//!
-//! The *engine* is the state machine that makes all replication decisions. An *applier* is a target connection that
-//! commits batches of source transactions. To *drain* is to finish the work in flight; a reader is *held* when it has
-//! paused at a requested transaction.
 
 mod applier_pool;
 mod binlog_connection;

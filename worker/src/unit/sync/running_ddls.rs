@@ -1,8 +1,7 @@
 //! The DDLs that the target is executing for this subtask, as users see them: their progress, what they wait for, and
 //! how to cancel them.
 //!
-//! An *applier* is a connection that writes to the target. A DDL is *adopted* if an earlier applier sent it and this
-//! one only waits for it. TiDB runs DDL as a *job*.
+//! TiDB runs DDL as a job.
 
 use std::{
     collections::BTreeMap,

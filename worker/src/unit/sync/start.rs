@@ -2,11 +2,6 @@
 //! yet, the progress rows, the position of the full copy, the task's `meta`. A new start
 //! location is written to the progress rows before anything is read, so that the next owner begins at the same
 //! position.
-//!
-//! A *progress row* in the target records what one applier (writing connection) has committed. Transactions are
-//! numbered in binlog order: all up to the *low watermark* are committed, as are those in `committed_above`. Writes are
-//! *fenced*: they fail once another *owner* (worker) has taken over. An *intent* records a DDL that was begun. A
-//! *detached* table is outside the main stream (binlog reader); the *control stream* commits the moves of such tables.
 
 use std::collections::BTreeSet;
 

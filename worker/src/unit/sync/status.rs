@@ -2,8 +2,8 @@
 //!
 //! Pure except for the counters: times are arguments.
 //!
-//! The *engine* is the replication state machine. In its status, `read` is how far the binlog was read, and `reached`
-//! how far everything is committed in the target.
+//! In the engine's status, `read` is how far the binlog was read, and `reached` how far everything is committed in the
+//! target.
 
 use std::collections::VecDeque;
 

@@ -1,13 +1,10 @@
-//! Runs the streams of a subtask: the main stream, and catch-up streams for tables that are behind. A stream is a
-//! binlog reader with its own appliers and progress rows. A table outside the main stream is detached.
+//! Runs the streams of a subtask: the main stream, and catch-up streams for tables that are behind.
 //!
 //! This is the I/O layer around `dm_replication::coordinator::Coordinator`. It starts and stops streams, writes what
 //! the coordinator decides, and talks to the shard-DDL lock. Each stream is a task of its own, so it does not wait
 //! while this loop does. An error that cannot be limited to some tables stops all streams.
 //!
-//! An *applier* is a target connection, and its *progress row* records its commits. `core` is the coordinator;
-//! `control` is the connection that commits its decisions. The *shard-DDL lock* in the DM-master leader decides when a
-//! shard's DDL alters the merged target table.
+//! `core` is the coordinator; `control` is the connection that commits its decisions.
 
 mod catch_up;
 mod check;
@@ -74,7 +71,7 @@ use crate::unit::{
 const SHORT_STEP: Duration = Duration::from_millis(25);
 const LONG_STEP: Duration = Duration::from_secs(1);
 
-/// All replication state of one *ownership*: the period from this worker's takeover of the target until it stops.
+/// All replication state of one ownership.
 pub(super) struct Streams {
     ownership: Arc<Ownership>,
     stop: Stop,
@@ -96,7 +93,7 @@ pub(super) struct Streams {
     /// from the target.
     first: Option<StoredStream>,
     running: RunningStreams,
-    /// Each catch-up stream's current *round*: it reads as far as the main stream had read when the round began.
+    /// Each catch-up stream's current round.
     rounds: BTreeMap<StreamId, Round>,
     commands: UserCommands,
     source_end: watch::Receiver<SourceEnd>,

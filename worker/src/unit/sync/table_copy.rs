@@ -3,10 +3,6 @@
 //! [`survey`] chooses the methods, [`replay`] reads the binlog up to the snapshot, and [`rows`] writes. A running job
 //! owns its tables' rows in `dm_table_stream`. It may be cancelled at any point: these rows always describe what the
 //! target contains.
-//!
-//! A *stream* is one reader of the binlog. A *foreign-key group* is a set of tables connected by foreign keys. A
-//! *method* says how old target rows are replaced. A shard must first *join* its merged table: the shard-DDL lock has
-//! to accept its definition.
 
 mod replay;
 mod rows;

@@ -3,8 +3,8 @@
 //! Each reader has one connection, which is opened when it is first needed and again after errors. If a definition
 //! cannot be parsed, or if a target table cannot roll back, only that lookup gets an error.
 //!
-//! The *engine* is the replication state machine. This module also loads and stores the versions of source definitions
-//! that it keeps in the target. An empty table name stands for a database and its default charset.
+//! This module also loads and stores the versions of source definitions that the engine keeps in the target. An empty
+//! table name stands for a database and its default charset.
 
 use std::{sync::Arc, time::Duration};
 

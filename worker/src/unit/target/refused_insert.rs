@@ -3,8 +3,8 @@
 //! Servers report a row number for only some errors, so the transaction is repeated with one statement per row and
 //! rolled back. This is best effort, and never changes the error that the copy reports.
 //!
-//! The row is kept for `dmctl show-refused-row`. The `Writer` is the copy's target connection, and the `Mapping` gives
-//! the target table and its columns. Other statements of the transaction, such as checkpoints, are repeated unchanged.
+//! The row is kept for `dmctl show-refused-row`. Other statements of the transaction, such as checkpoints, are repeated
+//! unchanged.
 
 use dm_model::{TaskName, shell_word};
 use dm_mysql::fence::SqlWrite;

@@ -3,10 +3,6 @@
 //!
 //! Decides what each outcome means. A transaction that was not committed is tried again; all other failures are
 //! returned. (Replication has several transactions in flight and uses its own appliers.)
-//!
-//! The *fence* is an UPDATE of this connection's (*applier's*) *progress row* at the start of each transaction. It
-//! increments the row's version, and fails once another *owner* (worker) has taken over. An *intent* is a row written
-//! to the target before a DDL runs, from which a restarted worker determines whether it ran.
 
 use std::time::Duration;
 

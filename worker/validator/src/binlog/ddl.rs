@@ -1,6 +1,6 @@
 //! Which tables a statement in the binlog may have changed. In doubt it names too many, which only costs a scan.
 //!
-//! The validator discards its results for these tables, and compares all their rows with the target again (a *scan*).
+//! The validator discards its results for these tables, and scans them again.
 
 use dm_binlog::event::Query;
 use dm_ddl::{

@@ -1,12 +1,10 @@
 //! Executes the steps of the repair rule for some keys of one table, and builds their statements.
 //!
 //! A repair gives the target the source's current row. The steps read the source, wait until replication has applied
-//! that state, pause replication (the *hold*), and read the target. The *window*, the binlog written meanwhile, then
-//! shows whether the row has changed; if so, its action is `Retry`. `Unlogged` describes changes without a usable row
-//! event, such as foreign-key cascades.
+//! that state, pause replication (the hold), and read the target. The window then shows whether the row has changed; if
+//! so, its action is `Retry`. `Unlogged` describes changes without a usable row event, such as foreign-key cascades.
 //!
-//! A `Lane` holds the connections. *Shards* are source tables that share a target table, and `OWN` is the source that
-//! this validator belongs to. A *detachment* means that a table left normal replication, which voids the reads.
+//! If a table is detached meanwhile, the reads are void.
 
 use std::collections::{BTreeMap, BTreeSet};
 

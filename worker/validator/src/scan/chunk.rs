@@ -1,8 +1,6 @@
-//! Compares one *chunk* (key range) of a table between source and target. A `Digest` sums the row hashes of each side,
-//! and yields the *suspects*: the keys whose rows mismatch. If the keys do not fit into memory, the chunk is read again
-//! for a few hash buckets at a time.
-//!
-//! A `Lane` holds the connections, and *shards* are the compared source tables.
+//! Compares one chunk of a table between source and target. A `Digest` sums the row hashes of each side, and yields the
+//! *suspects*: the keys whose rows mismatch. If the keys do not fit into memory, the chunk is read again for a few hash
+//! buckets at a time.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -1,8 +1,8 @@
 //! Resolves stored differences whose rows have become equal.
 //!
-//! A *difference* is the validator's record of a row that differed between source and target. `glance` reads both sides
-//! without waiting for replication, which is enough to show equality. If several source tables are *merged* into one
-//! target table, a row that is extra or has no unique key may belong to any of them, so all are read (`AllShards`).
+//! `glance` reads both sides without waiting for replication, which is enough to show equality. If several source
+//! tables are merged into one target table, a row that is extra or has no unique key may belong to any of them, so all
+//! are read (`AllShards`).
 
 use std::{collections::BTreeMap, sync::Arc};
 

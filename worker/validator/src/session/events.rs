@@ -1,12 +1,10 @@
 //! What a session does with the events of its jobs, and with replication's requests to compare a table.
 //!
-//! The *session* is the validator's main loop. Its jobs compare source and target: a *scan* compares a whole table, the
-//! *follower* the rows that the binlog changes, and a *recheck* rows that differed earlier. A *round* scans every
-//! table. The *ledger* holds each table's result: `reset` discards it, and `doubt` demands another scan. Clearing
-//! `is_listed` makes the session list the tables again.
+//! The ledger holds each table's result: `reset` discards it, and `doubt` demands another scan. Clearing `is_listed`
+//! makes the session list the tables again.
 //!
-//! A scan fails with `Stale` if its table was altered or *detached* (taken out of replication's main binlog stream),
-//! and must start over. After `Waiting`, it can resume where it was.
+//! A scan fails with `Stale` if its table was altered or detached, and must start over. After `Waiting`, it can resume
+//! where it was.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -46,7 +44,7 @@ impl Session<'_> {
             Event::Differences(table, differences) => {
                 self.store.report(epoch, &differences).await?;
                 let counts = self.store.difference_counts().await?;
-                // The growth in unresolved (*open*) differences. A row that was open already does not add to it.
+                // The growth in open differences. A row that was open already does not add to it.
                 let n_new =
                     counts.n_open.saturating_sub(std::mem::replace(&mut self.status.differences, counts).n_open);
                 if n_new > 0 {
@@ -63,9 +61,8 @@ impl Session<'_> {
             // Stored differences no longer apply, for example because the rows are equal now.
             Event::Resolved(ids, _) if ids.is_empty() => {}
             Event::Resolved(ids, note) => {
-                // An operator can request a *repair*, a job that rewrites the target's row. It records its own outcome,
-                // so differences in the state `RepairRequested` are left to it. Repairs write through replication;
-                // without that, the state is not restricted (`None`).
+                // A repair records its own outcome, so differences in the state `RepairRequested` are left to it.
+                // Repairs write through replication; without that, the state is not restricted (`None`).
                 let states = self.subtask.is_replicating().then_some(&[DifferenceState::Open][..]);
                 self.store.resolve(epoch, Selection { ids: Some(&ids), states, ..Selection::default() }, note).await?;
             }

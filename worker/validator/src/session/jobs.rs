@@ -1,8 +1,8 @@
 //! The running jobs of a session. Removing a job aborts it, and its remaining events no longer count.
 //!
-//! The *session* is the validator's main loop, and a job is a Tokio task that reports to it. `Follower` compares the
-//! rows that the binlog changes. `Scan` compares a whole table, as part of a *round* over all tables. `Recheck`
-//! compares rows that differed earlier, and `Repair` rewrites them in the target.
+//! A job is a Tokio task that reports to the session. `Follower` compares the rows that the binlog changes. `Scan`
+//! compares a whole table, as part of a round. `Recheck` compares rows that differed earlier, and `Repair` rewrites
+//! them in the target.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,9 +1,6 @@
 //! When a session lists the tables, begins and ends rounds, and starts its jobs.
 //!
-//! The *session* is the validator's main loop. A *scan* compares a whole table with the target, and a *round* scans
-//! every table. The *follower* compares the rows that the binlog changes, and has done so up to `validated`. The
-//! *ledger* holds each table's result. A *detached* table is outside normal replication; the scans of a *stuck* one
-//! keep being interrupted.
+//! The follower has compared the changed rows up to `validated`.
 //!
 //! `Mode::Full` follows changes and repeats rounds. `Mode::Fast` only follows, except for a `recovery_round` after
 //! changes were missed. An operator requests a round by raising `min_round`. While a cutover waits (`is_urgent`),
@@ -140,8 +137,8 @@ impl Session<'_> {
         Ok((source.facts().server_uuid.clone(), source.binlog_end().await?))
     }
 
-    /// Reads the list of tables (the *catalog*) again unless it is current. Discards the results of tables that are
-    /// gone, and those that depend on a set of merged source tables (`group`) that has changed.
+    /// Reads the list of tables again unless it is current. Discards the results of tables that are gone, and those
+    /// that depend on a set of merged source tables (`group`) that has changed.
     pub(super) async fn list(&mut self) -> Result<()> {
         if self.is_listed {
             return Ok(());

@@ -5,8 +5,7 @@
 //! may be larger than requested. When many rows wait, batches grow: in a large commit, a row costs the target half as
 //! much as in a small one.
 //!
-//! The `Graph` links each uncommitted source transaction to the earlier ones that it conflicts with; one without such
-//! predecessors is *ready*. If 1 and 2 update the same row, only 1 is ready, but 2 may follow it in the same batch.
+//! If transactions 1 and 2 update the same row, only 1 is ready, but 2 may follow it in the same batch.
 
 use std::collections::{BTreeMap, BTreeSet};
 

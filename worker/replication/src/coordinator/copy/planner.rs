@@ -1,11 +1,7 @@
 //! Decides which tables are copied next, and where a table resumes if its copy is abandoned.
 //!
-//! Tables connected by foreign keys (a foreign-key group) are copied together. A *repair* is a copy that DM starts
-//! itself, because a check found that the table differs from its source. A *row* is an entry of `dm_table_stream`; a
-//! schema has one too while its DDL, such as `DROP DATABASE`, waits for tables that are behind.
-//!
-//! A *detached* table is one that the main stream (binlog reader) does not apply. Its *partners* are the tables that it
-//! waits for or must resume with. A *tool table* belongs to an online schema change tool such as gh-ost.
+//! The tables of a foreign-key group are copied together. A schema has a row in `dm_table_stream` too while its DDL,
+//! such as `DROP DATABASE`, waits for tables that are behind.
 
 use std::collections::BTreeSet;
 

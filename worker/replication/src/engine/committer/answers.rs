@@ -1,10 +1,8 @@
-//! Handles the results from appliers (target connections): commits, failures, and outcomes of DDL pieces.
+//! Handles the results from appliers: commits, failures, and outcomes of DDL pieces.
 //!
-//! A piece is one of the target statements that a source DDL becomes. Late and repeated acknowledgements are ignored.
+//! Late and repeated acknowledgements are ignored.
 //!
-//! A commit advances the `watermark`, up to which all source transactions are committed, and releases the transactions
-//! that wait for it in the dependency `graph`. A piece may be followed by *fallbacks*: smaller statements with the same
-//! effect, which are skipped if the target accepts the piece.
+//! A commit advances the `watermark`, and releases the transactions that wait for it in the dependency `graph`.
 
 use dm_fence::SequenceNumber;
 use dm_model::{Location, UnixMillis, error::Report};

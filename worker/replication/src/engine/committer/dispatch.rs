@@ -1,12 +1,10 @@
-//! Assigns work to appliers (target connections), opens more of them when needed, and reports progress.
+//! Assigns work to appliers, opens more of them when needed, and reports progress.
 //!
-//! Work is a batch of source transactions, a *piece* (one target statement of a source DDL), or *idle progress* (a
-//! transaction that records progress without writing replicated rows).
+//! Work is a batch, a piece of a DDL, or *idle progress* (a transaction that records progress without writing
+//! replicated rows).
 //!
-//! The `graph` holds the uncommitted transactions. One is *ready* when all that it conflicts with are committed; a
-//! *solo* one is a DDL. Each commit also writes the applier's *progress row*, with the *watermark* up to which
-//! everything is committed, and the `unsaved` source table definitions that the next worker (*owner*) would need after
-//! a crash.
+//! A *solo* transaction in the `graph` is a DDL. Each commit also writes the applier's progress row, and the `unsaved`
+//! source table definitions that the next owner would need after a crash.
 
 use dm_fence::SequenceNumber;
 use dm_model::UnixMillis;

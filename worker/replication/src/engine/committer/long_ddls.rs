@@ -2,10 +2,6 @@
 //!
 //! For example, during `ALTER TABLE a FORCE`, a transaction that writes both `a` and `b` waits, and so do later changes
 //! to the same rows of `b`.
-//!
-//! A suspended table leaves this *stream* (binlog reader) and catches up later in another. An *applier* is a target
-//! connection. The `graph` links each uncommitted transaction to those that wait for it; a *resource* in it stands for
-//! a target table or schema, and a *solo* transaction is a DDL.
 
 use std::collections::BTreeSet;
 

@@ -1,12 +1,8 @@
-//! The assign stage: decides which stream (binlog reader) executes a DDL, and which tables are suspended at it.
+//! The assign stage: decides which stream executes a DDL, and which tables are suspended at it.
 //!
 //! A multi-table DDL such as `RENAME TABLE a TO b, c TO a` is never split. A stream that applies only some of its
-//! tables suspends them, and all resume together as *partners* in one catch-up stream. Likewise, a table's DDL waits
-//! for a schema that is *behind*, that is, detached from this stream at an earlier position.
-//!
-//! The *main stream* (binlog reader) applies all tables except *detached* ones, which are suspended, being copied, or
-//! applied by a *catch-up stream* that rereads the binlog. A *loose parent* is referenced by a new foreign key that the
-//! target does not check and whose cascades DM does not replay.
+//! tables suspends them, and all resume together as partners in one catch-up stream. Likewise, a table's DDL waits for
+//! a schema that is *behind*, that is, detached from this stream at an earlier position.
 
 mod parent_names;
 mod schema_owner;

@@ -1,9 +1,8 @@
-//! Handles DDL during the key replay that precedes a new copy of a table. A separate stream (binlog reader) replays the
-//! table's key changes up to the binlog position of the copy's snapshot.
+//! Handles DDL during the key replay that precedes a new copy of a table. A separate stream replays the table's key
+//! changes up to the binlog position of the copy's snapshot.
 //!
 //! That stream tracks table definitions but executes no DDL. A statement that may change the keys of its tables, such
-//! as `DROP DATABASE`, stops it. A *piece* is a single operation of a DDL statement: `DROP TABLE a, b` has two. The
-//! *main stream* replicates the other tables meanwhile.
+//! as `DROP DATABASE`, stops it. The main stream replicates the other tables meanwhile.
 //!
 //! The replay is needed when a copy cannot simply delete the table's old rows, as in a target that shards share. It
 //! leaves exactly the snapshot's keys in the target, and the copy then overwrites those rows.
@@ -81,7 +80,7 @@ impl DdlPipeline<'_> {
     }
 
     /// Whether the pieces are the cut-over of an online schema change, `RENAME TABLE t TO _t_del, _t_gho TO t`: the
-    /// table gets a *trash* name, and the *ghost*, an altered copy with the same rows, replaces it.
+    /// ghost table, which has the same rows, replaces the table.
     fn is_online_swap(&self, table: &TableName, pieces: &[&Piece]) -> bool {
         let (Some(patterns), [out, back]) = (&self.config.online_ddl, pieces) else { return false };
         let is = |name: Option<TableName>, kind| name.is_some_and(|name| patterns.kind(&name.table) == kind);

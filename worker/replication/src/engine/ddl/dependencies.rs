@@ -1,10 +1,10 @@
 //! Determines which transactions a DDL must wait for, and which must wait for it.
 //!
-//! The DDL's *scope* lists the target objects that it uses or changes. Each becomes a *resource* in the dependency
-//! graph, where shared and exclusive access order transactions much as metadata locks do.
+//! The DDL's *scope* lists the target objects that it uses or changes. Each becomes a resource in the dependency graph,
+//! where shared and exclusive access order transactions much as metadata locks do.
 //!
 //! Foreign keys widen the scope to their parent tables and constraint names. `plan.parts` are the statements for the
-//! target; `plan.followed` are the source's operations (*pieces*), whether or not the target executes them.
+//! target; `plan.followed` are the source's pieces, whether or not the target executes them.
 
 use std::collections::BTreeSet;
 

@@ -3,11 +3,6 @@
 //!
 //! The source table definitions change at once, in binlog order; the target changes when the committer runs the work.
 //! Nothing here waits, because these effects cannot be repeated.
-//!
-//! A *piece* is a single operation of a DDL statement: `DROP TABLE a, b` has two. A *part* is a routed statement for
-//! the target. A *resource* stands for a target table or schema in the dependency graph that orders transactions. A
-//! *suspended* table leaves this stream (binlog reader) and resumes later in another. The *shard-DDL lock* in the
-//! DM-master leader decides when a shard's DDL alters the merged target table.
 
 mod kept_rows;
 mod new_numbers;

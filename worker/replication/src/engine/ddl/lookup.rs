@@ -2,12 +2,11 @@
 //! renames or copies with LIKE, implicit indexes of foreign keys, the database's default charset, and the storage
 //! engine of a table that gets foreign keys.
 //!
-//! All are needed as of the DDL's binlog position. They are derived from an *answer*: the source's current definition
-//! plus the DDL logged since. If that fails, the table gets a [`Doubt`], which stops the run only if the target would
-//! execute a guess.
+//! All are needed as of the DDL's binlog position. They are derived from the source's current definition and the DDL
+//! logged since. If that fails, the table gets a [`Doubt`], which stops the run only if the target would execute a
+//! guess.
 //!
-//! That later DDL is the table's *lineage*. A *piece* is a single operation of a DDL statement: `DROP TABLE a, b` has
-//! two. A method returns `Blocked` while a lookup or an earlier DDL is outstanding; the event is then handled again.
+//! A method returns `Blocked` while a lookup or an earlier DDL is outstanding; the event is then handled again.
 //!
 //! `Doubt::Translation` stops the run at the DDL. `Doubt::Result` lets it execute, but leaves the table's definition
 //! unknown, to be looked up at its next row. A table name with an empty table part stands for a database's defaults.
@@ -57,8 +56,7 @@ pub(super) struct DdlLookup<'a> {
     /// The reader's position. Its `number` counts source transactions; one `was_committed` if an earlier run applied
     /// it.
     pub(super) cursor: &'a Cursor,
-    /// Whether this is the main binlog reader (*stream*) or one for lagging tables, and which DDLs an earlier one
-    /// began.
+    /// Whether this is the main stream or a catch-up stream, and which DDLs an earlier one began.
     pub(super) detached: &'a DetachedTables,
     /// Earlier DDLs that the target has not finished.
     pub(super) pending: &'a PendingWork,

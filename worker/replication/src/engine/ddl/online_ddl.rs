@@ -1,10 +1,8 @@
 //! Connects the reader with [`dm_schema::online_ddl`], which replicates an online schema change as plain DDL.
 //!
-//! Tools such as gh-ost alter and fill a *ghost* table, then *swap* it in: `RENAME TABLE t TO _t_del, _t_gho TO t`.
-//! This module looks up the table definitions that a swap needs, and tracks these *tool tables*.
+//! This module looks up the table definitions that a swap needs, and tracks the tool tables.
 //!
-//! A *piece* is a single operation of a DDL statement: `DROP TABLE a, b` has two. An *undo* is kept in case the tool
-//! swaps the original table back, and is discarded once either table changes.
+//! An *undo* is kept in case the tool swaps the original table back, and is discarded once either table changes.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,9 +1,6 @@
 //! The parse stage: decodes a query event, splits its statement into pieces, and finds the objects that it names.
 //!
-//! A *piece* is a part of a statement that is filtered and routed on its own: `DROP TABLE a, b` has one per table.
-//!
-//! The event also carries the session settings (`sql_mode`, charsets, time zone) that determine what its text means. An
-//! *operator* is a person who overrides the event with `binlog skip`, `replace` or `inject`.
+//! The event also carries the session settings (`sql_mode`, charsets, time zone) that determine what its text means.
 
 use dm_binlog::{
     Header,

@@ -1,12 +1,10 @@
 //! The plan stage: decides what a source DDL executes in the target, and how it changes the tracked table definitions.
 //!
-//! A *piece* is a separately filtered part of the source statement: `DROP TABLE a, b` has two. A *part* is a routed and
-//! translated statement for the target. Planning has no side effects: pieces that depend on an earlier piece are
-//! evaluated on a copy of the table definitions.
+//! Planning has no side effects: pieces that depend on an earlier piece are evaluated on a copy of the table
+//! definitions.
 //!
 //! `event.before` and `event.instead` hold an operator's `binlog inject` and `binlog skip` or `replace`. `overlap`
-//! determines whether the full copy already includes the DDL. The *shard-DDL lock* in the DM-master leader decides when
-//! a shard's DDL alters the merged target table.
+//! determines whether the full copy already includes the DDL.
 
 mod dropped_schema;
 mod merged;

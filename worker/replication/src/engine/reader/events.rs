@@ -3,7 +3,7 @@
 //!
 //! `backlog` queues the received events; an *inner* event comes from a compressed or replayed XA transaction. `cursor`
 //! tracks the position and the open transaction, and `sequencer` numbers finished transactions and queues them for the
-//! target. A large transaction is cut into *slices*, which commit separately.
+//! target.
 
 use dm_binlog::{Body, Event, Header, event::MariaDbGtid, payload::PayloadRange};
 use dm_model::{UnixMillis, gtid::Gtid};

@@ -103,10 +103,9 @@ pub(super) struct RowsHandler<'a> {
     pub(super) config: &'a Config,
     pub(super) table_maps: &'a mut TableMaps,
     pub(super) row_filters: &'a mut RowFilters,
-    /// The reader's position and open transaction. A large transaction is cut into *slices* by row count and size; each
-    /// transaction or slice has a *sequence number*, under which its commit is recorded.
+    /// The reader's position and open transaction.
     pub(super) cursor: &'a mut Cursor,
-    /// Which tables this *stream* (binlog reader) applies. Lagging tables are applied by another one.
+    /// Which tables this stream applies. Lagging tables are applied by another one.
     pub(super) detached: &'a mut DetachedTables,
     pub(super) schemas: &'a mut Schemas,
     pub(super) foreign_keys: &'a mut ForeignKeys,
@@ -293,7 +292,7 @@ impl RowsHandler<'_> {
             .overlap
             .applies(&routed.source, &routed.target, plan.admitted.position, old, new)
             .map_err(|source| self.cursor.error(&Error::OverlapFilter { table: routed.source.clone(), source }))?;
-        // A *walk* is the sequence of statements that replays the foreign-key actions of this row on its children.
+        // Replay the foreign-key actions of this row on its children.
         let walk = match (&plan.parent, old) {
             (Some(parent), Some(old)) => self.cascades().walk(parent, old, new)?,
             (None, _) | (_, None) => None,

@@ -1,5 +1,4 @@
-//! Keeps the table map events of the current statement, and computes which slices a row event spans. A *slice* is a
-//! part of a large source transaction that has its own sequence number.
+//! Keeps the table map events of the current statement, and computes which slices a row event spans.
 //!
 //! A table map gives the name and column types for the table id in the following row events. Slices are cut by row
 //! count and size, and commit separately, so after a restart only some of an event's rows may still be needed.

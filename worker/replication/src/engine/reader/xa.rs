@@ -4,9 +4,9 @@
 //! The PREPARE and the *decision* (commit or rollback) each take one sequence number regardless of the row count, so a
 //! run that starts between them assigns the same numbers.
 //!
-//! Only the *main stream*, the subtask's regular binlog reader, stores prepared events in the target. A *catch-up
-//! stream* rereads the binlog for lagging (*detached*) tables and may start after the PREPARE, so the main stream
-//! *archives* the events for it at the COMMIT. A number `is_known` if its transaction was already read or committed.
+//! Only the main stream stores prepared events in the target. A catch-up stream may start after the PREPARE, so the
+//! main stream *archives* the events for it at the COMMIT. A number `is_known` if its transaction was already read or
+//! committed.
 
 use std::{
     collections::{BTreeSet, VecDeque},

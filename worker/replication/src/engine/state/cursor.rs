@@ -1,11 +1,10 @@
 //! Where the reader is: the binlog position, the sequence number, and whether that number is already committed.
 //!
-//! Sequence numbers count transactions, and slices (parts) of large ones, in binlog order. After a source failover the
-//! order may differ, so numbers from the previous server are checked against GTIDs.
+//! After a source failover the order of transactions may differ, so numbers from the previous server are checked
+//! against GTIDs.
 //!
-//! Transactions commit in parallel: all up to the *low watermark* are committed, and `committed_above` lists the later
-//! ones that are too. A transaction is *handed over* once it is passed to the *committer*, which schedules it in the
-//! target. `intake` collects the rows of the current transaction.
+//! A transaction is *handed over* once it is passed to the committer. `intake` collects the rows of the current
+//! transaction.
 
 use dm_checkpoint::replay::Written;
 use dm_fence::{ReadPoint, Resume, SequenceNumber, TableProgress};

@@ -1,13 +1,10 @@
-//! Tracks which tables this stream (binlog reader) applies. A table is *detached* from the main stream while it is
-//! suspended, catching up or being copied; its *row* in `dm_table_stream` records that.
+//! Tracks which tables this stream applies.
 //!
 //! The reader skips a table's changes as soon as it has read the DDL that suspends the table. Every transaction with a
 //! skipped change waits until the suspension is committed. Otherwise the next owner could find the transaction
 //! committed but the table not suspended, and the change would be lost.
 //!
-//! A *catch-up stream* rereads the binlog for detached tables. Progress is kept in *sequence numbers*, which count
-//! transactions and *slices* (parts of large ones) in binlog order; after a source failover they are checked against
-//! GTIDs. A *resource* stands for a target table or schema in the dependency graph that orders transactions.
+//! Progress is kept in sequence numbers; after a source failover they are checked against GTIDs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

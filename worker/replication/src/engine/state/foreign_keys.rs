@@ -1,12 +1,8 @@
 //! Tracks the source's foreign keys as of the binlog position being read. DM needs them to replay actions such as
-//! `ON DELETE CASCADE`, and to keep connected tables (a foreign-key group) in one stream.
+//! `ON DELETE CASCADE`, and to keep a foreign-key group in one stream.
 //!
 //! They are part of the children's table definitions. A child may never have a row in the binlog, so the definitions of
 //! all tables that may have foreign keys are looked up before the first update or delete.
-//!
-//! An *answer* is the source's current definition of a table plus its *lineage*, the DDL logged since this position. A
-//! *piece* is a single operation of a DDL statement: `DROP TABLE a, b` has two. A *link* is a foreign key together with
-//! its child's route and event filters.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -3,12 +3,9 @@
 //! Servers log such rows when the transaction also contains something that cannot be rolled back, such as
 //! `CREATE TEMPORARY TABLE`: the binlog has the rows, followed by ROLLBACK or ROLLBACK TO SAVEPOINT.
 //!
-//! A large transaction is cut into *slices*, which commit separately and cannot be undone. So before the first cut, the
+//! A large transaction is cut into slices, which commit separately and cannot be undone. So before the first cut, the
 //! driver scans the transaction for rollbacks, and each slice omits the rows that they undo. No earlier event announces
 //! a rollback: MariaDB flags such a transaction like any other.
-//!
-//! The *driver* is the caller that does all I/O: it takes requests from `questions`, and the reader is `Blocked` until
-//! the reply. `cursor.intake` holds the rows of the current slice.
 
 use std::collections::VecDeque;
 

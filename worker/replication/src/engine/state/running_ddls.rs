@@ -1,7 +1,5 @@
-//! Tracks the DDLs that were read but are not committed yet, and the *resources* (such as target tables and schemas)
-//! that each changes. The reader must not rely on the target's definition of those until the DDL commits.
-//!
-//! DDLs are keyed by sequence number, which counts transactions in binlog order.
+//! Tracks the DDLs that were read but are not committed yet, and the resources that each changes. The reader must not
+//! rely on the target's definition of those until the DDL commits.
 
 use std::collections::{BTreeMap, BTreeSet};
 

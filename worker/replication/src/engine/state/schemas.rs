@@ -1,9 +1,7 @@
 //! Holds the routes and the source and target table definitions at the current binlog position.
 //!
-//! This code does no I/O. A missing definition becomes a *question*, a command for the *driver* that queries the
-//! servers. The caller gets a [`Blocked`], and handles its event again when the reply arrives. An *answer* is the
-//! source's current definition of a table plus its *lineage*, the DDL logged since this position. The *catalog* caches
-//! routes and target definitions; `table_defs` tracks the source's.
+//! This code does no I/O. A missing definition becomes a *question*, a command for the driver. The caller gets a
+//! [`Blocked`], and handles its event again when the reply arrives.
 
 use std::{collections::VecDeque, sync::Arc};
 

@@ -3,13 +3,6 @@
 //!
 //! Every source transaction and DDL is counted before any filter, so that numbers are the same after a restart. If
 //! GTIDs show that a number now belongs to another transaction than before, the run stops.
-//!
-//! The *committer* schedules transactions in the target; to *hand over* is to queue one for it. A large transaction is
-//! *cut* into *slices*, each with its own number and commit. *Postponed* rows wait for a running DDL on their target
-//! table. `uses` lists the tables and schemas by which a transaction is ordered against others.
-//!
-//! `detached` tracks the tables that the main binlog reader does not apply, because they are suspended, catching up or
-//! being copied. `cursor` holds the reader's position, the numbering and the rows of the open transaction.
 
 use std::{collections::VecDeque, sync::Arc};
 

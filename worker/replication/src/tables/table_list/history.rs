@@ -1,9 +1,6 @@
 //! Records at which sequence numbers each source table existed, according to the stored table definitions.
 //!
-//! A stream (binlog reader) tracks only the DDL of the tables that it applies, and consults this history for the
-//! others.
-//!
-//! *Sequence numbers* count transactions in binlog order.
+//! A stream tracks only the DDL of the tables that it applies, and consults this history for the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 

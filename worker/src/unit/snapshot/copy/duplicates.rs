@@ -4,8 +4,7 @@
 //! `dm_snapshot::duplicates` has the rules.
 //!
 //! The *verb* for the retry is REPLACE or INSERT IGNORE. The existing row may be an outdated one from an interrupted
-//! copy, or belong to another *shard* (a source table with the same target), which REPLACE would lose. A *chunk* is a
-//! range of a table's rows that is copied together.
+//! copy, or belong to another shard, which REPLACE would lose.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Copies chunks whose rows come from a dump instead of the source. Such a chunk is a *segment* of a file, and resumes
-//! by skipping the rows that its checkpoint counts.
+//! Copies chunks whose rows come from a dump instead of the source. Such a chunk is a segment of a file, and resumes by
+//! skipping the rows that its checkpoint counts.
 
 use std::{
     collections::VecDeque,

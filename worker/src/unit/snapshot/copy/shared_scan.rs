@@ -1,7 +1,7 @@
 //! Copies a table without a key in parallel: one source connection scans it, and several appliers write its batches
 //! (ADR 54).
 //!
-//! The plan has one unbounded chunk, a *share*, for each applier. A share counts the rows that its applier has committed.
+//! The plan has one unbounded chunk, a share, for each applier. A share counts the rows that its applier has committed.
 //! It is done only when the scan is complete and its own batches are committed, so the table is done exactly when all
 //! shares are. Anything less is copied again from the start.
 

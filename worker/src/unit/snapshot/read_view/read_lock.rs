@@ -3,8 +3,8 @@
 //! Writes queue behind a lock request as they do behind the lock. So a lock is not requested while it would have to
 //! wait, a request is killed after [`ACQUIRE_LIMIT`], and the server itself releases a lock whose holder stalls.
 //!
-//! The lock, `FLUSH TABLES WITH READ LOCK` or `LOCK TABLES … READ`, lets several connections start the same snapshot
-//! (the *view*) at a known binlog position. *Blockers* are the sessions that it would wait for.
+//! The lock, `FLUSH TABLES WITH READ LOCK` or `LOCK TABLES … READ`, lets several connections start the same snapshot at
+//! a known binlog position. *Blockers* are the sessions that it would wait for.
 
 use std::time::Duration;
 

@@ -2,8 +2,8 @@
 //! child rows that `ON DELETE CASCADE` removes, so DM reads and changes them in the target itself.
 //!
 //! A `Walk` yields the steps. A step may first read the affected child rows, from which the walk derives the steps for
-//! their own children, and then writes. The applier (target connection) calls `next_statement` with the previous
-//! statement's result until it returns `None`.
+//! their own children, and then writes. The applier calls `next_statement` with the previous statement's result until
+//! it returns `None`.
 
 use std::sync::Arc;
 

@@ -1,8 +1,7 @@
 //! Keeps an applier alive whose stream was stopped while the target executes its DDL. The applier holds its connection
 //! open and only waits for the statement to finish.
 //!
-//! An *applier* is a task with a target connection, and a *stream* is the binlog reader that feeds it. Disconnecting
-//! could abort the DDL, and would lose its result.
+//! Disconnecting could abort the DDL, and would lose its result.
 
 use std::sync::Arc;
 

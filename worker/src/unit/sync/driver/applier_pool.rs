@@ -1,8 +1,4 @@
 //! The applier tasks of one stream. The engine decides when one is opened and which job it gets.
-//!
-//! A *stream* is one reader of the binlog. An *applier* is a target connection that commits batches of source
-//! transactions. Its *progress row* in the target records them. The *engine* is the replication state machine, which
-//! does no I/O; the *driver* executes its commands.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -1,7 +1,6 @@
 //! The binlog connection of one stream, and its reconnects. The engine decides where each connection starts.
 //!
-//! A *stream* is one reader of the binlog. The *engine* is the state machine that consumes its events. All transactions
-//! up to the *low watermark* are committed in the target; the source must also have those committed beyond it.
+//! The source must have even those transactions that are committed above the low watermark.
 
 use std::{
     sync::{

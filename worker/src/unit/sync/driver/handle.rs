@@ -1,8 +1,4 @@
-//! The handle that controls a running stream (a binlog reader with its appliers), and the events that the stream
-//! reports.
-//!
-//! An *applier* is a target connection that commits batches of source transactions. The *engine* is the stream's state
-//! machine. *Sequence numbers* count transactions in binlog order.
+//! The handle that controls a running stream, and the events that the stream reports.
 
 use std::sync::{
     Arc,

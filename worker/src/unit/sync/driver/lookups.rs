@@ -3,8 +3,8 @@
 //! Each lane is a task with its own connections that answers in order, so a long binlog scan does not delay a query of
 //! another kind. A lookup that fails is answered with its error.
 //!
-//! The *engine* is the replication state machine, which does no I/O; the *driver* executes its commands. It asks, for
-//! example, for a table's definition, for the XA PREPARE of a commit, or whether other sources share a target table.
+//! The engine asks, for example, for a table's definition, for the XA PREPARE of a commit, or whether other sources
+//! share a target table.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,7 +1,4 @@
 //! Records the metrics of one stream under DM's metric names. Nothing here affects replication.
-//!
-//! A *stream* is one reader of the binlog. Its *engine* turns events into jobs for *appliers*, the connections that
-//! write to the target.
 
 use std::{
     collections::{HashMap, VecDeque},

@@ -1,11 +1,7 @@
-//! Runs catch-up streams: additional binlog readers that apply the changes of tables that are behind, until these
-//! tables can return to the main stream.
+//! Runs catch-up streams until their tables can return to the main stream.
 //!
 //! A catch-up stream works in rounds: each reads as far as the main stream had read when the round began. After a short
 //! round the main stream stops reading, and the catch-up stream advances to the same position.
-//!
-//! `core` is the coordinator, which decides which stream applies which table. A reader is *held* when it has paused at
-//! the requested transaction. *Progress rows* in the target record what a stream has committed.
 
 use std::time::Duration;
 

@@ -1,8 +1,7 @@
 //! Has the validator compare a table after an ALTER TABLE that may have given its rows different values in the target.
 //! One table is compared at a time, while replication continues.
 //!
-//! An example is `ADD id INT AUTO_INCREMENT UNIQUE`. `core` is the *coordinator*, which decides when to compare and
-//! whether to suspend the table; `control` is the connection that stores its decisions. A *stream* is a binlog reader.
+//! An example is `ADD id INT AUTO_INCREMENT UNIQUE`.
 
 use std::sync::Arc;
 

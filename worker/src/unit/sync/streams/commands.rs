@@ -1,7 +1,6 @@
 //! The user's `binlog` and `table` commands, which the leader repeats until the status reports them as consumed.
 //!
-//! They arrive in the *assignment*, the subtask's desired state from the DM-master leader. An *operator* is a stored
-//! `binlog skip`, `replace` or `inject`; it is needed until every stream (binlog reader) has passed its position.
+//! They arrive in the assignment. A `binlog` command is needed until every stream has passed its position.
 
 use dm_model::BinlogPosition;
 use dm_replication::source::binlog_operator::Operator;

@@ -1,9 +1,5 @@
 //! The control connection, which commits the moves of tables between streams and loads the stored state that a stream
 //! starts from. It has its own progress row, so its writes are fenced like those of an applier.
-//!
-//! A *stream* is one reader of the binlog. A *progress row* in the target records what one applier (writing connection)
-//! has committed. A *fenced* write fails once another *owner* (worker) has taken over the subtask. An *intent* records
-//! a DDL that was begun.
 
 use std::sync::Arc;
 

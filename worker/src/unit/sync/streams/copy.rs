@@ -1,12 +1,9 @@
-//! Starts and stops the copies of single tables during replication, one foreign-key group (the tables that foreign keys
-//! connect) at a time.
+//! Starts and stops the copies of single tables during replication, one foreign-key group at a time.
 //!
 //! Whatever the outcome, the copy's progress rows are closed to further commits, and its rows in `dm_table_stream` are
 //! reloaded. A failed copy stops no other table.
 //!
-//! `core` is the coordinator, which decides the steps. *Progress rows* in the target record what the copy's connections
-//! have committed. A table's *partners* must resume in the same stream (binlog reader). `done` holds the statements
-//! that mark the user's command as executed.
+//! `done` holds the statements that mark the user's command as executed.
 
 use std::{sync::Arc, time::Duration};
 

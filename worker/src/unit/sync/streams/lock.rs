@@ -1,12 +1,7 @@
-//! Reports this subtask's shards to the leader's shard-DDL lock, which decides when a merged table is altered, and
-//! executes its decisions.
+//! Reports this subtask's shards to the leader's shard-DDL lock, and executes its decisions.
 //!
 //! One request is in flight at a time. Without an answer, tables stay suspended and everything else continues. A DDL on
 //! a merged table has an applier of its own, so no stream waits for it.
-//!
-//! *Shards* are source tables that feed one *merged table*. An *execution* is the list of statements that the lock
-//! orders for it. A *progress row* in the target records what one applier (writing connection) has committed. `core` is
-//! the coordinator, which holds the tables' states.
 
 use std::{
     collections::BTreeMap,
@@ -229,9 +224,8 @@ impl Streams {
         Ok(row)
     }
 
-    /// Translates an execution into target statements (*pieces*) and runs them in the background. *Intents*, the rows
-    /// written before each piece, show what an earlier attempt has done. A piece's *fallback* is the smaller statements
-    /// that run if the target rejects it.
+    /// Translates an execution into target statements and runs them in the background. Their intents show what an
+    /// earlier attempt has done.
     async fn execute(&mut self, execution: Execution) -> Result<(), EarlyEnd> {
         // A `binlog skip`, `replace` or `inject` at the position of the shard's DDL also applies to the merged table.
         let operators = Operators::new(self.commands.operators());

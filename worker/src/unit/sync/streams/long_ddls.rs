@@ -2,10 +2,9 @@
 //! replicating. The tables resume when the DDL has finished.
 //!
 //! A stream's own DDL is monitored by the applier that the stream has left behind. The DDL of a merged table may belong
-//! to another worker, so it is found by its intent, the row written to the target before a DDL runs.
+//! to another worker, so it is found by its intent.
 //!
-//! A *stream* is a binlog reader, and its *appliers* are target connections. Suspending tables restarts the stream, but
-//! the applier with the DDL is *left behind* to wait for it. `core` is the coordinator, which selects the tables.
+//! Suspending tables restarts the stream, but the applier with the DDL is *left behind* to wait for it.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -77,8 +76,8 @@ impl LongDdls {
         self.give_up(|_| true).await;
     }
 
-    /// Collects newly left-behind appliers, and drops the finished ones. A restarted stream *adopts* a running DDL,
-    /// that is, waits for it instead of sending it. Such a second waiter is dropped.
+    /// Collects newly left-behind appliers, and drops the finished ones. A restarted stream adopts a running DDL; that
+    /// second waiter is dropped.
     fn receive(&mut self) {
         self.left.retain_mut(|ddl| !ddl.is_over());
         while let Ok(ddl) = self.left_rx.try_recv() {

@@ -4,8 +4,7 @@
 //! wait for shards without writes, and for finding the tables that a foreign key connects.
 //!
 //! Each definition is derived from the source's current one, the DDL logged since, and the target table. It applies at
-//! the *watermark*, up to which the main stream (binlog reader) has committed everything. The *shard-DDL lock* in the
-//! DM-master leader decides when a shard's DDL alters the merged target table.
+//! the main stream's low watermark.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -29,7 +29,7 @@ pub(super) fn offer(ownership: &Ownership, config: &Config) -> mpsc::Receiver<Ho
 }
 
 /// Pauses the reader, commits the repairs that the validator sends, and resumes. Fails only if another worker has taken
-/// over the subtask (the *fence*), or the outcome of a write is unknown. The reader then stays paused.
+/// over the subtask, or the outcome of a write is unknown. The reader then stays paused.
 pub(super) async fn serve(streams: &mut Streams, request: HoldRequest) -> Result<(), EarlyEnd> {
     // Repairs are written by the control connection. Creating it stops the main stream, so that request is dropped
     // below, and the validator asks again.

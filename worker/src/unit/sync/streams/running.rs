@@ -1,8 +1,6 @@
 //! The stream tasks of a subtask: their handles, the events that they send, and how they ended.
 //!
-//! The *main stream* (binlog reader) applies all tables except *detached* ones, which are suspended, being copied, or
-//! applied by a *catch-up stream* that rereads the binlog. A stream is *drained* when it has stopped without an error.
-//! Its *watermark* is the transaction up to which it has committed everything.
+//! A stream is *drained* when it has stopped without an error.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,9 +1,4 @@
 //! Explains for `query-status` why each table outside the main stream waits, and which command ends the wait.
-//!
-//! The *main stream* (binlog reader) applies all tables except *detached* ones, which are suspended, being copied, or
-//! applied by a *catch-up stream* that rereads the binlog. A table's *row* is its entry in the meta table
-//! `dm_table_stream`, with its state and progress. A *partner* is a table that it must resume with. `core` is the
-//! coordinator, which holds these rows.
 
 use dm_model::{BinlogPosition, TableName, error::Retry, shell_word};
 use dm_replication::{

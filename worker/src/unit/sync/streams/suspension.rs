@@ -3,10 +3,6 @@
 //!
 //! The tables' stream is stopped, and its progress rows are closed so that its appliers cannot commit. These rows then
 //! record exactly what is committed for each table. The stream restarts without the suspended tables.
-//!
-//! A *stream* is one reader of the binlog. A *progress row* in the target records what one applier (writing connection)
-//! has committed. A *foreign-key group* is a set of tables connected by foreign keys. `core` is the coordinator, which
-//! decides which stream applies which table.
 
 use std::collections::{BTreeMap, BTreeSet};
 

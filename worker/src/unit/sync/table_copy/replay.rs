@@ -3,9 +3,6 @@
 //!
 //! Normally the stream only counts transactions. It applies changes only for a shard whose keys in the merged table
 //! must first reflect the inserts and deletes that happened while the shard was detached.
-//!
-//! A *stream* is one reader of the binlog. *Sequence numbers* count transactions in binlog order; all up to the *low
-//! watermark* are committed. A *detached* table is one that the main stream does not apply.
 
 use std::sync::Arc;
 

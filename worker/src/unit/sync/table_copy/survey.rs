@@ -1,8 +1,5 @@
 //! Inspects the source and the target before a table copy, and chooses each table's copy method. The method depends,
 //! among other things, on whether the target table is empty or shared with other shards. No user rows are changed here.
-//!
-//! A target is the table's `Own`, or merged from shards whose rows are `Marked` by a column or `Unmarked`. A *detached*
-//! table is one that the main binlog reader does not apply. A *batch* records rows that an earlier attempt inserted.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,12 +1,9 @@
 //! In a sharded task, keeps `ADD FOREIGN KEY … REFERENCES p` in binlog order with `RENAME TABLE p TO q` when different
-//! streams (binlog readers) apply child and parent. The order matters because the target resolves a parent by name.
+//! streams apply child and parent. The order matters because the target resolves a parent by name.
 //!
 //! Without shards, both tables join one stream at the DDL that adds the key. With shards that could deadlock: one shard
 //! waits for the shard-DDL lock, the parent for that shard, and the next shard for the parent. So here only the later
 //! DDL waits, until the lagging table has passed the earlier one.
-//!
-//! `loose_parents` are the tables referenced by new foreign keys that impose no order on row changes. The *shard-DDL
-//! lock* in the DM-master leader decides when a shard's DDL alters the merged target table.
 
 use dm_fence::StreamId;
 use dm_model::TableName;
@@ -19,8 +16,7 @@ impl DdlAssigner<'_> {
     ///
     /// Only one table is returned, because partners wait for each other, and two shards of one lock must not.
     ///
-    /// The caller suspends the DDL's tables, with the returned one as their *partner*. `detached` knows which tables
-    /// this stream applies (`has_table`), and which lag behind the main stream, the subtask's regular binlog reader.
+    /// The caller suspends the DDL's tables, with the returned one as their partner.
     pub(super) fn table_to_wait_for(&self, named: &DdlObjects, own: &TableName) -> Result<Option<TableName>, Blocked> {
         // Only a parent in another stream can be renamed out of order, and only if it is not a shard: a merged target
         // table is never renamed.

@@ -1,12 +1,10 @@
-//! Decides which stream (binlog reader) executes CREATE, ALTER or DROP DATABASE (ADR 29).
+//! Decides which stream executes CREATE, ALTER or DROP DATABASE (ADR 29).
 //!
 //! A schema belongs to one stream, like a table. A stream never blocks at DROP DATABASE for a lagging table: the schema
 //! and its tables are suspended before the statement, and resume together. A catch-up stream decides only after the
 //! main stream has passed the DDL, because only then does it know all tables that left the main stream earlier.
 //!
-//! The *main stream* applies all tables except *detached* ones. These are either *suspended* (no stream applies them)
-//! or applied by a *catch-up stream*, which reads the binlog again from an earlier position. The *partners* of a
-//! suspended table must resume in the same stream as it. A schema is tracked under a pseudo table name.
+//! A schema is tracked under a pseudo table name.
 
 use std::collections::BTreeSet;
 

@@ -2,9 +2,8 @@
 //! skip`, or other shards in the same table. Validation must not take those rows for damage.
 //!
 //! For example, a filtered `TRUNCATE t` yields `KeptRows::In` for the target of `t`. An executed rename yields `Moved`,
-//! so that any such mark follows the rows to the new name. `plan.followed` holds the source's single operations
-//! (*pieces*), `plan.parts` the statements that the target executes, and `plan.shards` the shards whose DDL the leader
-//! decides on later. `RowsLeft` marks a table that was dropped only in the source.
+//! so that any such mark follows the rows to the new name. `RowsLeft` marks a table that was dropped only in the
+//! source.
 
 use std::collections::BTreeMap;
 

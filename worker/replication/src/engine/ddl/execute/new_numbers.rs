@@ -2,8 +2,7 @@
 //! TABLE t ADD id INT AUTO_INCREMENT PRIMARY KEY`. The binlog lacks those values, and the target may generate different
 //! ones (internals/table-copy.md, "New numbers").
 //!
-//! `plan.followed` holds the DDL's single operations (*pieces*), and `plan.parts` the statements that the target
-//! executes for them. `unchecked` carries pending comparisons through renames.
+//! `unchecked` carries pending comparisons through renames.
 
 use std::collections::BTreeSet;
 

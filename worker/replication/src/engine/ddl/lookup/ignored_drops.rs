@@ -3,8 +3,7 @@
 //!
 //! The evidence is the source's current table or, failing that, the operator's replacement for the ALTER.
 //!
-//! The table's *lineage* is the DDL logged from this position on, with its current definition. A *doubt* recorded here
-//! makes the planner stop at the ALTER.
+//! A doubt recorded here makes the planner stop at the ALTER.
 
 use dm_ddl::{Piece, table::ForeignKey};
 use dm_model::TableName;

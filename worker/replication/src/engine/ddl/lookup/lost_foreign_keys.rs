@@ -3,8 +3,7 @@
 //!
 //! The evidence is the source's current table definitions. If later DDL hides the outcome for a cascade, the run stops.
 //!
-//! An *answer* is the source's current definition of a table plus its *lineage*, the DDL logged since this position.
-//! `KeysThen` holds the foreign keys derived from it for the position just after the ALTER.
+//! `KeysThen` holds the foreign keys derived for the position just after the ALTER.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +16,7 @@ use crate::{engine::Blocked, name_case::Spelling};
 
 impl DdlLookup<'_> {
     /// Called before `piece`, an ALTER such as `ALTER TABLE t MODIFY c BIGINT, RENAME TO u`, is planned for the target.
-    /// Records the surviving keys, or a *doubt* that stops replication at the ALTER. Returns `Blocked` until the source
+    /// Records the surviving keys, or a doubt that stops replication at the ALTER. Returns `Blocked` until the source
     /// has been queried, and is then called again.
     pub(super) fn learn_lost_foreign_keys(&mut self, table: &TableName, piece: &Piece) -> Result<(), Blocked> {
         let Some(new_name) = piece.renamed_to().filter(|_| piece.may_lose_foreign_keys()) else { return Ok(()) };

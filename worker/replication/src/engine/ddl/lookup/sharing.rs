@@ -1,9 +1,6 @@
 //! Looks up whether other sources of the task write to the target tables and schemas that a DDL changes.
 //!
 //! The planner needs this because `DROP TABLE t` on one source must not drop a table that holds rows of another.
-//!
-//! A *piece* is a single operation of a DDL statement: `DROP TABLE a, b` has two. The *shard-DDL lock* in the DM-master
-//! leader decides when a shard's DDL alters the merged target table.
 
 use dm_ddl::{Piece, StatementKind};
 use dm_schema::changed_tables::changed_tables;

@@ -3,8 +3,6 @@
 //! The target database is dropped only if all its tables come from the dropped source database. Any other target table
 //! that is fed by one dropped table alone gets a DROP TABLE, so that a later table of that name starts empty.
 //!
-//! A *piece* is an operation in the source's names; a *part* is a routed statement for the target.
-//!
 //! For example, if `shop.t` is routed to `dw.t`, `DROP DATABASE shop` also drops `dw.t`. A table is spared if the
 //! target is already past the statement, through the full copy (`is_in_snapshot`) or the original DM
 //! (`was_executed_by_dm`). `kept` applies the task's filters, and `plan.left_out` collects warnings about what is not

@@ -1,12 +1,7 @@
-//! Plans DDL on a shard, a source table that shares its target table with others.
+//! Plans DDL on a shard.
 //!
 //! The first shard creates the target table, and no shard drops or empties it. Other changes, such as
-//! `ALTER TABLE orders_1 ADD c INT`, go to the shard-DDL lock, with which the leader decides when the merged table is
-//! altered. In a task without `shard-mode` they stop the run.
-//!
-//! An *execution* is the list of statements that the lock then orders. A *piece* is a single operation of a DDL
-//! statement: `DROP TABLE a, b` has two. A *part* is a routed statement for the target. *Extracted columns* are filled
-//! by a route with the source, schema or table name, and so mark a shard's rows.
+//! `ALTER TABLE orders_1 ADD c INT`, go to the shard-DDL lock. In a task without `shard-mode` they stop the run.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,6 @@
 //! Adds `CREATE DATABASE IF NOT EXISTS` when a route sends a new or renamed table to a different target database. No
 //! statement of the source would create that database, so it is created with the table, as in the full copy.
 //!
-//! A *piece* is an operation of the source's statement; a *part* is a routed statement for the target.
-//!
 //! For example, with a table route from `shop.t` to `dw.t`, `CREATE TABLE shop.t` first creates `dw`.
 
 use dm_ddl::{Piece, StatementKind, ZoneUse};

@@ -2,8 +2,7 @@
 //! rename stays atomic where the target allows it. Foreign keys that are named after their table are renamed
 //! afterwards.
 //!
-//! Each pair is a *piece* in the source's names, and a *part* once routed. `DdlEffect::Identity` marks a swap, after
-//! which the table definitions may not show whether it ran.
+//! `DdlEffect::Identity` marks a swap, after which the table definitions may not show whether it ran.
 
 use std::collections::BTreeMap;
 

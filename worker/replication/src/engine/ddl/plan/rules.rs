@@ -1,10 +1,9 @@
-//! Applies the block-allow list, the event filter and the routes to one piece of a DDL (`DROP TABLE a, b` has two).
+//! Applies the block-allow list, the event filter and the routes to one piece of a DDL.
 //!
 //! Also determines how to recognize after a crash that the piece has run, and which server errors count as success.
 //!
-//! The result is a *part*, a statement with the target's names. A *rebuild table* (`_dm_rebuild_…`) exists only in the
-//! target, where an operator's `binlog replace` fills it to emulate an ALTER. *Ghost* and *trash* tables are the new
-//! and the old table of an online schema change.
+//! A *rebuild table* (`_dm_rebuild_…`) exists only in the target, where an operator's `binlog replace` fills it to
+//! emulate an ALTER.
 
 use dm_ddl::{
     EventKind, Piece, StatementKind,
@@ -211,9 +210,9 @@ fn effect(piece: &Piece) -> DdlEffect {
     }
 }
 
-/// Server errors that mean that the piece already had its effect (spec 6.7.5): what it creates exists, or what it drops
-/// or renames is missing. Only errors that cannot have another cause: 1060 means that a new column exists, but for a
-/// rename it means that the new name was in use and nothing was done.
+/// Server errors that mean that the piece already had its effect: what it creates exists, or what it drops or renames
+/// is missing. Only errors that cannot have another cause: 1060 means that a new column exists, but for a rename it
+/// means that the new name was in use and nothing was done.
 pub(super) fn ignorable(piece: &Piece) -> &'static [u16] {
     match &piece.statement().body {
         Body::Database(database) if piece.kind() == StatementKind::CreateDatabase && !database.or_replace => &[1007],

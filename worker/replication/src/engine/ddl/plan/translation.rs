@@ -1,9 +1,7 @@
 //! Translates a piece of a source DDL that passed the filters into *steps*: routed statements in the target's dialect.
 //! Fails if the translation would depend on a guessed table definition or charset.
 //!
-//! A *piece* is a single operation of a DDL statement: `DROP TABLE a, b` has two. A *doubt* records what the lookup
-//! stage could not determine about its table. Each step is returned as a `Part`, with the server errors that count as
-//! success (`ignorable`).
+//! Each step is returned as a `Part`, with the server errors that count as success (`ignorable`).
 
 use dm_ddl::{Piece, alter::Change};
 use dm_model::TableName;

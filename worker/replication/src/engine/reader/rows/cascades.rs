@@ -1,9 +1,7 @@
 //! Plans the foreign-key actions, such as `ON DELETE CASCADE`, of a deleted or updated parent row. The binlog lacks the
 //! changes to child rows, so DM replays them itself. See [`dm_row::cascade`].
 //!
-//! A *link* is a foreign key with its child's target table. A *walk* is the sequence of steps that follows the links
-//! from one parent row, such as `DELETE FROM items WHERE order_id = 7`. The *replay* is the part of the binlog that the
-//! original DM may have applied before this task took over from it.
+//! The *replay* is the part of the binlog that the original DM may have applied before this task took over from it.
 
 use std::sync::Arc;
 

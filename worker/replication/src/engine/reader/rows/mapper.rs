@@ -1,11 +1,9 @@
 //! Finds the source table definition and the column mapping for the rows under a table map.
 //!
-//! A *mapping* converts row images to the target's columns. While a DDL on the target table is uncommitted, no mapping
-//! can be compiled, so the rows are *postponed*.
+//! While a DDL on the target table is uncommitted, no mapping can be compiled, so the rows are postponed.
 //!
-//! An unknown source definition is requested (`Asked`), and the event waits (`Blocked`). The *answer* holds the
-//! source's current definition and the DDL logged since, from which the definition at the event is derived. `fits`
-//! checks a definition against the column types of the table map event.
+//! An unknown source definition is requested (`Asked`), and the event waits (`Blocked`). `fits` checks a definition
+//! against the column types of the table map event.
 
 use std::sync::Arc;
 
