@@ -5,10 +5,10 @@
 //! and when the master shuts down. Only waits, reads and the raising of counters are interrupted.
 //! See docs/operations/cutover.md.
 //!
-//! An `Obstacle` is a reason why the application cannot move yet. `Watch` detects writes to the sources between two
-//! *looks* at their binlogs. `Proof` waits for the validators, which compare source and target rows. `Inventory` lists
-//! the tables, and `Objects` the views and stored programs. *Counters* are AUTO_INCREMENT values and sequences, and the
-//! *reverse task* replicates from the target back to the source.
+//! `Watch` detects writes to the sources between two *looks* at their binlogs. `Proof` waits for the validators, which
+//! compare source and target rows. `Inventory` lists the tables, and `Objects` the views and stored programs.
+//! *Counters* are AUTO_INCREMENT values and sequences, and the *reverse task* replicates from the target back to the
+//! source.
 
 mod advice;
 mod counters;

@@ -1,8 +1,6 @@
 //! Asks the servers of a subtask which tables it has. Nothing is changed, and every question has a time limit.
 //!
-//! A *subtask* is one task on one source. The `stored` tables are those whose definitions it has saved in the target's
-//! meta tables. A *detached* table is excluded from the main binlog stream because it is suspended, catching up or
-//! being copied.
+//! The `stored` tables are those whose definitions the subtask has saved in the target's meta tables.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::stored::{GlobalPoint, LastWriter};
 
-/// Stored with the subtask's progress until the worker has done it. Until then, that progress is only a copy of DM's.
+/// What the worker must still do in DM's tables after a start has imported DM's state. Stored with the subtask's
+/// progress until the worker has done it. Until then, that progress is only a copy of DM's.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Handover {

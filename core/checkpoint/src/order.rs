@@ -1,5 +1,5 @@
-//! Compares locations (binlog position plus GTID set) in the original DM's checkpoint, so that a takeover can determine
-//! which changes DM has applied. `global` is the checkpoint of the whole subtask, and `point` another location that DM
+//! Compares locations in the original DM's checkpoint, so that a takeover can determine which changes DM has applied.
+//! `global` is the checkpoint of the whole subtask, and `point` another location that DM
 //! stored, such as one table's checkpoint. `own` is this program's progress.
 //!
 //! MariaDB's sequence numbers go back when somebody writes to a replica. So file and offset decide wherever they belong

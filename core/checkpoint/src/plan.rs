@@ -9,8 +9,8 @@
 //! missing while DM runs and after a crash. The *replay* is the range from the global row to the exit point, or else to
 //! the end of the binlog. DM may have applied those changes, so they are repeated in safe mode (as REPLACE and DELETE).
 //!
-//! A *handover* records that a start has imported DM's state, but no worker has acted on it yet. `Binlog::Same` means
-//! that a position belongs to the current source server, and `Binlog::Other` that it may date from before a failover.
+//! `Binlog::Same` means that a position belongs to the current source server, and `Binlog::Other` that it may date from
+//! before a failover.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::order::{Binlog, has_reached, seems_contained, seems_reached};
 
-/// Stored with the subtask's progress until replication has passed it.
+/// The changes after DM's checkpoint that DM may have written already. Stored with the subtask's progress until
+/// replication has passed it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replay {
     /// The server that the positions belong to. Empty when it is not known.

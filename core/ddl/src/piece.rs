@@ -1,11 +1,7 @@
-//! A piece is a statement that changes one table or database: `DROP TABLE a, b` has two pieces. It is the unit that is
-//! filtered, routed, tracked and executed. All names in it are qualified, so it means the same in every session.
-//! Created by [`split`](crate::piece::split::split).
+//! [`Piece`] and its properties. Pieces are created by [`split`](crate::piece::split::split).
 //!
-//! *Filters* decide whether a piece is replicated, *routes* map its names to the target's, and *tracking* applies it to
-//! the known source table definitions. `Body::Head` is a statement of which only the leading keywords are parsed. Among
-//! ALTER clauses, `Hint` (ALGORITHM, LOCK) and `Inert` (FORCE, …) leave the definition unchanged, and the effect of
-//! `NotModelled` is unknown.
+//! `Body::Head` is a statement of which only the leading keywords are parsed. Among ALTER clauses, `Hint` (ALGORITHM,
+//! LOCK) and `Inert` (FORCE, …) leave the definition unchanged, and the effect of `NotModelled` is unknown.
 
 pub(crate) mod editor;
 pub(crate) mod engine_option;
@@ -29,7 +25,8 @@ use crate::syntax::lexer::Span;
 use crate::syntax::statement::{Body, Statement, StatementKind, TableRole, parse};
 use crate::table::{ForeignKey, KeyChanges, SchemaDefaults, Setting, Table};
 
-/// A normalised statement.
+/// A normalised statement that changes one table or database: `DROP TABLE a, b` has two pieces. It is the unit that is
+/// filtered, routed, tracked and executed. All names in it are qualified, so it means the same in every session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Piece {
     pub(crate) statement: Statement,

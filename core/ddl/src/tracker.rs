@@ -1,6 +1,6 @@
-//! Tracks the definitions of the source's tables by applying each piece (a DDL statement for one table or database). If
-//! the effect of a change is not certain, the table becomes stale and has to be read from the source again; table
-//! definitions are never guessed. Names keep their spelling, lookups follow the server's `lower_case_table_names`.
+//! Tracks the definitions of the source's tables by applying each piece. If the effect of a change is not certain, the
+//! table becomes stale and has to be read from the source again; table definitions are never guessed. Names keep their
+//! spelling, lookups follow the server's `lower_case_table_names`.
 //! After a restart the tracker is filled from stored table definitions with [`Tracker::put`].
 //!
 //! Replication needs these definitions to decode row events: the source shows only its current ones, which may be ahead

@@ -1,10 +1,6 @@
 //! All operators and functions, by name. Each checks the types of its arguments and gives the term that computes it.
 //!
 //! Functions whose result depends on the clock or on chance are missing on purpose: a row must get the same verdict in every run.
-//!
-//! A `Term` is a compiled subexpression of a row filter: its SQL type, and a closure from a row to its value, with
-//! `None` for NULL. Its `to_*` methods return that closure converted to one type. A `Checked` error rejects the
-//! expression at compile time.
 
 mod date;
 mod logic;

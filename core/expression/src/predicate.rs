@@ -1,8 +1,8 @@
 //! Compiles a parsed expression for one definition of a table: finds its columns and checks all types.
 //!
 //! Replication evaluates the resulting `Predicate` on binlog rows to apply a task's `expression-filter`. Each syntax
-//! node becomes a `Term`: an SQL type, and a closure from a row to a value. `Folding` is the caller's function that
-//! maps a string to its comparison key in a case-insensitive collation.
+//! node becomes a `Term`. `Folding` is the caller's function that maps a string to its comparison key in a
+//! case-insensitive collation.
 
 use dm_ddl::table::{DataType, Table};
 use jiff::{Timestamp, tz::TimeZone};

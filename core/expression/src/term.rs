@@ -1,4 +1,4 @@
-//! A compiled part of an expression: its type, and a function from a row to its value. Also the conversions between types.
+//! Terms, and the conversions between types.
 //!
 //! Row filter expressions are built from these terms. Types are checked once, at compile time: a `to_*` method returns
 //! either a closure that cannot fail, or the reason for rejecting the expression (`Checked`).
@@ -60,6 +60,7 @@ pub(crate) struct Row<'a> {
 /// Computes a value from a row.
 pub(crate) type Getter<T> = Arc<dyn Fn(&Row<'_>) -> Option<T> + Send + Sync>;
 
+/// A compiled part of an expression: its SQL type, and a function from a row to its value, with `None` for NULL.
 #[derive(Clone)]
 pub(crate) struct Term {
     pub(crate) of_type: Type,

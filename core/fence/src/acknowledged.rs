@@ -5,8 +5,7 @@
 //! server's start time only says that it was restarted. All rows are compared: when a commit of one applier is lost,
 //! the others have to stop, too, before they write rows that depend on it.
 //!
-//! The *owner* is the worker that runs the subtask. Each of its *appliers* (target connections) has a *progress row* in
-//! the target, whose `row_version` grows with every commit. Finding version 7 after 9 was acknowledged proves a loss.
+//! A progress row's `row_version` grows with every commit. Finding version 7 after 9 was acknowledged proves a loss.
 
 use std::collections::BTreeMap;
 

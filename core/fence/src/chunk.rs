@@ -1,7 +1,6 @@
 //! A chunk of the full copy as the target remembers it, written in the transaction of the chunk's rows.
 //!
-//! A *chunk* is a key range of a source table. Its stored state lets an interrupted copy continue. A *view* is the
-//! consistent snapshot from which it was read.
+//! Its stored state lets an interrupted copy continue. A *view* is the consistent snapshot from which it was read.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +28,7 @@ impl ChunkState {
     }
 }
 
-/// A chunk of a source table.
+/// A chunk: a key range of a source table whose rows are copied together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChunkRow {
     pub table: TableName,

@@ -5,7 +5,7 @@
 //! Invalid bytes from a target are refused, never guessed.
 //!
 //! Transactions commit in parallel, and the *watermark* is the number up to which all are committed. With 1 to 4, 6, 7
-//! and 9 committed, it is 4 and the set is `6-7,9`. Both are stored in the target's *progress rows* (checkpoints).
+//! and 9 committed, it is 4 and the set is `6-7,9`. Both are stored in the target's progress rows.
 
 use std::{
     collections::BTreeMap,

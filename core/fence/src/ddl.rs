@@ -15,12 +15,10 @@
 
 use crate::intent::{Intent, IntentState, Observed, TableEvidence, as_row_step, classify_sent};
 
-/// The next action for a *piece*, one target statement of a source DDL. Normally these are `Announce`, `Execute` and
-/// `Complete`; `Look` follows a lost connection or a crash.
+/// The next action for a piece of a DDL. Normally these are `Announce`, `Execute` and `Complete`; `Look` follows a lost
+/// connection or a crash.
 ///
-/// An *intent* is a row in the target that records the piece as `open`, `sent` or `done`. The *fence* is an UPDATE of
-/// the connection's *progress row* (checkpoint), which fails once another *owner* (worker) has taken over. A *user
-/// lock* is one taken with GET_LOCK.
+/// A *user lock* is one taken with GET_LOCK.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DdlStep<'a> {
     /// Look at the table, then commit an `open` intent with a new uuid under the fence. → `Announced`; nothing where that fails.

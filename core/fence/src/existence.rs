@@ -1,8 +1,9 @@
-//! Whether a source table exists at a position in the binlog. `dm_table_structure` stores it also if the definition is
-//! not known, because it decides which tables share a target.
+//! `dm_table_structure` stores a table's [`Existence`] also if the definition is not known, because it decides which
+//! tables share a target.
 //!
 //! That meta table in the target holds the definitions of the source's tables, as replication has tracked them.
 
+/// Whether a source table exists at a position in the binlog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Existence {
     Exists,

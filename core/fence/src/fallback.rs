@@ -3,9 +3,8 @@
 //! Translation puts these steps directly after the whole statement. They are executed only if it was refused, and a new
 //! owner must make the same choice as its predecessor, or a change would be applied twice.
 //!
-//! For example, TiDB may reject an ALTER with several clauses and accept them one by one. Each target statement is a
-//! *piece*, whose *intent* row in the target records how far it got. An *owner* is the worker that runs the subtask.
-//! DDL is run by a *stream* (binlog reader), except on a *merged table*, which several shards feed.
+//! For example, TiDB may reject an ALTER with several clauses and accept them one by one. DDL is run by a stream,
+//! except on a merged table.
 
 use crate::{
     committed_above::SequenceNumber,

@@ -5,9 +5,8 @@
 //! once no connection holds the intent's user lock. If neither the definition nor the table ids give an answer, the
 //! subtask stops: repeating a swap of tables, or omitting one, would lose data.
 //!
-//! The *owner* is the worker that runs the subtask, and a *piece* is one target statement of a source DDL. For example,
-//! after a crash during `ADD c INT`, the next owner finds the intent `sent`, and a changed definition proves that it
-//! ran.
+//! For example, after a crash during `ADD c INT`, the next owner finds the intent `sent`, and a changed definition
+//! proves that it ran.
 
 use dm_model::{BinlogPosition, Epoch, TableName};
 use serde::{Deserialize, Serialize};
@@ -73,10 +72,11 @@ impl IntentState {
     }
 }
 
-/// A row of `dm_ddl_intent`: one piece of a DDL, for one table.
+/// A row of `dm_ddl_intent`: one piece of a DDL, for one table. A DDL cannot commit atomically with the progress, so
+/// this row is written before it runs, and a new owner uses it to find out whether it ran.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Intent {
-    /// The DDL's sequence number, which counts source transactions. All up to the *watermark* are committed.
+    /// The DDL's sequence number.
     pub transaction: SequenceNumber,
     pub piece: u32,
     /// The binlog reader that executes it: the main stream, or one for lagging tables.

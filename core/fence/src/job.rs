@@ -3,8 +3,6 @@
 //! TiDB turns a DDL into a job that outlives its connection and its server. The answer to the statement proves nothing:
 //! a killed statement gets an error while its job continues. The job keeps the statement's text, so the comment with
 //! the intent's uuid finds it.
-//!
-//! The *intent* is the row that DM writes to the target before it sends a DDL.
 
 /// The state of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

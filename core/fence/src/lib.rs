@@ -4,10 +4,6 @@
 //! This crate decides who may write to a target and what is already in it. It does no I/O and never waits: all values
 //! are passed in, so that a model and production drive the same functions. The SQL is in dm-mysql. Invalid input gives
 //! an error, never a panic.
-//!
-//! An *owner* is the worker that runs a subtask, under an *epoch* that is higher than any before. In a *takeover*, it
-//! writes that epoch to the *progress rows*, the checkpoints in the target. The *fence* is the UPDATE of such a row
-//! that begins each transaction, and matches only under the writer's epoch. An *intent* records that a DDL was begun.
 
 pub mod acknowledged;
 pub mod chunk;

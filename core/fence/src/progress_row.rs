@@ -3,10 +3,6 @@
 //! This module implements exactly-once.md rule 1: the committed-above set belongs to the row, an owner only adds to it,
 //! and a number is removed only when the watermark advances past it. [`ProgressRow::advance`] is the only way to get a
 //! [`FenceUpdate`].
-//!
-//! An *applier* is a target connection of a *stream* (binlog reader). Each of its transactions begins with the *fence*,
-//! an UPDATE of its row that matches only under the *epoch* of its *owner* (worker). Source transactions are numbered:
-//! with 1 to 4 and 6 committed, the *watermark* is 4 and the *committed-above set* holds 6.
 
 mod columns;
 
@@ -65,7 +61,7 @@ impl Slicing {
 /// The row_version of a row that a first owner inserts.
 pub const FIRST_ROW_VERSION: u64 = 1;
 
-/// One row of `dm_applier_progress`.
+/// One row of `dm_applier_progress` in the target: the epoch of one applier's owner, and what is committed.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ProgressRow {
     pub stream: StreamId,
@@ -112,7 +108,9 @@ pub struct Progress {
     pub src_ts: Option<UnixMillis>,
 }
 
-/// The fence's UPDATE: the guard (`epoch`, `row_version`) and what the row holds afterwards (with `row_version + 1`).
+/// The fence: the UPDATE of a [`ProgressRow`] that begins each transaction. It matches only under the owner's epoch, so
+/// a former owner cannot commit. This is its guard (`epoch`, `row_version`) and what the row holds afterwards (with
+/// `row_version + 1`).
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FenceUpdate {
     pub stream: StreamId,

@@ -4,11 +4,7 @@
 //! could not be killed if nobody knew its id. Ids are reused after a restart, so the server's start time is part of a
 //! registration.
 //!
-//! An *owner* is a worker that runs the subtask (one task on one source); each has a higher *epoch* than the last. A
-//! *session* here is a connection to the target.
-//!
-//! A new owner kills the sessions of older owners, locks the subtask's checkpoint rows, and writes its epoch into them.
-//! That is the *fence*: each transaction updates such a row under its own epoch, so older owners can no longer commit.
+//! A *session* here is a connection to the target.
 
 use dm_model::Epoch;
 use serde::{Deserialize, Serialize};

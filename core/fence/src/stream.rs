@@ -1,13 +1,10 @@
 //! Which reader of a source's binlog a progress row belongs to.
-//!
-//! A *progress row* is the checkpoint of one target connection. Updating it *fences* a transaction: the UPDATE fails
-//! once another worker has taken over. *Sequence numbers* count source transactions in binlog order.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A stream of one source: the main stream, or a catch-up stream for tables that are behind. Each counts
+/// One reader of a source's binlog: the main stream, or a catch-up stream for tables that are behind. Each counts
 /// transactions by the same sequence numbers, but commits them in its own time, so each has progress rows of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct StreamId(pub u32);

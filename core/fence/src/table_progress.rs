@@ -2,9 +2,6 @@
 //!
 //! All streams give a transaction the same number. So a table can move between them: it takes the set of its committed
 //! transactions along, and its next stream applies all others.
-//!
-//! A *stream* is one reader of the binlog. A table is *detached* from the main one while it is suspended, catching up
-//! or being copied.
 
 use dm_model::{GtidSet, Location, gtid::Gtid};
 use serde::{Deserialize, Serialize};
@@ -24,7 +21,8 @@ pub struct ReadPoint {
     pub source_uuid: String,
 }
 
-/// The committed transactions of one table. With `since` 100 and `committed_above` 102, its next stream applies the
+/// The committed transactions of a detached table: one that the main stream does not apply, because it is suspended,
+/// catching up or being copied. With `since` 100 and `committed_above` 102, its next stream applies the
 /// table's changes in 100, 101, and from 103 on.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TableProgress {

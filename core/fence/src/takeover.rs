@@ -19,12 +19,9 @@ use crate::{
     stream::StreamId,
 };
 
-/// The next action of the new *owner*, the worker that was given the subtask with a higher *epoch*. It kills the target
-/// connections (*sessions*) of older owners, locks all *progress rows* (one checkpoint per applier connection), and
-/// *claims* them by writing its epoch. Every transaction updates such a row under its own epoch, so older owners can no
-/// longer commit. It then waits for their sessions to end, and reads where to resume.
-///
-/// All source transactions up to the *watermark* are committed. An *intent* is a row that records a begun DDL.
+/// The next action of the new owner. It kills the target connections (*sessions*) of older owners, locks all progress
+/// rows, and *claims* them by writing its epoch. Every transaction updates such a row under its own epoch, so older
+/// owners can no longer commit. It then waits for their sessions to end, and reads where to resume.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum TakeoverStep {
     /// Roll back and drop the connection if there is one, connect, set the session's timeouts. → `Connected`.
@@ -154,7 +151,8 @@ enum After {
     Stop(TakeoverError),
 }
 
-/// The state machine.
+/// What a new owner does before it writes: it raises the epoch in all progress rows, so that former owners cannot
+/// commit any more.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Takeover {
     claim: Claim,

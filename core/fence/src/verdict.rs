@@ -3,10 +3,6 @@
 //!
 //! A wrong conclusion here loses or doubles data. So everything that clearly belongs neither to us nor to another owner
 //! is a [`Breach`]: this owner stops, and a takeover starts again by reading the rows (rule 4).
-//!
-//! The *fence* begins each transaction: an UPDATE of the connection's progress (checkpoint) row with
-//! `WHERE epoch = … AND row_version = …`. A new *owner* (worker) writes a higher epoch to all rows in its *takeover*,
-//! so the UPDATE of a former owner matches none.
 
 use dm_model::{ClusterId, Epoch};
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,5 @@
 //! Validates the arguments of `dmctl migrate` (`Request`) and turns them into a `Migration`, from which the source and
-//! task files are generated. Each source gets a block-allow list, which selects its tables, and routes, which give
-//! their names in the target.
+//! task files are generated. Each source gets a block-allow list and routes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,5 @@
 //! Translates `--tables`, `--exclude` and `--merge` of `dmctl migrate` into the task rules for one source: a
-//! block-allow list, which selects tables, and routes, which give their names in the target. A merge routes several
-//! source tables (*shards*) to one target table. A route without a table pattern applies to a whole database.
+//! block-allow list and routes. A route without a table pattern applies to a whole database.
 
 use dm_model::{TableName, error::Report};
 use dm_rules::{

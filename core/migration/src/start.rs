@@ -1,5 +1,5 @@
-//! Decides whether `dmctl migrate` resumes a task, copies the tables, or takes over the checkpoint (the progress stored
-//! in the target) of an earlier run, from what the cluster and the target know about the task.
+//! Decides whether `dmctl migrate` resumes a task, copies the tables, or takes over the checkpoint of an earlier run,
+//! from what the cluster and the target know about the task.
 //!
 //! A checkpoint is never adopted or discarded unless the user asks for it: task names such as `shop` are not unique.
 

@@ -32,11 +32,11 @@ number!(
     NodeId
 );
 number!(
-    /// How often the cluster was restored from a backup. Part of every [`Epoch`].
+    /// How often the cluster was restored by disaster recovery. The upper part of every [`Epoch`].
     Incarnation
 );
 
-/// The fencing token that a worker gets when a subtask (one task on one source) is assigned to it:
+/// The fencing token that a worker gets when a subtask is assigned to it:
 /// `incarnation << 48 | raft index of the assignment`.
 ///
 /// An epoch is unique and only increases during the life of a cluster, also after a restore from a backup, because a

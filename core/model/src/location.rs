@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{BinlogPosition, GtidSet};
 
-/// `gtid` is `None` where the stream has no GTIDs (MySQL with `gtid_mode=OFF`).
+/// A position in the source's binlog: file and offset, and GTIDs. `gtid` is `None` where the stream has no GTIDs (MySQL
+/// with `gtid_mode=OFF`).
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct Location {
     pub position: BinlogPosition,

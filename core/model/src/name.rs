@@ -97,7 +97,7 @@ fn check(kind: &'static str, text: &str, max_bytes: usize) -> Result<(), NameErr
     Ok(())
 }
 
-/// A task's part on one source: the unit of assignment.
+/// A subtask is one task on one source: the unit of assignment.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SubtaskId {
     pub task: TaskName,

@@ -1,11 +1,10 @@
-//! The stage (run state) and the unit (phase of work) of a subtask, which is one task on one source. Names and numbers
-//! are those of the original DM ("DM" below).
+//! The stage and the unit of a subtask. Names and numbers are those of the original DM ("DM" below).
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The stage of a subtask. Users can only request `Running`, `Paused` and `Stopped`; the others are only reported.
+/// Whether a subtask runs. Users can only request `Running`, `Paused` and `Stopped`; the others are only reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Stage {
     New,

@@ -1,8 +1,4 @@
 //! Errors from sources and targets, each with the code and workaround that operators see and with its retry policy.
-//!
-//! The *meta tables* hold this tool's state in the target, including one *progress row* per *applier* (writing
-//! connection). In a *takeover*, a worker claims these rows and becomes the *owner* of a subtask (one task on one
-//! source).
 
 pub mod password;
 pub mod redact;

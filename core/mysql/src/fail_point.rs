@@ -5,9 +5,7 @@
 //! until `arm` is called, which no product binary does: environment variables alone have no effect. An invalid value in
 //! the environment ends the process that calls `arm`.
 //!
-//! The names follow the write protocol. In a *takeover*, a new worker locks its predecessors out of the target. An
-//! *applier* is a writing connection, the *fence* is the ownership check in each of its transactions, a *probe* settles
-//! an unanswered COMMIT, and an *intent* is the row that announces a DDL.
+//! The names follow the write protocol.
 
 /// The points of this crate, in the order in which a subtask's life passes them.
 pub const POINTS: [&str; 30] = [

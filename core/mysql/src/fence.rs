@@ -1,8 +1,7 @@
 //! Keeps a replaced worker from writing to the target, and records there exactly what is committed.
 //!
-//! Each new *owner* of a subtask gets a higher *epoch*, which its *takeover* writes to all *progress rows* in the
-//! target. An [`Applier`] is one target connection with its own progress row. Each of its transactions begins with the
-//! *fence*, `UPDATE … WHERE epoch = 7 AND row_version = 42`, and commits only if that changed the row.
+//! Each transaction of an [`Applier`] begins with the fence, `UPDATE … WHERE epoch = 7 AND row_version = 42`, and
+//! commits only if that changed the row.
 //!
 //! dm-fence decides, this module executes. Every outcome is an [`ApplierOutcome`]. A connection whose transaction is in
 //! an uncertain state is closed, and killed before its applier writes again.

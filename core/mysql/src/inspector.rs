@@ -1,5 +1,5 @@
 //! A connection that reads whole tables and the state of a server, for comparing source and target and for the
-//! *cutover*, the switch of applications to the target.
+//! cutover.
 //!
 //! A result is complete or an error: settings that would cut it short are overridden. Errors of queries that read rows
 //! contain neither the query nor values. After an error the connection must not be used again.

@@ -1,9 +1,9 @@
 //! All SQL for sources and targets: connections, properties of servers, privileges of users, and the fence's
 //! statements.
 //!
-//! The *fence* is an UPDATE at the start of each target transaction that keeps a replaced worker from committing. The
-//! crate dm-fence has its logic; this crate executes and returns what happened as values. It does not decode rows or
-//! binlog events. Errors have the server's number and DM's code; `error_number` decides which errors may be retried.
+//! The crate dm-fence has the fence's logic; this crate executes and returns what happened as values. It does not
+//! decode rows or binlog events. Errors have the server's number and DM's code; `error_number` decides which errors may
+//! be retried.
 
 pub mod catalog;
 pub mod checkpoint;

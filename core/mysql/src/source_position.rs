@@ -1,10 +1,7 @@
-//! Reads how far a subtask (one task on one source) has got in the source's binlog, from the *meta tables* in which
-//! this tool keeps its state in the target. It only reads, so it may run beside the subtask's worker.
+//! Reads how far a subtask has got in the source's binlog, from the meta tables in the target. It only reads, so it may
+//! run beside the subtask's worker.
 //!
-//! Replication stores its position in *progress rows*; the *main stream* is its primary binlog reader, and *detached*
-//! tables lag behind it. The full copy stores a *snapshot position* for each chunk (key range). For a task imported
-//! from the original Go DM, a *handover* is pending work in that tool's tables, and a *replay* covers changes that it
-//! may have written already.
+//! Replication stores its position in progress rows. The full copy stores a snapshot position for each chunk.
 
 use dm_checkpoint::plan::Situation;
 use dm_config::subtask::copy_rules::CopyRules;

@@ -3,9 +3,7 @@
 //! Every write is one autocommitted statement, so a frozen process holds no lock. A validator's writes take effect only
 //! while its epoch is the newest. Errors never contain a statement, because differences hold row values.
 //!
-//! The *validator* compares the source tables of a *subtask* (one task on one source) with the target, where these
-//! tables are stored; a *difference* is a row that differs. Masters write the settings and read the results. The
-//! *epoch* is the worker's fencing token, and *progress rows* are replication's checkpoints.
+//! Masters write the settings and read the results.
 
 mod differences;
 mod results;

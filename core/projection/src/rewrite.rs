@@ -1,7 +1,6 @@
 //! Removes the ignored columns, and the indexes and constraints that use them, from the text of a statement.
 //!
-//! The rewritten statement turns the projection of the old definition into that of the new one. A `run` is a range of
-//! token indexes.
+//! The rewritten statement turns the projection of the old definition into that of the new one.
 
 use std::ops::Range;
 

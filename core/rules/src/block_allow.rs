@@ -46,7 +46,7 @@ pub struct TablePattern {
     pub tbl_name: String,
 }
 
-/// A compiled rule. The default allows everything except system schemas.
+/// A compiled rule: which tables are migrated. The default allows everything except system schemas.
 #[derive(Debug, Clone, Default)]
 pub struct BlockAllowList {
     do_dbs: Vec<Pattern>,

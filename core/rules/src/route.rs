@@ -81,7 +81,7 @@ pub struct RouteTarget {
     pub extracted: Vec<(String, String)>,
 }
 
-/// Compiled routes. The default routes everything to itself.
+/// Compiled routes: which target table a source table is written to. The default routes everything to itself.
 #[derive(Debug, Clone, Default)]
 pub struct Router {
     table_rules: Vec<(Pattern, CompiledRoute)>,

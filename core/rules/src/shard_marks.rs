@@ -1,9 +1,8 @@
 //! Whether the rows of a source table can be distinguished from all others in its target table.
 //!
 //! Replication executes foreign-key cascades in the target itself. A cascade finds children by the value of their
-//! foreign key, and in a merged table that value may refer to another shard's parent. (*Shards* are source tables that
-//! are merged into one target table.) Only *extracted columns* identify a row's shard: a route fills them with parts of
-//! the source's, database's or table's name. Their values are the shard's *mark*. The precheck and replication both ask
+//! foreign key, and in a merged table that value may refer to another shard's parent. Only extracted columns identify a
+//! row's shard. Their values are the shard's *mark*. The precheck and replication both ask
 //! here.
 
 use std::collections::{BTreeMap, BTreeSet};

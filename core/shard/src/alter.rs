@@ -1,8 +1,6 @@
 //! Generates the ALTER TABLE that turns one definition of a merged table into another, and computes the definition that
 //! given statements produce. The lock needs this when no shard's own DDL fits the target: of `ADD a INT, DROP b`, only
 //! the ADD may run while other shards still write `b`.
-//!
-//! The lock decides when the DDL of a shard (a source table) changes the target table into which the shards are merged.
 
 use dm_ddl::table::{IndexKind, Table, print};
 use dm_ddl::tracker::Tracker;
@@ -44,7 +42,7 @@ impl Alter<'_> {
         })
     }
 
-    /// Prints one clause for each column or index (*element*) that differs. `history` supplies the shards' own SQL
+    /// Prints one clause for each element that differs. `history` supplies the shards' own SQL
     /// text.
     fn print(&self, history: &History) -> Vec<String> {
         let from = renamed(self.from, self.renames);
@@ -115,7 +113,7 @@ pub(crate) fn follow(target: &TableName, from: &Table, statements: &[String], sq
     Some(reached)
 }
 
-/// Parses a statement into single operations (*pieces*). MariaDB is recognized by its versioned comments.
+/// Parses a statement into pieces. MariaDB is recognized by its versioned comments.
 pub(crate) fn parse(target: &TableName, sql: &str, sql_mode: u64) -> Option<Vec<Piece>> {
     let flavor = if sql.contains("/*M!") { Flavor::MariaDb } else { Flavor::MySql };
     pieces(sql, &ParseContext { sql_mode: SqlMode(sql_mode), flavor, ..ParseContext::default() }, &target.schema).ok()

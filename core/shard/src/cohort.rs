@@ -1,10 +1,8 @@
-//! Groups the shards that wait for the shard-DDL lock into cohorts. A cohort is a set of shards whose DDLs have the
-//! same effect, such as `ADD c INT` and `ADD COLUMN c INTEGER`, so one decision covers them all.
+//! Groups the shards that wait for the shard-DDL lock into cohorts.
 //!
 //! Each distinct SQL text and each distinct pair of table definitions is analyzed once, however many shards have it.
 //!
-//! A shard is one of several source tables that are merged into one target table. It stops replicating at a DDL until
-//! the lock lets it pass. A *joining* shard is new or being copied again, and has a definition but no DDL.
+//! A *joining* shard is new or being copied again, and has a definition but no DDL.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +36,8 @@ pub(crate) struct ShardClass<'a> {
     pub(crate) waiters: Vec<Waiter<'a>>,
 }
 
-/// Never empty. The shard that has waited longest comes first.
+/// The waiting shards whose DDLs have the same effect, such as `ADD c INT` and `ADD COLUMN c INTEGER`, so that one
+/// decision covers them all. Never empty. The shard that has waited longest comes first.
 #[derive(Debug)]
 pub(crate) struct Cohort<'a> {
     pub(crate) classes: Vec<ShardClass<'a>>,

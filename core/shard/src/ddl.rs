@@ -1,8 +1,4 @@
-//! Analyzes which columns and indexes (elements) the DDL of a shard changes, and classifies the DDL. An expansion
-//! (`ADD COLUMN`) can run for the first shard, and a contraction (`DROP COLUMN`) only for the last. A switch
-//! (`RENAME COLUMN`) has to run while all shards wait at it.
-//!
-//! Shards are the source tables that are merged into one target table, which must accept the rows of all of them. Two
+//! Analyzes which columns and indexes (elements) the DDL of a shard changes, and classifies the DDL. Two
 //! definitions *join* if one column can hold the values of both, as BIGINT does for INT and BIGINT; the wider one
 //! *covers* the other. `Text` holds what only the SQL shows, such as renames.
 

@@ -1,11 +1,6 @@
-//! A working copy of the lock's state, on which the next change of a merged table (an execution) is planned.
+//! Plans the next change of a merged table on a `Draft`.
 //!
-//! A cohort (the shards that wait at the same change) either passes, which returns a new draft, or meets a
-//! [`CohortObstacle`], which changes nothing. An element is a column or an index, and a rollout tracks an element in
-//! which the shards differ. A switch is a DDL, such as `RENAME COLUMN`, at which all shards must wait.
-//!
-//! The record is the lock's persistent state: the target's table definition and its history. Writers are the shards
-//! whose rows the target has to accept.
+//! A cohort either passes, which returns a new draft, or meets a [`CohortObstacle`], which changes nothing.
 
 mod joining;
 mod pass;
@@ -25,7 +20,7 @@ use crate::operator::{DdlKind, Shard};
 use crate::protocol::Record;
 use crate::rollout::{Rollout, Writers};
 
-/// The lock decides when the DDL of a shard (a source table) alters the table into which all shards are merged. For
+/// A working copy of the lock's state, on which the next change of a merged table is planned. For
 /// example, the first shard's `DROP COLUMN c` passes without a statement, and opens a rollout for `c`. The last shard's
 /// sets `run` to the ALTER, and `settle` removes the rollout.
 #[derive(Debug, Clone)]

@@ -1,6 +1,4 @@
 //! Why an operator's command is refused.
-//!
-//! The lock decides when the DDL of a shard (a source table) changes the target table into which the shards are merged.
 
 use dm_model::error::{Class, Code, Coded, Level, Scope};
 use dm_model::{SourceId, TableName};

@@ -1,9 +1,8 @@
 //! The lock of one merged table and its shards (a group): what the sources have reported, and what was decided.
 //!
-//! An execution is a set of statements that one worker runs on the merged table, together with the record (the lock's
-//! persistent state) that it stores afterwards. At most one execution exists at a time, and it is withdrawn only if the
-//! target has refused it. A shard passes a DDL only once the record is stored in the target, so a leader that has lost
-//! its state recovers it from the workers' reports.
+//! At most one execution exists at a time, and it is withdrawn only if the target has refused it. A shard passes a DDL
+//! only once the record is stored in the target, so a leader that has lost its state recovers it from the workers'
+//! reports.
 
 mod decide;
 mod forecast;
@@ -39,9 +38,10 @@ pub(crate) struct TaskSettings {
     pub(crate) gone: BTreeSet<SourceId>,
 }
 
-/// For example, a worker reports that `orders_1` waits at `ADD c INT`; a *ticket* identifies that wait. The answer has
-/// an execution with the ALTER for `orders`. When the worker reports its record as stored, the shard (*member*) gets
-/// the verdict `Skip` and resumes. A shard with the verdict `NeedsCopy` stops until it is copied again.
+/// The lock of one merged table and its shards. For example, a worker reports that `orders_1` waits at `ADD c INT`; a
+/// *ticket* identifies that wait. The answer has an execution with the ALTER for `orders`. When the worker reports its
+/// record as stored, the shard (*member*) gets the verdict `Skip` and resumes. A shard with the verdict `NeedsCopy`
+/// stops until it is copied again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Group {
     target: TableName,

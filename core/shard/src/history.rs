@@ -2,9 +2,6 @@
 //!
 //! The history is stored in the target with every decision, before any shard is notified, so it survives the loss of
 //! the leader's state.
-//!
-//! The lock decides when the DDL of a shard (a source table) changes the target table into which the shards are merged.
-//! A rollout tracks a column or index in which the shards differ.
 
 use std::collections::BTreeSet;
 
@@ -37,7 +34,7 @@ pub struct History {
     pub(crate) enrolled: BTreeSet<Shard>,
 }
 
-/// Identifies the DDL at which a shard waits. `number` is its sequence number, which counts the source's transactions.
+/// Identifies the DDL at which a shard waits. `number` is its sequence number.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Ticket {
     pub(crate) shard: Shard,

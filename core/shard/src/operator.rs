@@ -1,6 +1,4 @@
 //! What an operator sees of a lock, and what they can ask for.
-//!
-//! The lock decides when the DDL of a shard (a source table) changes the target table into which the shards are merged.
 
 use std::fmt;
 
@@ -31,7 +29,7 @@ pub enum DdlKind {
     Switch,
 }
 
-/// A member of a shard group.
+/// One of the source tables that feed a merged table.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Shard {
     pub source: SourceId,

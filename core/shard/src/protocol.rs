@@ -2,9 +2,6 @@
 //!
 //! Both messages are states, not events, so each may be lost, repeated or late. A worker reports only what is committed
 //! in the target. It commits everything that an answer demands before it builds its next report.
-//!
-//! The lock decides when the DDL of a shard (a source table) changes the target table into which the shards are merged.
-//! The leader is the master that holds the locks, and a member is a shard.
 
 use std::collections::BTreeMap;
 
@@ -91,7 +88,7 @@ pub struct Record {
     pub history: History,
 }
 
-/// Statements that one subtask has to run on a merged table.
+/// Statements that one subtask has to run on a merged table, and the [`Record`] that it stores afterwards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Execution {
     pub target: TableName,

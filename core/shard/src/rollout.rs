@@ -1,10 +1,7 @@
-//! A rollout tracks one column or index (an element) in which the shards differ, for example while only some have run
-//! `DROP COLUMN c`, and computes the definition that the target needs meanwhile.
+//! Computes the definition that the target needs during a rollout.
 //!
 //! The target must fit both the definition that a shard has announced through its DDL and the one that it actually has.
 //! So a DDL that an event filter has hidden never drops or narrows anything in the target.
-//!
-//! Writers are the shards whose rows the target has to accept.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,8 +15,9 @@ use crate::operator::Shard;
 /// The shards whose rows the target has to accept, each with the hash of its definition and that definition.
 pub(crate) type Writers<'a> = BTreeMap<&'a Shard, (&'a str, &'a Table)>;
 
-/// For example, after shard 1 of two has run `MODIFY c INT` on a BIGINT, `base` is BIGINT, one variant is INT, and the
-/// target needs BIGINT. Once shard 2 has announced INT too, the target can be narrowed (*contracted*).
+/// Tracks one column or index in which the shards differ. For example, after shard 1 of two has run `MODIFY c INT` on a
+/// BIGINT, `base` is BIGINT, one variant is INT, and the target needs BIGINT. Once shard 2 has announced INT too, the
+/// target can be narrowed (*contracted*).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Rollout {
     pub(crate) element: ElementKey,

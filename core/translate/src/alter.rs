@@ -2,11 +2,7 @@
 //! statements before and after it where necessary. TiDB may also get a fallback: statements of one change each, which
 //! run only if it rejects the combined ALTER.
 //!
-//! A doubt is a query that stops the ALTER if the target could end up with different rows than the source.
-//!
-//! `before` and `after` are the source's table definitions around the statement. An *implicit* index is one that the
-//! server creates for a foreign key. The number paired with a statement counts the following statements that form its
-//! fallback.
+//! The number paired with a statement counts the following statements that form its fallback.
 
 pub(crate) mod added_columns;
 pub(crate) mod correction;

@@ -92,6 +92,7 @@ impl Servers {
         self.target.product == Product::MariaDb
     }
 
+    /// Whether the source is MariaDB and the target is not.
     pub(crate) fn leaves_mariadb(&self) -> bool {
         self.source.product == Product::MariaDb && !self.is_to_mariadb()
     }

@@ -1,5 +1,4 @@
-//! Maps the source's collations, column types and indexes to those that the target gets. What the target lacks is
-//! replaced by a substitute that holds the same values, such as `CHAR(36)` for MariaDB's `UUID`. This module only
+//! Maps the source's collations, column types and indexes to those that the target gets. This module only
 //! chooses substitutes; `rewrite` edits the statement.
 
 mod index_limits;
@@ -17,7 +16,8 @@ const MAX_VARCHAR_CHARS: u32 = 16_383;
 /// The dimensions of MySQL's `VECTOR` without a length.
 const DEFAULT_DIMENSIONS: u32 = 2048;
 
-/// The target's substitutes for the collations, types and indexes of one table.
+/// The target's substitutes for the collations, types and indexes of one table. A substitute replaces what the target
+/// lacks and holds the same values, such as `CHAR(36)` for MariaDB's `UUID`.
 #[derive(Clone, Copy)]
 pub(crate) struct Mapping<'a> {
     servers: &'a Servers,

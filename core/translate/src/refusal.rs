@@ -1,8 +1,8 @@
 //! Errors for DDL that cannot be translated or that the target cannot execute. Each gives the reason and a workaround,
 //! such as a `dmctl table copy` or `dmctl binlog replace` command.
 //!
-//! A *step* is one of the statements into which a DDL is translated. Its `Unsupported` error is prepared in advance,
-//! and reported if the target rejects the step with a matching error number.
+//! A step's `Unsupported` error is prepared in advance, and reported if the target rejects the step with a matching
+//! error number.
 
 use dm_ddl::alter::Change;
 use dm_ddl::table::Table;

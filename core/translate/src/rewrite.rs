@@ -1,7 +1,5 @@
 //! Edits the text of a statement so that the target accepts its column, index and table definitions. Unsupported syntax
-//! is replaced or removed, with a warning if the table changes as a result. A `run` is a range of token indexes.
-//!
-//! A *substitute* is the type, charset or collation that the target uses instead of one that it lacks.
+//! is replaced or removed, with a warning if the table changes as a result.
 
 pub(crate) mod clauses;
 mod column;

@@ -1,7 +1,5 @@
 //! The read-only input of a translation: a statement and the source's table definition before and after it. Its methods
 //! derive facts that several stages need, such as which columns change their collation.
-//!
-//! A substitute is the type, charset or collation that the target uses instead of one that it lacks.
 
 use dm_ddl::alter::Change;
 use dm_ddl::table::{Column, DataType, Index, IndexKind, IndexOn, SchemaDefaults, Table};

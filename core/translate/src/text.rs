@@ -1,7 +1,4 @@
 //! Reads and edits parts of a statement's text, for all stages of the translation.
-//!
-//! A `Piece` is a parsed statement on one table or database, and `sibling` parses edited text in the same context. A
-//! `run` is a range of token indexes in the statement.
 
 use dm_ddl::column::ColumnDef;
 use dm_ddl::table::{DataType, print};

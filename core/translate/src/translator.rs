@@ -1,8 +1,7 @@
-//! The entry points of the crate. Translates a piece (a DDL statement for one table or database) into steps, the
-//! statements that the target executes.
+//! The entry points of the crate. Translates a piece into steps.
 //!
-//! The steps of an ALTER begin with doubts: queries that fail if the target could compute different rows than the
-//! source. A step may be followed by fallbacks, which run only if the target rejects it.
+//! The steps of an ALTER begin with doubts. A step may be followed by fallbacks, which run only if the target rejects
+//! it.
 
 pub(crate) mod check_names;
 pub(crate) mod renamed_tables;

@@ -1,10 +1,10 @@
-//! The results of a subtask's tables: which need a scan, and which have changed since they were saved.
+//! Keeps the validator's [`Ledger`], in memory.
 //!
 //! A table keeps its result while a later round scans it again. It loses it when changes may have gone uncompared.
 //!
-//! The validator keeps this ledger in memory. A *scan* compares all rows of a source table with the target, and a
-//! *round* scans every table. A *cursor* says where a scan resumes: the index of its pass over the table, and the last
-//! finished key. A `Pending` table has no result; a `Compared` one may still have single rows that differ.
+//! A *scan* compares all rows of a source table with the target, and a *round* scans every table. A *cursor* says where
+//! a scan resumes: the index of its pass over the table, and the last finished key. A `Pending` table has no result; a
+//! `Compared` one may still have single rows that differ.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +17,7 @@ pub const MAX_DIFFERENCES: usize = 10_000;
 /// A table is stuck once so many of its scans in a row were interrupted.
 const MAX_INTERRUPTIONS: usize = 3;
 
+/// The results of a subtask's tables: which need a scan, and which have changed since they were saved.
 #[derive(Debug, Default)]
 pub struct Ledger {
     tables: BTreeMap<TableName, TableStatus>,

@@ -1,7 +1,6 @@
 //! SQL literals that find a value, given in normal form, in a column. Values are untrusted: each is quoted or verified.
 //!
-//! The validator uses them to look rows up by key and to bound key ranges. The *normal form* is the server-independent
-//! text in which it compares values, such as `1.5` for the DECIMAL `01.50`.
+//! The validator uses them to look rows up by key and to bound key ranges.
 
 use dm_ddl::table::DataType;
 

@@ -3,9 +3,8 @@
 //! Chunks are key ranges `(lower, upper]`. The first has no lower bound and the last no upper bound, so together they
 //! cover every row even on a server that sorts the bounds differently.
 //!
-//! The validator has one reader for each source and target table. The *normal form* of a value is the same bytes on
-//! every server. An *extracted* column exists only in the target, where a route fills it from the name of the source,
-//! database or table; a source's reader selects it as a constant.
+//! The validator has one reader for each source and target table. A source's reader selects an extracted column as a
+//! constant.
 
 use std::{
     borrow::Cow,

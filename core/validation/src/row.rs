@@ -1,6 +1,4 @@
 //! Rows in normal form, packed into one buffer each. The key's values come first, so a key is a prefix of its row.
-//!
-//! The validator compares source and target rows in this form, in which a value has the same bytes on every server.
 
 use std::hash::{DefaultHasher, Hasher};
 

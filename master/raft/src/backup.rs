@@ -34,7 +34,7 @@ const FIXED: usize = 16;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct About {
     pub cluster_id: ClusterId,
-    /// The upper bits of the workers' fencing tokens. A restore raises it, so that the lost cluster's tokens are lower.
+    /// A restore raises it, so that the lost cluster's epochs are lower.
     pub incarnation: Incarnation,
     /// Everything up to this entry is in it.
     pub revision: Revision,

@@ -8,8 +8,7 @@
 //! So a field or kind of `dm-state` must keep its name once a release has written it. A new field needs
 //! `#[serde(default)]`, and may be written only when every master knows it.
 //!
-//! The *cluster version* is the newest version of the command set that all masters support. `Command::since` is the
-//! version that introduced a command, and `COMMAND_VERSION` the newest that this program knows.
+//! `Command::since` is the version that introduced a command, and `COMMAND_VERSION` the newest that this program knows.
 
 use std::{borrow::Cow, io::Read};
 

@@ -1,10 +1,8 @@
-//! Disaster recovery: creates the store (a master's Raft data on disk) from which a cluster restarts, from a backup
-//! ([`restore`]) or from the store of the one master that is left ([`unsafe_recover`]). Both need a store that no
-//! process has open, and both block.
+//! Disaster recovery: creates the store from which a cluster restarts, from a backup ([`restore`]) or from the store of
+//! the one master that is left ([`unsafe_recover`]). Both need a store that no process has open, and both block.
 //!
-//! The state is written into the new store as a snapshot. It lists the new masters and has a higher *incarnation*. That
-//! number forms the upper bits of every *epoch*, the fencing token with which a worker writes to a target database, so
-//! new epochs exceed those of the lost cluster. Indexes and terms jump, so that they do not go back for anybody who
+//! The state is written into the new store as a snapshot. It lists the new masters and has a higher incarnation, so new
+//! epochs exceed those of the lost cluster. Indexes and terms jump, so that they do not go back for anybody who
 //! knows the lost cluster. Masters of the lost cluster belong to another cluster and are refused. The new folder replaces
 //! it with one rename; a crash before it changes nothing.
 //!

@@ -2,9 +2,6 @@
 //!
 //! [`Error`] is for starting and running a node, [`ProposeError`](crate::node::ProposeError) for one command,
 //! [`Corrupt`] says what is wrong with bytes.
-//!
-//! A *store* is a master's Raft data on disk. It gets a random UUID when it is created, so a master that lost its disk
-//! has a different store.
 
 use std::{io, path::PathBuf};
 

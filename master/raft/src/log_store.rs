@@ -55,7 +55,8 @@ pub(crate) const CACHE_BYTES: usize = 8 * 1024 * 1024;
 /// Bytes of entries in one answer to a follower. At least one entry is always sent.
 const READ_BYTES: usize = 4 * 1024 * 1024;
 
-/// The identity of a store. It is created once, and verified at every start and in every message between masters.
+/// The identity of a store, a master's Raft data on disk. Its UUID is random, so a master that lost its disk has a
+/// different store. The identity is created once, and verified at every start and in every message between masters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreIdentity {
     pub cluster_id: String,

@@ -4,9 +4,6 @@
 //! sides: it must come from the same cluster, be meant for this node, and come from the store with which that node was
 //! first seen. So neither another process at an old address nor an empty store under an old id can take part. A message
 //! that is refused looks to Raft like an unreachable peer, and it tries again.
-//!
-//! A *store* is a master's Raft data on disk. It gets a random UUID when it is created, so a master that lost its disk
-//! has a different store.
 
 pub(crate) mod client;
 pub(crate) mod gate;

@@ -3,9 +3,6 @@
 //! Owns the store, Raft, the service for peers, and the tasks beside them. Cheap to clone; all clones are the same
 //! node. It proposes nothing by itself except the registration of masters: its own, and that of a master that asks to
 //! join. [`ProposeError`] says why a command has failed; [`Node::fatal`] returns when the node cannot continue.
-//!
-//! The *store* is this node's Raft data on disk, and a *revision* is a log index. The *address book* is the list of
-//! masters in the replicated state, which is separate from Raft's membership.
 
 mod backup;
 mod candidacy;

@@ -5,10 +5,6 @@
 //! the node, because if it skipped the command, its state would differ from that of the other masters for ever. A
 //! cluster version above its own stops it, too: the masters may have agreed on something that is no command and that
 //! this program does not do.
-//!
-//! The *cluster version* is the newest version of the command set that all masters support. A *revision* is a log
-//! index. `Touched` lists the records that a command changed, so that watchers can ignore changes that do not concern
-//! them.
 
 pub(crate) mod hashes;
 

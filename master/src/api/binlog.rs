@@ -1,7 +1,5 @@
-//! Handles `binlog skip|replace|revert|inject|list`, with which a user gets replication past a failing DDL. An
-//! *operator* here is such an instruction for one binlog position. It stays in the replicated state until the worker
-//! that runs the subtask (its *owner*) has used it. The *low watermark* is the position up to which all transactions
-//! are applied.
+//! Handles `binlog skip|replace|revert|inject|list`, with which a user gets replication past a failing DDL. Such a
+//! command stays in the replicated state until the subtask's owner has used it.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,9 +1,6 @@
 //! `binlog-schema list|update|delete`: the table definitions by which the rows in the binlog are decoded.
 //!
 //! They are in the target, so the leader reads and changes them there. No worker is asked.
-//!
-//! `FenceTarget` addresses the subtask's rows in the target's meta tables. Unit `Sync` is binlog replication. A
-//! *detached* table is excluded from the main binlog stream because it is suspended, catching up or being copied.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -1,7 +1,6 @@
 //! `shard-ddl-lock`: lists the locks from the state. How far a missing source is comes from its newest heartbeat.
 //!
-//! A *shard-DDL lock* coordinates a DDL among the source tables (*shards*) that are merged into one target table. A
-//! shard has *arrived* when replication has reached its DDL, and is *missing* until then. The response has the format
+//! A shard has *arrived* when replication has reached its DDL, and is *missing* until then. The response has the format
 //! of the original DM ("DM" below).
 
 pub(crate) mod grid;

@@ -3,7 +3,7 @@
 //!
 //! The orders are only stored here. The scheduler moves the sources, one after the other.
 //!
-//! Each source is *placed* on one worker, which runs all its subtasks. To *drain* a worker is to move its sources away.
+//! To *drain* a worker is to move its sources away.
 //! An *unsettled* source is still copying, changing stage or has an error, so rebalancing leaves it alone.
 
 use std::{sync::Arc, time::Duration};

@@ -1,6 +1,5 @@
-//! Handles `operate-source create|update|stop|show`. A *source* is a MySQL or MariaDB server to migrate from. The
-//! leader checks its YAML file against the server and stores it in the replicated state; the scheduler then *places*
-//! (binds) the source on a worker. "DM" below is the original DM.
+//! Handles `operate-source create|update|stop|show`. The leader checks a source's YAML file against the server and
+//! stores it in the replicated state; the scheduler then places the source on a worker. "DM" below is the original DM.
 
 pub(crate) mod relay;
 mod source_change;

@@ -1,7 +1,6 @@
 //! `query-status`: made from the newest reports in memory and from the state. Workers are never asked.
 //!
-//! A subtask (one task on one source) is run by its *owner*, a worker, under an *epoch*, the fencing token of that
-//! assignment. Reports arrive with the workers' heartbeats; those of an earlier epoch are stale. An *unresolved group*
+//! Reports arrive with the workers' heartbeats; those of an earlier epoch are stale. An *unresolved group*
 //! is a merged table whose DDL waits for some of its source tables (shards).
 
 pub(crate) mod copy_progress;

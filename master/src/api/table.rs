@@ -1,6 +1,5 @@
 //! Handles `table suspend|resume|copy`, which act on one table while the others keep replicating. The command stays in
-//! the replicated state until the subtask's worker has carried it out. A *detached* table is excluded from the main
-//! binlog stream because it is suspended, catching up or being copied.
+//! the replicated state until the subtask's worker has carried it out.
 //!
 //! All sources are checked before the first command is stored.
 

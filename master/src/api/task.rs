@@ -3,9 +3,6 @@
 //! If a worker does not answer, its subtask is taken from it before the operator hears that it has stopped: the target
 //! gets an epoch that belongs to nobody, and then the silent worker cannot write any more. If a target is gone for
 //! good, that is impossible. `stop-task --force` removes its subtasks nevertheless, and says so.
-//!
-//! A subtask (one task on one source) is run by its *owner*, a worker, under an *epoch*, the fencing token of that
-//! assignment. Every transaction in the target checks the epoch; to *fence* a subtask is to store a higher one there.
 
 mod direction;
 pub(crate) mod lifecycle;

@@ -1,8 +1,7 @@
 //! Waits until workers have done what was asked, for ten seconds at most.
 //!
-//! A subtask (one task on one source) is run by its *owner*, a worker, under an *epoch*, the fencing token of that
-//! assignment. `revision` is the Raft index of the request: a worker's report answers it once its `desired_revision`
-//! has reached that index. A *fence* stores a higher epoch in the target, so that former owners cannot commit.
+//! `revision` is the Raft index of the request: a worker's report answers it once its `desired_revision` has reached
+//! that index.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

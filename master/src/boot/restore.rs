@@ -2,9 +2,6 @@
 //! not run, and exit. dm-raft does the work; this module reads the options and prints the result.
 //!
 //! If there is an error, nothing was changed.
-//!
-//! Each disaster recovery raises the *incarnation*, the upper bits of every epoch (the fencing token with which a
-//! worker writes to a target database).
 
 use std::{fmt::Write as _, path::Path};
 

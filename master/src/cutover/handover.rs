@@ -3,9 +3,8 @@
 //! Triggers are created only while the task is paused, and events only after it is stopped. Stopping it is the last step
 //! whose failure undoes the cutover.
 //!
-//! They run once the target is verified, just before the application moves to it. `Objects` are views and stored
-//! programs, each planned as a `Creation`. The *reverse task* (`--reverse`) replicates from the target back to the
-//! source. Changes record their inverse in the `UndoLog`, which runs after a failure.
+//! The steps run once the target is verified, just before the application moves to it. Changes record their inverse in
+//! the `UndoLog`, which runs after a failure.
 
 use dm_model::error::Chain;
 use dm_mysql::{

@@ -1,7 +1,6 @@
 //! What a cutover works with: the operator's request, the task's sources and target, and the channel for progress.
 //!
-//! The *cutover* (`dmctl cutover`) verifies the target and prepares it for the application. It runs on the master that
-//! dmctl has called, which need not be the Raft leader.
+//! A cutover runs on the master that dmctl has called, which need not be the Raft leader.
 
 use std::time::Duration;
 

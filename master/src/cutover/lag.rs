@@ -1,6 +1,5 @@
 //! Determines from a task's `query-status` what the target still lacks of a source. `dmctl cutover` polls this until no
-//! `Obstacle` remains. A *detached* table is suspended, catching up or being copied, so the reported binlog position
-//! does not apply to it.
+//! `Obstacle` remains. The reported binlog position does not apply to a detached table.
 //!
 //! The check compares locations. The flag `synced` is not enough, because it may be about an earlier end of the binlog.
 

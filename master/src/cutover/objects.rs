@@ -1,7 +1,6 @@
 //! The sources' views, stored programs and accounts: what the target lacks, and the scripts that create them.
 //!
-//! Replication migrates none of them, so `dmctl cutover` sends the scripts to the operator. A `Creation` is one object,
-//! rewritten with the target's names (`Routes`); its `refusal` says why it cannot be created automatically. Problems
+//! Replication migrates none of them, so `dmctl cutover` sends the scripts to the operator. Problems
 //! are warnings, but with `--create-objects` they are *obstacles* that fail the cutover, unless `--accept-incomplete`
 //! is given.
 

@@ -4,7 +4,7 @@
 //! and no event has to be filtered.
 //!
 //! `dmctl cutover --reverse` does this so that the application can move back later. *Active* objects are the source's
-//! triggers and enabled events. The `UndoLog` holds the steps that run if the cutover fails.
+//! triggers and enabled events.
 
 use dm_config::{db::DbConfig, secret};
 use dm_model::shell_word;

@@ -2,7 +2,7 @@
 //! logged write between the first and the last look is missed. Each look has its own connection: hours may lie between.
 //!
 //! `dmctl cutover` uses this to verify that the application has stopped writing. A *look* samples each source's binlog
-//! end and open transactions; an `Obstacle` is a finding that keeps the application from moving to the target.
+//! end and open transactions.
 
 use std::time::Duration;
 

@@ -1,9 +1,7 @@
 //! The assignments of one worker, made from the state. The list is always complete: the worker ends every subtask that
 //! is not in it.
 //!
-//! An *assignment* tells the worker to run one subtask (one task on one source), with its configuration and epoch
-//! (fencing token). `Former` is the last recorded progress, and *peers* are the task's other sources. A binlog
-//! *operator* is a stored `binlog skip`, `replace` or `inject` command.
+//! *Peers* are the task's other sources.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,7 @@
 //! The leader's own writes to the meta (progress) tables in a target: fencing off an unresponsive worker, removing meta
 //! data, importing the original DM's checkpoint, and storing a start position.
 //!
-//! A subtask (one task on one source) is run by its *owner*, a worker, under an *epoch*, the fencing token of that
-//! assignment. Each write here first allocates an epoch that no worker gets. `take_over` stores it in the subtask's
+//! Each write here first allocates an epoch that no worker gets. `take_over` stores it in the subtask's
 //! progress rows, after which no former owner can commit. Only then is a silent worker's subtask reported as stopped.
 
 use std::{collections::BTreeMap, time::Duration};

@@ -1,8 +1,7 @@
 //! Reads a worker's heartbeat from its message into the leader's own types. Reports whose names are invalid are left
 //! out.
 //!
-//! The *low watermark* is the source transaction up to which everything is committed in the target. `PassedOn` wraps a
-//! message that the leader only relays to `query-status`.
+//! `PassedOn` wraps a message that the leader only relays to `query-status`.
 
 use dm_model::{BinlogPosition, Epoch, Revision, SourceId, SubtaskId, TaskName};
 use dm_proto::{

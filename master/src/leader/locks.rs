@@ -3,9 +3,7 @@
 //! A new report goes through the log first. The answer is read from a state that a majority has confirmed after the
 //! request came, so a deposed leader gives none. Only the present owner of the subtask gets one.
 //!
-//! A *shard-DDL lock* coordinates a DDL among the source tables (*shards*) that are merged into one target table. The
-//! worker describes its shards in a *report* with a version number, and may poll with the version alone. A subtask (one
-//! task on one source) is run by its *owner*, a worker, under an *epoch*, the fencing token of that assignment.
+//! The worker describes its shards in a *report* with a version number, and may poll with the version alone.
 
 use dm_model::{Epoch, SourceId, SubtaskId, TaskName};
 use dm_proto::session::{LockRequest, LockResponse};

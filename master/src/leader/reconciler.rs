@@ -1,9 +1,8 @@
 //! Places sources: gives the state and facts about workers to the scheduler, and proposes the commands that the scheduler
 //! returns.
 //!
-//! To *place* a source is to choose the worker that runs its subtasks. A *session* is a worker's lease with the
-//! cluster, renewed by heartbeats. The scheduler expires the sessions of lost workers, assigns their sources to others,
-//! and evens out the load if `Balance` allows it. Balancing skips *unsettled* sources, such as those that are still
+//! The scheduler expires the sessions of lost workers, assigns their sources to others, and evens out the load if
+//! `Balance` allows it. Balancing skips *unsettled* sources, such as those that are still
 //! copying or have an error.
 
 use std::{pin::pin, sync::Arc, time::Duration};

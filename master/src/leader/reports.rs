@@ -1,10 +1,8 @@
 //! What a heartbeat means for the cluster: progress to write down, operators and start times that are used up, subtasks that
 //! have ended and can be released.
 //!
-//! A subtask (one task on one source) is run by its *owner*, a worker, under an *epoch*, the fencing token of that
-//! assignment. To *release* it is to record that the owner has stopped writing. A report is *unsettled* if the target
-//! has not answered a statement that may still take effect. A binlog *operator* is a stored `binlog skip`, `replace` or
-//! `inject` command.
+//! To *release* a subtask is to record that the owner has stopped writing. A report is *unsettled* if the target has
+//! not answered a statement that may still take effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 

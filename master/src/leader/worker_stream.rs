@@ -5,8 +5,7 @@
 //! the next. When a stream ends without a goodbye, the leader tries to connect to the worker's address, to see whether
 //! the process is alive.
 //!
-//! A *session* is a worker's lease with the cluster, renewed by heartbeats. *Assignments* are the complete list of
-//! subtasks that the worker must run. The *key* is the one that decrypts passwords in configuration files.
+//! The *key* is the one that decrypts passwords in configuration files.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,9 +1,5 @@
 //! What a worker says of itself and of its subtasks, in the leader's own types. [`leader::heartbeat`](crate::leader::heartbeat) reads
 //! them from the messages.
-//!
-//! A subtask (one task on one source) is run by its *owner*, a worker, under an *epoch*, the fencing token of that
-//! assignment. The *low watermark* is the source transaction up to which everything is committed, and *chunks* are the
-//! row ranges of the full copy. A binlog *operator* is a stored `binlog skip`, `replace` or `inject` command.
 
 use std::collections::BTreeMap;
 

@@ -3,9 +3,9 @@
 //! No session is ended here: the scheduler gets the facts, and a committed command ends the session. All of this is in
 //! memory; a new leader starts its timers again.
 //!
-//! A *session* is a worker's lease with the cluster, renewed by heartbeats. It outlives the gRPC *stream* that carries
-//! them, and its id is the Raft index that opened it. `Silence::Quiet` means that no connection failure is known. After
-//! `Silence::Broken` the leader *redials* the worker's port; a refused connection proves that the process is dead.
+//! A session outlives the gRPC *stream* that carries its heartbeats. `Silence::Quiet` means that no connection failure
+//! is known. After `Silence::Broken` the leader *redials* the worker's port; a refused connection proves that the
+//! process is dead.
 //! `Heard::NotSince` means no heartbeat since the timers were started.
 
 use std::{

@@ -1,10 +1,8 @@
 //! Finds the tables whose rows replication cannot change as the source's foreign keys do, or only slowly.
 //!
 //! The binlog usually omits the rows that CASCADE and SET NULL change, so replication repeats these actions in the
-//! target. The precheck warns where that is unreliable. *Shards* are source tables that are merged into one target
-//! table. An *extracted column* is one that a route fills from the name of the source, database or table. `ShardMarks`
-//! determines whether such columns identify one shard's rows. `Both` holds what the precheck has read from one source
-//! and from the target.
+//! target. The precheck warns where that is unreliable. `ShardMarks` determines whether extracted columns identify one
+//! shard's rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,9 +2,6 @@
 //!
 //! The check reads only the lowest keys of each shard. That finds shards which all count from 1, and proves nothing
 //! about the other rows. The keys themselves are never shown.
-//!
-//! *Shards* are source tables that are merged into one target table (`at`). `Both` holds what the precheck has read
-//! from one source and from the target.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,5 @@
 //! Translates the schemas and tables that the full copy would create, and tries each table in a scratch schema of the
 //! target. Tables with the same definition are tried once. The checks evaluate the results.
-//!
-//! To *translate* is to rewrite the source's CREATE statement into one that the target supports (a `Piece`). `Both`
-//! holds what the precheck has read from one source and from the target.
 
 use std::collections::{BTreeMap, BTreeSet};
 

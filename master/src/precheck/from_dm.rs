@@ -4,8 +4,8 @@
 //! `ignore-checking-items` does not switch this off: without it, a task of DM would be copied again over its own rows.
 //!
 //! This module gathers the inputs of `plan::decide`: DM's checkpoint tables (`StoredCheckpoint`, whose `global` row is
-//! the subtask's binlog position), and facts about both servers (`Situation`). A *handover* is an earlier import on
-//! which no worker has acted yet. `meta` is the start position in the task file.
+//! the subtask's binlog position), and facts about both servers (`Situation`). `meta` is the start position in the task
+//! file.
 
 use std::collections::BTreeMap;
 

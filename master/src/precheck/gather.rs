@@ -52,6 +52,7 @@ impl fmt::Display for Unseen {
     }
 }
 
+/// What the precheck has read from one source and from the target.
 pub struct Both {
     pub source: Seen<GatheredSource>,
     pub target: Seen<GatheredTarget>,

@@ -2,9 +2,6 @@
 //!
 //! The check reads only the two ends of an index. An overlap is no proof of a collision: shards may use interleaved
 //! values. The values are never shown.
-//!
-//! *Shards* are source tables that are merged into one target table (`at`). `Both` holds what the precheck has read
-//! from one source and from the target.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,9 +1,6 @@
 //! Checks of how the source's tables fit together and into their targets: shards, extracted columns, keys, ghost tables. Pure.
 //!
-//! *Shards* are source tables that are merged into one target table. An *extracted column* is one that a route fills
-//! from the name of the source, database or table. A *ghost table* is the working copy of an online schema change tool.
-//! `dm_shard::join` computes a definition that accepts the rows of all shards. `Both` holds what the precheck has read
-//! from one source and from the target.
+//! `dm_shard::join` computes a definition that accepts the rows of all shards.
 
 use std::collections::BTreeMap;
 

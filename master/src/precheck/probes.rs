@@ -1,8 +1,7 @@
 //! The prechecks of a task that run queries of their own, such as those for binlog filters, connection limits and the
 //! task file's start position (`meta`). A failed query gives a warning.
 //!
-//! `Both` holds what the precheck has read from one source and from the target. `has_dump` and `has_load` mean that the
-//! task copies existing rows, and `has_sync` that it replicates the binlog.
+//! `has_dump` and `has_load` mean that the task copies existing rows, and `has_sync` that it replicates the binlog.
 
 mod target_rows;
 

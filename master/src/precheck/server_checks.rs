@@ -1,6 +1,6 @@
-//! The prechecks of a task for server versions, binlog settings and privileges. They are pure functions. `Both` holds
-//! what the precheck has read from one source and from the target. `has_dump` means that the task copies existing rows,
-//! and `has_sync` that it replicates the binlog. `meta` is the task file's start position.
+//! The prechecks of a task for server versions, binlog settings and privileges. They are pure functions. `has_dump`
+//! means that the task copies existing rows, and `has_sync` that it replicates the binlog. `meta` is the task file's
+//! start position.
 
 use std::collections::BTreeSet;
 

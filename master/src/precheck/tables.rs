@@ -1,7 +1,6 @@
 //! Checks of tables: can rows be identified uniquely, can the target roll back, does every route lead to one table.
 //!
-//! `Both` holds what the precheck has read from one source and from the target. `Trials` are the results of creating
-//! the tables in a scratch database of the target. A table's `identity` is its primary key or a NOT NULL unique key.
+//! A table's `identity` is its primary key or a NOT NULL unique key.
 
 use std::collections::BTreeMap;
 

@@ -4,8 +4,7 @@
 //! A command that cannot be carried out gets a [`Rejection`] as its reply. Then only the applied index changes, and for
 //! a client's request the remembered answer.
 //!
-//! Every DM-master calls this for each committed Raft entry. A *revision* is the entry's log index. An *epoch* is a
-//! fencing token for a worker, built from that index and the *incarnation*, which counts restores from a backup.
+//! Every DM-master calls this for each committed Raft entry.
 
 pub mod access;
 pub mod assign;

@@ -4,8 +4,7 @@
 //! program could do differently. Kinds are only added, each with the cluster version that knows it. A process that
 //! reads an unknown kind must stop and never skip it.
 //!
-//! Commands are the entries of the masters' Raft log. A *subtask* is one task on one source, and a *session* is the
-//! lease of a live worker process. A subtask's *owner* is the worker that runs it under an *epoch* (fencing token).
+//! Commands are the entries of the masters' Raft log.
 
 use std::fmt;
 

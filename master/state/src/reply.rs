@@ -1,9 +1,6 @@
 //! The result of applying a command: the reply for the proposer, and what has changed, for watchers.
 //!
 //! Replies are small. They are kept for clients that repeat a request, so they are part of the replicated state.
-//!
-//! A *revision* is a Raft log index, and a *session* a live worker process. An *epoch* is the fencing token under which
-//! a worker runs a *subtask* (one task on one source). An *operator* is a stored `binlog skip`, `replace` or `inject`.
 
 use std::collections::BTreeSet;
 

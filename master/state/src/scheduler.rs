@@ -3,8 +3,6 @@
 //! Owns the view of the state on which it decides, the plan, and the reasons. It does not change the state (the leader
 //! proposes the commands of the plan), and does not read a clock. What cannot be done now is left out, and
 //! [`explain::explain`] says why. If nothing has to be done, the plan is empty.
-//!
-//! A *session* is the lease of a live worker process; it is *silent* while its heartbeats are missing.
 
 pub mod departures;
 pub mod expiry;

@@ -3,9 +3,8 @@
 //! Filters are not among them: they apply to replication, which has not begun. These settings are stored as JSON with the plan of
 //! the copy, so names of fields must not change.
 //!
-//! The *full copy* is the initial transfer of existing rows. If a task is stopped during it and started with an edited
-//! file, `start-task` compares the stored settings with the new ones. `taken_in` returns the tables that a
-//! configuration migrates.
+//! If a task is stopped during the copy and started with an edited file, `start-task` compares the stored settings with
+//! the new ones. `taken_in` returns the tables that a configuration migrates.
 
 use std::collections::BTreeSet;
 

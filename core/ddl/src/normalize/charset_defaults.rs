@@ -1,7 +1,7 @@
 //! Adds the charsets and collations that a statement inherits from its session, database or server. These defaults
 //! differ between servers, so `CREATE TABLE t (c TEXT)` could otherwise create a different table in the target.
 //!
-//! A `Piece` is a parsed statement on one table or database. An *edit* replaces a byte range of its text.
+//! An *edit* replaces a byte range of the statement's text.
 
 use dm_model::Flavor;
 

@@ -1,7 +1,5 @@
 //! Rewrites CREATE INDEX as ALTER TABLE, so that later stages handle only one form. `CREATE INDEX i ON t (c)` becomes
 //! `ALTER TABLE t ADD INDEX i (c)`.
-//!
-//! A `Piece` is a parsed statement on one table. An `Editor` edits its text by token index.
 
 use dm_model::{TableName, name::quote_identifier};
 

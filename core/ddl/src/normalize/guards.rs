@@ -2,8 +2,7 @@
 //! MariaDB logs such a clause even if it had no effect, and MySQL rejects the syntax, so each guard is evaluated
 //! against the table definition before the statement.
 //!
-//! On a table `(a, b)`, `DROP IF EXISTS b, DROP IF EXISTS c` becomes `DROP b`. A `Piece` is a parsed statement on one
-//! table.
+//! On a table `(a, b)`, `DROP IF EXISTS b, DROP IF EXISTS c` becomes `DROP b`.
 
 use crate::error::Error;
 use crate::piece::Piece;

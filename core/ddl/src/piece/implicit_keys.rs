@@ -5,7 +5,7 @@
 //! read from a server therefore has variants, which differ in the indexes marked implicit. The caller chooses one.
 //!
 //! For example, `ADD KEY (a, b)` on a table with `KEY fk (a)` has two variants: `fk` is dropped in one and stays in the
-//! other. A `Piece` is such a parsed statement.
+//! other.
 
 use crate::piece::Piece;
 use crate::table::{Index, IndexKind, KeyChanges, Setting, Table};

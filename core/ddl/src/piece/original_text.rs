@@ -1,7 +1,5 @@
 //! Parts of a statement as they were written. They preserve what a [`Table`](crate::table::Table) does not keep:
 //! display widths, checks, options of indexes.
-//!
-//! A `Piece` is a parsed statement on one table, and a `run` is a range of its tokens.
 
 use crate::piece::Piece;
 use crate::syntax::alter::AlterClause;

@@ -1,8 +1,7 @@
-//! Splits DDL into pieces, statements that can be filtered and routed separately: one for every table of a DROP or
-//! TRUNCATE and for every pair of a RENAME. An ALTER stays whole, because its clauses may depend on each other;
-//! `dm-translate` splits it for TiDB. Only MariaDB's own clauses about partitions become several statements. Where the
-//! grammar allows it, `IF EXISTS` or `IF NOT EXISTS` is added, and every name is qualified with its database. A
-//! statement that is not DDL stays one piece with its own text.
+//! Splits DDL into pieces: one for every table of a DROP or TRUNCATE and for every pair of a RENAME. An ALTER stays
+//! whole, because its clauses may depend on each other; `dm-translate` splits it for TiDB. Only MariaDB's own clauses
+//! about partitions become several statements. Where the grammar allows it, `IF EXISTS` or `IF NOT EXISTS` is added,
+//! and every name is qualified with its database. A statement that is not DDL stays one piece with its own text.
 
 use std::ops::Range;
 
@@ -32,7 +31,7 @@ pub fn pieces(sql: &str, context: &ParseContext, default_schema: &str) -> Result
     split(&parse(sql, context)?, default_schema)
 }
 
-/// Splits and normalises (spec 6.7.2). `default_schema` is the session's database, empty when none was selected.
+/// Splits and normalises. `default_schema` is the session's database, empty when none was selected.
 ///
 /// # Errors
 /// [`Error::NoSchema`] when a name without schema meets no default.

@@ -108,7 +108,7 @@ pub enum Treatment {
 }
 
 impl StatementKind {
-    /// How replication treats statements of this kind (spec 6.7.4).
+    /// How replication treats statements of this kind.
     pub fn treatment(self) -> Treatment {
         match self {
             Self::CreateDatabase

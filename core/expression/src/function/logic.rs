@@ -1,8 +1,4 @@
 //! Conditions, in three-valued logic: true, false and NULL.
-//!
-//! A `Term` is a compiled subexpression of a row filter: its SQL type, and a closure from a row to its value, with
-//! `None` for NULL. Its `to_*` methods return that closure converted to one type. A `Checked` error rejects the
-//! expression at compile time.
 
 use std::{cmp::Ordering, sync::Arc};
 

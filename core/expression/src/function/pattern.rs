@@ -1,9 +1,5 @@
 //! LIKE and REGEXP with MySQL's semantics. LIKE compares character by character in the operands' collation. REGEXP is
 //! translated for the `regex` crate, and ignores case if the collation does (`CollationRule::Folded`).
-//!
-//! A `Term` is a compiled subexpression of a row filter: its SQL type, and a closure from a row to its value, with
-//! `None` for NULL. Its `to_*` methods return that closure converted to one type. A `Checked` error rejects the
-//! expression at compile time.
 
 use regex::RegexBuilder;
 

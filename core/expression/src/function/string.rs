@@ -1,7 +1,4 @@
 //! Functions on strings. They count characters in text, and bytes in binary strings.
-//!
-//! Each function takes its arguments as *terms* (compiled expressions), and returns a term whose closure computes the
-//! result for a row. `None` is SQL NULL.
 
 use std::ops::Range;
 

@@ -3,10 +3,6 @@
 //! The checksum covers the texts, so that it does not depend on how they are parsed. It does not cover columns that are
 //! changed without writing the others: `row_version`, `batch_crc`, and those that a takeover sets in all rows at once
 //! (`cluster_id`, `epoch`). The fence itself notices when those were edited.
-//!
-//! A *progress row* is the checkpoint of one *applier* (target connection): all source transactions up to
-//! `low_watermark` are committed, as are those in `committed_above`. The *fence* is its UPDATE in each transaction,
-//! which requires the `epoch` that the worker wrote at its *takeover*.
 
 use dm_model::{GtidSet, UnixMillis};
 

@@ -1,5 +1,5 @@
-//! Read-only queries for the *precheck*, which validates a task before it starts: binlog filters, free connections, and
-//! whether a binlog position, GTID set or WHERE condition given by the user is valid on the server.
+//! Read-only queries for the precheck: binlog filters, free connections, and whether a binlog position, GTID set or
+//! WHERE condition given by the user is valid on the server.
 
 use dm_ddl::Condition;
 use dm_model::{BinlogPosition, Flavor, GtidSet, TableName, gtid::mariadb};

@@ -1,5 +1,5 @@
-//! A temporary database in the target, in which the *precheck* (the validation before a task starts) tries CREATE TABLE
-//! statements to learn whether the target accepts them.
+//! A temporary database in the target, in which the precheck tries CREATE TABLE statements to learn whether the target
+//! accepts them.
 //!
 //! Its name has the time of its creation. If the dm-master process dies during a check, a later check drops what it has
 //! left.

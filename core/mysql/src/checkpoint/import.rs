@@ -1,11 +1,8 @@
-//! Initializes the progress of a subtask (one task on one source) in the target before any worker runs it, from a start
+//! Initializes the progress of a subtask in the target before any worker runs it, from a start
 //! position or from DM's checkpoint. In this file, "DM" is the original Go tool, whose tables are only read.
 //!
-//! *Progress rows* hold our binlog position and an *epoch*, a fencing token that each new *owner* raises when it takes
-//! the target over. An `ImportPlan` continues from the checkpoint (`Import`), discards DM's unfinished load
-//! (`CopyFromScratch`), or keeps our progress and records the user's consent to the replay (`Accept`). A `Handover`
-//! records what the worker must still do in DM's tables; a `Replay` describes the changes that DM may have written
-//! already.
+//! An `ImportPlan` continues from the checkpoint (`Import`), discards DM's unfinished load (`CopyFromScratch`), or
+//! keeps our progress and records the user's consent to the replay (`Accept`).
 
 use dm_checkpoint::{
     handover::Handover,

@@ -1,14 +1,11 @@
-//! Copies the progress of a subtask (one task on one source) into the checkpoint table of the original Go tool, called
+//! Copies the progress of a subtask into the checkpoint table of the original Go tool, called
 //! "DM" in this file, so that users can switch back to it. The copy *trails* the real progress, and advances only to
 //! positions from which DM can resume correctly.
 //!
 //! Location and definitions are read from our meta tables in the same transaction, so they match and are never ahead of
 //! the rows. No progress row is locked. The epoch in the global row keeps former owners out.
 //!
-//! The *global row* holds the resume position, and an *exit point* if nothing beyond it was written. The *owner* is the
-//! worker that runs the subtask; each new one has a higher *epoch*. *Appliers* are its writing connections, each with a
-//! *progress row*. A *handover* records the checkpoint as it was when imported, and a *replay* the changes that DM may
-//! have written beyond it. A *ghost table* is the working copy of an online schema change tool such as gh-ost.
+//! The *global row* holds the resume position, and an *exit point* if nothing beyond it was written.
 
 use std::collections::BTreeMap;
 

@@ -4,7 +4,7 @@
 //! nothing either. [`Heartbeat`] notices that the target or the path to it has hung, and `lost` that a single
 //! applier's connection has. Neither reacts to a long statement or to a target that refuses new connections.
 //!
-//! An *applier* is a connection that writes replicated rows. Its session has a short `wait_timeout`.
+//! An applier's session has a short `wait_timeout`.
 
 use std::{io, time::Duration};
 

@@ -3,9 +3,7 @@
 //! First our defaults, then the user's session variables, then the settings that must not be overridden. Values of the
 //! user's variables are quoted. Names that are no plain identifiers are ignored with a warning, never put into SQL.
 //!
-//! An *applier* is a connection that writes replicated rows. Its transactions begin with the *fence*, an UPDATE that
-//! checks that this worker is still the task's *owner* for the source. Short timeouts release a frozen owner's row
-//! locks, so that its successor can take over.
+//! Short timeouts release a frozen owner's row locks, so that its successor can take over.
 
 use std::collections::BTreeMap;
 

@@ -5,9 +5,7 @@
 //! connection dropped (rule 5). An error at COMMIT is resolved by [`resolve_commit`] (rule 3). Only this
 //! connection writes the applier's progress row.
 //!
-//! The *progress row* records what this applier has committed. The *fence* is an UPDATE of it that requires the
-//! expected `row_version` and our *epoch*, which a new worker raises in its *takeover*. A *probe* is the write that
-//! settles an unanswered COMMIT. The rule numbers refer to exactly-once.md.
+//! A *probe* is the write that settles an unanswered COMMIT. The rule numbers refer to exactly-once.md.
 //!
 //! The applier's *owner* is its caller, which keeps its own count of `row_version`. Each connection is *registered* in
 //! the target, so that the next worker can kill it. Each new connection also runs a *comparison* of all progress rows
@@ -55,8 +53,9 @@ impl SqlWrite {
     }
 }
 
-/// An applier. It connects when first used, and again after errors. Dropping it closes the connection but leaves its
-/// registration for the next owner; [`Applier::close`] removes both.
+/// One connection to the target that commits batches, with its own progress row. It connects when first used, and again
+/// after errors. Dropping it closes the connection but leaves its registration for the next owner; [`Applier::close`]
+/// removes both.
 #[derive(Debug)]
 pub struct Applier {
     pub(super) target: Arc<FenceTarget>,

@@ -1,20 +1,16 @@
-//! Executes one statement (*piece*) of a DDL, which cannot commit atomically with the progress (exactly-once.md rule
+//! Executes one [`DdlPiece`], which cannot commit atomically with the progress (exactly-once.md rule
 //! 7).
 //!
-//! To *announce* it is to commit an *intent*, a row with the statement and the table's prior state. It is then
-//! executed, and *completed* by marking the intent done. After a lost response or a change of worker, the applier
-//! (target connection) *looks*: it waits for the statement to end and determines whether it took effect. These writes
-//! pass the *fence*, an UPDATE of the applier's progress row that fails once another worker has taken over.
+//! To *announce* it is to commit an intent. It is then executed, and *completed* by marking the intent done. After a
+//! lost response or a change of worker, the applier *looks*: it waits for the statement to end and determines whether
+//! it took effect. These writes pass the fence.
 //!
 //! [`DdlRun`] orders the steps, [`packet`](self::packet) sends the statement, and [`running_ddl`](super::running_ddl)
 //! detects whether it still runs. The caller waits for the table's earlier transactions, and holds back later ones.
 //!
 //! The *owner* of the progress row is the caller, which counts its `row_version`; the *next owner* is the worker that
-//! takes over. To *note* is to write or delete an intent in a separate fenced transaction. A *row step* is a piece that
-//! copies or deletes rows; unlike DDL, it commits atomically with marking its intent done. An applier is *left behind*
-//! when the caller stops using it during a DDL; `left_answers` keeps the server's responses to such appliers. An
-//! intent's `job_floor` is TiDB's highest DDL job id before the statement was sent (0 on other servers); only later
-//! jobs are searched for the statement.
+//! takes over. To *note* is to write or delete an intent in a separate fenced transaction. An applier is *left behind*
+//! when the caller stops using it during a DDL; `left_answers` keeps the server's responses to such appliers.
 
 pub mod activity;
 mod packet;
@@ -41,7 +37,7 @@ use crate::{Error, catalog::ddl_jobs, error_number, fail_point, text::literal};
 /// Somebody ended the statement (KILL QUERY).
 const INTERRUPTED: u16 = 1317;
 
-/// One piece of a DDL, for one table.
+/// One of the statements that the target executes for a DDL of the source, for one table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DdlPiece {
     pub transaction: SequenceNumber,
@@ -224,8 +220,7 @@ impl Applier {
         }
     }
 
-    /// Deletes the intents of earlier DDLs. It runs in the transaction that advances the low watermark (the number up
-    /// to which all source transactions are committed) past them.
+    /// Deletes the intents of earlier DDLs. It runs in the transaction that advances the low watermark past them.
     fn prune(&self, finish: &FenceUpdate) -> SqlWrite {
         SqlWrite::new(intent::prune_sql(&self.target, self.stream, finish.low_watermark))
     }

@@ -1,9 +1,4 @@
-//! Reads and writes `dm_ddl_intent`. A DDL cannot commit atomically with the replication progress, so each of its
-//! statements (*pieces*) is first *announced* in a row, its *intent*. After a crash, the next worker uses that row to
-//! determine whether the statement ran. The state goes from `open` through `sent` to `done`, or is `skipped`.
-//!
-//! *Sequence numbers* count transactions in binlog order; all up to the *low watermark* are committed. A *stream* is
-//! one reader of the binlog. Stream 0 is the main one.
+//! Reads and writes `dm_ddl_intent`. An intent's state goes from `open` through `sent` to `done`, or is `skipped`.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Reports the outcome of COMMITs that were not answered, so that they can be counted.
 //!
-//! An *applier* (a writing connection to the target) that loses the response to a COMMIT reconnects, determines whether
-//! the transaction committed, and then calls this listener.
+//! An applier that loses the response to a COMMIT reconnects, determines whether the transaction committed, and then
+//! calls this listener.
 
 use std::{fmt, sync::Arc};
 

@@ -1,8 +1,4 @@
-//! The outcome of a transaction of an *applier*, a connection that writes to the target.
-//!
-//! Each transaction begins with the *fence*, an UPDATE of the applier's *progress row* that requires the expected
-//! `row_version` and our *epoch*. A later *owner* (worker) of the subtask has a higher epoch. A *takeover* claims all
-//! progress rows and rereads from them what is committed.
+//! The outcome of a transaction of an applier.
 
 use dm_fence::{Breach, FenceVerdict, LostCommit};
 use dm_model::{

@@ -1,7 +1,4 @@
 //! What a subtask stores in the meta tables under the fence, mostly one module per table.
-//!
-//! The *meta tables* are DM's own tables in the target. Each new *owner* (the worker that runs a subtask) gets a higher
-//! *epoch*; the *fence* is an UPDATE in each transaction that requires this epoch, so a former owner cannot commit.
 
 pub mod chunk;
 pub mod current_table_def;

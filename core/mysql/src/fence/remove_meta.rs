@@ -3,8 +3,7 @@
 //! The caller must have taken the target over with its epoch, so that no earlier owner writes any more; the next try of
 //! an earlier owner finds no row.
 //!
-//! The *meta tables* are DM's own tables in the target. Each new *owner* (worker) of a subtask has a higher *epoch*. An
-//! *intent* in the state `Sent` records a DDL that may still be running.
+//! An intent in the state `Sent` records a DDL that may still be running.
 
 use dm_fence::{IntentState, TakeoverError};
 use mysql_async::prelude::Queryable;

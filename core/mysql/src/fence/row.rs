@@ -1,10 +1,6 @@
-//! Reads and writes `dm_applier_progress`, which has one *progress row* per *applier* (writing connection) of each
-//! *stream* (binlog reader). Transactions are numbered in binlog order: all up to `low_watermark` are committed, and so
-//! are those in `committed_above`.
+//! Reads and writes `dm_applier_progress`, which has one progress row per applier of each stream.
 //!
-//! Each transaction begins with the *fence*, `UPDATE … WHERE epoch = 7 AND row_version = 42`. A new *owner* (worker)
-//! raises the epoch, so that a former owner's UPDATE matches nothing. `batch_crc` identifies the last transaction if
-//! the response to its COMMIT is lost; `row_crc` detects manual edits.
+//! `batch_crc` identifies the last transaction if the response to its COMMIT is lost; `row_crc` detects manual edits.
 
 use dm_fence::{
     CommittedAbove, Consistency, FenceUpdate, ProgressColumns, ProgressRow, SequenceNumber, Slicing, StreamId,

@@ -4,8 +4,7 @@
 //! then runs in a transaction of its own. That commits only if it can change its intent from `sent` to `done`. So the
 //! intent says whether the step has run, and whoever changes or removes the intent stops the step from committing.
 //!
-//! An example is the DELETE that replaces a shard's TRUNCATE. The *intent* is the row that announced the step. The
-//! *fence* is the UPDATE of the connection's *progress row* that fails once another worker has taken over.
+//! An example is the DELETE that replaces a shard's TRUNCATE.
 
 use dm_fence::Intent;
 use mysql_async::{Conn, prelude::Queryable};

@@ -1,12 +1,12 @@
 //! Determines whether a DDL that was sent still runs, and reads the state of its table afterwards. The DDL is
-//! identified by the UUID of its *intent*, the row written to the target before it was sent.
+//! identified by the UUID of its intent.
 //!
 //! On MySQL and MariaDB, the sender holds a user lock (`GET_LOCK`) with that UUID. The lock survives commits and DDLs
 //! and lasts until a killed statement is rolled back, but not past a restart. Querying it needs no privilege, whereas
 //! the processlist shows only the same user's connections, and reuses its ids after a restart.
 //!
 //! On TiDB, the DDL job with that UUID decides. The cluster-wide user lock and the [`tidb_server`] only show whether a
-//! job can still appear. A [`row_step`] (DML that runs as part of a DDL) has no job.
+//! job can still appear. A [`row_step`] has no job.
 
 use std::time::Duration;
 

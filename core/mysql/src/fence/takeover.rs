@@ -3,10 +3,7 @@
 //! Errors that a retry cannot resolve, such as missing privileges, end it at once. A broken connection is an answer
 //! like any other. Repeating a takeover is harmless.
 //!
-//! In a *takeover*, a new *owner* (worker) of a subtask kills the connections of earlier owners, and *claims* all
-//! progress rows by writing its higher *epoch* to them, after which no earlier owner can commit. A *progress row* in
-//! the target records what one applier (writing connection) has committed. An *intent* is a row written to the target
-//! before a DDL runs, from which a restarted worker determines whether it ran. C1 to C5 are step numbers of that page.
+//! C1 to C5 are step numbers of control-plane.md.
 
 mod regions;
 

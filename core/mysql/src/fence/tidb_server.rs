@@ -2,9 +2,6 @@
 //!
 //! A server that freezes after the fence's commit loses its user lock, and submits the job when it wakes up. For the rest
 //! of the cluster it looks like a dead one. So the intent names the server, and only that server's own answer counts.
-//!
-//! The *intent* is the DDL's record in the target. The *fence* is the ownership check that commits just before the DDL
-//! starts, and the *user lock* (`GET_LOCK`) is held by the sending connection.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Reads what is being written in a server: its binlog, replica lag and open transactions. The *cutover* (the switch of
-//! applications to the target) needs this to verify that writes to a source have stopped.
+//! Reads what is being written in a server: its binlog, replica lag and open transactions. The cutover needs this to
+//! verify that writes to a source have stopped.
 
 use std::time::Duration;
 

@@ -1,6 +1,4 @@
 //! Reads stored differences and changes their state.
-//!
-//! A *difference* is the validator's record, in the target's meta schema, of a row that differs from the source.
 
 use dm_model::{TableName, UnixMillis};
 use dm_runtime::clock;

@@ -1,8 +1,7 @@
 //! The writes of a validator. Each statement checks the epoch in the subtask's `dm_validation` row.
 //!
-//! The validator compares source and target rows, and stores its results in the target. The *epoch* is a fencing token:
-//! a worker that *takes over* the subtask writes a higher one to replication's checkpoints (`PROGRESS`). Once `claim`
-//! has copied it to `dm_validation`, the writes of earlier validators silently match no row.
+//! A takeover writes a higher epoch to the progress rows (`PROGRESS`). Once `claim` has copied it to `dm_validation`,
+//! the writes of earlier validators silently match no row.
 
 use std::collections::BTreeMap;
 

@@ -3,8 +3,7 @@
 //!
 //! Exact where rules name schemas and tables. A pattern may fit names that nobody has thought of, so in doubt the answer is yes.
 //!
-//! A *route* maps source tables that match its patterns to a target database, and optionally to a table name. A table
-//! without a route keeps its name. `allowed` is the block-allow list, which selects the tables to replicate.
+//! A table without a route keeps its name. `allowed` is the block-allow list.
 
 use dm_model::TableName;
 

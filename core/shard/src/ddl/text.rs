@@ -2,9 +2,8 @@
 //! constraints and partition operations. For example, `RENAME COLUMN a TO b` and `DROP a, ADD b INT` can produce the
 //! same definition, but only the first keeps the values.
 //!
-//! The shard-DDL lock uses this to decide when the DDL of one shard (source table) may alter the table into which all
-//! shards are merged. An *opaque* clause runs as written, once all shards have reached it. A DDL with a `danger` waits
-//! for an operator. A *piece* is a single operation of a parsed statement.
+//! The shard-DDL lock uses this to decide when the DDL of one shard may alter the merged table. An *opaque* clause runs
+//! as written, once all shards have reached it. A DDL with a `danger` waits for an operator.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,9 +2,6 @@
 //! `CREATE TABLE`, and when they are copied again.
 //!
 //! A joining shard can only expand the target, for example by adding a column or widening its type.
-//!
-//! A `Draft` is a working copy of the lock's state, on which the next change of the target is planned. Writers are the
-//! shards whose rows the target has to accept.
 
 use std::collections::BTreeMap;
 

@@ -1,11 +1,7 @@
-//! Decides whether the DDL of a cohort (the shards that wait at the same change) may pass, and which table definition
-//! the target needs for it. The target must still accept the rows of every shard, and existing rows must get the same
-//! values as in their source. A column's filler is its value in the rows of shards that lack it: after one shard's
-//! `ADD c INT DEFAULT 1`, another shard's `ADD c INT DEFAULT 2` cannot pass.
-//!
-//! A `Draft` is a working copy of the lock's state, on which the next change of the target is planned. An element is a
-//! column or an index. A rollout tracks a column or index in which the shards differ. A switch is a DDL, such as
-//! `RENAME COLUMN`, at which all shards must wait.
+//! Decides whether the DDL of a cohort may pass, and which table definition the target needs for it. The target must
+//! still accept the rows of every shard, and existing rows must get the same values as in their source. A column's
+//! filler is its value in the rows of shards that lack it: after one shard's `ADD c INT DEFAULT 1`, another shard's
+//! `ADD c INT DEFAULT 2` cannot pass.
 
 use std::collections::{BTreeMap, BTreeSet};
 

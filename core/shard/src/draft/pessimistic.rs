@@ -2,10 +2,7 @@
 //! already applied this one. Requiring the same DDL would deadlock if one shard runs `ADD a INT` and then `ADD b INT`,
 //! and another runs them in the opposite order.
 //!
-//! The lock decides when the DDL of a shard (a source table) changes the target table into which the shards are merged.
-//! A `Draft` is a working copy of the lock's state, on which the next change of the target is planned. A cohort is the
-//! set of shards that wait at the same change. A switch is a DDL, such as `RENAME COLUMN`, at which all shards must
-//! wait. It is exempt from this rule.
+//! A switch is exempt from this rule.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,11 +3,7 @@
 //! A shard's original statements are preferred to a generated ALTER TABLE, because they contain details that table
 //! definitions do not keep, such as the digits of `FLOAT(7,2)`.
 //!
-//! A `Draft` is a working copy of the lock's state, on which the next change of the target is planned. A cohort is the
-//! set of shards that wait at the same change.
-//!
-//! A *switch*, such as `RENAME COLUMN`, runs while all shards wait at it. An *opaque* DDL has effects that definitions
-//! do not show. `follow` computes the definition that statements produce.
+//! An *opaque* DDL has effects that definitions do not show. `follow` computes the definition that statements produce.
 
 use std::collections::BTreeSet;
 

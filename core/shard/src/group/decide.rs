@@ -1,10 +1,4 @@
-//! Decides the next step for a merged table: an execution (statements and a new lock record for one worker to apply),
-//! or a reason to wait for each cohort (the shards that wait at the same change). A contraction drops or narrows what
-//! no shard needs any more.
-//!
-//! A `Group` is the lock of one merged table, and its members are the shards. The record is the lock's persistent
-//! state: the target's table definition and its history. A `Draft` is a working copy of the lock's state, on which the
-//! next change of the target is planned.
+//! Decides the next step for a merged table: an execution, or a reason to wait for each cohort.
 
 use std::collections::BTreeSet;
 
@@ -193,8 +187,7 @@ impl Group {
         GroupDecision::Wait(verdicts.collect(), view.map(Box::new))
     }
 
-    /// Applies the task's `shard-mode` to one cohort. A *switch* is a DDL that all shards must reach, such as RENAME
-    /// COLUMN.
+    /// Applies the task's `shard-mode` to one cohort.
     fn try_cohort<'a>(
         &self,
         task: &TaskSettings,

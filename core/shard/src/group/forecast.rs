@@ -3,11 +3,7 @@
 //! The simulation uses the lock's own decisions, so it covers every kind of unlock. DDL that no shard has reached is
 //! not foreseen.
 //!
-//! A `Group` is the lock of one merged table, and its members are the shards. An execution is a set of statements that
-//! one worker runs on the merged table. A contraction drops or narrows what no shard needs any more. The record is the
-//! lock's persistent state: the target's table definition and its history. A `Draft` is a working copy of the lock's
-//! state, on which the next change of the target is planned. A source is silent until it has reported its shards;
-//! nothing is decided meanwhile.
+//! Nothing is decided while a source is silent.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,8 @@
-//! The shards (members) of a merged table, as their sources have reported them. Writers are the members whose rows the
-//! target has to accept; waiters are those that need a decision about a DDL or about joining.
+//! The shards (members) of a merged table, as their sources have reported them. Waiters are the members that need a
+//! decision about a DDL or about joining.
 //!
 //! The shard-DDL lock (`Group`) stops a shard at its DDL until the merged table accepts its new rows. A new shard waits
-//! likewise to *join*. A *ticket* identifies one such wait, and a `TableDefId` is the hash of a table definition.
+//! likewise to *join*.
 
 use std::collections::BTreeMap;
 

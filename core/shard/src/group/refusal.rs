@@ -1,7 +1,5 @@
-//! Handles an execution (the DDL on a merged table) that the target has refused: which `binlog skip|replace|inject`
-//! commands apply to it, and when it is abandoned.
-//!
-//! A `Group` is the lock of one merged table, and its members are the shards.
+//! Handles an execution that the target has refused: which `binlog skip|replace|inject` commands apply to it, and when
+//! it is abandoned.
 //!
 //! The execution's *owner* is the shard whose statements ran. A shard has a *ticket* while it waits at a DDL, and a
 //! *dismissal* once it is ordered to stop until it is copied again.

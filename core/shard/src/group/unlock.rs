@@ -1,12 +1,7 @@
 //! Implements `shard-ddl-lock unlock`. Each action returns sentences that describe its consequences to the operator,
-//! and changes nothing if it fails. A cohort is the set of shards that wait at the same change; a contraction, such as
-//! `DROP COLUMN`, normally waits for the last shard.
+//! and changes nothing if it fails.
 //!
-//! A `Group` is the lock of one merged table, and its members are the shards. An execution is a set of statements that
-//! one worker runs on the merged table.
-//!
-//! A *draft* is a working copy of the lock's state, and a *rollout* tracks a column or index in which the shards
-//! differ. `orders` are carried out by later decisions, once the shards marked `NeedsCopy` have stopped replicating.
+//! `orders` are carried out by later decisions, once the shards marked `NeedsCopy` have stopped replicating.
 
 use std::collections::BTreeSet;
 

@@ -1,11 +1,4 @@
 //! Describes a lock for `dmctl shard-ddl-lock`: which shards wait, for what, and which unlock resolves the wait.
-//!
-//! A `Group` is the lock of one merged table, and its members are the shards. A cohort is the set of shards that wait
-//! at the same change.
-//!
-//! An *expansion* (`ADD COLUMN`) can run for the first shard, a *contraction* (`DROP COLUMN`) for the last, and a
-//! *switch* (`RENAME COLUMN`) while all wait at it. An *execution* is the DDL that a worker runs on the merged table. A
-//! *draft* is a working copy of the lock's state, and a *rollout* tracks a column or index in which the shards differ.
 
 use std::collections::BTreeSet;
 

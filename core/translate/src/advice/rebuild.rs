@@ -3,9 +3,6 @@
 //!
 //! A rebuild is only suggested, never run automatically, because it copies the table in one transaction and drops the
 //! old one.
-//!
-//! A `Piece` is a parsed statement on one table, and *steps* are the statements into which the ALTER was translated.
-//! `before` and `after` are the source's table definitions around the statement.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,5 @@
 //! MariaDB lets an ALTER change a column that it also adds, as in `ADD c INT, ALTER c SET DEFAULT 1`. Existing rows
 //! then get the last default, so other targets get one ADD with the final definition.
-//!
-//! A `Piece` is the parsed ALTER, and `sibling` parses edited text in the same context. A `run` is a range of token
-//! indexes in the statement.
 
 use dm_ddl::alter::{AlterClause, Change};
 use dm_ddl::column::ColumnDef;

@@ -6,11 +6,6 @@
 //!
 //! If TiDB rejects the whole ALTER, it runs in steps of one change each. The statements after it are valid in both
 //! cases, so DM need not record which one ran.
-//! `before` and `after` are the source's table definitions around the statement. A `run` is a range of token indexes in
-//! the statement.
-//!
-//! A `Piece` is one parsed, normalised statement. Its `sibling` method parses other SQL under the same session
-//! settings.
 
 use std::collections::BTreeSet;
 

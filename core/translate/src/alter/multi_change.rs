@@ -5,8 +5,8 @@
 //! such as `DROP INDEX i, ADD INDEX i (b)`. An unnecessary fallback does not run as long as TiDB accepts the statement.
 //! `tests/cases/servers/translation/together.rs` compares these rules with a real TiDB.
 //!
-//! `before` and `after` are the source's table definitions around the statement. `missing_kind` identifies indexes that
-//! the target does not support, and `is_in_the_way` those that make TiDB reject a change of their columns.
+//! `missing_kind` identifies indexes that the target does not support, and `is_in_the_way` those that make TiDB reject
+//! a change of their columns.
 
 use std::collections::BTreeSet;
 

@@ -4,9 +4,8 @@
 //! was before. So the steps are sorted: `DROP INDEX i` frees its name before `ADD INDEX i (b)` reuses it, and a column
 //! comes before its keys.
 //!
-//! The steps are the *fallback* of the whole statement. `before` and `after` are the source's table definitions around
-//! the statement. `keys.to_build()` lists the indexes that the source created implicitly for new foreign keys, and
-//! `missing_kind` identifies indexes that the target does not support.
+//! The steps are the *fallback* of the whole statement. `keys.to_build()` lists the indexes that the source created
+//! implicitly for new foreign keys, and `missing_kind` identifies indexes that the target does not support.
 
 use std::collections::BTreeSet;
 

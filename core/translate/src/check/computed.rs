@@ -36,7 +36,7 @@ pub(crate) fn values(ddl: SourceDdl<'_>) -> Option<ComputedValues> {
     {
         return Some(ComputedValues::Numbers);
     }
-    // A *doubt* is a query that looks for values which the target may convert differently. For a repairable table a
+    // The doubts look for values which the target may convert differently. For a repairable table a
     // match need not stop the ALTER, so the table has to be compared afterwards.
     let has_check = ValueCheck::new(ddl).doubt().is_some();
     let is_unchecked = added.iter().any(|it| is_filled(ddl, it))

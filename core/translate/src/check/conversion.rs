@@ -1,9 +1,8 @@
-//! Finds columns that the target would convert differently because it stores them in a substitute, a type or charset
-//! that replaces one it lacks. For example, `MODIFY c BLOB` on a latin1 column yields UTF-8 bytes if the target uses
-//! utf8mb4. For some columns an expression reproduces the source's result; ASCII values need none.
+//! Finds columns that the target would convert differently because it stores them in a substitute type or charset. For
+//! example, `MODIFY c BLOB` on a latin1 column yields UTF-8 bytes if the target uses utf8mb4. For some columns an
+//! expression reproduces the source's result; ASCII values need none.
 //!
-//! A *doubt* is a query that runs before the ALTER and stops it if its `StopsIf` condition holds. The expressions are
-//! used in the `INSERT … SELECT` that the error suggests as a workaround.
+//! The expressions are used in the `INSERT … SELECT` that the error suggests as a workaround.
 
 use dm_ddl::table::{Column, DataType};
 use dm_model::name::quote_identifier;

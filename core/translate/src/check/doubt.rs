@@ -1,11 +1,11 @@
-//! A doubt is a reason why an ALTER may produce different rows in the target than in the source. It is checked by a
-//! query that runs before the ALTER and fails with "Subquery returns more than 1 row" if the table is affected.
+//! A doubt is checked by a query that runs before the ALTER and fails with "Subquery returns more than 1 row" if the
+//! table is affected.
 
 use dm_model::TableName;
 
 use crate::refusal::Unsupported;
 
-/// A reason to stop, and when it applies.
+/// A reason why an ALTER may produce different rows in the target than in the source, and when it applies.
 #[derive(Debug)]
 pub(crate) struct Doubt {
     pub(crate) reason: Unsupported,

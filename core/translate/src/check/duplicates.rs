@@ -2,9 +2,6 @@
 //!
 //! With a new unique key, the source keeps the first row of each value and deletes the others. Its binlog does not have
 //! these deletes. InnoDB reads the rows in the order of the primary key, so the target can delete the same ones.
-//!
-//! A *doubt* is a query that runs before the ALTER and stops it if its `StopsIf` condition holds. `before` and `after`
-//! are the source's table definitions around the statement.
 
 use dm_ddl::Editor;
 use dm_ddl::alter::Change;

@@ -5,8 +5,7 @@
 //! `tests/cases/servers/conversions.rs` and `translation/offers.rs` execute the offers on real servers.
 //!
 //! A *check* is a query before the ALTER; the columns that it examines are *doubtful*. For example, a target may round
-//! `04:05:06.7` where the source truncated it, which is acceptable unless a constraint could then fail. `before` and
-//! `after` are the source's table definitions around the statement.
+//! `04:05:06.7` where the source truncated it, which is acceptable unless a constraint could then fail.
 
 use dm_ddl::alter::Change;
 use dm_ddl::index::Constraint;

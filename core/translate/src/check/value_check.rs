@@ -6,9 +6,7 @@
 //! has such a value. A conversion counts as equal only if it is listed here. `tests/cases/servers/conversions.rs` tries
 //! the list on real servers, without strict mode and without the types of class `Other`.
 //!
-//! That query and its error are a *doubt*; `StopsIf` is its condition. `old` and `new` are a column's source
-//! definitions before and after the ALTER. A *substitute* is the type, charset or collation that the target uses
-//! instead of one that it lacks.
+//! `old` and `new` are a column's source definitions before and after the ALTER.
 
 mod ignored_checks;
 mod substitutes;

@@ -4,8 +4,7 @@
 //! name there, or if it alters the table in another way. And only some servers understand REFERENCES in the definition
 //! of a column.
 //!
-//! The *implicit key* is the index that a server creates for a foreign key that has none. For example,
-//! `ADD FOREIGN KEY (p) …` on `t` gets the name `t_ibfk_1`. A `run` is a range of token indexes in the statement.
+//! For example, `ADD FOREIGN KEY (p) …` on `t` gets the name `t_ibfk_1`.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -1,5 +1,5 @@
-//! Gives the columns of unique and foreign keys a binary collation where the nearest substitute (the target's closest
-//! match for a collation that it lacks) could make distinct values equal.
+//! Gives the columns of unique and foreign keys a binary collation where the nearest substitute could make distinct
+//! values equal.
 //!
 //! Versions of Unicode disagree about some letters and sequences (`ა` and `Ა`, the two spellings of Tamil `ொ`). That
 //! does no harm in other columns, which keep the nearest substitute.

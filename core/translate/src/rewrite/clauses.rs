@@ -1,11 +1,5 @@
 //! Translates the clauses of an ALTER TABLE one by one, and collects the additional clauses that they need. For
 //! example, TiDB gets `ADD c INT UNIQUE` as `ADD c INT` and `ADD UNIQUE (c)`.
-//!
-//! A doubt is a query that stops the ALTER if the target could end up with different rows than the source.
-//!
-//! `before` and `after` are the source's table definitions around the statement. A `run` is a range of token indexes in
-//! the statement. A clause is *guarded* if it has IF EXISTS or IF NOT EXISTS. `leaves_mariadb` means that the source is
-//! MariaDB and the target is not.
 
 mod partition;
 

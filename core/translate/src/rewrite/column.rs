@@ -1,8 +1,5 @@
 //! Translates the definition of a column: its type, its charset, and its attributes except the default. For example,
 //! MariaDB's `c INET6` becomes `c VARCHAR(39)` in a target without that type.
-//!
-//! A *substitute* is the type, charset or collation that the target uses instead of one that it lacks. A `run` is a
-//! range of token indexes in the statement. `ddl.after` is the source's table definition after the statement.
 
 use std::ops::Range;
 

@@ -1,7 +1,5 @@
 //! Translates CREATE TABLE, and CREATE and ALTER DATABASE. Each column, constraint and option is translated in place,
 //! and elements that the target cannot have are removed with their comma.
-//!
-//! A `run` is a range of token indexes in the statement.
 
 use dm_ddl::StatementKind;
 use dm_ddl::create_table::{CreateTable, Element};

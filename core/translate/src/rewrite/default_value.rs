@@ -4,8 +4,7 @@
 //! exception: there the default is also the value of the existing rows.
 //!
 //! So if the target allows no default for TEXT, `ADD c TEXT DEFAULT 'x'` adds a VARCHAR with that default, and a second
-//! statement changes its type. A `run` is a range of token indexes in the statement. `leaves_mariadb` means that the
-//! source is MariaDB and the target is not.
+//! statement changes its type.
 
 use std::ops::Range;
 

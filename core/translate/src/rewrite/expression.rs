@@ -1,7 +1,7 @@
 //! Translates the charsets, collations and operators in an expression. For example, MariaDB gets `c->'$.a'` as
 //! `JSON_EXTRACT(c, '$.a')`.
 //!
-//! Expressions are not parsed: the code scans a `run`, a range of token indexes, for these patterns.
+//! Expressions are not parsed: the code scans their tokens for these patterns.
 
 use std::ops::Range;
 

@@ -1,8 +1,7 @@
 //! Translates indexes and constraints. Those that the target does not support, such as FULLTEXT indexes in TiDB, are
 //! omitted with a warning. This is safe for replicated rows, which the source has already validated.
 //!
-//! An index that exceeds the target's length limit becomes a non-unique prefix index. A `run` is a range of token
-//! indexes in the statement. `before` and `after` are the source's table definitions around the statement.
+//! An index that exceeds the target's length limit becomes a non-unique prefix index.
 
 use std::ops::Range;
 

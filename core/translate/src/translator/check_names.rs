@@ -1,9 +1,6 @@
 //! Handles name collisions of CHECK constraints. Their names are unique per table in MariaDB, but per database in MySQL
 //! and TiDB. If another table already uses the name, `CONSTRAINT c CHECK (…)` is retried as `CHECK (…)`, so that the
 //! target generates one.
-//!
-//! A *step* is one statement for the target. A *fallback* runs only if the target rejects the statement before it;
-//! `n_fallbacks` counts its statements.
 
 use std::ops::Range;
 

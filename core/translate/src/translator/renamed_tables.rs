@@ -4,8 +4,7 @@
 //! MariaDB use the table's names in the target, which routes may change. No server can rename a foreign key, so it is
 //! added and dropped. That reads no rows, unless the task's sessions have `foreign_key_checks` on.
 //!
-//! Each rename is the *fallback* of a query that fails if the old name exists: the `n_fallbacks` *steps* (statements)
-//! after a step run only if the target rejects it.
+//! Each rename is the fallback of a query that fails if the old name exists.
 
 use dm_ddl::Piece;
 use dm_ddl::table::{ForeignKey, Index, IndexKind, Table, print};

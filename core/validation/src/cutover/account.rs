@@ -1,7 +1,6 @@
 //! Turns a source's accounts into a script for the target. DM never runs it.
 //!
-//! `dmctl cutover` gives the script to the operator for review. `Routes` maps the source's object names to the
-//! target's, and a `Section` with a `refusal` is written as a comment.
+//! `dmctl cutover` gives the script to the operator for review. A `Section` with a `refusal` is written as a comment.
 
 use std::collections::BTreeSet;
 

@@ -2,8 +2,7 @@
 //!
 //! A DEFINER clause is always kept: without it, code from the source would run with the privileges of DM's user.
 //!
-//! Replication does not migrate them, so `dmctl cutover` creates them or writes a script for the operator. `Routes`
-//! maps the source's names to the target's, and a `Section` is one part of such a script.
+//! Replication does not migrate them, so `dmctl cutover` creates them or writes a script for the operator.
 
 use std::collections::BTreeSet;
 

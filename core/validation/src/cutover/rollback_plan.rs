@@ -1,7 +1,7 @@
 //! The task file that replicates from the target back to the source after a cutover.
 //!
-//! The *cutover* moves the application to the target. This *reverse task* keeps the former source current, so that the
-//! application can move back. Its *routes* invert the original task's renaming of tables.
+//! This *reverse task* keeps the former source current, so that the application can move back. Its routes invert the
+//! original task's renaming of tables.
 
 use std::collections::BTreeSet;
 

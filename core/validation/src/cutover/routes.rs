@@ -2,8 +2,8 @@
 //!
 //! It works on tokens. Strings, and therefore dynamic SQL, are never changed.
 //!
-//! *Routes* give source tables and databases other names in the target. `dmctl cutover` needs the rewritten statements
-//! to create these objects there, directly or through a script for the `mysql` client.
+//! `dmctl cutover` needs the rewritten statements to create these objects in the target, directly or through a script
+//! for the `mysql` client.
 
 use std::collections::{BTreeMap, BTreeSet};
 

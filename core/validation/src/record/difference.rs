@@ -1,4 +1,4 @@
-//! A row that differs between source and target. Its values are for operators only: `Debug` omits them.
+//! The records of differences. Their values are for operators only: `Debug` omits them.
 
 use std::fmt;
 
@@ -25,6 +25,7 @@ pub enum DifferenceKind {
     Changed,
 }
 
+/// A row that differs between source and target.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Difference {
     /// For an extra row of a merged table this is any one of its shards.

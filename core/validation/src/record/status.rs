@@ -1,7 +1,6 @@
 //! How far a validator has come, and what that proves. Nothing here may be logged that is marked as a row value.
 //!
-//! The validator compares the source tables of a *subtask* (one task on one source) with the target, and stores these
-//! records there for `dmctl validation` and the cutover. A *scan* compares one whole table, and a *round* all tables.
+//! The validator stores these records in the target for `dmctl validation` and the cutover.
 
 use dm_model::{Location, TableName, UnixMillis, error::Report};
 use serde::{Deserialize, Serialize};

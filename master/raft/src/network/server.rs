@@ -2,10 +2,7 @@
 //! this node knows about the caller, `ping` reports health, `admit` adds a joining master as a learner, `promote` makes
 //! it a voter, `register` updates its addresses, and `elect` starts an election after a failed leadership transfer.
 //!
-//! `peers.admit` is unrelated to the RPC of that name: it verifies a message's cluster, recipient and sender's store. A
-//! *store* is a master's Raft data on disk. It gets a random UUID when it is created, so a master that lost its disk
-//! has a different store. The *address book* is the list of masters in the replicated state, which is separate from
-//! Raft's membership.
+//! `peers.admit` is unrelated to the RPC of that name: it verifies a message's cluster, recipient and sender's store.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,6 +1,4 @@
-//! Checks that the other masters know this node id with this store. A *store* is a master's Raft data on disk. It gets
-//! a random UUID when it is created, so a master that lost its disk has a different store. A *founder* is a master
-//! listed in `initial-cluster`.
+//! Checks that the other masters know this node id with this store.
 //!
 //! A founder that has lost its disk and is started with the old configuration has an empty store and its old id. It
 //! must not vote a second time under that id, and must not found a second cluster beside the one that continues without

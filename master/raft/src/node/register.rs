@@ -3,8 +3,6 @@
 //!
 //! Each master registers itself, because no other knows these facts. It sends them to the leader at every start and
 //! after every change, and repeats that until the command is applied here.
-//!
-//! The *address book* is the list of masters in the replicated state, which is separate from Raft's membership.
 
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
 //! Opens a node: the identity of its store, founding or joining a cluster, and the tasks beside Raft.
 //!
-//! A *store* is a master's Raft data on disk. It gets a random UUID when it is created, so a master that lost its disk
-//! has a different store. Node id 0 marks a store that belongs to no cluster yet.
+//! Node id 0 marks a store that belongs to no cluster yet.
 //!
 //! A *founder* is a master listed in `initial-cluster`. All founders derive the same cluster id, node ids and first
 //! membership from that list. Any other master *joins*: the leader assigns its node id and adds it as a learner, and it

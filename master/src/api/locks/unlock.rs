@@ -3,9 +3,8 @@
 //!
 //! The answer comes when the decision is in the log. Workers act on it the next time they ask the lock.
 //!
-//! A *shard-DDL lock* coordinates a DDL among the source tables (*shards*) that are merged into one target table. Its
-//! *owner* is the source that executes the DDL in the target. A user unlocks it to execute or skip the DDL without
-//! further waiting, or to declare a shard or a source gone.
+//! A lock's *owner* is the source that executes the DDL in the target. A user unlocks it to execute or skip the DDL
+//! without further waiting, or to declare a shard or a source gone.
 
 use dm_model::{SourceId, SubtaskId, TableName, shell_word};
 use dm_proto::{

@@ -1,6 +1,6 @@
 //! Checks a changed source file against the subtasks of the source, before any of them stops. Nothing is written.
 //!
-//! `operate-source update` may point a source to another server. Each subtask (one task on this source) has stored its
+//! `operate-source update` may point a source to another server. Each subtask has stored its
 //! binlog locations in the target, and must be able to resume from them on the new server.
 
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};

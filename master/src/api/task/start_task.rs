@@ -2,8 +2,8 @@
 //! checkpoint of the original DM, if there is one (`from_dm`). `start-task` then prepares the *meta data* (the progress
 //! tables in the target), commits the task with one subtask per source, and waits for the workers.
 //!
-//! `--take-over` claims meta data that another (*foreign*) cluster wrote. The target accepts only the highest *epoch*
-//! (fencing token), so this cluster may have to raise its *incarnation*, the upper bits of all its epochs.
+//! `--take-over` claims meta data that another (*foreign*) cluster wrote. The target accepts only the highest epoch, so
+//! this cluster may have to raise its incarnation.
 
 use std::{collections::BTreeSet, sync::Arc};
 

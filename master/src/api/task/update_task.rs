@@ -3,9 +3,6 @@
 //!
 //! Source transactions are numbered before any filter, so a subtask continues at the right position whatever the new
 //! filters are.
-//!
-//! A *subtask* is the task on one source. A *detached* table is excluded from the main binlog stream because it is
-//! suspended, catching up or being copied.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,8 +1,6 @@
 //! The commands about single differences: `show-error`, `ignore-error`, `resolve-error`, `clear-error` and `repair`.
 //!
-//! A *difference* is the validator's record of a row that differs between source and target. `Records` accesses those
-//! of one source in the target's meta schema. A *round* compares all tables. For a table that differs as a whole
-//! (`TableState::Different`), `repair` suggests a new copy.
+//! For a table that differs as a whole (`TableState::Different`), `repair` suggests a new copy.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Converts *differences* (stored records of rows that differ between source and target) to protobuf messages for the
-//! `validation` commands, in lists that fit into one response. No I/O.
+//! Converts differences to protobuf messages for the `validation` commands, in lists that fit into one response. No
+//! I/O.
 
 use dm_model::{SourceId, UnixMillis};
 use dm_proto::pb::{ValidateErrorState, ValidationError};

@@ -1,7 +1,7 @@
 //! The validation records of one subtask, with the settings applied that its validator has not seen yet.
 //!
-//! A *subtask* is one task on one source, and its *validator* compares source and target rows in a worker. The
-//! `validation` commands communicate with it through the target's meta schema: they write `Settings` and read `Status`.
+//! The `validation` commands communicate with the validator through the target's meta schema: they write `Settings` and
+//! read `Status`.
 //! The validator discards its results when `min_round` is raised, or when it begins to follow binlog changes.
 
 use dm_config::SubtaskConfig;

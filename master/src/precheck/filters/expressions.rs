@@ -1,7 +1,6 @@
 //! Compiles the expression filters for the tables as the source has them now.
 //!
-//! An *expression filter* is an SQL condition in the task file; replication skips the row changes that satisfy it. This
-//! precheck reports unusable ones before the task starts.
+//! This precheck reports unusable ones before the task starts.
 
 use dm_config::SubtaskConfig;
 use dm_expression::Error;

@@ -3,10 +3,7 @@
 //! A source is placed on one session with all its subtasks. Every subtask that needs an owner gets the epoch of this
 //! entry. Subtasks of one entry share the number, which does no harm: epochs are compared only within a subtask.
 //!
-//! These are Raft commands. A *session* is a live worker process, and a *subtask* is one task on one source. Its
-//! *epoch* is a fencing token: once a newer one is written to the target, the former owner cannot commit. Until then,
-//! an owner that has not confirmed its stop is recorded as `unfenced`. To *drain* is to finish the transactions in
-//! flight and stop.
+//! To *drain* is to finish the transactions in flight and stop.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -1,8 +1,4 @@
 //! The cluster's identity, version and incarnation, and the address book of masters.
-//!
-//! These are Raft commands. The *cluster version* limits commands to those that all masters understand. The
-//! *incarnation* counts restores from a backup, and is the upper part of every *epoch*, the fencing token of a worker.
-//! A master's *store* is its Raft data directory, and a *session* is a live worker process.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,8 +1,4 @@
 //! Binlog operators: what to do with single events. They are stored until the owner has used them.
-//!
-//! As in DM, an *operator* is a stored `dmctl binlog skip`, `replace` or `inject`. The *owner* is the worker that runs
-//! the subtask (one task on one source); it proves that with its *epoch*, a fencing token. Each struct is a Raft
-//! command.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -1,7 +1,6 @@
 //! Orders of operators about placement: which workers must be empty, and whether loads are balanced.
 //!
-//! *Placement* is the choice of a worker for each source. These Raft commands only store the setting; the leader's
-//! scheduler then moves the sources.
+//! These Raft commands only store the setting; the leader's scheduler then moves the sources.
 
 use std::sync::Arc;
 

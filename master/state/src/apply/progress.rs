@@ -1,9 +1,4 @@
 //! The progress of subtasks, as their owners report it.
-//!
-//! A subtask is one task on one source. Its *owner* is the worker with the current *epoch* (fencing token); `unfenced`
-//! is the epoch of a former owner that may still write. All source transactions up to the *low watermark* are
-//! committed, and *chunks* are the row ranges of the full copy. The *incarnation* counts restores of the masters from a
-//! backup.
 
 use std::sync::Arc;
 

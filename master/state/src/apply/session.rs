@@ -1,8 +1,7 @@
 //! Workers and their sessions: who is registered, and who is alive.
 //!
-//! These are Raft commands. A *session* is the lease of one worker process, and sources are *placed* on sessions. The
-//! worker then *owns* their subtasks, each under an *epoch* (fencing token). If a session ends without the worker's
-//! confirmation, its epochs are recorded as `unfenced`, because the process may still write to the target.
+//! If a session ends without the worker's confirmation, its epochs are recorded as `unfenced`, because the process may
+//! still write to the target.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -1,9 +1,6 @@
 //! The shard-DDL locks of a task: reports of workers, and decisions of operators.
 //!
 //! Every master computes the verdicts with `dm-shard`. So a change of its rules needs a new cluster version.
-//!
-//! A lock decides when the DDL of a shard (a source table) alters the target table into which the shards are merged. A
-//! worker reports its shards under its *epoch*, the fencing token of its subtask (one task on one source).
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -1,7 +1,6 @@
 //! Source configurations.
 //!
-//! These Raft commands implement `dmctl operate-source`. A *subtask* is one task on one source; a new *epoch* (fencing
-//! token) makes its worker restart it. A *revision* is a Raft log index.
+//! These Raft commands implement `dmctl operate-source`. A new epoch makes a subtask's worker restart it.
 
 use std::sync::Arc;
 

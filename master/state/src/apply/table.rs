@@ -1,8 +1,7 @@
 //! Commands about single tables. They are stored until the owner has carried them out (`ConsumeOperators`).
 //!
-//! An example is `dmctl table copy`. The *owner* is the worker that runs the subtask (one task on one source). It skips
-//! ids up to the last one that it has executed, so ids must only grow. They are derived from the entry's *epoch*: the
-//! number of restores from a backup in the upper bits, and the Raft log index in the lower.
+//! An example is `dmctl table copy`. The owner skips ids up to the last one that it has executed, so ids must only
+//! grow. They are derived from the entry's epoch.
 
 use std::sync::Arc;
 

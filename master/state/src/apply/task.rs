@@ -1,8 +1,6 @@
 //! Tasks and subtasks: what runs where, and in which stage.
 //!
-//! These Raft commands implement `start-task`, `pause-task` and the like. A *subtask* is one task on one source. Once
-//! the source is *placed* on a worker, that worker *owns* the subtask under an *epoch*, a fencing token that grows with
-//! each new assignment. A *revision* is a Raft log index.
+//! These Raft commands implement `start-task`, `pause-task` and the like.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -29,6 +29,7 @@ pub struct MasterAddresses {
     pub client: String,
 }
 
+/// An entry of the address book: the list of masters in the replicated state, which is separate from Raft's membership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Master {
     pub name: MasterName,

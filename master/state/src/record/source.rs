@@ -1,7 +1,4 @@
 //! Sources, and where they are placed.
-//!
-//! A source is a MySQL or MariaDB server, and its *subtasks* are the tasks that read it. It is *placed* on a *session*,
-//! a live worker process. A *revision* is a Raft log index.
 
 use std::{fmt, sync::Arc};
 
@@ -47,7 +44,7 @@ pub struct Source {
     pub is_relay_paused: bool,
 }
 
-/// A source is always placed on one session with all its subtasks.
+/// The worker chosen for a source. A source is always placed on one session with all its subtasks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
     pub session: SessionId,

@@ -1,9 +1,4 @@
 //! Tasks, their subtasks, progress and binlog operators.
-//!
-//! These records are part of the masters' replicated state. A *subtask* is one task on one source. Its *owner* is the
-//! worker that runs it under an *epoch*, a fencing token: once a newer one is in the target, older ones cannot commit.
-//! A *binlog operator* is a stored `binlog skip`, `replace` or `inject`. A *revision* is a Raft log index, and the
-//! *incarnation* counts restores from a backup.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -121,6 +116,7 @@ impl Subtask {
     }
 }
 
+/// The owner: the worker that a subtask is assigned to, with its epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnershipRecord {
     pub epoch: Epoch,
@@ -197,6 +193,7 @@ impl TableAction {
 #[serde(transparent)]
 pub struct OperatorId(pub Revision);
 
+/// A stored `binlog skip`, `replace` or `inject`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operator {
     pub at: OperatorAt,

@@ -1,6 +1,4 @@
 //! Workers and their sessions.
-//!
-//! A *session* is the lease of one worker process with the DM-master leader, renewed by heartbeats.
 
 use dm_model::{Revision, SessionId, UnixMillis, WorkerName};
 use serde::{Deserialize, Serialize};
@@ -21,7 +19,7 @@ pub struct Worker {
     pub ephemeral: bool,
 }
 
-/// A live session. Sessions that have ended are removed.
+/// The lease of one worker process with the leader, renewed by heartbeats. Sessions that have ended are removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
     pub id: SessionId,

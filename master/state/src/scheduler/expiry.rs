@@ -3,9 +3,6 @@
 //! If that is too early, it is still safe, because the fence stops the old owner, and it costs a restart. If it is too
 //! late, the tasks stand still for that time. If a worker's stream has ended and its address refuses connections, the
 //! process is dead, which is known within a moment. All times are those of the leader's monotonic clock.
-//!
-//! A *session* is the lease of one worker process, renewed by heartbeats on a gRPC *stream*. The *fence* is a check in
-//! each target transaction, which fails once another worker has taken over.
 
 use std::fmt;
 

@@ -1,7 +1,6 @@
 //! The scheduler's reasons in words, and why a source is where it is.
 //!
-//! The scheduler *places* each source on the *session* (lease) of a live worker, which then *owns* the source's
-//! subtasks. In a *move*, the owner first stops and *releases* them.
+//! In a *move*, the owner first stops and *releases* the source's subtasks.
 
 use std::fmt;
 

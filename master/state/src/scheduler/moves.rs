@@ -1,6 +1,6 @@
 //! Deadlines for the sources that are being moved to another worker.
 //!
-//! The old worker (the *owner*) first *drains*: it finishes its transactions and releases the source's subtasks. After
+//! The old owner first *drains*: it finishes its transactions and releases the source's subtasks. After
 //! the deadline the move continues without it, which the fence in the target makes safe.
 
 use std::collections::{BTreeMap, BTreeSet};

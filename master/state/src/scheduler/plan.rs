@@ -3,10 +3,9 @@
 //! A source is moved only if its session was lost, if its worker has to be empty, if an operator has ordered it, or to
 //! balance loads. A move that waits for the old owner is not planned again.
 //!
-//! The leader proposes each move as a Raft command. A source is *placed* on the *session* (lease) of a live worker,
-//! which then *owns* its subtasks. A planned move takes two steps: `BeginMove` asks the owner to stop and *release*
-//! them, and `Assign` follows once it has. A `Suspect` worker has missed heartbeats; a `Lost` one has outlived its
-//! lease.
+//! The leader proposes each move as a Raft command. A planned move takes two steps: `BeginMove` asks the owner to stop
+//! and *release* the source's subtasks, and `Assign` follows once it has. A `Suspect` worker has missed heartbeats; a
+//! `Lost` one has outlived its lease.
 
 use std::{collections::BTreeMap, fmt};
 

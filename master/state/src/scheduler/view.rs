@@ -1,7 +1,4 @@
 //! What the scheduler sees: the placements of the state, and what only the leader knows of the sessions.
-//!
-//! A *session* is the lease of a live worker process. A source is *placed* on one, whose worker then *owns* its
-//! subtasks (one for each task). The *fence* in the target rejects the commits of a former owner.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,10 +1,5 @@
 //! Invariants of the state, each with a name. They are checked after every command in debug builds, in tests, and
 //! before a snapshot is installed.
-//!
-//! A *revision* is a Raft log index, and the *incarnation* counts restores from a backup. Together they form an
-//! *epoch*, the fencing token of the worker that *owns* a subtask (one task on one source). A *session* is a live
-//! worker process, a *store* is a master's data directory, and an *operator* is a stored `binlog skip`, `replace` or
-//! `inject`.
 
 use std::{collections::BTreeSet, fmt};
 

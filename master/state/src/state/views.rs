@@ -1,7 +1,4 @@
 //! Functions that read the state.
-//!
-//! This is the state that the masters replicate with Raft. A source is *placed* on a *session* (a live worker process),
-//! which *owns* its subtasks, one for each task. An *epoch* is the fencing token of such an ownership.
 
 use dm_model::{
     ClusterId, Epoch, Incarnation, MasterName, NodeId, Revision, SessionId, SourceId, Stage, SubtaskId, TaskName,

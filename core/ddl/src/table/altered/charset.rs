@@ -1,8 +1,7 @@
 //! Applies charset changes to a table definition. `CONVERT TO CHARACTER SET` converts the existing columns, whereas
 //! `DEFAULT CHARSET` only changes what new columns inherit.
 //!
-//! `Unknown` means that the result cannot be computed, so the caller must read the definition from the server. A column
-//! without a charset or collation of its own *relies* on the table's default.
+//! A column without a charset or collation of its own *relies* on the table's default.
 
 use dm_model::Flavor;
 

@@ -1,8 +1,7 @@
 //! Computes the columns of a table after ALTER TABLE. Unchanged and changed columns keep their order; then columns are
 //! added and moved in the order of the clauses.
 //!
-//! A `Change` is one parsed clause, and a `Conversion` is the charset of a CONVERT TO in the same statement. `Unknown`
-//! means that the result cannot be computed, so the caller must read the definition from the server.
+//! A `Change` is one parsed clause, and a `Conversion` is the charset of a CONVERT TO in the same statement.
 
 use dm_model::Flavor;
 

@@ -1,9 +1,5 @@
 //! Computes the indexes and foreign keys of an altered table: the old ones first, under the new names of their columns,
 //! then the new ones in the order of the text.
-//!
-//! A `Change` is one parsed clause. A `Slot` is a column of the new table with its former name (`was`), which an added
-//! column lacks. `NewKeys` names new indexes and adds the *implicit* ones that foreign keys need, as a server does.
-//! `Unknown` means that the result cannot be computed, so the caller must read the definition from the server.
 
 use dm_model::{Flavor, TableName};
 

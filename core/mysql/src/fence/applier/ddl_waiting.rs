@@ -1,10 +1,10 @@
-//! Keeps an *applier* (a writing connection to the target) waiting for its DDL after its binlog reader has stopped.
+//! Keeps an applier waiting for its DDL after its binlog reader has stopped.
 //! Such an applier is *left behind*, and never writes again.
 //!
 //! MySQL and MariaDB abort a statement that waits for a lock when its client disconnects. And only the client learns
 //! why a statement failed, or whether one ran that leaves the table definition unchanged. So the applier keeps its
 //! connection until the response arrives, and stores it for the applier that *adopts* (takes over) the DDL. The key is
-//! the UUID of the DDL's *intent*, the row written to the target before it was sent.
+//! the UUID of the DDL's intent.
 
 use std::{
     collections::BTreeMap,

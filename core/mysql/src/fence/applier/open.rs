@@ -4,9 +4,8 @@
 //! The registration is committed before anything else is written: a successor could not kill a connection whose id is
 //! only in an open transaction.
 //!
-//! A *progress row* in the target records what one applier (writing connection) has committed. It holds the *epoch*, a
-//! number that a successor raises to stop this worker's commits. A `row_version` below an acknowledged one shows that
-//! the target lost commits (exactly-once.md, rule 4).
+//! A progress row's `row_version` below an acknowledged one shows that the target lost commits (exactly-once.md, rule
+//! 4).
 
 use std::time::Duration;
 

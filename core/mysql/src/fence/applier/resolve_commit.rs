@@ -1,9 +1,8 @@
 //! Determines the outcome of a COMMIT whose response was lost.
 //!
-//! Every transaction of an *applier* (a writing connection) increments `row_version` in its *progress row* in the
-//! target, and stores a checksum there. So the applier reconnects, kills the old connection, and locks and reads that
-//! row. It then commits a *probe*, an UPDATE that increments the version again, so that the old transaction cannot
-//! commit later.
+//! Every transaction of an applier increments `row_version` in its progress row in the target, and stores a checksum
+//! there. So the applier reconnects, kills the old connection, and locks and reads that row. It then commits a *probe*,
+//! an UPDATE that increments the version again, so that the old transaction cannot commit later.
 //!
 //! [`dm_fence::classify_unknown_commit`] gives the verdict. It is valid only after the probe's own COMMIT was
 //! acknowledged.

@@ -1,17 +1,14 @@
 //! Sends a DDL in one multi-statement packet that has no effect if another worker has taken over, however late it
 //! arrives: `BEGIN; fence; check; mark the intent as sent; DDL`.
 //!
-//! The *fence* is an UPDATE of this connection's progress row that matches only while we own the subtask; the *check*
-//! raises an error if it did not. The *intent* is the row that announced the DDL. The DDL's implicit commit commits
+//! The *check* raises an error if the fence matched no row. The DDL's implicit commit commits
 //! both UPDATEs before it runs. A *user lock* (`GET_LOCK`) shows other workers that it is still running.
 //!
 //! A *step* that reads or writes rows ends with `; COMMIT`, and also runs after the fence's commit; [`row_step`] has
 //! the rules for one that writes. The statement's text enters the packet only as a [`SingleStatement`].
 //!
-//! `Executed` is the result: `Yes`; `No` (refused or not sent); `Never` (the packet never arrived); `Unanswered` (it
-//! began, and the caller must determine its effect); or `Open` (unknown until the next takeover). `ahead` counts
-//! increments of the progress row's `row_version` that the caller, the row's *owner*, does not count. An applier is
-//! *left* when its caller has stopped waiting; it then only stores the response for its successor.
+//! `ahead` counts increments of the progress row's `row_version` that the caller, the row's *owner*, does not count. An
+//! applier is *left* when its caller has stopped waiting; it then only stores the response for its successor.
 
 use std::time::{Duration, Instant};
 

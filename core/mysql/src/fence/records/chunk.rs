@@ -3,8 +3,7 @@
 //! A checkpoint is written by the applier transaction that carries the chunk's rows, so it is in the target exactly when they
 //! are. Keys are opaque bytes of the snapshot planner.
 //!
-//! A *chunk* is a range of a table's rows that is copied together. Its `snap_*` columns hold the binlog position to
-//! which those rows correspond. A `SqlWrite` is a statement that the caller adds to a transaction.
+//! The `snap_*` columns hold a chunk's snapshot position.
 
 use dm_fence::{ChunkRow, ChunkState};
 use dm_model::{BinlogPosition, GtidSet, Location, TableName};

@@ -2,9 +2,7 @@
 //!
 //! An owner reads them only when it begins or resumes, so they may be changed only while the subtask is paused.
 //!
-//! The *owner* is the worker that runs the subtask (one task on one source). Definitions are versioned by sequence
-//! number. *Sequence numbers* count transactions in binlog order; all up to the *low watermark* are committed. A
-//! *chunk* is a range of a table's rows that is copied together.
+//! Definitions are versioned by sequence number.
 
 use std::collections::BTreeMap;
 

@@ -3,8 +3,7 @@
 //! Replication writes an entry in the transaction that completes the DDL, and never removes it. Validation reads the
 //! entries of all sources, so that it neither reports nor deletes those rows.
 //!
-//! *Validation* compares the target with the sources, and would otherwise take such rows for surplus ones. A `SqlWrite`
-//! is a statement that the caller adds to its transaction.
+//! Validation would otherwise take such rows for surplus ones.
 
 use dm_config::SubtaskConfig;
 use dm_model::TableName;

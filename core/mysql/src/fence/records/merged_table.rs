@@ -1,8 +1,6 @@
 //! What a subtask has executed on merged tables, or is executing (`dm_merged_table`), as JSON.
 //!
-//! A *merged table* is a target table that several source tables (shards) feed. The *shard-DDL lock* in the DM-master
-//! leader decides when a shard's DDL alters the merged target table. The stored state lets a restarted worker continue
-//! an ALTER that the lock has ordered.
+//! The stored state lets a restarted worker continue an ALTER that the shard-DDL lock has ordered.
 
 use dm_model::TableName;
 use mysql_async::{Conn, Row, prelude::Queryable};

@@ -2,7 +2,7 @@
 //! logged at `XA PREPARE` but applied at `XA COMMIT`, and a restart in between does not reread them.
 //!
 //! The events are written atomically with the progress past the PREPARE, and deleted with the commit or rollback. While
-//! tables are *detached* from the main stream (binlog reader) to catch up later, the events of committed transactions
+//! tables are detached from the main stream to catch up later, the events of committed transactions
 //! are *archived* for them. An archive name is `@`, the transaction's number in binlog order, and a checksum of its
 //! XID.
 

@@ -1,12 +1,7 @@
-//! Resets, closes and reads the progress rows of a *stream* (one binlog reader), and maintains its DDL intents.
+//! Resets, closes and reads the progress rows of a stream, and maintains its DDL intents.
 //!
-//! A *progress row* in the target records what one applier (writing connection) has committed. An applier commits only
-//! if that row has the `row_version` that it expects, so incrementing it stops the applier. An *intent* is a row
-//! written to the target before a DDL runs, from which a restarted worker determines whether it ran. A *step* is DML
-//! that runs as part of a DDL; it commits only while its intent is `sent`.
-//!
-//! *Sequence numbers* count transactions in binlog order; all up to the *low watermark* are committed. Stream 0 is the
-//! *main stream*; others serve tables that are behind it. The *control stream* reads no binlog.
+//! An applier commits only if its row has the `row_version` that it expects, so incrementing it stops the applier. A
+//! row step commits only while its intent is `sent`.
 
 use dm_fence::{ProgressRow, ReadPoint, SequenceNumber, Slicing, StreamId};
 use dm_model::TableName;

@@ -1,8 +1,6 @@
 //! The tables that have to be compared with their source (`dm_table_check`), each with the DDL that has made it necessary.
 //!
-//! The list is stored in the target, so that a pending comparison survives a restart. A DDL is identified by its
-//! `SequenceNumber`, which counts transactions in binlog order. A `SqlWrite` is a statement that the caller adds to its
-//! transaction.
+//! The list is stored in the target, so that a pending comparison survives a restart.
 
 use std::collections::BTreeMap;
 

@@ -4,8 +4,6 @@
 //! A *batch* is a WHERE condition that matches the rows of one INSERT. It is stored under the source table's name and a
 //! number that only grows within its source. Number 0, under a target table's name, notes that this table was found
 //! empty.
-//!
-//! A *merged table* is a target table that several source tables, its *shards*, feed.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,8 @@
 //! Stores the versions of source table definitions in the target (`dm_table_structure`). A restarted worker needs them
 //! to decode row events, because the source shows only its current definitions.
 //!
-//! Each version applies from a *sequence number*, which counts transactions in binlog order. It is written atomically
-//! with the full copy's plan, or with the progress of replication. `RowsLeft` marks a dropped source table whose rows
-//! remain in the target.
+//! Each version applies from a sequence number. It is written atomically with the full copy's plan, or with the
+//! progress of replication. `RowsLeft` marks a dropped source table whose rows remain in the target.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! Reads and writes `dm_table_stream`, the table in the target that records the progress of detached tables.
 //!
-//! The *main stream* (binlog reader 0) applies every table that has no row here. A *detached* table is either suspended
+//! The main stream applies every table that has no row here. A detached table is either suspended
 //! (`stream` is NULL) or applied by another stream until it catches up. It then *returns* (`stream` is 0). A table's
 //! changes before transaction number `since` are committed.
 

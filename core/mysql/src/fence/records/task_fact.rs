@@ -1,8 +1,7 @@
-//! Stores miscellaneous state of a subtask (one task on one source) in the target: one row of `dm_task_fact`.
+//! Stores miscellaneous state of a subtask in the target: one row of `dm_task_fact`.
 //!
-//! Each *fact* is written in the transaction that makes it true. A *progress row* in the target records what one
-//! applier (writing connection) has committed. `Replay` and `Handover` concern a task that was taken over from the
-//! original DM.
+//! Each *fact* is written in the transaction that makes it true. `Replay` and `Handover` concern a task that was taken
+//! over from the original DM.
 
 use std::collections::BTreeMap;
 

@@ -2,9 +2,6 @@
 //!
 //! Every transaction writes its applier's progress row. The table is small, so all rows would be in one region, and one
 //! TiKV would take part in every commit. This only affects speed: a failure is logged.
-//!
-//! A *progress row* in the target records what one applier (writing connection) has committed. A *takeover* is the
-//! procedure by which a worker claims these rows, and creates missing ones.
 
 use dm_fence::{ProgressRow, progress_row::FIRST_ROW_VERSION};
 use mysql_async::{Conn, prelude::Queryable};

@@ -1,6 +1,6 @@
 //! Finds strings that the source changed but the target would preserve. In non-strict mode, the source truncates a
 //! string that exceeds its new type, and stores `?` for characters that its new charset lacks. The target does not if
-//! it uses a substitute: a larger type or charset instead of the source's.
+//! it uses a larger substitute type or charset.
 //!
 //! The conditions built here go into a query that stops the ALTER if a row matches. `old` and `new` are the column's
 //! source definitions before and after the ALTER.

@@ -3,9 +3,8 @@
 //! DROP, TRUNCATE and EXCHANGE PARTITION remove rows without logging them. So they stop the task if the target may
 //! have other rows in that partition than the source had.
 //!
-//! That happens with `PARTITION BY KEY` in TiDB, or if a partitioning column has a *substitute* type or collation in
-//! the target. A *doubt* is a query that runs before the ALTER and stops it if its `StopsIf` condition holds. A `run`
-//! is a range of token indexes in the statement.
+//! That happens with `PARTITION BY KEY` in TiDB, or if a partitioning column has a substitute type or collation in the
+//! target.
 
 use std::ops::Range;
 
