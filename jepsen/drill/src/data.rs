@@ -102,13 +102,13 @@ pub fn relay_yaml(dir: &Path) -> String {
     format!("enable-relay: true\nrelay-dir: {}\npurge: {{interval: 15, remain-space: 1000000}}\n", dir.display())
 }
 
-pub fn task_yaml(task: &str, mode: &str, validation: &str, host: Ipv4Addr, port: u16) -> String {
+pub fn task_yaml(task: &str, mode: &str, host: Ipv4Addr, port: u16) -> String {
     let schemas = if task == TASK { format!("(bank|{mode})") } else { mode.to_owned() };
     let instances: String = (1..=N_SOURCES)
         .map(|k| {
             format!(
                 "  - source-id: {}\n    route-rules: [accounts, items]\n    block-allow-list: bank\n    mydumper-config-name: few\n    \
-                 loader-config-name: few\n    syncer-config-name: few\n    validator-config-name: few\n",
+                 loader-config-name: few\n    syncer-config-name: few\n    validator-config-name: full\n",
                 source_id(k)
             )
         })
@@ -121,6 +121,6 @@ pub fn task_yaml(task: &str, mode: &str, validation: &str, host: Ipv4Addr, port:
          items: {{schema-pattern: \"{mode}_*\", table-pattern: \"items_*\", target-schema: {mode}, target-table: items}}\n\
          block-allow-list: {{bank: {{do-dbs: [\"~^{schemas}_[12]$\"]}}}}\nmydumpers: {{few: {{threads: 2}}}}\n\
          loaders: {{few: {{pool-size: 2}}}}\nsyncers: {{few: {{worker-count: 3, batch: 20}}}}\n\
-         validators: {{few: {{mode: {validation}, worker-count: 1, validate-interval: 5s}}}}\n"
+         validators: {{full: {{mode: full, worker-count: 1, validate-interval: 5s}}}}\n"
     )
 }

@@ -54,7 +54,6 @@ pub struct Environment {
     target: tokio::sync::Mutex<Server>,
     source_opts: Vec<Opts>,
     target_opts: Opts,
-    validation_mode: &'static str,
     begun: Instant,
     folder: TempDir,
 }
@@ -99,7 +98,6 @@ impl Environment {
             relay_dir: plan.has_relay.then(|| folder.path().join("relay")),
             sources: vec![tokio::sync::Mutex::new(first), tokio::sync::Mutex::new(second)],
             target: tokio::sync::Mutex::new(target),
-            validation_mode: if plan.has_validation { "full" } else { "once" },
             begun: Instant::now(),
             folder,
         };
@@ -188,7 +186,7 @@ impl Environment {
     }
 
     fn task_yaml(&self, task: &str, mode: &str) -> String {
-        data::task_yaml(task, mode, self.validation_mode, *self.target_at.ip(), self.target_at.port())
+        data::task_yaml(task, mode, *self.target_at.ip(), self.target_at.port())
     }
 
     /// The nodes. The lock must never be held while waiting.

@@ -232,6 +232,7 @@ mod tests {
             write_gap_ms: None,
             row_gap_ms: Vec::new(),
             takeover_ms: Vec::new(),
+            n_pending: None,
             trouble: None,
         };
         expect_test::expect![[r#"

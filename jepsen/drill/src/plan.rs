@@ -45,9 +45,6 @@ pub struct Plan {
     /// Whether the first source has a relay log.
     #[serde(default)]
     pub has_relay: bool,
-    /// Whether the tasks validate continuously, and the run ends with cutovers and planted damage.
-    #[serde(default)]
-    pub has_validation: bool,
     /// After the steps, each of these faults hits a cutover of its own.
     #[serde(default)]
     pub cutover_faults: Vec<Fault>,
@@ -113,6 +110,9 @@ pub struct Step {
     /// How long it lasts, in milliseconds.
     pub hold_ms: u64,
     pub fault: Fault,
+    /// Whether a backlog is built first, so that the fault hits a busy pipeline.
+    #[serde(default)]
+    pub has_backlog: bool,
     /// The step is left out if it would begin later than this after the first one. A soak plans more steps than fit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,

@@ -21,7 +21,7 @@ use super::{
     plan::{Group, Plan, Step},
     random::Random,
     samples::Samples,
-    workload::{prober::Acks, source::Ticks},
+    workload::{backlog, prober::Acks, source::Ticks},
 };
 
 /// How long the cluster may take to recover, on a busy machine.
@@ -97,9 +97,18 @@ async fn play_step(gauges: &Gauges, number: usize, step: &Step, random: &mut Ran
         write_gap_ms: None,
         row_gap_ms: Vec::new(),
         takeover_ms: Vec::new(),
+        n_pending: None,
         trouble: None,
     };
-    let struck = match Box::pin(nemesis::install(env, &step.fault, random)).await {
+    let install = Box::pin(nemesis::install(env, &step.fault, random));
+    let installed = if step.has_backlog {
+        let (installed, n_pending) = backlog::during(env, install).await;
+        fault.n_pending = Some(n_pending);
+        installed
+    } else {
+        install.await
+    };
+    let struck = match installed {
         Ok(struck) => struck,
         Err(error) => {
             fault.effect = Effect::Skipped(format!("{error:#}"));
@@ -205,6 +214,9 @@ fn line(fault: &Happened) -> String {
         ms(&fault.write_gap_ms),
         rows.join("/"),
     );
+    if let Some(n_pending) = fault.n_pending {
+        text.push_str(&format!("; backlog of {n_pending} transactions"));
+    }
     if let Some(trouble) = &fault.trouble {
         text.push_str(&format!("; DID NOT RECOVER: {trouble}"));
     }

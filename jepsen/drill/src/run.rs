@@ -72,7 +72,7 @@ pub async fn run(plan: &Plan, options: Options<'_>) -> Outcome {
         Ok(env) => {
             let env = Arc::new(env);
             say(&format!("up after {:.1} s: all subtasks replicate", wall.elapsed().as_secs_f64()));
-            let mut outcome = drill(plan, &env, say).await.unwrap_or_else(|error| broken_off(plan, &error));
+            let mut outcome = drill(plan, &env, out, say).await.unwrap_or_else(|error| broken_off(plan, &error));
             if let Err(error) = env.keep_logs(&out.join("logs")).await {
                 outcome.findings.push(unknown("run: logs are kept", &error));
             }
@@ -96,19 +96,19 @@ fn broken_off(plan: &Plan, error: &anyhow::Error) -> Outcome {
     }
 }
 
-async fn drill(plan: &Plan, env: &Arc<Environment>, say: &(dyn Fn(&str) + Sync)) -> Result<Outcome> {
+async fn drill(plan: &Plan, env: &Arc<Environment>, out: &Path, say: &(dyn Fn(&str) + Sync)) -> Result<Outcome> {
     let record = Record::new(env.begun(), plan.slowdown());
     // Samplers run until everything is replicated. Clients that write have a flag of their own, which stops them
     // earlier.
     let writing = Record::new(env.begun(), plan.slowdown());
-    let (samples, watchers) = samples::start(env, &record, plan);
+    let (samples, watchers) = samples::start(env, &record, out)?;
     let (gauges, clients) = load(plan, env, &writing, samples.clone()).inspect_err(|_| {
         // Tasks that have started keep the `Environment` alive.
         writing.stop();
         record.stop();
     })?;
     let Faulted { happened, played, mut findings, n_alters } = cause_faults(plan, &gauges, say).await;
-    if played.is_ok() && plan.has_validation {
+    if played.is_ok() {
         findings.push(cutover::run(&gauges, plan, say).await);
     }
     writing.stop();
@@ -144,12 +144,10 @@ async fn drill(plan: &Plan, env: &Arc<Environment>, say: &(dyn Fn(&str) + Sync))
         findings.push(
             appended(env, &history).await.unwrap_or_else(|error| unknown("8 appended rows exactly once", &error)),
         );
-    }
-    if played.is_ok() && plan.has_validation {
         // This damages the target, so it comes after all comparisons.
         findings.push(damage::check(env, &samples).await);
     }
-    findings.extend(plan.has_validation.then(|| samples.with(|seen| validation::check_silence(&seen.validation))));
+    findings.push(samples.with(|seen| validation::check_silence(&seen.validation)));
     findings.extend(plan.has_relay.then(|| relay::check(&seen.relay)));
     findings.push(control::check(&seen.masters, &seen.epochs));
     let logs = env.nodes().logs();
@@ -191,8 +189,9 @@ async fn cause_faults(plan: &Plan, gauges: &Gauges, say: &(dyn Fn(&str) + Sync))
         Some(_) => coverage::check_soak_effects(&happened),
         None => coverage::check_effects(plan.steps.len(), &happened),
     });
+    findings.extend(coverage::check_backlogs(&happened));
     findings.push(coverage::check_recovery(&happened));
-    findings.extend(plan.has_validation.then(|| samples.with(|seen| validation::check_progress(&seen.validation))));
+    findings.push(samples.with(|seen| validation::check_progress(&seen.validation)));
     match plan.soak_ms.map(|soak_ms| soak_ms / 2) {
         Some(half_ms) if half_ms >= memory::MIN_PERIOD_MS => {
             let period = env.now_ms().saturating_sub(half_ms)..env.now_ms();

@@ -8,6 +8,8 @@ mod relay;
 pub(crate) mod validation;
 
 use std::{
+    fs::File,
+    path::Path,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -25,7 +27,6 @@ use super::{
     },
     data::{META, N_SOURCES, TASK},
     environment::{self, Environment},
-    plan::Plan,
     workload::Record,
 };
 
@@ -33,7 +34,7 @@ const TICK_PACE: Duration = Duration::from_millis(40);
 const MASTER_PACE: Duration = Duration::from_millis(200);
 /// For samples that start dmctl.
 const STATUS_PACE: Duration = Duration::from_secs(3);
-const MEMORY_PACE: Duration = Duration::from_secs(2);
+const MEMORY_PACE: Duration = Duration::from_secs(4);
 /// Totals and counters are read only at every tenth tick.
 const SELDOM: u64 = 10;
 const LIMIT: Duration = Duration::from_secs(2);
@@ -69,14 +70,17 @@ impl Samples {
 }
 
 /// Collects samples until the record is stopped.
-pub fn start(env: &Arc<Environment>, record: &Record, plan: &Plan) -> (Samples, Vec<JoinHandle<()>>) {
+///
+/// # Errors
+/// `memory.csv` cannot be created in `out`.
+pub fn start(env: &Arc<Environment>, record: &Record, out: &Path) -> Result<(Samples, Vec<JoinHandle<()>>)> {
+    let csv = memory::create_csv(out)?;
     let samples = Samples::default();
     let target = tokio::spawn(look_at_target(Arc::clone(env), record.clone(), samples.clone()));
     let masters = tokio::spawn(look_at_masters(Arc::clone(env), record.clone(), samples.clone()));
-    let status = (plan.has_validation || plan.has_relay)
-        .then(|| tokio::spawn(look_at_status(Arc::clone(env), record.clone(), samples.clone())));
-    let memory = tokio::spawn(look_at_memory(Arc::clone(env), record.clone(), samples.clone()));
-    (samples, [target, masters, memory].into_iter().chain(status).collect())
+    let status = tokio::spawn(look_at_status(Arc::clone(env), record.clone(), samples.clone()));
+    let memory = tokio::spawn(look_at_memory(Arc::clone(env), record.clone(), samples.clone(), csv));
+    Ok((samples, vec![target, masters, status, memory]))
 }
 
 async fn look_at_status(env: Arc<Environment>, record: Record, samples: Samples) {
@@ -86,9 +90,9 @@ async fn look_at_status(env: Arc<Environment>, record: Record, samples: Samples)
     }
 }
 
-async fn look_at_memory(env: Arc<Environment>, record: Record, samples: Samples) {
+async fn look_at_memory(env: Arc<Environment>, record: Record, samples: Samples, mut csv: File) {
     while !record.is_stopped() {
-        memory::sample(&env, &samples);
+        memory::sample(&env, &samples, &mut csv).await;
         tokio::time::sleep(MEMORY_PACE).await;
     }
 }

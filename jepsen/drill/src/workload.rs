@@ -5,6 +5,7 @@
 //! operation with an unknown result is `info`. When clients are stopped, they finish their current operation.
 
 pub mod alters;
+pub mod backlog;
 pub mod prober;
 pub mod register;
 pub mod shards;

@@ -26,7 +26,8 @@ const END_LIMIT: Duration = Duration::from_secs(30);
 fn the_smoke_profile_passes() {
     let out = std::env::temp_dir().join(format!("dm-drill-smoke-{}", std::process::id()));
     let mut command = Command::new(env!("CARGO_BIN_EXE_dm-jepsen"));
-    command.args(["run", "smoke", "--seed", "1", "--out"]).arg(&out);
+    let seed = std::env::var("DM_SEED").unwrap_or_else(|_| "1".to_owned());
+    command.args(["run", "smoke", "--seed", &seed, "--out"]).arg(&out);
     if !Uid::effective().is_root() {
         println!("REDUCED: not root, so no namespaces and no cuts in the network");
         command.arg("--loopback");

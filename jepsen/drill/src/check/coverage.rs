@@ -39,6 +39,8 @@ pub struct Happened {
     pub row_gap_ms: Vec<Option<f64>>,
     /// From the fault to the first new row of each source under a new owner, where the owner changed.
     pub takeover_ms: Vec<Option<f64>>,
+    /// The backlog that the fault hit, in source transactions, if one was planned.
+    pub n_pending: Option<u64>,
     /// Why the cluster did not recover, or what else went wrong.
     pub trouble: Option<String>,
 }
@@ -74,6 +76,16 @@ pub fn check_soak_effects(happened: &[Happened]) -> Finding {
     let steps: Vec<Happened> = last_attempts.into_values().collect();
     let finding = check_effects(steps.len(), &steps);
     Finding { looked_at: format!("{}, in {} attempts", finding.looked_at, happened.len()), ..finding }
+}
+
+/// Checks that most planned backlogs were hit by their fault; concurrent faults prevent some. `None` if none was planned.
+pub fn check_backlogs(happened: &[Happened]) -> Option<Finding> {
+    let proven = happened.iter().filter(|fault| matches!(fault.effect, Effect::Proven(_)));
+    let sizes: Vec<u64> = proven.filter_map(|fault| fault.n_pending).collect();
+    let (max, n_hit) = (sizes.iter().max()?, sizes.iter().filter(|size| **size > 0).count());
+    let looked_at = format!("{n_hit} of {} planned backlogs, of up to {max} transactions", sizes.len());
+    let n_seen = if 2 * n_hit > sizes.len() { n_hit } else { 0 };
+    Some(Finding::new("coverage: faults hit a backlog", n_seen, looked_at, Vec::new()))
 }
 
 /// Checks that sources moved between workers during the whole run, in addition to the moves that faults cause.
@@ -124,6 +136,7 @@ mod tests {
             write_gap_ms: None,
             row_gap_ms: Vec::new(),
             takeover_ms: Vec::new(),
+            n_pending: None,
             trouble: None,
         }
     }
@@ -153,6 +166,13 @@ mod tests {
         let (masked, proven) = (happened(Effect::NotSeen(String::new())), happened(Effect::Proven(String::new())));
         assert!(check_soak_effects(&[masked.clone(), proven.clone()]).passed());
         assert!(!check_soak_effects(&[masked, Happened { step: 1, ..proven }]).passed());
+    }
+
+    #[test]
+    fn most_planned_backlogs_must_be_hit() {
+        let fault = |n| Happened { n_pending: Some(n), ..happened(Effect::Proven(String::new())) };
+        assert!(check_backlogs(&[2000, 2000, 0].map(fault)).unwrap().passed());
+        assert!(!check_backlogs(&[2000, 0].map(fault)).unwrap().passed());
     }
 
     #[test]

@@ -1,8 +1,7 @@
 //! Checker 15: the memory of no master or worker grows during the second half of a soak.
 //!
 //! The period is cut into six windows, of which the first is warm-up. The median of the last window may exceed that of
-//! the second only by a fixed allowance, so a longer soak finds a slower leak. Workers are judged by their mean,
-//! because a source that moves takes more than the allowance from one worker to another.
+//! the second only by a fixed allowance, so a longer soak finds a slower leak.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -35,27 +34,18 @@ pub fn check(samples: &Samples, period: &Range<u64>) -> Finding {
     let window_ms = (period.end - period.start) / N_WINDOWS;
     let window = |n| period.start + n * window_ms..period.start + (n + 1) * window_ms;
     let (mut lines, mut violations) = (Vec::new(), Vec::new());
-    let mut compare = |who: &str, first: u64, last: u64, allowance_kib: u64| {
-        if last > first + allowance_kib {
-            violations.push(format!("{who} grew from {} to {} MiB", mib(first), mib(last)));
-        }
-    };
-    let (mut worker_firsts, mut worker_lasts) = (Vec::new(), Vec::new());
     for (node, samples) in samples {
         let Some(Sample { pid, .. }) = samples.iter().find(|sample| sample.at_ms >= window(1).start) else { continue };
         let medians: Option<Vec<u64>> = (1..N_WINDOWS).map(|n| median(samples, *pid, &window(n))).collect();
         let Some(medians @ [first, .., last]) = medians.as_deref() else {
             return Finding::unknown(NAME, format!("{node} did not run for the whole period"));
         };
-        if node.starts_with("master") {
-            compare(node, *first, *last, ALLOWANCE_KIB + WRITE_BUFFER_KIB);
-        } else {
-            worker_firsts.push(*first);
-            worker_lasts.push(*last);
+        let allowance_kib = ALLOWANCE_KIB + if node.starts_with("master") { WRITE_BUFFER_KIB } else { 0 };
+        if *last > first + allowance_kib {
+            violations.push(format!("{node} grew from {} to {} MiB", mib(*first), mib(*last)));
         }
         lines.push(format!("{node} {}", medians.iter().copied().map(mib).collect::<Vec<_>>().join(" ")));
     }
-    compare("the mean of the workers", mean(&worker_firsts), mean(&worker_lasts), ALLOWANCE_KIB);
     Finding::new(NAME, lines.len(), format!("median MiB per {} s: {}", window_ms / 1000, lines.join("; ")), violations)
 }
 
@@ -64,10 +54,6 @@ fn median(samples: &[Sample], pid: u32, window: &Range<u64>) -> Option<u64> {
     let mut sizes: Vec<u64> = within.map(|sample| sample.size_kib).collect();
     sizes.sort_unstable();
     sizes.get(sizes.len() / 2).copied()
-}
-
-fn mean(sizes: &[u64]) -> u64 {
-    sizes.iter().sum::<u64>() / sizes.len().max(1) as u64
 }
 
 fn mib(size_kib: u64) -> String {
@@ -94,17 +80,6 @@ mod tests {
     fn warm_up_and_peaks_pass() {
         assert_eq!(verdict("worker1", |s| (1, 200 * s.min(300))), CheckOutcome::Pass);
         assert_eq!(verdict("worker1", |s| (1, if s > 1700 { 500_000 } else { 50_000 })), CheckOutcome::Pass);
-    }
-
-    #[test]
-    fn a_source_that_moves_is_not_a_leak() {
-        let step = |from, to| {
-            (0..1800).map(|s| Sample { at_ms: s * 1000, pid: 1, size_kib: if s < 900 { from } else { to } }).collect()
-        };
-        for (other_end, wanted) in [(35_000, CheckOutcome::Pass), (55_000, CheckOutcome::Fail)] {
-            let samples = [("worker1".into(), step(35_000, 55_000)), ("worker2".into(), step(55_000, other_end))];
-            assert_eq!(check(&samples.into(), &(0..1_800_000)).verdict, wanted);
-        }
     }
 
     #[test]

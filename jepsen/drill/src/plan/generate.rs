@@ -30,6 +30,10 @@ impl Default for Setup {
 }
 
 const KEEPALIVE_TTL_S: u64 = 2;
+/// A longer soak spends the additional time on processes that keep running.
+const MAX_RESTART_PHASE_MS: u64 = 1_800_000;
+/// One in this many faults of a soak's workers and databases hits a backlog.
+const BACKLOG_EVERY: u64 = 6;
 
 /// The plan of run number `n` of a profile.
 pub fn generate(profile: Profile, n: u64, seed: u64, setup: Setup) -> Plan {
@@ -62,10 +66,8 @@ pub fn generate(profile: Profile, n: u64, seed: u64, setup: Setup) -> Plan {
         calm_ms: if is_short { 2000 } else { 4000 },
         steps: if is_soak { soak(faults, setup.soak_ms, &mut random) } else { sequence(faults, is_short, &mut random) },
         target: setup.target,
-        // Faults hit only the first source, so the other profiles read it directly.
-        has_relay: is_soak,
-        // The smoke profile must pass on a slow machine.
-        has_validation: !is_short,
+        // Faults hit only the first source, so one profile has to read it directly.
+        has_relay: profile != Profile::Ci,
         cutover_faults: profile.cutover_faults(n).into_iter().filter(is_possible).collect(),
         soak_ms: is_soak.then_some(setup.soak_ms),
     }
@@ -78,6 +80,7 @@ fn sequence(faults: Vec<Fault>, is_short: bool, random: &mut Random) -> Vec<Step
         after_ms: if is_short { random.between(300, 1000) } else { random.between(500, 2500) },
         hold_ms: hold_ms(&fault, is_short, random),
         fault,
+        has_backlog: false,
         deadline_ms: None,
     };
     faults.into_iter().map(step).collect()
@@ -86,16 +89,25 @@ fn sequence(faults: Vec<Fault>, is_short: bool, random: &mut Random) -> Vec<Step
 /// Enough steps to keep every group busy, even if recovery took no time. The second half restarts no node.
 fn soak(mut faults: Vec<Fault>, soak_ms: u64, random: &mut Random) -> Vec<Step> {
     let mut steps = Vec::new();
-    for deadline_ms in [soak_ms / 2, soak_ms] {
+    let restarts_end_ms = MAX_RESTART_PHASE_MS.min(soak_ms / 2);
+    for (begin_ms, deadline_ms) in [(0, restarts_end_ms), (restarts_end_ms, soak_ms)] {
         for group in [Group::Masters, Group::Workers, Group::Databases] {
-            let mut planned_ms = 0;
-            while planned_ms < soak_ms / 2 {
+            let mut planned_ms = begin_ms;
+            while planned_ms < deadline_ms {
                 random.shuffle(&mut faults);
                 for fault in faults.iter().filter(|fault| group_of(fault) == group) {
                     // The longer pauses let validation complete rounds.
                     let (after_ms, hold_ms) = (random.between(500, 30_000), hold_ms(fault, false, random));
                     planned_ms += after_ms + hold_ms;
-                    steps.push(Step { group, after_ms, hold_ms, fault: fault.clone(), deadline_ms: Some(deadline_ms) });
+                    let has_backlog = group != Group::Masters && random.below(BACKLOG_EVERY) == 0;
+                    steps.push(Step {
+                        group,
+                        after_ms,
+                        hold_ms,
+                        fault: fault.clone(),
+                        has_backlog,
+                        deadline_ms: Some(deadline_ms),
+                    });
                 }
             }
         }
@@ -217,6 +229,7 @@ mod tests {
             assert!(first.iter().any(|step| step.fault == fault));
             assert_eq!(second.iter().any(|step| step.fault == fault), !fault.restarts_nodes());
         }
+        assert!([first, second].iter().all(|half| half.iter().any(|step| step.has_backlog)));
     }
 
     #[test]

@@ -182,6 +182,7 @@ mod tests {
                 write_gap_ms: Some(512.4),
                 row_gap_ms: vec![Some(40.0), Some(80.0)],
                 takeover_ms: vec![None, Some(900.0)],
+                n_pending: None,
                 trouble: None,
             }],
             series: Series {
