@@ -2,8 +2,8 @@
 //! GTIDs and with positions, on both kinds of server, while an application writes. In every cell the data must be equal
 //! at the end. A cell also fails if its point was never reached.
 //!
-//! Two cells of each row are chosen by `DM_SEED` (default 1), which is printed. `DM_MATRIX=all` runs every cell; any
-//! other text runs those whose name contains it, as a failure prints it (`make matrix`).
+//! Two cells of each row are chosen by `DM_SEED` (default 1), which is printed. `DM_MATRIX=all` runs every cell, and
+//! `ci` two of a few rows. Any other text runs those whose name contains it, as a failure prints it.
 
 #[path = "matrix/cell.rs"]
 mod cell;
@@ -52,6 +52,9 @@ fn every_point_is_in_the_matrix() {
     for point in points {
         assert!(cell::ROWS.iter().any(|row| row.point == point), "no row passes {point}");
     }
+    for wanted in cell::CI_ROWS {
+        assert!(cell::ROWS.iter().any(|row| (row.point, row.scenario) == wanted), "no row for {wanted:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
@@ -59,10 +62,14 @@ async fn nothing_is_lost_or_doubled_wherever_an_owner_ends() {
     let begun = Instant::now();
     let wanted = std::env::var("DM_MATRIX").unwrap_or_default();
     let seed = number("DM_SEED", SEED);
-    let all = wanted == "all" || !wanted.is_empty();
+    let all = !matches!(wanted.as_str(), "" | "ci");
     let cells: Vec<Cell> = cell::cells(seed, all)
         .into_iter()
-        .filter(|cell| wanted == "all" || cell.to_string().contains(&wanted))
+        .filter(|cell| match wanted.as_str() {
+            "all" => true,
+            "ci" => cell::CI_ROWS.contains(&(cell.row.point, cell.row.scenario)),
+            text => cell.to_string().contains(text),
+        })
         .step_by(number("DM_MATRIX_STEP", 1).max(1) as usize)
         .collect();
     let n_cells = cells.len();

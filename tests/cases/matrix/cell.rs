@@ -67,6 +67,24 @@ pub(crate) struct Row {
     pub(crate) last: u64,
 }
 
+impl Row {
+    /// Whether the first owner must end before it has applied the backlog. That holds for points that count work. A timer
+    /// or the test triggers the others, and a fast owner may have caught up by then. A copy has no backlog.
+    pub(crate) fn interrupts_backlog(self) -> bool {
+        match self.scenario {
+            Scenario::Sync => !self.point.starts_with("report"),
+            Scenario::Takeover | Scenario::TakeoverIntent | Scenario::Blocked => true,
+            Scenario::LostCommit
+            | Scenario::LostDdl
+            | Scenario::Drain
+            | Scenario::Copy
+            | Scenario::Load
+            | Scenario::Indexes
+            | Scenario::Keyless => false,
+        }
+    }
+}
+
 const fn row(point: &'static str, scenario: Scenario, first: u64, last: u64) -> Row {
     Row { point, scenario, first, last }
 }
@@ -92,19 +110,21 @@ pub(crate) const ROWS: &[Row] = &[
     row("taken-over", Scenario::TakeoverIntent, 1, 1),
     row("register", Scenario::Sync, 1, 2),
     row("registered", Scenario::Sync, 1, 2),
-    row("fence", Scenario::Sync, 1, 12),
-    row("rows", Scenario::Sync, 1, 12),
-    row("fence-held", Scenario::Sync, 1, 12),
-    row("commit", Scenario::Sync, 1, 12),
-    row("acked", Scenario::Sync, 1, 12),
+    // the first 20 or so transactions only create the tables
+    row("fence", Scenario::Sync, 21, 40),
+    row("rows", Scenario::Sync, 21, 40),
+    row("fence-held", Scenario::Sync, 21, 40),
+    row("commit", Scenario::Sync, 21, 40),
+    row("acked", Scenario::Sync, 21, 40),
     row("commit-unknown", Scenario::LostCommit, 1, 1),
     row("probe", Scenario::LostCommit, 1, 1),
     row("resolved", Scenario::LostCommit, 1, 1),
-    row("intent", Scenario::Sync, 1, 6),
-    row("ddl", Scenario::Sync, 1, 6),
-    row("ddl-executed", Scenario::Sync, 1, 6),
+    // the first six DDLs create the tables; `TakeoverIntent` interrupts those, too
+    row("intent", Scenario::Sync, 7, 14),
+    row("ddl", Scenario::Sync, 7, 14),
+    row("ddl-executed", Scenario::Sync, 7, 14),
     row("ddl-look", Scenario::LostDdl, 1, 1),
-    row("ddl-done", Scenario::Sync, 1, 6),
+    row("ddl-done", Scenario::Sync, 7, 14),
     // the first row of the stream is written; how often appliers close later depends on their work
     row("close", Scenario::Sync, 1, 1),
     row("drained", Scenario::Drain, 1, 1),
@@ -144,6 +164,18 @@ pub(crate) const ROWS: &[Row] = &[
     row("chunk-done", Scenario::Keyless, 1, 3),
     row("shared-scan", Scenario::Keyless, 1, 1),
     row("chunk-checkpoint-done", Scenario::Keyless, 1, 2),
+];
+
+/// The rows that CI runs: a commit, a DDL and a takeover, each with an unknown outcome, and three kinds of copy.
+pub(crate) const CI_ROWS: [(&str, Scenario); 8] = [
+    ("fence-held", Scenario::Sync),
+    ("commit", Scenario::Sync),
+    ("ddl-executed", Scenario::Sync),
+    ("commit-unknown", Scenario::LostCommit),
+    ("c4-commit", Scenario::Takeover),
+    ("commit", Scenario::Copy),
+    ("chunk-done", Scenario::Keyless),
+    ("commit", Scenario::Load),
 ];
 
 /// One cell: a row, and a value for each other factor.
@@ -201,10 +233,10 @@ impl Cell {
             | Scenario::Drain => {
                 vec![vec![main]]
             }
-            Scenario::Takeover => vec![before("rows", some, rng.random_range(2..8)), vec![main]],
+            Scenario::Takeover => vec![before("rows", some, rng.random_range(21..=40)), vec![main]],
             Scenario::TakeoverIntent => {
                 let point = ["intent", "ddl", "ddl-executed"][rng.random_range(0..3)];
-                vec![before(point, some, rng.random_range(1..4)), vec![main]]
+                vec![before(point, some, rng.random_range(1..=14)), vec![main]]
             }
             Scenario::Blocked => vec![before("register", Action::Stop, 2), vec![main]],
         }

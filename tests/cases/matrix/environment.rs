@@ -113,6 +113,19 @@ pub(crate) async fn newest_epoch(target: &Server, meta: &str) -> Result<u64> {
     }
 }
 
+/// The row counts of the two tables that only grow; 0 for one that does not exist yet.
+pub(crate) async fn n_appended(server: &Server, schema: &str) -> Result<[u64; 2]> {
+    Ok([n_rows(server, schema, "log").await?, n_rows(server, schema, "d").await?])
+}
+
+async fn n_rows(server: &Server, schema: &str, table: &str) -> Result<u64> {
+    match column(server, &format!("SELECT COUNT(*) FROM {schema}.{table}")).await {
+        Ok(found) => found.concat().parse().context("count rows"),
+        Err(error) if is_absent(&error) => Ok(0),
+        Err(error) => Err(error),
+    }
+}
+
 fn is_absent(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref::<mysql_async::Error>(), Some(mysql_async::Error::Server(error)) if matches!(error.code, 1146 | 1049))
 }

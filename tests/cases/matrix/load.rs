@@ -2,7 +2,8 @@
 //! keyless table, and DDLs of every kind.
 //!
 //! It writes until it is stopped, and then a fixed number of further transactions. It slows down as it goes:
-//! at a constant rate, a busy machine would get a longer binlog to apply and prove, and fall behind further.
+//! at a constant rate, a busy machine would get a longer binlog to apply and prove, and fall behind further. What keeps
+//! the pipeline busy is a backlog of a fixed size.
 
 use std::time::Duration;
 
@@ -21,6 +22,9 @@ const N_WRITERS: u32 = 2;
 /// The number of transactions of each client after it was stopped.
 const N_LAST: u32 = 25;
 const N_LAST_DDLS: u32 = 4;
+/// More than any owner executes before its fail point.
+const N_BACKLOG_DDLS: u32 = 16;
+const N_TRANSACTIONS_PER_DDL: u32 = 20;
 
 /// Creates the schema and its tables. For a copy, there is also a table that is copied in several chunks with several
 /// transactions each.
@@ -71,6 +75,20 @@ pub(crate) async fn create_small_tables(opts: &Opts, schema: &str) -> Result<()>
     Ok(conn.disconnect().await?)
 }
 
+/// Writes the transactions and DDLs that wait in the binlog when the first owner starts.
+pub(crate) async fn write_backlog(opts: &Opts, schema: &str, seed: u64) -> Result<()> {
+    /// Above the unique values of the clients.
+    const FIRST_VALUE: u32 = 1_000_000;
+    let (mut conn, mut rng) = (in_schema(opts.clone(), schema).await?, StdRng::seed_from_u64(seed));
+    for ddl_idx in 0..N_BACKLOG_DDLS {
+        for idx in 0..N_TRANSACTIONS_PER_DDL {
+            try_transaction(&mut conn, &mut rng, FIRST_VALUE + ddl_idx * N_TRANSACTIONS_PER_DDL + idx).await?;
+        }
+        ddl(&mut conn, ddl_idx).await?;
+    }
+    Ok(conn.disconnect().await?)
+}
+
 /// With `ddls_from_start`, DDLs run from the beginning. Otherwise they run only after the clients were told to
 /// finish.
 pub(crate) fn start(opts: &Opts, schema: &str, seed: u64, ddls_from_start: bool) -> Writer {
@@ -84,10 +102,7 @@ pub(crate) fn start(opts: &Opts, schema: &str, seed: u64, ddls_from_start: bool)
             while n_left > 0 {
                 n_left -= u32::from(control.is_stopped());
                 n += 1;
-                if transaction(&mut conn, &mut rng, n * N_WRITERS + writer).await.is_err() {
-                    // there was a deadlock with the other client
-                    conn.query_drop("ROLLBACK").await?;
-                }
+                try_transaction(&mut conn, &mut rng, n * N_WRITERS + writer).await?;
                 control.count_change();
                 sleep(if control.is_stopped() { PACE } else { PACE * (1 + n / 10) }).await;
             }
@@ -102,7 +117,7 @@ pub(crate) fn start(opts: &Opts, schema: &str, seed: u64, ddls_from_start: bool)
             let is_notified = control.is_stopped();
             if is_notified || ddls_from_start {
                 n_left -= u32::from(is_notified);
-                ddl(&mut conn, n).await?;
+                ddl(&mut conn, N_BACKLOG_DDLS + n).await?;
                 n += 1;
             }
             sleep(if is_notified { DDL_PACE } else { DDL_PACE * (1 + n / 4) }).await;
@@ -116,6 +131,11 @@ async fn in_schema(opts: Opts, schema: &str) -> Result<Conn> {
     let mut conn = Conn::new(opts).await?;
     conn.query_drop(format!("USE {schema}")).await?;
     Ok(conn)
+}
+
+/// Rolls back after a duplicate key, or a deadlock with the other client.
+async fn try_transaction(conn: &mut Conn, rng: &mut StdRng, n: u32) -> mysql_async::Result<()> {
+    if transaction(conn, rng, n).await.is_err() { conn.query_drop("ROLLBACK").await } else { Ok(()) }
 }
 
 async fn transaction(conn: &mut Conn, rng: &mut StdRng, n: u32) -> mysql_async::Result<()> {

@@ -92,12 +92,16 @@ impl<'a> Run<'a> {
         if matches!(scenario, Scenario::LostCommit | Scenario::LostDdl) {
             self.proxy = Some(LossyProxy::start(self.target.port()).await?);
         }
+        if !is_copy {
+            load::write_backlog(&opts, &self.schema, self.cell.seed).await.context("write the backlog")?;
+        }
+        let backlog = environment::n_appended(self.source, &self.schema).await?;
         let load = load::start(&opts, &self.schema, self.cell.seed, !is_copy);
         let armed = self.cell.lives();
         self.begin_life(armed[0].clone())?;
         self.begin_task(&from).await?;
         self.provoke(&load).await?;
-        let last_epoch = self.die_in_turn(&armed).await?;
+        let last_epoch = self.die_in_turn(&armed, backlog).await?;
         self.wait_owner(last_epoch).await?;
         for life in &mut self.lives {
             life.wake()?;
@@ -135,14 +139,26 @@ impl<'a> Run<'a> {
 
     /// Each of these workers ends or freezes, and the next one starts. Returns the newest epoch at the time when the
     /// last one started.
-    async fn die_in_turn(&mut self, armed: &[Vec<Trap>]) -> Result<u64> {
+    async fn die_in_turn(&mut self, armed: &[Vec<Trap>], backlog: [u64; 2]) -> Result<u64> {
         let mut epoch = 0;
         for (idx, _) in armed.iter().enumerate() {
             self.hit(idx).await?;
+            if idx == 0 && !self.cell.row.scenario.copies() {
+                self.check_in_flight(backlog).await?;
+            }
             epoch = environment::newest_epoch(self.target, &self.meta).await?;
             self.begin_life(armed.get(idx + 1).cloned().unwrap_or_default())?;
         }
         Ok(epoch)
+    }
+
+    /// Checks that the owner has ended with transactions in flight: the target lacks a part of the backlog.
+    async fn check_in_flight(&self, backlog: [u64; 2]) -> Result<()> {
+        let applied = environment::n_appended(self.target, &self.schema).await?;
+        println!("matrix: {}: the owner had applied {applied:?} rows, of a backlog of {backlog:?}", self.cell);
+        let is_behind = applied.iter().zip(&backlog).any(|(applied, written)| applied < written);
+        ensure!(is_behind || !self.cell.row.interrupts_backlog(), "the fail point hit an owner without a backlog");
+        Ok(())
     }
 
     /// Does what the situation needs in addition to fail points: loses packets, or tells the owner to shut down.
