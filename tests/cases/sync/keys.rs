@@ -7,7 +7,10 @@ use dm_tests::{ServerKind, ServerOptions};
 use mysql_async::prelude::Queryable;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
-use crate::{fixture::Bench, on_pairs};
+use crate::{
+    fixture::{Bench, Run},
+    on_pairs,
+};
 
 /// Texts that are equal in some collations, or have a common prefix.
 const TEXTS: [&str; 30] = [
@@ -116,6 +119,18 @@ async fn random_transactions(bench: &Bench, seed: u64, n: usize) -> Result<()> {
     Ok(())
 }
 
+/// Starts on a backlog, and blocks the target's tables until several appliers have a batch at the same time. A single
+/// applier would keep any order, so the test would prove nothing about conflicts.
+async fn begin_in_parallel(bench: &Bench) -> Result<Run> {
+    let mut lock = bench.target.session().await?;
+    let tables: Vec<String> = lock.query("SHOW TABLES FROM app").await?;
+    lock.query_drop(format!("LOCK TABLES app.{} READ", tables.join(" READ, app."))).await?;
+    let run = bench.begin().await?;
+    run.until("appliers run in parallel", |view| view.n_appliers_busy > 1).await?;
+    lock.disconnect().await?;
+    Ok(run)
+}
+
 async fn unique_keys_of_every_kind_keep_their_order(mut bench: Bench) -> Result<()> {
     bench.syncer = "worker-count: 8, batch: 40".to_owned();
     let run = bench.begin().await?;
@@ -129,7 +144,7 @@ async fn unique_keys_of_every_kind_keep_their_order(mut bench: Bench) -> Result<
     run.drain().await?;
     // a backlog, so that batches are full and all appliers have connections
     random_transactions(&bench, 2, 3000).await?;
-    let run = bench.begin().await?;
+    let run = begin_in_parallel(&bench).await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
 }
@@ -176,7 +191,7 @@ async fn collations_of_mysql_8_keep_their_order() -> Result<()> {
         may_collide(&mut conn, &sql).await?;
     }
     conn.disconnect().await?;
-    let run = bench.begin().await?;
+    let run = begin_in_parallel(&bench).await?;
     bench.settle_same(&run, &["app"]).await?;
     run.drain().await
 }
