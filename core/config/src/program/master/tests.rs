@@ -113,12 +113,8 @@ fn long_flags_cover_the_keys() {
 #[test]
 fn keys_without_effect_are_named() {
     assert_eq!(Config::from_toml(SAMPLE).unwrap().0.no_effect(), []);
-    assert_eq!(
-        Config::from_toml("rpc-timeout = '9s'\nrpc-rate-limit = 1.0\nrpc-rate-burst = 1\nv1-sources-path = 'x'")
-            .unwrap()
-            .0
-            .no_effect()
-            .len(),
-        4
-    );
+    let text = "rpc-timeout = '9s'\nrpc-rate-limit = 1.0\nrpc-rate-burst = 1\nv1-sources-path = 'x'";
+    let warnings = Config::from_toml(text).unwrap().0.no_effect();
+    let names: Vec<_> = warnings.iter().map(|warning| warning.0.split('`').nth(1).unwrap()).collect();
+    assert_eq!(names, ["rpc-timeout", "rpc-rate-limit", "rpc-rate-burst", "v1-sources-path"]);
 }

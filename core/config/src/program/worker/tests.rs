@@ -78,5 +78,8 @@ fn long_flags_cover_the_keys() {
 #[test]
 fn keys_without_effect_are_named() {
     assert_eq!(Config::from_toml(SAMPLE).unwrap().0.no_effect(), []);
-    assert_eq!(Config::from_toml("relay-dir = 'x'\nredact-info-log = false").unwrap().0.no_effect().len(), 1);
+    let text = "relay-dir = 'x'\nredact-info-log = false";
+    let warnings = Config::from_toml(text).unwrap().0.no_effect();
+    let names: Vec<_> = warnings.iter().map(|warning| warning.0.split('`').nth(1).unwrap()).collect();
+    assert_eq!(names, ["redact-info-log = false"]);
 }
