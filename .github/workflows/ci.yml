@@ -32,6 +32,10 @@ jobs:
           init-shell: none
       - run: .ci/run
 
+  nightly:
+    if: github.ref_type == 'tag'
+    uses: ./.github/workflows/nightly.yml
+
   dist:
     if: github.ref_type == 'tag'
     runs-on: ubuntu-24.04
@@ -53,7 +57,7 @@ jobs:
 
   # The only job with write access. It compiles nothing, so no dependency's build script runs here.
   publish:
-    needs: [test, dist]
+    needs: [test, nightly, dist]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:
