@@ -296,14 +296,14 @@ fn evaluate(source: &SourceConfig, facts: &ServerFacts) -> Result<(), Error> {
 fn fill(text: &str, source: &SourceConfig, facts: &ServerFacts) -> String {
     let mut filled = text.to_owned();
     if source.flavor.is_none() {
-        filled = with_line(&filled, "flavor", flavor_name(facts.flavor));
+        filled = with_key(&filled, "flavor", flavor_name(facts.flavor));
     }
     if source.server_id == 0 {
         // the range that DM uses: far from what people give their servers
         let server_id = 429_000_000 + rand::random::<u32>() % 3_800_000_000;
-        filled = with_line(&filled, "server-id", &server_id.to_string());
+        filled = with_key(&filled, "server-id", &server_id.to_string());
     }
-    // a text in another form, such as a single flow mapping, stays as it is; the worker finds out both by itself
+    // a text that cannot be edited stays as it is; the worker finds out both by itself
     match SourceConfig::parse(&filled) {
         Ok(_) => filled,
         Err(_) => text.to_owned(),

@@ -67,6 +67,7 @@ async fn the_precheck_names_the_rows_of_a_rehearsal() -> Result<()> {
     let without_flavor =
         format!("{{source-id: one, enable-gtid: true, from: {}}}", config_text::database(fixture.pair.source.port()));
     expect(&cluster, &["operate-source", "create"], &without_flavor, OK).await?;
+    ensure!(cluster.dmctl().run(&["config", "source", "one"]).await?.stdout.contains("flavor: mariadb"));
     fixture.load().await?;
     ensure!(!expect(&cluster, &["start-task"], &task("t", "load"), OK).await?.contains("have rows"));
     until_status(&cluster, "t", "\"Finished\"").await?;
