@@ -45,7 +45,11 @@ pub(super) async fn grow(env: &Environment) -> Result<Vec<String>> {
     for name in &added {
         env.nodes().join_master(name).with_context(|| format!("let {name} join"))?;
     }
-    wait_for_voters(env, n_before + added.len()).await?;
+    if let Err(error) = wait_for_voters(env, n_before + added.len()).await {
+        // Otherwise each further attempt would leave two more masters.
+        shrink(env, &added).await.with_context(|| format!("remove the new masters after: {error:#}"))?;
+        return Err(error);
+    }
     Ok(added)
 }
 
