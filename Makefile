@@ -142,7 +142,7 @@ schemathesis: setup $(SCHEMATHESIS_VENV)/bin/schemathesis
 
 # Coverage-guided fuzzing of what reads foreign bytes, FUZZ_SECONDS (60) for each target.
 fuzz: setup
-	@sh worker/binlog/fuzz/run.sh
+	@sh worker/source/binlog/fuzz/run.sh
 
 # Ratios measured side by side in one run; see docs/operations/bench.md. The programs are built as for production, except
 # that RocksDB is the library in the cache.

@@ -85,7 +85,7 @@ pub enum Error {
         source: Box<dm_mysql::Error>,
     },
     #[error("cannot take source {source_id} over from DM: {refusal}")]
-    DmCheckpoint { source_id: SourceId, refusal: dm_checkpoint::plan::ImportRefusal },
+    DmCheckpoint { source_id: SourceId, refusal: dm_original_checkpoint::plan::ImportRefusal },
     #[error("the full copy of source {source_id} is unfinished, and was begun with other rules: {conflict}")]
     CopyRules { source_id: SourceId, conflict: dm_config::subtask::copy_rules::CopyConflict },
     #[error("the plan for the takeover from DM is not the one that was shown; nothing was written")]

@@ -19,17 +19,17 @@ const RECORDED: [(&str, Flavor, &[u8]); 3] = [
     (
         "four common columns, MySQL 9.7",
         Flavor::MySql,
-        include_bytes!("../../../worker/binlog/testdata/events-mysql.binlog"),
+        include_bytes!("../../../worker/source/binlog/testdata/events-mysql.binlog"),
     ),
     (
         "every column type, MySQL 9.7",
         Flavor::MySql,
-        include_bytes!("../../../worker/binlog/testdata/types-mysql.binlog"),
+        include_bytes!("../../../worker/source/binlog/testdata/types-mysql.binlog"),
     ),
     (
         "every column type, MariaDB 10.11",
         Flavor::MariaDb,
-        include_bytes!("../../../worker/binlog/testdata/types-mariadb.binlog"),
+        include_bytes!("../../../worker/source/binlog/testdata/types-mariadb.binlog"),
     ),
 ];
 

@@ -3,13 +3,13 @@
 //!
 //! Replication stores its position in progress rows. The full copy stores a snapshot position for each chunk.
 
-use dm_checkpoint::plan::Situation;
 use dm_config::subtask::copy_rules::CopyRules;
 use dm_fence::{
     ChunkRow, Resume, StreamId,
     source_position::{self, OtherProgress, SourcePosition},
 };
 use dm_model::TableName;
+use dm_original_checkpoint::plan::Situation;
 use mysql_async::Conn;
 
 use crate::{

@@ -6,7 +6,6 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use dm_checkpoint::plan::{ImportPlan, ImportRefusal};
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
 use dm_fence::{ProgressRow, Slicing, StreamId};
 use dm_model::{ClusterId, Epoch, Flavor, Location, SubtaskId};
@@ -16,6 +15,7 @@ use dm_mysql::{
     fence::{FenceTarget, RowColumns, TakeoverOptions, newest_epoch, release, take_over},
     source_position,
 };
+use dm_original_checkpoint::plan::{ImportPlan, ImportRefusal};
 use dm_state::{
     Command, Reply, State,
     command::{ConfirmFence, FenceOff},

@@ -9,16 +9,16 @@
 
 use std::collections::BTreeMap;
 
-use dm_checkpoint::{
-    plan::{self, ImportPlan, Situation, keys_separate},
-    stored::StoredCheckpoint,
-};
 use dm_config::SubtaskConfig;
 use dm_model::{SubtaskId, TableName, error::Scope};
 use dm_mysql::{
     Connector, Purpose,
     checkpoint::{import, tables},
     facts, probe, schema, source_position,
+};
+use dm_original_checkpoint::{
+    plan::{self, ImportPlan, Situation, keys_separate},
+    stored::StoredCheckpoint,
 };
 use futures::future::try_join_all;
 use tokio::time::timeout;

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use dm_checkpoint::plan::keys_separate;
 use dm_config::{SubtaskConfig, TaskConfig};
 use dm_ddl::table::{Column, DataType, Table};
 use dm_model::TableName;
+use dm_original_checkpoint::plan::keys_separate;
 use regex::RegexSet;
 
 use super::{

@@ -107,7 +107,7 @@ async fn every_character_is_decoded_as_the_servers_do() -> Result<()> {
         let ((name, code), character) = &run[0];
         writeln!(lines, "{name} {code:x} {character:x} {:x}", run.len())?;
     }
-    ensure!(wrong.is_empty(), "worker/row/src/literal/charset/differences.txt lacks:\n{lines}");
+    ensure!(wrong.is_empty(), "worker/replication/row/src/literal/charset/differences.txt lacks:\n{lines}");
     Ok(())
 }
 

@@ -63,6 +63,6 @@ async fn a_name_without_quotes_is_a_name_to_every_server() -> Result<()> {
             }
         }
     }
-    ensure!(wrong.is_empty(), "reserved and not quoted, see core/ddl/src/piece/reserved.rs: {wrong:?}");
+    ensure!(wrong.is_empty(), "reserved and not quoted, see core/sql/ddl/src/piece/reserved.rs: {wrong:?}");
     Ok(())
 }

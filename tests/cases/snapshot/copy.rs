@@ -2,7 +2,7 @@
 //! privileges.
 
 use anyhow::{Context as _, Result, bail, ensure};
-use dm_snapshot::table_filter::TableFilter;
+use dm_copy_plan::table_filter::TableFilter;
 use dm_tests::ServerKind;
 use dm_worker::{
     status::UnitView,

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use dm_copy_plan::overlap_filter::Copied;
 use dm_fence::ProgressRow;
 use dm_model::{ClusterId, Epoch, Location, SourceId, Stage, SubtaskId, TaskName};
-use dm_snapshot::overlap_filter::Copied;
 use dm_tests::{Server, ServerKind, ServerOptions, config_text};
 use dm_worker::{
     assignment::{Assignment, PasswordKey},

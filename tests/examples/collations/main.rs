@@ -20,7 +20,7 @@ use self::{
     weights::{Contraction, Cut, Weights, contractions, prepare, weights},
 };
 
-const FILE: &str = "../core/ddl/src/fold/classes.bin";
+const FILE: &str = "../core/sql/ddl/src/fold/classes.bin";
 /// Beyond these planes nothing has a weight of its own. `classes.rs` knows the characters there that have none at all.
 const ASSIGNED: &str = "n < 0x30000";
 const UNASSIGNED: u32 = 0x40000;

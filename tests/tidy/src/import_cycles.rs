@@ -19,9 +19,9 @@ type Module = Vec<String>;
 /// Circles that may exist: the crate's folder and its modules. Only a recursive grammar is a reason.
 const KNOWN: &[(&str, &[&str])] = &[
     // A column can hold an expression, a statement a table, a table a statement.
-    ("core/ddl", &["syntax", "table"]),
+    ("core/sql/ddl", &["syntax", "table"]),
     (
-        "core/ddl",
+        "core/sql/ddl",
         &[
             "syntax::alter",
             "syntax::column",

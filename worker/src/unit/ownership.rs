@@ -10,6 +10,7 @@ use std::{
 };
 
 use dm_config::{SubtaskConfig, subtask::Rules};
+use dm_copy_plan::overlap_filter::Copied;
 use dm_fence::{ProgressRow, Slicing, StreamId};
 use dm_model::{Location, Pauses, error::Retry};
 use dm_mysql::{
@@ -19,7 +20,6 @@ use dm_mysql::{
     },
 };
 use dm_rules::{OtherSources, online_ddl::OnlineDdl};
-use dm_snapshot::overlap_filter::Copied;
 use dm_translate::{Capabilities, Translator};
 use tracing::info;
 

@@ -5,7 +5,7 @@
 //! progress rows, and overlap filters drop the changes that later views already included.
 //!
 //! Read in this order: [`options`], [`read_view`], [`source`] and [`target`], [`plan`], [`copy`], [`round`]. The rules
-//! about chunks, SQL generation and skipped changes are in dm-snapshot.
+//! about chunks, SQL generation and skipped changes are in dm-copy-plan.
 //!
 //! `resume.location`, which the takeover reads from the progress rows, is empty until the copy has completed.
 //! `has_sync()` means that replication follows the copy.
@@ -34,6 +34,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+use dm_copy_plan::{
+    ledger::{CorruptPlan, Ledger},
+    overlap_filter,
+    snapshot_positions::{self, CopiedChunks},
+    table_filter::TableFilter,
+    timeline::{ChangePosition, Rank, SnapshotPosition, Timeline},
+};
 use dm_fence::{Progress, ProgressRow};
 use dm_model::{
     Stage, TableName, UnitKind,
@@ -42,13 +49,6 @@ use dm_model::{
 use dm_mysql::{
     Purpose,
     fence::{chunk, outcome::OWNERSHIP_ENDED, table_def, table_stream, task_fact},
-};
-use dm_snapshot::{
-    ledger::{CorruptPlan, Ledger},
-    overlap_filter,
-    snapshot_positions::{self, CopiedChunks},
-    table_filter::TableFilter,
-    timeline::{ChangePosition, Rank, SnapshotPosition, Timeline},
 };
 use mysql_async::Conn;
 use tokio::task::JoinSet;

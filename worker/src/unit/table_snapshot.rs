@@ -6,14 +6,14 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use dm_copy_plan::{
+    copy::{Copy, Verb},
+    timeline::SnapshotPosition,
+};
 use dm_ddl::table::Table;
 use dm_model::TableName;
 use dm_mysql::{fence::SqlWrite, schema::TableEntry};
 use dm_rules::route::RouteTarget;
-use dm_snapshot::{
-    copy::{Copy, Verb},
-    timeline::SnapshotPosition,
-};
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 

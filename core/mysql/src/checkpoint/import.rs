@@ -4,13 +4,13 @@
 //! An `ImportPlan` continues from the checkpoint (`Import`), discards DM's unfinished load (`CopyFromScratch`), or
 //! keeps our progress and records the user's consent to the replay (`Accept`).
 
-use dm_checkpoint::{
-    handover::Handover,
-    plan::{Import, ImportPlan},
-};
 use dm_ddl::table::{Checks, Table};
 use dm_fence::{ProgressRow, SequenceNumber, Slicing, StreamId, TakeoverError};
 use dm_model::{Location, TableName};
+use dm_original_checkpoint::{
+    handover::Handover,
+    plan::{Import, ImportPlan},
+};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::tables::{execute, global_point, select, store};

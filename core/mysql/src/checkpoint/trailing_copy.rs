@@ -9,13 +9,13 @@
 
 use std::collections::BTreeMap;
 
-use dm_checkpoint::{
-    stored::LastWriter,
-    table_info::{self, DIGEST},
-};
 use dm_ddl::{SqlMode, table::parse_create};
 use dm_fence::{IntentState, Resume, StreamId};
 use dm_model::{Location, TableName};
+use dm_original_checkpoint::{
+    stored::LastWriter,
+    table_info::{self, DIGEST},
+};
 use mysql_async::Conn;
 use sha2::{Digest, Sha256};
 

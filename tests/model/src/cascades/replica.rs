@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use dm_copy_plan::fk_group::{CopyFkGroups, CopyState};
 use dm_ddl::{SqlMode, table::parse_create};
 use dm_fence::SequenceNumber;
 use dm_model::TableName;
@@ -10,7 +11,6 @@ use dm_replication::apply::{
     graph::{Access, Graph, Resource, TransactionLoad},
 };
 use dm_row::cascade::{CascadeAction, Cascades, CopyTime, Link, Reach, Walk};
-use dm_snapshot::fk_group::{CopyFkGroups, CopyState};
 
 use super::source::{Change, Rows, Schema};
 

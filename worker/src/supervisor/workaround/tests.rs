@@ -14,17 +14,17 @@ use super::*;
 /// The crates that run inside a subtask.
 const FOLDERS: [&str; 12] = [
     "core/config/src",
-    "core/ddl/src",
-    "core/fence/src",
+    "core/sql/ddl/src",
+    "core/target/fence/src",
     "core/mysql/src",
     "core/rules/src",
-    "core/translate/src",
+    "core/sql/translate/src",
     "worker/src",
-    "worker/binlog/src",
-    "worker/row/src",
-    "worker/snapshot/src",
-    "worker/schema/src",
-    "worker/replication/src",
+    "worker/source/binlog/src",
+    "worker/replication/row/src",
+    "worker/copy/plan/src",
+    "worker/replication/schema/src",
+    "worker/replication/engine/src",
 ];
 
 fn sources(folder: &Path, found: &mut Vec<PathBuf>) {

@@ -22,6 +22,11 @@ use std::{
     time::Duration,
 };
 
+use dm_copy_plan::{
+    copy::{Copy, Verb},
+    ledger::{ChunkJob, Ledger},
+    timeline::SnapshotPosition,
+};
 use dm_ddl::Condition;
 use dm_fence::{ChunkRow, ChunkState};
 use dm_model::{TableName, error::Report};
@@ -30,11 +35,6 @@ use dm_mysql::{
     fence::{Applier, FenceTarget, SqlWrite, chunk as checkpoint},
 };
 use dm_row::sqlgen;
-use dm_snapshot::{
-    copy::{Copy, Verb},
-    ledger::{ChunkJob, Ledger},
-    timeline::SnapshotPosition,
-};
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::sync::mpsc;
 use tracing::{debug, warn};
@@ -240,7 +240,7 @@ async fn transfer(
 async fn read_chunk(
     round: &CopyRound,
     table: &TableCopy,
-    chunk: &dm_snapshot::Chunk,
+    chunk: &dm_copy_plan::Chunk,
     number: u32,
     reader: &mut Conn,
     tx: mpsc::Sender<ChunkBatch>,
@@ -362,7 +362,7 @@ impl OpenBatch {
         values: &[Option<&[u8]>],
         table: &TableCopy,
         statement_bytes: usize,
-    ) -> Result<(), dm_snapshot::Error> {
+    ) -> Result<(), dm_copy_plan::Error> {
         // Literals are longer than values, mostly by their quotes. That is exact enough, because this limit is far
         // below the server's.
         let n_expected: usize = values.iter().flatten().map(|value| value.len() + 3).sum();

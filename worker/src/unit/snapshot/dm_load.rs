@@ -8,7 +8,6 @@
 
 use std::collections::BTreeSet;
 
-use dm_checkpoint::{handover::Handover, plan::ImportRefusal};
 use dm_model::{
     TableName,
     error::{Report, Retry},
@@ -20,6 +19,7 @@ use dm_mysql::{
         task_fact::{self, Fact},
     },
 };
+use dm_original_checkpoint::{handover::Handover, plan::ImportRefusal};
 use mysql_async::Conn;
 use tracing::warn;
 

@@ -1,12 +1,12 @@
 //! Errors of the full copy, with the codes that operators see. Messages never contain values of rows.
 
+use dm_copy_plan::{ledger::CorruptPlan, timeline::Unordered};
 use dm_model::{
     Location, TableName,
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
 };
 use dm_mysql::workaround;
 use dm_row::{literal, mapping};
-use dm_snapshot::{ledger::CorruptPlan, timeline::Unordered};
 
 use crate::unit::{
     end::{EarlyEnd, Failure},
@@ -106,13 +106,13 @@ pub enum Error {
         table: TableName,
         target: TableName,
         #[source]
-        source: dm_snapshot::Error,
+        source: dm_copy_plan::Error,
     },
     #[error("{table} cannot be split into chunks")]
     Plan {
         table: TableName,
         #[source]
-        source: dm_snapshot::Error,
+        source: dm_copy_plan::Error,
     },
     #[error(transparent)]
     DumpDirectory(#[from] dm_dump::Error),
@@ -139,7 +139,7 @@ pub enum Error {
     Apart {
         target: TableName,
         #[source]
-        source: dm_snapshot::snapshot_positions::NoKey,
+        source: dm_copy_plan::snapshot_positions::NoKey,
     },
     #[error("{table} has no key, and its target {target} holds rows already")]
     NotEmpty { table: TableName, target: TableName },
@@ -194,11 +194,11 @@ pub enum Error {
 
 impl Error {
     /// Why a row that was read cannot be written as a statement.
-    pub fn of_row(table: &TableName, chunk: u32, error: dm_snapshot::Error) -> Self {
+    pub fn of_row(table: &TableName, chunk: u32, error: dm_copy_plan::Error) -> Self {
         let table = table.clone();
         match error {
-            dm_snapshot::Error::Literal(source @ literal::Error::Timestamp) => Self::Timestamp { table, source },
-            dm_snapshot::Error::NoCharacter => Self::NoCharacter { table },
+            dm_copy_plan::Error::Literal(source @ literal::Error::Timestamp) => Self::Timestamp { table, source },
+            dm_copy_plan::Error::NoCharacter => Self::NoCharacter { table },
             _ => Self::Value { table, chunk },
         }
     }
@@ -262,7 +262,7 @@ impl Coded for Error {
             | Self::Altered { .. }
             | Self::Value { .. } => READ,
             Self::NotSeen { .. } | Self::Unordered(_) => gtid_check::MISSING,
-            Self::Mapping { source: dm_snapshot::Error::Mapping(error), .. } => error.code(),
+            Self::Mapping { source: dm_copy_plan::Error::Mapping(error), .. } => error.code(),
             Self::Mapping { .. } => READ,
             Self::DumpDirectory(error) => error.code(),
             Self::Engine(error) => error.code(),

@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
+use dm_copy_plan::revision::SameTable;
 use dm_model::TableName;
 use dm_mysql::{schema::innodb_name, text::literal};
-use dm_snapshot::revision::SameTable;
 use mysql_async::{Conn, prelude::Queryable};
 use tracing::debug;
 

@@ -11,12 +11,12 @@ use std::{
     sync::Arc,
 };
 
+use dm_copy_plan::ledger::{CorruptPlan, Ledger};
 use dm_ddl::table::Table;
 use dm_dumpfile::Segment;
 use dm_fence::{ChunkRow, ChunkState};
 use dm_model::TableName;
 use dm_mysql::{fence::table_def, schema::TableEntry};
-use dm_snapshot::ledger::{CorruptPlan, Ledger};
 use tokio::task::JoinSet;
 
 use super::{

@@ -49,13 +49,13 @@ impl CopyOptions {
     }
 
     /// How many target connections share the scan of a table without a key.
-    pub(super) fn n_shares(&self, estimate: dm_snapshot::Estimate) -> usize {
+    pub(super) fn n_shares(&self, estimate: dm_copy_plan::Estimate) -> usize {
         let n_chunks = estimate.n_rows.div_ceil(estimate.chunk_rows(self.chunk_bytes_of(estimate)));
         if n_chunks > 1 { self.n_pairs } else { 1 }
     }
 
     /// The size of a chunk in bytes, so that it has at most the given rows and bytes.
-    pub(super) fn chunk_bytes_of(&self, estimate: dm_snapshot::Estimate) -> u64 {
+    pub(super) fn chunk_bytes_of(&self, estimate: dm_copy_plan::Estimate) -> u64 {
         let row_bytes = estimate.n_bytes / estimate.n_rows.max(1);
         self.chunk_bytes.min(self.chunk_rows.saturating_mul(row_bytes.max(1)))
     }
@@ -94,7 +94,7 @@ mod tests {
             on_duplicate: OnDuplicate::Replace,
             ignored: Vec::new(),
         };
-        let estimate = dm_snapshot::Estimate { n_rows: 1_000_000, n_bytes: 100_000_000 };
+        let estimate = dm_copy_plan::Estimate { n_rows: 1_000_000, n_bytes: 100_000_000 };
         assert_eq!(options.chunk_bytes_of(estimate), 100_000);
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! A SELECT holds a metadata lock. If it waited for the limit, a DDL in the source would wait too, and the application
 //! behind it. So the caller releases the lock after each page, and waits come between pages. Only a table without a
-//! [seekable](dm_snapshot::ChunkKey::is_seekable) key keeps one statement for the chunk, and waits between rows.
+//! [seekable](dm_copy_plan::ChunkKey::is_seekable) key keeps one statement for the chunk, and waits between rows.
 
+use dm_copy_plan::{Chunk, Error, bound::Bound, copy::Copy, dump::TableDump};
 use dm_ddl::Condition;
-use dm_snapshot::{Chunk, Error, bound::Bound, copy::Copy, dump::TableDump};
 use dm_throttle::{Limiter, Pacer};
 
 /// The assumed size of a row until one has been read.

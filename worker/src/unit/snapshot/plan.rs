@@ -15,6 +15,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_config::subtask::copy_rules::CopyRules;
+use dm_copy_plan::{
+    ChunkKey,
+    fk_group::{CopyFkGroups, CopyState},
+    ledger::planned,
+    revision::{self, Clearing, CopyDecision, Leftover, OwnRows, SameTable, Unfinished},
+    timeline::SnapshotPosition,
+};
 use dm_ddl::table::Table;
 use dm_fence::ChunkRow;
 use dm_model::TableName;
@@ -27,13 +34,6 @@ use dm_mysql::{
     schema::TableEntry,
 };
 use dm_rules::route::{Reachability, RouteTarget};
-use dm_snapshot::{
-    ChunkKey,
-    fk_group::{CopyFkGroups, CopyState},
-    ledger::planned,
-    revision::{self, Clearing, CopyDecision, Leftover, OwnRows, SameTable, Unfinished},
-    timeline::SnapshotPosition,
-};
 use mysql_async::Conn;
 use tracing::{info, warn};
 

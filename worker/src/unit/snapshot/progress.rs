@@ -7,8 +7,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use dm_copy_plan::ledger::{Counts, TableCounts};
 use dm_model::{Location, TableName};
-use dm_snapshot::ledger::{Counts, TableCounts};
 
 use crate::status::{LoadView, TableView};
 

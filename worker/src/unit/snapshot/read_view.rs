@@ -12,12 +12,12 @@ mod read_lock;
 
 use std::time::Duration;
 
+use dm_copy_plan::timeline::SnapshotPosition;
 use dm_model::{
     BinlogPosition, Flavor, GtidSet, Location, TableName,
     error::{Chain, Retry},
 };
 use dm_mysql::{Connector, ServerFacts, schema, xa};
-use dm_snapshot::timeline::SnapshotPosition;
 use futures::future::try_join_all;
 use mysql_async::{Conn, prelude::Queryable};
 use tracing::{info, warn};

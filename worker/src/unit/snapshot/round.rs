@@ -9,14 +9,7 @@ use std::{
 };
 
 use dm_config::task::OnDuplicate;
-use dm_ddl::table::Table;
-use dm_model::{
-    TableName,
-    error::{Report, Retry},
-};
-use dm_row::{literal::Dialect, mapping::Spec};
-use dm_rules::route::Reachability;
-use dm_snapshot::{
+use dm_copy_plan::{
     copy::{Copy, Verb},
     duplicates::{CopiedShard, DuplicateAction, RowOrigins, has_stricter_key},
     ledger::ChunkJob,
@@ -24,6 +17,13 @@ use dm_snapshot::{
     snapshot_positions::{self, PartiallyCopied},
     timeline::SnapshotPosition,
 };
+use dm_ddl::table::Table;
+use dm_model::{
+    TableName,
+    error::{Report, Retry},
+};
+use dm_row::{literal::Dialect, mapping::Spec};
+use dm_rules::route::Reachability;
 use dm_translate::Feature;
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::task::JoinSet;

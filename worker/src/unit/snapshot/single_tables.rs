@@ -6,11 +6,11 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use dm_copy_plan::timeline::SnapshotPosition;
 use dm_ddl::table::Table;
 use dm_model::TableName;
 use dm_mysql::Purpose;
 use dm_rules::route::RouteTarget;
-use dm_snapshot::timeline::SnapshotPosition;
 use futures::future::BoxFuture;
 use mysql_async::{Conn, prelude::Queryable};
 

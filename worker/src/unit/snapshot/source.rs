@@ -1,12 +1,17 @@
 //! What there is to copy: the source's tables, their definitions, and how each is split into chunks.
 //!
-//! Asks the source; dm-snapshot decides what follows from the answers. Views, sequences and tables that the
+//! Asks the source; dm-copy-plan decides what follows from the answers. Views, sequences and tables that the
 //! block-allow list excludes are left out here.
 //!
 //! An integer key is split by its MIN, MAX and EXPLAIN estimates (`Ranges`); any other key by querying the boundaries
 //! (`Probes`). Both yield one query (*question*) at a time until the split is complete.
 
 use dm_config::subtask::Rules;
+use dm_copy_plan::{
+    Chunk, ChunkKey, Estimate, Order, from_bounds,
+    probe::Probes,
+    ranges::{RangeQuestion, Ranges},
+};
 use dm_ddl::{
     SqlMode,
     table::{Table, parse_create},
@@ -14,11 +19,6 @@ use dm_ddl::{
 use dm_model::TableName;
 use dm_mysql::schema::{self, TableEntry};
 use dm_rules::online_ddl::{OnlineDdl, TableKind};
-use dm_snapshot::{
-    Chunk, ChunkKey, Estimate, Order, from_bounds,
-    probe::Probes,
-    ranges::{RangeQuestion, Ranges},
-};
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
 use tracing::warn;
 

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use dm_checkpoint::{plan::ImportRefusal, replay::Replay};
 use dm_config::task::OnRefused;
+use dm_copy_plan::overlap_filter::Copied;
 use dm_fence::{Intent, Progress, ProgressRow, ReadPoint, Resume, StreamId, intent::discard_at_start_time, resume};
 use dm_model::{
     BinlogPosition, GtidSet, Location, TableName,
@@ -25,6 +25,7 @@ use dm_mysql::{
     source_position,
     time_zone::system_time_zone,
 };
+use dm_original_checkpoint::{plan::ImportRefusal, replay::Replay};
 use dm_replication::{
     coordinator::FIRST_EXECUTION_NUMBER,
     engine::{Merges, Views},
@@ -36,7 +37,6 @@ use dm_replication::{
     tables::table_list,
 };
 use dm_schema::StoredTableDef;
-use dm_snapshot::overlap_filter::Copied;
 use mysql_async::prelude::Queryable;
 use tracing::{info, warn};
 

@@ -22,6 +22,7 @@ mod view;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use dm_copy_plan::overlap_filter::Copied;
 use dm_fence::{IntentState, StreamId};
 use dm_model::{
     TableName,
@@ -35,7 +36,6 @@ use dm_replication::{
     table_stream::TableStream,
 };
 use dm_runtime::{Tasks, clock};
-use dm_snapshot::overlap_filter::Copied;
 use tokio::{
     sync::{mpsc, watch},
     time::sleep,

@@ -10,6 +10,7 @@ mod survey;
 
 use std::sync::Arc;
 
+use dm_copy_plan::overlap_filter::Copied;
 use dm_ddl::table::Table;
 use dm_fence::{IntentState, ReadPoint, StreamId, TableProgress};
 use dm_model::{TableName, error::Report};
@@ -25,7 +26,6 @@ use dm_replication::{
 };
 use dm_runtime::clock;
 use dm_schema::StoredTableDef;
-use dm_snapshot::overlap_filter::Copied;
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::sync::{Mutex, watch};
 use tracing::info;

@@ -10,7 +10,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use dm_checkpoint::{plan::ImportRefusal, stored::LastWriter};
+use dm_copy_plan::timeline::{ChangePosition, Timeline};
 use dm_fence::Resume;
 use dm_model::{
     BinlogPosition,
@@ -24,8 +24,8 @@ use dm_mysql::{
     },
     fence::FenceTarget,
 };
+use dm_original_checkpoint::{plan::ImportRefusal, stored::LastWriter};
 use dm_schema::tool_table::ToolTable;
-use dm_snapshot::timeline::{ChangePosition, Timeline};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 

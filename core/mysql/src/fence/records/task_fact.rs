@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use dm_checkpoint::{handover::Handover, replay::Replay};
 use dm_config::subtask::copy_rules::CopyRules;
 use dm_model::TableName;
+use dm_original_checkpoint::{handover::Handover, replay::Replay};
 use mysql_async::{Conn, Row, prelude::Queryable};
 use serde::{Serialize, de::DeserializeOwned};
 

@@ -1,21 +1,21 @@
 //! Handles a batch of the full copy that the target has refused for a duplicate key.
 //!
 //! Every batch is first sent as a plain INSERT, so no row is replaced or ignored without passing through here.
-//! `dm_snapshot::duplicates` has the rules.
+//! `dm_copy_plan::duplicates` has the rules.
 //!
 //! The *verb* for the retry is REPLACE or INSERT IGNORE. The existing row may be an outdated one from an interrupted
 //! copy, or belong to another shard, which REPLACE would lose.
 
 use std::collections::BTreeMap;
 
-use dm_ddl::{Condition, table::Table};
-use dm_model::TableName;
-use dm_mysql::Connector;
-use dm_snapshot::{
+use dm_copy_plan::{
     Chunk,
     copy::{Copy, Verb},
     duplicates::{CopiedShard, DuplicateAction},
 };
+use dm_ddl::{Condition, table::Table};
+use dm_model::TableName;
+use dm_mysql::Connector;
 use mysql_async::{Row, prelude::Queryable};
 
 use crate::unit::snapshot::error::Error;

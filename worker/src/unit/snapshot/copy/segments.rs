@@ -6,10 +6,10 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use dm_copy_plan::{Chunk, ledger::ChunkJob};
 use dm_dumpfile::{Rows, Segment};
 use dm_dumpreader::SegmentReader;
 use dm_fence::ChunkRow;
-use dm_snapshot::{Chunk, ledger::ChunkJob};
 use dm_storage::Storage;
 use tokio::{
     sync::{mpsc, oneshot},

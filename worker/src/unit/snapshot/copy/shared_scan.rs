@@ -10,8 +10,8 @@ use std::{
     sync::Mutex,
 };
 
+use dm_copy_plan::ledger::{ChunkJob, is_extra_share};
 use dm_model::TableName;
-use dm_snapshot::ledger::{ChunkJob, is_extra_share};
 use tokio::sync::mpsc;
 
 use super::{ChunkBatch, OpenBatch, QUEUE, ReadEnd, locked};

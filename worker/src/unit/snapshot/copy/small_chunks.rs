@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
+use dm_copy_plan::{copy::Copy, ledger::ChunkJob};
 use dm_mysql::fence::chunk as checkpoint;
-use dm_snapshot::{copy::Copy, ledger::ChunkJob};
 use tokio::{
     sync::mpsc,
     time::{Instant, timeout_at},

@@ -9,17 +9,17 @@ use std::{
 };
 
 use dm_config::task::FileOptions;
+use dm_copy_plan::{
+    Chunk,
+    dump::TableDump,
+    ledger::{Counts, TableCounts},
+};
 use dm_ddl::Condition;
 use dm_dump::{
     directory::Attempt,
     files::{File, Inserts, data_name},
 };
 use dm_mysql::error_number;
-use dm_snapshot::{
-    Chunk,
-    dump::TableDump,
-    ledger::{Counts, TableCounts},
-};
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::task::{JoinError, spawn_blocking};
 

@@ -2,10 +2,10 @@
 //!
 //! Definitions are not part of a snapshot. They are read before and after it is opened, and again after each chunk.
 
+use dm_copy_plan::revision::same_rows;
 use dm_ddl::table::Table;
 use dm_model::TableName;
 use dm_mysql::schema::{self, TableEntry};
-use dm_snapshot::revision::same_rows;
 use mysql_async::Conn;
 use tracing::info;
 

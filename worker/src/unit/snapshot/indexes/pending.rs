@@ -8,6 +8,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+use dm_copy_plan::secondary_indexes::{AddIndexes, SecondaryIndexes};
 use dm_ddl::table::Table;
 use dm_fence::{DdlEffect, Intent, IntentState};
 use dm_insight::explain::IndexBuild;
@@ -21,7 +22,6 @@ use dm_mysql::{
     },
     schema,
 };
-use dm_snapshot::secondary_indexes::{AddIndexes, SecondaryIndexes};
 use mysql_async::Conn;
 use tracing::{info, warn};
 

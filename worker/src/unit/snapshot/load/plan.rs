@@ -5,8 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_checkpoint::replay::Replay;
 use dm_config::subtask::copy_rules::CopyRules;
+use dm_copy_plan::{
+    Chunk, ChunkKey,
+    ledger::{Ledger, planned},
+    timeline::SnapshotPosition,
+};
 use dm_dumpfile::{Contents, Limits, Segment};
 use dm_dumpreader::{Dump, Start, Survey};
 use dm_fence::{ChunkRow, Existence};
@@ -19,11 +23,7 @@ use dm_mysql::{
         task_fact::{self, Fact},
     },
 };
-use dm_snapshot::{
-    Chunk, ChunkKey,
-    ledger::{Ledger, planned},
-    timeline::SnapshotPosition,
-};
+use dm_original_checkpoint::replay::Replay;
 use mysql_async::Conn;
 use tracing::{info, warn};
 

@@ -8,11 +8,11 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use dm_copy_plan::overlap_filter::Copied;
 use dm_fence::{Existence, Resume, SequenceNumber};
 use dm_model::TableName;
 use dm_replication::{engine::Config, name_case::Spelling, table_stream::TableStream, tables::table_list};
 use dm_schema::{StoredTableDef, table_defs::SourceTableDef, without_extracted_columns};
-use dm_snapshot::overlap_filter::Copied;
 use tracing::warn;
 
 use super::table_defs::TableDefReader;

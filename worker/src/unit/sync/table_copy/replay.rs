@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use dm_copy_plan::timeline::SnapshotPosition;
 use dm_fence::{ProgressRow, ReadPoint, Resume, SequenceNumber, StreamId, TableProgress};
 use dm_model::error::Retry;
 use dm_mysql::fence::stream;
@@ -16,7 +17,6 @@ use dm_replication::{
     table_stream::{TableState, TableStream, TargetRows},
     tables::catalog::is_reached_by_schema,
 };
-use dm_snapshot::timeline::SnapshotPosition;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 

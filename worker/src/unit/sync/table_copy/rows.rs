@@ -5,6 +5,7 @@
 //! the keys of each INSERT as a *batch*, so that an interrupted copy can be undone. These methods use a plain INSERT,
 //! so a duplicate key is an error. `now` is the source's definition, and `there` the target's.
 
+use dm_copy_plan::copy::{Copy, Verb};
 use dm_ddl::table::Table;
 use dm_fence::{ReadPoint, TableProgress};
 use dm_model::{
@@ -20,7 +21,6 @@ use dm_replication::{
     table_stream::TargetRows,
 };
 use dm_row::{literal::Dialect, mapping::Mapping};
-use dm_snapshot::copy::{Copy, Verb};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 

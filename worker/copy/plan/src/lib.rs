@@ -1,0 +1,212 @@
+//! The logic of the full copy: splits each table into [`Chunk`]s, builds the SQL that copies them, and determines which
+//! binlog changes the copied rows already contain.
+//!
+//! The crate does no I/O: it returns statements and takes their results. A table's *plan*, its list of chunks, depends
+//! only on its definition and these results, so it can be recomputed until it is stored.
+//!
+//! Chunks are `(lower, upper]`. The first has no lower bound, the last no upper one, so every possible key is in
+//! exactly one chunk. The last one only contains rows that were added after planning.
+//!
+//! [`probe`] and [`ranges`] find the bounds, [`copy`] writes the SQL, and the [`ledger`] records finished
+//! chunks. Chunks may be read at different binlog positions. The [`timeline`] orders these, so that the
+//! [`overlap_filter`] can skip the changes that a chunk already contains:
+//!
+//! ```
+//! use dm_model::{BinlogPosition, Location};
+//! use dm_copy_plan::timeline::{ChangePosition, SnapshotPosition, Timeline, Unordered};
+//!
+//! let at = |offset| Location::new(BinlogPosition::new("bin.000001", offset), None);
+//! let [first, second] = [100, 900].map(|offset| SnapshotPosition { server: "a".into(), location: at(offset) });
+//! let timeline = Timeline::new([first.clone(), second.clone()])?;
+//!
+//! let change = timeline.rank(&ChangePosition { server: "a", read: &at(400), end: &at(500).position, gtid: None })?;
+//! assert!(change > timeline.rank_of(&first).unwrap(), "the first chunk needs the change");
+//! assert!(change <= timeline.rank_of(&second).unwrap(), "the second chunk contains it");
+//! # Ok::<(), Unordered>(())
+//! ```
+
+pub mod bound;
+pub mod copy;
+pub mod dump;
+pub mod duplicates;
+pub mod fk_group;
+pub mod ledger;
+pub mod overlap_filter;
+pub mod probe;
+pub mod ranges;
+pub mod revision;
+pub mod secondary_indexes;
+mod select;
+pub mod snapshot_positions;
+pub mod table_filter;
+mod text_protocol;
+pub mod timeline;
+
+use std::collections::BTreeSet;
+
+use dm_ddl::table::{Column, DataType, IndexKind, Table};
+use dm_row::mapping::{self, index_columns};
+
+use self::bound::Bound;
+pub use self::text_protocol::RAW_MARK;
+
+/// A part of a table: keys above `lower` up to and including `upper`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Chunk {
+    pub lower: Option<Bound>,
+    pub upper: Option<Bound>,
+}
+
+impl Chunk {
+    /// The whole table.
+    pub const ALL: Self = Self { lower: None, upper: None };
+
+    /// Splits a partially copied chunk after the last key that was written, into the part that is done and the rest.
+    pub fn split_at(&self, last: &Bound) -> (Self, Self) {
+        (
+            Self { lower: self.lower.clone(), upper: Some(last.clone()) },
+            Self { lower: Some(last.clone()), upper: self.upper.clone() },
+        )
+    }
+}
+
+/// Why a chunk cannot be planned or a row not be copied.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("the answer has {n_values} values where {n_columns} were asked for")]
+    Answer { n_values: usize, n_columns: usize },
+    /// The value itself belongs to a row and must not appear in messages.
+    #[error("a value of {n_bytes} bytes is no {wanted}")]
+    Text { n_bytes: usize, wanted: &'static str },
+    #[error("a string has bytes that are invalid in its charset")]
+    NoCharacter,
+    #[error("a stored chunk bound is corrupt")]
+    Bound,
+    #[error(transparent)]
+    Literal(#[from] dm_row::literal::Error),
+    #[error(transparent)]
+    Mapping(#[from] mapping::Error),
+}
+
+/// Whether DM can sort key values in the same order as the server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Order {
+    /// One integer column: chunks can be computed from the server's estimates of ranges.
+    Integer,
+    /// Integers, dates and binary strings: DM can determine which chunk contains a key.
+    Known,
+    /// Only the server knows the order, for example of a collation: DM cannot determine which chunk contains a key.
+    Server,
+}
+
+/// The key by which a table is split into chunks: the primary key, or else the first NOT NULL unique key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ChunkKey {
+    /// Indexes into the table definition's columns, in the key's order.
+    pub columns: Vec<usize>,
+    pub order: Order,
+    /// The name of the index, as the server knows it.
+    pub index: String,
+    /// Whether the server finds the next few rows after a key cheaply. It scans the index from its start for a range of
+    /// a leading ENUM or SET column, and sorts the whole range if the index mixes ASC and DESC.
+    pub is_seekable: bool,
+}
+
+impl ChunkKey {
+    /// `None` if the table has no suitable key; it is then read in one scan.
+    pub fn of(table: &Table) -> Option<Self> {
+        table.unique_keys().find_map(|index| {
+            let whole = index.parts.iter().all(|part| part.prefix.is_none());
+            let names = index_columns(index).filter(|names| whole && !names.is_empty())?;
+            let columns: Vec<(usize, &Column)> = names.iter().map(|name| table.column(name)).collect::<Option<_>>()?;
+            let not_null = columns.iter().all(|(_, column)| !column.nullable) || index.kind == IndexKind::Primary;
+            let order = match columns.as_slice() {
+                [(_, column)] if is_integer(&column.data_type) => Order::Integer,
+                columns if columns.iter().all(|(_, column)| has_known_order(&column.data_type)) => Order::Known,
+                _ => Order::Server,
+            };
+            let name = if index.kind == IndexKind::Primary { "PRIMARY".to_owned() } else { index.name.clone() };
+            let is_seekable = !matches!(columns.first()?.1.data_type, DataType::Enum { .. } | DataType::Set { .. })
+                && index.parts.iter().zip(index.parts.iter().skip(1)).all(|(a, b)| a.descending == b.descending);
+            let columns = columns.iter().map(|(at, _)| *at).collect();
+            not_null.then_some(Self { columns, order, index: name, is_seekable })
+        })
+    }
+}
+
+/// Whether a value of a unique key, in the source or the target, can move between rows of different chunks. This is
+/// impossible for a key that includes all columns of the chunk key.
+pub fn is_coupled(source: &Table, target: &Table) -> bool {
+    let Some(key) = ChunkKey::of(source) else { return false };
+    let own: BTreeSet<String> =
+        key.columns.iter().filter_map(|at| source.columns.get(*at)).map(|column| column.name.to_lowercase()).collect();
+    [source, target].iter().flat_map(|table| table.unique_keys()).any(|unique| {
+        let whole = unique.parts.iter().all(|part| part.prefix.is_none());
+        match index_columns(unique).filter(|_| whole) {
+            Some(names) => {
+                let names: BTreeSet<String> = names.iter().map(|name| name.to_lowercase()).collect();
+                !own.is_subset(&names)
+            }
+            // Expressions and prefixes cannot be evaluated here.
+            None => true,
+        }
+    })
+}
+
+fn is_integer(data_type: &DataType) -> bool {
+    matches!(data_type, DataType::TinyInt | DataType::SmallInt | DataType::MediumInt | DataType::Int | DataType::BigInt)
+}
+
+fn has_known_order(data_type: &DataType) -> bool {
+    is_integer(data_type)
+        || matches!(
+            data_type,
+            DataType::Year
+                | DataType::Date
+                | DataType::DateTime { .. }
+                | DataType::Timestamp { .. }
+                | DataType::Binary { .. }
+                | DataType::VarBinary { .. }
+        )
+}
+
+/// The server's estimate of a table's size.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Estimate {
+    pub n_rows: u64,
+    pub n_bytes: u64,
+}
+
+/// The default chunk size in bytes (`chunk-filesize`).
+pub const CHUNK_BYTES: u64 = 64 << 20;
+/// A table gets at most this many chunks; they become larger instead.
+pub const MAX_CHUNKS: u64 = 10_000;
+
+/// The assumed row size in bytes if the server has no estimate.
+const ROW_BYTES: u64 = 100;
+
+impl Estimate {
+    /// The number of rows in a chunk of about `chunk_bytes`, at least 1.
+    pub fn chunk_rows(self, chunk_bytes: u64) -> u64 {
+        (chunk_bytes / self.row_bytes()).max(self.n_rows.div_ceil(MAX_CHUNKS)).max(1)
+    }
+
+    /// The average row size in bytes, at least 1.
+    pub fn row_bytes(self) -> u64 {
+        self.n_bytes.checked_div(self.n_rows).map_or(ROW_BYTES, |bytes| bytes.max(1))
+    }
+}
+
+/// The chunks between ascending bounds, plus a last one without an upper bound.
+pub fn from_bounds(bounds: Vec<Bound>) -> Vec<Chunk> {
+    let mut chunks = Vec::with_capacity(bounds.len() + 1);
+    let mut lower = None;
+    for bound in bounds {
+        chunks.push(Chunk { lower: lower.replace(bound.clone()), upper: Some(bound) });
+    }
+    chunks.push(Chunk { lower, upper: None });
+    chunks
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,446 @@
+//! Turns row events into row changes.
+//!
+//! An event passes these steps, and any of them may drop it or make it wait:
+//!
+//! 1. Does this stream apply the table, and do the block-allow list and the event filter keep the event?
+//! 2. `admit`: does the target have the rows already, from an earlier run, the original DM or the full copy?
+//! 3. `plan_rows`: look up the column mapping, the expression filter and the foreign keys.
+//!
+//! Then each row is decoded, filtered (`select`) and added to the transaction (`collect`). Nothing waits after the
+//! first row is counted. Dropped rows are counted too, so that sequence numbers do not depend on filters.
+
+mod cascades;
+mod mapper;
+
+use std::sync::Arc;
+
+use dm_binlog::{Rows, RowsKind, Value};
+use dm_copy_plan::{overlap_filter::OverlapFilter, timeline::Rank};
+use dm_fence::SequenceNumber;
+use dm_model::{TableName, UnixMillis};
+use dm_original_checkpoint::replay::Written;
+use dm_row::{
+    change::Children,
+    expression_filter::{RowFilter, RowFilters},
+};
+use dm_rules::{EventName, event_filter::FilterDecision};
+
+use self::{
+    cascades::{CascadePlanner, Parent},
+    mapper::{RowConversion, RowMapper},
+};
+use super::table_maps::{TableMaps, readable, slices_of};
+use crate::{
+    engine::{
+        Blocked, Config, Counters, Error, RunError,
+        ddl::OnlineDdl,
+        interrupt::Interrupt,
+        state::{Cursor, DetachedTables, ForeignKeyResolver, ForeignKeys, Schemas, Sequencer},
+    },
+    tables::catalog::{Route, Routed},
+    transaction::postponed_row::PostponedRow,
+};
+
+/// A row event of a replicated table.
+#[derive(Clone, Copy)]
+struct RowsEvent<'a> {
+    rows: &'a Rows<'a>,
+    table: &'a Arc<dm_binlog::MappedTable>,
+    routed: &'a Arc<Routed>,
+    src_ts: Option<UnixMillis>,
+}
+
+/// Whether the target needs the rows of an event.
+enum Admission {
+    /// They were read or committed before, or belong to another stream.
+    Done,
+    /// The original DM or the full copy has written them.
+    Filtered,
+    Apply(Admitted),
+}
+
+/// An event whose rows must be decoded and filtered individually.
+#[derive(Clone, Copy)]
+struct Admitted {
+    /// The event's binlog position relative to the snapshots from which the full copy read the tables.
+    position: Rank,
+    /// The original DM may have written the rows, so they need safe mode.
+    is_replayed: bool,
+    /// The rows may cascade to other tables.
+    is_parent: bool,
+}
+
+/// What all rows of an event need.
+struct RowsPlan {
+    admitted: Admitted,
+    /// Maps rows to the target's columns now, or keeps them until a running DDL has changed the target table.
+    way: RowConversion,
+    filter: Option<Arc<RowFilter>>,
+    parent: Option<Parent>,
+}
+
+impl RowsPlan {
+    /// Whether the row images may lack this source column.
+    fn can_do_without(&self, kind: RowsKind, column: usize) -> bool {
+        self.way.can_do_without(column)
+            && !self.parent.as_ref().is_some_and(|parent| parent.is_referred(column))
+            && !self.filter.as_ref().is_some_and(|filter| filter.reads(kind, column))
+    }
+}
+
+/// What the filters have left of a row.
+struct SelectedRow<'a> {
+    old: Option<&'a [Value<'a>]>,
+    new: Option<&'a [Value<'a>]>,
+    /// The foreign-key actions on child rows, such as `ON DELETE CASCADE`, which the binlog omits.
+    children: Option<Box<Children>>,
+    /// The change may already be in the target, so it is written idempotently (safe mode).
+    safe: bool,
+}
+
+/// Handles one row event.
+pub(super) struct RowsHandler<'a> {
+    pub(super) config: &'a Config,
+    pub(super) table_maps: &'a mut TableMaps,
+    pub(super) row_filters: &'a mut RowFilters,
+    /// The reader's position and open transaction.
+    pub(super) cursor: &'a mut Cursor,
+    /// Which tables this stream applies. Lagging tables are applied by another one.
+    pub(super) detached: &'a mut DetachedTables,
+    pub(super) schemas: &'a mut Schemas,
+    pub(super) foreign_keys: &'a mut ForeignKeys,
+    pub(super) online_ddl: &'a mut OnlineDdl,
+    pub(super) sequencer: &'a mut Sequencer,
+    /// Drops the changes that the full copy already includes, by the binlog positions of its snapshots.
+    pub(super) overlap: &'a mut OverlapFilter,
+    pub(super) counters: &'a mut Counters,
+}
+
+impl RowsHandler<'_> {
+    pub(super) fn handle(&mut self, rows: &Rows<'_>, src_ts: Option<UnixMillis>) -> Result<(), Interrupt> {
+        // A dummy event has no table and no rows; it only ends a statement.
+        if rows.is_dummy() {
+            self.table_maps.statement_end();
+            return Ok(());
+        }
+        let table = self.table_maps.get(rows.table_id).map(Arc::clone);
+        match table {
+            Ok(table) => {
+                let source = TableName::new(table.schema.as_str(), table.name.as_str());
+                // After a source failover, sequence number and GTID must agree on whether this change is committed.
+                self.detached.check_table_order(self.cursor, &source)?;
+                self.table_rows(rows, &table, &source, src_ts).map_err(|error| error.about([source]))?
+            }
+            // The map of an ignored table could not be read.
+            Err(_) if self.table_maps.has_unreadable_map() => self.count_one(rows.data_bytes() as u64, src_ts)?,
+            Err(_) => return Err(self.cursor.error(&Error::NoTableMap).into()),
+        }
+        if rows.is_statement_end() {
+            self.table_maps.statement_end();
+        }
+        Ok(())
+    }
+
+    fn table_rows(
+        &mut self,
+        rows: &Rows<'_>,
+        table: &Arc<dm_binlog::MappedTable>,
+        source: &TableName,
+        src_ts: Option<UnixMillis>,
+    ) -> Result<(), Interrupt> {
+        // Skip the rows if another stream applies the table, or has already committed every slice that they span.
+        let is_elsewhere = |number| !self.detached.applies(source, number);
+        if is_elsewhere(self.cursor.number())
+            && (!self.detached.has_table(source) || slices_of(self.cursor, rows, table).all(is_elsewhere))
+        {
+            // The transaction must not commit before the table's suspension does, or a crash would lose these rows.
+            self.detached.pass(source);
+            self.count_only(rows, table, src_ts)?;
+        } else if let Some(routed) = self.keeps(source, rows.kind)? {
+            return self.kept_rows(RowsEvent { rows, table, routed: &routed, src_ts });
+        } else {
+            self.counters.n_rows_filtered += self.count_only(rows, table, src_ts)?;
+        }
+        Ok(())
+    }
+
+    /// Whether the table's changes in this transaction need not be applied, or not by this stream.
+    fn is_done(&self, table: &TableName, transaction: SequenceNumber) -> bool {
+        self.cursor.numbering.is_known(transaction) || !self.detached.applies(table, transaction)
+    }
+
+    /// Block-allow list, then event filter, then route. `None`: not replicated.
+    fn keeps(&mut self, source: &TableName, kind: RowsKind) -> Result<Option<Arc<Routed>>, RunError> {
+        let route = self.schemas.route(source).map_err(|error| self.cursor.error(&error))?;
+        self.online_ddl.note_rows(self.cursor, self.schemas, source, &route);
+        let Route::To(routed) = route else { return Ok(None) };
+        let event = match kind {
+            RowsKind::Insert => EventName::Insert,
+            RowsKind::Update => EventName::Update,
+            RowsKind::Delete => EventName::Delete,
+        };
+        match self.config.event_filter.evaluate_dml(source, event) {
+            FilterDecision::Keep => {}
+            FilterDecision::Drop => return Ok(None),
+            FilterDecision::Error(rule, event) => {
+                return Err(self.cursor.error(&Error::Filter { rule: rule.to_owned(), event }));
+            }
+        }
+        Ok(Some(routed))
+    }
+
+    fn kept_rows(&mut self, event: RowsEvent<'_>) -> Result<(), Interrupt> {
+        let RowsEvent { rows, table, src_ts, .. } = event;
+        match self.admit(event)? {
+            Admission::Done => {
+                self.count_only(rows, table, src_ts)?;
+            }
+            Admission::Filtered => self.counters.n_rows_filtered += self.count_only(rows, table, src_ts)?,
+            Admission::Apply(admitted) => {
+                let plan = self.plan_rows(event, admitted)?;
+                self.decode_rows(event, &plan)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn admit(&mut self, RowsEvent { rows, table, routed, .. }: RowsEvent<'_>) -> Result<Admission, Interrupt> {
+        let is_done = |number| self.is_done(&routed.source, number);
+        if is_done(self.cursor.number()) && slices_of(self.cursor, rows, table).all(is_done) {
+            return Ok(Admission::Done);
+        }
+        // In a task that took over from the original DM, that tool may already have applied this change.
+        let is_replayed = match self.cursor.written_by_dm(self.config, &routed.source) {
+            Written::Yes => return Ok(Admission::Filtered),
+            Written::Maybe => true,
+            Written::No => false,
+        };
+        // Whether a change can be repeated depends on the target's unique keys, so wait for the DDL.
+        if is_replayed && self.sequencer.pending.is_postponed(self.cursor, routed) {
+            return Err(Blocked::Ddl(routed.target.clone()).into());
+        }
+        let position = self.overlap.enter(&self.cursor.stream.change_position()).map_err(|cause| {
+            self.cursor.error(&Error::OverlapFilter { table: routed.source.clone(), source: cause.into() })
+        })?;
+        let is_parent = self.is_parent(rows, routed, position)?;
+        // The full copy read the whole table after this change. A parent row is still needed for its cascades.
+        if !is_parent && self.overlap.holds_all(&routed.source, &routed.target, position) {
+            return Ok(Admission::Filtered);
+        }
+        Ok(Admission::Apply(Admitted { position, is_replayed, is_parent }))
+    }
+
+    fn plan_rows(&mut self, event: RowsEvent<'_>, admitted: Admitted) -> Result<RowsPlan, Interrupt> {
+        let routed = event.routed;
+        let way = self.mapper().way(event.table, routed)?;
+        if admitted.is_replayed && !self.may_repeat(&way) {
+            return Err(self.cursor.error(&Error::KeylessReplay { table: routed.target.clone() }).into());
+        }
+        let filter = self.row_filter(&routed.source).map_err(|error| self.cursor.error(&error))?;
+        let parent = admitted.is_parent.then(|| self.cascades().parent(routed, admitted.position)).transpose()?;
+        Ok(RowsPlan { admitted, way, filter, parent })
+    }
+
+    fn decode_rows(&mut self, event: RowsEvent<'_>, plan: &RowsPlan) -> Result<(), RunError> {
+        let RowsEvent { rows, table, routed, src_ts } = event;
+        // Row images may omit columns (`binlog_row_image=MINIMAL`). That is an error only if a needed one is missing.
+        let reader = rows.reader_without(&table.plan, |column| plan.can_do_without(rows.kind, column));
+        let mut reader = reader.map_err(|cause| match cause {
+            dm_binlog::Error::PartialImage { .. } => {
+                self.cursor.error(&Error::PartialImage { table: routed.source.clone() })
+            }
+            cause => self.cursor.error(&Error::Decode(cause)),
+        })?;
+        let (mut before, mut after) = (Vec::new(), Vec::new());
+        let mut n_left = reader.remaining_bytes();
+        while reader.next(&mut before, &mut after).map_err(|cause| self.cursor.error(&Error::Decode(cause)))? {
+            let row_at = (n_left, reader.remaining_bytes());
+            let n_bytes = n_left.saturating_sub(reader.remaining_bytes());
+            n_left = reader.remaining_bytes();
+            self.count_one(n_bytes as u64, src_ts)?;
+            if self.is_done(&routed.source, self.cursor.number()) {
+                continue;
+            }
+            // MariaDB's hashes of long keys and a hidden row id come after the columns.
+            before.truncate(plan.way.n_source_columns());
+            after.truncate(plan.way.n_source_columns());
+            match self.select(event, plan, &before, &after)? {
+                Some(row) => self.collect(event, &plan.way, row, row_at)?,
+                None => self.counters.n_rows_filtered += 1,
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies the expression filter and the overlap filter to a row, and adds its cascades. `None`: nothing is left.
+    fn select<'r>(
+        &mut self,
+        RowsEvent { rows, routed, .. }: RowsEvent<'_>,
+        plan: &RowsPlan,
+        before: &'r [Value<'r>],
+        after: &'r [Value<'r>],
+    ) -> Result<Option<SelectedRow<'r>>, RunError> {
+        let is_dropped = plan.filter.as_ref().map_or(Ok(false), |filter| filter.drops(rows.kind, [before, after]));
+        if is_dropped
+            .map_err(|source| self.cursor.error(&Error::Expression { table: routed.source.clone(), source }))?
+        {
+            return Ok(None);
+        }
+        let old = (rows.kind != RowsKind::Insert).then_some(before);
+        let new = (rows.kind != RowsKind::Delete).then_some(after);
+        let applies = self
+            .overlap
+            .applies(&routed.source, &routed.target, plan.admitted.position, old, new)
+            .map_err(|source| self.cursor.error(&Error::OverlapFilter { table: routed.source.clone(), source }))?;
+        // Replay the foreign-key actions of this row on its children.
+        let walk = match (&plan.parent, old) {
+            (Some(parent), Some(old)) => self.cascades().walk(parent, old, new)?,
+            (None, _) | (_, None) => None,
+        };
+        // The old and the new row may lie in ranges that were copied at different times. If the copy already includes
+        // one half of an UPDATE, only its DELETE or INSERT half remains.
+        let (kept_old, kept_new, safe) = match applies {
+            None => (old, new, false),
+            Some(applies) => (old.filter(|_| applies.old), new.filter(|_| applies.new), applies.safe),
+        };
+        let safe = safe || plan.admitted.is_replayed;
+        // With `only`, the cascade runs but the parent row itself is not written.
+        let children = |only| walk.map(|walk| Box::new(Children { walk, only }));
+        match (kept_old, kept_new) {
+            // The full copy has the change of the row itself, but its children may have been copied earlier.
+            (None, None) => return Ok(children(true).map(|it| SelectedRow { old, new, children: Some(it), safe })),
+            (Some(_), Some(_)) => self.counters.n_updates += 1,
+            (Some(_), None) => self.counters.n_deletes += 1,
+            (None, _) => self.counters.n_inserts += 1,
+        }
+        Ok(Some(SelectedRow { old: kept_old, new: kept_new, children: children(false), safe }))
+    }
+
+    /// Adds a row to the transaction. `row_at`: how many bytes of the event remain before and after the row.
+    fn collect(
+        &mut self,
+        RowsEvent { rows, table, routed, .. }: RowsEvent<'_>,
+        way: &RowConversion,
+        SelectedRow { old, new, children, safe }: SelectedRow<'_>,
+        row_at: (usize, usize),
+    ) -> Result<(), RunError> {
+        match way {
+            RowConversion::Now(mapping) => {
+                let change = mapping.change(old, new);
+                let change =
+                    change.map_err(|source| self.cursor.error(&Error::Map { table: routed.source.clone(), source }))?;
+                self.cursor.intake.push(change.with_children(children), routed.uses, safe);
+            }
+            RowConversion::Later(table_def) => {
+                // Keep the raw row until the DDL is over. `postpone` sets `at`, its index among the changes.
+                let row = PostponedRow {
+                    at: 0,
+                    row: rows.keep(row_at.0, row_at.1),
+                    map: Arc::clone(table),
+                    routed: Arc::clone(routed),
+                    table_def: Arc::clone(table_def),
+                    takes_old: old.is_some(),
+                    takes_new: new.is_some(),
+                    children,
+                };
+                self.cursor.intake.postpone(row, routed.uses, safe);
+            }
+        }
+        Ok(())
+    }
+
+    /// The expression filters of a table whose definition is known by now; `None` when it has none.
+    fn row_filter(&mut self, table: &TableName) -> Result<Option<Arc<RowFilter>>, Error> {
+        let (config, version) = (self.config, self.schemas.table_defs.version());
+        if config.expression_filters_of(table).next().is_none() {
+            return Ok(None);
+        }
+        if let Some((_, filter)) = self.row_filters.get(table).filter(|(compiled_for, _)| *compiled_for == version) {
+            return Ok(Some(Arc::clone(filter)));
+        }
+        let unknown = || Error::NoTableDef { table: table.clone(), why: "its expression filter needs one".to_owned() };
+        let (table_def, zone) =
+            (self.schemas.table_defs.table(table).ok_or_else(unknown)?, config.expression_filters.zone.as_ref());
+        let filter = RowFilter::compile(config.expression_filters_of(table), table_def, zone, config.flavor);
+        let filter = Arc::new(filter.map_err(|source| Error::Expression { table: table.clone(), source })?);
+        self.row_filters.insert(table.clone(), (version, Arc::clone(&filter)));
+        Ok(Some(filter))
+    }
+
+    /// Whether possibly applied rows may be written again: safe mode needs a key to find the existing row, unless the
+    /// operator has accepted the risk (`is_accepted`).
+    fn may_repeat(&self, way: &RowConversion) -> bool {
+        matches!(way, RowConversion::Now(mapping) if mapping.has_row_key())
+            || self.config.replay.as_ref().is_some_and(|replay| replay.is_accepted)
+    }
+
+    /// Counts one row; if the slice is full, in the next one. An XA transaction (`whole`) is never cut, so its rows are
+    /// not counted.
+    fn count_one(&mut self, n_bytes: u64, src_ts: Option<UnixMillis>) -> Result<(), RunError> {
+        if self.cursor.stream.transaction().is_some_and(|transaction| transaction.whole) {
+            return Ok(());
+        }
+        if self.cursor.intake.is_full() {
+            self.cursor.check_cut()?;
+            self.sequencer.cut_slice(self.cursor, self.detached, self.schemas, src_ts)?;
+        }
+        self.cursor.intake.count_row(n_bytes);
+        Ok(())
+    }
+
+    /// Counts rows that are not applied. Errors in them are ignored.
+    fn count_only(
+        &mut self,
+        rows: &Rows<'_>,
+        table: &dm_binlog::MappedTable,
+        src_ts: Option<UnixMillis>,
+    ) -> Result<u64, RunError> {
+        let sizes = readable(rows, table);
+        for n_bytes in &sizes {
+            self.count_one(*n_bytes, src_ts)?;
+        }
+        Ok(sizes.len() as u64)
+    }
+
+    /// Whether these row changes may cascade through foreign keys.
+    fn is_parent(&mut self, rows: &Rows<'_>, routed: &Routed, position: Rank) -> Result<bool, Interrupt> {
+        let is_checked = rows.flags & Rows::FLAG_NO_FOREIGN_KEY_CHECKS == 0;
+        if !self.config.cascades || !is_checked || rows.kind == RowsKind::Insert {
+            return Ok(false);
+        }
+        self.foreign_key_resolver().refresh_cascades()?;
+        Ok(self.cascades().may_cascade(routed, position))
+    }
+
+    fn foreign_key_resolver(&mut self) -> ForeignKeyResolver<'_> {
+        ForeignKeyResolver {
+            config: self.config,
+            cursor: self.cursor,
+            detached: self.detached,
+            pending: &self.sequencer.pending,
+            schemas: self.schemas,
+            foreign_keys: self.foreign_keys,
+        }
+    }
+
+    fn cascades(&mut self) -> CascadePlanner<'_> {
+        CascadePlanner {
+            config: self.config,
+            detached: self.detached,
+            foreign_keys: self.foreign_keys,
+            overlap: self.overlap,
+            cursor: self.cursor,
+            schemas: self.schemas,
+        }
+    }
+
+    fn mapper(&mut self) -> RowMapper<'_> {
+        RowMapper {
+            config: self.config,
+            cursor: self.cursor,
+            pending: &self.sequencer.pending,
+            foreign_keys: self.foreign_keys,
+            schemas: self.schemas,
+        }
+    }
+}

@@ -1,0 +1,328 @@
+//! Tracks the reader's binlog position, and the GTID and phase of the transaction being read.
+//!
+//! There are three positions: the start and the end of the current event, and the end of the last complete transaction,
+//! which is the only one to resume from. A GTID is added to the set when its transaction ends. Artificial events do not
+//! change positions.
+//!
+//! The binlog reader calls `enter` for every event, `announce` at a GTID event, `open` at BEGIN and `finish` at the
+//! commit. The results go into checkpoints and error messages.
+
+use dm_binlog::Header;
+use dm_copy_plan::timeline::ChangePosition;
+use dm_model::{BinlogPosition, Location, UnixMillis, gtid::Gtid};
+
+use crate::{apply::watermark::Boundary, stop::EventSpan};
+
+/// How far into a transaction the stream is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum TransactionPhase {
+    Between,
+    /// Its GTID event was read: a statement or a BEGIN follows.
+    Announced(OpenTransaction),
+    /// Row events may come until XID or COMMIT.
+    Open(OpenTransaction),
+}
+
+/// The transaction that is being read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct OpenTransaction {
+    /// Start of its first event.
+    pub start: BinlogPosition,
+    pub gtid: Option<Gtid>,
+    /// An XA transaction, whose rows take effect only at its XA COMMIT.
+    pub xa: bool,
+    /// An XA COMMIT with its replayed rows, which are never cut into slices.
+    pub whole: bool,
+    /// Its statement has no effect yet: it is logged again when it takes effect, if it does.
+    pub deferred: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct Stream {
+    server_uuid: String,
+    read: Location,
+    /// `read` is a position on another server than the one that is connected.
+    is_foreign: bool,
+    event_start: BinlogPosition,
+    event_end: BinlogPosition,
+    phase: TransactionPhase,
+}
+
+impl Stream {
+    /// The stream continues at `location`, which belongs to the server `server_uuid` (empty: unknown).
+    pub(crate) fn new(location: Location, server_uuid: String) -> Self {
+        Self {
+            server_uuid,
+            event_start: location.position.clone(),
+            event_end: location.position.clone(),
+            read: location,
+            is_foreign: false,
+            phase: TransactionPhase::Between,
+        }
+    }
+
+    /// There is a new connection: an open transaction is sent again.
+    pub(crate) fn restart(&mut self, server_uuid: String) {
+        self.is_foreign |= !self.server_uuid.is_empty() && self.server_uuid != server_uuid;
+        self.server_uuid = server_uuid;
+        self.event_start = self.read.position.clone();
+        self.event_end = self.read.position.clone();
+        self.phase = TransactionPhase::Between;
+    }
+
+    pub(crate) fn server_uuid(&self) -> &str {
+        &self.server_uuid
+    }
+
+    /// The server that the position of [`read`](Self::read) belongs to; empty when that is not known.
+    pub(crate) fn server_of_read(&self) -> &str {
+        if self.is_foreign { "" } else { &self.server_uuid }
+    }
+
+    /// End of the last complete transaction: where to open the stream again.
+    pub(crate) fn read(&self) -> &Location {
+        &self.read
+    }
+
+    /// Takes the position of an event. `moves` is false for events without a position of their own.
+    pub(crate) fn enter(&mut self, header: &Header, moves: bool) {
+        self.event_start.clone_from(&self.event_end);
+        if moves {
+            self.event_end.offset = header.end_offset(self.event_end.offset);
+        }
+    }
+
+    /// Undoes the last [`enter`](Self::enter): the event waits and will be entered again.
+    pub(crate) fn leave(&mut self) {
+        self.event_end.clone_from(&self.event_start);
+    }
+
+    /// The current event ended between transactions, so nothing before it has to be read again. A stream that is opened
+    /// by GTID begins with the first events of its file, which are before what was read.
+    pub(crate) fn pass(&mut self) -> BinlogPosition {
+        if self.is_foreign || !self.read.position.has_reached(&self.event_end) {
+            self.is_foreign = false;
+            self.read.position.clone_from(&self.event_end);
+        }
+        self.read.position.clone()
+    }
+
+    /// The stream continues in another file. An artificial rotation to the current file has no effect. Returns the new
+    /// position when no transaction is open and the rotation is really in the binlog.
+    pub(crate) fn rotate(&mut self, file: &str, offset: u64, artificial: bool) -> Option<BinlogPosition> {
+        if artificial && file == self.event_end.file {
+            return None;
+        }
+        self.event_end = BinlogPosition::new(file, offset);
+        if artificial || self.phase != TransactionPhase::Between {
+            return None;
+        }
+        self.read.position = self.event_end.clone();
+        Some(self.event_end.clone())
+    }
+
+    /// A GTID event: a transaction begins. If the one before it did not end, it had no effect.
+    pub(crate) fn announce(&mut self, gtid: Option<Gtid>) {
+        self.phase = TransactionPhase::Announced(OpenTransaction {
+            start: self.event_start.clone(),
+            gtid,
+            xa: false,
+            whole: false,
+            deferred: false,
+        });
+    }
+
+    /// A transaction with rows begins: BEGIN, XA START, or a GTID event of MariaDB.
+    pub(crate) fn open(&mut self) {
+        let start = self.event_start.clone();
+        self.phase = match std::mem::replace(&mut self.phase, TransactionPhase::Between) {
+            TransactionPhase::Between => {
+                TransactionPhase::Open(OpenTransaction { start, gtid: None, xa: false, whole: false, deferred: false })
+            }
+            TransactionPhase::Announced(transaction) | TransactionPhase::Open(transaction) => {
+                TransactionPhase::Open(transaction)
+            }
+        };
+    }
+
+    /// Opens the transaction in which an XA COMMIT replays its rows.
+    pub(crate) fn decide_xa(&mut self) {
+        self.open();
+        if let TransactionPhase::Open(transaction) = &mut self.phase {
+            (transaction.xa, transaction.whole) = (false, true);
+        }
+    }
+
+    /// The open transaction is an XA transaction.
+    pub(crate) fn mark_xa(&mut self) {
+        match &mut self.phase {
+            TransactionPhase::Between => {}
+            TransactionPhase::Announced(transaction) | TransactionPhase::Open(transaction) => transaction.xa = true,
+        }
+    }
+
+    /// Marks the statement as the start or rollback of a two-phase ALTER (`binlog_alter_two_phase`), which has no
+    /// effect.
+    pub(crate) fn mark_deferred(&mut self) {
+        if let TransactionPhase::Announced(transaction) = &mut self.phase {
+            transaction.deferred = true;
+        }
+    }
+
+    pub(crate) fn transaction(&self) -> Option<&OpenTransaction> {
+        match &self.phase {
+            TransactionPhase::Between => None,
+            TransactionPhase::Announced(transaction) | TransactionPhase::Open(transaction) => Some(transaction),
+        }
+    }
+
+    /// True between BEGIN and COMMIT.
+    pub(crate) fn is_open(&self) -> bool {
+        matches!(self.phase, TransactionPhase::Open(_))
+    }
+
+    /// The transaction (or the single statement) ends with the current event.
+    pub(crate) fn finish(&mut self) -> Boundary {
+        let gtid = match std::mem::replace(&mut self.phase, TransactionPhase::Between) {
+            TransactionPhase::Between => None,
+            TransactionPhase::Announced(transaction) | TransactionPhase::Open(transaction) => transaction.gtid,
+        };
+        self.is_foreign = false;
+        self.read.position.clone_from(&self.event_end);
+        if let (Some(set), Some(gtid)) = (&mut self.read.gtid, &gtid) {
+            // The decoder and the set have the same flavor.
+            let _is_same_flavor = set.follow(gtid);
+        }
+        Boundary { position: self.event_end.clone(), gtid }
+    }
+
+    pub(crate) fn event_start(&self) -> &BinlogPosition {
+        &self.event_start
+    }
+
+    pub(crate) fn event_end(&self) -> &BinlogPosition {
+        &self.event_end
+    }
+
+    /// The position of the current event, to find out whether the snapshot contains it.
+    pub(crate) fn change_position(&self) -> ChangePosition<'_> {
+        let gtid = self.transaction().and_then(|transaction| transaction.gtid.as_ref());
+        ChangePosition { server: &self.server_uuid, read: &self.read, end: &self.event_end, gtid }
+    }
+
+    /// Start of the transaction that is being read, or of the event when there is none.
+    pub(crate) fn transaction_start(&self) -> &BinlogPosition {
+        self.transaction().map_or(&self.event_start, |transaction| &transaction.start)
+    }
+
+    /// Where the server that is connected has the transaction that is being read. After a change of servers [`read`](Self::read) is
+    /// a position in the former one's log until the first transaction ends.
+    pub(crate) fn transaction_location(&self) -> Location {
+        Location::new(self.transaction_start().clone(), self.read.gtid.clone())
+    }
+
+    /// The current event's position for messages: the end includes the GTID of its transaction, the start does not.
+    pub(crate) fn span(&self) -> EventSpan {
+        let mut end_gtid = self.read.gtid.clone();
+        if let (Some(set), Some(gtid)) = (&mut end_gtid, self.transaction().and_then(|t| t.gtid.as_ref())) {
+            let _is_same_flavor = set.follow(gtid);
+        }
+        EventSpan {
+            start: Location::new(self.event_start.clone(), self.read.gtid.clone()),
+            end: Location::new(self.event_end.clone(), end_gtid),
+        }
+    }
+}
+
+/// Source time of an event; `None` for artificial events.
+pub(crate) fn source_time(header: &Header) -> Option<UnixMillis> {
+    (header.timestamp != 0).then(|| UnixMillis(i64::from(header.timestamp) * 1000))
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_binlog::EventType;
+    use dm_model::{Flavor, GtidSet};
+
+    use super::*;
+
+    fn header(log_pos: u32) -> Header {
+        Header { timestamp: 1, event_type: EventType::QUERY, server_id: 1, event_size: 19, log_pos, flags: 0 }
+    }
+
+    fn stream() -> Stream {
+        let gtid = GtidSet::parse(Flavor::MariaDb, "0-1-5").unwrap();
+        Stream::new(Location::new(BinlogPosition::new("b.000001", 4), Some(gtid)), "uuid".into())
+    }
+
+    fn gtid(sequence: u64) -> Gtid {
+        Gtid::MariaDb(dm_model::gtid::mariadb::Gtid { domain: 0, server: 1, sequence })
+    }
+
+    #[test]
+    fn the_gtid_of_the_current_transaction_is_in_the_end_but_not_in_the_start() {
+        let mut stream = stream();
+        stream.enter(&header(100), true);
+        stream.announce(Some(gtid(6)));
+        stream.enter(&header(200), true);
+        stream.open();
+        let span = stream.span();
+        assert_eq!(span.start.to_string(), "position: (b.000001, 100), gtid-set: 0-1-5");
+        assert_eq!(span.end.to_string(), "position: (b.000001, 200), gtid-set: 0-1-6");
+        assert_eq!(stream.read().position.offset, 4);
+        stream.enter(&header(300), true);
+        let boundary = stream.finish();
+        assert_eq!((boundary.position.offset, boundary.gtid), (300, Some(gtid(6))));
+        assert_eq!(stream.read().to_string(), "position: (b.000001, 300), gtid-set: 0-1-6");
+    }
+
+    #[test]
+    fn a_made_up_rotation_is_no_place_to_resume_from() {
+        let mut stream = stream();
+        assert_eq!(stream.rotate("b.000001", 4, true), None);
+        assert_eq!(stream.rotate("b.000002", 4, true), None);
+        assert_eq!((stream.event_end().file.as_str(), stream.read().position.file.as_str()), ("b.000002", "b.000001"));
+        assert_eq!(stream.rotate("b.000003", 4, false), Some(BinlogPosition::new("b.000003", 4)));
+        assert_eq!(stream.read().position.file, "b.000003");
+    }
+
+    #[test]
+    fn the_head_of_a_file_opened_by_gtid_takes_nothing_back() {
+        let mut stream = stream();
+        stream.enter(&header(900), true);
+        stream.announce(Some(gtid(6)));
+        stream.finish();
+        stream.restart("uuid".into());
+        stream.enter(&header(256), true);
+        assert_eq!((stream.pass().offset, stream.read().position.offset), (900, 900));
+        // on another server the same file name means another position
+        stream.restart("other".into());
+        stream.enter(&header(256), true);
+        assert_eq!((stream.pass().offset, stream.read().position.offset), (256, 256));
+    }
+
+    #[test]
+    fn a_transaction_has_its_place_in_the_log_of_the_server_that_is_connected() {
+        let mut stream = stream();
+        stream.enter(&header(900), true);
+        stream.announce(Some(gtid(6)));
+        stream.finish();
+        stream.restart("other".into());
+        stream.rotate("a.000007", 4, true);
+        stream.enter(&header(300), true);
+        stream.announce(Some(gtid(7)));
+        assert_eq!(stream.read().to_string(), "position: (b.000001, 900), gtid-set: 0-1-6");
+        assert_eq!(stream.transaction_location().to_string(), "position: (a.000007, 4), gtid-set: 0-1-6");
+    }
+
+    #[test]
+    fn after_a_reconnect_the_open_transaction_is_forgotten() {
+        let mut stream = stream();
+        stream.enter(&header(100), true);
+        stream.announce(Some(gtid(6)));
+        stream.open();
+        stream.restart("other".into());
+        assert!(!stream.is_open());
+        assert_eq!(stream.event_end().offset, 4);
+    }
+}
