@@ -12,6 +12,7 @@ use std::{
 
 use dm_config::SecretKey;
 use dm_model::MasterName;
+use dm_precheck::progress::Prechecks;
 use dm_runtime::{
     Tasks,
     channel::{ChannelLimits, Dialer},
@@ -26,9 +27,7 @@ use self::{
     access::{Access, AccessOptions},
     task_lock::Latches,
 };
-use crate::{
-    cluster::Cluster, error::Error, leader_state::LeaderState, metrics::MasterMetrics, precheck::progress::Prechecks,
-};
+use crate::{cluster::Cluster, error::Error, leader_state::LeaderState, metrics::MasterMetrics};
 
 /// How long a worker may go without a heartbeat. The original DM's `keepalive-ttl` of workers is 60 s, because nothing
 /// fences them. Ours can be short.

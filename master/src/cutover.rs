@@ -30,8 +30,8 @@ mod watch;
 
 use std::time::Duration;
 
+use dm_cutover::object::Creation;
 use dm_proto::pb::{CutoverReport, TableResult};
-use dm_validation::cutover::object::Creation;
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::job::{Command, CutoverJob, LeaderApi};

@@ -19,7 +19,6 @@ mod http;
 pub mod leader;
 pub mod leader_state;
 pub mod metrics;
-pub mod precheck;
 mod tables;
 
 pub use boot::{BootOptions, RunningMaster};

@@ -6,13 +6,12 @@ use std::{collections::BTreeSet, time::Duration};
 
 use dm_config::SubtaskConfig;
 use dm_model::{TableName, error::Scope};
-use dm_mysql::{
-    fence::{current_table_def, table_stream::detached_tables},
-    inspector::Inspector,
-};
+use dm_mysql::inspector::Inspector;
+use dm_precheck::gather::meta_tables;
+use dm_store::fence::{current_table_def, table_stream::detached_tables};
 use tokio::time::timeout;
 
-use crate::{error::Error, precheck::gather::meta_tables};
+use crate::error::Error;
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 

@@ -14,14 +14,10 @@ use dm_fence::{
 use dm_model::{
     BinlogPosition, ClusterId, Epoch, Flavor, Location, SourceId, SubtaskId, TableName, TaskName, error::Coded,
 };
-use dm_mysql::{
-    Connector, Error, Purpose, facts,
-    fence::{
-        Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, RowColumns, RunningDdl, SqlWrite, TakeoverOptions,
-        TakeoverReport,
-        current_table_def::{self, TableDefOutcome},
-        remove_meta, take_over,
-    },
+use dm_mysql::{Connector, Error, Purpose, facts};
+use dm_store::fence::{
+    Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, RowColumns, RunningDdl, SqlWrite, TakeoverOptions,
+    TakeoverReport, current_table_def, current_table_def::TableDefOutcome, remove_meta, take_over,
 };
 use dm_tests::{
     Server, ServerKind, ServerOptions, Version,

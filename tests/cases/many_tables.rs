@@ -7,8 +7,8 @@ use dm_mysql::{
     Connector, Purpose,
     scratch_schema::{CreateAnswer, Scratch},
 };
+use dm_subtask::end::UnitEnd;
 use dm_tests::{Pair, Server, ServerKind, ServerOptions, Version, server::delay_proxy::DelayProxy};
-use dm_worker::unit::UnitEnd;
 
 /// Executes `sql` for each table number, which replaces `#`.
 async fn for_each(server: &Server, n_tables: usize, sql: &str) -> Result<()> {

@@ -48,7 +48,7 @@ fn a_drawn_cell_is_found_among_all() {
 
 #[test]
 fn every_point_is_in_the_matrix() {
-    let points = dm_mysql::fail_point::POINTS.into_iter().chain(dm_worker::fail_point::POINTS);
+    let points = dm_store::fail_point::POINTS.into_iter().chain(dm_subtask::fail_point::POINTS);
     for point in points {
         assert!(cell::ROWS.iter().any(|row| row.point == point), "no row passes {point}");
     }

@@ -2,7 +2,7 @@
 //! machine is, or slow the test.
 
 use anyhow::{Context as _, Result, ensure};
-use dm_mysql::fence::ensure_meta_tables;
+use dm_store::fence::ensure_meta_tables;
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::Server;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use anyhow::{Context as _, Result};
 use dm_model::Location;
 use dm_mysql::{facts, schema};
-use dm_worker::assignment::Operator;
+use dm_subtask::assignment::Operator;
 use tokio::sync::OnceCell;
 
 use crate::{

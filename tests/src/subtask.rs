@@ -11,11 +11,13 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use dm_model::{ClusterId, Epoch, SourceId, Stage, SubtaskId, TableName, TaskName};
-use dm_worker::{
+use dm_subtask::{
     assignment::{Assignment, Operator, PasswordKey, TableAction, TableCommand},
+    context::UnitContext,
+    end::{Failure, Stop, UnitEnd},
     status::{Board, StatusCell, StatusView, SyncView, UnitView},
-    unit::{self, Failure, Stop, UnitContext, UnitEnd},
 };
+use dm_worker::unit;
 use tokio::{sync::watch, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
 

@@ -7,7 +7,7 @@ use std::{fs, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
-use dm_mysql::validation::ValidationStore;
+use dm_store::validation::ValidationStore;
 use dm_validation::record::{Gap, Status};
 use serde_json::Value;
 use tempfile::TempDir;

@@ -10,13 +10,12 @@ use dm_proto::pb::{
     worker_server::{Worker, WorkerServer},
 };
 use dm_runtime::{metrics::Metrics, telemetry, token, version};
-use jiff::Timestamp;
-use tonic::{Request, Response, Status, service::Routes};
-
-use crate::status::{
+use dm_subtask::status::{
     Board,
     refused_row::{ColumnLiteral, RefusedRow},
 };
+use jiff::Timestamp;
+use tonic::{Request, Response, Status, service::Routes};
 
 /// Callers must present `instance_uuid` as their token. Only the masters know it, and they check the user's role.
 pub(crate) fn routes(config: &ResolvedWorker, board: Board, metrics: Metrics, instance_uuid: &str) -> axum::Router {

@@ -18,18 +18,13 @@ use dm_runtime::{
     tls::{self, Tls},
     token, version,
 };
+use dm_subtask::{lock_client, lock_client::LockClient, status::Board};
 use futures::FutureExt;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use crate::{
-    lock_client::{self, LockClient},
-    metrics::ProcessMetrics,
-    session::{self, WorkerIdentity},
-    status::Board,
-    supervisor,
-};
+use crate::{metrics::ProcessMetrics, session, session::WorkerIdentity, supervisor};
 
 /// Runs a worker until shutdown is requested.
 ///

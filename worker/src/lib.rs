@@ -8,15 +8,9 @@
 #![allow(clippy::result_large_err, reason = "an error comes once in a run")]
 
 mod api;
-pub mod assignment;
 pub mod boot;
-pub mod counters;
-pub mod fail_point;
 pub mod flags;
-pub mod lock_client;
-mod log_field;
 pub mod metrics;
 pub mod session;
-pub mod status;
 pub mod supervisor;
 pub mod unit;

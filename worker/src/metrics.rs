@@ -12,6 +12,13 @@ use std::sync::Arc;
 
 use dm_model::{SubtaskId, UnixMillis, WorkerName};
 use dm_runtime::{clock, metrics::Metrics};
+use dm_subtask::{
+    counters::{
+        MetricValue,
+        series::{COUNTED, NameOrigin, Series, SeriesKind},
+    },
+    status::{Board, StatusView},
+};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder},
@@ -20,13 +27,6 @@ use prometheus_client::{
 
 pub use self::process::{Operation, ProcessMetrics};
 use self::table::{READ, SeriesSource};
-use crate::{
-    counters::{
-        MetricValue,
-        series::{COUNTED, NameOrigin, Series, SeriesKind},
-    },
-    status::{Board, StatusView},
-};
 
 /// Registers the worker's metrics.
 pub fn register(metrics: &Metrics, worker: &WorkerName, board: &Board, process: &Arc<ProcessMetrics>) {

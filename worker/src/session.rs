@@ -38,12 +38,16 @@ use tracing::{debug, info, warn};
 
 mod newest_leader;
 
+use dm_subtask::{
+    assignment,
+    assignment::{Assignments, PasswordKey},
+    log_field,
+    status::Board,
+};
+
 use self::newest_leader::{LeaderTerm, Newest};
 use crate::{
-    assignment::{self, Assignments, PasswordKey},
-    log_field,
     metrics::{Operation, ProcessMetrics},
-    status::Board,
     supervisor::applied_revision::AppliedRevision,
 };
 
@@ -507,9 +511,9 @@ impl SessionService {
                         return SessionStreamEnd::Lost;
                     }
                     seq += 1;
-                    crate::fail_point::pass("report");
+                    dm_subtask::fail_point::pass("report");
                     if outbox.try_send(self.heartbeat(seq)).is_err() { debug!("outbox is full, heartbeat left out"); }
-                    crate::fail_point::pass("reported");
+                    dm_subtask::fail_point::pass("reported");
                 }
             }
         }

@@ -17,6 +17,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use dm_model::SubtaskId;
 use dm_runtime::{Shutdown, Tasks, clock};
+use dm_subtask::{assignment::Assignments, lock_client::LockClient, status::Board};
 use tokio::sync::{mpsc, watch};
 use tracing::info;
 
@@ -26,10 +27,7 @@ use self::{
     relays::Relays,
 };
 use crate::{
-    assignment::Assignments,
-    lock_client::LockClient,
     metrics::ProcessMetrics,
-    status::Board,
     supervisor::subtask::{Mailbox, SubtaskRunner},
 };
 
@@ -200,9 +198,9 @@ mod tests {
     use std::collections::BTreeSet;
 
     use dm_model::{ClusterId, Epoch, SourceId, Stage, TaskName};
+    use dm_subtask::assignment::{Assignment, PasswordKey};
 
     use super::*;
-    use crate::assignment::{Assignment, PasswordKey};
 
     /// Paused, so that no database is needed.
     fn assignment() -> Assignment {

@@ -6,19 +6,10 @@
 //! Units return how they ended, and the supervisor decides on a restart. The exception is a target that has lost
 //! commits: all in-memory state is dropped and the takeover repeats, a few times at most (exactly-once.md rule 4).
 
-pub mod config;
-pub mod end;
 mod gap_watch;
 mod ignored_columns;
-pub mod ownership;
 pub mod paused;
 pub mod retention;
-mod schema_defaults;
-pub mod snapshot;
-pub mod source;
-pub mod sync;
-pub mod table_snapshot;
-pub mod target;
 mod throttle;
 mod validation;
 
@@ -26,20 +17,18 @@ use std::{sync::Arc, time::Duration};
 
 use dm_config::task::TaskMode;
 use dm_model::{
-    ClusterId, Stage, SubtaskId,
+    Stage,
     error::{Class, Code, Level, Report, Retry, Scope},
 };
 use dm_mysql::{Connector, Purpose, liveness::Heartbeat};
-use tokio::{sync::watch, time::Instant};
-use tracing::warn;
-
-pub use self::end::{EarlyEnd, Failure, Stop, UnitEnd};
-use self::{config::ResolvedSubtask, ownership::Ownership};
-use crate::{
-    assignment::{Assignment, PasswordKey},
-    lock_client::LockClient,
-    status::StatusCell,
+use dm_subtask::{
+    config::ResolvedSubtask,
+    context::UnitContext,
+    end::{EarlyEnd, Failure, Stop, UnitEnd},
+    ownership::Ownership,
 };
+use tokio::time::Instant;
+use tracing::warn;
 
 /// How many target ownerships in a row may be lost before the subtask pauses with the error.
 const MAX_LOST: u32 = 5;
@@ -53,20 +42,6 @@ const TARGET_SILENT: Code = Code::new(
     Level::High,
     "The task reconnects automatically. If the error persists, check the target and any proxy or load balancer in front of it.",
 );
-
-/// Everything that a unit may know about its subtask.
-#[derive(Debug, Clone)]
-pub struct UnitContext {
-    pub id: SubtaskId,
-    pub cluster_id: ClusterId,
-    pub secret_key: PasswordKey,
-    /// As it was when this run began.
-    pub assignment: Assignment,
-    /// As it is now: binlog operators and table commands may arrive during the run.
-    pub desired: watch::Receiver<Assignment>,
-    pub cell: StatusCell,
-    pub locks: LockClient,
-}
 
 /// One part of a subtask's work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,7 +74,7 @@ pub async fn run(context: UnitContext, stop: Stop) -> UnitEnd {
 
 async fn run_resolved(context: &UnitContext, resolved: &ResolvedSubtask, stop: &Stop) -> UnitEnd {
     if resolved.config.mode == TaskMode::Dump {
-        return Box::pin(snapshot::dump::run(context, resolved, stop)).await;
+        return Box::pin(dm_copy::dump::run(context, resolved, stop)).await;
     }
     let mut n_lost = 0;
     loop {
@@ -154,7 +129,7 @@ async fn run_ownership(context: &UnitContext, resolved: &ResolvedSubtask, stop: 
         ownership = begin => ownership?,
         end = &mut silence => return Err(end),
     };
-    crate::fail_point::pass("taken-over");
+    dm_subtask::fail_point::pass("taken-over");
     context.cell.announce(|view| {
         view.stage = Stage::Running;
         // the takeover has ended all earlier connections of this subtask
@@ -182,16 +157,16 @@ async fn run_units(
 ) -> Result<UnitEnd, EarlyEnd> {
     for unit in units(ownership.config.mode) {
         match unit {
-            Unit::Copy => Box::pin(snapshot::run(&mut ownership, stop)).await?,
+            Unit::Copy => Box::pin(dm_copy::run(&mut ownership, stop)).await?,
             Unit::Replicate => {
                 let _validator = validation::spawn(&ownership, inbox);
                 let replicate = |stop| {
-                    Box::pin(async move { Box::pin(sync::run(ownership, &snapshot::SingleTables, &stop)).await })
+                    Box::pin(async move { Box::pin(dm_syncer::run(ownership, &dm_copy::SingleTables, &stop)).await })
                 };
                 return gap_watch::guard(resolved, stop, replicate).await;
             }
         }
-        crate::fail_point::pass("unit-change");
+        dm_subtask::fail_point::pass("unit-change");
     }
     Ok(Box::pin(validation::compare_copy(&ownership, stop)).await)
 }

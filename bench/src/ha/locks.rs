@@ -12,12 +12,12 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
+use dm_subtask::{lock_client, lock_client::LockClient};
 use dm_tests::{
     Server, ServerKind, ServerOptions,
     cluster::{Cluster, Dmctl, Options},
     config_text, wait,
 };
-use dm_worker::lock_client::{self, LockClient};
 use futures::future::try_join_all;
 use tokio::sync::watch;
 use tonic::transport::Channel;

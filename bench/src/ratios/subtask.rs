@@ -10,8 +10,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
+use dm_subtask::end::UnitEnd;
 use dm_tests::{Server, config_text, subtask};
-use dm_worker::unit::UnitEnd;
 
 use super::data::SCHEMA;
 

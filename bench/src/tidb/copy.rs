@@ -5,8 +5,8 @@
 use std::{io::Write, time::Instant};
 
 use anyhow::{Result, ensure};
+use dm_subtask::end::UnitEnd;
 use dm_tests::Pair;
-use dm_worker::unit::UnitEnd;
 
 use super::workload::{PRIMARY_KEY, bulk, clients, compare, create, new_task};
 use crate::ratios::measurements::{Goal, Series, Verdicts};

@@ -1,7 +1,6 @@
 //! What a server has and supports: tables, privileges, DDL jobs, charsets and types.
 
 pub mod capabilities;
-pub mod ddl_jobs;
 pub mod foreign_keys;
 pub mod privileges;
 pub mod probe;

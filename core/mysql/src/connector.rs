@@ -130,7 +130,7 @@ impl Connector {
     }
 
     /// Gives a session the settings of its purpose.
-    pub(crate) async fn set_up(&self, conn: &mut Conn, product: Product) -> Result<()> {
+    pub async fn set_up(&self, conn: &mut Conn, product: Product) -> Result<()> {
         const PRIVILEGE_NEEDED: u16 = 1227;
         let Inner { purpose, config, .. } = &*self.inner;
         let settings: [(Vec<String>, &[u16]); 3] = [
@@ -175,7 +175,7 @@ impl Connector {
 }
 
 /// Executes a SET. Returns false if the server does not know the variable.
-pub(crate) async fn set_if_known(conn: &mut Conn, sql: &str) -> Result<bool> {
+pub async fn set_if_known(conn: &mut Conn, sql: &str) -> Result<bool> {
     match conn.query_drop(sql).await {
         Ok(()) => Ok(true),
         Err(error) if error_number::number(&error) == Some(UNKNOWN_VARIABLE) => Ok(false),

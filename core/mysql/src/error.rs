@@ -85,7 +85,7 @@ pub const UNKNOWN_TIME_ZONE: Code = Code::new(
 );
 
 /// The servers' error for a packet that is larger than they accept.
-pub(crate) const TOO_LARGE: u16 = 1153;
+pub const TOO_LARGE: u16 = 1153;
 
 /// The next value that servers accept: they count in KiB. One byte of a packet is its command.
 fn needed_packet(n_bytes: &usize) -> usize {
@@ -152,24 +152,24 @@ pub enum Error {
 }
 
 impl Error {
-    pub(crate) fn query(doing: &'static str) -> impl FnOnce(mysql_async::Error) -> Self {
+    pub fn query(doing: &'static str) -> impl FnOnce(mysql_async::Error) -> Self {
         move |source| Self::Query { doing, source: redact::server_error(source, Sent::Names) }
     }
 
     /// For statements without values of rows: they are shown completely.
-    pub(crate) fn execute(sql: &str) -> impl FnOnce(mysql_async::Error) -> Self {
+    pub fn execute(sql: &str) -> impl FnOnce(mysql_async::Error) -> Self {
         let sql = crate::text::shorten(sql);
         move |source| Self::Execute { sql, source: redact::server_error(source, Sent::Names) }
     }
 
     /// For statements with rows: only their shape is shown.
-    pub(crate) fn write(sql: &[u8]) -> impl FnOnce(mysql_async::Error) -> Self {
+    pub fn write(sql: &[u8]) -> impl FnOnce(mysql_async::Error) -> Self {
         let sql = redact::shape::shape(sql);
         move |source| Self::Execute { sql, source: redact::server_error(source, Sent::Rows) }
     }
 
     /// For transactions with rows.
-    pub(crate) fn transaction(doing: &'static str) -> impl FnOnce(mysql_async::Error) -> Self {
+    pub fn transaction(doing: &'static str) -> impl FnOnce(mysql_async::Error) -> Self {
         move |source| Self::Query { doing, source: redact::server_error(source, Sent::Rows) }
     }
 

@@ -6,32 +6,23 @@
 //! be retried.
 
 pub mod catalog;
-pub mod checkpoint;
 pub mod connector;
 pub mod error;
 pub mod error_number;
 pub mod facts;
-pub mod fail_point;
-pub mod fence;
 pub mod inspector;
 pub mod query;
 pub mod source;
-pub mod source_position;
 pub mod text;
 pub mod tls;
-pub mod validation;
 mod wire;
 
-pub use catalog::{capabilities, ddl_jobs, foreign_keys, privileges, probe, schema, scratch_schema};
-pub use connector::Connector;
-pub use connector::session_setup::Purpose;
-pub use connector::{liveness, packet_buffers, password, session_setup};
-pub use error::Error;
-pub use error::{redact, workaround};
+pub use catalog::{capabilities, foreign_keys, privileges, probe, schema, scratch_schema};
+pub use connector::{Connector, liveness, packet_buffers, password, session_setup, session_setup::Purpose};
+pub use error::{Error, redact, workaround};
 pub use error_number::retry;
 pub use facts::{Product, ServerFacts, facts};
-pub use query::single_statement::SingleStatement;
-pub use query::{packet, pipeline, script, single_statement};
+pub use query::{packet, pipeline, script, single_statement, single_statement::SingleStatement};
 pub use source::{binlog_gap, blockers, consequences, gtid_check, replica, replica_status, time_zone, xa};
 
 pub type Result<T> = std::result::Result<T, Error>;

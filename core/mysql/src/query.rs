@@ -4,4 +4,4 @@ pub mod packet;
 pub mod pipeline;
 pub mod script;
 pub mod single_statement;
-pub(crate) mod typed;
+pub mod typed;

@@ -12,11 +12,8 @@ use dm_migration::{
     start::Intent,
 };
 use dm_model::{Flavor, TableName, error::Report, name::quote_identifier};
-use dm_mysql::{
-    fence::tables::{CHUNK, PROGRESS},
-    privileges::PrivilegeNeed,
-    text::literal,
-};
+use dm_mysql::{privileges::PrivilegeNeed, text::literal};
+use dm_store::fence::tables::{CHUNK, PROGRESS};
 
 use crate::server::{Server, Servers};
 

@@ -4,7 +4,6 @@
 //! on all servers. A [`digest::Digest`] finds the keys whose rows disagree, and the [`rule`] decides whether that is lag
 //! or a difference. The [`ledger`] tracks which tables need a scan, and [`record`] defines the stored results.
 
-pub mod cutover;
 pub mod digest;
 mod json;
 pub mod ledger;

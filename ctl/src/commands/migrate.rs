@@ -16,13 +16,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail, ensure};
 use dm_config::master::LOCAL_ADDR;
+use dm_cutover::{rollback_plan, rollback_plan::reverse_name};
 use dm_migration::{
     Migration, Request,
     start::{self, History, Intent, Start},
 };
 use dm_model::error::{Report, Retry};
 use dm_proto::pb::QueryStatusListRequest;
-use dm_validation::cutover::rollback_plan::{self, reverse_name};
 use tokio::{
     signal::unix::{SignalKind, signal},
     time::{sleep, timeout},

@@ -10,23 +10,15 @@ use dm_ddl::{
     table::{IndexOn, Table, parse_create},
 };
 use dm_model::{Stage, SubtaskId, TableName, TaskName, UnitKind};
-use dm_mysql::{
-    Connector, Purpose,
-    fence::{
-        FenceTarget,
-        current_table_def::{self, TableDefOutcome},
-    },
-    schema,
-};
+use dm_mysql::{Connector, Purpose, schema};
+use dm_precheck::gather;
 use dm_proto::pb::{OperateSchemaRequest, SchemaOp};
 use dm_state::State;
+use dm_store::fence::{FenceTarget, current_table_def, current_table_def::TableDefOutcome};
 use tokio::time::timeout;
 
 use super::{ApiError, PerSource, task::select, wait};
-use crate::{
-    context::Context, error::Error, leader::fence::config_with_target, leader_state::LeaderState, precheck::gather,
-    tables,
-};
+use crate::{context::Context, error::Error, leader::fence::config_with_target, leader_state::LeaderState, tables};
 
 /// For one source.
 const LIMIT: Duration = Duration::from_secs(60);

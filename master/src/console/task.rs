@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use axum::response::{Html, Response};
 use dm_config::{SourceConfig, TaskConfig, db::raw::Db};
+use dm_cutover::rollback_plan;
 use dm_model::TaskName;
 use dm_proto::pb::{self, master_server::Master};
 use dm_state::State;
-use dm_validation::cutover::rollback_plan;
 use dm_web::page::task::{self, Past, Setup, Tab, tables::Tables};
 
 use super::{failure::Failure, visit::Visit};

@@ -1,9 +1,9 @@
 //! What the operator does after a cutover, and how the application can go back to the source.
 
+use dm_cutover::rollback_plan::RollbackPlan;
 use dm_model::{Location, shell_word};
 use dm_mysql::inspector::Inspector;
 use dm_proto::pb;
-use dm_validation::cutover::rollback_plan::RollbackPlan;
 use serde_json::{Value, json};
 
 use super::{inventory::Inventory, job::CutoverJob};

@@ -1,7 +1,7 @@
 //! Raises AUTO_INCREMENT counters and sequences in the target. Repeating it does no harm, and replication can continue
 //! after it.
 
-use dm_validation::cutover::counter::Counter;
+use dm_cutover::counter::Counter;
 use futures::future::try_join_all;
 
 use super::{inventory::Inventory, job::CutoverJob};

@@ -3,14 +3,12 @@
 
 use dm_config::SubtaskConfig;
 use dm_fence::ChunkRow;
-use dm_mysql::fence::chunk;
+use dm_precheck::gather::{LIMIT, meta_tables};
+use dm_store::fence::chunk;
 use tokio::time::timeout;
 
 use super::job::CutoverJob;
-use crate::{
-    error::Error,
-    precheck::gather::{LIMIT, meta_tables},
-};
+use crate::error::Error;
 
 /// One warning for each source table with such rows.
 pub(super) async fn warnings(job: &CutoverJob) -> Result<Vec<String>, Error> {

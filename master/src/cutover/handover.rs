@@ -6,13 +6,11 @@
 //! The steps run once the target is verified, just before the application moves to it. Changes record their inverse in
 //! the `UndoLog`, which runs after a failure.
 
+use dm_cutover::object::{Creation, Kind};
 use dm_model::error::Chain;
-use dm_mysql::{
-    inspector::Inspector,
-    validation::{Setting, ValidationStore},
-};
+use dm_mysql::inspector::Inspector;
 use dm_proto::pb::{CutoverEvent, CutoverReport};
-use dm_validation::cutover::object::{Creation, Kind};
+use dm_store::validation::{Setting, ValidationStore};
 
 use super::{
     advice,

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use dm_config::{SecretKey, SubtaskConfig, db::DbConfig, subtask::Rules};
+use dm_cutover::writes;
 use dm_model::{SourceId, TableName, TaskName, error::Scope};
 use dm_mysql::inspector::Inspector;
 use dm_proto::pb;
@@ -13,7 +14,6 @@ use dm_rules::{
     online_ddl::{OnlineDdl, TableKind},
     pattern::Wildcard,
 };
-use dm_validation::cutover::writes;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 

@@ -3,8 +3,8 @@
 
 use std::{convert::Infallible, time::Duration};
 
+use dm_cutover::rollback_plan::reverse_source_id;
 use dm_mysql::inspector::Inspector;
-use dm_validation::cutover::rollback_plan::reverse_source_id;
 use tokio::time::sleep;
 
 use super::{

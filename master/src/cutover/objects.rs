@@ -6,21 +6,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_model::{Flavor, TableName, error::Chain};
-use dm_mysql::inspector::{Inspector, Restoration};
-use dm_validation::cutover::{
+use dm_cutover::{
     account,
     object::{Creation, Kind, Object, in_dependency_order},
     routes::Routes,
-    script::{self, Section},
+    script,
+    script::Section,
 };
+use dm_model::{Flavor, TableName, error::Chain};
+use dm_mysql::inspector::{Inspector, Restoration};
+use dm_precheck::notices::hidden_kinds;
 
 use super::{
     inventory::Inventory,
     job::{CutoverJob, JobSource},
     obstacle::Obstacle,
 };
-use crate::{error::Error, precheck::notices::hidden_kinds};
+use crate::error::Error;
 
 /// The errors for a table or function that does not exist.
 const UNKNOWN_OBJECT: [u16; 3] = [1146, 1305, 1630];

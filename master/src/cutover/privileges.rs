@@ -4,13 +4,13 @@
 //! programs in the target. `--reverse` replicates from the target back to the source, so the servers swap roles, and
 //! the source's `active` triggers and events are dropped or disabled.
 
+use dm_cutover::object::{Creation, Kind};
 use dm_model::Flavor;
 use dm_mysql::{
     ServerFacts,
     inspector::Inspector,
     privileges::{Grants, PrivilegeNeed},
 };
-use dm_validation::cutover::object::{Creation, Kind};
 
 use super::{inventory::Inventory, job::CutoverJob, objects::Objects, obstacle::Obstacle};
 use crate::error::Error;

@@ -8,9 +8,9 @@
 use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
 use dm_model::{Location, error::Chain, shell_word};
-use dm_mysql::validation::{Selection, Setting, ValidationStore};
 use dm_proto::pb::{self, TableResult};
 use dm_runtime::clock;
+use dm_store::validation::{Selection, Setting, ValidationStore};
 use dm_validation::record::{ChangeCounts, DifferenceState, Mode, Status, TableState};
 use jiff::SignedDuration;
 use tokio::time::{Instant, sleep};

@@ -7,12 +7,12 @@
 //! triggers and enabled events.
 
 use dm_config::{db::DbConfig, secret};
-use dm_model::shell_word;
-use dm_proto::pb;
-use dm_validation::cutover::{
+use dm_cutover::{
     object::{Creation, Kind},
     rollback_plan::{reverse_name, reverse_source_id},
 };
+use dm_model::shell_word;
+use dm_proto::pb;
 use serde_json::{Value, json};
 
 use super::{

@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use dm_config::db::DbConfig;
+use dm_cutover::definition::Definition;
 use dm_model::{TableName, error::Chain, shell_word};
 use dm_mysql::inspector::Inspector;
 use dm_proto::pb::CutoverEvent;
-use dm_validation::cutover::definition::Definition;
 use tokio::time::sleep;
 
 use super::{

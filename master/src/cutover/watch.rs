@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
+use dm_cutover::writes::written;
 use dm_model::Location;
 use dm_mysql::{inspector::Inspector, replica_status::ReplicaLag};
 use dm_proto::pb;
-use dm_validation::cutover::writes::written;
 use tokio::time::{Instant, sleep};
 
 use super::{

@@ -9,17 +9,17 @@ use std::{collections::BTreeMap, time::Duration};
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
 use dm_fence::{ProgressRow, Slicing, StreamId};
 use dm_model::{ClusterId, Epoch, Flavor, Location, SubtaskId};
-use dm_mysql::{
-    Connector, Purpose,
-    checkpoint::{self, import},
-    fence::{FenceTarget, RowColumns, TakeoverOptions, newest_epoch, release, take_over},
-    source_position,
-};
+use dm_mysql::{Connector, Purpose};
 use dm_original_checkpoint::plan::{ImportPlan, ImportRefusal};
 use dm_state::{
     Command, Reply, State,
     command::{ConfirmFence, FenceOff},
     reply::Grant,
+};
+use dm_store::{
+    fence::{FenceTarget, RowColumns, TakeoverOptions, newest_epoch, release, take_over},
+    original_checkpoint::import,
+    source_position,
 };
 use futures::{StreamExt, stream};
 use tokio::time::timeout;
@@ -116,7 +116,7 @@ async fn remove_each(
     let removals = removals.map(|(subtask, epoch)| async move {
         let target = target(leading, subtask, epoch);
         within_limit(&subtask.id, remove_all(&target, options(foreign))).await?;
-        within_limit(&subtask.id, async { Ok(checkpoint::tables::remove(&target).await?) }).await?;
+        within_limit(&subtask.id, async { Ok(dm_store::original_checkpoint::tables::remove(&target).await?) }).await?;
         Ok::<_, Error>(target)
     });
     together(removals.collect()).await.into_iter().collect()
@@ -230,7 +230,7 @@ pub async fn stored_epoch(context: &Context, config: &SubtaskConfig) -> Result<O
 async fn remove_all(target: &FenceTarget, options: TakeoverOptions) -> Result<(), Error> {
     take_over(target, options).await?;
     for _ in 0..REMOVALS {
-        dm_mysql::fence::remove_meta(target).await?;
+        dm_store::fence::remove_meta(target).await?;
         let rows = take_over(target, options).await?.taken.rows;
         if rows == [ProgressRow::first(StreamId::MAIN, 0, target.cluster_id.clone(), target.epoch, options.slicing)] {
             break;

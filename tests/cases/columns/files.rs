@@ -3,8 +3,8 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
+use dm_subtask::end::UnitEnd;
 use dm_tests::server::mysqldump;
-use dm_worker::unit::UnitEnd;
 
 use crate::fixture::{Fixture, MARIA};
 

@@ -2,8 +2,8 @@
 
 use anyhow::{Result, ensure};
 use dm_model::TableName;
+use dm_subtask::assignment::TableAction;
 use dm_tests::{Version, subtask::LIMIT, wait};
-use dm_worker::assignment::TableAction;
 
 use crate::fixture::{Fixture, MARIA, rule, script};
 

@@ -3,9 +3,9 @@
 use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Result, ensure};
+use dm_cutover::{definition::Definition, object::Creation, routes::Routes};
 use dm_mysql::inspector::{Inspector, Restoration};
 use dm_tests::{Server, ServerKind, ServerOptions, Version};
-use dm_validation::cutover::{definition::Definition, object::Creation, routes::Routes};
 use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 
 use crate::fixture::{Environment, migrate_library};

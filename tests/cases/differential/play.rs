@@ -6,8 +6,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
+use dm_subtask::{assignment::OperatorKind, end::Failure};
 use dm_tests::{Pair, Server, Version, gate::Gate, large_binlog, pair::end_of_log, progress_rows, wait};
-use dm_worker::{assignment::OperatorKind, unit::Failure};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{

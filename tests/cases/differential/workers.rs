@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use dm_model::{BinlogPosition, error::Retry};
+use dm_subtask::{
+    assignment::{Operator, OperatorKind},
+    end::{Failure, UnitEnd},
+    status::UnitView,
+};
 use dm_tests::{
     Server, config_text,
     subtask::{Run, Subtask},
-};
-use dm_worker::{
-    assignment::{Operator, OperatorKind},
-    status::UnitView,
-    unit::{Failure, UnitEnd},
 };
 
 use super::{step::Start, target::Target, task::Task};

@@ -1,6 +1,6 @@
 //! DDLs under the fence on real servers: each is executed once, even if an owner dies or freezes, or an answer is lost.
 
-use dm_mysql::fence::activity::Activity;
+use dm_store::fence::activity::Activity;
 
 use super::*;
 
@@ -340,7 +340,7 @@ async fn a_revoked_step_does_not_commit(version: impl Into<Version>) -> Result<(
     let (outcome, revoked) = tokio::join!(old.applier.execute_ddl(&piece, &mut run, &finish, &[], &notify), async {
         let blocked = tokio::time::timeout(Duration::from_secs(60), is_blocked.notified()).await;
         let mut next = bench.own(2).await?;
-        let revoke = dm_mysql::fence::stream::revoke_steps(&bench.target(2), &piece.target);
+        let revoke = dm_store::fence::stream::revoke_steps(&bench.target(2), &piece.target);
         let is_revoked = next.applier.execute(&next.row.touch(), &[revoke]).await.is_committed();
         locker.query_drop("ROLLBACK").await?;
         anyhow::Ok(blocked.map(|()| is_revoked)?)

@@ -1,9 +1,10 @@
 //! The target itself refuses a second statement. The texts here bypass our parser, as if it had misread them.
 
 use dm_mysql::{
-    SingleStatement, ddl_jobs,
+    SingleStatement,
     scratch_schema::{CreateAnswer, Scratch},
 };
+use dm_store::ddl_jobs;
 
 use super::{ddl::piece_of, *};
 

@@ -2,7 +2,9 @@
 
 use anyhow::{Result, ensure};
 use dm_model::TableName;
-use dm_mysql::{fence::tables, schema};
+use dm_mysql::schema;
+use dm_store::fence::tables;
+use dm_subtask::{assignment::TableAction, status::LoadView};
 use dm_tests::{
     Server,
     ServerKind::MariaDb,
@@ -11,7 +13,6 @@ use dm_tests::{
     server::Version,
     subtask::{Run, Subtask},
 };
-use dm_worker::{assignment::TableAction, status::LoadView};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use crate::start;

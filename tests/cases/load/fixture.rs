@@ -4,8 +4,8 @@ use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
 use dm_model::error::Report;
+use dm_subtask::end::UnitEnd;
 use dm_tests::{Pair, Version, server::mysqldump};
-use dm_worker::unit::UnitEnd;
 use tempfile::TempDir;
 use tokio::process::Command;
 

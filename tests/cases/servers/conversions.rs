@@ -3,9 +3,9 @@
 use anyhow::{Context as _, Result, ensure};
 use dm_ddl::{ParseContext, SqlMode, table::parse_create};
 use dm_model::TableName;
+use dm_subtask::assignment::{Operator, OperatorKind, TableAction};
 use dm_tests::{Pair, Version, contents};
 use dm_translate::{Subject, Translator};
-use dm_worker::assignment::{Operator, OperatorKind, TableAction};
 use mysql_async::prelude::Queryable;
 
 use crate::translation::translator;

@@ -16,9 +16,9 @@ use std::{collections::BTreeMap, path::Path};
 use anyhow::{Context as _, Result, bail, ensure};
 use dm_config::task::Collation;
 use dm_mysql::{capabilities, facts};
+use dm_subtask::assignment::{Operator, OperatorKind};
 use dm_tests::{Pair, Server, ServerOptions, Version, contents, subtask::Run};
 use dm_translate::Translator;
-use dm_worker::assignment::{Operator, OperatorKind};
 use mysql_async::prelude::Queryable;
 
 use self::forms::Form;
@@ -193,8 +193,8 @@ async fn follow_offers(
     }
 }
 
-fn position(view: &dm_worker::status::UnitView) -> Option<dm_model::BinlogPosition> {
-    let dm_worker::status::UnitView::Sync(view) = view else { return None };
+fn position(view: &dm_subtask::status::UnitView) -> Option<dm_model::BinlogPosition> {
+    let dm_subtask::status::UnitView::Sync(view) = view else { return None };
     Some(view.synced.position.clone())
 }
 

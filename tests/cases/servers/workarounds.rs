@@ -3,8 +3,8 @@
 
 use anyhow::{Context as _, Result, ensure};
 use dm_mysql::workaround;
+use dm_subtask::assignment::{Operator, OperatorKind};
 use dm_tests::{ServerKind, pair::Pair};
-use dm_worker::assignment::{Operator, OperatorKind};
 
 struct Case {
     number: u16,

@@ -3,11 +3,11 @@
 
 use anyhow::{Context as _, Result, bail, ensure};
 use dm_copy_plan::table_filter::TableFilter;
-use dm_tests::ServerKind;
-use dm_worker::{
+use dm_subtask::{
+    end::{EarlyEnd, UnitEnd},
     status::UnitView,
-    unit::{EarlyEnd, UnitEnd},
 };
+use dm_tests::ServerKind;
 use mysql_async::prelude::Queryable;
 
 use super::fixture::{BIG, Bench, wait_until};

@@ -6,17 +6,15 @@ use anyhow::{Context as _, Result, bail, ensure};
 use dm_copy_plan::overlap_filter::Copied;
 use dm_fence::ProgressRow;
 use dm_model::{ClusterId, Epoch, Location, SourceId, Stage, SubtaskId, TaskName};
-use dm_tests::{Server, ServerKind, ServerOptions, config_text};
-use dm_worker::{
+use dm_subtask::{
     assignment::{Assignment, PasswordKey},
+    config::ResolvedSubtask,
+    context::UnitContext,
+    end::{EarlyEnd, Stop},
+    ownership::{FullCopy, Ownership},
     status::Board,
-    unit::{
-        EarlyEnd, Stop, UnitContext,
-        config::ResolvedSubtask,
-        ownership::{FullCopy, Ownership},
-        snapshot,
-    },
 };
+use dm_tests::{Server, ServerKind, ServerOptions, config_text};
 use mysql_async::{Conn, Row, prelude::Queryable};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -109,7 +107,7 @@ impl Bench {
             id,
             desired: tokio::sync::watch::channel(assignment.clone()).1,
             assignment,
-            locks: dm_worker::lock_client::LockClient::channel().0,
+            locks: dm_subtask::lock_client::LockClient::channel().0,
         };
         Ok((context, resolved))
     }
@@ -123,7 +121,7 @@ impl Bench {
         let stop = Stop { drain: CancellationToken::new(), kill: CancellationToken::new() };
         let told = stop.clone();
         let ended = tokio::spawn(async move {
-            snapshot::run(&mut ownership, &told).await?;
+            dm_copy::run(&mut ownership, &told).await?;
             let FullCopy { location, copied, .. } = ownership.copy.take().expect("a complete copy is handed over");
             Ok(FinishedCopy { location, copied, rows: ownership.takeover.taken.rows })
         });

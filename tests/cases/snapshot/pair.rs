@@ -2,6 +2,7 @@
 //! source user of its own, so the server counts what each one has read.
 
 use anyhow::{Context as _, Result, ensure};
+use dm_subtask::status::UnitView;
 pub(crate) use dm_tests::subtask::LIMIT;
 use dm_tests::{
     Server, ServerKind, ServerOptions, config_text,
@@ -9,7 +10,6 @@ use dm_tests::{
     subtask::{Run, Subtask},
     wait,
 };
-use dm_worker::status::UnitView;
 use mysql_async::prelude::Queryable;
 
 pub(crate) struct Pair {

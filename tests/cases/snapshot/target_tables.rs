@@ -2,7 +2,7 @@
 //! would not stay as they are.
 
 use anyhow::{Result, ensure};
-use dm_mysql::fence::ensure_meta_tables;
+use dm_store::fence::ensure_meta_tables;
 use dm_tests::{ServerKind, subtask::LIMIT, wait};
 
 use super::pair::Pair;

@@ -3,14 +3,9 @@
 
 use anyhow::{Context as _, Result, ensure};
 use dm_model::{ClusterId, Epoch, Flavor, SourceId, SubtaskId, TableName, TaskName};
-use dm_mysql::{
-    Connector, Purpose,
-    fence::{
-        FenceTarget,
-        current_table_def::{self, TableDefOutcome},
-    },
-};
-use dm_worker::assignment::{Operator, OperatorKind};
+use dm_mysql::{Connector, Purpose};
+use dm_store::fence::{FenceTarget, current_table_def, current_table_def::TableDefOutcome};
+use dm_subtask::assignment::{Operator, OperatorKind};
 
 use crate::{
     fixture::{Bench, end_of_log},

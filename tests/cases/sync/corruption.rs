@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use dm_subtask::end::UnitEnd;
 use dm_tests::{
     ServerKind, ServerOptions,
     server::source_proxy::{Harm, Middleman},
     wait,
 };
-use dm_worker::unit::UnitEnd;
 
 use crate::{fixture::Bench, on_pairs};
 

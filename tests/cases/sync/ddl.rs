@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use dm_subtask::{
+    assignment::{Operator, OperatorKind},
+    end::UnitEnd,
+    status::Pause,
+};
 use dm_tests::{
     ServerKind, ServerOptions,
     server::{Loss, LossyProxy},
     wait,
-};
-use dm_worker::{
-    assignment::{Operator, OperatorKind},
-    status::Pause,
-    unit::UnitEnd,
 };
 use mysql_async::prelude::Queryable;
 

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use dm_subtask::{assignment::TableAction, status::DetachedState};
 pub(crate) use dm_tests::server::replica::{caught_up, promote};
 use dm_tests::{Server, ServerKind, ServerOptions, server::source_proxy::Middleman, wait};
-use dm_worker::{assignment::TableAction, status::DetachedState};
 use mysql_async::prelude::Queryable;
 
 use crate::{fixture::Bench, on_pairs, suspended::command};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use dm_subtask::status::UnitView;
 use dm_tests::{ServerKind, ServerOptions, large_binlog, wait};
-use dm_worker::status::UnitView;
 
 use crate::fixture::{Bench, Run};
 

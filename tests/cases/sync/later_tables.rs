@@ -2,8 +2,8 @@
 
 use anyhow::{Context as _, Result, ensure};
 use dm_model::TableName;
+use dm_subtask::assignment::{Operator, OperatorKind, TableAction};
 use dm_tests::contents;
-use dm_worker::assignment::{Operator, OperatorKind, TableAction};
 
 use crate::{fixture::Bench, on_pairs};
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use dm_model::{BinlogPosition, TableName};
 use dm_shard::Unlock;
-use dm_tests::{Server, ServerKind, Version, subtask::LIMIT, wait};
-use dm_worker::{
+use dm_subtask::{
     assignment::{Operator, OperatorKind, TableAction},
     status::{DetachedState, DetachedTable},
 };
+use dm_tests::{Server, ServerKind, Version, subtask::LIMIT, wait};
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::{
     io,

@@ -1,11 +1,11 @@
 //! The rows of a table with a new AUTO_INCREMENT column end with the source's numbers, in whatever order the target has them.
 
 use anyhow::{Result, ensure};
-use dm_tests::Server;
-use dm_worker::{
+use dm_subtask::{
     assignment::TableAction::{Copy, Resume},
     status::DetachedState,
 };
+use dm_tests::Server;
 use mysql_async::prelude::Queryable;
 
 use crate::{

@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result, ensure};
+use dm_subtask::assignment::{Operator, OperatorKind};
 use dm_tests::{Server, ServerKind, Version, contents, subtask::LIMIT};
-use dm_worker::assignment::{Operator, OperatorKind};
 use mysql_async::prelude::Queryable;
 
 use crate::{

@@ -2,12 +2,12 @@
 
 use anyhow::{Result, ensure};
 use dm_model::TableName;
+use dm_subtask::assignment::TableAction;
 use dm_tests::{
     Server, ServerKind, ServerOptions,
     pair::end_of_log,
     subtask::{Run, Subtask},
 };
-use dm_worker::assignment::TableAction;
 
 /// Both sources have the schema `app`. A route merges the tables `orders_*`; the others keep their names.
 fn subtask(source: &Server, id: &str, target: &Server) -> Subtask {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use dm_subtask::assignment::TableAction;
 use dm_tests::{Server, ServerKind, wait::until};
-use dm_worker::assignment::TableAction;
 
 use crate::{
     fixture::Bench,

@@ -3,13 +3,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use dm_subtask::end::UnitEnd;
 use dm_tests::{
     ServerKind,
     server::{Loss, LossyProxy},
     wait,
     writer::Writer,
 };
-use dm_worker::unit::UnitEnd;
 use mysql_async::{Conn, prelude::Queryable};
 use rand::Rng;
 

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, ensure};
 use dm_model::TableName;
+use dm_subtask::assignment::TableAction;
 use dm_tests::{ServerKind, ServerOptions};
-use dm_worker::assignment::TableAction;
 use mysql_async::prelude::Queryable;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IteratorRandom as _};
 

@@ -5,12 +5,12 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Result, ensure};
+use dm_subtask::status::DetachedState;
 use dm_tests::{
     Server, ServerKind, ServerOptions, Version, config_text, contents,
     pair::end_of_log,
     subtask::{Run, Subtask},
 };
-use dm_worker::status::DetachedState;
 use mysql_async::{Row, prelude::Queryable};
 
 pub(crate) struct Group {

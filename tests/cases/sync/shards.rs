@@ -1,8 +1,8 @@
 //! DDL that is rolled out over the shards of two sources, under the shard-DDL lock.
 
 use anyhow::{Result, ensure};
+use dm_subtask::status::DetachedState;
 use dm_tests::{ServerKind, subtask::LIMIT, wait};
-use dm_worker::status::DetachedState;
 use mysql_async::prelude::Queryable;
 
 use crate::{fixture::Bench, online_ddl::run_pt_osc, shard_group::Group};

@@ -1,8 +1,8 @@
 //! Statement-format events are ignored if they cannot change a replicated table, and stop the task otherwise.
 
 use anyhow::{Context as _, Result, ensure};
+use dm_subtask::assignment::{Operator, OperatorKind};
 use dm_tests::ServerKind;
-use dm_worker::assignment::{Operator, OperatorKind};
 
 use crate::{fixture::Bench, on_pairs};
 

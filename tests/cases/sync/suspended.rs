@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 use dm_model::TableName;
+use dm_subtask::{assignment::TableAction, status::DetachedState};
 use dm_tests::{subtask::LIMIT, wait};
-use dm_worker::{assignment::TableAction, status::DetachedState};
 use mysql_async::prelude::Queryable;
 
 use crate::{

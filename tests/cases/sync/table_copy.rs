@@ -8,8 +8,11 @@ use std::{
 use anyhow::{Result, ensure};
 use dm_model::{SourceId, TableName};
 use dm_shard::{Shard, Unlock};
+use dm_subtask::assignment::{
+    TableAction,
+    TableAction::{Add, Copy, Resume, Suspend},
+};
 use dm_tests::{Server, ServerKind, pair::end_of_log, subtask::LIMIT, wait};
-use dm_worker::assignment::TableAction::{self, Add, Copy, Resume, Suspend};
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{

@@ -2,7 +2,7 @@
 //! source.
 
 use anyhow::{Result, ensure};
-use dm_worker::assignment::{Operator, OperatorKind};
+use dm_subtask::assignment::{Operator, OperatorKind};
 
 use crate::{fixture::Bench, on_pairs};
 

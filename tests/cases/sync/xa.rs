@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Result, ensure};
 use dm_model::TableName;
+use dm_subtask::assignment::TableAction;
 use dm_tests::{Pair, ServerKind, ServerOptions, wait};
-use dm_worker::assignment::TableAction;
 use futures::future::try_join_all;
 use mysql_async::prelude::Queryable;
 

@@ -10,8 +10,8 @@ use dm_ddl::{
     SqlMode,
     table::{Table, parse_create, print},
 };
+use dm_subtask::assignment::{Operator, OperatorKind};
 use dm_tests::{Pair, Server, ServerKind, Version};
-use dm_worker::assignment::{Operator, OperatorKind};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{

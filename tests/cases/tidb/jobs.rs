@@ -2,8 +2,8 @@
 
 use anyhow::{Result, ensure};
 use dm_model::TableName;
+use dm_subtask::assignment::TableAction;
 use dm_tests::Version;
-use dm_worker::assignment::TableAction;
 use mysql_async::prelude::Queryable;
 
 use super::setup::{blocker, job, n_finished, nonzero, pair, same_table_def, shows, stops_with};

@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use dm_subtask::status::{DetachedState, SyncView};
 use dm_tests::{
     Version,
     subtask::{LIMIT, Run},
 };
-use dm_worker::status::{DetachedState, SyncView};
 use mysql_async::prelude::Queryable;
 
 use super::setup::{blocker, job, n_finished, nonzero, pair, shows};

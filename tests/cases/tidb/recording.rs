@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
-use dm_mysql::{ddl_jobs, facts, fence::activity::blockers_sql};
+use dm_mysql::facts;
+use dm_store::{ddl_jobs, fence::activity::blockers_sql};
 use dm_tests::{
     Server, ServerOptions, Version,
     server::stand_in::{Answer, RECORDING},

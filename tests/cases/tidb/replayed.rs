@@ -1,12 +1,12 @@
 //! Replication into the stand-in, which replays answers and faults of a real TiDB.
 
 use anyhow::{Context, Result, ensure};
+use dm_subtask::end::UnitEnd;
 use dm_tests::{
     Pair, Version,
     server::stand_in::{Answer, StandIn},
     subtask::Run,
 };
-use dm_worker::unit::UnitEnd;
 
 use super::setup::{nonzero, pair, shows, stops_with};
 

@@ -5,7 +5,7 @@
 use std::{fs, process::Command};
 
 use anyhow::{Result, ensure};
-use dm_mysql::fence::{ensure_meta_tables, meta_version::META_VERSION};
+use dm_store::fence::{ensure_meta_tables, meta_version::META_VERSION};
 use dm_tests::{contents, wait};
 use mysql_async::prelude::Queryable;
 

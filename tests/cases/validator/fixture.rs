@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result, ensure};
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
-use dm_mysql::validation::{Selection, ValidationStore};
+use dm_store::validation::{Selection, ValidationStore};
 use dm_tests::{
     Server, ServerKind, Version,
     pair::{Pair, end_of_log},

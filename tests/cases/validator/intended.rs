@@ -1,7 +1,7 @@
 //! Differences that the task or an operator intends.
 
 use anyhow::{Result, ensure};
-use dm_mysql::validation::Selection;
+use dm_store::validation::Selection;
 use dm_tests::Version;
 use dm_validation::record::DifferenceState;
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use dm_model::Epoch;
-use dm_mysql::validation::Setting;
+use dm_store::validation::Setting;
 use dm_tests::{Server, ServerKind, ServerOptions};
 use dm_validation::record::Status;
 use mysql_async::prelude::Queryable;

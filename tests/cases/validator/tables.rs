@@ -1,9 +1,9 @@
 //! Tables that cannot simply be cut into the same ranges on both sides.
 
 use anyhow::{Result, ensure};
+use dm_subtask::end::UnitEnd;
 use dm_tests::{Server, ServerKind, ServerOptions, config_text, subtask::Subtask};
 use dm_validation::record::Verdict;
-use dm_worker::unit::UnitEnd;
 
 use crate::fixture::{FULL, Records, mariadb_pair, pair, script, while_writing};
 

@@ -5,14 +5,12 @@
 
 use std::process::ExitCode;
 
-use dm_worker::{
-    boot, fail_point,
-    flags::{self, WorkerInvocation},
-};
+use dm_subtask::fail_point;
+use dm_worker::{boot, flags, flags::WorkerInvocation};
 
 fn main() -> ExitCode {
-    let points: Vec<&str> = dm_mysql::fail_point::POINTS.into_iter().chain(fail_point::POINTS).collect();
-    if let Err(error) = dm_mysql::fail_point::arm(&points) {
+    let points: Vec<&str> = dm_store::fail_point::POINTS.into_iter().chain(fail_point::POINTS).collect();
+    if let Err(error) = dm_store::fail_point::arm(&points) {
         eprintln!("dm-faulty: {error}");
         return ExitCode::from(2);
     }

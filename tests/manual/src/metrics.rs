@@ -29,7 +29,7 @@ pub fn render(sources: &[Source]) -> Result<String> {
     let find = |path: &str| sources.iter().find(|it| it.path.ends_with(path)).with_context(|| format!("find {path}"));
     let mut text = String::new();
     for (title, metrics) in [
-        ("dm-worker", of_worker(sources, &File::parse(find("worker/src/counters/series.rs")?)?)?),
+        ("dm-worker", of_worker(sources, &File::parse(find("worker/subtask/src/counters/series.rs")?)?)?),
         ("dm-master", of_master(find("master/src/metrics.rs")?)?),
         ("Both programs", of_process(&File::parse(find("core/runtime/src/metrics.rs")?)?)),
     ] {
@@ -44,7 +44,7 @@ pub fn render(sources: &[Source]) -> Result<String> {
 
 fn of_worker(sources: &[Source], series: &File) -> Result<Metrics> {
     let mut metrics = Metrics::new();
-    let folders = ["worker/src/counters", "worker/src/metrics"];
+    let folders = ["worker/subtask/src/counters", "worker/src/metrics"];
     for source in sources.iter().filter(|it| folders.iter().any(|folder| it.path.starts_with(folder))) {
         let mut file = File::parse(source)?;
         file.import(series);

@@ -1,6 +1,6 @@
 //! An applier: its connection, its row as its owner knows it, and its current transaction.
 //!
-//! Follows `dm_mysql::fence::Applier` and the worker's applier task step by step: open and register, send and read the
+//! Follows `dm_store::fence::Applier` and the worker's applier task step by step: open and register, send and read the
 //! fence's reply, COMMIT, resolve what was not answered. The meaning of an answer, and the order in which a DDL is
 //! announced, executed, checked and completed, are decided by `dm-fence`.
 

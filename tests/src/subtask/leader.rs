@@ -12,7 +12,10 @@ use std::{
 use dm_config::{TaskConfig, task::ShardMode};
 use dm_model::TaskName;
 use dm_shard::{LockAnswer, Locks, Mode, ShardReport};
-use dm_worker::lock_client::{self, LockClient, LockQuestion};
+use dm_subtask::{
+    lock_client,
+    lock_client::{LockClient, LockQuestion},
+};
 
 type Leaders = BTreeMap<(TaskName, u16), Weak<Mutex<State>>>;
 

@@ -6,8 +6,7 @@ use std::{
 };
 
 use dm_runtime::metrics::CpuUsage;
-
-use crate::counters::MetricValue;
+use dm_subtask::counters::MetricValue;
 
 /// The `type` label of `dm_worker_operate_error`, with the original DM's values. All are exported from the start, even
 /// those that this worker never counts.

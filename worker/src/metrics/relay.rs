@@ -2,12 +2,13 @@
 
 use dm_model::BinlogPosition;
 use dm_relay::{Counters, Status};
-
-use super::table::{ReadSeries, Samples, SeriesSource};
-use crate::counters::{
-    MetricValue::{self, Counter, Gauge, Histogram},
+use dm_subtask::counters::{
+    MetricValue,
+    MetricValue::{Counter, Gauge, Histogram},
     series::{SIZES, Series, SeriesKind, TIMES},
 };
+
+use super::table::{ReadSeries, Samples, SeriesSource};
 
 pub(super) const RELAY: &[ReadSeries] = &[
     relay(

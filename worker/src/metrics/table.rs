@@ -1,5 +1,5 @@
 //! Declares the Prometheus series that are computed at scrape time, from the process or from a subtask's status. Series
-//! that are counted while a subtask runs are in [`counters::series`](crate::counters::series).
+//! that are counted while a subtask runs are in [`counters::series`](dm_subtask::counters::series).
 //!
 //! The first part is the original DM's and must not change, because dashboards and alert rules read it. The second is
 //! new. The third has the names of Dumpling and Lightning, with which the original DM copies data.
@@ -8,16 +8,16 @@
 
 use dm_insight::throttle::Gauge;
 use dm_model::{BinlogPosition, UnixMillis};
-use dm_validation::record::Status;
-
-use super::{lag_seconds, process::ProcessMetrics};
-use crate::{
+use dm_subtask::{
     counters::{
         MetricValue,
         series::{NameOrigin, Series, SeriesKind, TS, TSW},
     },
     status::{DetachedState, LoadView, StatusView, SyncView, bottleneck},
 };
+use dm_validation::record::Status;
+
+use super::{lag_seconds, process::ProcessMetrics};
 
 /// Values of the labels beside `task`, `source_id` and `worker`, and the value.
 pub(super) type Samples<T> = Vec<(Vec<String>, T)>;

@@ -3,11 +3,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use dm_model::{Epoch, SourceId, Stage, TaskName};
-use dm_mysql::fence::ApplierOutcome;
 use dm_runtime::metrics::Metrics;
+use dm_store::fence::ApplierOutcome;
+use dm_subtask::status::{LoadView, SyncView, UnitView};
 
 use super::*;
-use crate::status::{LoadView, SyncView, UnitView};
 
 /// Name, type, labels in any order, bucket bounds (first, second, number). DM's metrics of load and sync.
 const SPEC: &str = "

@@ -8,11 +8,10 @@ use std::time::Duration;
 
 use dm_model::error::{Chain, Class, Code, Level, Report, Retry, Scope};
 use dm_runtime::isolated;
+use dm_subtask::{end::UnitEnd, status::StatusCell};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
-
-use crate::{status::StatusCell, unit::UnitEnd};
 
 /// How long killed units have to return.
 const KILL_LIMIT: Duration = Duration::from_millis(500);
@@ -65,9 +64,9 @@ fn failed(code: Code, retry: Retry, error: &isolated::Error) -> UnitEnd {
 #[cfg(test)]
 mod tests {
     use dm_model::{Epoch, SourceId, SubtaskId, TaskName};
+    use dm_subtask::status::Board;
 
     use super::*;
-    use crate::status::Board;
 
     #[tokio::test]
     async fn units_that_are_killed_in_a_computation_are_abandoned_as_unsettled() {

@@ -6,13 +6,12 @@ use dm_config::{SourceConfig, storage::Address, worker::ResolvedWorker};
 use dm_model::SourceId;
 use dm_relay::{Settings, folder_name};
 use dm_runtime::Tasks;
-use tokio_util::sync::{CancellationToken, DropGuard};
-use tracing::{Instrument, error, error_span};
-
-use crate::{
+use dm_subtask::{
     assignment::{Assignments, PasswordKey, RelayAssignment},
     status::Board,
 };
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tracing::{Instrument, error, error_span};
 
 /// Dropping it stops all writers.
 #[derive(Debug, Default)]

@@ -14,6 +14,14 @@ use dm_model::{
     error::{Class, Report, Scope},
 };
 use dm_runtime::clock;
+use dm_subtask::{
+    assignment::{Assignment, Assignments, PasswordKey},
+    context::UnitContext,
+    end::{Failure, Stop, UnitEnd},
+    lock_client::LockClient,
+    log_field,
+    status::{Pause, StatusCell},
+};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, sleep_until},
@@ -26,12 +34,8 @@ use super::{
     isolation, workaround,
 };
 use crate::{
-    assignment::{Assignment, Assignments, PasswordKey},
-    lock_client::LockClient,
-    log_field,
     metrics::{Operation, ProcessMetrics},
-    status::{Pause, StatusCell},
-    unit::{self, Failure, Stop, UnitContext, UnitEnd},
+    unit,
 };
 
 /// How long a pause or an end waits for the transactions in flight before it interrupts them. DM waits as long.

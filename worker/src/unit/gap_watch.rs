@@ -13,10 +13,12 @@ use dm_mysql::{
     binlog_gap::{BinlogGap, BinlogSettings},
     facts, schema,
 };
+use dm_subtask::{
+    config::ResolvedSubtask,
+    end::{EarlyEnd, Stop, UnitEnd},
+};
 use tokio::time::{sleep, timeout};
 use tracing::debug;
-
-use super::{EarlyEnd, Stop, UnitEnd, config::ResolvedSubtask};
 
 const PERIOD: Duration = Duration::from_secs(5);
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);

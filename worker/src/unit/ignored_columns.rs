@@ -1,13 +1,10 @@
 //! Records `ignore-columns` in the target, so that `stop-task` and `start-task` with an older file cannot drop a rule.
 
 use dm_model::error::{Report, Retry};
-use dm_mysql::{
-    Purpose,
-    fence::task_fact::{self, Fact},
-};
+use dm_mysql::Purpose;
 use dm_projection::rule::check_update;
-
-use super::{end::EarlyEnd, ownership::Ownership, target::writer::WriteRefusal};
+use dm_store::fence::{task_fact, task_fact::Fact};
+use dm_subtask::{end::EarlyEnd, ownership::Ownership, target::writer::WriteRefusal};
 
 /// Stores the subtask's rules before any row is written. Fails if they ignore less than the stored ones.
 pub(super) async fn record(ownership: &mut Ownership) -> Result<(), EarlyEnd> {

@@ -5,15 +5,14 @@ use std::{convert::Infallible, time::Duration};
 
 use dm_model::{Location, Stage};
 use dm_mysql::{Connector, Purpose, facts, schema};
+use dm_subtask::{
+    assignment::{Assignment, PasswordKey},
+    config::ResolvedSubtask,
+    status::{StatusCell, UnitView},
+};
 use tokio::{
     task::spawn_blocking,
     time::{sleep, timeout},
-};
-
-use super::config::ResolvedSubtask;
-use crate::{
-    assignment::{Assignment, PasswordKey},
-    status::{StatusCell, UnitView},
 };
 
 const PERIOD: Duration = Duration::from_secs(2);

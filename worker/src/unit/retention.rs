@@ -6,21 +6,21 @@
 use std::{convert::Infallible, time::Duration};
 
 use dm_config::SubtaskConfig;
+use dm_feed::log;
 use dm_insight::retention::{Activity, Forecast, Listing, Risk, Settings, Tracker};
 use dm_model::{BinlogPosition, ClusterId, GtidSet, Location, Stage, error::Retry};
 use dm_mysql::{Connector, Error, Purpose, facts, schema, source::retention};
+use dm_subtask::{
+    assignment::{Assignment, PasswordKey},
+    config::ResolvedSubtask,
+    status::{DetachedState, StatusCell, StatusView},
+};
 use tokio::{
     sync::watch,
     task::spawn_blocking,
     time::{Instant, sleep, timeout},
 };
 use tracing::{debug, warn};
-
-use super::{config::ResolvedSubtask, source::log};
-use crate::{
-    assignment::{Assignment, PasswordKey},
-    status::{DetachedState, StatusCell, StatusView},
-};
 
 const TICK: Duration = Duration::from_secs(1);
 const MIN_PERIOD: Duration = Duration::from_secs(5);

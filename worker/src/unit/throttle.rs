@@ -4,10 +4,9 @@ use std::convert::Infallible;
 
 use dm_config::{SubtaskConfig, TaskConfig, task::TaskMode};
 use dm_insight::throttle::Gauge;
+use dm_subtask::{assignment::Assignment, status::StatusCell};
 use tokio::sync::watch;
 use tracing::{info, warn};
-
-use crate::{assignment::Assignment, status::StatusCell};
 
 /// The limits are in effect from the first poll.
 pub(super) async fn follow(

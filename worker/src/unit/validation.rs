@@ -7,15 +7,14 @@
 
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
 use dm_runtime::Tasks;
-use dm_validator::{Inbox, Replication, Subtask};
-use tokio_util::task::AbortOnDropHandle;
-use tracing::warn;
-
-use super::{
+use dm_subtask::{
+    assignment::{Assignment, PasswordKey},
     end::{Stop, UnitEnd},
     ownership::Ownership,
 };
-use crate::assignment::{Assignment, PasswordKey};
+use dm_validator::{Inbox, Replication, Subtask};
+use tokio_util::task::AbortOnDropHandle;
+use tracing::warn;
 
 /// Validates beside replication until the handle is dropped. The validator restarts when the task's sources change.
 pub(super) fn spawn(ownership: &Ownership, mut inbox: Inbox) -> AbortOnDropHandle<()> {

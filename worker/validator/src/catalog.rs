@@ -16,9 +16,9 @@ use dm_ddl::{
     table::{Table, parse_create},
 };
 use dm_model::TableName;
-use dm_mysql::fence::kept_rows;
 use dm_projection::Projection;
 use dm_rules::{EventName, event_filter::FilterDecision, route::Reachability};
+use dm_store::fence::kept_rows;
 use dm_validation::{
     ComparisonSide,
     record::TableState,

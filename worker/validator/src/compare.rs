@@ -11,9 +11,9 @@ pub(crate) mod window;
 
 use std::collections::BTreeMap;
 
-use dm_mysql::validation::ValidationStore;
 use dm_rules::route::Reachability;
 use dm_runtime::clock;
+use dm_store::validation::ValidationStore;
 use dm_validation::{
     record::{DifferenceKind, TableState},
     row::{Found, Key},

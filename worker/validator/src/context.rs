@@ -10,7 +10,7 @@ use std::{
 };
 
 use dm_model::{Location, TableName};
-use dm_mysql::validation::ValidationStore;
+use dm_store::validation::ValidationStore;
 use tokio::{
     sync::{Semaphore, SemaphorePermit, watch},
     time::{Instant, sleep, timeout},

@@ -4,8 +4,8 @@
 //!
 //! Replication closes the channel of a hold before it continues, so a late repair cannot write.
 
-use dm_mysql::fence::SqlWrite;
 use dm_row::literal::Dialect;
+use dm_store::fence::SqlWrite;
 use tokio::sync::{mpsc, oneshot};
 
 const EXPIRED: &str = "the servers answer too slowly, and replication cannot be paused for longer";

@@ -28,7 +28,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use dm_config::SubtaskConfig;
 use dm_model::{Pauses, error::Report};
-use dm_mysql::validation::ValidationStore;
+use dm_store::validation::ValidationStore;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 

@@ -12,7 +12,7 @@ pub(crate) mod blocker;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dm_model::error::Chain;
-use dm_mysql::{
+use dm_store::{
     fence::SqlWrite,
     validation::{RecordScope, Selection, ValidationStore},
 };

@@ -17,7 +17,7 @@ use std::{
 };
 
 use dm_model::{Location, TableName};
-use dm_mysql::validation::{ValidationStore, configured_mode};
+use dm_store::validation::{ValidationStore, configured_mode};
 use dm_validation::{
     ledger::Ledger,
     record::{Budget, Mode, Settings, Status, TableState},

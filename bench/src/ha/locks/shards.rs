@@ -10,8 +10,8 @@ use dm_ddl::{
 use dm_model::{Epoch, SubtaskId, TableName, UnixMillis};
 use dm_proto::session::Assignment;
 use dm_shard::{Announcement, LockAnswer, Member, MemberState, MergedTable, ShardReport, Verdict};
+use dm_subtask::{assignment, lock_client::LockClient};
 use dm_tests::wait;
-use dm_worker::{assignment, lock_client::LockClient};
 use tokio::time::{Instant, sleep};
 
 use crate::ha::deployment::RECOVERY_LIMIT;

@@ -340,7 +340,7 @@ pub fn is_system(schema: &str) -> bool {
     SYSTEM_SCHEMAS.iter().any(|system| system.eq_ignore_ascii_case(schema))
 }
 
-pub(crate) fn is_absent(error: &mysql_async::Error) -> bool {
+pub fn is_absent(error: &mysql_async::Error) -> bool {
     // No such table, no such database, or the same about a table that a view uses.
     matches!(crate::error_number::number(error), Some(1146 | 1049 | 1051))
 }

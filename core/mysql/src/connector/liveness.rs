@@ -79,7 +79,7 @@ pub async fn drop_if_dead(idle: &mut Option<Conn>) {
 ///
 /// Whether the statement or its answer was swallowed, the server sees an idle session and ends it at `wait_timeout`.
 /// Nothing is asked before that time, so ordinary statements pay only for a timer.
-pub(crate) async fn lost(connector: &Connector, session: &ServerFacts) -> mysql_async::Error {
+pub async fn lost(connector: &Connector, session: &ServerFacts) -> mysql_async::Error {
     sleep(Duration::from_secs(APPLIER_WAIT_TIMEOUT.into())).await;
     loop {
         let gone = timeout(SILENCE_LIMIT, Box::pin(is_gone(connector, session))).await;

@@ -22,7 +22,7 @@ pub const APPLIER_IDLE_TRANSACTION_TIMEOUT: u32 = 5;
 /// and with `ALLOW_INVALID_DATES`, since the source may have such dates. With `NO_AUTO_VALUE_ON_ZERO`, or a 0 would
 /// become the next number. No mode that changes how SQL is parsed (`ANSI_QUOTES`, `PIPES_AS_CONCAT`,
 /// `NO_BACKSLASH_ESCAPES`, …).
-pub(crate) const WRITING_SQL_MODE: &str = "NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES,STRICT_TRANS_TABLES";
+pub const WRITING_SQL_MODE: &str = "NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES,STRICT_TRANS_TABLES";
 
 /// The `sql_mode` of sessions that create the target's databases and tables. It is not strict, so that definitions that
 /// exist in the source are accepted, such as an ENUM with two members that are equal in its collation.
@@ -55,7 +55,7 @@ pub enum ForeignKeyChecks {
 /// Variables that the user cannot override. In a client charset such as gbk, an escaped value could end its string.
 const OURS: [&str; 4] = ["time_zone", "sql_mode", "autocommit", "character_set_client"];
 
-pub(crate) fn statements(
+pub fn statements(
     purpose: Purpose,
     product: Product,
     foreign_keys: ForeignKeyChecks,

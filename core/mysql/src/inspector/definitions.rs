@@ -1,12 +1,12 @@
 //! Reads the definitions of views, stored programs and accounts, and creates objects from untrusted text (ADR 46).
 
-use dm_ddl::ParseContext;
-use dm_model::{Flavor, TableName, name::quote_identifier};
-use dm_validation::cutover::{
+use dm_cutover::{
     account::Account,
     definition::Definition,
     object::{Kind, Object},
 };
+use dm_ddl::ParseContext;
+use dm_model::{Flavor, TableName, name::quote_identifier};
 use mysql_async::{Row, prelude::Queryable};
 use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
 

@@ -1,6 +1,6 @@
 //! Suspends a source's trigger or event only if it can be restored (ADR 72).
 
-use dm_validation::cutover::{
+use dm_cutover::{
     object::{Creation, Kind},
     script::Section,
 };

@@ -19,7 +19,7 @@ pub struct Results {
 
 impl Results {
     /// No statement is known to have succeeded.
-    pub(crate) fn failed(error: Error) -> Self {
+    pub fn failed(error: Error) -> Self {
         Self { affected: Vec::new(), error: Some(error) }
     }
 }
@@ -55,7 +55,7 @@ pub async fn run(conn: &mut Conn, packet: Vec<u8>, silence: Duration) -> Results
     }
 }
 
-pub(crate) async fn answer<T>(silence: Duration, answer: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+pub async fn answer<T>(silence: Duration, answer: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     match timeout(silence, answer).await {
         Ok(answer) => answer,
         Err(_) => Err(Error::Io(IoError::Io(io::ErrorKind::TimedOut.into()))),

@@ -30,7 +30,7 @@ impl SingleStatement {
     }
 
     /// `mark`: a comment of our own, by which the statement is found in process lists, binlogs and TiDB's DDL jobs.
-    pub(crate) fn marked(mark: &str, sql: &str) -> Self {
+    pub fn marked(mark: &str, sql: &str) -> Self {
         if let Some(rebuilt) = alter_database(sql) {
             return Self { preparation: Vec::new(), execution: format!("{mark}{rebuilt}") };
         }
@@ -72,17 +72,17 @@ impl SingleStatement {
     }
 
     /// The statements that must precede [`execution`](Self::execution) in the session. They commit nothing.
-    pub(crate) fn preparation(&self) -> impl Iterator<Item = &str> {
+    pub fn preparation(&self) -> impl Iterator<Item = &str> {
         self.preparation.iter().map(String::as_str)
     }
 
-    pub(crate) fn execution(&self) -> &str {
+    pub fn execution(&self) -> &str {
         &self.execution
     }
 }
 
 /// Frees the session's prepared statement, if it has one: it counts towards `max_prepared_stmt_count`.
-pub(crate) async fn release(conn: &mut Conn) -> mysql_async::Result<()> {
+pub async fn release(conn: &mut Conn) -> mysql_async::Result<()> {
     // The client library would log the refusal as an error.
     match conn.query_drop(RELEASE).with_subscriber(NoSubscriber::default()).await {
         Err(mysql_async::Error::Server(error)) if !crate::error_number::ends_connection(error.code) => Ok(()),

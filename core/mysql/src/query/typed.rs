@@ -8,7 +8,7 @@ use mysql_async::{
 };
 
 /// All rows of a query that contains no row values.
-pub(crate) async fn rows<T: FromRow>(conn: &mut Conn, sql: &str) -> mysql_async::Result<Vec<T>> {
+pub async fn rows<T: FromRow>(conn: &mut Conn, sql: &str) -> mysql_async::Result<Vec<T>> {
     let rows: Vec<Row> = conn.query(sql).await?;
     let unexpected =
         |_| mysql_async::Error::Other(format!("unexpected NULL or column in the result of `{sql}`").into());
@@ -16,6 +16,6 @@ pub(crate) async fn rows<T: FromRow>(conn: &mut Conn, sql: &str) -> mysql_async:
 }
 
 /// The first of [`rows`].
-pub(crate) async fn first<T: FromRow>(conn: &mut Conn, sql: &str) -> mysql_async::Result<Option<T>> {
+pub async fn first<T: FromRow>(conn: &mut Conn, sql: &str) -> mysql_async::Result<Option<T>> {
     Ok(rows(conn, sql).await?.into_iter().next())
 }

@@ -9,8 +9,10 @@ use dm_model::{
     GtidSet, SourceId,
     error::{Report, Scope},
 };
-use dm_mysql::{Connector, Purpose, facts, gtid_check, source_position};
+use dm_mysql::{Connector, Purpose, facts, gtid_check};
+use dm_precheck::gather::meta_tables;
 use dm_state::{State, record::DesiredStage};
+use dm_store::source_position;
 use tokio::time::timeout;
 
 use crate::{
@@ -18,7 +20,6 @@ use crate::{
     context::Context,
     error::Error,
     leader::fence::config_of,
-    precheck::gather::meta_tables,
     tables::{LIMIT, in_target},
 };
 

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
+use dm_cutover::rollback_plan::{HEADER, reverse_name};
 use dm_model::{SubtaskId, TaskName};
-use dm_mysql::validation::ValidationStore;
 use dm_state::{State, record::DesiredStage};
-use dm_validation::cutover::rollback_plan::{HEADER, reverse_name};
+use dm_store::validation::ValidationStore;
 use tokio::time::timeout;
 
 use crate::{context::Context, error::Error, leader::fence::config_with_target};

@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use dm_config::{SourceConfig, start_time::StartTime};
 use dm_model::{SubtaskId, TaskName};
 use dm_openapi::Error::{Invalid, SourceDisabled, TaskRunning};
+use dm_precheck::{FindingLimits, from_dm};
 use dm_proto::pb;
 use dm_state::{
     Command, Rejection, State,
@@ -22,15 +23,11 @@ use super::{
     stop,
 };
 use crate::{
-    api::{
-        ApiError, PerSource, SourceOutcome, password,
-        wait::{self, Goal},
-    },
+    api::{ApiError, PerSource, SourceOutcome, password, wait, wait::Goal},
     context::Context,
     error::Error,
     leader::fence::{config_of, release_name},
     leader_state::LeaderState,
-    precheck::{self, FindingLimits, from_dm},
 };
 
 /// What [`define`] does if the task exists.
@@ -58,12 +55,12 @@ pub(crate) async fn define(
     password::check_target(context, leading, &parsed.task).await?;
     from_dm::forget_passed_meta(&mut parsed.subtasks).await;
     let limits = FindingLimits::default();
-    let verdict = precheck::run(
+    let verdict = dm_precheck::run(
         &parsed.task,
         &parsed.subtasks,
         &parsed.warnings,
         limits,
-        precheck::Checkpoints::Kept,
+        dm_precheck::Checkpoints::Kept,
         &context.prechecks,
     )
     .await?;

@@ -11,6 +11,7 @@ use std::{
 use dm_config::SubtaskConfig;
 use dm_model::{TableName, TaskName};
 use dm_mysql::inspector::Inspector;
+use dm_precheck::{Check, Finding};
 use dm_state::State;
 use tokio::time::timeout;
 
@@ -18,7 +19,6 @@ use crate::{
     context::Context,
     error::Error,
     leader::fence::{config_with_target, stored_epoch},
-    precheck::{Check, Finding},
     tables,
 };
 

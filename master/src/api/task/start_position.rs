@@ -6,14 +6,15 @@
 
 use dm_config::{SubtaskConfig, TaskConfig, task::TaskMode};
 use dm_model::{Flavor, Location, SubtaskId, error::Scope};
-use dm_mysql::{Connector, Purpose, ServerFacts, facts, probe, schema, source_position};
+use dm_mysql::{Connector, Purpose, ServerFacts, facts, probe, schema};
+use dm_precheck::gather::{LIMIT, meta_tables};
+use dm_store::source_position;
 use tokio::time::timeout;
 
 use crate::{
     error::Error,
     leader::fence::{Foreign, store_start},
     leader_state::LeaderState,
-    precheck::gather::{LIMIT, meta_tables},
     tables,
 };
 

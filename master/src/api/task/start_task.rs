@@ -14,6 +14,7 @@ use dm_config::{
 };
 use dm_model::{Epoch, SourceId, SubtaskId, TaskName};
 use dm_mysql::session_setup::foreign_key_checks;
+use dm_precheck::{FindingLimits, from_dm, from_dm::StartFlags};
 use dm_proto::pb;
 use dm_shard::Mode;
 use dm_state::{
@@ -26,18 +27,11 @@ use tracing::info;
 
 use super::{direction, shared_tables, start_position, unfinished_copy};
 use crate::{
-    api::{
-        ApiError, PerSource, SourceOutcome, StateView, password,
-        wait::{self, Goal},
-    },
+    api::{ApiError, PerSource, SourceOutcome, StateView, password, wait, wait::Goal},
     context::Context,
     error::Error,
     leader::fence::{Foreign, adopt_name, config_of, go_on_from_dm, remove_meta, stored_epoch},
     leader_state::LeaderState,
-    precheck::{
-        self, FindingLimits,
-        from_dm::{self, StartFlags},
-    },
     tables,
 };
 
@@ -100,8 +94,9 @@ pub(super) async fn start_latched(
     if !request.remove_meta {
         from_dm::forget_passed_meta(&mut parsed.subtasks).await;
     }
-    let checkpoints = if request.remove_meta { precheck::Checkpoints::Removed } else { precheck::Checkpoints::Kept };
-    let verdict = precheck::run(
+    let checkpoints =
+        if request.remove_meta { dm_precheck::Checkpoints::Removed } else { dm_precheck::Checkpoints::Kept };
+    let verdict = dm_precheck::run(
         &parsed.task,
         &parsed.subtasks,
         &parsed.warnings,
@@ -196,12 +191,12 @@ pub(crate) async fn check(
     let mut parsed = parse(context, &state, request.task, &request.start_time)?;
     password::check_target(context, leading, &parsed.task).await?;
     from_dm::forget_passed_meta(&mut parsed.subtasks).await;
-    let verdict = precheck::run(
+    let verdict = dm_precheck::run(
         &parsed.task,
         &parsed.subtasks,
         &parsed.warnings,
         limits,
-        precheck::Checkpoints::Kept,
+        dm_precheck::Checkpoints::Kept,
         &context.prechecks,
     )
     .await?;

@@ -7,9 +7,10 @@ use std::collections::BTreeSet;
 use dm_config::SubtaskConfig;
 use dm_fence::ChunkState;
 use dm_model::SubtaskId;
-use dm_mysql::source_position;
+use dm_precheck::gather::meta_tables;
+use dm_store::source_position;
 
-use crate::{error::Error, precheck::gather::meta_tables, tables};
+use crate::{error::Error, tables};
 
 /// Checks the subtasks in `new`.
 pub(super) async fn check(subtasks: &[SubtaskConfig], new: &[SubtaskId]) -> Result<(), Error> {

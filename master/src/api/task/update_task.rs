@@ -25,14 +25,14 @@ use super::{
 };
 use crate::{
     api::{
-        ApiError, password,
-        wait::{self, Goal, WaitOutcome},
+        ApiError, password, wait,
+        wait::{Goal, WaitOutcome},
     },
     context::Context,
     error::Error,
     leader::fence::config_of,
     leader_state::LeaderState,
-    precheck, tables,
+    tables,
 };
 
 pub(crate) async fn update(
@@ -48,7 +48,7 @@ pub(crate) async fn update(
     let task = state.task(&name).ok_or_else(|| Error::from(Rejection::TaskUnknown { task: name.clone() }))?;
     let pairs = evaluate(context, &state, &new)?;
     password::check_target(context, leading, &new.task).await?;
-    let verdict = precheck::of_update(&new.task, &pairs).await?;
+    let verdict = dm_precheck::of_update(&new.task, &pairs).await?;
     if !verdict.is_passed() {
         return Err(ApiError::PrecheckFailed { report: verdict.text() });
     }

@@ -6,8 +6,8 @@
 
 use dm_config::task::ValidateOptions;
 use dm_model::{BinlogPosition, Location};
-use dm_mysql::validation::Setting;
 use dm_proto::{convert::location_of, pb};
+use dm_store::validation::Setting;
 use dm_validation::record::{Budget, Mode, Status};
 use tracing::info;
 

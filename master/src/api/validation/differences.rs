@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use dm_model::SourceId;
-use dm_mysql::validation::Selection;
 use dm_proto::pb::{self, ValidateErrorState, ValidationErrOp};
+use dm_store::validation::Selection;
 use dm_validation::record::{DifferenceKind, DifferenceState, StoredDifference, TableState};
 use tracing::info;
 

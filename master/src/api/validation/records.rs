@@ -6,8 +6,8 @@
 
 use dm_config::SubtaskConfig;
 use dm_model::{Stage, TaskName, error::Scope};
-use dm_mysql::validation::{Selection, ValidationStore, configured_mode};
 use dm_proto::{pb, state::State};
+use dm_store::validation::{Selection, ValidationStore, configured_mode};
 use dm_validation::record::{Budget, Mode, Settings, Status, StoredDifference, TableState, TableStatus};
 
 use crate::{

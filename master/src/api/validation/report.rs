@@ -5,12 +5,12 @@
 use std::collections::BTreeMap;
 
 use dm_model::{Stage, TableName};
-use dm_mysql::validation::Selection;
 use dm_proto::{
     pb,
     validation::{STALE, verdict_text},
 };
 use dm_runtime::clock;
+use dm_store::validation::Selection;
 use dm_validation::record::{DifferenceCounts, DifferenceState, Gap, Mode, TableState, TableStatus, Verdict};
 
 use super::{

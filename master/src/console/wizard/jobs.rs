@@ -8,18 +8,14 @@ use dm_migration::{
     start::{History, Intent, decide},
 };
 use dm_model::{TableName, error::Report};
+use dm_precheck::{Check, CheckState, FindingLimits};
 use dm_preflight::{Server, Servers};
 use dm_proto::pb::{self, SourceOp, master_server::Master};
 use dm_rules::block_allow::BlockAllowList;
 use dm_web::wizard::{Finding, Job, Review, Wizard};
 use futures::future::join_all;
 
-use crate::{
-    console::visit::Visit,
-    context::Context,
-    error::Error,
-    precheck::{self, Check, CheckState, FindingLimits},
-};
+use crate::{console::visit::Visit, context::Context, error::Error};
 
 pub(super) async fn run(visit: &Visit, job: Job, wizard: &mut Wizard) {
     match job {
@@ -138,12 +134,12 @@ async fn check(context: &Context, files: &Files) -> Result<Vec<Finding>, Error> 
     for file in &files.sources {
         subtasks.push(SubtaskConfig::resolve(&task, &SourceConfig::parse(file)?.0, context.secret_key.as_ref())?);
     }
-    let result = precheck::run(
+    let result = dm_precheck::run(
         &task,
         &subtasks,
         &warnings,
         FindingLimits::default(),
-        precheck::Checkpoints::Kept,
+        dm_precheck::Checkpoints::Kept,
         &context.prechecks,
     )
     .await?;
@@ -152,7 +148,7 @@ async fn check(context: &Context, files: &Files) -> Result<Vec<Finding>, Error> 
 
 fn findings(check: &Check) -> Vec<Finding> {
     let server = check.extra.trim_start_matches("address of db instance - ");
-    let convert = |it: &precheck::Finding| {
+    let convert = |it: &dm_precheck::Finding| {
         let mut parts = vec![server, it.short_error.as_str(), it.own.as_str(), it.other.as_str()];
         parts.retain(|part| !part.is_empty());
         let fix = if it.instruction.is_empty() { check.instruction } else { it.instruction.as_str() };

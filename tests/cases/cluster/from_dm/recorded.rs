@@ -7,8 +7,8 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use dm_mysql::fence::ensure_meta_tables;
 use dm_proto::pb::{StartTaskRequest, master_client::MasterClient};
+use dm_store::fence::ensure_meta_tables;
 use dm_tests::{Server, ServerKind, ServerOptions, Version, contents, wait};
 use mysql_async::prelude::Queryable;
 use serde_json::Value;

@@ -4,8 +4,8 @@
 
 use anyhow::{Context as _, Result, bail, ensure};
 use dm_model::TableName;
+use dm_subtask::assignment::{Operator, OperatorKind, TableAction};
 use dm_tests::{Pair, Version, contents, subtask::Run};
-use dm_worker::assignment::{Operator, OperatorKind, TableAction};
 use mysql_async::prelude::Queryable;
 
 use super::{

@@ -1,4 +1,4 @@
-//! One applier: the fence's UPDATE, what it answers, COMMIT, and what a lost answer means. Order as in `dm_mysql::fence`,
+//! One applier: the fence's UPDATE, what it answers, COMMIT, and what a lost answer means. Order as in `dm_store::fence`,
 //! judgements `dm-fence`'s.
 
 use std::{

@@ -141,7 +141,7 @@ async fn execute(
     }
 }
 
-/// Mirrors `dm_mysql::fence::session::kill_and_wait`: false when it stays.
+/// Mirrors `dm_store::fence::session::kill_and_wait`: false when it stays.
 async fn kill_and_wait(open: &Connection, victim: u64) -> Result<bool, SqlError> {
     open.execute(Request::Kill(victim)).await?;
     let begun = runtime::now();

@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 
 use dm_config::{SecretKey, SourceConfig, SubtaskConfig, TaskConfig};
 use dm_model::{BinlogPosition, ClusterId, Epoch, Flavor, GtidSet, Location, error::Chain};
-use dm_mysql::{
-    Connector, Purpose,
+use dm_mysql::{Connector, Purpose};
+use dm_store::{
     fence::{FenceTarget, chunk, table_stream},
     source_position,
     validation::ValidationStore,

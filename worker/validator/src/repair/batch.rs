@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_config::SubtaskConfig;
 use dm_copy_plan::copy::{Copy, Verb};
-use dm_mysql::fence::SqlWrite;
 use dm_row::mapping::Spec;
+use dm_store::fence::SqlWrite;
 use dm_validation::{
     repair::{Action, Refusal, STEPS, Step, decide},
     row::{Found, Key, Row},

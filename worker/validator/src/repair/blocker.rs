@@ -11,13 +11,13 @@ use std::{
 };
 
 use dm_model::{SubtaskId, error::Chain, name::quote_identifier};
-use dm_mysql::validation::{RecordScope, Selection, ValidationStore};
 use dm_row::{
     change::RowChange,
     mapping::index_columns,
     sqlgen::{Collision, collisions},
 };
 use dm_runtime::clock;
+use dm_store::validation::{RecordScope, Selection, ValidationStore};
 use dm_validation::{
     ledger::MAX_DIFFERENCES,
     record::{Difference, DifferenceKind, DifferenceState, StoredDifference},

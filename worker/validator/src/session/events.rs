@@ -9,7 +9,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use dm_model::{TableName, error::Chain};
-use dm_mysql::validation::Selection;
+use dm_store::validation::Selection;
 use dm_validation::record::{DifferenceState, TableState};
 use tokio::time::Instant;
 use tracing::{debug, warn};

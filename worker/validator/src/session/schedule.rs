@@ -9,8 +9,8 @@
 use std::{sync::Arc, time::Duration};
 
 use dm_model::Location;
-use dm_mysql::validation::{Selection, configured_mode};
 use dm_runtime::clock;
+use dm_store::validation::{Selection, configured_mode};
 use dm_validation::{
     ledger::MAX_DIFFERENCES,
     record::{DifferenceState, Mode, Status, StoredDifference},

@@ -1,0 +1,192 @@
+//! Plans the creation of views and stored programs in the target.
+//!
+//! A DEFINER clause is always kept: without it, code from the source would run with the privileges of DM's user.
+//!
+//! Replication does not migrate them, so `dmctl cutover` creates them or writes a script for the operator.
+
+use std::collections::BTreeSet;
+
+use dm_model::{TableName, name::quote_identifier};
+
+use crate::{
+    definition::Definition,
+    routes::{Routed, Routes},
+    script::Section,
+};
+
+/// In the order of creation. Only views resolve names when they are created.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    Function,
+    Procedure,
+    View,
+    Trigger,
+    Event,
+}
+
+impl Kind {
+    /// The word in CREATE and DROP.
+    pub fn keyword(self) -> &'static str {
+        match self {
+            Self::Function => "FUNCTION",
+            Self::Procedure => "PROCEDURE",
+            Self::View => "VIEW",
+            Self::Trigger => "TRIGGER",
+            Self::Event => "EVENT",
+        }
+    }
+}
+
+/// A view or stored program, as `information_schema` lists it.
+#[derive(Debug, Clone)]
+pub struct Object {
+    pub kind: Kind,
+    pub name: TableName,
+    /// The table of a trigger.
+    pub table: Option<TableName>,
+    /// `user@host`.
+    pub definer: String,
+    /// Whether it runs without being called: a trigger, or an enabled event.
+    pub is_active: bool,
+}
+
+impl Object {
+    /// The definer as an account name in SQL.
+    pub fn quoted_definer(&self) -> String {
+        let (user, host) = self.definer.rsplit_once('@').unwrap_or((self.definer.as_str(), "%"));
+        format!("{}@{}", quote_identifier(user), quote_identifier(host))
+    }
+
+    /// ALTER EVENT with `clause`. It names the definer, because the current user would otherwise become the definer.
+    pub fn alter_event(&self, clause: &str) -> String {
+        format!("ALTER DEFINER = {} EVENT {} {clause}", self.quoted_definer(), self.name)
+    }
+}
+
+/// One object of a source, and how it is created in the target.
+#[derive(Debug, Clone)]
+pub struct Creation {
+    pub object: Object,
+    pub original: Definition,
+    /// Name and definition in the target.
+    pub name: TableName,
+    pub definition: Definition,
+    /// Why it cannot be created automatically.
+    pub refusal: Option<String>,
+    references: BTreeSet<TableName>,
+}
+
+impl Creation {
+    /// Applies `routes`.
+    pub fn new(object: Object, original: Definition, routes: &Routes) -> Self {
+        // A trigger lives in the database of its table.
+        let home = routes.objects.get(object.table.as_ref().unwrap_or(&object.name)).unwrap_or(&object.name);
+        let name = match object.kind {
+            Kind::Trigger => TableName::new(home.schema.as_str(), object.name.table.as_str()),
+            Kind::Function | Kind::Procedure | Kind::View | Kind::Event => home.clone(),
+        };
+        let routed = routes.apply(&original.sql, &original.context(), &object.name.schema, &name.schema);
+        let refusal = match &routed {
+            _ if original.is_inconvertible => {
+                Some("its text would change its meaning in UTF-8; recreate it in the source after SET NAMES utf8mb4, with binary strings in hexadecimal".to_owned())
+            }
+            _ if original.sql.is_empty() => {
+                Some("the source's user needs SHOW VIEW and SELECT ON *.* to read it".to_owned())
+            }
+            Err(reason) => Some((*reason).to_owned()),
+            // The `mysql` client parses USE itself, line by line.
+            Ok(_) if name.schema.contains(|c: char| c.is_control() || "`;\\".contains(c)) => {
+                Some("the name of its database is not safe in a script".to_owned())
+            }
+            // A view's tables are always qualified.
+            Ok(_) if object.kind == Kind::View => None,
+            Ok(routed) => routed.ambiguous.first().map(|it| format!("`{it}` may be a renamed table or a column")),
+        };
+        let routed = routed.unwrap_or_else(|_| Routed { sql: original.sql.clone(), ..Routed::default() });
+        // The target may lack the collation.
+        let definition = Definition { sql: routed.sql, collation: None, ..original.clone() };
+        Self { object, original, name, definition, refusal, references: routed.references }
+    }
+
+    /// Kind and name in the target, as in DROP.
+    pub fn title(&self) -> String {
+        format!("{} {}", self.object.kind.keyword(), self.name)
+    }
+
+    /// Whether the target's definition has another text, apart from comments, spacing, quoting, the object's own
+    /// database and an event's status. False if either is unreadable.
+    pub fn differs_from(&self, existing: Definition) -> bool {
+        let existing = Self::new(self.object.clone(), existing, &Routes::default());
+        let [own, other] = [self, &existing].map(|it| {
+            let sql = it.definition.sql.replacen("PRESERVE DISABLE", "PRESERVE ENABLE", 1);
+            sql.replace(|c: char| c == '`' || c.is_whitespace(), "").replace(&format!("{}.", self.name.schema), "")
+        });
+        !own.is_empty() && !other.is_empty() && own != other
+    }
+
+    /// Whether it uses one of these objects of the target.
+    pub fn needs_any(&self, names: &BTreeSet<TableName>) -> bool {
+        self.references.iter().any(|it| *it != self.name && names.contains(it))
+    }
+
+    /// What gives a dropped trigger or a disabled event back to its source.
+    pub fn in_source(&self) -> Self {
+        let mut original = self.original.clone();
+        if self.object.kind == Kind::Event {
+            (original.sql, original.is_inconvertible) = (self.object.alter_event("ENABLE"), false);
+        }
+        let mut creation = Self::new(self.object.clone(), original, &Routes::default());
+        creation.definition.collation.clone_from(&self.original.collation);
+        creation
+    }
+
+    /// Its part of the script.
+    pub fn to_section(&self) -> Section {
+        let statements = self.definition.statements(&self.name.schema);
+        Section { title: self.title(), statements, refusal: self.refusal.clone() }
+    }
+}
+
+/// Sorts by dependency, and refuses views that need a refused object. Triggers keep their order.
+pub fn in_dependency_order(mut waiting: Vec<Creation>) -> Vec<Creation> {
+    waiting.sort_by_key(|it| it.object.kind);
+    let needs = |view: &Creation, other: &Creation| {
+        view.object.kind == Kind::View && view.name != other.name && view.references.contains(&other.name)
+    };
+    let mut ordered: Vec<Creation> = Vec::new();
+    while !waiting.is_empty() {
+        let ready_idx = waiting.iter().position(|it| !waiting.iter().any(|other| needs(it, other)));
+        let mut next = waiting.remove(ready_idx.unwrap_or(0));
+        if let Some(refused) = ordered.iter().find(|other| other.refusal.is_some() && needs(&next, other)) {
+            next.refusal = Some(format!("it needs {}", refused.title()));
+        }
+        ordered.push(next);
+    }
+    ordered
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_refused(database: &str, sql_mode: &str, body: &str) -> bool {
+        let name = TableName::new(database, "g");
+        let object = Object { kind: Kind::Trigger, name, table: None, definer: String::new(), is_active: true };
+        let sql = format!("CREATE TRIGGER g AFTER INSERT ON t FOR EACH ROW {body}");
+        let definition = Definition { sql, sql_mode: sql_mode.to_owned(), ..Definition::default() };
+        let creation = Creation::new(object, definition, &Routes::default());
+        assert_eq!(creation.in_source().refusal, creation.refusal);
+        creation.refusal.is_some()
+    }
+
+    #[test]
+    fn text_that_the_mysql_client_would_split_differently_is_refused() {
+        assert!(!is_refused("a", "ANSI_QUOTES", r#"DO "b", 'c\'', `d\_e`"#));
+        assert!(is_refused("a\nDROP USER x", "", "DO 1"));
+        assert!(is_refused("a", "ANSI_QUOTES", r#"DO "b\""#));
+        assert!(is_refused("a", "MSSQL", "DO [b'c], [d'e]"));
+        assert!(is_refused("a", "MSSQL", "DO [b'c]"));
+        assert!(is_refused("a", "", r"DO `b\`"));
+        assert!(is_refused("a", "", r"DO 1 \! id"));
+    }
+}

@@ -1,0 +1,127 @@
+//! Determines the outcome of a COMMIT whose response was lost.
+//!
+//! Every transaction of an applier increments `row_version` in its progress row in the target, and stores a checksum
+//! there. So the applier reconnects, kills the old connection, and locks and reads that row. It then commits a *probe*,
+//! an UPDATE that increments the version again, so that the old transaction cannot commit later.
+//!
+//! [`dm_fence::classify_unknown_commit`] gives the verdict. It is valid only after the probe's own COMMIT was
+//! acknowledged.
+
+use std::time::Duration;
+
+use dm_fence::{Attempt, CommitVerdict, classify_unknown_commit};
+use dm_model::Pauses;
+use dm_mysql::Error;
+use mysql_async::prelude::Queryable;
+
+use super::{Applier, ApplierConnection, closed};
+use crate::{
+    fail_point,
+    fence::{ApplierOutcome, row},
+};
+
+/// The result of one probe.
+enum ProbeResult {
+    Ended(ApplierOutcome),
+    /// Not sent, or certainly not committed.
+    Failed(Error),
+    /// The probe's own COMMIT was not answered.
+    Lost(Error),
+}
+
+impl Applier {
+    /// Tries before it gives up, with growing pauses: about 15 s if connecting fails at once.
+    const RESOLVE_TRIES: u32 = 20;
+
+    /// Finds out the outcome of `attempt`. `owner_row_version` is the one that its owner expected before it.
+    pub(in crate::fence) async fn resolve(
+        &mut self,
+        attempt: &Attempt,
+        owner_row_version: u64,
+        lost: Error,
+    ) -> ApplierOutcome {
+        self.abandon();
+        let mut lost_probes = 0;
+        let mut last = lost;
+        let mut pauses = Pauses::new(Duration::from_millis(80), Duration::from_secs(1));
+        // A probe's response may be lost too. Count such probes, because each may have incremented the version.
+        for n_tries in 0..Self::RESOLVE_TRIES {
+            if n_tries > 0 {
+                tokio::time::sleep(pauses.after_failure()).await;
+            }
+            last = match self.open().await {
+                Err(ApplierOutcome::NotCommitted { error }) => error,
+                Err(outcome) => return outcome,
+                Ok(()) => match self.probe(attempt, owner_row_version, lost_probes).await {
+                    ProbeResult::Ended(outcome) => return outcome,
+                    ProbeResult::Failed(error) => {
+                        self.abandon();
+                        error
+                    }
+                    ProbeResult::Lost(error) => {
+                        self.abandon();
+                        lost_probes += 1;
+                        error
+                    }
+                },
+            };
+        }
+        ApplierOutcome::Unresolved { error: last }
+    }
+
+    async fn probe(&mut self, attempt: &Attempt, owner_row_version: u64, lost_probes: u64) -> ProbeResult {
+        let row = self.row();
+        let Some(ApplierConnection { conn, .. }) = &mut self.connected else {
+            return ProbeResult::Failed(Error::Query { doing: "resolve a lost commit", source: closed() });
+        };
+        let failed = |source| ProbeResult::Failed(Error::Query { doing: "resolve a lost commit", source });
+        if let Err(source) = conn.query_drop("BEGIN").await {
+            return failed(source);
+        }
+        let rows = match row::owners(conn, &self.target, row::Which::One(self.stream, self.applier)).await {
+            Ok(rows) => rows,
+            Err(error) => return ProbeResult::Failed(error.into()),
+        };
+        let verdict = classify_unknown_commit(attempt, lost_probes, rows.first());
+        let (committed, row_version) = match verdict {
+            CommitVerdict::Committed { row_version } => (true, row_version),
+            CommitVerdict::NotCommitted { row_version } => (false, row_version),
+            CommitVerdict::Fenced { owner } => {
+                self.roll_back().await;
+                return ProbeResult::Ended(ApplierOutcome::Fenced { owner });
+            }
+            CommitVerdict::Broken(breach) => {
+                self.roll_back().await;
+                return ProbeResult::Ended(ApplierOutcome::Broken(breach));
+            }
+        };
+        if let Err(source) = conn.query_drop(row::probe_sql(&self.target, row, row_version, committed)).await {
+            return failed(source);
+        }
+        if conn.affected_rows() != 1 {
+            return failed(closed());
+        }
+        let mark = self.target.acknowledged().mark();
+        if let Err(source) = fail_point::sent("probe", conn.query_drop("COMMIT")).await {
+            return ProbeResult::Lost(Error::Query { doing: "resolve a lost commit", source });
+        }
+        tracing::info!(applier = self.applier, committed, "a lost COMMIT is resolved");
+        if let Err(outcome) = self.acknowledge(row_version + 1, mark).await {
+            return ProbeResult::Ended(outcome);
+        }
+        fail_point::pass("resolved");
+        // The stored version is now `row_version + 1`. The caller increments its own count only after a commit.
+        let counted = if committed {
+            CommitVerdict::Committed { row_version }
+        } else {
+            CommitVerdict::NotCommitted { row_version }
+        };
+        self.ahead = counted.ahead(owner_row_version).unwrap_or_default();
+        ProbeResult::Ended(if committed {
+            ApplierOutcome::Committed { affected: Vec::new(), batch_crc: attempt.batch_crc, resolved: true }
+        } else {
+            let source = closed();
+            ApplierOutcome::NotCommitted { error: Error::Query { doing: "commit", source } }
+        })
+    }
+}

@@ -1,0 +1,102 @@
+//! Plan and checkpoints of the full copy (`dm_snapshot_chunk`).
+//!
+//! A checkpoint is written by the applier transaction that carries the chunk's rows, so it is in the target exactly when they
+//! are. Keys are opaque bytes of the snapshot planner.
+//!
+//! The `snap_*` columns hold a chunk's snapshot position.
+
+use dm_fence::{ChunkRow, ChunkState};
+use dm_model::{BinlogPosition, GtidSet, Location, TableName};
+use dm_mysql::{
+    Error, Result,
+    text::{binary, literal, literal_or_null},
+};
+use mysql_async::{Conn, Row, prelude::Queryable};
+
+use crate::fence::{
+    FenceTarget, SqlWrite,
+    row::{column, gtid},
+    tables,
+};
+
+/// Writes a chunk's row, whole.
+pub fn put(target: &FenceTarget, chunk: &ChunkRow) -> SqlWrite {
+    let key = |key: &Option<Vec<u8>>| key.as_deref().map_or_else(|| "NULL".to_owned(), binary);
+    let position = chunk.snapshot.as_ref().map(|location| &location.position);
+    let snap_gtid = chunk.snapshot.as_ref().and_then(|location| location.gtid.as_ref()).map(GtidSet::to_stored);
+    SqlWrite::new(format!(
+        "REPLACE INTO {} (task, source, src_schema, src_table, chunk, epoch, lower_key, upper_key, last_key, state, \
+         row_count, byte_count, snap_file, snap_off, snap_gtid, snap_server, duplicate_count, has_collided) \
+         VALUES ({}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {}, {})",
+        target.table(tables::CHUNK),
+        target.key(),
+        literal(&chunk.table.schema),
+        literal(&chunk.table.table),
+        chunk.chunk,
+        target.epoch,
+        key(&chunk.lower_key),
+        key(&chunk.upper_key),
+        key(&chunk.last_key),
+        literal(chunk.state.as_str()),
+        chunk.n_rows,
+        chunk.n_bytes,
+        literal_or_null(position.map(|position| position.file.as_str())),
+        position.map_or_else(|| "NULL".to_owned(), |position| position.offset.to_string()),
+        literal_or_null(snap_gtid.as_deref()),
+        literal_or_null(position.map(|_| chunk.server.as_str())),
+        chunk.n_duplicates,
+        chunk.has_collided
+    ))
+}
+
+/// Removes the chunks of a table, to plan it again.
+pub fn remove(target: &FenceTarget, table: &TableName) -> SqlWrite {
+    SqlWrite::new(format!(
+        "DELETE FROM {} WHERE {} AND src_schema = {} AND src_table = {}",
+        target.table(tables::CHUNK),
+        target.condition(),
+        literal(&table.schema),
+        literal(&table.table)
+    ))
+}
+
+/// All chunks of the subtask, by table and number.
+pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<ChunkRow>> {
+    const TABLE: &str = tables::CHUNK;
+    // Tables of earlier versions lack the last two columns until the next takeover.
+    let sql = format!(
+        "SELECT * FROM {} WHERE {} ORDER BY src_schema, src_table, chunk",
+        target.table(TABLE),
+        target.condition()
+    );
+    let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the snapshot's chunks"))?;
+    rows.iter()
+        .map(|row| {
+            let state: String = column(row, TABLE, 9, "state")?;
+            let file: Option<String> = column(row, TABLE, 12, "snap_file")?;
+            let offset: Option<u64> = column(row, TABLE, 13, "snap_off")?;
+            let set = gtid(column(row, TABLE, 14, "snap_gtid")?, target.source_flavor, TABLE)?;
+            Ok(ChunkRow {
+                table: TableName::new(
+                    column::<String>(row, TABLE, 2, "src_schema")?,
+                    column::<String>(row, TABLE, 3, "src_table")?,
+                ),
+                chunk: column(row, TABLE, 4, "chunk")?,
+                lower_key: column(row, TABLE, 6, "lower_key")?,
+                upper_key: column(row, TABLE, 7, "upper_key")?,
+                last_key: column(row, TABLE, 8, "last_key")?,
+                state: ChunkState::parse(&state).ok_or(Error::CorruptMeta {
+                    table: TABLE,
+                    column: "state",
+                    text: state,
+                })?,
+                n_rows: column::<Option<u64>>(row, TABLE, 10, "row_count")?.unwrap_or_default(),
+                n_bytes: column::<Option<u64>>(row, TABLE, 11, "byte_count")?.unwrap_or_default(),
+                n_duplicates: row.get_opt("duplicate_count").and_then(|count| count.ok()).unwrap_or(0),
+                has_collided: row.get_opt("has_collided").and_then(|flag| flag.ok()).unwrap_or(false),
+                snapshot: file.map(|file| Location::new(BinlogPosition::new(file, offset.unwrap_or_default()), set)),
+                server: column::<Option<String>>(row, TABLE, 15, "snap_server")?.unwrap_or_default(),
+            })
+        })
+        .collect()
+}

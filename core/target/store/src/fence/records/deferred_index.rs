@@ -1,0 +1,71 @@
+//! The target tables from which a full copy has dropped secondary indexes (`dm_deferred_index`, ADR 54).
+//!
+//! A row is written before the indexes are dropped, and deleted once they exist again. It outlives `--remove-meta`:
+//! the next copy into the table would otherwise take it for the user's, and leave it without them.
+
+use dm_fence::SequenceNumber;
+use dm_model::TableName;
+use dm_mysql::{Error, Result, text::literal};
+use mysql_async::{Conn, Row, prelude::Queryable};
+
+use crate::fence::{
+    FenceTarget, SqlWrite,
+    row::column,
+    tables::{DEFERRED_INDEX, INTENT},
+};
+
+/// The sequence number of the DDL intents that drop and add deferred indexes. It is above every watermark, so a
+/// takeover lets these statements finish, and below the numbers of merged tables' DDL.
+pub const INTENT_NUMBER: SequenceNumber = SequenceNumber(1 << 61);
+
+/// A target table that may lack indexes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeferredTable {
+    pub table: TableName,
+    /// The target's SHOW CREATE TABLE with all indexes.
+    pub create_sql: String,
+    /// A subtask with this task name and source wrote the row.
+    pub is_own: bool,
+}
+
+/// Records a table's complete definition.
+pub fn put(target: &FenceTarget, table: &TableName, create_sql: &str) -> SqlWrite {
+    SqlWrite::new(format!(
+        "REPLACE INTO {} (task, source, target_schema, target_table, create_sql) VALUES ({}, {}, {}, {})",
+        target.table(DEFERRED_INDEX),
+        target.key(),
+        literal(&table.schema),
+        literal(&table.table),
+        literal(create_sql)
+    ))
+}
+
+/// Deletes a table's row, and the subtask's intent number `piece`, which altered it.
+pub fn remove(target: &FenceTarget, table: &TableName, piece: u32) -> [SqlWrite; 2] {
+    let (schema, name, own) = (literal(&table.schema), literal(&table.table), target.condition());
+    let (tables, intents) = (target.table(DEFERRED_INDEX), target.table(INTENT));
+    [
+        format!("DELETE FROM {tables} WHERE target_schema = {schema} AND target_table = {name}"),
+        format!("DELETE FROM {intents} WHERE {own} AND sequence_number = {INTENT_NUMBER} AND piece = {piece}"),
+    ]
+    .map(SqlWrite::new)
+}
+
+/// The rows of all tasks.
+///
+/// # Errors
+/// The query fails, or a row is corrupt.
+pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<DeferredTable>> {
+    let (name, own) = (target.table(DEFERRED_INDEX), target.condition());
+    let sql = format!("SELECT target_schema, target_table, create_sql, {own} FROM {name}");
+    let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the deferred indexes"))?;
+    let read = |row: &Row| {
+        let text = |at, name| column::<String>(row, DEFERRED_INDEX, at, name);
+        Ok(DeferredTable {
+            table: TableName::new(text(0, "target_schema")?, text(1, "target_table")?),
+            create_sql: text(2, "create_sql")?,
+            is_own: column(row, DEFERRED_INDEX, 3, "task")?,
+        })
+    };
+    rows.iter().map(read).collect()
+}

@@ -1,0 +1,45 @@
+//! The target tables that keep rows which a DDL has removed from the source (`dm_kept_rows`).
+//!
+//! Replication writes an entry in the transaction that completes the DDL, and never removes it. Validation reads the
+//! entries of all sources, so that it neither reports nor deletes those rows.
+//!
+//! Validation would otherwise take such rows for surplus ones.
+
+use dm_config::SubtaskConfig;
+use dm_model::TableName;
+use dm_mysql::text::literal;
+
+use crate::fence::{FenceTarget, SqlWrite, tables::KEPT_ROWS};
+
+/// Records that the target table `table` keeps rows.
+pub fn put(target: &FenceTarget, table: &TableName) -> SqlWrite {
+    SqlWrite::new(insert(target, table))
+}
+
+/// As [`put`], but only if the target table `origin` has an entry.
+pub fn inherit(target: &FenceTarget, table: &TableName, origin: &TableName) -> SqlWrite {
+    SqlWrite::new(format!(
+        "{} FROM {} WHERE task = {} AND target_schema = {} AND target_table = {}",
+        insert(target, table),
+        target.table(KEPT_ROWS),
+        literal(target.subtask.task.as_str()),
+        literal(&origin.schema),
+        literal(&origin.table)
+    ))
+}
+
+/// A query for the database and name of each such table of the task.
+pub fn query(config: &SubtaskConfig) -> String {
+    let (table, task) = (TableName::new(&config.meta_schema, KEPT_ROWS), literal(config.id.task.as_str()));
+    format!("SELECT target_schema, target_table FROM {table} WHERE task = {task}")
+}
+
+fn insert(target: &FenceTarget, table: &TableName) -> String {
+    format!(
+        "REPLACE INTO {} (task, source, target_schema, target_table) SELECT {}, {}, {}",
+        target.table(KEPT_ROWS),
+        target.key(),
+        literal(&table.schema),
+        literal(&table.table)
+    )
+}

@@ -1,0 +1,195 @@
+//! Stores miscellaneous state of a subtask in the target: one row of `dm_task_fact`.
+//!
+//! Each *fact* is written in the transaction that makes it true. `Replay` and `Handover` concern a task that was taken
+//! over from the original DM.
+
+use std::collections::BTreeMap;
+
+use dm_config::subtask::copy_rules::CopyRules;
+use dm_model::TableName;
+use dm_mysql::{
+    Result,
+    catalog::schema,
+    text::{literal, literal_or_null},
+};
+use dm_original_checkpoint::{handover::Handover, replay::Replay};
+use mysql_async::{Conn, Row, prelude::Queryable};
+use serde::{Serialize, de::DeserializeOwned};
+
+use crate::fence::{
+    FenceTarget, SqlWrite,
+    row::{column, json_column, json_literal},
+    tables,
+};
+
+/// Distinguishes binlog files with the same name, for example after RESET, by the time at which the server created
+/// them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BinlogFileIdentity {
+    pub file: String,
+    /// Unix seconds, from the file's first event.
+    pub created: i64,
+    /// What the source server calls itself.
+    pub server: String,
+}
+
+/// What is stored about a subtask; empty when nothing is.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct TaskFacts {
+    /// The number of progress rows at the beginning of the main stream. It shows when the last ones were deleted, which
+    /// leaves no gap.
+    pub n_appliers: u16,
+    /// The last `--start-time` that was used. It must not be used again after a crash.
+    pub start_time: Option<String>,
+    /// After the full copy, replication was restarted at another position. From there on, the source may have another
+    /// history with the same server, positions and GTIDs, so the copy's snapshot positions cannot be compared with it.
+    /// For MariaDB it is also set once replication has passed them.
+    pub is_copy_left: bool,
+    /// The binlog file that replication was reading.
+    pub binlog_file: Option<BinlogFileIdentity>,
+}
+
+/// One fact to store; the others stay.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Fact {
+    Appliers(u16),
+    StartTime(Option<String>),
+    CopyLeft,
+    BinlogFile(BinlogFileIdentity),
+    /// The source's replicated tables that had no stored definition at the last start. Other sources of the task read
+    /// them.
+    UnseenTables(Vec<TableName>),
+    /// The last command for a table that was executed, and the revision in which its subtask was created.
+    TableCommand {
+        created: u64,
+        id: u64,
+    },
+    /// Changes that the original DM may have written already.
+    Replay(Option<Replay>),
+    /// What the worker must still do in the original DM's tables before it writes its first row.
+    Handover(Option<Handover>),
+    /// The rules with which the full copy was last planned.
+    CopyRules(CopyRules),
+    /// With these rules, every replicated table of the source has a row in `dm_table_structure`.
+    ListedRules(Option<CopyRules>),
+    /// The `ignore-columns` with which the subtask last ran.
+    IgnoredColumns(Vec<dm_projection::Rule>),
+}
+
+/// Stores a fact.
+pub fn put(target: &FenceTarget, fact: &Fact) -> SqlWrite {
+    let columns = match fact {
+        Fact::Appliers(number) => vec![("n_appliers", number.to_string())],
+        Fact::StartTime(text) => vec![("start_time", literal_or_null(text.as_deref()))],
+        Fact::TableCommand { created, id } => vec![("table_command", literal(&format!("{created} {id}")))],
+        Fact::UnseenTables(tables) => vec![("unseen_tables", json_literal(tables))],
+        Fact::Replay(replay) => vec![("replay", json_or_null(replay.as_ref()))],
+        Fact::Handover(handover) => vec![("handover", json_or_null(handover.as_ref()))],
+        Fact::CopyRules(rules) => vec![("copy_rules", json_literal(rules))],
+        Fact::ListedRules(rules) => vec![("listed_rules", json_or_null(rules.as_ref()))],
+        Fact::IgnoredColumns(rules) => vec![("ignored_columns", json_literal(rules))],
+        Fact::CopyLeft => vec![("is_copy_left", "TRUE".to_owned())],
+        Fact::BinlogFile(identity) => vec![
+            ("binlog_file", literal(&identity.file)),
+            ("binlog_file_created", identity.created.to_string()),
+            ("binlog_file_server", literal(&identity.server)),
+        ],
+    };
+    let (names, values): (Vec<&str>, Vec<String>) = columns.iter().map(|(name, value)| (*name, value.clone())).unzip();
+    let set: Vec<String> = columns.iter().map(|(name, value)| format!("{name} = {value}")).collect();
+    SqlWrite::new(format!(
+        "INSERT INTO {} (task, source, {}) VALUES ({}, {}) ON DUPLICATE KEY UPDATE {}",
+        target.table(tables::FACT),
+        names.join(", "),
+        target.key(),
+        values.join(", "),
+        set.join(", ")
+    ))
+}
+
+fn json_or_null(value: Option<&impl Serialize>) -> String {
+    value.map_or_else(|| "NULL".to_owned(), json_literal)
+}
+
+/// What is stored about the subtask; nothing where the tables do not exist yet.
+pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<TaskFacts> {
+    const TABLE: &str = tables::FACT;
+    let sql = format!(
+        "SELECT n_appliers, start_time, is_copy_left, binlog_file, binlog_file_created, binlog_file_server FROM {} WHERE {}",
+        target.table(TABLE),
+        target.condition()
+    );
+    let row: Option<Row> = match conn.query_first(sql).await {
+        Ok(row) => row,
+        Err(error) if schema::is_absent(&error) => None,
+        Err(source) => return Err(dm_mysql::Error::Query { doing: "read the facts about the subtask", source }),
+    };
+    let Some(row) = row else { return Ok(TaskFacts::default()) };
+    let file: Option<String> = column(&row, TABLE, 3, "binlog_file")?;
+    let created: Option<i64> = column(&row, TABLE, 4, "binlog_file_created")?;
+    let server: Option<String> = column(&row, TABLE, 5, "binlog_file_server")?;
+    Ok(TaskFacts {
+        n_appliers: column::<Option<u16>>(&row, TABLE, 0, "n_appliers")?.unwrap_or_default(),
+        start_time: column(&row, TABLE, 1, "start_time")?,
+        is_copy_left: column::<Option<bool>>(&row, TABLE, 2, "is_copy_left")?.unwrap_or_default(),
+        binlog_file: file.zip(created).zip(server).map(|((file, created), server)| BinlogFileIdentity {
+            file,
+            created,
+            server,
+        }),
+    })
+}
+
+/// [`Fact::UnseenTables`] of all sources of the task that have stored it.
+pub async fn unseen_tables(conn: &mut Conn, target: &FenceTarget) -> Result<BTreeMap<String, Vec<TableName>>> {
+    const TABLE: &str = tables::FACT;
+    let (facts, task) = (target.table(TABLE), literal(target.subtask.task.as_str()));
+    let sql = format!("SELECT source, unseen_tables FROM {facts} WHERE task = {task} AND unseen_tables IS NOT NULL");
+    let rows: Vec<Row> = conn.query(sql).await.map_err(dm_mysql::Error::query("read the tables of other sources"))?;
+    let read = |row: &Row| Ok((column(row, TABLE, 0, "source")?, json_column(row, TABLE, 1, "unseen_tables")?));
+    rows.iter().map(read).collect()
+}
+
+/// The id of the last [`Fact::TableCommand`], unless it was for an earlier subtask of the same name.
+pub async fn last_table_command(conn: &mut Conn, target: &FenceTarget, created: u64) -> Result<Option<u64>> {
+    let sql = format!("SELECT table_command FROM {} WHERE {}", target.table(tables::FACT), target.condition());
+    let text: Option<Option<String>> =
+        conn.query_first(sql).await.map_err(dm_mysql::Error::query("read the last command for a table"))?;
+    Ok(text.flatten().and_then(|text| text.strip_prefix(&format!("{created} "))?.parse().ok()))
+}
+
+/// [`Fact::Replay`]. The meta tables must exist.
+pub async fn replay(conn: &mut Conn, target: &FenceTarget) -> Result<Option<Replay>> {
+    json(conn, target, "replay").await
+}
+
+/// [`Fact::Handover`]. The meta tables must exist.
+pub async fn handover(conn: &mut Conn, target: &FenceTarget) -> Result<Option<Handover>> {
+    json(conn, target, "handover").await
+}
+
+/// [`Fact::CopyRules`]. The meta tables must exist.
+pub async fn copy_rules(conn: &mut Conn, target: &FenceTarget) -> Result<Option<CopyRules>> {
+    json(conn, target, "copy_rules").await
+}
+
+/// [`Fact::ListedRules`]. The meta tables must exist.
+pub async fn listed_rules(conn: &mut Conn, target: &FenceTarget) -> Result<Option<CopyRules>> {
+    json(conn, target, "listed_rules").await
+}
+
+/// [`Fact::IgnoredColumns`]. The meta tables must exist.
+pub async fn ignored_columns(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<dm_projection::Rule>> {
+    Ok(json(conn, target, "ignored_columns").await?.unwrap_or_default())
+}
+
+/// Meta tables of earlier versions lack the column until the next takeover.
+async fn json<T: DeserializeOwned>(conn: &mut Conn, target: &FenceTarget, name: &'static str) -> Result<Option<T>> {
+    let sql = format!("SELECT * FROM {} WHERE {}", target.table(tables::FACT), target.condition());
+    let row: Option<Row> =
+        conn.query_first(sql).await.map_err(dm_mysql::Error::query("read the facts about the subtask"))?;
+    let Some(row) = row else { return Ok(None) };
+    let Some(at) = row.columns_ref().iter().position(|column| column.name_str() == name) else { return Ok(None) };
+    let text: Option<String> = column(&row, tables::FACT, at, name)?;
+    text.map(|_| json_column(&row, tables::FACT, at, name)).transpose()
+}

@@ -1,0 +1,190 @@
+//! Registers DM's writing connections in the target (`dm_fence_session`), and kills those of earlier owners.
+//!
+//! A worker that hangs may keep a transaction open, whose locks block the next owner of the subtask. So each connection
+//! records its id and its owner's epoch. Ids are reused after a restart, so the server's UUID and start time (its
+//! *run*) are recorded too.
+
+use std::time::Duration;
+
+use dm_fence::{RegisteredSession, ServerRun, StreamId};
+use dm_model::Epoch;
+use dm_mysql::{
+    Error, Result, ServerFacts,
+    connector::{session_setup::APPLIER_WAIT_TIMEOUT, set_if_known},
+    error_number,
+    text::{literal, literal_or_null},
+};
+use mysql_async::{Conn, Row, prelude::Queryable};
+
+use super::{FenceTarget, row::column, tables};
+
+/// How long it waits for a killed connection to end.
+const GONE_WAIT: Duration = Duration::from_secs(3);
+const GONE_POLL: Duration = Duration::from_millis(20);
+
+/// Describes a new connection. On TiDB it gets a random alias, if the release knows aliases.
+pub(crate) async fn identify(
+    conn: &mut Conn,
+    facts: &ServerFacts,
+    epoch: Epoch,
+    applier: Option<(StreamId, u16)>,
+) -> Result<RegisteredSession> {
+    let alias = format!("dm:{}", uuid::Uuid::new_v4());
+    let has_alias = facts.is_tidb && set_if_known(conn, &format!("SET SESSION tidb_session_alias = '{alias}'")).await?;
+    Ok(RegisteredSession {
+        server: facts.run(),
+        connection: facts.connection_id,
+        alias: has_alias.then_some(alias),
+        epoch,
+        applier,
+    })
+}
+
+/// The statement that registers a connection. The same id may have been registered during an earlier run of the server.
+pub(crate) fn register_sql(target: &FenceTarget, session: &RegisteredSession) -> String {
+    let (stream, applier) = session.applier.map_or_else(
+        || ("NULL".to_owned(), "NULL".to_owned()),
+        |(stream, number)| (stream.to_string(), number.to_string()),
+    );
+    let start = session.server.start;
+    let alias = literal_or_null(session.alias.as_deref());
+    let instance = literal(&target.instance);
+    format!(
+        "INSERT INTO {} (task, source, server_uuid, conn_id, server_start, epoch, instance, stream, applier, alias, opened_at) \
+         VALUES ({}, {}, {}, {start}, {}, {instance}, {stream}, {applier}, {alias}, NOW(6)) \
+         ON DUPLICATE KEY UPDATE server_start = {start}, epoch = {}, instance = {instance}, stream = {stream}, applier = {applier}, alias = {alias}, opened_at = NOW(6)",
+        target.table(tables::SESSION),
+        target.key(),
+        literal(&session.server.uuid),
+        session.connection,
+        session.epoch,
+        session.epoch
+    )
+}
+
+pub(crate) fn forget_sql(target: &FenceTarget, session: &RegisteredSession) -> String {
+    format!(
+        "DELETE FROM {} WHERE {} AND server_uuid = {} AND conn_id = {} AND alias <=> {}",
+        target.table(tables::SESSION),
+        target.condition(),
+        literal(&session.server.uuid),
+        session.connection,
+        literal_or_null(session.alias.as_deref())
+    )
+}
+
+/// All registered connections of the subtask.
+pub(crate) async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<RegisteredSession>> {
+    const TABLE: &str = tables::SESSION;
+    let sql = format!(
+        "SELECT server_uuid, conn_id, server_start, epoch, stream, applier, alias FROM {} WHERE {} ORDER BY epoch, conn_id",
+        target.table(TABLE),
+        target.condition()
+    );
+    let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the fence's sessions"))?;
+    rows.iter()
+        .map(|row| {
+            Ok(RegisteredSession {
+                server: ServerRun {
+                    uuid: column(row, TABLE, 0, "server_uuid")?,
+                    start: column::<Option<i64>>(row, TABLE, 2, "server_start")?.unwrap_or_default(),
+                },
+                connection: column(row, TABLE, 1, "conn_id")?,
+                alias: column(row, TABLE, 6, "alias")?,
+                epoch: Epoch(column::<Option<u64>>(row, TABLE, 3, "epoch")?.unwrap_or_default()),
+                applier: column::<Option<u32>>(row, TABLE, 4, "stream")?
+                    .map(StreamId)
+                    .zip(column::<Option<u16>>(row, TABLE, 5, "applier")?),
+            })
+        })
+        .collect()
+}
+
+/// Whether the server still has the connection under our user. A connection of another user has reused the id.
+async fn is_there(conn: &mut Conn, session: &RegisteredSession) -> Result<bool> {
+    let sql = format!(
+        "SELECT COUNT(*) FROM information_schema.processlist WHERE id = {} AND user = SUBSTRING_INDEX(USER(), '@', 1)",
+        session.connection
+    );
+    let count: Option<u64> = conn.query_first(sql).await.map_err(Error::query("read the processlist"))?;
+    Ok(count.unwrap_or(0) > 0)
+}
+
+/// Kills the connection if it exists. It is no error when it is gone or may not be killed: the caller checks whether it
+/// has ended.
+pub(crate) async fn kill(conn: &mut Conn, facts: &ServerFacts, session: &RegisteredSession) -> Result<()> {
+    if facts.is_tidb {
+        return kill_by_alias(conn, session).await;
+    }
+    if !is_there(conn, session).await? {
+        return Ok(());
+    }
+    match conn.query_drop(format!("KILL {}", session.connection)).await {
+        Ok(()) => Ok(()),
+        Err(error) => match error_number::number(&error) {
+            // Unknown thread, or no privilege to kill it.
+            Some(1094) => Ok(()),
+            Some(1095) => {
+                tracing::warn!(
+                    connection = session.connection,
+                    "no privilege to kill the connection of an earlier owner"
+                );
+                Ok(())
+            }
+            Some(_) | None => Err(Error::Query { doing: "kill a connection of an earlier owner", source: error }),
+        },
+    }
+}
+
+/// TiDB: the prefix of the lists in `information_schema` that cover all servers. These ask each server's status port and
+/// wait 40 s if it is closed. So a single server is asked directly, and queries need a time limit.
+pub(super) async fn cluster_prefix(conn: &mut Conn) -> &'static str {
+    match conn.query_first::<u64, _>("SELECT COUNT(*) FROM information_schema.tidb_servers_info").await {
+        Ok(Some(1)) => "",
+        Ok(_) | Err(_) => "cluster_",
+    }
+}
+
+/// TiDB. A connection without an alias is left to its timeouts, because its id may be somebody else's by now. One that
+/// executes a DDL holds no row locks and is left alone, because some releases would cancel its job.
+///
+/// Only a connection that has been stuck for longer than an applier's timeouts is killed. In TiDB 8.5, KILL also
+/// interrupts the rollback, so row locks would stay for their TTL of 20 s, whereas a timeout releases them at once. Even
+/// an idle connection is spared, because it may begin a transaction before the KILL arrives.
+async fn kill_by_alias(conn: &mut Conn, session: &RegisteredSession) -> Result<()> {
+    let Some(alias) = &session.alias else { return Ok(()) };
+    let prefix = cluster_prefix(conn).await;
+    let sql = format!(
+        "SELECT /*+ MAX_EXECUTION_TIME(500) */ id FROM information_schema.{prefix}processlist \
+         WHERE session_alias = {} AND COALESCE(info, '') NOT LIKE '%/* dm:%' \
+         AND time > {APPLIER_WAIT_TIMEOUT}",
+        literal(alias)
+    );
+    let killed = match conn.query_first::<u64, _>(sql).await {
+        Ok(Some(id)) => conn.query_drop(format!("KILL {id}")).await,
+        found => found.map(drop),
+    };
+    match killed {
+        Err(mysql_async::Error::Server(error)) => {
+            tracing::warn!(alias, number = error.code, "cannot kill an earlier connection; its timeouts will end it");
+            Ok(())
+        }
+        killed => killed.map_err(Error::query("kill a connection of an earlier owner")),
+    }
+}
+
+/// Kills the connection and waits until it is no longer in the processlist; false when it stays. The entry stays until
+/// a transaction or DDL is rolled back completely.
+///
+/// On TiDB it does not wait: KILL may have no effect there, and the fence refuses whatever the connection still sends.
+pub(crate) async fn kill_and_wait(conn: &mut Conn, facts: &ServerFacts, session: &RegisteredSession) -> Result<bool> {
+    kill(conn, facts, session).await?;
+    let deadline = tokio::time::Instant::now() + GONE_WAIT;
+    while !facts.is_tidb && is_there(conn, session).await? {
+        if tokio::time::Instant::now() >= deadline {
+            return Ok(false);
+        }
+        tokio::time::sleep(GONE_POLL).await;
+    }
+    Ok(true)
+}

@@ -1,0 +1,266 @@
+//! Defines and creates the *meta tables*, in which DM keeps its state in the target (control-plane.md, "Meta tables").
+//! Being there, the state commits atomically with the replicated rows.
+//!
+//! Every row belongs to a subtask, identified by `task` and `source`. Creation is idempotent, and several workers may
+//! run it at the same time.
+
+use dm_mysql::{Error, Result, catalog::schema, error_number, pipeline};
+use mysql_async::{Conn, prelude::Queryable};
+
+use crate::fail_point;
+
+pub const PROGRESS: &str = "dm_applier_progress";
+pub const SESSION: &str = "dm_fence_session";
+pub const INTENT: &str = "dm_ddl_intent";
+pub const CHUNK: &str = "dm_snapshot_chunk";
+pub const TABLE_DEF: &str = "dm_table_structure";
+pub const FACT: &str = "dm_task_fact";
+pub const PREPARED: &str = "dm_prepared_transaction";
+pub const TABLE_STREAM: &str = "dm_table_stream";
+pub const MERGED_TABLE: &str = "dm_merged_table";
+pub const TABLE_COPY: &str = "dm_table_copy";
+pub const TABLE_CHECK: &str = "dm_table_check";
+pub const KEPT_ROWS: &str = "dm_kept_rows";
+pub const VALIDATION: &str = "dm_validation";
+pub const VALIDATION_TABLE: &str = "dm_validation_table";
+pub const DIFFERENCE: &str = "dm_validation_difference";
+pub const DEFERRED_INDEX: &str = "dm_deferred_index";
+
+/// The tables that `--remove-meta` clears: all but [`DEFERRED_INDEX`], whose rows describe target tables.
+pub const ALL: [&str; 15] = [
+    PROGRESS,
+    SESSION,
+    INTENT,
+    CHUNK,
+    TABLE_DEF,
+    FACT,
+    PREPARED,
+    TABLE_STREAM,
+    MERGED_TABLE,
+    TABLE_COPY,
+    TABLE_CHECK,
+    KEPT_ROWS,
+    VALIDATION,
+    VALIDATION_TABLE,
+    DIFFERENCE,
+];
+
+const COLUMNS: [(&str, &str); 16] = [
+    (
+        PROGRESS,
+        "task VARCHAR(128), source VARCHAR(64), stream INT UNSIGNED, applier INT,
+  cluster_id CHAR(36) NOT NULL, epoch BIGINT UNSIGNED NOT NULL,
+  row_version BIGINT UNSIGNED NOT NULL,
+  low_watermark BIGINT UNSIGNED NOT NULL,
+  low_watermark_file VARCHAR(255), low_watermark_off BIGINT UNSIGNED, low_watermark_gtid MEDIUMTEXT NULL,
+  committed_above BLOB NOT NULL,
+  committed_above_gtid MEDIUMTEXT NULL,
+  source_uuid VARCHAR(64),
+  src_ts BIGINT, batch_crc INT UNSIGNED,
+  consistency VARCHAR(16) NOT NULL DEFAULT 'transaction', slice_rows INT UNSIGNED NOT NULL DEFAULT 0,
+  row_crc INT UNSIGNED,
+  meta_version SMALLINT UNSIGNED NOT NULL DEFAULT 1,
+  PRIMARY KEY (task, source, stream, applier)",
+    ),
+    (
+        SESSION,
+        "task VARCHAR(128), source VARCHAR(64), server_uuid VARCHAR(64), conn_id BIGINT UNSIGNED,
+  server_start BIGINT,
+  epoch BIGINT UNSIGNED, instance CHAR(36), stream INT UNSIGNED, applier INT, opened_at TIMESTAMP(6) NULL,
+  alias VARCHAR(64),
+  PRIMARY KEY (task, source, server_uuid, conn_id)",
+    ),
+    (
+        INTENT,
+        "task VARCHAR(128), source VARCHAR(64), sequence_number BIGINT UNSIGNED, piece INT, stream INT UNSIGNED,
+  epoch BIGINT UNSIGNED, uuid CHAR(36), state ENUM('open','sent','done','skipped'), stmt MEDIUMTEXT, target_schema VARCHAR(255), target_table VARCHAR(255),
+  effect VARCHAR(16) NOT NULL DEFAULT 'structure',
+  pre_hash CHAR(64), pre_table_ids CHAR(64),
+  pos_file VARCHAR(255), pos_off BIGINT UNSIGNED, started_at TIMESTAMP(6) NULL,
+  job_floor BIGINT UNSIGNED, sender VARCHAR(300), gtid VARCHAR(128),
+  PRIMARY KEY (task, source, sequence_number, piece)",
+    ),
+    (
+        CHUNK,
+        "task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(255), src_table VARCHAR(255), chunk INT,
+  epoch BIGINT UNSIGNED, lower_key VARBINARY(3072), upper_key VARBINARY(3072), last_key VARBINARY(3072) NULL,
+  state ENUM('planned','copying','done'), row_count BIGINT, byte_count BIGINT,
+  snap_file VARCHAR(255), snap_off BIGINT UNSIGNED, snap_gtid MEDIUMTEXT NULL, snap_server VARCHAR(255) NULL,
+  duplicate_count BIGINT, has_collided BOOL,
+  PRIMARY KEY (task, source, src_schema(64), src_table(64), chunk)",
+    ),
+    (
+        TABLE_DEF,
+        "task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(255), src_table VARCHAR(255), from_sequence_number BIGINT UNSIGNED,
+  create_sql MEDIUMTEXT, existence VARCHAR(16),
+  src_created VARCHAR(32), src_table_id BIGINT UNSIGNED, target_was_empty BOOL, deleted_sql MEDIUMTEXT,
+  PRIMARY KEY (task, source, src_schema(64), src_table(64), from_sequence_number)",
+    ),
+    (
+        FACT,
+        "task VARCHAR(128), source VARCHAR(64),
+  n_appliers INT UNSIGNED,
+  start_time VARCHAR(64),
+  is_copy_left BOOL,
+  replay MEDIUMTEXT,
+  binlog_file VARCHAR(255), binlog_file_created BIGINT, binlog_file_server VARCHAR(255),
+  table_command VARCHAR(64),
+  unseen_tables LONGTEXT,
+  handover LONGTEXT,
+  copy_rules LONGTEXT,
+  listed_rules LONGTEXT,
+  ignored_columns LONGTEXT,
+  PRIMARY KEY (task, source)",
+    ),
+    (
+        PREPARED,
+        "task VARCHAR(128), source VARCHAR(64), xid VARCHAR(300), piece INT UNSIGNED,
+  events LONGBLOB NOT NULL,
+  PRIMARY KEY (task, source, xid, piece)",
+    ),
+    (
+        TABLE_STREAM,
+        "task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(64), src_table VARCHAR(64),
+  stream INT UNSIGNED NULL, since BIGINT UNSIGNED NOT NULL,
+  progress MEDIUMTEXT NOT NULL, reason LONGTEXT NOT NULL,
+  PRIMARY KEY (task, source, src_schema, src_table)",
+    ),
+    (
+        MERGED_TABLE,
+        "task VARCHAR(128), source VARCHAR(64), target_schema VARCHAR(64), target_table VARCHAR(64),
+  lock_state LONGTEXT NOT NULL,
+  PRIMARY KEY (task, source, target_schema, target_table)",
+    ),
+    (
+        TABLE_COPY,
+        "task VARCHAR(128), source VARCHAR(64), table_schema VARCHAR(64), table_name VARCHAR(64), batch BIGINT UNSIGNED,
+  contents LONGBLOB NOT NULL,
+  PRIMARY KEY (task, table_schema, table_name, source, batch)",
+    ),
+    (
+        TABLE_CHECK,
+        "task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(64), src_table VARCHAR(64),
+  sequence_number BIGINT UNSIGNED NOT NULL,
+  PRIMARY KEY (task, source, src_schema, src_table)",
+    ),
+    (
+        KEPT_ROWS,
+        "task VARCHAR(128), source VARCHAR(64), target_schema VARCHAR(64), target_table VARCHAR(64),
+  PRIMARY KEY (task, source, target_schema, target_table)",
+    ),
+    (
+        DEFERRED_INDEX,
+        "task VARCHAR(128), source VARCHAR(64), target_schema VARCHAR(64), target_table VARCHAR(64),
+  create_sql MEDIUMTEXT NOT NULL,
+  PRIMARY KEY (target_schema, target_table)",
+    ),
+    (
+        VALIDATION,
+        "task VARCHAR(128), source VARCHAR(64),
+  mode VARCHAR(16), budget INT UNSIGNED, is_stopped BOOL NOT NULL DEFAULT 0, min_round BIGINT UNSIGNED NOT NULL DEFAULT 0,
+  urgent_until BIGINT NOT NULL DEFAULT 0, cutover MEDIUMTEXT, is_cut_over BOOL NOT NULL DEFAULT 0,
+  epoch BIGINT UNSIGNED NOT NULL DEFAULT 0, status MEDIUMTEXT,
+  PRIMARY KEY (task, source)",
+    ),
+    (
+        VALIDATION_TABLE,
+        "task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(64), src_table VARCHAR(64),
+  status MEDIUMTEXT NOT NULL,
+  PRIMARY KEY (task, source, src_schema, src_table)",
+    ),
+    (
+        DIFFERENCE,
+        "id BIGINT UNSIGNED AUTO_INCREMENT,
+  task VARCHAR(128), source VARCHAR(64), src_schema VARCHAR(64), src_table VARCHAR(64), key_hash CHAR(32),
+  state VARCHAR(16) NOT NULL, changed_at BIGINT NOT NULL, note TEXT NOT NULL, detail LONGTEXT NOT NULL,
+  PRIMARY KEY (id), UNIQUE KEY by_row (task, source, src_schema, src_table, key_hash), KEY by_state (task, source, state)",
+    ),
+];
+
+/// Columns that tables of earlier versions lack: table, column, type.
+const ADDED_COLUMNS: [(&str, &str, &str); 16] = [
+    (PROGRESS, "meta_version", "SMALLINT UNSIGNED NOT NULL DEFAULT 1"),
+    (CHUNK, "duplicate_count", "BIGINT"),
+    (CHUNK, "has_collided", "BOOL"),
+    (SESSION, "alias", "VARCHAR(64)"),
+    (INTENT, "job_floor", "BIGINT UNSIGNED"),
+    (INTENT, "sender", "VARCHAR(300)"),
+    (INTENT, "gtid", "VARCHAR(128)"),
+    (FACT, "table_command", "VARCHAR(64)"),
+    (FACT, "unseen_tables", "LONGTEXT"),
+    (FACT, "replay", "MEDIUMTEXT"),
+    (FACT, "handover", "LONGTEXT"),
+    (FACT, "copy_rules", "LONGTEXT"),
+    (FACT, "listed_rules", "LONGTEXT"),
+    (FACT, "ignored_columns", "LONGTEXT"),
+    (TABLE_DEF, "existence", "VARCHAR(16)"),
+    (TABLE_DEF, "deleted_sql", "MEDIUMTEXT"),
+];
+
+/// Creates the schema and missing tables.
+///
+/// A user without the privilege to create schemas can be used if the schema exists.
+pub async fn ensure_meta_tables(conn: &mut Conn, meta_schema: &str) -> Result<()> {
+    let schema = dm_model::name::quote_identifier(meta_schema);
+    let present: Vec<String> =
+        schema::tables(conn, Some(meta_schema)).await?.into_iter().map(|entry| entry.name.table).collect();
+    if present.is_empty() {
+        let sql = format!("CREATE DATABASE IF NOT EXISTS {schema} DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin");
+        match conn.query_drop(&sql).await {
+            Ok(()) => {}
+            Err(error) if error_number::number(&error) == Some(1044) => {
+                tracing::debug!(meta_schema, "may not create schemas; going on if it is there");
+            }
+            Err(source) => return Err(Error::execute(&sql)(source)),
+        }
+    }
+    let mut creates = Vec::new();
+    // The server's default engine may not support transactions.
+    for (table, columns) in COLUMNS {
+        if present.iter().any(|name| name.eq_ignore_ascii_case(table)) {
+            continue;
+        }
+        let sql = format!(
+            "CREATE TABLE IF NOT EXISTS {schema}.`{table}` (\n  {columns}\n) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_bin"
+        );
+        creates.push(vec![sql]);
+    }
+    let replies = pipeline::run(conn, &creates).await.map_err(Error::query("create the meta tables"))?;
+    for (reply, request) in replies.into_iter().zip(&creates) {
+        reply.map_err(|refusal| Error::execute(&request[0])(refusal.into()))?;
+        fail_point::pass("meta-table");
+    }
+    add_columns(conn, &schema).await
+}
+
+/// Adds the columns that the meta tables of an earlier version lack. `schema` is quoted.
+async fn add_columns(conn: &mut Conn, schema: &str) -> Result<()> {
+    let probes =
+        ADDED_COLUMNS.map(|(table, column, _)| vec![format!("SELECT {column} FROM {schema}.`{table}` LIMIT 0")]);
+    let replies = pipeline::run(conn, &probes).await.map_err(Error::query("inspect the meta tables"))?;
+    for ((reply, probe), (table, column, data_type)) in replies.into_iter().zip(probes).zip(ADDED_COLUMNS) {
+        let (mut sql, mut result) = (probe.concat(), reply.map(drop).map_err(mysql_async::Error::from));
+        if result.as_ref().is_err_and(|error| error_number::number(error) == Some(1054)) {
+            sql = format!("ALTER TABLE {schema}.`{table}` ADD COLUMN {column} {data_type}");
+            result = conn.query_drop(&sql).await;
+        }
+        match result {
+            // Another worker has added it first.
+            Err(error) if error_number::number(&error) == Some(1060) => {}
+            result => result.map_err(Error::execute(&sql))?,
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_model::TableName;
+
+    #[test]
+    fn all_are_known_as_progress_where_the_server_is_a_source() {
+        for (table, _) in super::COLUMNS {
+            assert!(TableName::new("any", table).is_migration_progress(), "{table}");
+        }
+    }
+}

@@ -1,0 +1,334 @@
+//! Executes the steps of a takeover (control-plane.md, "Takeover"). [`dm_fence::Takeover`] decides them.
+//!
+//! Errors that a retry cannot resolve, such as missing privileges, end it at once. A broken connection is an answer
+//! like any other. Repeating a takeover is harmless.
+//!
+//! C1 to C5 are step numbers of control-plane.md.
+
+mod regions;
+
+use std::time::Duration;
+
+use dm_fence::{
+    Claim, Intent, IntentState, KillMethod, ProgressRow, RegisteredSession, Slicing, StreamId, TakenOver, Takeover,
+    TakeoverAnswer, TakeoverStep, without_ddls,
+};
+use dm_model::{Pauses, error::Retry};
+use dm_mysql::{Error, Result, ServerFacts, connector::session_setup, error_number, facts};
+use mysql_async::{Conn, prelude::Queryable};
+
+use super::{
+    FenceTarget, ensure_meta_tables, intent, meta_version,
+    row::{self, Lock, ReadError, RowColumns, Unsummed, Which},
+    running_ddl, session,
+};
+use crate::fail_point;
+
+/// The state after a successful takeover, as appliers need it.
+#[derive(Debug)]
+pub struct TakeoverReport {
+    pub taken: TakenOver,
+    pub facts: ServerFacts,
+}
+
+/// How many appliers get a progress row, and how a new subtask splits large source transactions (`slicing`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TakeoverOptions {
+    pub n_appliers: u16,
+    pub slicing: Slicing,
+    /// Take the rows of another cluster, if their epochs are older (`start-task --take-over`).
+    pub from_foreign_cluster: bool,
+    /// [`RowColumns::Trusted`] to continue from the rows. A caller that only ends an earlier owner, or removes the
+    /// rows, ignores their contents; `taken.resume` has no meaning then.
+    pub contents: RowColumns,
+}
+
+/// Takes the target over: creates the meta tables, ends earlier owners, claims all progress rows, evaluates open
+/// intents.
+///
+/// After `Ok`, no earlier owner's transaction can commit any more, and `taken.resume` describes exactly what is in the
+/// target. It waits for an earlier owner's locks for about a minute at most, then returns
+/// [`dm_fence::TakeoverError::Locked`].
+pub async fn take_over(target: &FenceTarget, options: TakeoverOptions) -> Result<TakeoverReport> {
+    let mut run = TakeoverRun {
+        target,
+        options,
+        connected: None,
+        waited_out: false,
+        reconnects: None,
+        has_tables: false,
+        last_error: None,
+    };
+    let mut takeover = Takeover::new(Claim {
+        cluster_id: target.cluster_id.clone(),
+        epoch: target.epoch,
+        n_appliers: options.n_appliers,
+        slicing: options.slicing,
+        from_foreign_cluster: options.from_foreign_cluster,
+    });
+    loop {
+        let step = takeover.step();
+        let point = point(&step);
+        tracing::debug!(subtask = %target.subtask, epoch = target.epoch.0, step = point, "takeover");
+        let answer = match step {
+            TakeoverStep::Finished(taken) => {
+                let report = run.finish(*taken).await;
+                fail_point::pass(point);
+                return report;
+            }
+            // Too many attempts have failed. Report the last cause, such as a target that is read-only or down.
+            TakeoverStep::Stopped(stop @ dm_fence::TakeoverError::Lost { .. }) => {
+                return Err(run.last_error.unwrap_or(Error::Takeover(stop)));
+            }
+            TakeoverStep::Stopped(stop) => return Err(Error::Takeover(stop)),
+            step => run.execute(step).await?,
+        };
+        fail_point::pass(point);
+        takeover.answer(answer);
+    }
+}
+
+/// The fail point after a step.
+fn point(step: &TakeoverStep) -> &'static str {
+    match step {
+        TakeoverStep::Connect => "c0-connected",
+        TakeoverStep::ReadSessions => "c0-sessions",
+        TakeoverStep::Kill(_) => "c1-killed",
+        TakeoverStep::LockRows => "c2-locked",
+        TakeoverStep::RollBack => "c2-rolled-back",
+        TakeoverStep::Claim { .. } => "c4-claimed",
+        TakeoverStep::End(..) => "c5-ended",
+        TakeoverStep::Forget(_) => "c5-forgotten",
+        TakeoverStep::ReadIntents => "c6-intents",
+        TakeoverStep::EndDdl(_) => "c6-ended-ddl",
+        TakeoverStep::ReadRows => "c7-rows",
+        TakeoverStep::Finished(_) | TakeoverStep::Stopped(_) => "c8-finished",
+    }
+}
+
+struct TakeoverRun<'a> {
+    target: &'a FenceTarget,
+    options: TakeoverOptions,
+    connected: Option<TakeoverConnection>,
+    /// The session timeout has been waited for once, which covers all sessions that cannot be killed.
+    waited_out: bool,
+    /// `None` before the first connection.
+    reconnects: Option<Pauses>,
+    has_tables: bool,
+    /// Why the latest attempt failed.
+    last_error: Option<Error>,
+}
+
+struct TakeoverConnection {
+    conn: Conn,
+    facts: ServerFacts,
+    session: RegisteredSession,
+    /// Locked rows without a checksum.
+    unsummed: Vec<Unsummed>,
+}
+
+impl TakeoverRun<'_> {
+    async fn execute(&mut self, step: TakeoverStep) -> Result<TakeoverAnswer> {
+        if step == TakeoverStep::Connect {
+            return self.connect().await;
+        }
+        let Some(at) = &mut self.connected else {
+            return Ok(TakeoverAnswer::Lost);
+        };
+        let done = match step {
+            TakeoverStep::ReadSessions => at.sessions(self.target).await.map(TakeoverAnswer::Sessions),
+            TakeoverStep::Kill(victim) => {
+                session::kill(&mut at.conn, &at.facts, &victim).await.map(|()| TakeoverAnswer::Killed)
+            }
+            TakeoverStep::LockRows => at.lock_rows(self.target, self.options.contents).await,
+            TakeoverStep::Claim { n_rows, insert } => {
+                at.claim(self.target, self.options.slicing, n_rows, &insert).await
+            }
+            TakeoverStep::RollBack => query(&mut at.conn, "ROLLBACK").await.map(|()| TakeoverAnswer::RolledBack),
+            TakeoverStep::End(victim, KillMethod::Kill) => session::kill_and_wait(&mut at.conn, &at.facts, &victim)
+                .await
+                .map(|gone| if gone { TakeoverAnswer::Gone } else { TakeoverAnswer::StillThere }),
+            TakeoverStep::End(_, KillMethod::DeadAlready) => Ok(TakeoverAnswer::Gone),
+            TakeoverStep::End(victim, KillMethod::WaitOut) => {
+                if !self.waited_out {
+                    tracing::info!(server = victim.server.uuid, "waiting for the sessions of another server to end");
+                    wait_out(&mut at.conn).await;
+                    self.waited_out = true;
+                }
+                Ok(TakeoverAnswer::Gone)
+            }
+            TakeoverStep::Forget(victim) => {
+                query(&mut at.conn, &session::forget_sql(self.target, &victim)).await.map(|()| TakeoverAnswer::Deleted)
+            }
+            TakeoverStep::ReadIntents => intent::read(&mut at.conn, self.target).await.map(TakeoverAnswer::Intents),
+            TakeoverStep::EndDdl(sent) => at.end_ddl(self.target, &sent).await,
+            TakeoverStep::ReadRows => {
+                row::read(&mut at.conn, self.target, Which::All, Lock::Without, self.options.contents)
+                    .await
+                    .map(|found| TakeoverAnswer::Rows(found.rows))
+                    .map_err(Error::from)
+            }
+            TakeoverStep::Connect | TakeoverStep::Finished(_) | TakeoverStep::Stopped(_) => {
+                return Ok(TakeoverAnswer::Lost);
+            }
+        };
+        done.or_else(|error| match error.retry() {
+            Retry::Backoff => {
+                tracing::info!(subtask = %self.target.subtask, error = %dm_model::error::Chain(&error), "takeover begins again");
+                self.last_error = Some(error);
+                Ok(TakeoverAnswer::Lost)
+            }
+            Retry::Never => Err(error),
+        })
+    }
+
+    async fn connect(&mut self) -> Result<TakeoverAnswer> {
+        // When the connection is dropped, the server rolls back and releases its locks.
+        self.connected = None;
+        self.last_error = None;
+        match &mut self.reconnects {
+            Some(pauses) => tokio::time::sleep(pauses.after_failure()).await,
+            first => *first = Some(Pauses::new(Duration::from_millis(100), Duration::from_secs(1))),
+        }
+        let connected = async {
+            let mut conn = self.target.connector().connect().await?;
+            if !self.has_tables {
+                meta_version::check(&mut conn, self.target, Lock::Without).await?;
+                ensure_meta_tables(&mut conn, &self.target.meta_schema).await?;
+                self.has_tables = true;
+            }
+            let facts = facts(&mut conn).await?;
+            let session = session::identify(&mut conn, &facts, self.target.epoch, None).await?;
+            Ok::<_, Error>((conn, facts, session))
+        };
+        match connected.await {
+            Ok((conn, facts, session)) => {
+                self.connected =
+                    Some(TakeoverConnection { conn, facts, session: session.clone(), unsummed: Vec::new() });
+                Ok(TakeoverAnswer::Connected(session))
+            }
+            Err(error) => match error.retry() {
+                Retry::Backoff => {
+                    self.last_error = Some(error);
+                    Ok(TakeoverAnswer::Lost)
+                }
+                Retry::Never => Err(error),
+            },
+        }
+    }
+
+    async fn finish(&mut self, taken: TakenOver) -> Result<TakeoverReport> {
+        let Some(TakeoverConnection { mut conn, facts, session, .. }) = self.connected.take() else {
+            return Err(Error::Takeover(dm_fence::TakeoverError::Lost { n_tries: 0 }));
+        };
+        // This connection has no open transaction any more. If it stayed registered, a successor would have to kill it.
+        let forgotten = query(&mut conn, &session::forget_sql(self.target, &session)).await;
+        if let Err(error) = forgotten {
+            tracing::debug!(error = %dm_model::error::Chain(&error), "the takeover's registration stays");
+        }
+        if facts.is_tidb {
+            // Gives each new progress row its own TiKV region, so that the appliers' commits spread over the stores.
+            regions::spread(&mut conn, self.target, &taken.rows).await;
+        }
+        let _closed = conn.disconnect().await;
+        Ok(TakeoverReport { taken, facts })
+    }
+}
+
+impl TakeoverConnection {
+    /// C1, C5: the connections that owners have registered in the target, and that may be killed. One that executes a
+    /// DDL which the new owner will resume (`is_continued`) is spared, so that the DDL can finish.
+    async fn sessions(&mut self, target: &FenceTarget) -> Result<Vec<RegisteredSession>> {
+        let sessions = session::read(&mut self.conn, target).await?;
+        if self.facts.is_tidb {
+            // There, `session::kill` itself spares a connection that executes a DDL.
+            return Ok(sessions);
+        }
+        let low_watermark = row::low_watermark(&mut self.conn, target).await?;
+        let mut sent = intent::read(&mut self.conn, target).await?;
+        sent.retain(|intent| intent.state == IntentState::Sent && intent.is_continued(low_watermark));
+        let executors = running_ddl::executors(&mut self.conn, target, &self.facts, &sent).await?;
+        Ok(without_ddls(sessions, &self.session.server, &executors))
+    }
+
+    /// Cancels an earlier owner's DDL that nobody will resume, and deletes its intent once it has ended.
+    async fn end_ddl(&mut self, target: &FenceTarget, sent: &Intent) -> Result<TakeoverAnswer> {
+        if !running_ddl::end(&mut self.conn, target, &self.facts, sent).await? {
+            return Ok(TakeoverAnswer::StillThere);
+        }
+        query(&mut self.conn, &intent::withdraw_sql(target, sent.transaction, sent.piece)).await?;
+        Ok(TakeoverAnswer::Gone)
+    }
+
+    /// C2: begins a transaction and locks all progress rows, which waits for earlier owners' open transactions.
+    async fn lock_rows(&mut self, target: &FenceTarget, contents: RowColumns) -> Result<TakeoverAnswer> {
+        query(&mut self.conn, "BEGIN").await?;
+        match row::read(&mut self.conn, target, Which::All, Lock::ForUpdate, contents).await {
+            Ok(found) => {
+                // A newer release may have claimed the rows since the first check.
+                meta_version::check(&mut self.conn, target, Lock::ForUpdate).await?;
+                self.unsummed = found.unsummed;
+                Ok(TakeoverAnswer::Rows(found.rows))
+            }
+            Err(ReadError::Server(error)) => contention(error, "lock the progress rows"),
+            Err(ReadError::Corrupt(error)) => Err(error),
+        }
+    }
+
+    /// C4, in the transaction of C2: writes our epoch to the `n_rows` locked rows, creates rows for the appliers in
+    /// `insert`, registers this connection so that a successor can kill it, and commits.
+    async fn claim(
+        &mut self,
+        target: &FenceTarget,
+        slicing: Slicing,
+        n_rows: usize,
+        insert: &[u16],
+    ) -> Result<TakeoverAnswer> {
+        const DOING: &str = "claim the progress rows";
+        if n_rows > 0 {
+            if let Err(error) = self.conn.query_drop(row::claim_sql(target, &self.unsummed)).await {
+                return contention(error, DOING);
+            }
+            if self.conn.affected_rows() != n_rows as u64 {
+                return Ok(TakeoverAnswer::Conflict);
+            }
+        }
+        let first =
+            |it: &u16| ProgressRow::first(StreamId::MAIN, *it, target.cluster_id.clone(), target.epoch, slicing);
+        let mut writes: Vec<String> = insert.iter().map(|applier| row::insert_sql(target, &first(applier))).collect();
+        writes.push(session::register_sql(target, &self.session));
+        // The server stops at the first error.
+        if let Err(error) = self.conn.query_drop(writes.join(";")).await {
+            return contention(error, DOING);
+        }
+        fail_point::pass("c4-sent");
+        match fail_point::sent("c4-commit", self.conn.query_drop("COMMIT")).await {
+            Ok(()) => Ok(TakeoverAnswer::Claimed),
+            // Whatever the error is, it may have taken effect: start again on a new connection.
+            Err(_) => Ok(TakeoverAnswer::Lost),
+        }
+    }
+}
+
+fn contention(error: mysql_async::Error, doing: &'static str) -> Result<TakeoverAnswer> {
+    match error_number::number(&error) {
+        Some(number) if error_number::is_lock_timeout(number) => Ok(TakeoverAnswer::LockTimeout),
+        Some(number) if error_number::is_conflict(number) => Ok(TakeoverAnswer::Conflict),
+        Some(_) | None => Err(Error::Query { doing, source: error }),
+    }
+}
+
+/// For sessions on a server that cannot be reached: waits until their timeouts have ended them, and keeps our own
+/// session alive.
+async fn wait_out(conn: &mut Conn) {
+    let mut is_connected = true;
+    for _ in 0..=session_setup::APPLIER_WAIT_TIMEOUT {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        // A lost connection must not shorten the wait. The next step reports it.
+        is_connected = is_connected && conn.ping().await.is_ok();
+    }
+}
+
+async fn query(conn: &mut Conn, sql: &str) -> Result<()> {
+    conn.query_drop(sql).await.map_err(Error::execute(sql))
+}

@@ -1,0 +1,222 @@
+//! Copies the progress of a subtask into the checkpoint table of the original Go tool, called
+//! "DM" in this file, so that users can switch back to it. The copy *trails* the real progress, and advances only to
+//! positions from which DM can resume correctly.
+//!
+//! Location and definitions are read from our meta tables in the same transaction, so they match and are never ahead of
+//! the rows. No progress row is locked. The epoch in the global row keeps former owners out.
+//!
+//! The *global row* holds the resume position, and an *exit point* if nothing beyond it was written.
+
+use std::collections::BTreeMap;
+
+use dm_ddl::{SqlMode, table::parse_create};
+use dm_fence::{IntentState, Resume, StreamId};
+use dm_model::{Location, TableName};
+use dm_mysql::{Result, text::literal};
+use dm_original_checkpoint::{
+    stored::LastWriter,
+    table_info::{self, DIGEST},
+};
+use mysql_async::Conn;
+use sha2::{Digest, Sha256};
+
+use super::tables::{SYNCER, execute, exists, global_point, select, store, table_points};
+use crate::fence::{
+    FenceTarget, intent,
+    records::{table_def, task_fact, task_fact::Fact},
+    row,
+    row::{Lock, RowColumns, Which},
+    tables::{FACT, PREPARED},
+};
+
+/// DM's columns. Its unique key is a primary key here, because some targets demand one.
+const DEFINITION: &str = "id VARCHAR(32) NOT NULL, cp_schema VARCHAR(128) NOT NULL, cp_table VARCHAR(128) NOT NULL,
+  binlog_name VARCHAR(128), binlog_pos INT UNSIGNED, binlog_gtid TEXT,
+  exit_safe_binlog_name VARCHAR(128) DEFAULT '', exit_safe_binlog_pos INT UNSIGNED DEFAULT 0, exit_safe_binlog_gtid TEXT,
+  table_info JSON NOT NULL, is_global BOOLEAN,
+  create_time TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP,
+  update_time TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP ON UPDATE CURRENT_TIMESTAMP,
+  PRIMARY KEY (id, cp_schema, cp_table)";
+
+/// Whether the owner may write more rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ApplierActivity {
+    Running,
+    /// All are closed, and the outcome of everything that they sent is known.
+    Closed,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TrailingCopyOutcome {
+    Written,
+    /// There is a later owner, or nothing from which DM could resume.
+    Skipped,
+    /// DM has changed the checkpoint since we have imported or written it. It is left alone.
+    DmRuns,
+}
+
+/// `is_past_copy` returns whether the full copy holds no change after a location. Before that, DM would repeat such
+/// changes. `is_ghost` returns whether a stored definition is that of a ghost table.
+pub async fn write(
+    target: &FenceTarget,
+    appliers: ApplierActivity,
+    is_past_copy: impl Fn(&Resume) -> bool,
+    is_ghost: fn(&str) -> bool,
+) -> Result<TrailingCopyOutcome> {
+    let mut conn = target.connector().connect().await?;
+    let table = SYNCER.name(target);
+    if !exists(&mut conn, &table).await? {
+        let options = "ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_bin";
+        execute(&mut conn, &format!("CREATE TABLE IF NOT EXISTS {table} ({DEFINITION}) {options}")).await?;
+    }
+    execute(&mut conn, "BEGIN").await?;
+    let outcome = write_rows(&mut conn, target, appliers, is_past_copy, is_ghost).await?;
+    execute(&mut conn, if outcome == TrailingCopyOutcome::Written { "COMMIT" } else { "ROLLBACK" }).await?;
+    let _closed = conn.disconnect().await;
+    Ok(outcome)
+}
+
+async fn write_rows(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    appliers: ApplierActivity,
+    is_past_copy: impl Fn(&Resume) -> bool,
+    is_ghost: fn(&str) -> bool,
+) -> Result<TrailingCopyOutcome> {
+    // Locking a missing row would lock the gap, in which other sources insert their rows.
+    let reserve = format!(
+        "INSERT INTO {} (id, cp_schema, cp_table, table_info) VALUES ({}, '', '', 'null') ON DUPLICATE KEY UPDATE id = id",
+        SYNCER.name(target),
+        literal(target.subtask.source.as_str())
+    );
+    execute(conn, &reserve).await?;
+    let before = global_point(conn, target, Lock::ForUpdate).await?;
+    let handover = task_fact::handover(conn, target).await?;
+    match (&handover, before.as_ref().map(|global| global.writer)) {
+        (Some(handover), _) if handover.fits(before.as_ref()) => {}
+        (Some(_), _) | (None, Some(LastWriter::Dm)) => return Ok(TrailingCopyOutcome::DmRuns),
+        (None, Some(LastWriter::Ours(epoch))) if epoch > target.epoch => return Ok(TrailingCopyOutcome::Skipped),
+        (None, Some(LastWriter::Ours(_)) | None) => {}
+    }
+    let rows = row::read(conn, target, Which::All, Lock::Without, RowColumns::Trusted).await?.rows;
+    let is_ours = rows.iter().all(|row| row.epoch == target.epoch);
+    let Some(resume) = dm_fence::resume(&rows, StreamId::MAIN).filter(|_| is_ours) else {
+        return Ok(TrailingCopyOutcome::Skipped);
+    };
+    if handover.is_some() {
+        store(conn, target, &Fact::Handover(None)).await?;
+    }
+    let has_passed_copy = is_past_copy(&resume);
+    let mut is_ready = has_passed_copy && u32::try_from(resume.location.position.offset).is_ok();
+    // DM would resume after the changes that a suspended table still lacks.
+    let has_all_tables = crate::fence::records::table_stream::is_empty(conn, target).await?;
+    is_ready &= has_all_tables;
+    // Passing the copy is final: later file numbers or MariaDB GTIDs may be lower, and would seem to be in it.
+    if has_passed_copy && has_all_tables && !task_fact::load(conn, target).await?.is_copy_left {
+        let (facts, condition) = (target.table(FACT), target.condition());
+        execute(conn, &format!("UPDATE {facts} SET is_copy_left = TRUE WHERE {condition}")).await?;
+    }
+    // Nor would it read the events again that wait in our meta tables: those of an XA transaction, or the DDL of a ghost table.
+    let table_defs = table_def::newest(table_def::load(conn, target).await?, resume.low_watermark);
+    is_ready &= !has_undecided_xa(conn, target).await? && !table_defs.values().any(|text| is_ghost(text));
+    match task_fact::replay(conn, target).await? {
+        Some(replay) if has_all_tables && replay.is_passed(&resume.source_uuid, &resume.location) => {
+            store(conn, target, &Fact::Replay(None)).await?;
+        }
+        Some(_) => is_ready = false,
+        None => {}
+    }
+    let (global, writer) = (TableName::new("", ""), LastWriter::Ours(target.epoch).to_table_info());
+    if !is_ready {
+        // The checkpoint stays where it is, but its exit point is not true any more.
+        let Some(before) = before else { return Ok(TrailingCopyOutcome::Skipped) };
+        execute(conn, &upsert_sql(target, &global, &before.location, None, &writer)).await?;
+        return Ok(TrailingCopyOutcome::Written);
+    }
+    write_tables(conn, target, &resume, table_defs).await?;
+    // Nothing beyond the location is in the target: no running applier, no later commit, and no DDL that was sent.
+    let is_exact = appliers == ApplierActivity::Closed
+        && resume.committed_above.is_empty()
+        && intent::read(conn, target).await?.iter().all(|intent| intent.state == IntentState::Open);
+    let exit = is_exact.then_some(&resume.location);
+    execute(conn, &upsert_sql(target, &global, &resume.location, exit, &writer)).await?;
+    Ok(TrailingCopyOutcome::Written)
+}
+
+async fn has_undecided_xa(conn: &mut Conn, target: &FenceTarget) -> Result<bool> {
+    let (table, condition) = (target.table(PREPARED), target.condition());
+    Ok(!select(conn, format!("SELECT 1 FROM {table} WHERE {condition} AND xid NOT LIKE '@%' LIMIT 1"))
+        .await?
+        .is_empty())
+}
+
+/// Writes the table definitions that have changed, and deletes the rows of tables without a known definition.
+async fn write_tables(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    resume: &Resume,
+    table_defs: BTreeMap<TableName, String>,
+) -> Result<()> {
+    let points = table_points(conn, target, &format!("JSON_UNQUOTE(JSON_EXTRACT(table_info, '$.{DIGEST}'))")).await?;
+    let mut outdated: BTreeMap<_, _> = points.iter().map(|point| (&point.table, point)).collect();
+    let mut changed = Vec::new();
+    for (table, create_sql) in table_def::only_tables(table_defs) {
+        let digest = hex::encode(Sha256::digest(&create_sql));
+        // After `--start-time` a table's location may be ahead, and DM would leave out the changes before it.
+        if outdated
+            .get(&table)
+            .is_some_and(|point| point.table_info == digest && resume.location.has_reached(&point.location))
+        {
+            outdated.remove(&table);
+        } else {
+            changed.push((table, create_sql, digest));
+        }
+    }
+    for table in outdated.into_keys() {
+        let (schema, name) = (literal(&table.schema), literal(&table.table));
+        execute(conn, &format!("DELETE {} AND cp_schema = {schema} AND cp_table = {name}", SYNCER.rows(target)))
+            .await?;
+    }
+    for (table, create_sql, digest) in changed {
+        let table_def = parse_create(&create_sql, SqlMode::default()).ok();
+        if let Some(info) = table_def.and_then(|(_, _, table_def)| table_info::print(&table.table, &table_def, &digest))
+        {
+            execute(conn, &upsert_sql(target, &table, &resume.location, None, &info)).await?;
+        }
+    }
+    Ok(())
+}
+
+fn upsert_sql(
+    target: &FenceTarget,
+    table: &TableName,
+    at: &Location,
+    exit: Option<&Location>,
+    table_info: &str,
+) -> String {
+    const COLUMNS: [&str; 8] = [
+        "binlog_name",
+        "binlog_pos",
+        "binlog_gtid",
+        "exit_safe_binlog_name",
+        "exit_safe_binlog_pos",
+        "exit_safe_binlog_gtid",
+        "table_info",
+        "is_global",
+    ];
+    let values = |location: &Location| {
+        let gtid = location.gtid.as_ref().map(ToString::to_string).unwrap_or_default();
+        format!("{}, {}, {}", literal(&location.position.file), location.position.offset, literal(&gtid))
+    };
+    format!(
+        "INSERT INTO {} (id, cp_schema, cp_table, {}) VALUES ({}, {}, {}, {}, {}) ON DUPLICATE KEY UPDATE {}",
+        SYNCER.name(target),
+        COLUMNS.join(", "),
+        [target.subtask.source.as_str(), &table.schema, &table.table].map(literal).join(", "),
+        values(at),
+        values(exit.unwrap_or(&Location::default())),
+        literal(table_info),
+        table.schema.is_empty(),
+        COLUMNS.map(|column| format!("{column} = VALUES({column})")).join(", ")
+    )
+}

@@ -1,0 +1,101 @@
+//! Reads how far a subtask has got in the source's binlog, from the meta tables in the target. It only reads, so it may
+//! run beside the subtask's worker.
+//!
+//! Replication stores its position in progress rows. The full copy stores a snapshot position for each chunk.
+
+use dm_config::subtask::copy_rules::CopyRules;
+use dm_fence::{
+    ChunkRow, Resume, StreamId,
+    source_position::{self, OtherProgress, SourcePosition},
+};
+use dm_model::TableName;
+use dm_mysql::{Purpose, Result};
+use dm_original_checkpoint::plan::Situation;
+use mysql_async::Conn;
+
+use crate::{
+    fence::{
+        FenceTarget,
+        records::{chunk, table_stream, task_fact},
+        row,
+        row::{Lock, RowColumns, Which},
+        tables::{FACT, PROGRESS},
+    },
+    original_checkpoint::tables::exists,
+};
+
+/// The position of replication, or else the snapshot positions of an unfinished full copy.
+pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<SourcePosition>> {
+    if !has_meta_tables(conn, target).await? {
+        return Ok(Vec::new());
+    }
+    match resume(conn, target).await? {
+        Some(resume) => Ok(vec![SourcePosition::of_stream(resume)]),
+        None => Ok(SourcePosition::of_copy(chunk::load(conn, target).await?)),
+    }
+}
+
+/// Where the main stream resumes. `None` until it has a location.
+pub async fn resume(conn: &mut Conn, target: &FenceTarget) -> Result<Option<Resume>> {
+    if !has_meta_tables(conn, target).await? {
+        return Ok(None);
+    }
+    let rows = row::read(conn, target, Which::All, Lock::Without, RowColumns::Trusted).await?.rows;
+    Ok(dm_fence::resume(&rows, StreamId::MAIN).filter(|resume| !resume.location.is_empty()))
+}
+
+/// Whether the subtask has a start position, or has ever begun to copy or replicate, even if its progress rows are gone.
+///
+/// # Errors
+/// The meta tables cannot be read.
+pub async fn has_run(target: &FenceTarget) -> Result<bool> {
+    let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
+    let has_run = has_facts(&mut conn, target).await?
+        && (task_fact::load(&mut conn, target).await?.n_appliers > 0 || !read(&mut conn, target).await?.is_empty());
+    let _closed = conn.disconnect().await;
+    Ok(has_run)
+}
+
+/// The rules and the plan of a full copy after which replication has not begun.
+pub async fn copy_plan(conn: &mut Conn, target: &FenceTarget) -> Result<Option<(CopyRules, Vec<ChunkRow>)>> {
+    if !has_facts(conn, target).await? {
+        return Ok(None);
+    }
+    let Some(rules) = task_fact::copy_rules(conn, target).await? else { return Ok(None) };
+    if resume(conn, target).await?.is_some() {
+        return Ok(None);
+    }
+    Ok(Some((rules, chunk::load(conn, target).await?)))
+}
+
+/// Whether a start has left something to do that no worker has done.
+pub async fn has_handover(conn: &mut Conn, target: &FenceTarget) -> Result<bool> {
+    Ok(has_facts(conn, target).await? && task_fact::handover(conn, target).await?.is_some())
+}
+
+/// Adds the location in the subtask's progress rows, and what is left to replay. Creates nothing.
+pub async fn add_own_progress(conn: &mut Conn, target: &FenceTarget, situation: &mut Situation) -> Result<()> {
+    if let Some(resume) = resume(conn, target).await? {
+        (situation.own, situation.own_server) = (Some(resume.location), resume.source_uuid);
+        situation.replay = task_fact::replay(conn, target).await?;
+    }
+    Ok(())
+}
+
+/// Whether the location in `resume` alone describes what is committed; see [`source_position::is_all_progress`].
+pub async fn is_all_progress(conn: &mut Conn, target: &FenceTarget, resume: &Resume) -> Result<bool> {
+    let replay = task_fact::replay(conn, target).await?;
+    let other = OtherProgress {
+        has_detached_tables: !table_stream::is_empty(conn, target).await?,
+        has_replay: replay.is_some_and(|replay| !replay.is_passed(&resume.source_uuid, &resume.location)),
+    };
+    Ok(source_position::is_all_progress(resume, other))
+}
+
+async fn has_meta_tables(conn: &mut Conn, target: &FenceTarget) -> Result<bool> {
+    exists(conn, &TableName::new(target.meta_schema.clone(), PROGRESS)).await
+}
+
+async fn has_facts(conn: &mut Conn, target: &FenceTarget) -> Result<bool> {
+    exists(conn, &TableName::new(target.meta_schema.clone(), FACT)).await
+}

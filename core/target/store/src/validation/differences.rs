@@ -1,0 +1,94 @@
+//! Reads stored differences and changes their state.
+
+use dm_model::{TableName, UnixMillis};
+use dm_mysql::{Error, Result, text::literal};
+use dm_runtime::clock;
+use dm_validation::record::{DifferenceCounts, DifferenceState, StoredDifference};
+
+use super::{RecordScope, ValidationStore, decode};
+use crate::fence::tables::DIFFERENCE;
+
+/// Selects the differences that meet all given conditions. The default selects all of a subtask.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Selection<'a> {
+    pub ids: Option<&'a [u64]>,
+    pub states: Option<&'a [DifferenceState]>,
+    /// A source table.
+    pub table: Option<&'a TableName>,
+    /// For paging: only greater ids.
+    pub after_id: u64,
+}
+
+impl ValidationStore {
+    /// At most `limit` differences, ordered by id.
+    pub async fn differences(&mut self, selection: Selection<'_>, limit: usize) -> Result<Vec<StoredDifference>> {
+        let rest = format!("{} ORDER BY id LIMIT {limit}", selection.to_sql());
+        let rows = self.select("id, state, changed_at, note, detail", DIFFERENCE, &rest).await?;
+        let read = |(id, state, changed_at, note, detail): (u64, String, i64, String, String)| {
+            let difference = decode(DIFFERENCE, "detail", &detail)?;
+            Ok(StoredDifference {
+                id,
+                state: parse_state(state)?,
+                changed_at: UnixMillis(changed_at),
+                note,
+                difference,
+            })
+        };
+        rows.into_iter().map(read).collect()
+    }
+
+    pub async fn difference_counts(&mut self) -> Result<DifferenceCounts> {
+        let mut counts = DifferenceCounts::default();
+        for (state, count) in self.select::<(String, u64)>("state, COUNT(*)", DIFFERENCE, "GROUP BY state").await? {
+            counts.count(parse_state(state)?, count);
+        }
+        Ok(counts)
+    }
+
+    /// Changes the state of differences, and returns their number. `note` says why or by whom.
+    pub async fn mark(&mut self, selection: Selection<'_>, state: DifferenceState, note: &str) -> Result<u64> {
+        let sql = self.scope.mark_sql(selection, state, note);
+        self.write(&sql).await
+    }
+
+    /// Deletes differences, and returns their number.
+    pub async fn clear(&mut self, selection: Selection<'_>) -> Result<u64> {
+        let (table, own) = (self.scope.table(DIFFERENCE), self.scope.condition());
+        self.write(&format!("DELETE FROM {table} WHERE {own} {}", selection.to_sql())).await
+    }
+}
+
+impl RecordScope {
+    /// The statement of [`ValidationStore::mark`], for use in a transaction that repairs the rows.
+    pub fn mark_sql(&self, selection: Selection<'_>, state: DifferenceState, note: &str) -> String {
+        format!(
+            "UPDATE {} SET state = '{}', changed_at = {}, note = {} WHERE {} {}",
+            self.table(DIFFERENCE),
+            state.as_str(),
+            clock::wall(),
+            literal(note),
+            self.condition(),
+            selection.to_sql()
+        )
+    }
+}
+
+impl Selection<'_> {
+    pub(super) fn to_sql(self) -> String {
+        let one_of = |column: &str, values: Vec<String>| {
+            if values.is_empty() { " AND FALSE".to_owned() } else { format!(" AND {column} IN ({})", values.join(",")) }
+        };
+        let mut sql = format!("AND id > {}", self.after_id);
+        sql.extend(self.ids.map(|ids| one_of("id", ids.iter().map(u64::to_string).collect())));
+        sql.extend(self.states.map(|states| one_of("state", states.iter().map(|it| literal(it.as_str())).collect())));
+        sql.extend(
+            self.table
+                .map(|it| format!(" AND src_schema = {} AND src_table = {}", literal(&it.schema), literal(&it.table))),
+        );
+        sql
+    }
+}
+
+fn parse_state(text: String) -> Result<DifferenceState> {
+    DifferenceState::parse(&text).ok_or(Error::CorruptMeta { table: DIFFERENCE, column: "state", text })
+}

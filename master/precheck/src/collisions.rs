@@ -1,0 +1,59 @@
+//! Looks for AUTO_INCREMENT keys that two shards of one target table have in common.
+//!
+//! The check reads only the lowest keys of each shard. That finds shards which all count from 1, and proves nothing
+//! about the other rows. The keys themselves are never shown.
+
+use std::collections::BTreeMap;
+
+use dm_config::SubtaskConfig;
+use dm_ddl::table::IndexOn;
+use dm_model::{TableName, name::quote_identifier};
+use dm_mysql::inspector::Inspector;
+
+use crate::{
+    gather::{Both, GatheredTarget, SourceTable},
+    verdict::Finding,
+};
+
+const N_KEYS: usize = 100;
+
+pub(super) async fn find(subtasks: &[SubtaskConfig], seen: &[Both]) -> dm_mysql::Result<Vec<Finding>> {
+    let mut n_shards: BTreeMap<&TableName, usize> = BTreeMap::new();
+    for table in seen.iter().flat_map(|both| &both.source).flat_map(|source| &source.tables) {
+        if let Ok(at) = &table.target {
+            *n_shards.entry(at).or_default() += 1;
+        }
+    }
+    let (mut holders, mut findings) = (BTreeMap::new(), BTreeMap::new());
+    for (subtask, both) in subtasks.iter().zip(seen) {
+        let (Ok(source), Ok(target)) = (&both.source, &both.target) else { continue };
+        let mut server = Inspector::connect(&subtask.from).await?;
+        for table in &source.tables {
+            let Some((at, column)) = counter(table, target).filter(|(at, _)| n_shards.get(at) > Some(&1)) else {
+                continue;
+            };
+            let sql = format!("SELECT {column} FROM {} ORDER BY 1 LIMIT {N_KEYS}", table.name);
+            let mut keys = Vec::new();
+            server.read_rows(&sql, |row| keys.extend(row.iter().flatten().map(|key| key.to_vec()))).await?;
+            let shard = (&table.name, &subtask.id.source);
+            if let Some(other) = keys.into_iter().find_map(|key| holders.insert((at, key), shard)) {
+                findings.entry(at).or_insert(Finding::fail(format!(
+                    "{} of {} and {} of {} have rows with the same {column}, and {at} can keep only one of them: \
+                     add an extracted column to the target's keys",
+                    other.0, other.1, shard.0, shard.1
+                )));
+            }
+        }
+    }
+    Ok(findings.into_values().collect())
+}
+
+/// The table's target and its quoted AUTO_INCREMENT column, if this column alone is a unique key there.
+fn counter<'a>(table: &'a SourceTable, target: &GatheredTarget) -> Option<(&'a TableName, String)> {
+    let (at, table_def) = (table.target.as_ref().ok()?, table.table_def.as_ref().ok()?);
+    let column = &table_def.columns.iter().find(|column| column.auto_increment)?.name;
+    let merged = target.tables.get(at).and_then(|table| table.as_ref().ok()).unwrap_or(table_def);
+    let is_counter = |on: &IndexOn| matches!(on, IndexOn::Column(name) if name.eq_ignore_ascii_case(column));
+    let is_key = merged.unique_keys().any(|key| key.parts.iter().all(|part| is_counter(&part.on)));
+    is_key.then(|| (at, quote_identifier(column)))
+}

@@ -1,0 +1,276 @@
+//! Reads everything that the precheck needs from a source and its target: facts, privileges, tables. The checks
+//! evaluate the results.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    time::Duration,
+};
+
+use dm_config::SubtaskConfig;
+use dm_ddl::{
+    SqlMode,
+    table::{Table, parse_create},
+};
+use dm_model::{ClusterId, Epoch, TableName, error::Chain};
+use dm_mysql::{
+    Connector, Error, Purpose, ServerFacts, capabilities, facts,
+    privileges::{Grants, grants},
+    probe, schema, xa,
+};
+use dm_rules::block_allow::DEFAULT_META_SCHEMA;
+use dm_store::{ddl_jobs, fence::FenceTarget};
+use dm_translate::Capabilities;
+use tokio::time::timeout;
+
+use crate::progress::Steps;
+
+/// The limit for one server.
+pub const LIMIT: Duration = Duration::from_secs(300);
+
+/// How many tables share their round trips to the target. Progress is reported in between.
+pub(super) const TABLES_PER_STEP: usize = 100;
+
+/// What a server has answered, or why it has not.
+pub type Seen<T> = Result<T, Unseen>;
+
+#[derive(Debug)]
+pub enum Unseen {
+    Failed(Error),
+    Silent,
+    /// The task only writes a dump.
+    NoTarget,
+}
+
+impl fmt::Display for Unseen {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Failed(error) => Chain(error).fmt(f),
+            Self::NoTarget => f.write_str("the task has no target"),
+            Self::Silent => write!(f, "no answer within {} s", LIMIT.as_secs()),
+        }
+    }
+}
+
+/// What the precheck has read from one source and from the target.
+pub struct Both {
+    pub source: Seen<GatheredSource>,
+    pub target: Seen<GatheredTarget>,
+}
+
+pub struct GatheredSource {
+    pub facts: ServerFacts,
+    pub grants: Grants,
+    /// The user as GRANT names it: `'app'@'%'`.
+    pub account: String,
+    /// The tables that the task includes, and where they go. A route that is not valid is an error text.
+    pub tables: Vec<SourceTable>,
+    /// False if `tables` come from a dump that was not read completely.
+    pub has_all_tables: bool,
+    /// The binlog files, oldest first. They are read only when the task starts at a certain one.
+    pub binlogs: Vec<String>,
+    pub schemas: Vec<SourceSchema>,
+    pub capabilities: Capabilities,
+    /// The XA transactions that are prepared. `None`: the source uses XA, and does not list them.
+    pub prepared: Option<Vec<String>>,
+}
+
+/// A schema that the task includes.
+pub struct SourceSchema {
+    pub name: String,
+    pub target: String,
+    pub create_sql: String,
+}
+
+pub struct SourceTable {
+    pub name: TableName,
+    pub target: Result<TableName, String>,
+    /// The columns that its route adds, with their values.
+    pub extracted: Vec<(String, String)>,
+    pub create_sql: String,
+    pub table_def: Result<Table, String>,
+}
+
+pub struct GatheredTarget {
+    pub facts: ServerFacts,
+    pub grants: Grants,
+    /// The user as GRANT names it: `'app'@'%'`.
+    pub account: String,
+    /// TiDB: the tables about DDL jobs that the user may not read.
+    pub denied: ddl_jobs::Denied,
+    /// Target tables that exist.
+    pub tables: BTreeMap<TableName, Result<Table, String>>,
+    /// Triggers on them.
+    pub triggers: BTreeMap<TableName, Vec<String>>,
+    pub schemas: Vec<String>,
+    pub capabilities: Capabilities,
+}
+
+/// Reads the source, and then those tables of the target to which its tables go.
+pub async fn look(subtask: &SubtaskConfig, steps: &Steps) -> Both {
+    with_target(subtask, source(subtask, steps).await, steps).await
+}
+
+/// The first half of [`look`]. A source that the task does not contact has no tables.
+pub(super) async fn source(subtask: &SubtaskConfig, steps: &Steps) -> Seen<GatheredSource> {
+    if subtask.mode.has_source() {
+        return limited(look_at_source(subtask, steps)).await;
+    }
+    let facts = ServerFacts::offline(subtask.flavor);
+    let capabilities = capabilities::of_offline_source(&facts);
+    let (grants, account, tables, binlogs, schemas) = Default::default();
+    Ok(GatheredSource {
+        facts,
+        grants,
+        account,
+        tables,
+        has_all_tables: false,
+        binlogs,
+        schemas,
+        capabilities,
+        prepared: None,
+    })
+}
+
+/// The second half of [`look`].
+pub(super) async fn with_target(subtask: &SubtaskConfig, source: Seen<GatheredSource>, steps: &Steps) -> Both {
+    if !subtask.mode.has_target() {
+        return Both { source, target: Err(Unseen::NoTarget) };
+    }
+    let wanted: Vec<TableName> = source
+        .as_ref()
+        .map(|source| source.tables.iter().filter_map(|table| table.target.clone().ok()).collect())
+        .unwrap_or_default();
+    let target = limited(look_at_target(subtask, wanted, steps)).await;
+    Both { source, target }
+}
+
+/// The subtask's rows in the meta tables, for somebody who does not own them. The source's flavor determines how to
+/// read their GTIDs.
+pub async fn meta_tables(subtask: &SubtaskConfig) -> Result<FenceTarget, Error> {
+    let flavor = match subtask.flavor {
+        Some(flavor) => flavor,
+        None => facts(&mut Connector::new(&subtask.from, Purpose::Check).connect().await?).await?.flavor,
+    };
+    let (connector, nobody) = (Connector::new(&subtask.target, Purpose::Check), ClusterId(String::new()));
+    Ok(FenceTarget::new(&connector, subtask.meta_schema.clone(), subtask.id.clone(), nobody, Epoch(0), "", flavor))
+}
+
+async fn limited<T>(look: impl Future<Output = Result<T, Error>>) -> Seen<T> {
+    match timeout(LIMIT, look).await {
+        Ok(Ok(seen)) => Ok(seen),
+        Ok(Err(error)) => Err(Unseen::Failed(error)),
+        Err(_) => Err(Unseen::Silent),
+    }
+}
+
+async fn look_at_source(subtask: &SubtaskConfig, steps: &Steps) -> Result<GatheredSource, Error> {
+    let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
+    let facts = facts(&mut conn).await?;
+    let grants = grants(&mut conn).await?;
+    let account = probe::account(&mut conn).await?;
+    let capabilities = capabilities::of_source(&mut conn, &facts).await?;
+    let (mut tables, mut schemas) = (Vec::new(), Vec::new());
+    // these were compiled before, when the subtask was resolved
+    if let Ok(rules) = subtask.rules() {
+        let mut entries = schema::table_names(&mut conn).await?;
+        // A custom `meta-schema` must not hide a database of the application.
+        let is_hidden = |name: &TableName| {
+            name.schema != DEFAULT_META_SCHEMA
+                && !rules.block_allow.allows_table(name)
+                && rules.block_allow.selects_table(name)
+        };
+        entries.retain(|entry| {
+            entry.is_table() && (rules.block_allow.allows_table(&entry.name) || is_hidden(&entry.name))
+        });
+        steps.expect_more(entries.len());
+        for entry in entries {
+            steps.advance();
+            let target = rules.router.route_table(&entry.name, subtask.id.source.as_str());
+            let extracted = target.as_ref().map(|target| target.extracted.clone()).unwrap_or_default();
+            let target = match is_hidden(&entry.name) {
+                true => Err("its target is in the meta schema; choose another `meta-schema`".to_owned()),
+                false => target.map(|target| target.table).map_err(|error| error.to_string()),
+            };
+            let Some(create) = schema::create_table(&mut conn, &entry.name).await? else { continue };
+            let table_def = table_def(&create, &facts);
+            tables.push(SourceTable { name: entry.name, target, extracted, create_sql: create, table_def });
+            if tables.len() % 500 == 0 {
+                tracing::info!(subtask = %subtask.id, n_tables = tables.len(), "the precheck reads definitions");
+            }
+        }
+        for name in schema::schemas(&mut conn).await? {
+            // Other checks report a wrong route and missing privileges.
+            if rules.block_allow.allows_schema(&name)
+                && let Ok(target) = rules.router.route_schema(&name)
+                && let Ok(Some(create_sql)) = schema::create_schema(&mut conn, &name).await
+            {
+                schemas.push(SourceSchema { name, target, create_sql });
+            }
+        }
+    }
+    let binlogs = match &subtask.meta {
+        Some(_) => schema::binary_logs(&mut conn).await?.into_iter().map(|file| file.name).collect(),
+        None => Vec::new(),
+    };
+    let prepared = match xa::prepared(&mut conn).await? {
+        None if xa::n_commits(&mut conn).await? == 0 => Some(Vec::new()),
+        reported => reported,
+    };
+    // if the connection does not close, the server ends it
+    let _ = conn.disconnect().await;
+    Ok(GatheredSource {
+        facts,
+        grants,
+        account,
+        tables,
+        has_all_tables: true,
+        binlogs,
+        schemas,
+        capabilities,
+        prepared,
+    })
+}
+
+async fn look_at_target(
+    subtask: &SubtaskConfig,
+    wanted: Vec<TableName>,
+    steps: &Steps,
+) -> Result<GatheredTarget, Error> {
+    let mut conn = Connector::new(&subtask.target, Purpose::Check).connect().await?;
+    let facts = facts(&mut conn).await?;
+    let grants = grants(&mut conn).await?;
+    let account = probe::account(&mut conn).await?;
+    let denied = if facts.is_tidb { ddl_jobs::denied(&mut conn).await? } else { ddl_jobs::Denied::default() };
+    let fold = |name: &TableName| match facts.lower_case_table_names {
+        0 => name.clone(),
+        _ => TableName::new(name.schema.to_lowercase(), name.table.to_lowercase()),
+    };
+    // Asked first, because each missing table would cost a round trip.
+    let existing: BTreeSet<TableName> =
+        schema::table_names(&mut conn).await?.into_iter().map(|entry| fold(&entry.name)).collect();
+    let mut tables = BTreeMap::new();
+    let wanted: BTreeSet<&TableName> = wanted.iter().filter(|name| existing.contains(&fold(name))).collect();
+    steps.expect_more(wanted.len());
+    for names in Vec::from_iter(wanted).chunks(TABLES_PER_STEP) {
+        for (create, name) in schema::create_tables(&mut conn, names).await?.into_iter().zip(names) {
+            steps.advance();
+            tables.extend(create.map(|create| (TableName::clone(name), table_def(&create, &facts))));
+        }
+    }
+    let spellings: BTreeMap<TableName, TableName> = tables.keys().map(|name| (fold(name), name.clone())).collect();
+    let mut triggers: BTreeMap<TableName, Vec<String>> = BTreeMap::new();
+    for (table, trigger) in schema::triggers(&mut conn).await? {
+        if let Some(name) = spellings.get(&fold(&table)) {
+            triggers.entry(name.clone()).or_default().push(trigger);
+        }
+    }
+    let schemas = schema::schemas(&mut conn).await?;
+    let capabilities = capabilities::of_target(&mut conn, &facts).await?;
+    let _ = conn.disconnect().await;
+    Ok(GatheredTarget { facts, grants, account, denied, tables, triggers, schemas, capabilities })
+}
+
+fn table_def(create: &str, facts: &ServerFacts) -> Result<Table, String> {
+    parse_create(create, SqlMode::parse(&facts.sql_mode)).map(|(_, _, table)| table).map_err(|error| error.to_string())
+}

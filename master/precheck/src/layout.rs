@@ -1,0 +1,172 @@
+//! Checks of how the source's tables fit together and into their targets: shards, extracted columns, keys, ghost tables. Pure.
+//!
+//! `dm_shard::join` computes a definition that accepts the rows of all shards.
+
+use std::collections::BTreeMap;
+
+use dm_config::{SubtaskConfig, TaskConfig};
+use dm_ddl::table::{Column, DataType, Table};
+use dm_model::TableName;
+use dm_original_checkpoint::plan::keys_separate;
+use regex::RegexSet;
+
+use crate::{
+    gather::{Both, SourceTable},
+    verdict::{Check, CheckState, Finding},
+};
+
+/// A source table whose definition and route are known.
+struct RoutedTableDef<'a> {
+    /// With its source, for messages.
+    name: String,
+    table: &'a SourceTable,
+    table_def: &'a Table,
+    /// `None` when the target table does not exist yet.
+    target: Option<&'a Table>,
+}
+
+pub fn of_task(
+    task: &TaskConfig,
+    subtasks: &[SubtaskConfig],
+    seen: &[Both],
+    is_ignored: &dyn Fn(&str) -> bool,
+) -> Vec<Check> {
+    let mut by_target: BTreeMap<&TableName, Vec<RoutedTableDef<'_>>> = BTreeMap::new();
+    for (subtask, both) in subtasks.iter().zip(seen) {
+        let (Ok(source), Ok(target)) = (&both.source, &both.target) else { continue };
+        for table in &source.tables {
+            let (Ok(at), Ok(table_def)) = (&table.target, &table.table_def) else { continue };
+            let target = target.tables.get(at).and_then(|table| table.as_ref().ok());
+            let name = format!("{} of {}", table.name, subtask.id.source);
+            by_target.entry(at).or_default().push(RoutedTableDef { name, table, table_def, target });
+        }
+    }
+    let tables = || by_target.values().flatten();
+    let merged = || by_target.iter().filter(|(_, shards)| shards.len() > 1);
+    let mut checks = Vec::new();
+    let mut add = |item: &str, name, desc, findings: Vec<Finding>| {
+        checks.extend((!is_ignored(item)).then(|| Check::new(name, desc, findings, "", String::new())));
+    };
+    let findings = tables().flat_map(extracted_columns).collect();
+    add("table_schema", "extracted columns check", "check the columns that routes add", findings);
+    let findings = tables().filter_map(times_in_utc).collect();
+    add("table_schema", "time zone check", "check whether values depend on the time zone", findings);
+    let findings = merged().filter_map(|(at, shards)| differences(task, at, shards)).collect();
+    add(
+        "schema_of_shard_tables",
+        "sharding table consistency checking",
+        "check whether merged tables are alike",
+        findings,
+    );
+    let findings = merged().filter_map(|(at, shards)| counters(at, shards)).collect();
+    add(
+        "auto_increment_ID",
+        "sharding table auto-increment checking",
+        "check whether keys of shards can collide",
+        findings,
+    );
+    let keyless = tables().filter(|it| it.table_def.primary_key().is_none());
+    let findings = naming("tables without a primary key", keyless).into_iter().collect();
+    add("primary_key", "primary key existence check", "check whether every table has a primary key", findings);
+    if let (true, Ok(ghosts)) =
+        (task.mode.has_sync() && task.online_ddl.enabled, RegexSet::new(&task.online_ddl.shadow_table_rules))
+    {
+        let text =
+            "an online schema change is in progress; let it finish before a new task starts, or drop its ghost table";
+        let findings = naming(text, tables().filter(|it| ghosts.is_match(&it.table.name.table))).into_iter().collect();
+        add("online_ddl", "online ddl checker", "check whether ghost tables exist", findings);
+    }
+    checks
+}
+
+/// Columns of the target whose values depend on the session's zone. The original DM writes them in the task's or the
+/// target's zone.
+fn times_in_utc(routed: &RoutedTableDef<'_>) -> Option<Finding> {
+    let is_timestamp = |column: &Column| matches!(column.data_type, DataType::Timestamp { .. });
+    let is_now = |text: &String| ["current_timestamp", "now("].iter().any(|name| text.to_lowercase().contains(name));
+    let depends = |column: &&Column| match routed.table_def.column(&column.name) {
+        Some((_, source)) => is_timestamp(source) != is_timestamp(column),
+        None => !is_timestamp(column) && column.default.iter().chain(&column.on_update).any(is_now),
+    };
+    let names: Vec<String> = routed.target?.columns.iter().filter(depends).map(|it| format!("`{}`", it.name)).collect();
+    (!names.is_empty()).then(|| {
+        Finding::warn(format!(
+            "the target table of {} gets times in UTC, regardless of `timezone`, in {}",
+            routed.name,
+            names.join(", ")
+        ))
+    })
+}
+
+fn extracted_columns(routed: &RoutedTableDef<'_>) -> Vec<Finding> {
+    let finding = |(column, _): &(String, String)| {
+        let problem = match (routed.table_def.column(column), routed.target.and_then(|target| target.column(column))) {
+            (Some(_), _) => "the source table already has such a column",
+            (None, None) => "the target table must exist with this column; create it first",
+            (None, Some(_)) => return None,
+        };
+        Some(Finding::fail(format!("the route of {} extracts column `{column}`: {problem}", routed.name)))
+    };
+    routed.table.extracted.iter().filter_map(finding).collect()
+}
+
+/// Fails only if the full copy of a task with `shard-mode` would create the target from one of them. An existing target
+/// may fit all of them, or the task may resume in the middle of a DDL.
+fn differences(task: &TaskConfig, at: &TableName, shards: &[RoutedTableDef<'_>]) -> Option<Finding> {
+    let shape = |table: &Table| {
+        let columns = table.columns.iter().map(|it| (it.name.to_lowercase(), it.data_type.clone(), it.unsigned));
+        (columns.collect::<Vec<_>>(), table.unique_keys().map(|key| key.parts.clone()).collect::<Vec<_>>())
+    };
+    let (first, others) = shards.split_first()?;
+    let wanted = shape(first.table_def);
+    let text = format!("shards of {at} differ in columns or unique keys from {}", first.name);
+    let unlike = naming(&text, others.iter().filter(|it| shape(it.table_def) != wanted));
+    if task.shard_mode.is_none() {
+        return unlike;
+    }
+    let text = match dm_shard::join(&shards.iter().map(|it| it.table_def).collect::<Vec<_>>()) {
+        Ok(joined) => {
+            let is_stricter = |shard: &&RoutedTableDef<'_>| {
+                // A join writes out the charsets that columns inherit from their table.
+                dm_shard::join(&[shard.table_def]).unwrap_or_default().columns.iter().any(|own| {
+                    joined
+                        .column(&own.name)
+                        .is_some_and(|(_, it)| it.nullable != own.nullable || it.charset != own.charset)
+                })
+            };
+            let text = format!("shards of {at} have stricter nullability or character sets than the others");
+            let unlike = unlike.or_else(|| naming(&text, shards.iter().filter(is_stricter)))?;
+            format!(
+                "{}. Align their definitions, or create this table in the target: {}",
+                unlike.short_error,
+                joined.to_create_sql(at)
+            )
+        }
+        Err(conflict) => {
+            let (one, other) = (&shards.get(conflict.tables.0)?.name, &shards.get(conflict.tables.1)?.name);
+            format!("shards {one} and {other} cannot be merged into {at}: {}", conflict.difference)
+        }
+    };
+    Some(Finding::new(
+        if task.mode.has_load() && first.target.is_none() { CheckState::Fail } else { CheckState::Warn },
+        text,
+    ))
+}
+
+fn counters(at: &TableName, shards: &[RoutedTableDef<'_>]) -> Option<Finding> {
+    let first = shards.first()?;
+    let counter = first.table_def.columns.iter().find(|column| column.auto_increment)?;
+    let extracted: Vec<_> = shards.iter().map(|it| it.table.extracted.as_slice()).collect();
+    (!keys_separate(first.target.unwrap_or(first.table_def), &extracted)).then(|| {
+        Finding::warn(format!(
+            "shards of {at} generate `{}` by AUTO_INCREMENT. Make sure that their values cannot collide",
+            counter.name
+        ))
+    })
+}
+
+/// One warning for all these tables, if there are any.
+fn naming<'a>(text: &str, tables: impl Iterator<Item = &'a RoutedTableDef<'a>>) -> Option<Finding> {
+    let names: Vec<&str> = tables.map(|it| it.name.as_str()).collect();
+    (!names.is_empty()).then(|| Finding::warn(format!("{text}: {}", names.join(", "))))
+}

@@ -1,0 +1,161 @@
+//! The precheck of a task: what source and target must be able to do, checked before the task starts.
+//!
+//! First [`gather`] asks the servers, all sources at the same time, and [`dry_run`] tries the new tables in a scratch
+//! schema. Then the checks evaluate the answers; they are pure functions. If a server could not be asked, the task
+//! fails the precheck.
+
+mod cascades;
+mod collisions;
+pub mod dry_run;
+mod filters;
+pub mod from_dm;
+pub mod gather;
+mod key_ranges;
+pub mod layout;
+mod load;
+pub mod notices;
+pub mod probes;
+pub mod progress;
+pub mod server_checks;
+pub mod tables;
+mod translation;
+pub mod verdict;
+
+use std::time::Duration;
+
+use dm_config::{SubtaskConfig, TaskConfig, Warning};
+use dm_master::error::Error;
+use dm_model::error::Scope;
+use futures::future::join_all;
+use tokio::time::timeout;
+
+use self::gather::{Both, Unseen};
+pub use self::verdict::{Check, CheckState, Finding, FindingLimits, PrecheckResult};
+
+/// For everything together.
+const LIMIT: Duration = Duration::from_secs(30 * 60);
+
+/// What the start does with the task's checkpoints in the target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Checkpoints {
+    Kept,
+    /// `--remove-meta`.
+    Removed,
+}
+
+/// Checks a task on all its sources.
+///
+/// # Errors
+/// A database cannot be reached: then there is nothing to check.
+pub async fn run(
+    task: &TaskConfig,
+    subtasks: &[SubtaskConfig],
+    warnings: &[Warning],
+    limits: FindingLimits,
+    checkpoints: Checkpoints,
+    prechecks: &progress::Prechecks,
+) -> Result<PrecheckResult, Error> {
+    let is_ignored = |item: &str| task.ignore_checking_items.iter().any(|one| one == item || one == "all");
+    if is_ignored("all") {
+        return Ok(if warnings.is_empty() {
+            PrecheckResult::skipped()
+        } else {
+            PrecheckResult::new(vec![keys(warnings)], limits)
+        });
+    }
+    let tries_tables = !is_ignored("table_schema");
+    let listed = prechecks.begin(task.name.as_str());
+    let steps = listed.as_ref();
+    let looking = join_all(subtasks.iter().map(|subtask| async move {
+        let mut source = gather::source(subtask, steps).await;
+        let of_dump = match source.as_mut().ok().filter(|_| subtask.mode.reads_dump()) {
+            Some(source) => Box::pin(load::read(subtask, source, checkpoints)).await,
+            None => None,
+        };
+        let mut seen = gather::with_target(subtask, source, steps).await;
+        let mut checks = Vec::from_iter(of_dump.map(|findings| load::check(subtask, &seen, findings)));
+        checks.extend(filters::check(subtask, None, &seen));
+        filters::columns::project(subtask, &mut seen);
+        let trials = if tries_tables { dry_run::run(subtask, &seen, steps).await } else { dry_run::Trials::default() };
+        (seen, trials, checks)
+    }));
+    let Ok(seen) = timeout(LIMIT, looking).await else {
+        return Ok(PrecheckResult::new(
+            vec![Check::failed("precheck", "whether the servers answer", "no answer within 30 min", "")],
+            limits,
+        ));
+    };
+    let (seen, trials, of_sources): (Vec<_>, Vec<_>, Vec<_>) = seen.into_iter().collect();
+    let seen = seen.into_iter().map(reached).collect::<Result<Vec<Both>, Error>>()?;
+    let mut checks = vec![keys(warnings)];
+    checks.extend(of_sources.into_iter().flatten());
+    for (subtask, seen) in subtasks.iter().zip(&seen).filter(|_| task.mode.has_source()) {
+        checks.extend(server_checks::of_source(task, subtask, seen, &is_ignored));
+    }
+    checks.extend(server_checks::of_target(subtasks, &seen, &is_ignored));
+    checks.extend(tables::of_task(task, subtasks, &seen, &trials, &is_ignored));
+    checks.extend(layout::of_task(task, subtasks, &seen, &is_ignored));
+    checks.extend(probes::of_task(subtasks, &seen, checkpoints, &is_ignored).await);
+    Ok(PrecheckResult::new(checks, limits))
+}
+
+/// Checks what an update changes for subtasks, given as before and after: the target's login, expression filters and ignored columns. The other
+/// checks are for a task that begins.
+///
+/// # Errors
+/// A database cannot be reached.
+pub async fn of_update(task: &TaskConfig, pairs: &[(SubtaskConfig, SubtaskConfig)]) -> Result<PrecheckResult, Error> {
+    let is_ignored = |item: &str| task.ignore_checking_items.iter().any(|one| one == item || one == "all");
+    let changed = pairs.iter().filter(|(old, new)| {
+        old.target != new.target
+            || old.expression_filters != new.expression_filters
+            || old.ignore_columns != new.ignore_columns
+            || (!(new.expression_filters.is_empty() && new.ignore_columns.is_empty())
+                && old.block_allow_list != new.block_allow_list)
+    });
+    let (former, subtasks): (Vec<_>, Vec<_>) = changed.map(|(old, new)| (old, new.clone())).unzip();
+    if subtasks.is_empty() {
+        return Ok(PrecheckResult::skipped());
+    }
+    let steps = progress::Steps::default();
+    let seen = join_all(subtasks.iter().map(|subtask| gather::look(subtask, &steps))).await;
+    let seen = seen.into_iter().map(reached).collect::<Result<Vec<Both>, Error>>()?;
+    let mut checks = server_checks::of_target(&subtasks, &seen, &is_ignored);
+    for ((subtask, seen), old) in subtasks.iter().zip(&seen).zip(former).filter(|_| !is_ignored("all")) {
+        checks.extend(match &seen.source {
+            Ok(_) => filters::check(subtask, Some(old), seen),
+            Err(error) => vec![server_checks::cannot_connect("source", error, format!("source {}", subtask.id.source))],
+        });
+    }
+    Ok(PrecheckResult::new(checks, FindingLimits::default()))
+}
+
+/// One finding for all keys: only ten warnings are shown, and a file that DM has exported has more such keys.
+fn keys(warnings: &[Warning]) -> Check {
+    let texts: Vec<String> = warnings.iter().map(ToString::to_string).collect();
+    let finding = (!texts.is_empty()).then(|| Finding::warn(texts.join(". ")));
+    let desc = "check whether every key of the task and source files does something";
+    Check::new("configuration keys", desc, finding.into_iter().collect(), "", String::new())
+}
+
+/// What the servers have answered, unless one of the two cannot be reached.
+fn reached(seen: Both) -> Result<Both, Error> {
+    let unreachable = |scope, unseen| match unseen {
+        Unseen::Failed(
+            error @ (dm_mysql::Error::Connect { .. }
+            | dm_mysql::Error::ConnectTimeout { .. }
+            | dm_mysql::Error::Password(_)),
+        ) => Err(Error::of_database(scope, error)),
+        unseen => Ok(unseen),
+    };
+    let Both { source, target } = seen;
+    let source = match source {
+        Ok(source) => Ok(source),
+        Err(unseen) => Err(unreachable(Scope::Upstream, unseen)?),
+    };
+    let target = match target {
+        Ok(target) => Ok(target),
+        Err(unseen) => Err(unreachable(Scope::Downstream, unseen)?),
+    };
+    Ok(Both { source, target })
+}

@@ -1,0 +1,192 @@
+//! The precheck of `task-mode: load` and `load&sync`: reads the dump, and gives the other checks its table definitions
+//! in place of the source's.
+//!
+//! The master may not see the worker's folder, and reads a large dump only in part. Neither fails the precheck, because
+//! the worker checks all files before it writes the first row.
+
+use std::collections::BTreeSet;
+
+use dm_config::{SubtaskConfig, task::Meta};
+use dm_ddl::{SqlMode, table::parse_create};
+use dm_dumpreader::{Notice, Start, Summary, summarize};
+use dm_model::{error::Report, name::quote_identifier};
+use dm_mysql::{Connector, Purpose, schema};
+use dm_store::source_position;
+use tokio::time::timeout;
+
+use crate::{
+    Checkpoints, gather,
+    gather::{Both, GatheredSource, LIMIT, SourceSchema, SourceTable},
+    probes,
+    verdict::{Check, Finding},
+};
+
+const MAX_NAMES: usize = 10;
+
+/// Reads the dump of `subtask`, and puts its tables into `source`. Returns `None` if the load is
+/// already complete, because the files are then no longer needed.
+pub(super) async fn read(
+    subtask: &SubtaskConfig,
+    source: &mut GatheredSource,
+    checkpoints: Checkpoints,
+) -> Option<Vec<Finding>> {
+    if checkpoints == Checkpoints::Kept && matches!(timeout(LIMIT, is_loaded(subtask)).await, Ok(Ok(true))) {
+        return None;
+    }
+    let summary = summarize(subtask, source.facts.flavor).await;
+    let mut findings = of_summary(&summary);
+    if let Some(start) = summary.start.as_ref().filter(|_| subtask.mode.has_sync()) {
+        findings.extend(of_start(subtask, source, start).await);
+    }
+    if summary.has_all_tables {
+        findings.extend(missing_tables(subtask, source, &summary));
+    }
+    if summary.has_all_tables || !subtask.mode.has_sync() {
+        use_definitions(subtask, source, summary);
+    }
+    Some(findings)
+}
+
+/// Completes the `findings` of [`read`] with those that depend on the target.
+pub(super) fn check(subtask: &SubtaskConfig, seen: &Both, mut findings: Vec<Finding>) -> Check {
+    findings.extend(unknown_collations(seen));
+    let (desc, extra) = ("check whether the dump can be loaded", format!("source {}", subtask.id.source));
+    Check::new("dump files check", desc, findings, "", extra)
+}
+
+async fn is_loaded(subtask: &SubtaskConfig) -> dm_mysql::Result<bool> {
+    let target = gather::meta_tables(subtask).await?;
+    let mut conn = target.connector().connect().await?;
+    let resume = source_position::resume(&mut conn, &target).await;
+    let _closed = conn.disconnect().await;
+    Ok(resume?.is_some())
+}
+
+fn of_summary(summary: &Summary) -> Vec<Finding> {
+    let text = |Report { message, raw_cause, .. }: &Report| {
+        if raw_cause.is_empty() { message.clone() } else { format!("{message}: {raw_cause}") }
+    };
+    let errors = summary.errors.iter().map(|report| {
+        Finding::fail(format!("error {}: {}", report.code, text(report))).with_instruction(&report.workaround)
+    });
+    let unreachable = summary.unreachable.iter().map(|report| {
+        Finding::warn(format!("dm-master cannot check the dump: {}", text(report)))
+            .with_instruction("The worker checks the whole dump before it writes the first row.")
+    });
+    let notices = summary.notices.iter().map(|Notice { text, tables, instruction }| {
+        let text = if tables.is_empty() { text.clone() } else { format!("{text}: {}", list(tables)) };
+        Finding::warn(text).with_instruction(instruction)
+    });
+    errors.chain(unreachable).chain(notices).collect()
+}
+
+async fn of_start(subtask: &SubtaskConfig, source: &GatheredSource, start: &Start) -> Vec<Finding> {
+    let (mut findings, position) = (Vec::new(), &start.location.position);
+    if subtask.meta.is_some() && !start.is_meta {
+        findings
+            .push(Finding::warn(format!("`meta` is ignored: replication starts at the dump's position {position}")));
+    }
+    if let Some(end) = &start.consistent_from {
+        let text = format!("the dump was made without locks, so replication uses safe mode up to {}", end.position);
+        findings.push(Finding::warn(text));
+    }
+    // Other checks cover `meta`, and report a source that does not answer or has no binlog.
+    if !start.is_meta
+        && !subtask.ignore_checking_items.iter().any(|item| item == "meta_position")
+        && let Ok(Ok(Some(problem))) = timeout(LIMIT, position_problem(subtask, source, start)).await
+    {
+        findings.push(problem);
+    }
+    findings
+}
+
+async fn position_problem(
+    subtask: &SubtaskConfig,
+    source: &GatheredSource,
+    start: &Start,
+) -> dm_mysql::Result<Option<Finding>> {
+    let (position, gtids) = (&start.location.position, start.location.gtid.as_ref().filter(|_| subtask.enable_gtid));
+    let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
+    let files = schema::binary_logs(&mut conn).await?;
+    let _closed = conn.disconnect().await;
+    let failure = |problem: &str| {
+        Finding::fail(format!("replication cannot start at the dump's position {position}: {problem}")).with_instruction(
+            "Raise the source's binlog retention and create a new dump. A dump of a replica needs `enable-gtid: true`.",
+        )
+    };
+    if gtids.is_none() && files.iter().all(|file| file.name != position.file) {
+        // Only the worker knows which files the relay log has.
+        return Ok(Some(if subtask.enable_relay {
+            Finding::warn(format!(
+                "the source no longer has the dump's position {position}, so the relay log must have it"
+            ))
+            .with_instruction(format!("To see its `oldestBinlog`, run: dmctl query-status -s {}", subtask.id.source))
+        } else {
+            failure("the source does not have this binlog file")
+        }));
+    }
+    let binlog_gtid = gtids.map(ToString::to_string).unwrap_or_default();
+    let meta = Meta { binlog_name: position.file.clone(), binlog_pos: position.offset, binlog_gtid };
+    Ok(probes::start_problem(subtask, source, &meta, "the dump's GTID set").await?.as_deref().map(failure))
+}
+
+fn missing_tables(subtask: &SubtaskConfig, source: &GatheredSource, summary: &Summary) -> Option<Finding> {
+    let names = source.tables.iter().map(|table| &table.name);
+    let missing: Vec<_> = names.filter(|name| !summary.tables.contains_key(name)).collect();
+    (!missing.is_empty()).then(|| {
+        Finding::warn(format!("the task includes source tables that are not in the dump: {}", list(&missing)))
+            .with_instruction(format!(
+                "Replication creates those that are newer than the dump. Copy each of the others after the load, with \
+                 `dmctl table copy {} DATABASE.TABLE`.",
+                subtask.id.task
+            ))
+    })
+}
+
+/// The databases that the load creates although neither the dump nor the source defines them.
+fn unknown_collations(seen: &Both) -> Option<Finding> {
+    let (Ok(source), Ok(target)) = (&seen.source, &seen.target) else { return None };
+    let defined: BTreeSet<&String> = source.schemas.iter().map(|schema| &schema.name).collect();
+    let tables = source.tables.iter().filter(|table| !defined.contains(&table.name.schema));
+    let databases: BTreeSet<&String> = tables.flat_map(|table| &table.target).map(|name| &name.schema).collect();
+    let new = databases.into_iter().filter(|name| !target.schemas.contains(name));
+    let names: Vec<_> = new.map(|name| quote_identifier(name)).collect();
+    (!names.is_empty()).then(|| {
+        Finding::warn(format!(
+            "the dump has no CREATE DATABASE, so the target's default collation applies to {}",
+            list(&names)
+        ))
+        .with_instruction(
+            "This affects only tables that are created later. Set the source's collation with ALTER DATABASE.",
+        )
+    })
+}
+
+fn list(names: &[impl ToString]) -> String {
+    let more = (names.len() > MAX_NAMES).then(|| format!("and {} more", names.len() - MAX_NAMES));
+    names.iter().take(MAX_NAMES).map(ToString::to_string).chain(more).collect::<Vec<_>>().join(", ")
+}
+
+fn use_definitions(subtask: &SubtaskConfig, source: &mut GatheredSource, summary: Summary) {
+    let Ok(rules) = subtask.rules() else { return };
+    let Summary { databases, tables, has_all_tables, .. } = summary;
+    // As in the worker, the source defines the databases that the dump uses without creating them.
+    let used: BTreeSet<&String> = tables.keys().map(|name| &name.schema).collect();
+    source.schemas.retain(|schema| used.contains(&schema.name) && !databases.contains_key(&schema.name));
+    let databases = databases.into_iter().filter(|(name, _)| rules.block_allow.allows_schema(name));
+    source.schemas.extend(databases.filter_map(|(name, create_sql)| {
+        Some(SourceSchema { target: rules.router.route_schema(&name).ok()?, name, create_sql })
+    }));
+    let tables = tables.into_iter().map(|(name, create_sql)| {
+        let target = rules.router.route_table(&name, subtask.id.source.as_str());
+        let parsed = parse_create(&create_sql, SqlMode::default());
+        SourceTable {
+            name,
+            extracted: target.as_ref().map(|target| target.extracted.clone()).unwrap_or_default(),
+            target: target.map(|target| target.table).map_err(|error| error.to_string()),
+            create_sql,
+            table_def: parsed.map(|(_, _, table)| table).map_err(|error| error.to_string()),
+        }
+    });
+    (source.tables, source.has_all_tables) = (tables.collect(), has_all_tables);
+}

@@ -1,0 +1,71 @@
+//! Warnings that every user should read before a migration: the objects that DM does not replicate, and a binlog
+//! retention that is too short. Neither fails the precheck.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_config::SubtaskConfig;
+use dm_insight::retention::Settings;
+use dm_model::TableName;
+use dm_mysql::{Connector, Purpose, Result, inspector::Inspector, privileges::Grants, schema, source::retention};
+
+use crate::{gather::GatheredSource, verdict::Finding};
+
+pub(super) const OBJECTS: &str = "objects that are not replicated";
+pub(super) const RETENTION: &str = "binlog retention";
+
+/// The views, triggers, stored routines and events in the databases that the task includes.
+pub(super) async fn objects(subtask: &SubtaskConfig, source: &GatheredSource) -> Result<Vec<Finding>> {
+    let mut databases: Vec<&str> = source.schemas.iter().map(|schema| schema.name.as_str()).collect();
+    databases.sort_unstable();
+    let mut objects = Inspector::connect(&subtask.from).await?.objects().await?;
+    objects.retain(|(kind, name)| kind != "sequence" && databases.binary_search(&name.schema.as_str()).is_ok());
+    Ok(by_kind(objects).chain(hidden_kinds(&source.grants, &databases).map(hidden_finding)).collect())
+}
+
+fn by_kind(mut objects: Vec<(String, TableName)>) -> impl Iterator<Item = Finding> {
+    objects.sort();
+    let mut kinds: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (kind, name) in objects {
+        kinds.entry(kind).or_default().push(name.to_string());
+    }
+    kinds.into_iter().rev().map(|(kind, names)| {
+        let verb = if names.len() == 1 { " is" } else { "s are" };
+        Finding::warn(format!("{} {kind}{verb} not replicated: {}", names.len(), names.join(", "))).with_instruction(
+            "The rows that they write are replicated. Create these objects in the target at the cutover; \
+             `dmctl cutover` reports the missing ones.",
+        )
+    })
+}
+
+fn hidden_finding((kinds, privileges): (String, String)) -> Finding {
+    Finding::warn(format!("{kinds} are not replicated, and the source user cannot list them without {privileges}"))
+        .with_instruction(
+            "Look them up in information_schema as an administrator, and create them in the target at the cutover.",
+        )
+}
+
+/// The kinds of objects that `information_schema` silently omits for this user, and the privileges that it lacks.
+pub fn hidden_kinds(grants: &Grants, databases: &[&str]) -> Option<(String, String)> {
+    let has = |privilege| databases.iter().all(|database| grants.has_on_schema(privilege, database));
+    let sees_routines = grants.has_globally("SELECT") || has("SHOW_ROUTINE") || has("EXECUTE");
+    let kinds = [
+        ("triggers", "TRIGGER", has("TRIGGER")),
+        ("events", "EVENT", has("EVENT")),
+        ("routines", "global SELECT", sees_routines),
+    ];
+    let (kinds, privileges): (Vec<_>, Vec<_>) =
+        kinds.into_iter().filter(|(.., is_visible)| !is_visible).map(|(kind, privilege, _)| (kind, privilege)).unzip();
+    (!kinds.is_empty()).then(|| (kinds.join(" and "), privileges.join(" and ")))
+}
+
+/// Warns if the source's binlogs may not outlast the full copy or a pause.
+pub(super) async fn retention(subtask: &SubtaskConfig, source: &GatheredSource) -> Result<Vec<Finding>> {
+    let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
+    let settings = Settings::parse(source.facts.flavor, &retention::settings(&mut conn).await?);
+    let tables = if subtask.mode.has_load() { schema::tables(&mut conn, None).await? } else { Vec::new() };
+    let _closed = conn.disconnect().await;
+    let copied: BTreeSet<&TableName> = source.tables.iter().map(|table| &table.name).collect();
+    let sizes = tables.iter().filter(|table| copied.contains(&table.name)).map(|table| table.data_bytes);
+    let warnings = settings.check(sizes.fold(0, u64::saturating_add));
+    Ok(warnings.into_iter().map(|(text, fix)| Finding::warn(text).with_instruction(fix)).collect())
+}

@@ -1,0 +1,240 @@
+//! The prechecks of a task that run queries of their own, such as those for binlog filters, connection limits and the
+//! task file's start position (`meta`). A failed query gives a warning.
+//!
+//! `has_dump` and `has_load` mean that the task copies existing rows, and `has_sync` that it replicates the binlog.
+
+mod target_rows;
+
+use std::collections::BTreeSet;
+
+use dm_config::{
+    SubtaskConfig,
+    db::DbConfig,
+    task::{Meta, extra_args::ExtraArgs},
+};
+use dm_ddl::table::{Column, Table};
+use dm_model::{BinlogPosition, GtidSet, TableName, error::Report};
+use dm_mysql::{Connector, Purpose, binlog_gap::BinlogSettings, inspector::Inspector, probe, schema};
+use futures::{FutureExt, future::BoxFuture};
+use tokio::time::timeout;
+
+use crate::{
+    Checkpoints, collisions,
+    gather::{Both, GatheredSource, LIMIT},
+    key_ranges, notices,
+    verdict::{Check, CheckState, Finding},
+};
+
+const ENCRYPTION_HEADER_BYTES: u64 = 512;
+
+type Findings = dm_mysql::Result<Vec<Finding>>;
+
+/// The name in `ignore-checking-items`, the name and the description in the answer, and the check.
+type Probe<'a> = (&'static str, &'static str, &'static str, BoxFuture<'a, Findings>);
+
+pub async fn of_task(
+    subtasks: &[SubtaskConfig],
+    seen: &[Both],
+    checkpoints: Checkpoints,
+    is_ignored: &(dyn Fn(&str) -> bool + Sync),
+) -> Vec<Check> {
+    let mut probes = Vec::new();
+    for (subtask, both) in subtasks.iter().zip(seen).filter(|(subtask, _)| subtask.mode.has_source()) {
+        let Ok(source) = &both.source else { continue };
+        probes.extend(of_source(subtask, source).map(|probe| (probe, format!("source {}", subtask.id.source))));
+        let tables = with_generated_keys(both);
+        if !subtask.mode.has_load() && !tables.is_empty() {
+            let desc = "check whether the target may have generated its own invisible primary keys";
+            let probe =
+                ("invisible_primary_key", "invisible primary key check", desc, generated_keys(subtask, tables).boxed());
+            probes.push((probe, format!("source {}", subtask.id.source)));
+        }
+    }
+    if let Some(first) = subtasks.first().filter(|it| it.mode.has_target()) {
+        // Appliers are opened only when there is work for them, so a smaller limit may be enough.
+        let n_needed = subtasks.iter().map(|subtask| u64::from(subtask.sync.worker_count) + 3).sum();
+        let check = connections(&first.target, n_needed, CheckState::Warn).boxed();
+        let desc = "check whether the target allows enough connections";
+        probes.push((("conn_number", "loader_conn_number_checker", desc, check), String::new()));
+    }
+    if let Some(first) = subtasks.first().filter(|it| it.mode.has_load()) {
+        let desc = "check whether the target tables are empty";
+        let check = target_rows::find(&first.target, subtasks, seen, checkpoints).boxed();
+        probes.push((("downstream_table_empty", target_rows::NAME, desc, check), String::new()));
+    }
+    let copies = |subtask: &SubtaskConfig| subtask.mode.has_load() && !subtask.mode.reads_dump();
+    if subtasks.iter().any(|subtask| subtask.is_sharded() && copies(subtask)) {
+        let (desc, check) = ("check whether shards have the same keys", collisions::find(subtasks, seen).boxed());
+        probes.push((("auto_increment_ID", "sharding table key collision checking", desc, check), String::new()));
+    }
+    if subtasks.iter().any(copies) {
+        let (desc, check) =
+            ("check whether the key ranges of shards overlap", key_ranges::find(subtasks, seen).boxed());
+        probes.push((("auto_increment_ID", "sharding table key range checking", desc, check), String::new()));
+    }
+    probes.retain(|((item, ..), _)| !is_ignored(item));
+    let mut checks = Vec::new();
+    for ((_, name, desc, check), extra) in probes {
+        let findings = match timeout(LIMIT, check).await {
+            Ok(Ok(findings)) => findings,
+            Ok(Err(error)) => {
+                let Report { message, raw_cause, .. } = Report::of(&error, error.retry());
+                vec![Finding::warn(format!("not checked ({name}): {message}. {raw_cause}"))]
+            }
+            Err(_) => vec![Finding::warn(format!("not checked ({name}): the server does not answer"))],
+        };
+        let is_notice = [notices::OBJECTS, notices::RETENTION, target_rows::NAME].contains(&name);
+        checks.push(Check { is_notice, ..Check::new(name, desc, findings, "", extra) });
+    }
+    checks
+}
+
+fn of_source<'a>(subtask: &'a SubtaskConfig, source: &'a GatheredSource) -> impl Iterator<Item = Probe<'a>> {
+    let mut probes = Vec::new();
+    if subtask.mode.has_sync() {
+        let desc = "check whether the source logs the replicated schemas";
+        probes.push(("binlog_db", "binlog_do_db/binlog_ignore_db check", desc, binlog_db(subtask, source).boxed()));
+        let desc = "check whether the source logs the changes that it replicates from other servers";
+        probes.push(("log_replica_updates", "replica updates check", desc, replica_updates(subtask, source).boxed()));
+    }
+    if subtask.meta.is_some() {
+        let desc = "check whether the binlog can be read from `meta` on";
+        probes.push(("meta_position", "meta position check", desc, meta(subtask, source).boxed()));
+    }
+    if subtask.mode.has_dump() {
+        let extra = ExtraArgs::parse(&subtask.dump.extra_args).unwrap_or_default();
+        let n_needed = u64::from(extra.threads.unwrap_or(subtask.dump.threads)) + 2;
+        let (desc, check) = (
+            "check whether the source allows enough connections",
+            connections(&subtask.from, n_needed, CheckState::Fail),
+        );
+        probes.push(("conn_number", "dumper_conn_number_checker", desc, check.boxed()));
+        if let Ok(Some(filter)) = subtask.dump.filter() {
+            let desc = "check whether `where` fits every table";
+            probes.push(("table_schema", "dump condition check", desc, condition(subtask, source, filter).boxed()));
+        }
+    }
+    let desc = "check whether the source has views, triggers, stored routines or events";
+    probes.push(("table_schema", notices::OBJECTS, desc, notices::objects(subtask, source).boxed()));
+    if subtask.mode.has_sync() && source.facts.log_bin && !subtask.enable_relay {
+        let desc = "check whether the source keeps its binlogs long enough";
+        probes.push(("binlog_enable", notices::RETENTION, desc, notices::retention(subtask, source).boxed()));
+    }
+    probes.into_iter()
+}
+
+async fn binlog_db(subtask: &SubtaskConfig, source: &GatheredSource) -> Findings {
+    let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
+    let settings = BinlogSettings::read(&mut conn, &source.facts).await?;
+    let _closed = conn.disconnect().await;
+    let databases: BTreeSet<&str> = source.tables.iter().map(|table| table.name.schema.as_str()).collect();
+    let gaps = databases.into_iter().filter_map(|database| settings.database_gap(database));
+    Ok(gaps.map(|gap| Finding::fail(gap.to_string())).chain(settings.ddl_warning().map(Finding::warn)).collect())
+}
+
+async fn replica_updates(subtask: &SubtaskConfig, source: &GatheredSource) -> Findings {
+    let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
+    let gap = BinlogSettings::read(&mut conn, &source.facts).await?.replica_gap(&mut conn, &source.facts).await?;
+    let _closed = conn.disconnect().await;
+    Ok(gap.map(|gap| Finding::fail(gap.to_string())).into_iter().collect())
+}
+
+/// The target tables that have a generated invisible primary key, as their source table has.
+fn with_generated_keys(both: &Both) -> BTreeSet<&TableName> {
+    let (Ok(source), Ok(target)) = (&both.source, &both.target) else { return BTreeSet::new() };
+    let has_key = |table: &Result<Table, String>| {
+        table.as_ref().is_ok_and(|it| it.columns.iter().any(Column::is_generated_invisible_key))
+    };
+    let tables = source.tables.iter().filter(|it| has_key(&it.table_def)).flat_map(|it| &it.target);
+    tables.filter(|at| target.tables.get(*at).is_some_and(has_key)).collect()
+}
+
+/// A dump lacks the key if the source hides it, and otherwise only on request.
+async fn generated_keys(subtask: &SubtaskConfig, tables: BTreeSet<&TableName>) -> Findings {
+    const HIDDEN: &str = "SHOW GLOBAL VARIABLES \
+        WHERE variable_name = 'show_gipk_in_create_table_and_information_schema' AND value = 'OFF'";
+    let is_hidden = Inspector::connect(&subtask.from).await?.read_rows(HIDDEN, |_| ()).await? > 0;
+    let (mut target, mut findings) = (Inspector::connect(&subtask.target).await?, Vec::new());
+    for table in tables {
+        if target.read_rows(&format!("SELECT 1 FROM {table} LIMIT 1"), |_| ()).await? > 0 {
+            let text = format!(
+                "if {table} was loaded without the source's `my_row_id`, the target has numbered its rows itself, and \
+                 the task would change the wrong ones. Drop that column in the target (in a session with \
+                 sql_generate_invisible_primary_key = OFF), or empty the table and use `task-mode: all`. If the values \
+                 are the source's, add `invisible_primary_key` to `ignore-checking-items`"
+            );
+            findings.push(if is_hidden { Finding::fail(text) } else { Finding::warn(text) });
+        }
+    }
+    Ok(findings)
+}
+
+/// `too_few`: how bad it is if even the server's limit is too small.
+async fn connections(server: &DbConfig, n_needed: u64, too_few: CheckState) -> Findings {
+    let mut conn = Connector::new(server, Purpose::Check).connect().await?;
+    let (limit, n_used) = probe::connections(&mut conn).await?;
+    let provider = dm_mysql::facts(&mut conn).await?.provider;
+    let _closed = conn.disconnect().await;
+    if limit == 0 || n_used + n_needed <= limit {
+        return Ok(Vec::new());
+    }
+    let text =
+        format!("the task opens up to {n_needed} connections; max_connections is {limit}, and {n_used} are in use");
+    let finding = Finding::new(if n_needed > limit { too_few } else { CheckState::Warn }, text);
+    Ok(vec![finding.on_provider(provider, |it| it.set("max_connections", limit + n_needed))])
+}
+
+/// Another check reports a missing file.
+async fn meta(subtask: &SubtaskConfig, source: &GatheredSource) -> Findings {
+    let Some(meta) = &subtask.meta else { return Ok(Vec::new()) };
+    Ok(start_problem(subtask, source, meta, "`binlog-gtid`").await?.map(Finding::fail).into_iter().collect())
+}
+
+/// Why the binlog cannot be read from `meta` on. `gtids` names its GTID set in the message.
+pub(super) async fn start_problem(
+    subtask: &SubtaskConfig,
+    source: &GatheredSource,
+    meta: &Meta,
+    gtids: &str,
+) -> dm_mysql::Result<Option<String>> {
+    let flavor = source.facts.flavor;
+    let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
+    let problem = match GtidSet::parse(flavor, &meta.binlog_gtid) {
+        Err(error) => Some(format!("{gtids} is not valid: {error}")),
+        Ok(set) if subtask.enable_gtid && !set.is_empty() => {
+            let (executed, purged) =
+                (schema::gtid_executed(&mut conn, flavor).await?, schema::gtid_purged(&mut conn, flavor).await?);
+            match (schema::has_executed(&mut conn, &set).await?, subtask.enable_relay || set.contains_set(&purged)) {
+                (false, _) => Some(format!("{gtids} has transactions that the source lacks: {}", set.minus(&executed))),
+                (true, false) => {
+                    Some(format!("the source has purged transactions after {gtids}: {}", purged.minus(&set)))
+                }
+                (true, true) => None,
+            }
+        }
+        Ok(_) => {
+            let offset = meta.binlog_pos.max(BinlogPosition::FIRST_OFFSET);
+            let file = schema::binary_logs(&mut conn).await?.into_iter().find(|file| file.name == meta.binlog_name);
+            let is_wrong = match file {
+                // The size of an encrypted file includes a header, which positions do not count.
+                Some(file) if [offset, offset + ENCRYPTION_HEADER_BYTES].contains(&file.n_bytes) => false,
+                Some(file) => !probe::is_event_start(&mut conn, &file.name, offset).await?,
+                None => false,
+            };
+            is_wrong.then(|| format!("no event begins at {offset} of {}", meta.binlog_name))
+        }
+    };
+    let _closed = conn.disconnect().await;
+    Ok(problem)
+}
+
+async fn condition(subtask: &SubtaskConfig, source: &GatheredSource, filter: dm_ddl::Condition) -> Findings {
+    let mut conn = Connector::new(&subtask.from, Purpose::Check).connect().await?;
+    let mut findings = Vec::new();
+    for table in &source.tables {
+        let error = probe::condition_error(&mut conn, &table.name, &filter).await?;
+        findings.extend(error.map(|error| Finding::fail(format!("`where` does not fit {}: {error}", table.name))));
+    }
+    let _closed = conn.disconnect().await;
+    Ok(findings)
+}

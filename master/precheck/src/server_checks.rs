@@ -1,0 +1,438 @@
+//! The prechecks of a task for server versions, binlog settings and privileges. They are pure functions. `has_dump`
+//! means that the task copies existing rows, and `has_sync` that it replicates the binlog. `meta` is the task file's
+//! start position.
+
+use std::collections::BTreeSet;
+
+use dm_config::{SubtaskConfig, TaskConfig, db::DbConfig, task::Meta};
+use dm_model::{Flavor, Provider, name::quote_identifier};
+use dm_mysql::{
+    ServerFacts,
+    privileges::{Grants, PrivilegeNeed},
+};
+
+use crate::{
+    gather::{Both, GatheredSource, GatheredTarget, Unseen},
+    verdict::{Check, Finding},
+};
+
+const GRANT: &str = "Please grant the missing privileges to the user.";
+
+fn address(db: &DbConfig) -> String {
+    format!("address of db instance - {}:{}", db.host, db.port)
+}
+
+/// All checks of one source, in DM's order.
+pub fn of_source(
+    task: &TaskConfig,
+    subtask: &SubtaskConfig,
+    seen: &Both,
+    is_ignored: &dyn Fn(&str) -> bool,
+) -> Vec<Check> {
+    let extra = address(&subtask.from);
+    let GatheredSource { facts, grants, account, tables, binlogs, prepared, .. } = match &seen.source {
+        Ok(source) => source,
+        Err(error) => return vec![cannot_connect("source", error, extra)],
+    };
+    let schemas: BTreeSet<&str> = tables.iter().map(|table| table.name.schema.as_str()).collect();
+    let schemas: Vec<&str> = schemas.into_iter().collect();
+    let mut checks = Vec::new();
+    let mut add = |item: &str, check: Check| {
+        if !is_ignored(item) {
+            checks.push(check);
+        }
+    };
+    let check = |name, desc, findings, instruction| Check::new(name, desc, findings, instruction, extra.clone());
+    add("version", check("mysql_version", "check whether mysql version is satisfied", version(facts), ""));
+    if task.mode.has_sync() {
+        add(
+            "server_id",
+            check(
+                "mysql_server_id",
+                "check whether mysql server_id has been greater than 0",
+                server_id(facts),
+                "Please set server_id greater than 0.",
+            ),
+        );
+        add(
+            "binlog_enable",
+            check(
+                "mysql_binlog_enable",
+                "check whether mysql binlog is enabled",
+                binlog_enable(facts),
+                "Add `log_bin` to the [mysqld] section of the source's option file, and restart the source.",
+            ),
+        );
+        add(
+            "binlog_format",
+            check(
+                "mysql_binlog_format",
+                "check whether mysql binlog_format is ROW",
+                binlog_format(facts),
+                "Open sessions keep the old value until they reconnect. On the source, update the option file and run: SET GLOBAL binlog_format = 'ROW';",
+            ),
+        );
+        add(
+            "binlog_row_image",
+            check(
+                "mysql_binlog_row_image",
+                "check whether mysql binlog_row_image is FULL",
+                row_image(facts),
+                "Open sessions keep the old value until they reconnect. On the source, update the option file and run: SET GLOBAL binlog_row_image = 'FULL';",
+            ),
+        );
+    }
+    if task.mode.has_dump() {
+        add(
+            "dump_privilege",
+            check(
+                "source db dump privilege checker",
+                "check dump privileges of source DB",
+                dump_privileges(facts, grants, account, &schemas),
+                GRANT,
+            ),
+        );
+    }
+    if task.mode.has_sync() {
+        add(
+            "replication_privilege",
+            check(
+                "source db replication privilege checker",
+                "check replication privileges of source DB",
+                privileges(grants, account, PrivilegeNeed::Replication, &[]),
+                GRANT,
+            ),
+        );
+    }
+    // Only the worker knows which files the relay log has.
+    if let Some(meta) = subtask.meta.as_ref().filter(|_| !subtask.enable_relay) {
+        add(
+            "meta_position",
+            check(
+                "meta position check",
+                "check whether meta position is valid for db",
+                meta_position(meta, binlogs),
+                "Please check `meta` in the task file; the binlog may have been purged.",
+            ),
+        );
+    }
+    if let Some(finding) = prepared_xa(prepared.as_deref()).filter(|_| task.mode.has_sync()) {
+        checks.push(check(
+            "prepared_xa",
+            "check whether XA transactions are prepared in the source",
+            vec![finding],
+            "Please commit or roll back old XA transactions (`XA RECOVER` lists them), or keep their binlogs.",
+        ));
+    }
+    if subtask.enable_gtid && !facts.has_gtid() {
+        checks.push(check(
+            "gtid_mode",
+            "check whether the source has GTIDs",
+            vec![
+                Finding::fail("enable-gtid is set, but the source has no GTIDs")
+                    .on_provider(facts.provider, Provider::enable_gtids),
+            ],
+            "Set `gtid_mode=ON` on the source, or `enable-gtid: false` in the source file.",
+        ));
+    }
+    checks
+}
+
+fn prepared_xa(names: Option<&[String]>) -> Option<Finding> {
+    const MAX_NAMES: usize = 20;
+    const RISK: &str =
+        "If the binlog with the PREPARE of one is purged before the task has read it, its COMMIT stops the task";
+    Some(Finding::warn(match names {
+        Some([]) => return None,
+        Some(names) => format!(
+            "{} XA transactions are prepared, and a full copy waits for them: {}. {RISK}",
+            names.len(),
+            names[..names.len().min(MAX_NAMES)].join("; ")
+        ),
+        None => format!("lack of privileges: XA_RECOVER_ADMIN; prepared XA transactions cannot be listed. {RISK}"),
+    }))
+}
+
+/// There is one target for the whole task, so it is checked once.
+pub fn of_target(subtasks: &[SubtaskConfig], seen: &[Both], is_ignored: &dyn Fn(&str) -> bool) -> Vec<Check> {
+    let (Some(subtask), Some(first)) = (subtasks.first(), seen.first()) else { return Vec::new() };
+    let extra = address(&subtask.target);
+    match &first.target {
+        Err(_) if !subtask.mode.has_target() => Vec::new(),
+        Err(error) => vec![cannot_connect("target", error, extra)],
+        Ok(_) if is_ignored("target_privilege") => Vec::new(),
+        Ok(target) => {
+            let has_foreign_keys = seen.iter().flat_map(|both| &both.source).any(|source| {
+                source.tables.iter().any(|one| one.table_def.as_ref().is_ok_and(|table| !table.foreign_keys.is_empty()))
+            });
+            let findings = target_privileges(target, &subtask.meta_schema, has_foreign_keys);
+            let desc = "check privileges of target DB";
+            vec![Check::new("target db privilege checker", desc, findings, GRANT, extra)]
+        }
+    }
+}
+
+/// The task cannot begin without its own tables. Other privileges may never be needed, or may be granted on single
+/// tables.
+fn target_privileges(target: &GatheredTarget, meta_schema: &str, has_foreign_keys: bool) -> Vec<Finding> {
+    let lacking = |privilege: &String| {
+        let mut letters = privilege.chars();
+        let first = letters.next().into_iter();
+        let name: String = first.chain(letters.flat_map(char::to_lowercase)).collect();
+        format!("lack of {name} global (*.*) privilege")
+    };
+    let own = target.grants.missing(PrivilegeNeed::Meta, &[meta_schema]);
+    let account = &target.account;
+    let fix = grant("target", &own.join(", "), &format!("{}.*", quote_identifier(meta_schema)), account);
+    let mut findings: Vec<Finding> = own
+        .iter()
+        .map(|privilege| Finding::fail(format!("{}, nor is it granted on `{meta_schema}`", lacking(privilege))))
+        .map(|finding| finding.with_instruction(&fix))
+        .collect();
+    let denied = |table: &str, effect: &str| {
+        format!("lack of Select privilege on {table}, so {effect}: GRANT SELECT ON {table} TO {account}")
+    };
+    findings.extend(target.denied.jobs.iter().map(|table| Finding::fail(denied(table, "no DDL can be replicated"))));
+    let unnamed = "query-status cannot name a transaction that blocks a DDL";
+    findings.extend(target.denied.blockers.iter().map(|table| Finding::warn(denied(table, unnamed))));
+    let setters = ["SESSION_VARIABLES_ADMIN", "SYSTEM_VARIABLES_ADMIN", "SUPER"];
+    if target.facts.generates_primary_keys && !setters.iter().any(|it| target.grants.has_globally(it)) {
+        findings.push(
+            Finding::warn(format!(
+                "sql_generate_invisible_primary_key is ON, so tables without a primary key get an extra column or are \
+             refused: GRANT SESSION_VARIABLES_ADMIN ON *.* TO {account}",
+            ))
+            .on_provider(target.facts.provider, |provider| {
+                format!(
+                    "The service may deny that privilege. {}",
+                    provider.set("sql_generate_invisible_primary_key", "OFF")
+                )
+            }),
+        );
+    }
+    let needs_references = has_foreign_keys && target.facts.flavor == Flavor::MySql;
+    let needs = [
+        (PrivilegeNeed::Target, true),
+        (PrivilegeNeed::References, needs_references),
+        (PrivilegeNeed::Triggers, true),
+        (PrivilegeNeed::TableIds, true),
+    ];
+    let missing =
+        needs.into_iter().filter(|(_, needed)| *needed).flat_map(|(need, _)| target.grants.missing(need, &[]));
+    let missing: Vec<String> = missing.collect();
+    let fix = grant("target", &missing.join(", "), "*.*", account);
+    let others = missing.iter().filter(|one| !own.contains(one));
+    findings.extend(others.map(|one| Finding::warn(lacking(one)).with_instruction(&fix)));
+    findings
+}
+
+pub(super) fn cannot_connect(side: &str, error: &Unseen, extra: String) -> Check {
+    let text = format!("[code=26002] cannot query the {side} database: {error}");
+    Check::failed("connection", "check whether the database answers", text, extra)
+}
+
+fn version(facts: &ServerFacts) -> Vec<Finding> {
+    if facts.is_tidb {
+        return vec![Finding::warn("TiDB as a source is not tested")];
+    }
+    let (known, range) = match facts.flavor {
+        Flavor::MariaDb => (facts.is_at_least(10, 0) && !facts.is_at_least(12, 0), "MariaDB 10.x to 11.x"),
+        Flavor::MySql => (facts.is_at_least(5, 6) && !facts.is_at_least(10, 0), "MySQL 5.6 to 9.x"),
+    };
+    if known { Vec::new() } else { vec![Finding::warn(format!("version suggested {range}, got {}", facts.version))] }
+}
+
+fn server_id(facts: &ServerFacts) -> Vec<Finding> {
+    if facts.server_id == 0 { vec![Finding::warn("server_id is 0")] } else { Vec::new() }
+}
+
+fn binlog_enable(facts: &ServerFacts) -> Vec<Finding> {
+    if facts.log_bin {
+        Vec::new()
+    } else {
+        vec![Finding::fail("log_bin is OFF, and should be ON").on_provider(facts.provider, Provider::enable_binlog)]
+    }
+}
+
+fn binlog_format(facts: &ServerFacts) -> Vec<Finding> {
+    if facts.binlog_format.eq_ignore_ascii_case("ROW") {
+        return Vec::new();
+    }
+    vec![wrong_setting(facts, "binlog_format", &facts.binlog_format, "ROW")]
+}
+
+/// Servers without this variable always write full images.
+fn row_image(facts: &ServerFacts) -> Vec<Finding> {
+    if facts.row_image.is_empty() || facts.row_image.eq_ignore_ascii_case("FULL") {
+        return Vec::new();
+    }
+    vec![wrong_setting(facts, "binlog_row_image", &facts.row_image, "FULL")]
+}
+
+fn wrong_setting(facts: &ServerFacts, name: &str, value: &str, needed: &str) -> Finding {
+    Finding::fail(format!("{name} is {value}, and should be {needed}")).on_provider(facts.provider, |provider| {
+        format!("Open sessions keep the old value until they reconnect. {}", provider.set(name, needed))
+    })
+}
+
+/// Only the file: the offset and the GTID set need questions to the server.
+fn meta_position(meta: &Meta, binlogs: &[String]) -> Vec<Finding> {
+    if meta.binlog_name.is_empty() || binlogs.contains(&meta.binlog_name) {
+        return Vec::new();
+    }
+    let range = match (binlogs.first(), binlogs.last()) {
+        (Some(first), Some(last)) => format!("{first} to {last}"),
+        _ => "none".to_owned(),
+    };
+    vec![Finding::fail(format!("binlog {} is not on the server, which has {range}", meta.binlog_name))]
+}
+
+/// Privileges without which a copy still works. The warning says what each is good for.
+fn dump_privileges(facts: &ServerFacts, grants: &Grants, account: &str, schemas: &[&str]) -> Vec<Finding> {
+    let mut findings = privileges(grants, account, PrivilegeNeed::Dump { with_lock: false }, schemas);
+    let warning = |missing: &str, without: &str| {
+        Finding::warn(format!("lack of privileges: {missing}; without it, {without}"))
+            .with_instruction(grant("source", missing, "*.*", account))
+    };
+    for missing in grants.missing(PrivilegeNeed::Resume, &[]) {
+        findings.push(warning(&missing, "an interrupted table copy may restart from the first row"));
+    }
+    if facts.flavor == Flavor::MariaDb {
+        let fix = |provider| format!("If {provider} denies that privilege, run no DDL on the source during the copy.");
+        for missing in grants.missing(PrivilegeNeed::Release, &[]) {
+            let finding = warning(&missing, "DDL on a source table is blocked until the full copy ends");
+            findings.push(finding.on_provider(facts.provider, fix));
+        }
+    } else if let Some(provider) = facts.provider
+        && !schemas.iter().all(|schema| grants.has_on_schema("LOCK TABLES", schema))
+    {
+        let without = format!("the copy may not start, because {provider} can deny FLUSH TABLES WITH READ LOCK");
+        findings.push(warning("LOCK TABLES", &without));
+    }
+    findings
+}
+
+fn privileges(grants: &Grants, account: &str, need: PrivilegeNeed, schemas: &[&str]) -> Vec<Finding> {
+    let missing = grants.missing(need, schemas);
+    if missing.is_empty() {
+        return Vec::new();
+    }
+    let missing = missing.join(", ");
+    vec![
+        Finding::fail(format!("lack of privileges: {missing}"))
+            .with_instruction(grant("source", &missing, "*.*", account)),
+    ]
+}
+
+fn grant(server: &str, privileges: &str, object: &str, account: &str) -> String {
+    format!("On the {server}, run: GRANT {privileges} ON {object} TO {account};")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::CheckState;
+
+    fn facts() -> ServerFacts {
+        ServerFacts {
+            flavor: Flavor::MySql,
+            version: "8.0.36".into(),
+            version_number: (8, 0, 36),
+            is_tidb: false,
+            provider: None,
+            server_uuid: String::new(),
+            server_start: 0,
+            server_id: 1,
+            connection_id: 1,
+            hostname: String::new(),
+            port: 3306,
+            gtid_mode: None,
+            log_bin: true,
+            binlog_format: "ROW".into(),
+            row_image: "FULL".into(),
+            row_metadata: String::new(),
+            time_zone: String::new(),
+            system_time_zone: String::new(),
+            explicit_defaults_for_timestamp: true,
+            default_engine: None,
+            logs_cascades: false,
+            wants_primary_keys: None,
+            generates_primary_keys: false,
+            sql_mode: String::new(),
+            lower_case_table_names: 0,
+            max_allowed_packet: 0,
+            character_set: String::new(),
+            collation: String::new(),
+            read_only: false,
+        }
+    }
+
+    #[test]
+    fn prepared_transactions_that_cannot_be_listed_are_a_warning() {
+        assert_eq!(prepared_xa(Some(&[])), None);
+        assert!(format!("{:?}", prepared_xa(None)).contains("XA_RECOVER_ADMIN"));
+    }
+
+    #[test]
+    fn a_good_source_has_no_findings() {
+        let facts = facts();
+        for findings in
+            [version(&facts), server_id(&facts), binlog_enable(&facts), binlog_format(&facts), row_image(&facts)]
+        {
+            assert_eq!(findings, []);
+        }
+    }
+
+    #[test]
+    fn what_stops_replication_fails_and_what_is_odd_warns() {
+        let bad = ServerFacts {
+            log_bin: false,
+            binlog_format: "STATEMENT".into(),
+            row_image: "MINIMAL".into(),
+            server_id: 0,
+            version_number: (5, 5, 62),
+            ..facts()
+        };
+        let severity = |findings: Vec<Finding>| findings[0].severity;
+        assert_eq!(severity(binlog_enable(&bad)), CheckState::Fail);
+        assert_eq!(severity(binlog_format(&bad)), CheckState::Fail);
+        assert_eq!(severity(row_image(&bad)), CheckState::Fail);
+        assert_eq!(severity(server_id(&bad)), CheckState::Warn);
+        assert_eq!(severity(version(&bad)), CheckState::Warn);
+        let of = |flavor, version_number| version(&ServerFacts { flavor, version_number, ..facts() });
+        assert_eq!(of(Flavor::MySql, (9, 7, 4)), []);
+        assert_eq!(of(Flavor::MariaDb, (10, 11, 19)), []);
+        assert_eq!(of(Flavor::MariaDb, (5, 5, 68))[0].severity, CheckState::Warn);
+    }
+
+    #[test]
+    fn a_start_in_a_purged_binlog_fails() {
+        let meta = |name: &str| Meta { binlog_name: name.into(), binlog_pos: 4, binlog_gtid: String::new() };
+        let binlogs = ["b.000002".to_owned(), "b.000003".to_owned()];
+        assert_eq!(meta_position(&meta("b.000003"), &binlogs), []);
+        assert_eq!(meta_position(&meta(""), &binlogs), []);
+        let findings = meta_position(&meta("b.000001"), &binlogs);
+        assert_eq!(findings[0].short_error, "binlog b.000001 is not on the server, which has b.000002 to b.000003");
+    }
+
+    #[test]
+    fn what_a_copy_can_do_without_is_warned_of() {
+        let severities = |flavor, grants: &str| -> Vec<CheckState> {
+            let findings = dump_privileges(&ServerFacts { flavor, ..facts() }, &Grants::parse(&[grants]), "u", &["s"]);
+            findings.iter().map(|finding| finding.severity).collect()
+        };
+        assert_eq!(severities(Flavor::MySql, "GRANT SELECT, PROCESS ON *.* TO `u`@`%`"), []);
+        assert_eq!(severities(Flavor::MySql, "GRANT SELECT ON *.* TO `u`@`%`"), [CheckState::Warn]);
+        assert_eq!(severities(Flavor::MySql, "GRANT RELOAD ON *.* TO `u`@`%`"), [CheckState::Fail, CheckState::Warn]);
+        assert_eq!(severities(Flavor::MariaDb, "GRANT SELECT, PROCESS ON *.* TO `u`@`%`"), [CheckState::Warn]);
+        assert_eq!(severities(Flavor::MariaDb, "GRANT SELECT, PROCESS, BINLOG ADMIN ON *.* TO `u`@`%`"), []);
+    }
+
+    #[test]
+    fn missing_privileges_are_named() {
+        let grants = Grants::parse(&["GRANT SELECT, REPLICATION SLAVE ON *.* TO `u`@`%`"]);
+        assert_eq!(privileges(&grants, "u", PrivilegeNeed::Dump { with_lock: false }, &[]), []);
+        let findings = privileges(&grants, "u", PrivilegeNeed::Replication, &[]);
+        assert_eq!(findings[0].short_error, "lack of privileges: REPLICATION CLIENT");
+    }
+}

@@ -1,0 +1,357 @@
+//! Checks of tables: can rows be identified uniquely, can the target roll back, does every route lead to one table.
+//!
+//! A table's `identity` is its primary key or a NOT NULL unique key.
+
+use std::collections::BTreeMap;
+
+use dm_config::{SubtaskConfig, TaskConfig};
+use dm_ddl::table::{ForeignKey, Table};
+use dm_model::TableName;
+use dm_mysql::{ServerFacts, session_setup::foreign_key_checks};
+
+use crate::{
+    cascades,
+    dry_run::Trials,
+    gather::{Both, GatheredTarget, SourceTable},
+    translation,
+    verdict::{Check, CheckState, Finding},
+};
+
+const TABLE_DEF: &str = "table structure compatibility check";
+const STRUCTURE_DESC: &str = "check compatibility of table structure";
+
+/// Storage engines that roll back completely.
+const TRANSACTIONAL: [&str; 3] = ["innodb", "rocksdb", "xtradb"];
+
+pub fn of_task(
+    task: &TaskConfig,
+    subtasks: &[SubtaskConfig],
+    seen: &[Both],
+    trials: &[Trials],
+    is_ignored: &dyn Fn(&str) -> bool,
+) -> Vec<Check> {
+    if !task.mode.has_target() {
+        let sources = subtasks.iter().zip(seen).filter(|_| !is_ignored("table_schema"));
+        return sources
+            .filter_map(|(subtask, both)| Some(of_dump(subtask, &both.source.as_ref().ok()?.tables)))
+            .collect();
+    }
+    let mut checks = vec![routes(task, subtasks, seen)];
+    if is_ignored("table_schema") {
+        return checks;
+    }
+    for ((subtask, both), trials) in subtasks.iter().zip(seen).zip(trials) {
+        let (Ok(source), Ok(target)) = (&both.source, &both.target) else { continue };
+        let parents = Parents::of(subtask, &source.facts);
+        let mut problems = Problems::default();
+        for table in &source.tables {
+            table_def(&mut problems, table, target, parents);
+        }
+        if parents == Parents::Replicated && subtask.mode.has_sync() {
+            for (table, problem) in cascades::problems(task, subtask, both, seen) {
+                problems.add(CheckState::Warn, table, problem);
+            }
+        }
+        for (table, difference) in translation::differences(trials) {
+            problems.add(CheckState::Warn, table, difference);
+        }
+        let mut findings = translation::refusals(trials);
+        findings.extend(problems.findings());
+        findings.extend(triggers(target));
+        // The check of the dump reports why it has found no table.
+        if source.tables.is_empty() && !subtask.mode.reads_dump() {
+            findings
+                .push(Finding::warn("`block-allow-list` matches no table of the source: nothing would be migrated"));
+        }
+        let extra = format!("source {}", subtask.id.source);
+        checks.push(Check::new(TABLE_DEF, STRUCTURE_DESC, findings, "", extra));
+    }
+    checks
+}
+
+fn of_dump(subtask: &SubtaskConfig, tables: &[SourceTable]) -> Check {
+    const NO_SNAPSHOT: &str = "the storage engine has no snapshots, so writes during the dump make it inconsistent";
+    let mut problems = Problems::default();
+    for table in tables {
+        let engine = readable(&mut problems, table).and_then(|table| table.engine.as_deref());
+        if engine.is_some_and(|engine| !TRANSACTIONAL.contains(&engine.to_lowercase().as_str())) {
+            problems.add(CheckState::Warn, &table.name, NO_SNAPSHOT);
+        }
+    }
+    let mut findings = problems.findings();
+    findings.extend(tables.is_empty().then(|| Finding::warn("`block-allow-list` matches no table of the source")));
+    Check::new(TABLE_DEF, STRUCTURE_DESC, findings, "", format!("source {}", subtask.id.source))
+}
+
+/// The definition of a table that DM can read. For any other, it adds the problem.
+fn readable<'a>(problems: &mut Problems, source: &'a SourceTable) -> Option<&'a Table> {
+    let problem = match &source.table_def {
+        Ok(table) if !table.is_system_versioned() => return Some(table),
+        Ok(_) => "system-versioned tables cannot be migrated. Exclude them with `ignore-tables` in `block-allow-list`"
+            .to_owned(),
+        Err(error) => format!("the table definition cannot be parsed: {error}"),
+    };
+    problems.add(CheckState::Fail, &source.name, problem);
+    None
+}
+
+/// Problems of tables. Tables with the same problem are named together.
+#[derive(Debug, Default)]
+struct Problems(BTreeMap<(CheckState, String), Vec<String>>);
+
+impl Problems {
+    /// `problem` must read correctly for one table and for several.
+    fn add(&mut self, severity: CheckState, table: impl ToString, problem: impl Into<String>) {
+        self.0.entry((severity, problem.into())).or_default().push(table.to_string());
+    }
+
+    /// The worst ones first.
+    fn findings(self) -> Vec<Finding> {
+        let text = |problem: String, tables: Vec<String>| match tables.as_slice() {
+            [table] => format!("table {table}: {problem}"),
+            tables => format!("{problem} ({} tables: {})", tables.len(), tables.join(", ")),
+        };
+        let finding = |((severity, problem), tables)| Finding::new(severity, text(problem, tables));
+        self.0.into_iter().rev().map(finding).collect()
+    }
+}
+
+/// They have fired in the source already, and their changes are in its binlog.
+fn triggers(target: &GatheredTarget) -> Option<Finding> {
+    if target.triggers.is_empty() {
+        return None;
+    }
+    let named = |(table, triggers): (&TableName, &Vec<String>)| format!("{table}: {}", triggers.join(", "));
+    let all: Vec<String> = target.triggers.iter().map(named).collect();
+    Some(Finding::fail(format!(
+        "target tables have triggers, which would fire again on every row: {}. Save their definitions \
+         (SHOW CREATE TRIGGER) and drop them; recreate them when the application moves to the target",
+        all.join("; ")
+    )))
+}
+
+/// What happens to rows in the target when their parent rows change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Parents {
+    /// The source logs the changes that its foreign keys make, and the target does not check foreign keys.
+    Logged,
+    /// The source logs them, and the target would make them once more.
+    LoggedAndChecked,
+    /// The source does not log it, and the target checks no foreign keys, which is the default: replication does it.
+    Replicated,
+    /// The target makes them, in the order of the source.
+    InOrder,
+}
+
+impl Parents {
+    fn of(subtask: &SubtaskConfig, source: &ServerFacts) -> Self {
+        match (source.logs_cascades, foreign_key_checks(&subtask.target.session)) {
+            (true, None) => Self::Logged,
+            (true, Some(_)) => Self::LoggedAndChecked,
+            (false, None) => Self::Replicated,
+            (false, Some(_)) => Self::InOrder,
+        }
+    }
+}
+
+fn foreign_keys(table: &Table, parents: Parents) -> Option<String> {
+    const ACTS: &str = "foreign keys use ON DELETE or ON UPDATE CASCADE or SET NULL";
+    let acts = table.foreign_keys.iter().any(ForeignKey::changes_rows);
+    Some(match parents {
+        _ if table.foreign_keys.is_empty() => return None,
+        Parents::LoggedAndChecked if acts => format!(
+            "{ACTS}. The source logs cascaded changes before the parent's change, and a target that checks foreign keys \
+             rejects that order. Remove `foreign_key_checks` from `target-database.session`"
+        ),
+        Parents::Replicated | Parents::Logged => "foreign keys are not checked in the target: DM writes with foreign_key_checks=0 and replicates cascades itself. No action is needed".to_owned(),
+        Parents::InOrder | Parents::LoggedAndChecked => return None,
+    })
+}
+
+fn table_def(problems: &mut Problems, source: &SourceTable, target: &GatheredTarget, parents: Parents) {
+    let name = &source.name;
+    let Some(table) = readable(problems, source) else { return };
+    if table.identity().is_none() {
+        let text = "no primary key or NOT NULL unique key, so each replicated UPDATE or DELETE may scan the target table. Add a primary key if the table is large";
+        problems.add(CheckState::Warn, name, text);
+    }
+    if let Some(text) = foreign_keys(table, parents) {
+        problems.add(CheckState::Warn, name, text);
+    }
+    let Ok(at) = &source.target else { return };
+    let existing = target.tables.get(at).and_then(|it| it.as_ref().ok());
+    if let Some((severity, text)) = target.facts.wants_primary_keys.and_then(|it| primary_key(it, table, existing)) {
+        problems.add(severity, name, text);
+    }
+    if target.facts.is_tidb {
+        for text in translation::changed_values(table, existing) {
+            problems.add(CheckState::Warn, name, text);
+        }
+    }
+    match target.tables.get(at) {
+        None => {}
+        Some(Err(error)) => {
+            problems.add(
+                CheckState::Fail,
+                format!("{at} of the target"),
+                format!("the table definition cannot be parsed: {error}"),
+            );
+        }
+        Some(Ok(existing)) => against_target(problems, table, at, existing, target),
+    }
+}
+
+/// Whether the target, which wants primary keys by `setting`, takes the table and its rows.
+fn primary_key(setting: &str, source: &Table, existing: Option<&Table>) -> Option<(CheckState, String)> {
+    let table = existing.unwrap_or(source);
+    // InnoDB takes a unique key without NULL columns as the primary key.
+    let takes_unique_key = setting != "sql_require_primary_key";
+    if table.primary_key().is_some() || takes_unique_key && table.identity().is_some() {
+        return None;
+    }
+    let lack = format!("no primary key, which `{setting}` requires in the target");
+    // Only Group Replication refuses rows. The other settings refuse DDL.
+    Some(match (existing, setting) {
+        (None, _) => (CheckState::Fail, format!("{lack}. Add one in the source, or disable the setting")),
+        (Some(_), "group_replication_group_name") => {
+            (CheckState::Fail, format!("the target table has {lack}. Add one there"))
+        }
+        (Some(_), _) => (CheckState::Warn, format!("the target table has {lack}, so ALTER TABLE may fail")),
+    })
+}
+
+fn against_target(problems: &mut Problems, table: &Table, at: &TableName, existing: &Table, target: &GatheredTarget) {
+    let at = format!("{at} of the target");
+    let mut warn = |problem: String| problems.add(CheckState::Warn, &at, problem);
+    let engine = existing.engine.as_deref().unwrap_or("InnoDB");
+    if !target.facts.is_tidb && !TRANSACTIONAL.iter().any(|known| known.eq_ignore_ascii_case(engine)) {
+        warn(format!(
+            "the {engine} engine has no transactions, so DM will not write to it. Convert the table to InnoDB"
+        ));
+    }
+    let has = |table: &Table, column: &str| table.columns.iter().any(|one| one.name.eq_ignore_ascii_case(column));
+    for column in table.columns.iter().filter(|column| !has(existing, &column.name)) {
+        warn(format!("column `{}` of the source is missing", column.name));
+    }
+    for column in existing.columns.iter().filter(|column| !has(table, &column.name)) {
+        if !column.nullable && column.default.is_none() && column.generated.is_none() {
+            warn(format!("column `{}` is not in the source and has no default", column.name));
+        }
+    }
+    if table.identity().is_some() && existing.identity().is_none() {
+        warn("no primary or unique key, although the source table has one".to_owned());
+    }
+}
+
+/// Each table is routed to one target table, and only shards share one.
+fn routes(task: &TaskConfig, subtasks: &[SubtaskConfig], seen: &[Both]) -> Check {
+    let mut places: BTreeMap<TableName, Vec<String>> = BTreeMap::new();
+    let mut findings = Vec::new();
+    for (subtask, both) in subtasks.iter().zip(seen) {
+        let Ok(source) = &both.source else { continue };
+        for table in &source.tables {
+            match &table.target {
+                Ok(at) => {
+                    places.entry(at.clone()).or_default().push(format!("{} of {}", table.name, subtask.id.source))
+                }
+                Err(error) => findings.push(Finding::fail(format!("[code=40080] table {}: {error}", table.name))),
+            }
+        }
+    }
+    findings.extend(clashes(task.shard_mode.is_some(), task.case_sensitive, &places));
+    Check::new(
+        "table route check",
+        "check whether tables are routed to one target table each",
+        findings,
+        "Please check `routes`.",
+        String::new(),
+    )
+}
+
+/// Several tables go to one table without a shard mode, or names differ only in upper and lower case.
+fn clashes(is_sharded: bool, is_case_sensitive: bool, places: &BTreeMap<TableName, Vec<String>>) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (at, tables) in places.iter().filter(|(_, tables)| tables.len() > 1 && !is_sharded) {
+        findings.push(Finding::warn(format!("{} tables are merged into {at}: {}", tables.len(), tables.join(", "))));
+    }
+    if !is_case_sensitive {
+        let mut folded: BTreeMap<(String, String), Vec<&TableName>> = BTreeMap::new();
+        for at in places.keys() {
+            folded.entry((at.schema.to_lowercase(), at.table.to_lowercase())).or_default().push(at);
+        }
+        for names in folded.into_values().filter(|names| names.len() > 1) {
+            let names: Vec<String> = names.into_iter().map(ToString::to_string).collect();
+            findings
+                .push(Finding::fail(format!("[code=26001] target names differ by case only: {}", names.join(", "))));
+        }
+    }
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn places(names: &[(&str, usize)]) -> BTreeMap<TableName, Vec<String>> {
+        names.iter().map(|(name, n)| (TableName::new("a", *name), vec!["x".to_owned(); *n])).collect()
+    }
+
+    #[test]
+    fn each_setting_wants_its_own_kind_of_key() {
+        let table = |sql| dm_ddl::table::parse_create(sql, dm_ddl::SqlMode::default()).unwrap().2;
+        let keyless = table("CREATE TABLE t (v INT, UNIQUE KEY (v))");
+        let unique = table("CREATE TABLE t (v INT NOT NULL, UNIQUE KEY (v))");
+        let primary = table("CREATE TABLE t (v INT PRIMARY KEY)");
+        let judged = |source, existing| {
+            ["sql_require_primary_key", "innodb_force_primary_key", "group_replication_group_name"]
+                .map(|setting| primary_key(setting, source, existing).map(|(severity, _)| severity))
+        };
+        let (fail, warn) = (Some(CheckState::Fail), Some(CheckState::Warn));
+        assert_eq!(judged(&keyless, None), [fail; 3]);
+        assert_eq!(judged(&unique, None), [fail, None, None]);
+        assert_eq!(judged(&keyless, Some(&primary)), [None; 3]);
+        assert_eq!(judged(&primary, Some(&keyless)), [warn, warn, fail]);
+    }
+
+    #[test]
+    fn names_that_differ_by_case_only_fail_unless_case_counts() {
+        let places = places(&[("T", 1), ("t", 1)]);
+        assert_eq!(clashes(false, false, &places)[0].severity, CheckState::Fail);
+        assert_eq!(clashes(false, true, &places), []);
+    }
+
+    #[test]
+    fn foreign_keys_that_change_rows_are_told_with_the_way_to_have_them() {
+        let reported = |actions: &str, parents| {
+            let create = format!("CREATE TABLE c (p INT, FOREIGN KEY (p) REFERENCES p (id) {actions})");
+            let table = dm_ddl::table::parse_create(&create, dm_ddl::SqlMode::default()).unwrap().2;
+            foreign_keys(&table, parents)
+        };
+        for acts in ["ON DELETE CASCADE", "ON UPDATE SET NULL"] {
+            assert!(!reported(acts, Parents::Replicated).unwrap().contains("LOST"));
+            assert_eq!(reported(acts, Parents::InOrder), None);
+            assert!(reported(acts, Parents::LoggedAndChecked).unwrap().contains("Remove `foreign_key_checks`"));
+            assert!(!reported(acts, Parents::Logged).unwrap().contains("LOST"));
+        }
+        assert!(reported("ON DELETE RESTRICT", Parents::Replicated).unwrap().contains("not checked"));
+        assert_eq!(reported("", Parents::InOrder), None);
+    }
+
+    #[test]
+    fn all_tables_of_one_problem_come_in_one_finding() {
+        let mut problems = Problems::default();
+        for table in ["a.x", "a.y", "b.z"] {
+            problems.add(CheckState::Warn, table, "no key");
+        }
+        problems.add(CheckState::Fail, "a.y", "it cannot be read");
+        let texts: Vec<String> = problems.findings().into_iter().map(|finding| finding.short_error).collect();
+        assert_eq!(texts, ["table a.y: it cannot be read", "no key (3 tables: a.x, a.y, b.z)"]);
+    }
+
+    #[test]
+    fn merging_without_a_shard_mode_warns() {
+        let places = places(&[("t", 2)]);
+        assert_eq!(clashes(false, false, &places)[0].severity, CheckState::Warn);
+        assert_eq!(clashes(true, false, &places), []);
+    }
+}

@@ -1,0 +1,87 @@
+//! Evaluates what the target would make of the source's tables and values.
+//!
+//! The precheck has rewritten each CREATE statement for the target (`translation`), and run those of tables in a
+//! scratch database there (`answer`). This module turns these `Trials` into errors and warnings for the user.
+
+use dm_ddl::table::{DataType, Table};
+use dm_model::error::{Chain, Coded as _};
+use dm_mysql::scratch_schema::CreateAnswer;
+
+use crate::{
+    dry_run::Trials,
+    verdict::{CheckState, Finding},
+};
+
+/// A default names a sequence, or its schema, which the copy creates before the table.
+const NOT_THERE_YET: [u16; 2] = [1049, 1146];
+
+/// All refusals in one finding, so that the limit on findings hides none; and a warning if tables were not tried.
+pub(super) fn refusals(trials: &Trials) -> Vec<Finding> {
+    let refused = trials.objects.iter().filter_map(|trial| match (&trial.translation, &trial.answer) {
+        (Err(refusal), _) => Some(format!("{}: [code={}] {}", trial.name, refusal.code().number, Chain(refusal))),
+        (Ok(_), Some(CreateAnswer::Refused { number, message })) if !NOT_THERE_YET.contains(number) => {
+            Some(format!("{}: error {number}: {message}", trial.name))
+        }
+        (Ok(_), Some(CreateAnswer::Refused { .. } | CreateAnswer::Created { .. }) | None) => None,
+    });
+    let refused: Vec<String> = refused.collect();
+    let mut findings = Vec::new();
+    if !refused.is_empty() {
+        findings.push(Finding {
+            instruction: "Create them in the target yourself, or exclude them with `block-allow-list`.".to_owned(),
+            ..Finding::new(CheckState::Fail, format!("these cannot be created in the target: {}", refused.join("; ")))
+        });
+    }
+    findings.extend(trials.failure.as_ref().map(|error| {
+        Finding::warn(format!(
+            "CREATE TABLE was not tried in the target; this check needs CREATE and DROP on `dm_precheck_%`.*: {}",
+            Chain(error)
+        ))
+    }));
+    findings
+}
+
+/// Pairs of a table's name and a way in which it differs in the target.
+pub(super) fn differences(trials: &Trials) -> Vec<(String, String)> {
+    let mut all = Vec::new();
+    for trial in &trials.objects {
+        let Ok((_, warnings)) = &trial.translation else { continue };
+        all.extend(warnings.iter().map(|warning| (trial.name.to_string(), warning.clone())));
+        if let Some(CreateAnswer::Created { ignored }) = &trial.answer {
+            all.extend(ignored.iter().map(|text| (trial.name.to_string(), format!("the target warns: {text}"))));
+        }
+    }
+    all
+}
+
+/// Columns whose values TiDB stores in another way than the source. `existing`: the target's table, if it is there.
+pub(super) fn changed_values(table: &Table, existing: Option<&Table>) -> Vec<String> {
+    let changed = table.columns.iter().filter(|column| column.generated.is_none()).filter_map(|column| {
+        let there = existing.map_or(Some(column), |table| table.column(&column.name).map(|(_, column)| column))?;
+        let what = match (&column.data_type, &there.data_type) {
+            (DataType::Json, DataType::Json) => "stores DECIMAL numbers as doubles, which keep 15 to 17 digits",
+            (_, DataType::Json) => {
+                "rewrites the text: it sorts keys, drops repeated keys and changes spaces and numbers"
+            }
+            _ => return None,
+        };
+        Some(format!("in JSON column `{}` TiDB {what}; a LONGTEXT column in the target keeps every value", column.name))
+    });
+    changed.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_in_the_target_is_told_with_the_type_that_keeps_the_values() {
+        let table = |of: &str| {
+            dm_ddl::table::parse_create(&format!("CREATE TABLE t (j {of})"), dm_ddl::SqlMode::default()).unwrap().2
+        };
+        let (json, text) = (table("JSON"), table("LONGTEXT"));
+        assert!(changed_values(&json, None)[0].contains("DECIMAL"));
+        assert!(changed_values(&text, Some(&json))[0].contains("rewrites the text"));
+        assert!(changed_values(&json, Some(&text)).is_empty() && changed_values(&text, None).is_empty());
+    }
+}

@@ -1,0 +1,551 @@
+//! Copies chunks. Each chunk has one source connection and one applier, connected by a channel of a few transactions.
+//!
+//! Owns the sizes that limit memory and transactions. The chunk checkpoint is written in the transaction of its rows,
+//! so the target always records exactly what it holds. A chunk is read only once; if it ends early, it is partially
+//! copied.
+//!
+//! An applier and its source connection form a *pair*. All pairs of a round read the same consistent view.
+//!
+//! `Left(EarlyEnd)` ends the whole copy, not only the round: after an error, for example, or because another worker has
+//! taken over.
+
+mod duplicates;
+mod segments;
+mod shared_scan;
+
+mod small_chunks;
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    pin::pin,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use dm_copy_plan::{
+    copy::{Copy, Verb},
+    ledger::{ChunkJob, Ledger},
+    timeline::SnapshotPosition,
+};
+use dm_ddl::Condition;
+use dm_fence::{ChunkRow, ChunkState};
+use dm_model::{TableName, error::Report};
+use dm_mysql::error_number;
+use dm_row::sqlgen;
+use dm_store::fence::{Applier, FenceTarget, SqlWrite, chunk as checkpoint};
+use dm_subtask::{
+    end::{EarlyEnd, Stop, UnitEnd},
+    status::{StatusCell, copy_activity::Activity},
+    table_snapshot::RowBatch,
+    target::{
+        refused_insert,
+        writer::{WriteRefusal, Writer},
+    },
+};
+use mysql_async::{Conn, prelude::Queryable};
+use tokio::sync::mpsc;
+use tracing::{debug, warn};
+
+use self::small_chunks::SmallChunks;
+pub(super) use self::{duplicates::DuplicateRules, segments::SegmentQueue, shared_scan::SharedScans};
+use crate::{
+    error::Error,
+    identity,
+    identity::TableIdentity,
+    pages::{AfterRow, Pages},
+    read_view,
+    source::{MAX_KEY_BYTES, values},
+};
+
+/// A transaction is full at so many bytes of statements …
+const TRANSACTION_BYTES: usize = 4 << 20;
+/// … or so many rows.
+const TRANSACTION_ROWS: usize = 10_000;
+/// Each time the target refuses a transaction as too large, both limits shrink to a quarter, at most this often.
+const MAX_SHRINKS: u32 = 4;
+/// A table without a key cannot be continued in the middle. So a drain waits this long for its end, which is shorter
+/// than the time that a drain has.
+const KEYLESS_GRACE: Duration = Duration::from_secs(8);
+/// Transactions that are read and not yet written, for each pair of connections.
+const QUEUE: usize = 2;
+
+/// How one table's rows are written.
+#[derive(Debug)]
+pub(super) struct TableCopy {
+    pub(super) copy: Copy,
+    /// As it was in the list of tables.
+    pub(super) identity: TableIdentity,
+    pub(super) verb: Verb,
+}
+
+/// What all pairs of connections of a round share.
+#[derive(Debug)]
+pub(super) struct CopyRound {
+    pub(super) target: Arc<FenceTarget>,
+    pub(super) stop: Stop,
+    /// The user's WHERE condition for the rows to copy.
+    pub(super) filter: Option<Condition>,
+    /// The position of the view that all readers have.
+    pub(super) snapshot_position: SnapshotPosition,
+    pub(super) tables: BTreeMap<TableName, TableCopy>,
+    pub(super) duplicates: DuplicateRules,
+    pub(super) statement_bytes: usize,
+    /// How often the transaction limits have been quartered; at most [`MAX_SHRINKS`].
+    pub(super) n_shrinks: u32,
+    pub(super) scans: SharedScans,
+    pub(super) jobs: Mutex<VecDeque<ChunkJob>>,
+    /// Tables whose definition has changed since the plan.
+    pub(super) changed: Mutex<BTreeSet<TableName>>,
+    pub(super) ledger: Arc<Mutex<Ledger>>,
+    pub(super) cell: StatusCell,
+}
+
+/// How a pair of connections ended.
+#[derive(Debug)]
+pub(super) enum PairEnd {
+    /// There is no further chunk.
+    Done,
+    Drained,
+    /// The source's connection is lost, and its view with it.
+    ReaderLost(mysql_async::Error),
+    /// The next round has to write smaller transactions.
+    TooLarge(Error),
+    Left(EarlyEnd),
+}
+
+/// Rows of one target transaction.
+#[derive(Debug)]
+struct ChunkBatch {
+    statements: Vec<SqlWrite>,
+    n_rows: u64,
+    n_bytes: u64,
+    /// The key of the last row, if it can be stored.
+    last_key: Option<Vec<u8>>,
+    is_last: bool,
+}
+
+impl ChunkBatch {
+    /// The chunk's row once this batch is committed.
+    fn checkpoint(&self, round: &CopyRound, job: &ChunkJob) -> ChunkRow {
+        ChunkRow {
+            n_rows: job.row.n_rows + self.n_rows,
+            n_bytes: job.row.n_bytes + self.n_bytes,
+            last_key: self.last_key.clone(),
+            state: if self.is_last { ChunkState::Done } else { ChunkState::Copying },
+            snapshot: Some(round.snapshot_position.location.clone()),
+            server: round.snapshot_position.server.clone(),
+            ..job.row.clone()
+        }
+    }
+}
+
+enum ReadEnd {
+    Complete,
+    /// The writer ended first.
+    NotDesired,
+    Changed,
+    Lost(mysql_async::Error),
+    Failed(Error),
+}
+
+enum WriteEnd {
+    Complete,
+    /// The reader ended first.
+    Cut,
+    TooLarge(Error),
+    Drained,
+    Left(EarlyEnd),
+}
+
+/// A lock that is held only for short copies.
+pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Copies chunks until there is none left, or until something ends it.
+pub(super) async fn pair(round: Arc<CopyRound>, mut reader: Conn, mut writer: Writer) -> (Writer, PairEnd) {
+    let mut small = SmallChunks::new(&round);
+    let end = loop {
+        if round.stop.is_requested() {
+            break PairEnd::Drained;
+        }
+        let Some(job) = locked(&round.jobs).pop_front() else { break small.finish(&mut writer).await };
+        let Some(table) = round.tables.get(&job.row.table) else { continue };
+        if locked(&round.changed).contains(&job.row.table) {
+            continue;
+        }
+        debug!(table = %job.row.table, chunk = job.row.chunk, "copying a chunk");
+        match chunk_pair(&round, table, job, &mut reader, &mut writer, &mut small).await {
+            None => {}
+            Some(end) => break end,
+        }
+    };
+    // The connection may be in the middle of a result set.
+    drop(reader);
+    (writer, end)
+}
+
+/// Reads and writes one chunk concurrently. Returns `None` if the pair can continue with the next chunk.
+async fn chunk_pair<'a>(
+    round: &CopyRound,
+    table: &'a TableCopy,
+    job: ChunkJob,
+    reader: &mut Conn,
+    writer: &mut Writer,
+    small: &mut SmallChunks<'a>,
+) -> Option<PairEnd> {
+    let (name, number) = (job.row.table.clone(), job.row.chunk);
+    let (tx, rx) = mpsc::channel(QUEUE);
+    let chunk = job.chunk.clone();
+    let read = pin!(
+        round.scans.read(table.copy.mapping().source(), tx, |tx| read_chunk(round, table, &chunk, number, reader, tx))
+    );
+    transfer(round, &name, read, pin!(small.write(job, &table.copy, writer, rx))).await
+}
+
+/// Runs both halves of a chunk of table `name`. Returns `None` if the pair can continue with the next chunk.
+async fn transfer(
+    round: &CopyRound,
+    name: &TableName,
+    read: impl Future<Output = ReadEnd>,
+    write: impl Future<Output = WriteEnd>,
+) -> Option<PairEnd> {
+    let (mut read, mut write) = (pin!(read), pin!(write));
+    let (read, write) = tokio::select! {
+        biased;
+        write = &mut write => match write {
+            // The reader has sent its last batch and ends by itself.
+            WriteEnd::Complete => (Some(read.await), WriteEnd::Complete),
+            WriteEnd::Cut => (Some(read.await), WriteEnd::Cut),
+            WriteEnd::Drained | WriteEnd::TooLarge(_) | WriteEnd::Left(_) => (None, write),
+        },
+        read = &mut read => (Some(read), write.await),
+    };
+    match (write, read) {
+        (WriteEnd::Left(early_end), _) => Some(PairEnd::Left(early_end)),
+        (WriteEnd::TooLarge(error), _) => Some(PairEnd::TooLarge(error)),
+        (WriteEnd::Drained, _) => Some(PairEnd::Drained),
+        (_, Some(ReadEnd::Lost(error))) => Some(PairEnd::ReaderLost(error)),
+        (_, Some(ReadEnd::Failed(error))) => Some(PairEnd::Left(error.into())),
+        (_, Some(ReadEnd::Changed)) => {
+            warn!(table = %name, "the definition changed while the table was read; it is copied again");
+            locked(&round.changed).insert(name.clone());
+            None
+        }
+        (WriteEnd::Complete | WriteEnd::Cut, Some(ReadEnd::Complete | ReadEnd::NotDesired) | None) => None,
+    }
+}
+
+async fn read_chunk(
+    round: &CopyRound,
+    table: &TableCopy,
+    chunk: &dm_copy_plan::Chunk,
+    number: u32,
+    reader: &mut Conn,
+    tx: mpsc::Sender<ChunkBatch>,
+) -> ReadEnd {
+    let mut pages = Pages::new(&table.copy, chunk, round.filter.as_ref(), &round.cell.throttle().copy);
+    while let Some(sql) = pages.next_select().await {
+        let page = read_page(round, table, (number, sql), &mut pages, reader, &tx);
+        let read = round.cell.copy_activity().converting(Box::pin(page)).await;
+        if let Err(end) = read {
+            // A SELECT that has failed keeps its metadata lock.
+            if matches!(end, ReadEnd::Changed)
+                && let Err(Error::Read(error)) = Box::pin(read_view::release(reader)).await
+            {
+                return ReadEnd::Lost(error);
+            }
+            return end;
+        }
+    }
+    ReadEnd::Complete
+}
+
+/// Sends the rows of one SELECT of chunk `number`, and releases the table.
+async fn read_page(
+    round: &CopyRound,
+    table: &TableCopy,
+    (number, sql): (u32, Vec<u8>),
+    pages: &mut Pages<'_>,
+    reader: &mut Conn,
+    tx: &mpsc::Sender<ChunkBatch>,
+) -> Result<(), ReadEnd> {
+    let failed = |error| ReadEnd::Failed(Error::of_row(table.copy.mapping().source(), number, error));
+    let mut answer = reader.query_iter(sql).await.map_err(ReadEnd::of)?;
+    let mut open = OpenBatch::default();
+    let last = loop {
+        let Some(row) = answer.next().await.map_err(ReadEnd::of)? else { break open.finish(None, true) };
+        let (values, before) = (values(&row), open.n_bytes);
+        open.add(&values, table, round.statement_bytes).map_err(failed)?;
+        let next = pages.count(&values, open.n_bytes - before).await.map_err(failed)?;
+        if next != AfterRow::Continue || open.is_full(round.n_shrinks) {
+            let key = table.copy.key_of(&values).map_err(failed)?;
+            let key = key.map(|key| key.encode()).filter(|key| key.len() <= MAX_KEY_BYTES);
+            let batch = std::mem::take(&mut open).finish(key, false);
+            if next == AfterRow::EndPage {
+                break batch;
+            }
+            tx.send(batch).await.map_err(|_| ReadEnd::NotDesired)?;
+        }
+    };
+    answer.drop_result().await.map_err(ReadEnd::of)?;
+    let end = match ends_unchanged(table, reader).await.map_err(ReadEnd::of) {
+        Ok(true) => Ok(()),
+        Ok(false) => return Err(ReadEnd::Changed),
+        // A proxy or a watchdog sees an idle connection while the last rows are in socket buffers. All of them have
+        // arrived, so a table without a key need not start over.
+        Err(lost @ ReadEnd::Lost(_)) if table.copy.key().is_none() => {
+            if !Box::pin(is_still_unchanged(round, table)).await {
+                return Err(lost);
+            }
+            Err(lost)
+        }
+        Err(end) => return Err(end),
+    };
+    tx.send(last).await.map_err(|_| ReadEnd::NotDesired)?;
+    end
+}
+
+/// The check of [`ends_unchanged`] on a new connection. False if it fails.
+async fn is_still_unchanged(round: &CopyRound, table: &TableCopy) -> bool {
+    let Ok(mut conn) = round.duplicates.source.connect().await else { return false };
+    let now = identity::created(&mut conn, table.copy.mapping().source()).await;
+    let _closed = conn.disconnect().await;
+    matches!(now, Ok(Some(now)) if now.may_be(&table.identity))
+}
+
+/// Checks a table for the last time before its chunk counts as read: it must not have changed since the view began.
+/// Then releases it.
+async fn ends_unchanged(table: &TableCopy, reader: &mut Conn) -> Result<bool, mysql_async::Error> {
+    let now = identity::created(reader, table.copy.mapping().source()).await?;
+    match read_view::release(reader).await {
+        Ok(()) => {}
+        Err(Error::Read(error)) => return Err(error),
+        // `release` returns no other error.
+        Err(_) => return Ok(false),
+    }
+    Ok(now.is_some_and(|now| now.may_be(&table.identity)))
+}
+
+impl ReadEnd {
+    fn of(error: mysql_async::Error) -> Self {
+        match error_number::number(&error) {
+            // The table was altered after the view began, or the table or a column is gone.
+            Some(1412 | 1146 | 1054 | 1051) => Self::Changed,
+            Some(number) if error_number::ends_connection(number) => Self::Lost(error),
+            Some(_) => Self::Failed(Error::Read(error)),
+            None => Self::Lost(error),
+        }
+    }
+}
+
+/// A batch that is being filled.
+#[derive(Default)]
+pub(super) struct OpenBatch {
+    /// For each finished INSERT, a WHERE condition that matches its rows by key, if the caller builds them
+    /// ([`RowBatch::conditions`]).
+    conditions: Vec<Vec<u8>>,
+    /// The WHERE condition that matches the rows of the open statement.
+    pub(super) condition: Vec<u8>,
+    statements: Vec<SqlWrite>,
+    /// The statement to which rows are added; empty when there is none.
+    sql: Vec<u8>,
+    n_rows_of_statement: usize,
+    n_rows: usize,
+    pub(super) n_bytes: usize,
+}
+
+impl OpenBatch {
+    pub(super) fn add(
+        &mut self,
+        values: &[Option<&[u8]>],
+        table: &TableCopy,
+        statement_bytes: usize,
+    ) -> Result<(), dm_copy_plan::Error> {
+        // Literals are longer than values, mostly by their quotes. That is exact enough, because this limit is far
+        // below the server's.
+        let n_expected: usize = values.iter().flatten().map(|value| value.len() + 3).sum();
+        if self.n_rows_of_statement >= sqlgen::MAX_ROWS
+            || (self.n_rows_of_statement > 0 && self.sql.len() + n_expected > statement_bytes)
+        {
+            self.close_statement();
+        }
+        let before = self.sql.len();
+        if self.n_rows_of_statement == 0 {
+            self.sql = table.copy.insert(table.verb);
+            self.sql.reserve(statement_bytes.min(n_expected * sqlgen::MAX_ROWS));
+        } else {
+            self.sql.push(b',');
+        }
+        table.copy.row(values, &mut self.sql)?;
+        self.n_rows_of_statement += 1;
+        self.n_rows += 1;
+        self.n_bytes += self.sql.len() - before;
+        Ok(())
+    }
+
+    pub(super) fn is_full(&self, n_shrinks: u32) -> bool {
+        let divisor = 4_usize.pow(n_shrinks);
+        self.n_rows >= TRANSACTION_ROWS / divisor || self.n_bytes >= TRANSACTION_BYTES / divisor
+    }
+
+    fn close_statement(&mut self) {
+        if std::mem::take(&mut self.n_rows_of_statement) > 0 {
+            self.statements.push(SqlWrite::new(std::mem::take(&mut self.sql)));
+            self.conditions.push(std::mem::take(&mut self.condition));
+        }
+    }
+
+    pub(super) fn into_rows(mut self) -> RowBatch {
+        self.close_statement();
+        RowBatch { inserts: self.statements, conditions: self.conditions, n_rows: self.n_rows as u64 }
+    }
+
+    fn finish(mut self, last_key: Option<Vec<u8>>, is_last: bool) -> ChunkBatch {
+        self.close_statement();
+        ChunkBatch {
+            statements: self.statements,
+            n_rows: self.n_rows as u64,
+            n_bytes: self.n_bytes as u64,
+            last_key,
+            is_last,
+        }
+    }
+}
+
+/// Commits each batch of a chunk: `first`, and then those of `rx`.
+async fn write_chunk(
+    round: &CopyRound,
+    mut job: ChunkJob,
+    copy: &Copy,
+    writer: &mut Writer,
+    mut first: Option<ChunkBatch>,
+    mut rx: mpsc::Receiver<ChunkBatch>,
+) -> WriteEnd {
+    let stop = async {
+        round.stop.requested().await;
+        if copy.key().is_none() {
+            tokio::select! {
+                () = round.stop.kill.cancelled() => {}
+                () = tokio::time::sleep(KEYLESS_GRACE) => {}
+            }
+        }
+    };
+    let mut stop = pin!(stop);
+    let mut fallback = None;
+    loop {
+        let batch = tokio::select! {
+            biased;
+            () = &mut stop => return WriteEnd::Drained,
+            Some(batch) = async { first.take() } => Some(batch),
+            batch = rx.recv() => batch,
+            () = tokio::time::sleep(Applier::PING_INTERVAL) => {
+                writer.ping().await;
+                continue;
+            }
+        };
+        let Some(mut batch) = batch else { return WriteEnd::Cut };
+        let _writing = round.cell.copy_activity().begin(Activity::Writing);
+        let mut row = batch.checkpoint(round, &job);
+        dm_subtask::fail_point::pass(if batch.is_last { "chunk-checkpoint" } else { "chunk" });
+        let written = write_batch(round, copy, &job, &mut row, &mut batch.statements, &mut fallback, writer);
+        if let Err(refusal) = Box::pin(written).await {
+            return WriteEnd::Left(match refusal {
+                WriteRefusal::EarlyEnd(EarlyEnd::End(UnitEnd::Drained)) => return WriteEnd::Drained,
+                WriteRefusal::EarlyEnd(early_end) => early_end,
+                WriteRefusal::Data { number, message } => {
+                    let error = Error::Refused { table: row.table, chunk: row.chunk, number, message };
+                    if error_number::is_too_large(number) && batch.n_rows > 1 && round.n_shrinks < MAX_SHRINKS {
+                        return WriteEnd::TooLarge(error);
+                    }
+                    refused(round, copy, &batch.statements, writer, error).await
+                }
+            });
+        }
+        dm_subtask::fail_point::pass(if batch.is_last { "chunk-checkpoint-done" } else { "chunk-done" });
+        {
+            let mut ledger = locked(&round.ledger);
+            job.split_from.take().into_iter().for_each(|split| ledger.put(split));
+            ledger.put(row.clone());
+        }
+        job.row = row;
+        if batch.is_last {
+            return WriteEnd::Complete;
+        }
+    }
+}
+
+/// Commits the INSERT statements of a batch with the chunk checkpoint `row`, to which it adds the batch's duplicates.
+/// `fallback` keeps the result of [`DuplicateRules::verb`] for the rest of the chunk.
+async fn write_batch(
+    round: &CopyRound,
+    copy: &Copy,
+    job: &ChunkJob,
+    row: &mut ChunkRow,
+    statements: &mut Vec<SqlWrite>,
+    fallback: &mut Option<Verb>,
+    writer: &mut Writer,
+) -> Result<(), WriteRefusal> {
+    // A job that resumes a partially copied chunk is a new chunk for the remaining keys. `split_from` is the checkpoint
+    // of the old part, and commits with the first batch.
+    let checkpoints = |row: &ChunkRow| -> Vec<SqlWrite> {
+        job.split_from.iter().chain([row]).map(|row| checkpoint::put(&round.target, row)).collect()
+    };
+    let n_inserts = statements.len();
+    statements.extend(checkpoints(row));
+    let message = match writer.write(statements).await {
+        Err(WriteRefusal::Data { number, message }) if error_number::is_duplicate_key(number) => message,
+        written => return written.map(drop),
+    };
+    // A duplicate key. The rules choose REPLACE or INSERT IGNORE for a second attempt, or report a `Collision` if the
+    // copy must stop instead.
+    let verb = match *fallback {
+        Some(verb) => Ok(verb),
+        None => tokio::select! {
+            biased;
+            verb = round.duplicates.verb(copy, &job.chunk, message) => verb,
+            () = round.stop.requested() => return Err(WriteRefusal::EarlyEnd(EarlyEnd::End(UnitEnd::Drained))),
+        },
+    };
+    let verb = match verb {
+        Ok(verb) => *fallback.insert(verb),
+        Err(error @ Error::Collision { .. }) => {
+            // Otherwise the next run would take the other row for an outdated one from an earlier snapshot position.
+            writer.write(&checkpoints(&ChunkRow { has_collided: true, ..job.row.clone() })).await?;
+            return Err(WriteRefusal::EarlyEnd(refused(round, copy, statements, writer, error).await));
+        }
+        Err(error) => return Err(WriteRefusal::EarlyEnd(error.into())),
+    };
+    statements.truncate(n_inserts);
+    for statement in statements.iter_mut() {
+        copy.change_verb(&mut statement.sql, verb);
+    }
+    // One duplicate is certain and is committed with the rows. Only the answer, which may be lost, has their number.
+    row.n_duplicates += 1;
+    statements.extend(checkpoints(row));
+    let affected = writer.write(statements).await?;
+    // REPLACE counts each row that it deletes on top; INSERT IGNORE leaves out each row that it skips.
+    let n_sent = row.n_rows - job.row.n_rows;
+    let n_duplicates = affected.get(..n_inserts).map_or(0, |counts| counts.iter().sum::<u64>().abs_diff(n_sent));
+    if n_duplicates > 1 {
+        row.n_duplicates += n_duplicates - 1;
+        writer.write(&[checkpoint::put(&round.target, row)]).await?;
+    }
+    Ok(())
+}
+
+/// Ends the copy with `error`, and keeps the row of `statements` that caused it for `show-refused-row`.
+async fn refused(
+    round: &CopyRound,
+    copy: &Copy,
+    statements: &[SqlWrite],
+    writer: &mut Writer,
+    error: Error,
+) -> EarlyEnd {
+    let mut report = Report::of(&error, error.retry());
+    if let Some(row) = refused_insert::find(writer, copy.mapping(), statements).await {
+        round.cell.refused_rows().record(row);
+        report.workaround = refused_insert::with_hint(&report.workaround, &round.target.subtask.task);
+    }
+    report.into()
+}

@@ -1,0 +1,122 @@
+//! Commits many small chunks in one fenced transaction, so that a table does not cost round trips and a log flush of its
+//! own (ADR 55).
+//!
+//! Each chunk's checkpoint still commits with its rows. Chunks that are held when the pair stops remain planned. If the
+//! target refuses the transaction, its chunks are written one by one, which handles duplicates and names the table.
+
+use std::time::Duration;
+
+use dm_copy_plan::{copy::Copy, ledger::ChunkJob};
+use dm_store::fence::chunk as checkpoint;
+use dm_subtask::{
+    status::copy_activity::Span,
+    target::writer::{WriteRefusal, Writer},
+};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, timeout_at},
+};
+
+use super::{Activity, ChunkBatch, CopyRound, PairEnd, WriteEnd, locked, write_chunk};
+
+/// With fewer tables there is little to gain, and a lock on one target table should not delay the others.
+const MIN_TABLES: usize = 20;
+const MAX_CHUNKS: usize = 200;
+/// The size of the INSERT statements at which a transaction is worth its own commit.
+const FULL_BYTES: u64 = 256 << 10;
+/// How long a chunk waits for others. It is well below the applier's idle timeout.
+const MAX_WAIT: Duration = Duration::from_secs(1);
+
+/// The chunks that one pair has read completely and not yet written.
+pub(super) struct SmallChunks<'a> {
+    round: &'a CopyRound,
+    held: Vec<(ChunkJob, &'a Copy, ChunkBatch)>,
+    due_at: Instant,
+    _in_progress: Span<'a>,
+}
+
+impl<'a> SmallChunks<'a> {
+    pub(super) fn new(round: &'a CopyRound) -> Self {
+        let in_progress = round.cell.copy_activity().begin(Activity::Pair);
+        Self { round, held: Vec::new(), due_at: Instant::now(), _in_progress: in_progress }
+    }
+
+    /// As [`write_chunk`], except that a small chunk may only be held when this returns `Complete`.
+    pub(super) async fn write(
+        &mut self,
+        job: ChunkJob,
+        copy: &'a Copy,
+        writer: &mut Writer,
+        mut rx: mpsc::Receiver<ChunkBatch>,
+    ) -> WriteEnd {
+        if self.held.is_empty() {
+            self.due_at = Instant::now() + MAX_WAIT;
+        }
+        let may_share = self.round.tables.len() >= MIN_TABLES && self.round.n_shrinks == 0;
+        let first = if may_share { timeout_at(self.due_at, rx.recv()).await.ok().flatten() } else { None };
+        match first {
+            Some(batch) if batch.is_last && batch.n_bytes < FULL_BYTES => {
+                self.held.push((job, copy, batch));
+                if self.is_due() { self.commit(writer).await } else { WriteEnd::Complete }
+            }
+            first => match self.commit(writer).await {
+                WriteEnd::Complete => Box::pin(write_chunk(self.round, job, copy, writer, first, rx)).await,
+                end => end,
+            },
+        }
+    }
+
+    /// Commits the rest when the round has no further chunk.
+    pub(super) async fn finish(&mut self, writer: &mut Writer) -> PairEnd {
+        match self.commit(writer).await {
+            WriteEnd::Complete | WriteEnd::Cut => PairEnd::Done,
+            WriteEnd::Drained => PairEnd::Drained,
+            WriteEnd::TooLarge(error) => PairEnd::TooLarge(error),
+            WriteEnd::Left(early_end) => PairEnd::Left(early_end),
+        }
+    }
+
+    fn is_due(&self) -> bool {
+        let n_bytes: u64 = self.held.iter().map(|(.., batch)| batch.n_bytes).sum();
+        self.held.len() >= MAX_CHUNKS || n_bytes >= FULL_BYTES || Instant::now() >= self.due_at
+    }
+
+    async fn commit(&mut self, writer: &mut Writer) -> WriteEnd {
+        if self.held.is_empty() {
+            return WriteEnd::Complete;
+        }
+        let (mut statements, mut rows) = (Vec::new(), Vec::new());
+        for (job, _, batch) in &self.held {
+            statements.extend_from_slice(&batch.statements);
+            rows.extend(job.split_from.clone());
+            rows.push(batch.checkpoint(self.round, job));
+        }
+        statements.extend(rows.iter().map(|row| checkpoint::put(&self.round.target, row)));
+        dm_subtask::fail_point::pass("small-chunks");
+        let written = {
+            let _writing = self.round.cell.copy_activity().begin(Activity::Writing);
+            Box::pin(writer.write(&statements)).await
+        };
+        match written {
+            Ok(_) => {
+                dm_subtask::fail_point::pass("small-chunks-done");
+                self.held.clear();
+                rows.into_iter().for_each(|row| locked(&self.round.ledger).put(row));
+                WriteEnd::Complete
+            }
+            Err(WriteRefusal::Data { .. }) => self.commit_singly(writer).await,
+            Err(WriteRefusal::EarlyEnd(early_end)) => WriteEnd::Left(early_end),
+        }
+    }
+
+    async fn commit_singly(&mut self, writer: &mut Writer) -> WriteEnd {
+        for (job, copy, batch) in std::mem::take(&mut self.held) {
+            let (_, no_more) = mpsc::channel(1);
+            let end = Box::pin(write_chunk(self.round, job, copy, writer, Some(batch), no_more)).await;
+            if !matches!(end, WriteEnd::Complete) {
+                return end;
+            }
+        }
+        WriteEnd::Complete
+    }
+}

@@ -1,0 +1,200 @@
+//! Reads the chunks of a dump on several connections and stages their files. Each connection holds one file in memory.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+    },
+};
+
+use dm_config::task::FileOptions;
+use dm_copy_plan::{
+    Chunk,
+    dump::TableDump,
+    ledger::{Counts, TableCounts},
+};
+use dm_ddl::Condition;
+use dm_dump::{
+    directory::Attempt,
+    files::{File, Inserts, data_name},
+};
+use dm_mysql::error_number;
+use dm_subtask::status::StatusCell;
+use mysql_async::{Conn, prelude::Queryable};
+use tokio::task::{JoinError, spawn_blocking};
+
+use super::tables::SourceTable;
+use crate::{
+    error::Error,
+    options::CopyOptions,
+    pages::{AfterRow, Pages},
+    read_view, source,
+};
+
+pub(super) struct ChunkQueue {
+    attempt: Arc<Attempt>,
+    files: FileOptions,
+    filter: Option<Condition>,
+    tables: Vec<QueuedTable>,
+    /// The indexes of table and chunk.
+    jobs: Vec<(usize, usize)>,
+    next_job: AtomicUsize,
+    manifest: Mutex<BTreeMap<String, u64>>,
+}
+
+struct QueuedTable {
+    source: SourceTable,
+    dump: TableDump,
+    chunks: Vec<Chunk>,
+    progress: Progress,
+}
+
+#[derive(Default)]
+struct Progress {
+    n_rows: AtomicU64,
+    n_bytes: AtomicU64,
+    n_chunks_done: AtomicU64,
+    n_rows_done: AtomicU64,
+}
+
+impl ChunkQueue {
+    /// Splits the tables into chunks. Small tables come first, which shortens the time in which DDL on any of them
+    /// would restart the dump.
+    pub(super) async fn plan(
+        reader: &mut Conn,
+        sources: Vec<SourceTable>,
+        options: &CopyOptions,
+        files: FileOptions,
+        attempt: Arc<Attempt>,
+    ) -> Result<Self, Error> {
+        let (mut tables, mut jobs) = (Vec::new(), Vec::new());
+        for table in sources {
+            let chunks = source::split(reader, &table.entry.name, &table.table_def, &table.entry, options).await?;
+            read_view::release(reader).await?;
+            jobs.extend((0..chunks.len()).map(|chunk_idx| (tables.len(), chunk_idx)));
+            let dump = TableDump::new(table.entry.name.clone(), table.table_def.clone());
+            tables.push(QueuedTable { source: table, dump, chunks, progress: Progress::default() });
+        }
+        jobs.sort_by_key(|(table_idx, _)| tables[*table_idx].chunks.len());
+        Ok(Self {
+            attempt,
+            files,
+            filter: options.filter.clone(),
+            tables,
+            jobs,
+            next_job: AtomicUsize::new(0),
+            manifest: Mutex::default(),
+        })
+    }
+
+    /// Dumps chunks until none is left.
+    pub(super) async fn work(self: Arc<Self>, mut reader: Conn, cell: StatusCell) -> Result<(), Error> {
+        while let Some(&(table_idx, chunk_idx)) = self.jobs.get(self.next_job.fetch_add(1, Relaxed)) {
+            let table = &self.tables[table_idx];
+            if chunk_idx == 0 {
+                self.store(File::table(&table.source.entry.name, &table.source.create_sql)).await?;
+            }
+            let pages = Pages::new(&table.dump, &table.chunks[chunk_idx], self.filter.as_ref(), &cell.throttle().copy);
+            let n_rows = Box::pin(self.dump_chunk(table, chunk_idx, pages, &mut reader)).await?;
+            table.progress.n_rows_done.fetch_add(n_rows, Relaxed);
+            table.progress.n_chunks_done.fetch_add(1, Relaxed);
+        }
+        let _closed = reader.disconnect().await;
+        Ok(())
+    }
+
+    /// Compresses and stages a file.
+    pub(super) async fn store(&self, file: File) -> Result<(), Error> {
+        self.manifest().insert(file.name.clone(), file.n_rows);
+        let compression = self.files.compression;
+        let file = joined(spawn_blocking(move || file.compress(compression)).await).await?;
+        Ok(self.attempt.write(file).await?)
+    }
+
+    /// The row count of each staged file.
+    pub(super) fn manifest(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
+        self.manifest.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn counts(&self) -> Counts {
+        let tables: Vec<TableCounts> = self.tables.iter().map(QueuedTable::counts).collect();
+        let sum = |field: fn(&TableCounts) -> u64| tables.iter().map(field).sum::<u64>();
+        Counts {
+            n_rows: sum(|table| table.n_rows),
+            n_bytes: sum(|table| table.n_bytes),
+            n_tables: tables.len() as u64,
+            n_tables_done: sum(|table| u64::from(table.n_chunks_done == table.n_chunks)),
+            n_chunks: sum(|table| table.n_chunks),
+            n_chunks_done: sum(|table| table.n_chunks_done),
+            tables,
+        }
+    }
+
+    /// Returns the number of rows. An empty chunk has no file.
+    async fn dump_chunk(
+        &self,
+        table: &QueuedTable,
+        chunk_idx: usize,
+        mut pages: Pages<'_>,
+        reader: &mut Conn,
+    ) -> Result<u64, Error> {
+        let (name, head) = (&table.source.entry.name, table.dump.insert());
+        let unreadable = |error: mysql_async::Error| match error_number::number(&error) {
+            // ER_TABLE_DEF_CHANGED, ER_NO_SUCH_TABLE
+            Some(1412 | 1146) => Error::Altered { table: name.clone() },
+            Some(_) | None => Error::Read(error),
+        };
+        let mut inserts = Inserts::new(&head, self.files.statement_bytes);
+        let (mut n_rows, mut n_parts, mut text) = (0, 0, Vec::new());
+        let invalid = |error| Error::of_row(name, chunk_idx as u32, error);
+        while let Some(select) = pages.next_select().await {
+            let mut rows = reader.query_iter(select).await.map_err(unreadable)?;
+            while let Some(row) = rows.next().await.map_err(unreadable)? {
+                text.clear();
+                let values = source::values(&row);
+                table.dump.row(&values, &mut text).map_err(invalid)?;
+                inserts.push(&text);
+                n_rows += 1;
+                table.progress.n_rows.fetch_add(1, Relaxed);
+                table.progress.n_bytes.fetch_add(text.len() as u64, Relaxed);
+                if inserts.size_bytes() >= self.files.file_bytes {
+                    self.store(inserts.take(data_name(name, chunk_idx, n_parts))).await?;
+                    n_parts += 1;
+                }
+                if pages.count(&values, text.len()).await.map_err(invalid)? == AfterRow::EndPage {
+                    break;
+                }
+            }
+            rows.drop_result().await.map_err(unreadable)?;
+            table.source.release(reader).await?;
+        }
+        if inserts.size_bytes() > 0 {
+            self.store(inserts.take(data_name(name, chunk_idx, n_parts))).await?;
+        }
+        Ok(n_rows)
+    }
+}
+
+impl QueuedTable {
+    fn counts(&self) -> TableCounts {
+        TableCounts {
+            table: self.source.entry.name.clone(),
+            n_chunks: self.chunks.len() as u64,
+            n_chunks_done: self.progress.n_chunks_done.load(Relaxed),
+            n_rows_done: self.progress.n_rows_done.load(Relaxed),
+            n_rows: self.progress.n_rows.load(Relaxed),
+            n_bytes: self.progress.n_bytes.load(Relaxed),
+        }
+    }
+}
+
+/// The result of a task. Its panic is passed on to the supervisor.
+pub(super) async fn joined<T>(result: Result<T, JoinError>) -> T {
+    match result.map_err(JoinError::try_into_panic) {
+        Ok(value) => value,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // Only a runtime that shuts down cancels these tasks, and it drops the caller, too.
+        Err(Err(_)) => std::future::pending().await,
+    }
+}

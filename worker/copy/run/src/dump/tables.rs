@@ -1,0 +1,125 @@
+//! The databases and tables of a dump, as they are at the snapshot position.
+//!
+//! Definitions are not part of a snapshot. They are read before and after it is opened, and again after each chunk.
+
+use dm_copy_plan::revision::same_rows;
+use dm_ddl::table::Table;
+use dm_feed::Source;
+use dm_model::TableName;
+use dm_mysql::schema::{self, TableEntry};
+use dm_subtask::{config::ResolvedSubtask, context::UnitContext};
+use mysql_async::Conn;
+use tracing::info;
+
+use crate::{
+    error::Error, identity, identity::TableIdentity, options::SnapshotConsistency, read_view, read_view::ReadView,
+    source,
+};
+
+/// How often DDL may interfere with opening the snapshot before the subtask backs off.
+const TRIES: u32 = 5;
+
+pub(super) struct Snapshot {
+    pub(super) view: ReadView,
+    /// Names and CREATE DATABASE statements.
+    pub(super) databases: Vec<(String, String)>,
+    pub(super) tables: Vec<SourceTable>,
+}
+
+pub(super) struct SourceTable {
+    pub(super) entry: TableEntry,
+    /// Without the ignored columns, as is `table_def`.
+    pub(super) create_sql: String,
+    pub(super) table_def: Table,
+    complete_def: Table,
+    identity: TableIdentity,
+}
+
+impl Snapshot {
+    pub(super) async fn open(
+        context: &UnitContext,
+        resolved: &ResolvedSubtask,
+        n_readers: usize,
+        consistency: SnapshotConsistency,
+    ) -> Result<Self, Error> {
+        let source = Source::connect(&resolved.config, &context.cluster_id, context.cell.relay().clone()).await?;
+        let mut conn = source.connector.connect().await?;
+        if source.facts.log_bin {
+            read_view::prepared_xa::wait_for_decisions(&mut conn).await?;
+        }
+        for _ in 0..TRIES {
+            let before = read_tables(&mut conn, resolved).await?;
+            let databases = read_databases(&mut conn, resolved, &before).await?;
+            let names: Vec<TableName> = before.iter().map(|table| table.entry.name.clone()).collect();
+            let view = read_view::open(&source, &context.cell, n_readers, consistency, &names).await?;
+            let tables = read_tables(&mut conn, resolved).await?;
+            if before.len() == tables.len()
+                && before.iter().zip(&tables).all(|(before, after)| before.is_same(after))
+                && databases == read_databases(&mut conn, resolved, &tables).await?
+            {
+                let _closed = conn.disconnect().await;
+                return Ok(Self { view, databases, tables });
+            }
+            info!("DDL ran while the snapshot was opened; opening another");
+        }
+        Err(Error::ListMoves)
+    }
+}
+
+impl SourceTable {
+    /// Checks that the table is unchanged while `reader` still holds its metadata lock, then releases the lock.
+    pub(super) async fn release(&self, reader: &mut Conn) -> Result<(), Error> {
+        let name = &self.entry.name;
+        let identity = identity::created(reader, name).await.map_err(Error::Read)?;
+        let now = identity.zip(source::table_def(reader, name).await?);
+        if now
+            .is_some_and(|(identity, (_, def))| identity.may_be(&self.identity) && same_rows(&def, &self.complete_def))
+        {
+            read_view::release(reader).await
+        } else {
+            Err(Error::Altered { table: name.clone() })
+        }
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        self.entry.name == other.entry.name
+            && self.identity == other.identity
+            && same_rows(&self.complete_def, &other.complete_def)
+    }
+}
+
+async fn read_tables(conn: &mut Conn, resolved: &ResolvedSubtask) -> Result<Vec<SourceTable>, Error> {
+    let entries = source::list(conn, &resolved.rules, resolved.online_ddl.as_ref()).await?;
+    let mut identities = identity::all(conn).await?;
+    let mut tables = Vec::with_capacity(entries.len());
+    let names: Vec<&TableName> = entries.iter().map(|entry| &entry.name).collect();
+    let ignored = &resolved.rules.ignored_columns;
+    ignored.check_list(&names, &[])?;
+    let statements = schema::create_tables(conn, &names).await?;
+    for (entry, create_sql) in entries.into_iter().zip(statements) {
+        let create_sql = create_sql.ok_or(Error::ListMoves)?;
+        let complete_def = source::parse(&entry.name, &create_sql)?;
+        let create_sql = ignored.create_sql(&entry.name, &create_sql)?.into_owned();
+        let table_def = ignored.of(&entry.name).table(&complete_def).into_owned();
+        let identity = identities.remove(&entry.name).unwrap_or_default();
+        tables.push(SourceTable { entry, create_sql, table_def, complete_def, identity });
+    }
+    Ok(tables)
+}
+
+async fn read_databases(
+    conn: &mut Conn,
+    resolved: &ResolvedSubtask,
+    tables: &[SourceTable],
+) -> Result<Vec<(String, String)>, Error> {
+    let mut names = source::schemas(conn, &resolved.rules).await?;
+    names.extend(tables.iter().map(|table| table.entry.name.schema.clone()));
+    names.sort();
+    names.dedup();
+    let mut databases = Vec::with_capacity(names.len());
+    for name in names {
+        let create_sql = schema::create_schema(conn, &name).await?.ok_or(Error::ListMoves)?;
+        databases.push((name, create_sql));
+    }
+    Ok(databases)
+}

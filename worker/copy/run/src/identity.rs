@@ -1,0 +1,128 @@
+//! Detects whether a source table was replaced, truncated or altered during the full copy. Comparing definitions is not
+//! enough: after `RENAME TABLE t TO old, new TO t`, another table may have the same name and columns.
+//!
+//! A table is identified by its `create_time`, exact to a second, and its InnoDB table id. TRUNCATE is detected only by
+//! the id, which needs the PROCESS privilege.
+
+use std::collections::BTreeMap;
+
+use dm_copy_plan::revision::SameTable;
+use dm_model::TableName;
+use dm_mysql::{schema::innodb_name, text::literal};
+use mysql_async::{Conn, prelude::Queryable};
+use tracing::debug;
+
+use crate::error::Error;
+
+/// What identifies a table. Parts that are not known count as equal.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct TableIdentity {
+    /// When it was created or altered last, in the server's words.
+    pub(super) created: Option<String>,
+    /// The table's number in the storage engine. It changes with TRUNCATE, with a rebuild, and when names are swapped.
+    pub(super) number: Option<u64>,
+}
+
+impl TableIdentity {
+    /// False when the other one is certainly another table, or was altered since.
+    pub(super) fn may_be(&self, other: &Self) -> bool {
+        fn is_same<T: PartialEq>(a: &Option<T>, b: &Option<T>) -> bool {
+            a.is_none() || b.is_none() || a == b
+        }
+        is_same(&self.created, &other.created) && is_same(&self.number, &other.number)
+    }
+
+    /// Whether both are the same table. A table that was truncated since looks the same, unless the engine's numbers of
+    /// both are known.
+    pub(super) fn compare(&self, other: &Self) -> SameTable {
+        match self.may_be(other) {
+            false => SameTable::No,
+            true if self.number.is_some() && other.number.is_some() => SameTable::Certain,
+            true => SameTable::Likely,
+        }
+    }
+}
+
+/// All tables as they are now: these lists of the server do not depend on the connection's view.
+pub(super) async fn all(conn: &mut Conn) -> Result<BTreeMap<TableName, TableIdentity>, Error> {
+    let sql = "SELECT table_schema, table_name, CAST(create_time AS CHAR) FROM information_schema.tables WHERE table_schema \
+               NOT IN ('mysql', 'information_schema', 'performance_schema', 'sys')";
+    let times: Vec<(String, String, Option<String>)> = conn.query(sql).await.map_err(Error::Read)?;
+    let numbers = numbers(conn).await?;
+    let identity = |(schema, table, created): (String, String, Option<String>)| {
+        let table = TableName { schema, table };
+        let number = innodb_name(&table).and_then(|name| numbers.get(&name).copied());
+        (table, TableIdentity { created, number })
+    };
+    Ok(times.into_iter().map(identity).collect())
+}
+
+/// When the table was altered last, as this connection's server says now. A reader asks at the end of a chunk, while it
+/// still holds the metadata lock: MariaDB shows new columns to an older view, with values that never existed.
+pub(super) async fn created(conn: &mut Conn, table: &TableName) -> Result<Option<TableIdentity>, mysql_async::Error> {
+    let sql = format!(
+        "SELECT CAST(create_time AS CHAR) FROM information_schema.tables WHERE table_schema = {} AND table_name = {}",
+        literal(&table.schema),
+        literal(&table.table)
+    );
+    let created: Option<Option<String>> = conn.query_first(sql).await?;
+    Ok(created.map(|created| TableIdentity { created, number: None }))
+}
+
+async fn numbers(conn: &mut Conn) -> Result<BTreeMap<String, u64>, Error> {
+    for list in ["innodb_tables", "innodb_sys_tables"] {
+        match conn.query::<(String, u64), _>(format!("SELECT name, table_id FROM information_schema.{list}")).await {
+            Ok(numbers) => {
+                let mut newest = BTreeMap::new();
+                for (name, number) in numbers {
+                    let of_table: &mut u64 = newest.entry(without_partition(&name).to_owned()).or_default();
+                    *of_table = number.max(*of_table);
+                }
+                return Ok(newest);
+            }
+            // The server has no such list, or the user may not read it.
+            Err(mysql_async::Error::Server(error)) => debug!(list, code = error.code, "no list of InnoDB's tables"),
+            Err(error) => return Err(Error::Read(error)),
+        }
+    }
+    Ok(BTreeMap::new())
+}
+
+/// Each partition has a number of its own. The newest one identifies the table as well.
+fn without_partition(name: &str) -> &str {
+    let end = ["#p#", "#P#"].iter().filter_map(|mark| name.find(mark)).min();
+    end.and_then(|end| name.get(..end)).unwrap_or(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn identity(created: Option<&str>, number: Option<u64>) -> TableIdentity {
+        TableIdentity { created: created.map(str::to_owned), number }
+    }
+
+    #[test]
+    fn what_is_not_known_may_be_anything() {
+        let known = identity(Some("a"), Some(1));
+        assert!(
+            known.may_be(&known) && known.may_be(&identity(None, None)) && known.may_be(&identity(Some("a"), None))
+        );
+        assert!(!known.may_be(&identity(Some("b"), None)) && !known.may_be(&identity(Some("a"), Some(2))));
+    }
+
+    #[test]
+    fn an_emptied_table_is_only_told_by_its_number() {
+        let (known, unknown) = (identity(Some("a"), Some(1)), identity(Some("a"), None));
+        assert_eq!(known.compare(&known), SameTable::Certain);
+        assert_eq!((known.compare(&unknown), unknown.compare(&known)), (SameTable::Likely, SameTable::Likely));
+        assert_eq!(known.compare(&identity(Some("b"), Some(1))), SameTable::No);
+    }
+
+    #[test]
+    fn a_partition_belongs_to_its_table() {
+        assert_eq!(without_partition("shop/t#p#p0"), "shop/t");
+        assert_eq!(without_partition("shop/t#P#p0#SP#s"), "shop/t");
+        assert_eq!(without_partition("shop/t"), "shop/t");
+    }
+}

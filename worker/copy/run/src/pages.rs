@@ -1,0 +1,129 @@
+//! Reads a chunk within the copy's rate limit: with one SELECT while there is no limit, and otherwise in short *pages*.
+//!
+//! A SELECT holds a metadata lock. If it waited for the limit, a DDL in the source would wait too, and the application
+//! behind it. So the caller releases the lock after each page, and waits come between pages. Only a table without a
+//! [seekable](dm_copy_plan::ChunkKey::is_seekable) key keeps one statement for the chunk, and waits between rows.
+
+use dm_copy_plan::{Chunk, Error, bound::Bound, copy::Copy, dump::TableDump};
+use dm_ddl::Condition;
+use dm_throttle::{Limiter, Pacer};
+
+/// The assumed size of a row until one has been read.
+const FIRST_ROW_BYTES: u64 = 64 << 10;
+
+/// What the caller does after a row.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum AfterRow {
+    Continue,
+    /// Passes its rows on, and continues.
+    Flush,
+    /// Discards the rest of the result, which the next page reads again.
+    EndPage,
+}
+
+/// How a table is read, for the direct copy or for a dump.
+pub(super) trait ChunkQuery: Sync {
+    fn is_seekable(&self) -> bool;
+    fn ordered_select(&self, chunk: &Chunk, filter: Option<&Condition>) -> Vec<u8>;
+    fn row_key(&self, values: &[Option<&[u8]>]) -> Result<Option<Bound>, Error>;
+}
+
+impl ChunkQuery for Copy {
+    fn is_seekable(&self) -> bool {
+        self.key().is_some_and(|key| key.is_seekable)
+    }
+
+    fn ordered_select(&self, chunk: &Chunk, filter: Option<&Condition>) -> Vec<u8> {
+        self.select(chunk, filter, true)
+    }
+
+    fn row_key(&self, values: &[Option<&[u8]>]) -> Result<Option<Bound>, Error> {
+        self.key_of(values)
+    }
+}
+
+impl ChunkQuery for TableDump {
+    fn is_seekable(&self) -> bool {
+        self.key().is_some_and(|key| key.is_seekable)
+    }
+
+    fn ordered_select(&self, chunk: &Chunk, filter: Option<&Condition>) -> Vec<u8> {
+        self.select(chunk, filter)
+    }
+
+    fn row_key(&self, values: &[Option<&[u8]>]) -> Result<Option<Bound>, Error> {
+        self.key_of(values)
+    }
+}
+
+pub(super) struct Pages<'a> {
+    query: &'a dyn ChunkQuery,
+    filter: Option<&'a Condition>,
+    limiter: &'a Limiter,
+    pacer: Pacer<'a>,
+    /// What the current or next SELECT covers.
+    rest: Chunk,
+    has_more: bool,
+    /// Rows and bytes of the current page.
+    n_rows: u64,
+    n_bytes: u64,
+    /// The LIMIT of the current SELECT.
+    max_rows: u64,
+}
+
+impl<'a> Pages<'a> {
+    pub(super) fn new(
+        query: &'a dyn ChunkQuery,
+        chunk: &Chunk,
+        filter: Option<&'a Condition>,
+        limiter: &'a Limiter,
+    ) -> Self {
+        let (pacer, rest) = (limiter.pacer(), chunk.clone());
+        Self { query, filter, limiter, pacer, rest, has_more: true, n_rows: 0, n_bytes: 0, max_rows: u64::MAX }
+    }
+
+    /// After a page: whether another one follows.
+    pub(super) fn has_more(&self) -> bool {
+        self.has_more
+    }
+
+    /// Waits for the limit, and returns the SELECT of the next page.
+    pub(super) async fn next_select(&mut self) -> Option<Vec<u8>> {
+        if !std::mem::take(&mut self.has_more) {
+            return None;
+        }
+        self.pacer.rest().await;
+        let is_seekable = self.query.is_seekable();
+        let limit = self.page_rows().filter(|_| is_seekable);
+        (self.n_rows, self.n_bytes, self.max_rows) = (0, 0, limit.unwrap_or(u64::MAX));
+        let mut sql = self.query.ordered_select(&self.rest, self.filter);
+        sql.extend(limit.map(|limit| format!(" LIMIT {limit}")).unwrap_or_default().bytes());
+        Some(sql)
+    }
+
+    /// Accounts for a row that takes `n_bytes` in a statement. A limit that was set or lowered meanwhile ends the page.
+    pub(super) async fn count(&mut self, values: &[Option<&[u8]>], n_bytes: usize) -> Result<AfterRow, Error> {
+        self.n_rows += 1;
+        self.n_bytes += n_bytes as u64;
+        self.limiter.charge(1, n_bytes as u64);
+        // The margin keeps rows that are slightly larger than expected from being read twice.
+        if self.n_rows < self.max_rows && self.page_rows().is_none_or(|n_rows| self.n_rows < n_rows + n_rows / 2) {
+            return Ok(AfterRow::Continue);
+        }
+        let Some(key) = self.query.row_key(values)?.filter(|_| self.query.is_seekable()) else {
+            (self.n_rows, self.n_bytes) = (0, 0);
+            self.limiter.ready().await;
+            return Ok(AfterRow::Flush);
+        };
+        dm_subtask::fail_point::pass("page");
+        (self.rest.lower, self.has_more) = (Some(key), true);
+        Ok(AfterRow::EndPage)
+    }
+
+    fn page_rows(&self) -> Option<u64> {
+        if !self.limiter.is_limited() {
+            return None;
+        }
+        self.limiter.batch_rows(self.n_bytes.checked_div(self.n_rows).unwrap_or(FIRST_ROW_BYTES))
+    }
+}

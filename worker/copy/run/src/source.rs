@@ -1,0 +1,152 @@
+//! What there is to copy: the source's tables, their definitions, and how each is split into chunks.
+//!
+//! Asks the source; dm-copy-plan decides what follows from the answers. Views, sequences and tables that the
+//! block-allow list excludes are left out here.
+//!
+//! An integer key is split by its MIN, MAX and EXPLAIN estimates (`Ranges`); any other key by querying the boundaries
+//! (`Probes`). Both yield one query (*question*) at a time until the split is complete.
+
+use dm_config::subtask::Rules;
+use dm_copy_plan::{
+    Chunk, ChunkKey, Estimate, Order, from_bounds,
+    probe::Probes,
+    ranges::{RangeQuestion, Ranges},
+};
+use dm_ddl::{
+    SqlMode,
+    table::{Table, parse_create},
+};
+use dm_model::TableName;
+use dm_mysql::schema::{self, TableEntry};
+use dm_rules::online_ddl::{OnlineDdl, TableKind};
+use dm_subtask::target::is_not_transactional;
+use mysql_async::{Conn, Row, Value, prelude::Queryable};
+use tracing::warn;
+
+use crate::{error::Error, options::CopyOptions};
+
+/// The size of the columns `lower_key` and `upper_key`.
+pub(super) const MAX_KEY_BYTES: usize = 3072;
+
+/// The tables that the rules include, by name. Tables of an online schema change tool are copied when the tool has
+/// renamed them.
+pub(super) async fn list(
+    conn: &mut Conn,
+    rules: &Rules,
+    online_ddl: Option<&OnlineDdl>,
+) -> Result<Vec<TableEntry>, Error> {
+    let all = schema::tables(conn, None).await?;
+    let is_real = |entry: &TableEntry| {
+        online_ddl.is_none_or(|patterns| match patterns.kind(&entry.name.table) {
+            TableKind::Real => true,
+            TableKind::Ghost | TableKind::Trash => false,
+        })
+    };
+    Ok(all
+        .into_iter()
+        .filter(|entry| entry.is_table() && rules.block_allow.allows_table(&entry.name) && is_real(entry))
+        .collect())
+}
+
+/// Schemas that the rules include: tables may be created in them later.
+pub(super) async fn schemas(conn: &mut Conn, rules: &Rules) -> Result<Vec<String>, Error> {
+    let all = schema::schemas(conn).await?;
+    Ok(all.into_iter().filter(|schema| rules.block_allow.allows_schema(schema)).collect())
+}
+
+/// The source's CREATE TABLE statement and its definition; `None` when the table is gone.
+pub(super) async fn table_def(conn: &mut Conn, table: &TableName) -> Result<Option<(String, Table)>, Error> {
+    let Some(sql) = schema::create_table(conn, table).await? else { return Ok(None) };
+    let table_def = parse(table, &sql)?;
+    Ok(Some((sql, table_def)))
+}
+
+pub(super) fn parse(table: &TableName, create_sql: &str) -> Result<Table, Error> {
+    let parsed = parse_create(create_sql, SqlMode::default());
+    parsed.map(|(_, _, table_def)| table_def).map_err(|source| Error::TableDef { table: table.clone(), source })
+}
+
+/// As [`split`], for the full copy's plan: a large table without a key gets several unbounded chunks, which must be
+/// fed from one [shared scan](super::copy::SharedScans).
+pub(super) async fn plan_chunks(
+    conn: &mut Conn,
+    table: &TableName,
+    table_def: &Table,
+    entry: &TableEntry,
+    options: &CopyOptions,
+) -> Result<Vec<Chunk>, Error> {
+    let mut chunks = split(conn, table, table_def, entry, options).await?;
+    if ChunkKey::of(table_def).is_none() {
+        chunks.resize(options.n_shares(Estimate { n_rows: entry.rows, n_bytes: entry.data_bytes }), Chunk::ALL);
+    }
+    Ok(chunks)
+}
+
+/// Splits a table into chunks, with the connection's view.
+pub(super) async fn split(
+    conn: &mut Conn,
+    table: &TableName,
+    table_def: &Table,
+    entry: &TableEntry,
+    options: &CopyOptions,
+) -> Result<Vec<Chunk>, Error> {
+    if entry.engine.as_deref().is_some_and(is_not_transactional) {
+        warn!(%table, engine = entry.engine.as_deref(), "the source table belongs to no consistent view: do not write to it while it is copied");
+    }
+    let Some(key) = ChunkKey::of(table_def) else { return Ok(vec![Chunk::ALL]) };
+    let estimate = Estimate { n_rows: entry.rows, n_bytes: entry.data_bytes };
+    let chunk_bytes = options.chunk_bytes_of(estimate);
+    let failed = |source| Error::Plan { table: table.clone(), source };
+    let filter = options.filter.as_ref();
+    if key.order == Order::Integer {
+        let mut ranges = Ranges::new(table, table_def, &key, estimate, chunk_bytes);
+        while let Some(question) = ranges.question() {
+            let numbers = match question {
+                RangeQuestion::MinMax(sql) => {
+                    let row = ask(conn, sql).await?;
+                    row.as_ref().map(|row| values(row).into_iter().map(number).collect()).unwrap_or_default()
+                }
+                RangeQuestion::Rows(sql) => expected_rows(ask(conn, sql).await?.as_ref()),
+            };
+            ranges.answer(&numbers);
+        }
+        return Ok(ranges.finish());
+    }
+    if estimate.n_bytes <= chunk_bytes {
+        return Ok(vec![Chunk::ALL]);
+    }
+    let mut probes = Probes::new(table, table_def, &key, filter, estimate.chunk_rows(chunk_bytes));
+    while let Some(question) = probes.question() {
+        let row = ask(conn, question).await?;
+        let row = row.as_ref().map(values);
+        probes.answer(row.as_deref()).map_err(failed)?;
+    }
+    // If a boundary is too long to be stored, the two chunks beside it become one.
+    let bounds = probes.finish().into_iter().filter_map(|chunk| chunk.upper);
+    Ok(from_bounds(bounds.filter(|bound| bound.encode().len() <= MAX_KEY_BYTES).collect()))
+}
+
+/// The texts of a row; `None` is NULL.
+pub(super) fn values(row: &Row) -> Vec<Option<&[u8]>> {
+    let value = |column: usize| match row.as_ref(column) {
+        Some(Value::Bytes(bytes)) => Some(bytes.as_slice()),
+        // The text protocol has nothing else.
+        Some(_) | None => None,
+    };
+    (0..row.len()).map(value).collect()
+}
+
+fn number(value: Option<&[u8]>) -> Option<i128> {
+    std::str::from_utf8(value?).ok()?.parse().ok()
+}
+
+/// The column `rows` of an EXPLAIN; empty where the server answers in another form.
+fn expected_rows(row: Option<&Row>) -> Vec<Option<i128>> {
+    let Some(row) = row else { return Vec::new() };
+    let at = row.columns_ref().iter().position(|column| column.name_ref().eq_ignore_ascii_case(b"rows"));
+    at.and_then(|at| values(row).get(at).copied()).map(number).into_iter().collect()
+}
+
+async fn ask(conn: &mut Conn, question: Vec<u8>) -> Result<Option<Row>, Error> {
+    conn.query_first(question).await.map_err(Error::Read)
+}

@@ -1,0 +1,699 @@
+//! One applier: a task that owns a target connection and its row of `dm_applier_progress`.
+//!
+//! The applier executes jobs in order and answers each. It retries after transient errors, such as a lost connection or
+//! a deadlock. If the target has lost commits, the applier exits and the subtask repeats its takeover. A DDL runs as
+//! one or more statements (pieces); an intent row, written before each, lets a new owner determine whether it ran.
+
+mod cascade;
+mod divergence;
+mod left_ddl;
+mod row_by_row;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Weak},
+    time::{Duration, Instant},
+};
+
+use dm_ddl::{Timestamps, ZoneUse};
+use dm_fence::{
+    Continuation, DdlRun, Fallback, FenceUpdate, Intent, IntentState, Progress, ProgressRow, SequenceNumber,
+};
+use dm_model::{
+    BinlogPosition, Pauses, TableName,
+    error::{Report, Retry, Scope},
+};
+use dm_mysql::time_zone::offset_at;
+use dm_replication::{
+    apply::batch::{Batch, BatchId, DdlCommand, DdlSession, SkipDdl},
+    coordinator::RefusalKind,
+    engine::DdlOutcome,
+    source::xa::StoredEvents,
+};
+use dm_row::sqlgen::{Affected, Dml, spare_children};
+use dm_schema::{ObsoleteVersions, StoredTableDef};
+use dm_store::fence::{
+    Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, RunningDdl, SqlWrite, TimedPart, prepared_xa,
+};
+use dm_subtask::{
+    ownership::Ownership,
+    status::refused_row::{RefusedRow, RefusedRows},
+    target::{refused_insert::with_hint, writer::cause_of},
+};
+use tokio::{
+    sync::mpsc,
+    time::{MissedTickBehavior, interval, sleep},
+};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+use self::divergence::Diverged;
+pub(super) use self::{divergence::DivergenceLog, left_ddl::LeftDdl};
+use crate::{config::BUG, ddl_log::DdlLog, running_ddls::DdlStatuses, table_defs};
+
+/// The maximum number of attempts for one transaction. With the pauses below that takes about two minutes. Then the
+/// subtask pauses, and the supervisor tries again with its own backoff.
+const TRIES: u32 = 70;
+const DUPLICATE_KEY: u16 = 1062;
+const REFUSED: &str = "RawCause has what the target said: fix that there, then `resume-task`.";
+const PAUSES: Pauses = Pauses::new(Duration::from_millis(20), Duration::from_secs(2));
+
+/// What an applier is given to do.
+#[derive(Debug)]
+pub(super) enum ApplierJob {
+    Run(Batch),
+    /// Advances the progress row without writing user rows. Also stores source table definitions, and deletes the
+    /// `obsolete` versions that no restart needs.
+    IdleProgress {
+        batch: BatchId,
+        progress: Progress,
+        table_defs: Vec<StoredTableDef>,
+        obsolete: Vec<ObsoleteVersions>,
+    },
+    Ddl(Box<DdlCommand>),
+    SkipDdl(Box<SkipDdl>),
+}
+
+/// What an applier answers.
+#[derive(Debug)]
+pub(super) struct FromApplier {
+    pub(super) applier: u16,
+    pub(super) answer: ApplierAnswer,
+    pub(super) spent: Spent,
+}
+
+/// Measurements of one job, including its retries, for metrics.
+#[derive(Debug, Default)]
+pub(super) struct Spent {
+    /// The time spent generating SQL.
+    pub(super) writing: Option<Duration>,
+    pub(super) n_statements: usize,
+    pub(super) parts: Vec<(TimedPart, Duration)>,
+    /// Target rows that did not match what the row events expected.
+    pub(super) diverged: Option<Diverged>,
+}
+
+/// `is_name_in_use`: the target's error suggests that another table already has the name of a new constraint.
+#[derive(Debug)]
+pub(super) enum ApplierAnswer {
+    Opened,
+    Committed(BatchId),
+    DdlDone { transaction: SequenceNumber, piece: u32, outcome: DdlOutcome, is_name_in_use: bool },
+    Ended(ApplierEnd),
+}
+
+/// Why an applier cannot continue.
+#[derive(Debug)]
+pub(super) enum ApplierEnd {
+    Fenced,
+    TakeOverAgain(Report),
+    Failed {
+        batch: Option<BatchId>,
+        report: Report,
+    },
+    /// The target has refused a change of this source table.
+    Refused {
+        batch: BatchId,
+        report: Report,
+        table: TableName,
+        kind: RefusalKind,
+    },
+}
+
+/// State shared by all appliers of a stream.
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub(super) target: Arc<FenceTarget>,
+    /// Intents that the takeover has found, by transaction and piece.
+    pub(super) intents: BTreeMap<(SequenceNumber, u32), Intent>,
+    pub(super) running_ddls: DdlStatuses,
+    /// Names of the time zone that the source calls `SYSTEM`.
+    pub(super) source_zone: Vec<String>,
+    /// The value of `foreign_key_checks` in the target's sessions; `None` when they are not checked.
+    pub(super) foreign_key_checks: Option<String>,
+    pub(super) kill: CancellationToken,
+    /// Receives the appliers that are killed while they wait for a DDL.
+    pub(super) left_ddls: mpsc::UnboundedSender<LeftDdl>,
+    pub(super) ddl_log: Arc<DdlLog>,
+    pub(super) refused_rows: RefusedRows,
+    /// Weak, because an applier that waits for a DDL outlives it.
+    pub(super) ownership: Weak<Ownership>,
+}
+
+/// An applier's task.
+#[derive(Debug)]
+pub(super) struct ApplierTask {
+    applier: Applier,
+    row: ProgressRow,
+    shared: Arc<Shared>,
+    answers: mpsc::Sender<FromApplier>,
+    /// Measurements of the current job.
+    spent: Spent,
+}
+
+impl ApplierTask {
+    pub(super) fn new(
+        applier: Applier,
+        row: ProgressRow,
+        shared: Arc<Shared>,
+        answers: mpsc::Sender<FromApplier>,
+    ) -> Self {
+        Self { applier, row, shared, answers, spent: Spent::default() }
+    }
+
+    /// Connects, then works until the channel of jobs closes or the applier ends. Closes its connection at the end,
+    /// unless it is killed.
+    pub(super) async fn run(mut self, mut jobs: mpsc::Receiver<ApplierJob>) {
+        let (shared, number, waiting) = (Arc::clone(&self.shared), self.applier.number(), self.applier.ddl_waiting());
+        let mut work = Box::pin(async move {
+            self.work(&mut jobs).await;
+            if !self.applier.ddl_waiting().is_left() {
+                dm_subtask::fail_point::pass("drained");
+                self.applier.close().await;
+            }
+        });
+        tokio::select! {
+            biased;
+            () = shared.kill.cancelled() => {}
+            () = &mut work => return,
+        }
+        // The applier was killed. If it is only waiting for a DDL (`leave` returns true), keep its connection alive
+        // elsewhere: disconnecting could abort an ALTER that has run for hours.
+        if let Some(ddl) = shared.running_ddls.of(number).filter(|_| waiting.leave()) {
+            // if the receiver is gone, the applier is dropped and its connection closes
+            let _ = shared.left_ddls.send(LeftDdl::new(ddl, number, Arc::clone(&shared), work));
+        }
+    }
+
+    async fn work(&mut self, jobs: &mut mpsc::Receiver<ApplierJob>) {
+        if let Err(end) = self.open().await {
+            self.answer(ApplierAnswer::Ended(end)).await;
+            return;
+        }
+        self.answer(ApplierAnswer::Opened).await;
+        let mut ping = interval(Applier::PING_INTERVAL);
+        ping.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                biased;
+                job = jobs.recv() => {
+                    let Some(job) = job else { return };
+                    let answer = self.act(job).await;
+                    let ended = matches!(answer, ApplierAnswer::Ended(_));
+                    self.answer(answer).await;
+                    if ended {
+                        return;
+                    }
+                    ping.reset();
+                }
+                _ = ping.tick() => {
+                    self.applier.ping().await;
+                    // so a target that was restarted without its last commits is noticed even while the source writes
+                    // nothing
+                    if let Err(end) = self.open().await {
+                        self.answer(ApplierAnswer::Ended(end)).await;
+                        return;
+                    }
+                }
+            }
+        }
+    }
+
+    async fn answer(&mut self, answer: ApplierAnswer) {
+        let spent = std::mem::take(&mut self.spent);
+        // the driver may have ended; then nobody needs the answer
+        let _ = self.answers.send(FromApplier { applier: self.applier.number(), answer, spent }).await;
+    }
+
+    async fn open(&mut self) -> Result<(), ApplierEnd> {
+        let mut retry = TransactionRetries::new(None);
+        loop {
+            match self.applier.open().await {
+                Ok(()) => return Ok(()),
+                Err(outcome) => retry.after(outcome).await?,
+            }
+        }
+    }
+
+    async fn act(&mut self, job: ApplierJob) -> ApplierAnswer {
+        let done = match job {
+            ApplierJob::Run(batch) => self.run_batch(batch).await,
+            ApplierJob::IdleProgress { batch, progress, table_defs, obsolete } => {
+                let statements = table_defs::put(&self.shared.target, &table_defs, &obsolete);
+                self.commit(Some(batch), progress, &statements).await.map(|_| ApplierAnswer::Committed(batch))
+            }
+            ApplierJob::Ddl(command) => self.ddl(&command).await,
+            ApplierJob::SkipDdl(skip) => self.skip(&skip).await,
+        };
+        done.unwrap_or_else(ApplierAnswer::Ended)
+    }
+
+    async fn run_batch(&mut self, batch: Batch) -> Result<ApplierAnswer, ApplierEnd> {
+        let since = Instant::now();
+        let written = batch.statements();
+        self.spent.writing = Some(since.elapsed());
+        self.spent.n_statements = written.len();
+        match self.write(&batch, written).await {
+            // Fewer and larger statements write the same rows faster. But they may fail where the source's own
+            // statements did not, because the source changed the rows one after the other. So an error counts only if
+            // the rows are also refused when each change is a statement.
+            Err(NotCommitted::Refused { outcome, .. }) => {
+                warn!(error = %report_of(&outcome), "the target refused a batch: trying it row by row");
+                Box::pin(row_by_row::write(self, &batch)).await?;
+            }
+            done => done.map_err(|not| not.into_end_of(&batch, &self.shared))?,
+        }
+        Ok(ApplierAnswer::Committed(batch.id))
+    }
+
+    /// Commits the batch's rows (`written`) with its metadata, and counts the rows that the target did not have as
+    /// expected.
+    async fn write(&mut self, batch: &Batch, written: Vec<Dml>) -> Result<(), NotCommitted> {
+        let mut statements: Vec<SqlWrite> = table_defs::put(&self.shared.target, &batch.table_defs, &[]);
+        // A restart or a lagging table may resume after an XA PREPARE, which has the row events. So these are saved in
+        // the target: `xa` for transactions that are still prepared, `archived` for committed ones.
+        statements.extend(batch.xa.iter().flat_map(|stored| self.put_events(stored)));
+        let target = &self.shared.target;
+        statements.extend(
+            batch.archived.iter().flat_map(|it| prepared_xa::archive(target, it.number, it.xid.as_str(), &it.events)),
+        );
+        statements.extend(batch.suspended.iter().map(|row| table_defs::put_table(target, row)));
+        let n_before = statements.len();
+        // Safe mode deletes and reinserts rows. Turn the checks off around that, or it would delete their children too.
+        let written = match &self.shared.foreign_key_checks {
+            Some(on) => spare_children(written, on),
+            None => written,
+        };
+        let expected: Vec<Affected> = written.iter().map(|statement| statement.affected).collect();
+        statements.extend(written.into_iter().map(cascade::statement));
+        let affected = self.try_to_commit(Some(batch.id), batch.progress.clone(), &statements).await?;
+        let n_rows = divergence::n_rows(&expected, affected.get(n_before..).unwrap_or_default());
+        let tables = batch.runs.iter().flat_map(|run| &run.changes).map(|it| it.mapping().source().clone());
+        self.spent.diverged = (n_rows > 0).then(|| Diverged {
+            n_rows,
+            tables: tables.collect(),
+            start: batch.start.clone(),
+            end: batch.end.clone(),
+        });
+        Ok(())
+    }
+
+    fn put_events(&self, stored: &StoredEvents) -> Vec<SqlWrite> {
+        match stored {
+            StoredEvents::Store { xid, events } => prepared_xa::put(&self.shared.target, xid.as_str(), events),
+            StoredEvents::Delete { xid } => vec![prepared_xa::delete(&self.shared.target, xid.as_str())],
+        }
+    }
+
+    async fn commit(
+        &mut self,
+        batch: Option<BatchId>,
+        progress: Progress,
+        statements: &[SqlWrite],
+    ) -> Result<Vec<u64>, ApplierEnd> {
+        self.try_to_commit(batch, progress, statements).await.map_err(|not| not.into_end(batch))
+    }
+
+    /// Tries one transaction until it is committed or certainly cannot be. Returns how many rows each statement has
+    /// changed, or nothing when the answer was lost.
+    async fn try_to_commit(
+        &mut self,
+        batch: Option<BatchId>,
+        progress: Progress,
+        statements: &[SqlWrite],
+    ) -> Result<Vec<u64>, NotCommitted> {
+        let update = self.update(batch, progress)?;
+        let mut retry = TransactionRetries::new(batch);
+        loop {
+            let outcome = self.applier.execute(&update, statements).await;
+            self.spent.parts.append(&mut self.applier.take_spent());
+            match outcome {
+                ApplierOutcome::Committed { affected, batch_crc, resolved } => {
+                    if resolved {
+                        debug!(applier = self.applier.number(), "a lost COMMIT was found committed");
+                    }
+                    self.row.apply(&update, Some(batch_crc));
+                    return Ok(affected);
+                }
+                outcome @ ApplierOutcome::Data { statement, .. } => {
+                    let sql = statements.get(statement).map(|it| it.sql.clone()).unwrap_or_default();
+                    return Err(NotCommitted::Refused { outcome, sql });
+                }
+                outcome => retry.after(outcome).await?,
+            }
+        }
+    }
+
+    fn update(&self, batch: Option<BatchId>, progress: Progress) -> Result<FenceUpdate, ApplierEnd> {
+        self.row.advance(progress).map_err(|error| ApplierEnd::Failed {
+            batch,
+            report: Report::new(BUG, Retry::Backoff, "cannot advance an applier's progress row")
+                .with_cause(error.to_string()),
+        })
+    }
+
+    /// Executes one piece, or resumes it from an earlier owner's intent. The new table definitions (`also`) and the
+    /// progress (`update`) are committed together afterwards. `is_left` means that the binlog reader was stopped
+    /// meanwhile.
+    async fn ddl(&mut self, command: &DdlCommand) -> Result<ApplierAnswer, ApplierEnd> {
+        let piece = piece(command, &self.shared.source_zone);
+        let also = table_defs::put(&self.shared.target, &command.table_defs, &command.obsolete);
+        let update = self.update(None, command.done.clone())?;
+        let (shared, number) = (Arc::clone(&self.shared), self.applier.number());
+        let notify = |ddl: RunningDdl| shared.running_ddls.begin(number, &piece, ddl);
+        log_translation(&command.warnings);
+        let targets = command.targets.iter().chain([&piece.target]).cloned();
+        shared.ddl_log.start(command.transaction, &command.origin_sql, Some(&command.start), targets);
+        let found = shared.intents.get(&(command.transaction, command.piece));
+        let continuation = Continuation::of(found, &command.sql, command.n_pieces.saturating_sub(command.piece + 1));
+        if continuation.gives_up_later_pieces {
+            self.give_up_later_pieces(&piece, &update).await?;
+        }
+        let fallback = Fallback { has_steps: command.has_fallback, converts_charset: command.converts_charset };
+        let mut run = DdlRun::new(continuation.intent.cloned());
+        let mut retry = TransactionRetries::new(None);
+        let mut is_name_in_use = false;
+        let outcome = loop {
+            // The target has already rejected this piece before a restart, so it is not sent again.
+            if fallback.was_taken(&continuation) {
+                break DdlOutcome::FallBack;
+            }
+            match self.applier.execute_ddl(&piece, &mut run, &update, &also, &notify).await {
+                outcome if self.applier.ddl_waiting().is_left() => {
+                    return Err(ApplierEnd::Failed { batch: None, report: report_of(&outcome) });
+                }
+                ApplierOutcome::Committed { batch_crc, .. } => {
+                    self.row.apply(&update, Some(batch_crc));
+                    break DdlOutcome::Committed;
+                }
+                ApplierOutcome::Data { number, .. } if fallback.follows_error(number) => {
+                    info!(table = %piece.target, error_number = number, "the target refused a whole ALTER: sending it in steps");
+                    break DdlOutcome::FallBack;
+                }
+                ApplierOutcome::Data { number, statement, error } => {
+                    is_name_in_use = dm_mysql::error_number::may_be_name_in_use(number);
+                    let report = report_of(&ApplierOutcome::Data { number, statement, error });
+                    // If the translator foresaw that the target may not support the statement, report its explanation.
+                    break DdlOutcome::Refused(match &command.if_unsupported {
+                        Some(reason) if reason.explains(number) => reason.to_report().with_cause(report.raw_cause),
+                        Some(_) | None => report,
+                    });
+                }
+                // It is unknown whether the statement ran, so an operator has to inspect the table.
+                ApplierOutcome::Undecided { statement } => {
+                    break DdlOutcome::Refused(report_of(&ApplierOutcome::Undecided { statement }));
+                }
+                outcome => retry.after(outcome).await?,
+            }
+        };
+        self.shared.running_ddls.end(number);
+        match outcome {
+            DdlOutcome::FallBack => self.pass_over(&piece, None, &update, &also).await?,
+            DdlOutcome::Committed if command.piece + 1 == command.n_pieces => {
+                shared.ddl_log.finish(command.transaction)
+            }
+            DdlOutcome::Committed => {}
+            DdlOutcome::Refused(_) => shared.ddl_log.discard(command.transaction),
+        }
+        Ok(ApplierAnswer::DdlDone { transaction: command.transaction, piece: command.piece, outcome, is_name_in_use })
+    }
+
+    /// Abandons the later pieces that were sent before an operator changed the DDL, so that none takes effect after the
+    /// new pieces.
+    async fn give_up_later_pieces(&mut self, piece: &DdlPiece, update: &FenceUpdate) -> Result<(), ApplierEnd> {
+        let shared = Arc::clone(&self.shared);
+        let later = shared.intents.range((piece.transaction, piece.piece + 1)..=(piece.transaction, u32::MAX));
+        for (_, sent) in later.filter(|(_, it)| it.state == IntentState::Sent) {
+            let mut retry = TransactionRetries::new(None);
+            while let Err(outcome) = self.applier.give_up_ddl(sent, update).await {
+                retry.after(outcome).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Commits the progress and table definitions of a DDL for which no further statement runs.
+    async fn skip(&mut self, skip: &SkipDdl) -> Result<ApplierAnswer, ApplierEnd> {
+        log_translation(&skip.warnings);
+        // This piece is never sent, so its table, position and settings are placeholders.
+        let piece = DdlPiece {
+            transaction: skip.transaction,
+            piece: skip.piece,
+            statement: skip.origin_sql.clone(),
+            target: TableName::new("", ""),
+            effect: dm_fence::DdlEffect::TableDef,
+            position: BinlogPosition::default(),
+            gtid: None,
+            settings: DdlSettings::default(),
+            ignorable: &[],
+        };
+        let also = table_defs::put(&self.shared.target, &skip.table_defs, &skip.obsolete);
+        let shared = Arc::clone(&self.shared);
+        let found = shared.intents.get(&(skip.transaction, skip.piece));
+        let update = self.update(None, skip.done.clone())?;
+        self.give_up_later_pieces(&piece, &update).await?;
+        self.pass_over(&piece, found, &update, &also).await?;
+        // A DDL whose fallback steps were not needed ends with a skip.
+        if skip.piece > 0 {
+            shared.ddl_log.finish(skip.transaction);
+        }
+        let (transaction, outcome) = (skip.transaction, DdlOutcome::Committed);
+        Ok(ApplierAnswer::DdlDone { transaction, piece: skip.piece, outcome, is_name_in_use: false })
+    }
+
+    /// Completes a piece that is not executed.
+    async fn pass_over(
+        &mut self,
+        piece: &DdlPiece,
+        found: Option<&Intent>,
+        update: &FenceUpdate,
+        also: &[SqlWrite],
+    ) -> Result<(), ApplierEnd> {
+        let mut retry = TransactionRetries::new(None);
+        loop {
+            match self.applier.skip_ddl(piece, found, update, also).await {
+                ApplierOutcome::Committed { batch_crc, .. } => {
+                    self.row.apply(update, Some(batch_crc));
+                    return Ok(());
+                }
+                outcome => retry.after(outcome).await?,
+            }
+        }
+    }
+}
+
+/// Why a transaction is not in the target.
+#[derive(Debug)]
+enum NotCommitted {
+    /// The target has refused a statement because of its content, and has rolled the transaction back.
+    Refused {
+        outcome: ApplierOutcome,
+        sql: Vec<u8>,
+    },
+    End(ApplierEnd),
+}
+
+impl From<ApplierEnd> for NotCommitted {
+    fn from(end: ApplierEnd) -> Self {
+        Self::End(end)
+    }
+}
+
+impl NotCommitted {
+    /// If a row is the cause, names its source table and keeps the row for `show-refused-row`.
+    fn into_end_of(self, batch: &Batch, shared: &Shared) -> ApplierEnd {
+        let Self::Refused { outcome: outcome @ ApplierOutcome::Data { number, error, .. }, sql } = &self else {
+            return self.into_end(Some(batch.id));
+        };
+        let Some(change) = batch.change_of(sql) else { return self.into_end(Some(batch.id)) };
+        let (mut report, table) = (report_of(outcome), change.source().clone());
+        // Blame one row only if that is certain. An error at COMMIT (`Error::Query`) does not identify a statement, so
+        // it may stem from any row of the batch.
+        if batch.n_rows == 1 || !matches!(error, dm_mysql::Error::Query { .. }) {
+            shared.refused_rows.record(RefusedRow::of_change(change, cause_of(&report)));
+            report.message = format!("the target refused a row of {table}: {}", report.message);
+            report.workaround = with_hint(&report.workaround, &shared.target.subtask.task);
+        } else {
+            let tables: BTreeSet<String> = batch.changes().map(|change| change.source().to_string()).collect();
+            let tables = Vec::from_iter(tables).join(", ");
+            report.message = format!("the target refused a transaction with rows of {tables}: {}", report.message);
+        }
+        let kind = if *number == DUPLICATE_KEY { RefusalKind::DuplicateKey } else { RefusalKind::Row };
+        ApplierEnd::Refused { batch: batch.id, report, table, kind }
+    }
+
+    fn into_end(self, batch: Option<BatchId>) -> ApplierEnd {
+        match self {
+            Self::Refused { outcome, .. } => ApplierEnd::Failed { batch, report: report_of(&outcome) },
+            Self::End(end) => end,
+        }
+    }
+}
+
+/// Counts the attempts of a transaction that fails with transient errors.
+#[derive(Debug)]
+struct TransactionRetries {
+    batch: Option<BatchId>,
+    n_tries: u32,
+    pauses: Pauses,
+}
+
+impl TransactionRetries {
+    fn new(batch: Option<BatchId>) -> Self {
+        Self { batch, n_tries: 0, pauses: PAUSES }
+    }
+
+    /// Waits before the next attempt, or returns an error if the transaction must not be retried.
+    async fn after(&mut self, outcome: ApplierOutcome) -> Result<(), ApplierEnd> {
+        self.n_tries += 1;
+        if let ApplierOutcome::Fenced { owner } = outcome {
+            warn!(%owner, "fenced");
+            return Err(ApplierEnd::Fenced);
+        }
+        let report = report_of(&outcome);
+        if outcome.ends_ownership() {
+            return Err(ApplierEnd::TakeOverAgain(report));
+        }
+        let passes = matches!(&outcome, ApplierOutcome::NotCommitted { error } if error.retry() == Retry::Backoff);
+        if !passes || self.n_tries >= TRIES {
+            return Err(ApplierEnd::Failed { batch: self.batch, report });
+        }
+        debug!(error = %report, n_tries = self.n_tries, "the target refused a transaction, trying again");
+        sleep(self.pauses.after_failure()).await;
+        Ok(())
+    }
+}
+
+/// Builds the error report. Its scope defaults to the target, and a refused statement gets a default workaround.
+fn report_of(outcome: &ApplierOutcome) -> Report {
+    let mut report = outcome
+        .report()
+        .unwrap_or_else(|| Report::new(BUG, Retry::Backoff, "a committed transaction was taken for a failed one"));
+    if report.scope == Scope::NotSet {
+        report.scope = Scope::Downstream;
+    }
+    if report.workaround.is_empty() && matches!(outcome, ApplierOutcome::Data { .. }) {
+        report.workaround = REFUSED.to_owned();
+    }
+    report
+}
+
+/// Converts the engine's command to the statement and session settings that the connection executes. An empty table
+/// name stands for a database.
+fn piece(command: &DdlCommand, source_zone: &[String]) -> DdlPiece {
+    let target = match (command.targets.first(), command.target_schemas.first()) {
+        (Some(table), _) => table.clone(),
+        (None, Some(schema)) => TableName::new(schema.clone(), ""),
+        (None, None) => TableName::new("", ""),
+    };
+    DdlPiece {
+        transaction: command.transaction,
+        piece: command.piece,
+        statement: command.sql.clone(),
+        target,
+        effect: command.effect,
+        position: command.start.clone(),
+        gtid: command.gtid.as_ref().map(ToString::to_string),
+        settings: settings(&command.session, command.zone_use, source_zone),
+        ignorable: command.ignorable,
+    }
+}
+
+pub(super) fn log_translation(warnings: &[String]) {
+    for difference in warnings {
+        warn!(%difference, "DDL translated for the target");
+    }
+}
+
+/// The settings of the source's session, as session variables of the target. Collation numbers are not used: servers of
+/// another kind do not know them, and the text of the statement is in UTF-8 by now.
+pub(super) fn settings(session: &DdlSession, zone_use: ZoneUse, source_zone: &[String]) -> DdlSettings {
+    // if the target cannot change this setting, it gets columns that hardly depend on it
+    let is_explicit = if session.timestamps == Timestamps::Plain { "1" } else { "0" };
+    let mut variables = vec![
+        ("explicit_defaults_for_timestamp".to_owned(), is_explicit.to_owned()),
+        // the source has accepted the statement, maybe with a parent table that does not exist yet
+        ("foreign_key_checks".to_owned(), "0".to_owned()),
+    ];
+    // These variables determine the values that a new column gets in the existing rows.
+    let (increment, offset) = session.auto_increment.unwrap_or((1, 1));
+    variables.push(("auto_increment_increment".to_owned(), increment.to_string()));
+    variables.push(("auto_increment_offset".to_owned(), offset.to_string()));
+    variables.extend(session.lc_time_names.map(|number| ("lc_time_names".to_owned(), number.to_string())));
+    if session.timestamp_secs > 0 {
+        variables.push(("timestamp".to_owned(), format!("{}.{:06}", session.timestamp_secs, session.timestamp_micros)));
+    }
+    DdlSettings {
+        default_schema: None,
+        time_zones: time_zones(session, zone_use, source_zone),
+        sql_mode: session.sql_mode.map(sql_mode_text),
+        variables,
+    }
+}
+
+/// Names of the time zone of the source's session, one of which the target may know. If the DDL only uses its own
+/// timestamp (`ZoneUse::Now`), a fixed UTC offset is enough, which needs no time zone tables in the target.
+fn time_zones(session: &DdlSession, zone_use: ZoneUse, source_zone: &[String]) -> Vec<String> {
+    let names = match &session.time_zone {
+        None => return Vec::new(),
+        Some(zone) if zone.eq_ignore_ascii_case("SYSTEM") => source_zone.to_vec(),
+        Some(zone) => vec![zone.clone()],
+    };
+    match zone_use {
+        ZoneUse::Nothing => Vec::new(),
+        ZoneUse::Now => {
+            let now = i64::from(session.timestamp_secs);
+            names.first().and_then(|name| offset_at(name, now)).map_or(names, |offset| vec![offset])
+        }
+        ZoneUse::AnyTimestamp => names,
+    }
+}
+
+/// The modes that MySQL and MariaDB have in common and that change how a DDL is interpreted.
+fn sql_mode_text(bits: u64) -> String {
+    const MODES: [(u64, &str); 13] = [
+        (1, "REAL_AS_FLOAT"),
+        (1 << 1, "PIPES_AS_CONCAT"),
+        (1 << 2, "ANSI_QUOTES"),
+        (1 << 3, "IGNORE_SPACE"),
+        (1 << 6, "NO_UNSIGNED_SUBTRACTION"),
+        (1 << 19, "NO_AUTO_VALUE_ON_ZERO"),
+        (1 << 20, "NO_BACKSLASH_ESCAPES"),
+        (1 << 21, "STRICT_TRANS_TABLES"),
+        (1 << 22, "STRICT_ALL_TABLES"),
+        (1 << 25, "ALLOW_INVALID_DATES"),
+        (1 << 26, "ERROR_FOR_DIVISION_BY_ZERO"),
+        (1 << 29, "HIGH_NOT_PRECEDENCE"),
+        (1 << 30, "NO_ENGINE_SUBSTITUTION"),
+    ];
+    let set: Vec<&str> = MODES.iter().filter(|(bit, _)| bits & bit != 0).map(|(_, name)| *name).collect();
+    set.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ddl_has_the_sources_zone_where_it_matters() {
+        let session = |zone: &str| DdlSession {
+            time_zone: Some(zone.to_owned()),
+            timestamp_secs: 1_593_597_600,
+            ..DdlSession::default()
+        };
+        let names = ["Europe/Berlin".to_owned(), "Europe/Oslo".to_owned()];
+        let of = |zone: &str, zone_use| time_zones(&session(zone), zone_use, &names);
+        assert_eq!(of("SYSTEM", ZoneUse::AnyTimestamp), names);
+        assert_eq!(of("SYSTEM", ZoneUse::Now), ["+02:00"]);
+        assert_eq!(of("SYSTEM", ZoneUse::Nothing), Vec::<String>::new());
+        assert_eq!(of("Asia/Tokyo", ZoneUse::AnyTimestamp), ["Asia/Tokyo"]);
+        assert_eq!(of("-08:00", ZoneUse::Now), ["-08:00"]);
+        assert_eq!(time_zones(&DdlSession::default(), ZoneUse::AnyTimestamp, &names), Vec::<String>::new());
+    }
+
+    #[test]
+    fn sql_mode_bits_become_names_both_flavors_know() {
+        assert_eq!(sql_mode_text(0), "");
+        assert_eq!(sql_mode_text((1 << 2) | (1 << 20)), "ANSI_QUOTES,NO_BACKSLASH_ESCAPES");
+    }
+}

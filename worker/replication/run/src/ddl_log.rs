@@ -1,0 +1,77 @@
+//! Logs one INFO line and reports one timeline event for each replicated DDL, however many statements the target
+//! needed for it.
+//!
+//! The statement itself is not logged: defaults and partition bounds may contain user data.
+//!
+//! A DDL is identified by its sequence number.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Instant,
+};
+
+use dm_fence::SequenceNumber;
+use dm_insight::timeline::ReplicatedDdl;
+use dm_model::{BinlogPosition, TableName, name::quote_identifier};
+use dm_runtime::clock;
+use dm_subtask::{log_field, status::recent_ddls::RecentDdls};
+use tracing::info;
+
+/// The DDLs in progress. All streams of a subtask share it, because a catch-up stream finishes a long DDL that the main
+/// stream has started.
+#[derive(Debug, Default)]
+pub(super) struct DdlLog {
+    started: Mutex<BTreeMap<SequenceNumber, StartedDdl>>,
+    finished: RecentDdls,
+}
+
+#[derive(Debug)]
+struct StartedDdl {
+    excerpt: String,
+    targets: BTreeSet<TableName>,
+    position: Option<BinlogPosition>,
+    since: Instant,
+}
+
+impl DdlLog {
+    pub(super) fn new(finished: RecentDdls) -> Self {
+        Self { started: Mutex::default(), finished }
+    }
+
+    /// Records that a piece of the DDL is about to run. The first piece starts the clock. An empty table name stands
+    /// for the database.
+    pub(super) fn start(
+        &self,
+        ddl: SequenceNumber,
+        sql: &str,
+        position: Option<&BinlogPosition>,
+        targets: impl IntoIterator<Item = TableName>,
+    ) {
+        let first = || StartedDdl {
+            excerpt: ReplicatedDdl::excerpt(sql),
+            targets: BTreeSet::new(),
+            position: position.cloned(),
+            since: Instant::now(),
+        };
+        self.started().entry(ddl).or_insert_with(first).targets.extend(targets);
+    }
+
+    /// Writes the line, unless no piece was started.
+    pub(super) fn finish(&self, ddl: SequenceNumber) {
+        let Some(StartedDdl { excerpt, targets, position, since }) = self.started().remove(&ddl) else { return };
+        let name = |it: &TableName| if it.table.is_empty() { quote_identifier(&it.schema) } else { it.to_string() };
+        let (table, duration_ms) = (log_field::list(targets.iter().map(name)), log_field::millis(since.elapsed()));
+        info!(%table, position = position.map(tracing::field::display), duration_ms, "DDL replicated");
+        self.finished.push(clock::wall(), ReplicatedDdl::describe(&excerpt, &table, since.elapsed()));
+    }
+
+    /// Forgets a DDL that the target refused.
+    pub(super) fn discard(&self, ddl: SequenceNumber) {
+        self.started().remove(&ddl);
+    }
+
+    fn started(&self) -> MutexGuard<'_, BTreeMap<SequenceNumber, StartedDdl>> {
+        self.started.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

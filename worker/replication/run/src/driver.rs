@@ -1,0 +1,418 @@
+//! The event loop of one stream. The driver does the I/O for the replication engine: it feeds binlog events, answers,
+//! requests and timer ticks to the engine, and executes its commands in order.
+//!
+//! The loop exits when the engine is drained or fails, when the target has lost commits, or when the handle is closed.
+//! The driver reports that at once, and then closes all appliers, so that the next owner need not wait for them. An
+//! applier first finishes its current job, which may take hours for a DDL; a kill interrupts the wait.
+
+mod applier_pool;
+mod binlog_connection;
+mod handle;
+mod lookups;
+mod meter;
+mod prepare_search;
+mod rate_limit;
+mod xa_archive;
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use dm_feed::log_error;
+use dm_fence::{Intent, StreamId};
+use dm_insight::profile::Probe;
+use dm_model::{Location, TableName, UnixMillis, error::Retry};
+use dm_mysql::session_setup::foreign_key_checks;
+use dm_replication::{
+    coordinator::{LONG_DDL, RefusalKind},
+    engine::{Command, Config, Engine, Input, ReaderPause, Start},
+};
+use dm_runtime::{Tasks, clock};
+use dm_subtask::{
+    end::{EarlyEnd, Failure, Stop, UnitEnd},
+    ownership::Ownership,
+    status::UnitView,
+};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::{MissedTickBehavior, interval},
+};
+
+pub(super) use self::handle::{Handle, StreamEnd, StreamEvent, TargetWaits};
+use self::{
+    applier_pool::ApplierPool,
+    binlog_connection::{BinlogConnection, ConnectionEvent},
+    handle::Request,
+    lookups::{Answer, Lookup, Lookups},
+    meter::Meter,
+    rate_limit::RateLimit,
+};
+use crate::{
+    applier::{ApplierAnswer, ApplierEnd, ApplierJob, DivergenceLog, FromApplier, LeftDdl, Shared},
+    ddl_log::DdlLog,
+    running_ddls::DdlStatuses,
+};
+
+const TICK: Duration = Duration::from_millis(250);
+
+/// What the loop has received.
+enum DriverEvent {
+    Kill,
+    Drain,
+    Applier(FromApplier),
+    Answer(Answer),
+    Request(Request),
+    Tick,
+    Binlog(ConnectionEvent),
+}
+
+/// One run of one stream.
+#[derive(Debug)]
+pub(super) struct Driver {
+    ownership: Arc<Ownership>,
+    stream: StreamId,
+    engine: Engine,
+    tasks: Tasks,
+    appliers: ApplierPool,
+    lookups: Lookups,
+    binlog: BinlogConnection,
+    /// Whether the engine replays changes that the original DM may have written. They are identified by binlog
+    /// positions, which are only valid on the server that the stream started with.
+    has_replay: bool,
+    requests: mpsc::UnboundedReceiver<Request>,
+    event_sender: mpsc::UnboundedSender<(StreamId, StreamEvent)>,
+    last_read: Arc<AtomicU64>,
+    /// Notified when the reader has paused for a `ReadUntil` request.
+    wants_held: Option<oneshot::Sender<ReaderPause>>,
+    /// The tables that have caused the error which ends this run.
+    refused: Option<(Vec<TableName>, RefusalKind)>,
+    meter: Meter,
+    rate_limit: RateLimit,
+    divergence_log: DivergenceLog,
+    /// A drain was requested, so a broken binlog connection is not reopened.
+    ending: bool,
+    drained: bool,
+}
+
+/// What a stream begins with.
+#[derive(Debug)]
+pub(super) struct Setup {
+    pub(super) config: Config,
+    pub(super) start: Start,
+    pub(super) intents: Vec<Intent>,
+    /// Names of the time zone that the source calls `SYSTEM`.
+    pub(super) source_zone: Vec<String>,
+    pub(super) left_ddls: mpsc::UnboundedSender<LeftDdl>,
+    pub(super) ddl_log: Arc<DdlLog>,
+}
+
+impl Driver {
+    /// Spawns the stream's task. Its last event is `StreamEvent::Ended`.
+    pub(super) fn spawn(
+        ownership: Arc<Ownership>,
+        setup: Setup,
+        stop: &Stop,
+        event_sender: mpsc::UnboundedSender<(StreamId, StreamEvent)>,
+    ) -> Handle {
+        let Setup { config, start, intents, source_zone, left_ddls, ddl_log } = setup;
+        let (tasks, stream) = (Tasks::new(), start.role.stream);
+        let stop = Stop { drain: stop.drain.clone(), kill: stop.kill.child_token() };
+        let source = ownership.source.for_stream(stream, &ownership.context.id);
+        let intents = intents.into_iter().map(|intent| ((intent.transaction, intent.piece), intent)).collect();
+        let shared = Arc::new(Shared {
+            target: Arc::new(ownership.target.with_foreign_keys_as_configured()),
+            intents,
+            running_ddls: DdlStatuses::default(),
+            source_zone,
+            foreign_key_checks: foreign_key_checks(&ownership.config.target.session),
+            kill: stop.kill.clone(),
+            left_ddls,
+            ddl_log,
+            refused_rows: ownership.context.cell.refused_rows().clone(),
+            ownership: Arc::downgrade(&ownership),
+        });
+        let appliers = ApplierPool::new(stream, &start.rows, shared);
+        let lookups = Lookups::new(Arc::clone(&ownership), source.clone(), Arc::new(config.clone()));
+        let binlog = BinlogConnection::new(source, start.gtids_ahead());
+        let has_replay = config.replay.is_some();
+        let engine = Engine::new(config, start);
+        let (requests_tx, requests) = mpsc::unbounded_channel();
+        let (status, last_read) = (engine.status(), Arc::new(AtomicU64::new(engine.last_read().0)));
+        let driver = Self {
+            stream,
+            engine,
+            tasks,
+            appliers,
+            lookups,
+            binlog,
+            has_replay,
+            requests,
+            event_sender,
+            last_read: Arc::clone(&last_read),
+            wants_held: None,
+            refused: None,
+            meter: Meter::new(Arc::clone(ownership.context.cell.metrics())),
+            rate_limit: RateLimit::new(ownership.context.cell.throttle().replication.clone()),
+            divergence_log: DivergenceLog::default(),
+            ending: false,
+            drained: false,
+            ownership,
+        };
+        let kill = stop.kill.clone();
+        let task = Tasks::new().spawn("stream", Box::pin(driver.run(stop)));
+        Handle::new(requests_tx, task, kill, last_read, status)
+    }
+
+    async fn run(mut self, stop: Stop) {
+        let outcome = self.turn_until_end(&stop).await;
+        self.mark_probed(None);
+        self.show(None);
+        let end = StreamEnd { outcome, refused: self.refused.take() };
+        self.notify(StreamEvent::Ended(Box::new(end)));
+        self.close().await;
+    }
+
+    fn notify(&self, event: StreamEvent) {
+        // if nobody listens, the handle is gone, and that ends this stream
+        let _ = self.event_sender.send((self.stream, event));
+    }
+
+    async fn turn_until_end(&mut self, stop: &Stop) -> Result<UnitEnd, EarlyEnd> {
+        let mut ticks = interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        self.execute()?;
+        loop {
+            let turn = self.next(stop, &mut ticks).await;
+            match turn {
+                DriverEvent::Kill => return Ok(UnitEnd::Drained),
+                DriverEvent::Drain => {
+                    self.ending = true;
+                    self.feed(Input::Drain)?;
+                }
+                DriverEvent::Applier(from) => self.on_applier(from)?,
+                DriverEvent::Answer(Answer::Schema(input)) => {
+                    self.meter.mark_notified();
+                    self.feed(input?)?;
+                }
+                DriverEvent::Answer(Answer::Other(input)) => self.feed(input?)?,
+                DriverEvent::Request(Request::Input(input)) => self.feed(*input)?,
+                DriverEvent::Request(Request::ReadUntil { limit, held }) => {
+                    self.wants_held = Some(held);
+                    self.feed(Input::ReadUntil(Some(limit)))?;
+                }
+                DriverEvent::Tick => {
+                    self.feed(Input::Tick)?;
+                    let probe = self.meter.probe(self.engine.probe(), self.binlog.n_queued());
+                    self.show(Some(Box::new(probe)));
+                    self.mark_probed(Some(clock::wall()));
+                }
+                DriverEvent::Binlog(ConnectionEvent::OpenDue) => {
+                    self.binlog.open(self.engine.stream_location().clone(), &self.tasks);
+                }
+                DriverEvent::Binlog(ConnectionEvent::Started { location, server_uuid }) => {
+                    self.on_started(location, server_uuid)?
+                }
+                DriverEvent::Binlog(ConnectionEvent::Readable)
+                    if !self.ending && self.binlog.switch_to_relay(self.engine.stream_location()) => {}
+                DriverEvent::Binlog(ConnectionEvent::Readable) => {
+                    self.on_events()?;
+                    self.execute()?;
+                    // An applier that was just woken waits in this thread's queue, where no other thread can steal it.
+                    tokio::task::yield_now().await;
+                }
+                DriverEvent::Binlog(ConnectionEvent::Broken(report, cause)) => {
+                    self.binlog.on_broken(self.engine.stream_location(), report, cause)?
+                }
+            }
+            self.execute()?;
+            self.report_if_held();
+            if self.drained {
+                return Ok(UnitEnd::Drained);
+            }
+        }
+    }
+
+    async fn next(&mut self, stop: &Stop, ticks: &mut tokio::time::Interval) -> DriverEvent {
+        let wants_binlog = if self.binlog.is_open() { self.engine.wants_events() } else { !self.ending };
+        let binlog = async {
+            self.rate_limit.limiter.ready().await;
+            self.binlog.next().await
+        };
+        // every branch is cancel safe: channels, timers and tokens keep what was not taken
+        tokio::select! {
+            biased;
+            () = stop.kill.cancelled() => DriverEvent::Kill,
+            () = stop.drain.cancelled(), if !self.ending => DriverEvent::Drain,
+            Some(from) = self.appliers.next() => DriverEvent::Applier(from),
+            Some(answer) = self.lookups.next() => DriverEvent::Answer(answer),
+            request = self.requests.recv() => request.map_or(DriverEvent::Kill, DriverEvent::Request),
+            _ = ticks.tick() => DriverEvent::Tick,
+            event = binlog, if wants_binlog => DriverEvent::Binlog(event),
+        }
+    }
+
+    /// Passes one input to the engine, and forwards the table definitions and table suspensions that are newly
+    /// committed. If the engine fails, remembers the responsible tables, so that the subtask can suspend only those.
+    fn feed(&mut self, input: Input) -> Result<(), EarlyEnd> {
+        let handled = self.engine.handle(clock::wall(), input);
+        let committed = self.engine.take_committed();
+        if !committed.table_defs.is_empty() || !committed.suspended.is_empty() {
+            self.notify(StreamEvent::Committed(committed));
+        }
+        self.last_read.store(self.engine.last_read().0, Ordering::Relaxed);
+        handled.map_err(|stop| {
+            self.refused = stop.refusal().or(self.refused.take());
+            Failure { ddl_at: stop.ddl_position(), report: stop.report }.into()
+        })
+    }
+
+    fn on_applier(&mut self, from: FromApplier) -> Result<(), EarlyEnd> {
+        let applier = from.applier;
+        self.meter.answered(applier, &from.answer, &from.spent);
+        if let Some(diverged) = &from.spent.diverged {
+            // An UPDATE or DELETE did not find its row, for example. Have the validator compare these tables.
+            diverged.tables.iter().for_each(|table| self.ownership.validator.suspect(table.clone()));
+            self.divergence_log.report(diverged, std::time::Instant::now());
+            self.ownership.context.cell.update(|view| view.counts.n_rows_diverged += diverged.n_rows);
+        }
+        match from.answer {
+            ApplierAnswer::Opened => self.feed(Input::ApplierOpened { applier }),
+            ApplierAnswer::Committed(batch) => {
+                dm_subtask::fail_point::pass("ack");
+                self.feed(Input::Ack { applier, batch })
+            }
+            ApplierAnswer::DdlDone { transaction, piece, outcome, is_name_in_use } => {
+                let fed = self.feed(Input::DdlDone { transaction, piece, outcome });
+                // Refine the cause of a refused DDL: another table may have the name of its new constraint.
+                if let Some((_, kind @ RefusalKind::Ddl)) = self.refused.as_mut().filter(|_| is_name_in_use) {
+                    *kind = RefusalKind::NameInUse;
+                }
+                fed
+            }
+            ApplierAnswer::Ended(ApplierEnd::Fenced) => Err(EarlyEnd::End(UnitEnd::Fenced)),
+            ApplierAnswer::Ended(ApplierEnd::TakeOverAgain(report)) => Err(EarlyEnd::TakeOverAgain(report)),
+            ApplierAnswer::Ended(ApplierEnd::Refused { batch, report, table, kind }) => {
+                self.refused = Some((vec![table], kind));
+                self.feed(Input::ApplierFailed { applier, batch: Some(batch), report })
+            }
+            ApplierAnswer::Ended(ApplierEnd::Failed { batch, report }) => {
+                self.feed(Input::ApplierFailed { applier, batch, report })
+            }
+        }
+    }
+
+    fn report_if_held(&mut self) {
+        let Some(waiting) = self.wants_held.take() else { return };
+        match self.engine.held() {
+            // whoever asked may have given up
+            Some(held) => drop(waiting.send(held)),
+            None => self.wants_held = Some(waiting),
+        }
+    }
+
+    /// Reads the events of one message and schedules their transactions once, because a loop iteration costs more than
+    /// most events do. The size of a message bounds the delay of appliers' answers.
+    fn on_events(&mut self) -> Result<(), EarlyEnd> {
+        self.meter.events_arrived();
+        while self.engine.wants_events()
+            && let Some(raw) = self.binlog.take_event()
+        {
+            let n_bytes = raw.len();
+            self.engine.read_event(raw);
+            let counters = self.engine.counters();
+            self.meter.handled(n_bytes, counters);
+            if !self.rate_limit.charge(n_bytes, &counters) {
+                break;
+            }
+        }
+        self.feed(Input::EventsRead)
+    }
+
+    fn on_started(&mut self, location: Location, server_uuid: String) -> Result<(), EarlyEnd> {
+        dm_subtask::fail_point::pass("stream");
+        // After a source failover the original DM's positions are invalid, so the start has to be checked again.
+        if self.has_replay && server_uuid != self.ownership.source.facts.server_uuid {
+            let report = log_error::failed("the source is another server now", String::new(), Retry::Backoff);
+            return Err(EarlyEnd::TakeOverAgain(report));
+        }
+        self.feed(Input::StreamStarted { location, server_uuid })
+    }
+
+    /// Executes everything the engine asks for.
+    fn execute(&mut self) -> Result<(), EarlyEnd> {
+        while let Some(command) = self.engine.poll() {
+            match command {
+                Command::OpenApplier { applier } => self.appliers.open(applier, &self.ownership, &self.tasks),
+                Command::Run { applier, batch } => self.give(applier, ApplierJob::Run(batch)),
+                Command::IdleProgress { applier, batch, progress, table_defs, obsolete } => {
+                    self.give(applier, ApplierJob::IdleProgress { batch, progress, table_defs, obsolete });
+                }
+                Command::Ddl(command) => self.give(command.applier, ApplierJob::Ddl(command)),
+                Command::SkipDdl(skip) => self.give(skip.applier, ApplierJob::SkipDdl(skip)),
+                Command::ReadSource { table, from, server_uuid } => {
+                    self.ask(Lookup::SourceTable { table, from, server_uuid });
+                }
+                Command::ReadConsequences { effect, from, server_uuid } => {
+                    self.ask(Lookup::Consequences { effect, from, server_uuid });
+                }
+                Command::ReadTarget { table } => self.ask(Lookup::TargetTable { table }),
+                Command::ReadSharing { object } => self.ask(Lookup::Sharing(object)),
+                Command::ReadArchived { number, xid } => self.ask(Lookup::Archived { number, xid }),
+                Command::ReadRollbacks { start, server_uuid } => self.ask(Lookup::Rollbacks { start, server_uuid }),
+                Command::LeftOut { why } => tracing::warn!(%why, "DDL left out of the target"),
+                Command::Compare(table) => drop(self.ownership.validator.compare(table)),
+                Command::FindPrepare(commit) => self.ask(Lookup::Prepare(commit)),
+                Command::Report(_) => self.show(None),
+                Command::Drained => self.drained = true,
+            }
+        }
+        Ok(())
+    }
+
+    fn give(&mut self, applier: u16, job: ApplierJob) {
+        self.appliers.give(applier, job, &mut self.meter);
+    }
+
+    fn ask(&mut self, lookup: Lookup) {
+        if lookup.reads_schema() {
+            self.meter.asked();
+        }
+        self.lookups.ask(lookup, &self.tasks);
+    }
+
+    fn show(&self, probe: Option<Box<Probe>>) {
+        let waits = TargetWaits {
+            running_ddls: self.appliers.running_ddls().texts(),
+            long_ddls: self.engine.long_ddls(&self.appliers.running_ddls().older_than(LONG_DDL)),
+            has_slow_batch: self.appliers.has_batch_older_than(LONG_DDL),
+            probe,
+        };
+        self.notify(StreamEvent::Status { status: Box::new(self.engine.status()), waits });
+    }
+
+    /// Writes to the status directly: the receiver of stream events may be waiting for the target, and that must not
+    /// look like a busy worker.
+    fn mark_probed(&self, time: Option<UnixMillis>) {
+        self.ownership.context.cell.update(|view| {
+            if let UnitView::Sync(sync) = &mut view.unit_view
+                && self.stream == StreamId::MAIN
+            {
+                sync.probed_at = time;
+                view.is_relayed = self.binlog.is_relayed();
+            }
+        });
+    }
+
+    /// Waits until every task has ended. Appliers end when they have finished their present work, or when they are
+    /// killed.
+    async fn close(mut self) {
+        let tasks = std::mem::replace(&mut self.tasks, Tasks::new());
+        // the tasks exit when their channels close
+        drop(self);
+        tasks.finish().await;
+    }
+}

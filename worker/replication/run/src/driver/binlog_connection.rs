@@ -1,0 +1,187 @@
+//! The binlog connection of one stream, and its reconnects. The engine decides where each connection starts.
+//!
+//! The source must have even those transactions that are committed above the low watermark.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use dm_feed::{Source, file_identity::ResetDetector, log, log::FromSource, log_error};
+use dm_model::{
+    GtidSet, Location, Pauses,
+    error::{Report, Retry},
+};
+use dm_replication::source::reconnect::{DisconnectCause, ReconnectStep, Reconnects};
+use dm_runtime::{Tasks, clock};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep_until},
+};
+use tracing::warn;
+
+/// Capacity of the channel from the binlog reader to the engine, in messages of about 64 KB.
+const EVENT_QUEUE: usize = 16;
+/// Between attempts to replace a direct connection by the relay log. Each makes the source scan a file if it fails.
+const SWITCH_PAUSES: Pauses = Pauses::new(Duration::from_secs(2), Duration::from_secs(3600));
+
+/// Dropping it closes the connection.
+#[derive(Debug)]
+pub(super) struct BinlogConnection {
+    source: Source,
+    /// The transactions that are committed above the stream's low watermark.
+    gtids_ahead: Vec<GtidSet>,
+    reconnects: Reconnects,
+    resets: ResetDetector,
+    state: State,
+    is_relayed: Arc<AtomicBool>,
+    switch_pauses: Pauses,
+    switch_at: Instant,
+    /// The events of the last message that the engine has not taken yet.
+    unread: std::vec::IntoIter<Vec<u8>>,
+}
+
+#[derive(Debug)]
+enum State {
+    /// A deadline rather than a duration, because the wait is cancelled and resumed many times.
+    Closed {
+        open_at: Instant,
+    },
+    Open(mpsc::Receiver<FromSource>),
+}
+
+pub(super) enum ConnectionEvent {
+    /// It is time to call [`BinlogConnection::open`].
+    OpenDue,
+    Started {
+        location: Location,
+        server_uuid: String,
+    },
+    /// [`BinlogConnection::take_event`] has events.
+    Readable,
+    Broken(Report, DisconnectCause),
+}
+
+impl BinlogConnection {
+    pub(super) fn new(source: Source, gtids_ahead: Vec<GtidSet>) -> Self {
+        Self {
+            resets: ResetDetector::new(source.flavor),
+            source,
+            gtids_ahead,
+            reconnects: Reconnects::default(),
+            state: State::Closed { open_at: Instant::now() },
+            is_relayed: Arc::default(),
+            switch_pauses: SWITCH_PAUSES,
+            switch_at: Instant::now(),
+            unread: Vec::new().into_iter(),
+        }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        matches!(self.state, State::Open(_))
+    }
+
+    /// The number of messages that wait for the engine.
+    pub(super) fn n_queued(&self) -> usize {
+        match &self.state {
+            State::Closed { .. } => 0,
+            State::Open(events) => events.len() + self.unread.len().min(1),
+        }
+    }
+
+    /// Cancel safe.
+    pub(super) async fn next(&mut self) -> ConnectionEvent {
+        match &mut self.state {
+            State::Closed { open_at } => {
+                sleep_until(*open_at).await;
+                ConnectionEvent::OpenDue
+            }
+            State::Open(_) if self.unread.len() > 0 => ConnectionEvent::Readable,
+            State::Open(events) => match events.recv().await {
+                Some(FromSource::Started { location, server_uuid }) => {
+                    self.resets.connected(&server_uuid);
+                    self.switch_at = Instant::now() + self.switch_pauses.after_failure();
+                    ConnectionEvent::Started { location, server_uuid }
+                }
+                Some(FromSource::Events(arrived, _room)) => {
+                    if let Err(report) = arrived.iter().try_for_each(|raw| self.resets.observe(raw)) {
+                        return ConnectionEvent::Broken(report, DisconnectCause::Contents);
+                    }
+                    self.unread = arrived.into_iter();
+                    ConnectionEvent::Readable
+                }
+                Some(FromSource::Ended(report)) => {
+                    let cause = log_error::disconnect_cause(&report);
+                    ConnectionEvent::Broken(report, cause)
+                }
+                None => ConnectionEvent::Broken(
+                    log_error::failed(
+                        "the reader of the source's stream ended unexpectedly",
+                        "an event's frame may be damaged; see the log".to_owned(),
+                        Retry::Backoff,
+                    ),
+                    DisconnectCause::Contents,
+                ),
+            },
+        }
+    }
+
+    /// The next event of the current message.
+    pub(super) fn take_event(&mut self) -> Option<Vec<u8>> {
+        self.unread.next()
+    }
+
+    pub(super) fn open(&mut self, from: Location, tasks: &Tasks) {
+        self.reconnects.opened(clock::monotonic_ms());
+        let (events_tx, events) = mpsc::channel(EVENT_QUEUE);
+        let request = self.source.replicate_from(from, self.gtids_ahead.clone());
+        self.is_relayed = Arc::clone(&request.is_relayed);
+        tasks.spawn("binlog", log::read(request, events_tx));
+        self.state = State::Open(events);
+    }
+
+    pub(super) fn is_relayed(&self) -> bool {
+        self.is_relayed.load(Ordering::Relaxed)
+    }
+
+    /// Closes a direct connection if the relay log has the engine's location by now, and returns whether it did. As
+    /// with [`on_broken`](Self::on_broken), the engine must be waiting for events.
+    pub(super) fn switch_to_relay(&mut self, at: &Location) -> bool {
+        if self.is_relayed() {
+            self.switch_pauses.reset();
+            return false;
+        }
+        let now = Instant::now();
+        let switches = now >= self.switch_at && self.source.relay.is_serving(&at.position);
+        if switches {
+            (self.state, self.unread) = (State::Closed { open_at: now }, Vec::new().into_iter());
+        }
+        switches
+    }
+
+    /// Schedules a reconnect.
+    ///
+    /// # Errors
+    /// Returns `report` with the location if reconnecting does not help.
+    pub(super) fn on_broken(
+        &mut self,
+        at: &Location,
+        mut report: Report,
+        cause: DisconnectCause,
+    ) -> Result<(), Report> {
+        match self.reconnects.broke(clock::monotonic_ms(), at, cause, report.retry) {
+            ReconnectStep::GiveUp => {
+                report.message = format!("startLocation: [{at}]: {}", report.message);
+                Err(report)
+            }
+            ReconnectStep::OpenAfter(pause) => {
+                warn!(error = %report, "the source's stream broke");
+                self.state = State::Closed { open_at: Instant::now() + pause };
+                Ok(())
+            }
+        }
+    }
+}

@@ -1,0 +1,411 @@
+//! Runs the streams of a subtask: the main stream, and catch-up streams for tables that are behind.
+//!
+//! This is the I/O layer around `dm_replication::coordinator::Coordinator`. It starts and stops streams, writes what
+//! the coordinator decides, and talks to the shard-DDL lock. Each stream is a task of its own, so it does not wait
+//! while this loop does. An error that cannot be limited to some tables stops all streams.
+//!
+//! `core` is the coordinator; `control` is the connection that commits its decisions.
+
+mod catch_up;
+mod check;
+mod commands;
+mod control;
+mod copy;
+mod lock;
+mod long_ddls;
+mod members;
+mod repair;
+mod running;
+mod suspended_tables;
+mod suspension;
+mod view;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use dm_copy_plan::overlap_filter::Copied;
+use dm_feed::{log_end, log_end::SourceEnd};
+use dm_fence::{IntentState, StreamId};
+use dm_model::{
+    TableName,
+    error::{Report, Retry},
+};
+use dm_replication::{
+    apply::batch::Metadata,
+    coordinator::Coordinator,
+    engine::{Config, Input, Start, StreamRole},
+    table_stream::TableStream,
+};
+use dm_runtime::{Tasks, clock};
+use dm_store::fence::{SqlWrite, merged_table, stream, task_fact};
+use dm_subtask::{
+    end::{EarlyEnd, Stop, UnitEnd},
+    ownership::Ownership,
+    table_snapshot::Snapshots,
+};
+use tokio::{
+    sync::{mpsc, watch},
+    time::sleep,
+};
+
+use self::{
+    catch_up::Round,
+    check::RunningCheck,
+    commands::UserCommands,
+    control::{Control, StoredStream},
+    copy::RunningCopy,
+    lock::{LockEvent, LockWork},
+    long_ddls::LongDdls,
+    running::RunningStreams,
+};
+use crate::{
+    config,
+    config::BUG,
+    ddl_log::DdlLog,
+    driver::{Handle, Setup, StreamEnd, StreamEvent},
+    start,
+    start::{EngineStart, StartTables},
+    status::Totals,
+    table_defs, table_list,
+    trailing_copy::TrailingCopy,
+};
+
+/// The longest time between two steps: while tables are detached or wait for a check, and while none does.
+const SHORT_STEP: Duration = Duration::from_millis(25);
+const LONG_STEP: Duration = Duration::from_secs(1);
+
+/// All replication state of one ownership.
+pub(super) struct Streams {
+    ownership: Arc<Ownership>,
+    stop: Stop,
+    config: Arc<Config>,
+    source: SourceContext,
+    core: Coordinator,
+    control: Control,
+    lock: LockWork,
+    long_ddls: LongDdls,
+    ddl_log: Arc<DdlLog>,
+    /// Opens snapshots of the source for `table copy`.
+    snapshots: &'static dyn Snapshots,
+    copy: Option<RunningCopy>,
+    /// The running *check*: a comparison with the source, after an ALTER for which the target computed row values.
+    check: Option<RunningCheck>,
+    /// The validator's requests to pause the main stream while it repairs rows.
+    holds: mpsc::Receiver<dm_validator::HoldRequest>,
+    /// The state loaded at startup, for the main stream's first run. Once it is used or outdated, the state is reloaded
+    /// from the target.
+    first: Option<StoredStream>,
+    running: RunningStreams,
+    /// Each catch-up stream's current round.
+    rounds: BTreeMap<StreamId, Round>,
+    commands: UserCommands,
+    source_end: watch::Receiver<SourceEnd>,
+    totals: Totals,
+    tasks: Tasks,
+}
+
+/// Facts about the source that every new stream needs.
+struct SourceContext {
+    copied: Copied,
+    /// The source's tables with foreign keys.
+    children: Vec<TableName>,
+    /// Names of the time zone that the source calls `SYSTEM`.
+    system_zone: Vec<String>,
+}
+
+/// What the loop has waited for.
+enum LoopEvent {
+    Stream(StreamId, StreamEvent),
+    Lock(LockEvent),
+    /// The leader has sent a new assignment, which may have new `binlog` commands.
+    Desired,
+    Repair(dm_validator::HoldRequest),
+    Time,
+}
+
+impl Streams {
+    pub(super) async fn new(
+        ownership: Ownership,
+        mut begin: EngineStart,
+        snapshots: &'static dyn Snapshots,
+        stop: &Stop,
+    ) -> Result<Self, EarlyEnd> {
+        let ownership = Arc::new(ownership);
+        let mut config = config::engine(&ownership, begin.merges.clone(), begin.views.clone())?;
+        Box::pin(table_list::complete(&ownership, &mut begin, &mut config)).await?;
+        let config = Arc::new(Config {
+            replay: begin.replay.take(),
+            has_condition: snapshots.has_condition(&ownership),
+            ..config
+        });
+        let mut control = Control::new(Arc::clone(&ownership), begin.control_rows.first().cloned());
+        let (mut merged, mut last_command) = (Vec::new(), None);
+        // The control connection has progress rows only if tables may be detached, as in a sharded task.
+        if !begin.control_rows.is_empty() {
+            let (mut conn, target) = (control.connect().await?, &ownership.target);
+            merged = merged_table::load(&mut conn, target).await?;
+            last_command =
+                task_fact::last_table_command(&mut conn, target, ownership.context.assignment.created).await?;
+            let _closed = conn.disconnect().await;
+            let EngineStart { resume, copied, table_defs, detached, .. } = &begin;
+            let start = members::Known { resume, copied, table_defs, detached };
+            // Before any table is detached, the coordinator needs all definitions, to know the shards and foreign keys.
+            let learned = members::learn(&ownership, &config, start, &begin.replicated).await?;
+            control.write(&table_defs::put(target, &learned, &[])).await?;
+            begin.table_defs.extend(learned);
+        }
+        let EngineStart { resume, rows, table_defs, prepared, detached, intents, to_check, .. } = begin;
+        let stored = Metadata { table_defs: table_defs.clone(), suspended: detached };
+        let (tasks, source) = (Tasks::new(), &ownership.source);
+        let (end_tx, source_end) = watch::channel(SourceEnd::default());
+        tasks.spawn(
+            "source-end",
+            log_end::follow(source.connector.clone(), source.facts.clone(), source.relay.clone(), end_tx),
+        );
+        Ok(Self {
+            stop: stop.clone(),
+            holds: repair::offer(&ownership, &config),
+            core: Coordinator::new(Arc::clone(&config), stored, merged),
+            config,
+            source: SourceContext { copied: begin.copied, children: begin.children, system_zone: begin.source_zone },
+            control,
+            // The first row belongs to `control`. The others are for connections that alter merged tables.
+            lock: LockWork::new(begin.control_rows.into_iter().skip(1).collect()),
+            long_ddls: LongDdls::new(),
+            ddl_log: Arc::new(DdlLog::new(ownership.context.cell.recent_ddls().clone())),
+            snapshots,
+            copy: None,
+            check: None,
+            first: Some(StoredStream { resume, rows, table_defs, prepared, intents, to_check }),
+            running: RunningStreams::new(),
+            rounds: BTreeMap::new(),
+            commands: UserCommands::new(ownership.context.desired.clone(), last_command),
+            source_end,
+            totals: Totals::new(clock::monotonic_ms()),
+            tasks,
+            ownership,
+        })
+    }
+
+    /// Runs to the end of this target ownership.
+    pub(super) async fn run(mut self, copy: &TrailingCopy) -> Result<UnitEnd, EarlyEnd> {
+        let kill = self.stop.kill.clone();
+        let outcome = tokio::select! {
+            biased;
+            () = kill.cancelled() => Ok(UnitEnd::Drained),
+            report = copy.follow() => Err(report.into()),
+            // if it is cancelled in a write, the next takeover finds the outcome
+            outcome = Box::pin(self.turn_until_end()) => outcome,
+        };
+        let cell = self.ownership.context.cell.clone();
+        // After an error, statements in flight may finish while the error is already shown. If ownership is lost or
+        // must be renewed, the streams are killed instead.
+        match &outcome {
+            Err(EarlyEnd::End(UnitEnd::Failed(failure))) => {
+                Box::pin(view::show_until(self.close(), &failure.report, &cell)).await
+            }
+            Err(EarlyEnd::TakeOverAgain(_) | EarlyEnd::End(_)) => {
+                self.running.handles().for_each(Handle::kill);
+                Box::pin(self.close()).await;
+            }
+            Ok(_) => Box::pin(self.close()).await,
+        }
+        outcome
+    }
+
+    async fn turn_until_end(&mut self) -> Result<UnitEnd, EarlyEnd> {
+        loop {
+            self.note_ends()?;
+            while let Some((stream, end)) = self.running.take_end() {
+                self.on_end(stream, end).await?;
+            }
+            if !self.stop.is_requested() {
+                Box::pin(self.step()).await?;
+            } else if self.running.are_drained() {
+                return Ok(UnitEnd::Drained);
+            }
+            let has_work = self.core.rows().any(TableStream::is_detached) || self.core.open_checks().next().is_some();
+            let step = if has_work { SHORT_STEP } else { LONG_STEP };
+            // every branch is cancel safe
+            let turn = tokio::select! {
+                biased;
+                event = self.lock.next() => LoopEvent::Lock(event),
+                Ok(()) = self.commands.changed() => LoopEvent::Desired,
+                Some((stream, event)) = self.running.next_event() => LoopEvent::Stream(stream, event),
+                Some(request) = self.holds.recv(), if !self.stop.is_requested() => LoopEvent::Repair(request),
+                () = sleep(step) => LoopEvent::Time,
+            };
+            match turn {
+                LoopEvent::Stream(stream, event) => self.note(stream, event),
+                LoopEvent::Lock(event) => Box::pin(self.on_lock(event)).await?,
+                LoopEvent::Desired => self.running.feed_all(&Input::Operators(self.commands.operators())),
+                LoopEvent::Repair(request) => Box::pin(repair::serve(self, request)).await?,
+                LoopEvent::Time => {}
+            }
+        }
+    }
+
+    /// Runs the pending work: user commands, long DDLs, streams, checks, table copies and the shard-DDL lock.
+    async fn step(&mut self) -> Result<(), EarlyEnd> {
+        // Commands come first: the main stream must not read a table that has to be copied.
+        self.obey_commands().await?;
+        Box::pin(self.steer_long_ddls()).await?;
+        if self.running.main().is_none() {
+            self.open_main().await?;
+        }
+        for stream in StreamId::CATCH_UP {
+            self.steer(stream).await?;
+        }
+        Box::pin(self.steer_checks()).await?;
+        Box::pin(self.steer_copy()).await?;
+        self.clean_up().await?;
+        if self.config.merges.is_sharded {
+            self.lock.ask(&self.core, &self.ownership);
+        }
+        self.control.keep_alive().await;
+        Ok(())
+    }
+
+    async fn open_main(&mut self) -> Result<(), EarlyEnd> {
+        let stored = match self.first.take() {
+            Some(stored) => stored,
+            None => {
+                let StartTables { children, views, .. } = StartTables::of_source(&self.ownership).await?;
+                (self.source.children, Arc::make_mut(&mut self.config).views) = (children, views);
+                self.control.load(StreamId::MAIN).await?
+            }
+        };
+        self.totals = Totals::new(clock::monotonic_ms());
+        self.open(StreamRole::default(), stored);
+        Ok(())
+    }
+
+    /// Starts a stream from its stored progress. `intents` record the DDLs that an earlier stream began, which this one
+    /// must resume instead of sending them again.
+    fn open(&mut self, role: StreamRole, stored: StoredStream) {
+        let StoredStream { resume, rows, table_defs, prepared, intents, to_check } = stored;
+        self.core.add_checks(to_check);
+        self.send_checks();
+        let mut config = Config { operators: self.commands.operators(), ..(*self.config).clone() };
+        config.limits.n_appliers = config.limits.n_appliers.min(u16::try_from(rows.len()).unwrap_or(u16::MAX));
+        config.merges.targets = self.core.merged_at_start_of(role.stream);
+        // `Sent` statements may still be running in the target. `Open` ones do not count as begun.
+        let sent_ddls = intents.iter().filter(|it| it.state == IntentState::Sent).map(|it| it.transaction).collect();
+        let begun = intents.iter().filter(|it| it.state != IntentState::Open);
+        let begun_ddls = begun.map(|it| (it.transaction, it.gtid.clone())).collect();
+        let role = StreamRole {
+            tables: self.core.rows().cloned().collect(),
+            sent_ddls,
+            begun_ddls,
+            to_check: self.core.tables_to_check(),
+            ..role
+        };
+        let start = Start {
+            resume,
+            rows,
+            table_defs,
+            copied: self.source.copied.clone(),
+            children: self.source.children.clone(),
+            prepared,
+            role,
+        };
+        let setup = Setup {
+            config,
+            start,
+            intents,
+            source_zone: self.source.system_zone.clone(),
+            left_ddls: self.long_ddls.left_tx.clone(),
+            ddl_log: Arc::clone(&self.ddl_log),
+        };
+        self.running.spawn(Arc::clone(&self.ownership), setup, &self.stop);
+    }
+
+    /// Creates the control stream, which moves tables between streams, unless it exists. This stops the main stream,
+    /// because one of its progress rows has to fence the creation of the new rows.
+    async fn begin_control(&mut self) -> Result<(), EarlyEnd> {
+        if self.control.has_row() {
+            return Ok(());
+        }
+        self.end(StreamId::MAIN).await;
+        let (mut conn, ownership) = (self.control.connect().await?, Arc::clone(&self.ownership));
+        let mut rows = stream::rows(&mut conn, &ownership.target, StreamId::MAIN).await?;
+        let _closed = conn.disconnect().await;
+        let Some(row) = rows.first_mut() else { return Ok(()) };
+        let created = start::create_control_rows(&ownership, row).await?;
+        self.control = Control::new(Arc::clone(&ownership), created.into_iter().next());
+        // As in `new`: the coordinator needs all table definitions, to keep tables with foreign keys together.
+        let resume = self.close_stream(StreamId::MAIN).await?;
+        let stored = self.control.load(StreamId::MAIN).await?.table_defs;
+        let known = members::Known { resume: &resume, copied: &self.source.copied, table_defs: &stored, detached: &[] };
+        let replicated = StartTables::of_source(&ownership).await?.replicated;
+        let learned = members::learn(&ownership, &self.config, known, &replicated).await?;
+        self.control.write(&table_defs::put(&ownership.target, &learned, &[])).await?;
+        self.core.committed(Metadata { table_defs: learned, suspended: Vec::new() });
+        Ok(())
+    }
+
+    /// Stops a stream and handles its queued events. Transactions that it has already sent may still commit.
+    async fn end(&mut self, stream: StreamId) {
+        self.running.close(stream).await;
+        self.note_all();
+        self.running.remove(stream);
+        self.rounds.remove(&stream);
+    }
+
+    /// Writes `dm_table_stream` rows and other statements in one fenced transaction.
+    async fn commit(&mut self, rows: Vec<TableStream>, mut statements: Vec<SqlWrite>) -> Result<(), EarlyEnd> {
+        statements.extend(rows.iter().map(|row| table_defs::put_table(&self.ownership.target, row)));
+        self.control.write(&statements).await?;
+        if !rows.is_empty() {
+            self.core.committed(Metadata { table_defs: Vec::new(), suspended: rows });
+            self.tell_validator();
+        }
+        Ok(())
+    }
+
+    /// Handles all queued stream events. A task that has exited without reporting its end has panicked.
+    fn note_ends(&mut self) -> Result<(), EarlyEnd> {
+        let finished = self.running.finished();
+        self.note_all();
+        match finished.into_iter().find(|stream| !self.running.has_reported_end(*stream)) {
+            Some(stream) => Err(Report::new(BUG, Retry::Backoff, format!("stream {stream} ended unexpectedly")).into()),
+            None => Ok(()),
+        }
+    }
+
+    fn note_all(&mut self) {
+        while let Some((stream, event)) = self.running.try_next_event() {
+            self.note(stream, event);
+        }
+    }
+
+    fn note(&mut self, stream: StreamId, event: StreamEvent) {
+        match event {
+            StreamEvent::Committed(metadata) => {
+                let adds_check = metadata.table_defs.iter().any(|entry| entry.needs_check);
+                self.core.committed(metadata);
+                self.tell_validator();
+                if adds_check {
+                    self.send_checks();
+                }
+            }
+            StreamEvent::Status { status, waits } => self.on_status(stream, *status, waits),
+            StreamEvent::Ended(end) => self.running.record_end(stream, *end),
+        }
+    }
+
+    /// Waits until every task has ended. A DDL on a merged table continues in the target, and the next owner adopts it.
+    async fn close(mut self) {
+        self.lock.abort().await;
+        self.check = None;
+        if let Some(copy) = self.copy.take() {
+            self.stop.kill.run_until_cancelled(copy.end()).await;
+        }
+        self.running.close_all().await;
+        self.note_all();
+        self.long_ddls.close().await;
+        let Self { control, source_end, tasks, stop, .. } = self;
+        stop.kill.run_until_cancelled(control.close()).await;
+        drop(source_end);
+        tasks.finish().await;
+    }
+}

@@ -1,0 +1,150 @@
+//! Runs catch-up streams until their tables can return to the main stream.
+//!
+//! A catch-up stream works in rounds: each reads as far as the main stream had read when the round began. After a short
+//! round the main stream stops reading, and the catch-up stream advances to the same position.
+
+use std::time::Duration;
+
+use dm_fence::{ReadPoint, SequenceNumber, StreamId};
+use dm_replication::engine::{Input, ReaderPause, StreamRole};
+use dm_runtime::clock;
+use dm_store::fence::{SqlWrite, prepared_xa, stream, table_stream};
+use dm_subtask::{config::n_appliers, end::EarlyEnd};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, timeout},
+};
+use tracing::info;
+
+use super::Streams;
+
+/// How long the main stream waits for a catch-up stream. It grows with every round, so that tables also return where
+/// the target is far away or busy.
+const FIRST_HOLD: Duration = Duration::from_millis(200);
+const HOLD_PER_ROUND: Duration = Duration::from_millis(20);
+const LONGEST_HOLD: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(super) struct Round {
+    number: u32,
+    since: Instant,
+    held: oneshot::Receiver<ReaderPause>,
+}
+
+impl Streams {
+    /// Starts, advances or stops one catch-up stream, depending on the tables assigned to it.
+    pub(super) async fn steer(&mut self, stream: StreamId) -> Result<(), EarlyEnd> {
+        let has_tables = self.core.tables_of(stream).next().is_some();
+        match (self.running.get(stream).is_some(), has_tables) {
+            (true, true) => self.next_round(stream).await?,
+            (true, false) => self.end(stream).await,
+            // The tables are already assigned to this stream, which was stopped, for example by a restart.
+            (false, true) => self.open_catch_up(StreamRole { stream, ..StreamRole::default() }).await?,
+            // The stream is free: assign it suspended tables that can resume. With `combines` it applies their backlog
+            // as one batch, so that a duplicate-key INSERT and the later DELETE of its row cancel out.
+            (false, false) => {
+                let Some(catch_up) = self.core.catch_up_planner().catch_up(stream, clock::wall()) else {
+                    return Ok(());
+                };
+                info!(%stream, n_tables = catch_up.rows.len(), location = %catch_up.start.location, "tables catch up");
+                let reset = self.reset(stream, &catch_up.start).await?;
+                self.commit(catch_up.rows, reset).await?;
+                self.open_catch_up(StreamRole { stream, combines: catch_up.combines, ..StreamRole::default() }).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The statements that reset a stream to `start`. They cover every progress row that the stream has ever had.
+    pub(super) async fn reset(&mut self, stream: StreamId, start: &ReadPoint) -> Result<Vec<SqlWrite>, EarlyEnd> {
+        let (mut conn, target) = (self.control.connect().await?, &self.ownership.target);
+        let n_rows = stream::rows(&mut conn, target, stream).await?.last().map_or(0, |row| row.applier + 1);
+        let _closed = conn.disconnect().await;
+        Ok(stream::reset(target, stream, n_rows.max(n_appliers(&self.ownership.config)), self.config.slicing, start))
+    }
+
+    async fn open_catch_up(&mut self, role: StreamRole) -> Result<(), EarlyEnd> {
+        let (stream, stored) = (role.stream, self.control.load(role.stream).await?);
+        self.open(role, stored);
+        self.begin_round(stream, 0);
+        Ok(())
+    }
+
+    fn begin_round(&mut self, stream: StreamId, number: u32) {
+        if let Some((main, handle)) = self.running.main().zip(self.running.get(stream)) {
+            self.rounds
+                .insert(stream, Round { number, since: Instant::now(), held: handle.read_until(main.last_read()) });
+        }
+    }
+
+    /// Once a round has finished, tries to return the tables if it was short, and otherwise starts the next round.
+    async fn next_round(&mut self, stream: StreamId) -> Result<(), EarlyEnd> {
+        let Some(round) = self.rounds.get_mut(&stream) else { return Ok(()) };
+        let Ok(held) = round.held.try_recv() else { return Ok(()) };
+        let (number, hold) = (round.number, (FIRST_HOLD + HOLD_PER_ROUND * round.number).min(LONGEST_HOLD));
+        let is_near = round.since.elapsed() <= hold;
+        let Some(main) = self.running.main() else { return Ok(()) };
+        // The stream has stopped at a DDL that the main stream must pass first, so send it the main stream's progress.
+        if let Some(handle) = self.running.get(stream).filter(|_| held.waits_for_main) {
+            // Sharded tasks with foreign keys also need to know which other tables lag, and how far.
+            if let Some(behind) = self.core.behind(&main.status) {
+                handle.feed(behind);
+            }
+            handle.feed(self.core.main_watermark(main.status.reached.clone()));
+        }
+        // After a restart the main stream may be behind.
+        let can_meet = main.last_read() >= held.point.number && !held.waits_for_main;
+        if is_near && can_meet {
+            self.meet(stream, hold).await?;
+            // Let the main stream read again.
+            self.running.feed_main(Input::ReadUntil(None));
+        }
+        if self.core.tables_of(stream).next().is_some() {
+            self.begin_round(stream, number.saturating_add(u32::from(can_meet)));
+        }
+        Ok(())
+    }
+
+    /// Pauses both streams at the same position and returns the tables to the main stream. The main stream stays
+    /// paused, whether that succeeds or not.
+    async fn meet(&mut self, stream: StreamId, hold: Duration) -> Result<(), EarlyEnd> {
+        let running = &self.running;
+        let meeting = async {
+            // A limit of 0 pauses the main stream at its next transaction boundary.
+            let main = running.main()?.read_until(SequenceNumber(0)).await.ok()?;
+            let catch_up = running.get(stream)?.read_until(main.point.number).await.ok()?;
+            Some((main, catch_up))
+        };
+        let Ok(Some((main, catch_up))) = timeout(hold, meeting).await else { return Ok(()) };
+        // The stream may have suspended tables in the meantime.
+        self.note_all();
+        // `None` unless both readers are at the same position and nothing after it is committed.
+        if let Some(rows) = self.core.returned(stream, &main, &catch_up) {
+            let n_tables = rows.len();
+            self.commit(rows, Vec::new()).await?;
+            self.running.feed_main(Input::Returned(catch_up.table_defs));
+            info!(%stream, n_tables, location = %main.point.location, "tables are back in the main stream");
+        }
+        Ok(())
+    }
+
+    /// Deletes the metadata that only returned tables needed, and marks as `NeedsCopy` the tables that can never
+    /// resume.
+    pub(super) async fn clean_up(&mut self) -> Result<(), EarlyEnd> {
+        let Some(main) = self.running.main() else { return Ok(()) };
+        let (watermark, target) = (main.status.reached.low_watermark, &self.ownership.target);
+        let mut statements = Vec::new();
+        if self.core.forget_returned(watermark) {
+            // No stream will reread anything before `oldest`, so the XA events and the records of begun DDLs (intents)
+            // that were saved for that purpose can be deleted.
+            let oldest =
+                self.running.oldest_detached(&self.core).map_or(watermark, |(number, _)| number.min(watermark));
+            statements.push(table_stream::remove_returned(target, watermark));
+            statements.push(prepared_xa::prune_archive(target, oldest));
+            statements.push(stream::remove_intents(target, SequenceNumber(1), oldest));
+        }
+        // A table is left behind if it waits at `RENAME TABLE a TO b, c TO d`, while another table of that DDL was
+        // copied again and is already past it.
+        self.commit(self.core.catch_up_planner().left_behind(watermark), statements).await
+    }
+}

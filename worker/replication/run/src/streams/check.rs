@@ -1,0 +1,160 @@
+//! Has the validator compare a table after an ALTER TABLE that may have given its rows different values in the target.
+//! One table is compared at a time, while replication continues.
+//!
+//! An example is `ADD id INT AUTO_INCREMENT UNIQUE`.
+
+use std::sync::Arc;
+
+use dm_fence::SequenceNumber;
+use dm_model::{
+    TableName,
+    error::{Report, Retry},
+};
+use dm_replication::{
+    coordinator::{CheckResult, CheckStep, Comparison, SourceAnswer},
+    engine::Input,
+    table_stream::{TableState, TableStream},
+};
+use dm_runtime::clock;
+use dm_store::{
+    fence::table_check,
+    validation::{Selection, ValidationStore},
+};
+use dm_subtask::{end::EarlyEnd, ownership::Ownership};
+use dm_validation::{
+    ledger::MAX_DIFFERENCES,
+    record::{self, DifferenceKind, DifferenceState},
+};
+use tokio::{task::JoinSet, time::sleep};
+use tracing::{Instrument, info, warn};
+
+use super::{BUG, LONG_STEP, Streams};
+
+/// Dropping it discards the result.
+pub(super) struct RunningCheck {
+    comparison: Comparison,
+    task: JoinSet<Result<CheckResult, Report>>,
+}
+
+impl Streams {
+    /// Collects the result of a finished comparison, and executes the coordinator's next step for checks.
+    pub(super) async fn steer_checks(&mut self) -> Result<(), EarlyEnd> {
+        if let Some(ended) = self.check.as_mut().and_then(|check| check.task.try_join_next())
+            && let Some(RunningCheck { comparison, .. }) = self.check.take()
+        {
+            let panicked = |_| Err(Report::new(BUG, Retry::Backoff, "the comparison of a table ended unexpectedly"));
+            let result = ended.unwrap_or_else(panicked).unwrap_or_else(CheckResult::Failed);
+            log_result(&comparison.table, &result);
+            self.core.compared(&comparison, result, clock::wall());
+        }
+        let Some(main) = self.running.main() else { return Ok(()) };
+        let step = {
+            let end = self.source_end.borrow();
+            let source = SourceAnswer { end: &end.location, at: end.answered_at };
+            self.core.check_step(
+                |position| main.status.has_passed(position),
+                source,
+                self.check.as_ref().map(|it| &it.comparison),
+                clock::wall(),
+            )
+        };
+        match step {
+            Some(CheckStep::Compare(comparison)) => {
+                let mut task = JoinSet::new();
+                task.spawn(Box::pin(compare(Arc::clone(&self.ownership), comparison.clone())).in_current_span());
+                self.check = Some(RunningCheck { comparison, task });
+            }
+            Some(CheckStep::End(table, ddl)) => {
+                self.begin_control().await?;
+                self.end_check(&table, ddl).await?;
+            }
+            Some(CheckStep::Suspend(table, state)) => {
+                let error = if let TableState::Refused(report) = &state { Some(report.to_string()) } else { None };
+                warn!(%table, repairs = error.is_none(), error, "the table may have different values from its source");
+                self.begin_control().await?;
+                // Only a `Ready` table, which waits for nothing else, gets the new state. One that has stopped at a DDL
+                // meanwhile keeps waiting there, and is compared again later.
+                let change = |row: &mut TableStream| {
+                    if row.reason.state == TableState::Ready {
+                        row.reason.state = state.clone();
+                    }
+                };
+                self.suspend(&[table], Vec::new(), change).await?;
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Removes the pending comparison that the ALTER with sequence number `ddl` caused, and cancels it if it runs.
+    pub(super) async fn end_check(&mut self, table: &TableName, ddl: SequenceNumber) -> Result<(), EarlyEnd> {
+        self.control.write(&[table_check::remove(&self.ownership.target, table, ddl)]).await?;
+        self.core.end_check(table, ddl);
+        self.check.take_if(|check| check.comparison.table == *table);
+        self.send_checks();
+        Ok(())
+    }
+
+    /// Sends the list of tables that await a comparison to all streams, which need it when they read a RENAME.
+    pub(super) fn send_checks(&self) {
+        self.running.feed_all(&Input::ToCheck(self.core.tables_to_check()));
+    }
+}
+
+/// Compares one table. For a shard of a merged table (`is_merged`), differing rows are repaired here, and the rest is
+/// left to the validation report (`Reported`).
+async fn compare(
+    ownership: Arc<Ownership>,
+    Comparison { table, is_merged, .. }: Comparison,
+) -> Result<CheckResult, Report> {
+    let state = ownership.validator.compare(table.clone()).await;
+    let failed = |error: dm_mysql::Error| Report::of(&error, error.retry());
+    let mut store = ValidationStore::connect(&ownership.config).await.map_err(failed)?;
+    let is_cut_over = store.settings().await.map_err(failed)?.is_cut_over;
+    match state.map_err(|_| Report::new(BUG, Retry::Backoff, "the validator ended unexpectedly"))? {
+        None => return Ok(CheckResult::NotInSource),
+        // A repair or a new copy would destroy the application's writes to the target.
+        Some(_) if is_cut_over => return Ok(CheckResult::Reported),
+        Some(record::TableState::Compared) => {}
+        // Shards have different columns while a DDL is rolled out. The common ones were compared.
+        Some(record::TableState::NotCompared(_)) if is_merged => {}
+        // A table that is not proven equal needs a repair or an operator.
+        Some(_) => return Ok(CheckResult::Different),
+    }
+    // The validator has the source's spelling of the name.
+    let tables = store.tables().await.map_err(failed)?;
+    let names = || tables.iter().map(|it| &it.source);
+    let folded = table.to_string().to_lowercase();
+    let name = names().find(|it| **it == table).or_else(|| names().find(|it| it.to_string().to_lowercase() == folded));
+    let open = Selection { table: name.or(Some(&table)), states: Some(&DifferenceState::OPEN), ..Selection::default() };
+    if is_merged {
+        return repair_rows(&mut store, open).await.map(|()| CheckResult::Reported).map_err(failed);
+    }
+    let is_equal = store.differences(open, 1).await.map_err(failed)?.is_empty();
+    Ok(if is_equal { CheckResult::Equal } else { CheckResult::Different })
+}
+
+/// Asks the validator to repair rows whose values differ, and waits for it. Missing and extra rows are left to an
+/// operator.
+async fn repair_rows(store: &mut ValidationStore, open: Selection<'_>) -> dm_mysql::Result<()> {
+    let found = store.differences(open, 2 * MAX_DIFFERENCES).await?;
+    let ids: Vec<u64> =
+        found.iter().filter(|it| it.difference.kind == DifferenceKind::Changed).map(|it| it.id).collect();
+    store.mark(Selection { ids: Some(&ids), ..open }, DifferenceState::RepairRequested, "after a DDL").await?;
+    let requested = Selection { states: Some(&[DifferenceState::RepairRequested]), ..open };
+    while !store.differences(requested, 1).await?.is_empty() {
+        sleep(LONG_STEP).await;
+    }
+    Ok(())
+}
+
+fn log_result(table: &TableName, result: &CheckResult) {
+    let (result, error) = match result {
+        CheckResult::Equal => ("equal", None),
+        CheckResult::Different => ("different", None),
+        CheckResult::Reported => ("see-validation", None),
+        CheckResult::NotInSource => ("not-in-source", None),
+        CheckResult::Failed(report) => ("failed", Some(report.to_string())),
+    };
+    info!(%table, result, error, "an altered table was compared with its source");
+}

@@ -1,0 +1,339 @@
+//! Reports this subtask's shards to the leader's shard-DDL lock, and executes its decisions.
+//!
+//! One request is in flight at a time. Without an answer, tables stay suspended and everything else continues. A DDL on
+//! a merged table has an applier of its own, so no stream waits for it.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use dm_config::task::OnRefused;
+use dm_fence::{Fallback, Intent, ProgressRow, Resumption, StreamId};
+use dm_model::{
+    BinlogPosition, TableName,
+    error::{Chain, Report, Retry},
+};
+use dm_replication::{
+    coordinator::{Coordinator, MAX_MERGED_DDLS, execution_number, has_room_for_merged_ddl},
+    engine::{Input, merged_steps},
+    source::binlog_operator::Operators,
+    table_copy::give_up_binlog,
+    table_stream::{TableState, TableStream},
+};
+use dm_shard::{Execution, LockAnswer, MergedTable};
+use dm_store::fence::{DdlPiece, intent, merged_table, stream};
+use dm_subtask::{
+    end::{EarlyEnd, Failure},
+    log_field,
+    ownership::Ownership,
+    target::writer::{WriteRefusal, Writer},
+};
+use tokio::{task::JoinSet, time::Instant};
+use tracing::{Instrument, warn};
+
+use super::{BUG, Streams};
+use crate::{applier, running_ddls::DdlStatuses};
+
+/// The interval between requests: while a table waits or the report has changed, and otherwise.
+const SHORT_PAUSE: Duration = Duration::from_millis(100);
+const LONG_PAUSE: Duration = Duration::from_secs(1);
+
+/// A subtask may begin again within one epoch, so the versions of its reports are counted for the whole process.
+static NEXT_VERSION: AtomicU64 = AtomicU64::new(1);
+
+#[derive(Debug)]
+pub(super) struct LockWork {
+    tasks: JoinSet<LockEvent>,
+    /// When the last request completed; `None` while one is in flight.
+    answered_at: Option<Instant>,
+    /// The last report, with the coordinator's revision that it was built from.
+    report: (u64, Arc<dm_shard::ShardReport>),
+    /// The progress rows of idle appliers.
+    free: Vec<ProgressRow>,
+    /// The target tables with a running DDL, and when each DDL started.
+    executing: BTreeMap<TableName, Instant>,
+    /// The target tables whose DDL is postponed because too many others are running.
+    postponed: Vec<TableName>,
+    running_ddls: Arc<DdlStatuses>,
+}
+
+#[derive(Debug)]
+pub(super) enum LockEvent {
+    Answered(Option<LockAnswer>),
+    Executed { execution: Box<Execution>, row: Box<ProgressRow>, outcome: Result<(), WriteRefusal> },
+    Panicked,
+}
+
+impl LockWork {
+    pub(super) fn new(free: Vec<ProgressRow>) -> Self {
+        Self {
+            tasks: JoinSet::new(),
+            answered_at: Some(Instant::now()),
+            report: (0, Arc::default()),
+            free,
+            executing: BTreeMap::new(),
+            postponed: Vec::new(),
+            running_ddls: Arc::default(),
+        }
+    }
+
+    /// What users see of the DDLs that run, and of those that wait for them.
+    pub(super) fn texts(&self) -> Vec<String> {
+        let mut texts = self.running_ddls.texts();
+        if let Some(target) = self.postponed.first().filter(|_| self.executing.len() >= MAX_MERGED_DDLS) {
+            texts.push(format!("the DDL of {target} waits until one of {MAX_MERGED_DDLS} DDLs of merged tables ends"));
+        }
+        texts
+    }
+
+    /// Sends the coordinator's report to the leader if that is due and no request is in flight.
+    pub(super) fn ask(&mut self, core: &Coordinator, ownership: &Arc<Ownership>) {
+        let Some(answered_at) = self.answered_at else { return };
+        let (revision, last) = &mut self.report;
+        let is_changed = *revision != core.revision();
+        if answered_at.elapsed() < if is_changed || core.waits_for_lock() { SHORT_PAUSE } else { LONG_PAUSE } {
+            return;
+        }
+        if is_changed {
+            *revision = core.revision();
+            // The leader ignores a version that it has seen, so changed content needs a new one. 0 means never sent.
+            let report = dm_shard::ShardReport { version: last.version, ..core.report() };
+            if report != **last || report.version == 0 {
+                *last =
+                    Arc::new(dm_shard::ShardReport { version: NEXT_VERSION.fetch_add(1, Ordering::Relaxed), ..report });
+            }
+        }
+        let (ownership, report) = (Arc::clone(ownership), Arc::clone(last));
+        self.answered_at = None;
+        self.tasks.spawn(async move {
+            let context = &ownership.context;
+            LockEvent::Answered(context.locks.exchange(&context.id, context.assignment.epoch, &report).await)
+        });
+    }
+
+    /// Cancel safe.
+    pub(super) async fn next(&mut self) -> LockEvent {
+        match self.tasks.join_next().await {
+            Some(event) => event.unwrap_or(LockEvent::Panicked),
+            None => std::future::pending().await,
+        }
+    }
+
+    pub(super) async fn abort(&mut self) {
+        self.tasks.shutdown().await;
+    }
+}
+
+impl Streams {
+    pub(super) async fn on_lock(&mut self, event: LockEvent) -> Result<(), EarlyEnd> {
+        match event {
+            LockEvent::Answered(answer) => {
+                self.lock.answered_at = Some(Instant::now());
+                match answer.filter(|_| !self.stop.is_requested()) {
+                    Some(answer) => self.on_answer(answer).await,
+                    None => Ok(()),
+                }
+            }
+            LockEvent::Executed { execution, row, outcome } => {
+                self.lock.free.push(*row);
+                self.lock.executing.remove(&execution.target);
+                let refusal = match outcome {
+                    Ok(()) => None,
+                    // A check query before the ALTER found a row whose value the type change may convert differently.
+                    Err(WriteRefusal::Data { number: dm_translate::VALUE_FOUND, .. }) => Some(
+                        "the target may convert existing values differently from the sources: alter the table by hand, \
+                         skip the DDL, and run `table copy` for each shard"
+                            .to_owned(),
+                    ),
+                    Err(WriteRefusal::Data { number, message }) => Some(format!("error {number}{message}")),
+                    Err(WriteRefusal::EarlyEnd(early_end)) => return Err(early_end),
+                };
+                self.on_executed(*execution, refusal).await
+            }
+            LockEvent::Panicked => {
+                Err(Report::new(BUG, Retry::Backoff, "the work for a shard-DDL lock ended unexpectedly").into())
+            }
+        }
+    }
+
+    /// Acts on the leader's answer: releases the shards that may pass their DDL, stops those that need a new copy, and
+    /// starts the executions.
+    async fn on_answer(&mut self, answer: LockAnswer) -> Result<(), EarlyEnd> {
+        let mut changes = self.core.on_answer(answer);
+        // Another worker may have altered these merged tables, so every stream rereads their definitions.
+        changes.changed.into_iter().for_each(|target| self.running.feed_all(&Input::MergedTarget(target)));
+        // A running DDL finishes first. The leader repeats any decision that still applies afterwards.
+        changes.merged.retain(|merged| !self.lock.executing.contains_key(&merged.target));
+        self.store(changes.passed, changes.merged).await?;
+        if !changes.require_copy.is_empty() {
+            let tables: Vec<TableName> = changes.require_copy.keys().cloned().collect();
+            warn!(tables = log_field::list(&tables), "shards are detached until they are copied again");
+            let require_copy = |row: &mut TableStream| {
+                let why = changes.require_copy.get(&row.table).cloned().unwrap_or_default();
+                // The shard no longer resumes from the binlog, and the DDL at which it waits is never run.
+                give_up_binlog(row, TableState::NeedsCopy(why));
+            };
+            self.suspend(&tables, Vec::new(), require_copy).await?;
+        }
+        // A DDL that the target refused pauses the subtask, but only once a report has carried the refusal: the leader
+        // needs it to accept `shard-ddl-lock unlock`, and a paused subtask sends no reports.
+        let reported = &self.lock.report.1.merged_tables;
+        if self.ownership.config.on_refused_ddl != OnRefused::Suspend
+            && let Some(merged) =
+                reported.iter().find(|it| it.refusal.is_some() && changes.refused.contains(&it.target))
+            && let Some(error) = self.core.refusal_of(&merged.target)
+        {
+            return Err(Failure { ddl_at: error.ddl_position(), report: error.report }.into());
+        }
+        self.lock.postponed.clear();
+        for execution in changes.to_execute {
+            if self.lock.executing.contains_key(&execution.target) {
+                continue;
+            }
+            if has_room_for_merged_ddl(&self.lock.executing.values().map(Instant::elapsed).collect::<Vec<_>>()) {
+                self.execute(execution).await?;
+            } else {
+                self.lock.postponed.push(execution.target);
+            }
+        }
+        Ok(())
+    }
+
+    /// The progress row of an idle applier, created if all are busy.
+    async fn free_row(&mut self) -> Result<ProgressRow, EarlyEnd> {
+        if let Some(row) = self.lock.free.pop() {
+            return Ok(row);
+        }
+        // Applier 0 moves tables, and all others are executing.
+        let (target, applier) = (&self.ownership.target, self.lock.executing.len() as u16 + 1);
+        let row = ProgressRow::first(
+            StreamId::CONTROL,
+            applier,
+            target.cluster_id.clone(),
+            target.epoch,
+            self.config.slicing,
+        );
+        self.control.write(&[stream::add_row(target, &row)]).await?;
+        Ok(row)
+    }
+
+    /// Translates an execution into target statements and runs them in the background. Their intents show what an
+    /// earlier attempt has done.
+    async fn execute(&mut self, execution: Execution) -> Result<(), EarlyEnd> {
+        // A `binlog skip`, `replace` or `inject` at the position of the shard's DDL also applies to the merged table.
+        let operators = Operators::new(self.commands.operators());
+        let operators = self.core.operators_for(&execution, &operators);
+        let (steps, warnings) = match merged_steps(&self.config, &execution, &operators) {
+            Ok(translated) => translated,
+            Err(error) => {
+                let refusal = Chain(&error).to_string();
+                return self.on_executed(execution, Some(refusal)).await;
+            }
+        };
+        applier::log_translation(&warnings);
+        // An execution is not a source transaction, so its intents use a reserved number derived from the table name.
+        let (transaction, session) = (execution_number(&execution.target), self.core.session_of(&execution));
+        let pieces: Vec<_> = steps
+            .into_iter()
+            .map(|step| MergedPiece {
+                fallback: Fallback { has_steps: step.n_fallbacks > 0, converts_charset: step.converts_charset },
+                n_fallbacks: step.n_fallbacks as usize,
+                piece: DdlPiece {
+                    transaction,
+                    piece: step.number,
+                    statement: step.sql,
+                    target: step.table.unwrap_or_else(|| execution.target.clone()),
+                    effect: step.effect,
+                    position: BinlogPosition::default(),
+                    gtid: None,
+                    settings: applier::settings(&session, step.zone_use, &self.source.system_zone),
+                    ignorable: step.ignorable,
+                },
+            })
+            .collect();
+        let mut conn = self.control.connect().await?;
+        let intents = intent::read(&mut conn, &self.ownership.target).await?;
+        let _closed = conn.disconnect().await;
+        let row = self.free_row().await?;
+        let (mut writer, shown) = (self.ownership.writer(row), Arc::clone(&self.lock.running_ddls));
+        self.lock.executing.insert(execution.target.clone(), Instant::now());
+        if !pieces.is_empty() {
+            let position = self.core.ddl_of(&execution).map(|ddl| &ddl.start.position);
+            self.ddl_log.start(transaction, &execution.statements.join("; "), position, [execution.target.clone()]);
+        }
+        let executed = async move {
+            let outcome = run(&mut writer, &pieces, &intents, &shown).await;
+            LockEvent::Executed { execution: Box::new(execution), row: Box::new(writer.close().await), outcome }
+        };
+        self.lock.tasks.spawn(Box::pin(executed).in_current_span());
+        Ok(())
+    }
+
+    async fn on_executed(&mut self, execution: Execution, refusal: Option<String>) -> Result<(), EarlyEnd> {
+        let number = execution_number(&execution.target);
+        match &refusal {
+            Some(error) => {
+                self.ddl_log.discard(number);
+                warn!(table = %execution.target, %error, "the target refused the DDL of a merged table");
+            }
+            None => self.ddl_log.finish(number),
+        }
+        self.running.feed_all(&Input::MergedTarget(execution.target.clone()));
+        self.store(Vec::new(), vec![self.core.executed(execution, refusal)]).await
+    }
+
+    /// Commits the new states of shards (`rows`) and of merged tables together. A merged table without a pending
+    /// execution no longer needs its intents.
+    async fn store(&mut self, rows: Vec<TableStream>, merged: Vec<MergedTable>) -> Result<(), EarlyEnd> {
+        let (target, mut statements) = (&self.ownership.target, Vec::new());
+        for merged in &merged {
+            statements.push(merged_table::put(target, &merged.target, merged));
+            let number = execution_number(&merged.target);
+            statements.extend(merged.executing.is_none().then(|| stream::remove_intents(target, number, number)));
+        }
+        self.commit(rows, statements).await?;
+        merged.into_iter().for_each(|merged| self.core.merged_committed(merged));
+        Ok(())
+    }
+}
+
+/// One statement of a merged table's DDL.
+struct MergedPiece {
+    piece: DdlPiece,
+    fallback: Fallback,
+    /// How many of the following pieces are skipped if this one succeeds.
+    n_fallbacks: usize,
+}
+
+/// Executes the pieces that are not done yet, in order.
+async fn run(
+    writer: &mut Writer,
+    pieces: &[MergedPiece],
+    intents: &[Intent],
+    shown: &DdlStatuses,
+) -> Result<(), WriteRefusal> {
+    let applier = writer.row().applier;
+    let mut rest = pieces.iter();
+    // `continue` enters a piece's fallback, which follows it in the list. After a success, the fallback is skipped.
+    while let Some(MergedPiece { piece, fallback, n_fallbacks }) = rest.next() {
+        match fallback.resume_merged(piece.transaction, piece.piece, &piece.statement, intents) {
+            Resumption::Done => {}
+            Resumption::FallBack => continue,
+            Resumption::Execute(found) => {
+                let executed = writer.ddl_piece(piece, found, &|ddl| shown.begin(applier, piece, ddl)).await;
+                shown.end(applier);
+                match executed {
+                    Err(WriteRefusal::Data { number, .. }) if fallback.follows_error(number) => continue,
+                    executed => executed?,
+                }
+            }
+        }
+        rest.by_ref().take(*n_fallbacks).for_each(drop);
+    }
+    Ok(())
+}

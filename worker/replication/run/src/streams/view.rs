@@ -1,0 +1,122 @@
+//! The status of all streams together. Rates are the main stream's; lag and position are the oldest table's.
+//!
+//! The *main stream* (binlog reader) applies all tables except *detached* ones, which are suspended, being copied, or
+//! applied by a *catch-up stream* that rereads the binlog. A stream's `reached` is the position up to which it has
+//! committed everything.
+
+use std::{sync::Arc, time::Duration};
+
+use dm_fence::StreamId;
+use dm_insight::profile::{Binlog, Probe};
+use dm_model::error::{Report, Retry};
+use dm_replication::engine::Status;
+use dm_runtime::clock;
+use dm_subtask::status::{Pause, StatusCell, UnitView};
+use tokio::time::timeout;
+use tracing::warn;
+
+use super::{Streams, suspended_tables::SuspendedTables};
+use crate::{driver::TargetWaits, status};
+
+/// If the appliers end within this time after an error, the error need not be shown earlier.
+const SOON: Duration = Duration::from_secs(2);
+
+impl Streams {
+    pub(super) fn on_status(&mut self, stream: StreamId, status: Status, waits: TargetWaits) {
+        let Some(handle) = self.running.get_mut(stream) else { return };
+        let n_rows = status.counters.n_rows_committed.saturating_sub(handle.status.counters.n_rows_committed);
+        (handle.status, handle.waits) = (status, waits);
+        if stream == StreamId::MAIN {
+            let probe = handle.waits.probe.take();
+            self.tell_validator();
+            return self.show(probe);
+        }
+        let cell = &self.ownership.context.cell;
+        cell.update(|view| view.counts.n_rows_synced += n_rows);
+        cell.metrics().add("syncer_finished_rows_total", &[], n_rows);
+    }
+
+    /// Tells the validator how far the target is up to date, and which tables lag, so that it does not mistake lag for
+    /// a difference. Must follow every write that detaches a table.
+    pub(super) fn tell_validator(&self) {
+        let location = self.running.main().map(|main| main.status.committed().clone()).unwrap_or_default();
+        let detached = self.core.rows().filter(|row| row.is_detached()).map(|row| row.table.clone()).collect();
+        self.ownership.validator.set_applied(dm_validator::Applied { location, detached });
+    }
+
+    /// Updates the status that users and the leader see.
+    fn show(&mut self, probe: Option<Box<Probe>>) {
+        let Some(main) = self.running.main() else { return };
+        let source = self.source_end.borrow().clone();
+        let tables = SuspendedTables {
+            ownership: &self.ownership,
+            core: &self.core,
+            running: &self.running,
+            copy: self.copy.as_ref(),
+        };
+        let detached = tables.list(&main.status, &source);
+        let mut status = main.status.clone();
+        if let Some((number, location)) =
+            self.running.oldest_detached(&self.core).filter(|(number, _)| *number <= status.reached.low_watermark)
+        {
+            (status.reached.low_watermark, status.reached.location) = (number, location.clone());
+        }
+        // A catch-up stream reads from its oldest table's position, and needs the `binlog` commands from there on.
+        let positions = self.running.handles().map(|handle| &handle.status.reached.location.position);
+        let used = self.commands.consumed(positions.fold(&status.reached.location.position, Ord::min));
+        let mut running_ddls = self.lock.texts();
+        running_ddls.extend(self.running.handles().flat_map(|handle| handle.waits.running_ddls.clone()));
+        self.long_ddls.show(&mut running_ddls);
+        let awaited_ddl = explain_stall(&main.waits);
+        let validation = self.ownership.validator.status();
+        let behind = self.core.rows().filter(|row| row.is_detached());
+        let behind = behind.map(|row| (row, row.stream().and_then(|it| self.running.get(it)).map(|it| &it.status)));
+        let (cell, totals) = (&self.ownership.context.cell, &mut self.totals);
+        cell.update(|view| {
+            status::show_detached(&mut view.progress, behind, &source);
+            status::show(view, &status, &source, clock::wall(), clock::monotonic_ms(), totals, cell.metrics());
+            if let Some(probe) = probe {
+                let is_read = source.location.is_empty() || status.read.has_reached(&source.location);
+                let binlog = if is_read { Binlog::Exhausted } else { Binlog::HasMore };
+                let lag = view.main_stream_lag_ms(clock::wall()).map(Duration::from_millis);
+                totals.profiler.record(clock::monotonic_ms(), *probe, binlog, lag);
+            }
+            if let UnitView::Sync(sync) = &mut view.unit_view {
+                sync.profile = Arc::new(totals.profiler.profile());
+                if !detached.is_empty() {
+                    (sync.is_synced, sync.synced) = (false, status.reached.location.clone());
+                    (sync.remaining_bytes, sync.remaining_seconds) = (None, None);
+                }
+                sync.blocked_on = awaited_ddl.or(sync.blocked_on.take());
+                (sync.running_ddls, sync.detached) = (running_ddls, detached);
+            }
+            view.consumed_operators = used;
+            if validation.is_in_use() {
+                view.validation = Some(validation);
+            }
+        });
+    }
+}
+
+/// Waits for the end of a run that has failed. If that takes long, the error is shown meanwhile. Afterwards the
+/// supervisor shows it.
+pub(super) async fn show_until(closed: impl Future<Output = ()>, report: &Report, cell: &StatusCell) {
+    let mut closed = std::pin::pin!(closed);
+    if timeout(SOON, &mut closed).await.is_ok() {
+        return;
+    }
+    warn!(error = %report, "replication failed and ends when the statements in flight have finished");
+    let resumes_at = (report.retry == Retry::Backoff).then(clock::wall);
+    cell.announce(|view| view.pause = Some(Pause::Error { report: report.clone(), resumes_at }));
+    closed.await;
+}
+
+/// The long DDL for which the main stream waits.
+fn explain_stall(waits: &TargetWaits) -> Option<String> {
+    let ddl = waits.long_ddls.iter().find(|ddl| ddl.stops_reading)?;
+    let next = match ddl.tables.first() {
+        Some(table) => format!("the other tables go on without {table} in a moment"),
+        None => "all tables stand still until it ends".to_owned(),
+    };
+    Some(format!("a DDL in the target ({}); {next}", ddl.statement))
+}

@@ -1,0 +1,125 @@
+//! Maintains the trailing copy: the subtask's progress, written to the original DM's checkpoint table so that DM could
+//! resume the task. It is written at the start, every `checkpoint-flush-interval`, and at the end.
+//!
+//! Replication does not depend on the copy, so a failed write is only a warning. But replication stops if DM also
+//! writes to that table.
+//!
+//! Throughout this file, *DM* is the original implementation, to which a user may want to roll back. The *exit point*
+//! is the checkpoint entry that tells DM that nothing was written beyond it. `DmRuns` means that DM has written the
+//! table meanwhile.
+
+use std::{sync::Arc, time::Duration};
+
+use dm_copy_plan::timeline::{ChangePosition, Timeline};
+use dm_fence::Resume;
+use dm_model::{
+    BinlogPosition,
+    error::{Chain, Report, Retry},
+};
+use dm_mysql::Purpose;
+use dm_original_checkpoint::{plan::ImportRefusal, stored::LastWriter};
+use dm_schema::tool_table::ToolTable;
+use dm_store::{
+    fence::FenceTarget,
+    original_checkpoint::{
+        tables::read_global,
+        trailing_copy,
+        trailing_copy::{ApplierActivity, TrailingCopyOutcome},
+    },
+};
+use dm_subtask::{
+    end::{EarlyEnd, Stop, UnitEnd},
+    ownership::Ownership,
+};
+use tokio::time::{sleep, timeout};
+use tracing::warn;
+
+/// The end of a subtask waits this long for the last write.
+const LAST_WRITE: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+pub(super) struct TrailingCopy {
+    target: Arc<FenceTarget>,
+    /// The snapshot positions of the full copy.
+    timeline: Timeline,
+    interval: Duration,
+}
+
+impl TrailingCopy {
+    /// Must succeed before the first row is written: it removes the exit point, which tells DM that nothing follows.
+    /// After a takeover from DM, this is our first write to its tables.
+    pub(super) async fn begin(ownership: &Ownership, timeline: Timeline) -> Result<Self, EarlyEnd> {
+        let interval = ownership.config.sync.checkpoint_flush_interval;
+        let copy = Self { target: Arc::clone(&ownership.target), timeline, interval };
+        match copy.write(ApplierActivity::Running).await {
+            Ok(TrailingCopyOutcome::Written | TrailingCopyOutcome::Skipped) => Ok(copy),
+            Ok(TrailingCopyOutcome::DmRuns) => Err(dm_runs().into()),
+            Err(error) => {
+                let mut conn = copy.target.connector().for_purpose(Purpose::Check).connect().await?;
+                let global = read_global(&mut conn, &copy.target).await;
+                let _closed = conn.disconnect().await;
+                // The failure is fatal only if the stored checkpoint would let DM assume that we have written nothing.
+                let must_be_written =
+                    global?.is_some_and(|global| global.exit.is_some() || global.writer == LastWriter::Dm);
+                if must_be_written { Err(error.into()) } else { Ok(copy) }
+            }
+        }
+    }
+
+    /// Keeps the copy up to date. Returns only when DM has written it. Cancel safe.
+    pub(super) async fn follow(&self) -> Report {
+        loop {
+            sleep(self.interval).await;
+            if matches!(self.write(ApplierActivity::Running).await, Ok(TrailingCopyOutcome::DmRuns)) {
+                return dm_runs();
+            }
+        }
+    }
+
+    /// Writes the final position after a pause, a stop or a permanent error, so that DM can resume exactly there.
+    pub(super) async fn end(&self, ended: &Result<UnitEnd, EarlyEnd>, stop: &Stop) {
+        let stays = match ended {
+            Ok(UnitEnd::Drained) => true,
+            Err(EarlyEnd::End(UnitEnd::Failed(failure))) => failure.report.retry == Retry::Never,
+            Ok(_) | Err(_) => false,
+        };
+        // Write no exit point if the subtask restarts by itself, or if a write with an unknown outcome may still take
+        // effect (the target is not *settled*).
+        if !stays || !self.target.is_settled() {
+            return;
+        }
+        tokio::select! {
+            biased;
+            () = stop.kill.cancelled() => {}
+            written = timeout(LAST_WRITE, self.write(ApplierActivity::Closed)) => {
+                if written.is_err() {
+                    warn!("the target is too slow: the copy of the progress in DM's format stays behind");
+                }
+            }
+        }
+    }
+
+    /// Writes the checkpoint. The callbacks determine whether replication has passed all snapshots of the full copy,
+    /// and whether a gh-ost or pt-osc change is in progress.
+    async fn write(&self, appliers: ApplierActivity) -> dm_mysql::Result<TrailingCopyOutcome> {
+        let is_past_copy = |resume: &Resume| {
+            let location = &resume.location;
+            // the next change ends at least one byte later
+            let end = BinlogPosition::new(location.position.file.clone(), location.position.offset + 1);
+            self.timeline.is_passed(&ChangePosition {
+                server: &resume.source_uuid,
+                read: location,
+                end: &end,
+                gtid: None,
+            })
+        };
+        let written =
+            Box::pin(trailing_copy::write(&self.target, appliers, is_past_copy, ToolTable::is_stored_ghost)).await;
+        written
+            .inspect_err(|error| warn!(error = %Chain(error), "cannot write the copy of the progress in DM's format"))
+    }
+}
+
+fn dm_runs() -> Report {
+    Report::of(&ImportRefusal::DmRuns, Retry::Never)
+}

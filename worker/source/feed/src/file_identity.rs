@@ -1,0 +1,126 @@
+//! Detects, at each start and reconnect, that the source's binlog was reset since the checkpoint (`Resume`) was stored. Its
+//! file name and offset would then point at unrelated events.
+//!
+//! A server whose binlogs were reset uses the same file names again. But the first event of each file has the time at
+//! which the file was created. That time is stored with the facts about the subtask, and compared at each start from
+//! the same server. Without GTIDs there is no other way. With GTIDs it is needed, too: after a reset the server assigns
+//! the same GTIDs again, and they look like the old ones as soon as there are as many.
+
+use dm_binlog::{Body, Decoder, EventType};
+use dm_fence::Resume;
+use dm_model::{
+    Flavor,
+    error::{Class, Code, Level, Report, Retry, Scope},
+};
+use dm_store::fence::task_fact::BinlogFileIdentity;
+use tracing::info;
+
+use crate::{Source, start_time};
+
+const RESET: Code = Code::new(
+    60033,
+    Class::SyncUnit,
+    Scope::Upstream,
+    Level::High,
+    "The source's binlogs were reset, or it is another server now: make source and target equal and start over with \
+     `start-task --start-time` or `--remove-meta`.",
+);
+
+/// Compares the stored identity with the source's files. Returns the identity that has to be stored, if it is a new
+/// one.
+///
+/// # Errors
+/// 60033 when the file was created at another time. If the source does not have the file any more, nothing is compared
+/// here: reading it will fail.
+pub async fn check(
+    source: &Source,
+    resume: &Resume,
+    stored: Option<&BinlogFileIdentity>,
+) -> Result<Option<BinlogFileIdentity>, Report> {
+    let server = &source.facts.server_uuid;
+    let is_same_server = resume.source_uuid.is_empty() || resume.source_uuid == *server;
+    if !is_same_server {
+        return Ok(None);
+    }
+    let files = source.log_files().await?;
+    let stored = stored.filter(|stored| stored.server == *server);
+    if let Some(stored) = stored.filter(|stored| files.contains(&stored.file)) {
+        let found = created(source, &stored.file).await?;
+        if found != stored.created {
+            return Err(reset(&stored.file, stored.created, found));
+        }
+    }
+    let file = &resume.location.position.file;
+    if !files.contains(file) || stored.is_some_and(|stored| stored.file == *file) {
+        return Ok(None);
+    }
+    let identity =
+        BinlogFileIdentity { created: created(source, file).await?, file: file.clone(), server: server.clone() };
+    info!(file = %identity.file, created = identity.created, "the binlog file's identity is stored");
+    Ok(Some(identity))
+}
+
+/// The time at which the source created the file, in Unix seconds.
+async fn created(source: &Source, file: &str) -> Result<i64, Report> {
+    // A relay log that is not being written has not noticed a reset.
+    let server = source.without_relay();
+    let source = if server.log_files().await?.iter().any(|name| name == file) { &server } else { source };
+    Ok(start_time::first_time(source, file).await?.0 / 1000)
+}
+
+/// Detects a reset between two connections of a running stream. Each connection begins with a rotate event, which names
+/// the file, and with that file's format description, which has its creation time.
+#[derive(Debug)]
+pub struct ResetDetector {
+    flavor: Flavor,
+    decoder: Decoder,
+    server: String,
+    file: String,
+    last: Option<BinlogFileIdentity>,
+}
+
+impl ResetDetector {
+    pub fn new(flavor: Flavor) -> Self {
+        Self { flavor, decoder: Decoder::new(flavor), server: String::new(), file: String::new(), last: None }
+    }
+
+    pub fn connected(&mut self, server: &str) {
+        *self = Self { server: server.to_owned(), last: self.last.take(), ..Self::new(self.flavor) };
+    }
+
+    /// Takes every event of the connection. Damaged ones are left to the engine.
+    ///
+    /// # Errors
+    /// 60033 if the file that was read last has another creation time now.
+    pub fn observe(&mut self, raw: &[u8]) -> Result<(), Report> {
+        const TYPE_OFFSET: usize = 4;
+        if !matches!(
+            raw.get(TYPE_OFFSET).copied().map(EventType),
+            Some(EventType::ROTATE | EventType::FORMAT_DESCRIPTION)
+        ) {
+            return Ok(());
+        }
+        let Ok(event) = self.decoder.decode(raw) else { return Ok(()) };
+        if let Body::Rotate(rotate) = event.body {
+            self.file = String::from_utf8_lossy(rotate.file).into_owned();
+        } else if !self.file.is_empty() && event.header.timestamp > 0 {
+            let (file, created) = (std::mem::take(&mut self.file), i64::from(event.header.timestamp));
+            if let Some(last) = &self.last
+                && (&last.server, &last.file) == (&self.server, &file)
+                && last.created != created
+            {
+                return Err(reset(&file, last.created, created));
+            }
+            self.last = Some(BinlogFileIdentity { created, file, server: self.server.clone() });
+        }
+        Ok(())
+    }
+}
+
+/// The source has another file under the same name.
+fn reset(file: &str, known_seconds: i64, found_seconds: i64) -> Report {
+    let message = format!(
+        "the source's binlog file {file} was begun at {found_seconds}, the one that was read at {known_seconds}"
+    );
+    Report::new(RESET, Retry::Never, message)
+}

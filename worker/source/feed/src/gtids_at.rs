@@ -1,0 +1,53 @@
+//! Finds the GTID set of a binlog position, by reading its file from the beginning.
+//!
+//! The file starts with the set of all earlier GTIDs, and `TransactionBoundary` adds each complete transaction up to
+//! the position. With the result, a task that began by file and offset can survive a source failover.
+
+use dm_binlog::{Body, Decoder, boundary::TransactionBoundary};
+use dm_model::{BinlogPosition, GtidSet, error::Report};
+use dm_mysql::schema;
+
+use crate::{
+    Source, of_ours,
+    start_time::{NextEvent, next, open, undecodable},
+};
+
+/// `None` if a stream that is opened by GTIDs would not begin exactly at the position: it is inside a transaction, or transactions
+/// without GTIDs are before it in its file or right after it. MySQL would silently leave out whole files of those.
+pub async fn find(source: &Source, position: &BinlogPosition) -> Result<Option<GtidSet>, Report> {
+    // Asked first: as long as the source has the file, everything that is purged is before it.
+    let mut conn = source.check_connection().await.map_err(of_ours)?;
+    let purged = schema::gtid_purged(&mut conn, source.flavor).await;
+    let _closed = conn.disconnect().await;
+    let (purged, end) = (purged.map_err(of_ours)?, source.end_of_log().await?.position);
+    if end.is_before(position) || !source.facts.has_gtid() {
+        return Ok(None);
+    }
+    let (mut events, mut decoder) = (open(source, &position.file), Decoder::new(source.flavor));
+    let mut boundary = TransactionBoundary::new(source.flavor, &position.file);
+    loop {
+        let here = BinlogPosition::new(boundary.end.position.file.clone(), boundary.offset);
+        if !here.is_before(position) && boundary.current.is_some() {
+            return Ok(None);
+        }
+        if here == end {
+            break;
+        }
+        let NextEvent::Event(raw) = next(&mut events).await? else { return Ok(None) };
+        let event = decoder.decode(&raw).map_err(undecodable)?;
+        match &event.body {
+            // everything was read
+            Body::Heartbeat { .. } => break,
+            Body::Gtid(gtid) if gtid.id.is_none() => return Ok(None),
+            Body::Query(_) if boundary.begins_transaction(&event.body) => return Ok(None),
+            Body::Gtid(_) | Body::MariaDbGtid(_) if !here.is_before(position) => break,
+            _ => boundary.pass(&event),
+        }
+    }
+    // The source may have purged transactions after a position that the relay log has.
+    let purged = source.relay.purged_before(&source.facts.server_uuid, &position.file).unwrap_or(purged);
+    Ok(boundary.end.gtid.map(|mut set| {
+        set.union(&purged);
+        set
+    }))
+}

@@ -1,0 +1,343 @@
+//! Reads the source's binlog as raw events, with header and checksum: from the relay log if that has the location.
+//!
+//! Events are decoded, and compressed transactions unpacked, by the engine. If the stream breaks, the driver opens it
+//! again where the engine says. If it cannot be opened and only a person can help (the binlogs were purged, a privilege
+//! is missing), the run ends.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use dm_model::{
+    Flavor, GtidSet, Location, SubtaskId,
+    error::{Report, Retry},
+    gtid::mysql,
+};
+use dm_mysql::{
+    Connector, Purpose, ServerFacts, facts,
+    replica::{DumpStart, Events, Replica},
+};
+use dm_relay::{Reader, Relay};
+use mysql_async::{Conn, GnoInterval, Sid, prelude::Queryable};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
+    time::timeout,
+};
+use tracing::info;
+
+use crate::{
+    gtid_check,
+    log_error::{failed, of_library},
+    relayed::Stream,
+};
+
+/// The source sends a heartbeat when nothing happens for so long.
+const HEARTBEAT: Duration = Duration::from_secs(5);
+/// After this long without any message, the connection counts as lost.
+const SILENCE: Duration = Duration::from_secs(15);
+const OPEN_LIMIT: Duration = Duration::from_secs(30);
+/// The events that are read but not yet taken by the engine have at most this many bytes. A single larger event is let
+/// through alone.
+const QUEUE_BYTES: u32 = 8 << 20;
+/// Events that have arrived together share a message up to about this size, because a message costs more CPU time than
+/// a small event. The reader never waits to fill one.
+const MESSAGE_BYTES: usize = 64 << 10;
+/// The first of the replica server ids that DM uses: far from what people give their servers.
+const FIRST_SERVER_ID: u32 = 429_496_729;
+/// Up to the end of the range, so that two subtasks rarely get the same id.
+const N_SERVER_IDS: u64 = 3_800_000_000;
+
+/// A message from the binlog reader to the driver.
+#[derive(Debug)]
+pub enum FromSource {
+    Started {
+        location: Location,
+        server_uuid: String,
+    },
+    /// Consecutive events with their share of [`QUEUE_BYTES`], which is returned when the permit is dropped.
+    Events(Vec<Vec<u8>>, OwnedSemaphorePermit),
+    /// The stream has ended.
+    Ended(Report),
+}
+
+/// Which stream to open, and under which ids.
+#[derive(Debug, Clone)]
+pub struct BinlogRequest {
+    pub source: Connector,
+    pub flavor: Flavor,
+    pub location: Location,
+    /// By GTID set, else by file and offset.
+    pub by_gtid: bool,
+    pub server_id: u32,
+    pub replica_uuid: String,
+    /// GTIDs that the target has beyond `location`: the source must have them, too.
+    pub above: Vec<GtidSet>,
+    pub relay: Relay,
+    /// The server to which a position refers; `None` for the current one.
+    pub server: Option<String>,
+    /// Set while the events come from the relay log.
+    pub is_relayed: Arc<AtomicBool>,
+}
+
+impl BinlogRequest {
+    /// `None` if the stream is opened by position.
+    pub fn gtids(&self) -> Option<&GtidSet> {
+        self.location.gtid.as_ref().filter(|_| self.by_gtid)
+    }
+}
+
+/// Every owner of a subtask uses the same id, so that the source ends the stream of a former owner. Two subtasks never
+/// have the same id, not even in two clusters, because each would end the other's stream. So the source's `server-id`
+/// is only one part of it.
+pub fn server_id(given: u32, cluster: &str, subtask: &SubtaskId, of_source: u32) -> u32 {
+    let offset = u32::try_from(stable_hash(&format!("{given}/{cluster}/{subtask}")) % N_SERVER_IDS).unwrap_or(0);
+    let id = FIRST_SERVER_ID + offset;
+    if id == of_source { id + 1 } else { id }
+}
+
+/// A UUID that belongs to this subtask only.
+pub fn replica_uuid(cluster: &str, subtask: &SubtaskId) -> String {
+    let text = format!("{cluster}/{subtask}");
+    let (a, b) = (stable_hash(&text), stable_hash(&format!("{text}/2")));
+    let hex = format!("{a:016x}{b:016x}");
+    format!("{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..32])
+}
+
+/// FNV-1a: it gives the same on every machine and in every version.
+fn stable_hash(text: &str) -> u64 {
+    text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
+}
+
+/// Reads until the stream ends or the driver has ended. The last message is `Ended`.
+pub async fn read(request: BinlogRequest, events: mpsc::Sender<FromSource>) {
+    let mut relay_error = None;
+    let stream = async {
+        let (stream, server_uuid) = Box::pin(open(&request, &mut relay_error)).await?;
+        let _closed = events.send(FromSource::Started { location: request.location.clone(), server_uuid }).await;
+        forward(stream, &request.is_relayed, &events).await
+    };
+    let ended = tokio::select! {
+        biased;
+        () = events.closed() => return,
+        ended = stream => ended,
+    };
+    let Err(report) = ended else { return };
+    // What the source lacks may be in the relay log that could not be read.
+    let report = relay_error.filter(|_| report.retry == Retry::Never).unwrap_or(report);
+    // the driver may have ended already
+    let _ = events.send(FromSource::Ended(report)).await;
+}
+
+/// Passes events on until the driver has ended.
+async fn forward(mut stream: Stream, is_relayed: &AtomicBool, events: &mpsc::Sender<FromSource>) -> Result<(), Report> {
+    let room = Arc::new(Semaphore::new(QUEUE_BYTES as usize));
+    loop {
+        let raw = stream.next().await?;
+        is_relayed.store(stream.is_relayed(), Ordering::Relaxed);
+        let (mut n_bytes, mut arrived) = (raw.len(), vec![raw]);
+        while n_bytes < MESSAGE_BYTES
+            && let Some(raw) = stream.try_next()
+        {
+            n_bytes += raw.len();
+            arrived.push(raw);
+        }
+        let share = u32::try_from(n_bytes).unwrap_or(QUEUE_BYTES).min(QUEUE_BYTES);
+        // the semaphore is never closed
+        let Ok(permit) = Arc::clone(&room).acquire_many_owned(share).await else { return Ok(()) };
+        if events.send(FromSource::Events(arrived, permit)).await.is_err() {
+            return Ok(());
+        }
+    }
+}
+
+/// Returns the events and the UUID of their server. A failure of the relay log goes to `relay_error`.
+async fn open(request: &BinlogRequest, relay_error: &mut Option<Report>) -> Result<(Stream, String), Report> {
+    let late = |_| failed("the source does not open its binlog stream in time", String::new(), Retry::Backoff);
+    let (found, identity) = timeout(OPEN_LIMIT, check(request)).await.map_err(late)??;
+    match open_relay(request, &found.server_uuid).await {
+        Ok(Some(reader)) => {
+            let (server, by_gtid) = (reader.server().to_owned(), request.gtids().is_some());
+            info!(location = %request.location, by_gtid, server, "opening the relay log");
+            return Ok((Stream::Relayed { reader: Box::new(reader), by_gtid }, server));
+        }
+        opened => *relay_error = opened.err().map(|error| error.to_report()),
+    }
+    if request.server.as_ref().is_some_and(|server| *server != found.server_uuid) {
+        return Err(failed("the source is another server than before", String::new(), Retry::Backoff));
+    }
+    let events = timeout(OPEN_LIMIT, dump(request, &found, identity)).await.map_err(late)??;
+    Ok((Stream::Direct(events), found.server_uuid))
+}
+
+async fn open_relay(request: &BinlogRequest, current: &str) -> Result<Option<Reader>, dm_relay::Error> {
+    let Some(gtids) = request.gtids() else {
+        return request.relay.open_at(request.server.as_deref().unwrap_or(current), &request.location.position).await;
+    };
+    match request.relay.open_former(current, gtids).await? {
+        Some(reader) => Ok(Some(reader)),
+        None => request.relay.open_after(current, gtids).await,
+    }
+}
+
+/// Checks that the source has all GTIDs that were already applied. Also returns the result of [`identity_sql`].
+async fn check(request: &BinlogRequest) -> Result<(ServerFacts, Option<String>), Report> {
+    let of_ours = |error: dm_mysql::Error| Report::of(&error, error.retry());
+    let mut conn = request.source.for_purpose(Purpose::Check).connect().await.map_err(of_ours)?;
+    let found = facts(&mut conn).await.map_err(of_ours)?;
+    if let Some(read) = request.gtids() {
+        let known: Vec<GtidSet> = [read].into_iter().chain(&request.above).cloned().collect();
+        gtid_check::check(&mut conn, &found, &known).await?;
+    }
+    let asked = identity(&mut conn, found.flavor).await.map_err(|error| of_library(&error))?;
+    let _ = conn.disconnect().await;
+    Ok((found, asked))
+}
+
+/// Requests the binlog from the server that [`check`] has found.
+async fn dump(request: &BinlogRequest, found: &ServerFacts, asked: Option<String>) -> Result<Events, Report> {
+    let (by_gtid, of_ours) = (request.gtids().is_some(), |error: dm_mysql::Error| Report::of(&error, error.retry()));
+    let mut replica = request.source.for_purpose(Purpose::Replication).replica(SILENCE).await.map_err(of_ours)?;
+    // the same address may lead to another server at the next connection
+    let answers = replica.ask(identity_sql(found.flavor)).await.map_err(|error| of_library(&error))?;
+    if answers != asked {
+        return Err(failed(
+            "the source is another server from one connection to the next",
+            String::new(),
+            Retry::Backoff,
+        ));
+    }
+    prepare(&mut replica, request).await.map_err(|error| of_library(&error))?;
+    info!(location = %request.location, by_gtid, server_id = request.server_id, server = %found.server_uuid, "opening the binlog stream");
+    let position = &request.location.position;
+    let begin = match (&request.location.gtid, by_gtid) {
+        (Some(GtidSet::MySql(set)), true) => DumpStart::Gtids(sids(set)?),
+        // MariaDB takes the GTID set from a session variable and no file
+        (Some(GtidSet::MariaDb(_)), true) => {
+            DumpStart::Position { file: String::new(), offset: dm_model::BinlogPosition::FIRST_OFFSET }
+        }
+        (Some(_) | None, _) => DumpStart::Position { file: position.file.clone(), offset: position.offset },
+    };
+    replica.dump(request.server_id, &begin).await.map_err(|error| of_library(&error))
+}
+
+/// Returns the same text on two connections to one server.
+fn identity_sql(flavor: Flavor) -> &'static str {
+    match flavor {
+        Flavor::MySql => "SELECT CONCAT_WS('/', @@server_uuid, @@hostname, @@port)",
+        Flavor::MariaDb => "SELECT CONCAT_WS('/', @@server_id, @@hostname, @@port)",
+    }
+}
+
+async fn identity(conn: &mut Conn, flavor: Flavor) -> mysql_async::Result<Option<String>> {
+    conn.query_first::<Option<String>, _>(identity_sql(flavor)).await.map(Option::flatten)
+}
+
+async fn prepare(replica: &mut Replica, request: &BinlogRequest) -> mysql_async::Result<()> {
+    let period_ns = HEARTBEAT.as_nanos();
+    replica
+        .execute(&format!("SET @master_heartbeat_period = {period_ns}, @source_heartbeat_period = {period_ns}"))
+        .await?;
+    match request.flavor {
+        Flavor::MySql => {
+            let uuid = &request.replica_uuid;
+            replica.execute(&format!("SET @slave_uuid = '{uuid}', @replica_uuid = '{uuid}'")).await?;
+        }
+        Flavor::MariaDb => {
+            replica.prepare_mariadb(request.location.mariadb_gtids().filter(|_| request.by_gtid)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The GTID set in the form of the dump request, where the end of an interval is not included.
+fn sids(set: &mysql::Set) -> Result<Vec<Sid<'static>>, Report> {
+    let bad = |what: &str| failed("cannot ask for a GTID set", what.to_owned(), Retry::Never);
+    let mut all: Vec<(mysql::Sid, Vec<GnoInterval>)> = Vec::new();
+    for (sid, first, last) in set.iter() {
+        let interval = GnoInterval::new(first, last + 1);
+        match all.last_mut() {
+            Some((known, intervals)) if known == sid => intervals.push(interval),
+            Some(_) | None => all.push((sid.clone(), vec![interval])),
+        }
+    }
+    all.into_iter()
+        .map(|(sid, intervals)| {
+            let uuid = uuid::Uuid::parse_str(&sid.uuid).map_err(|_| bad("a source id is not a UUID"))?;
+            let mut one = Sid::new(*uuid.as_bytes()).with_intervals(intervals);
+            if !sid.tag.is_empty() {
+                one = one.with_tag(mysql_common::packets::Tag::new(sid.tag).map_err(|_| bad("a tag is not valid"))?);
+            }
+            Ok(one)
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_model::{SourceId, TaskName};
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn nobody_waits_for_a_source_that_does_not_answer_once_the_driver_is_gone() {
+        let config = dm_config::db::DbConfig {
+            host: "127.0.0.1".to_owned(),
+            port: 1,
+            user: String::new(),
+            password: dm_config::db::Password::default(),
+            ..Default::default()
+        };
+        let request = BinlogRequest {
+            source: Connector::new(&config, Purpose::Check),
+            flavor: Flavor::MySql,
+            location: Location::default(),
+            by_gtid: false,
+            server_id: 1,
+            replica_uuid: String::new(),
+            above: Vec::new(),
+            relay: Relay::default(),
+            server: None,
+            is_relayed: Arc::default(),
+        };
+        let (events, driver) = mpsc::channel(1);
+        drop(driver);
+        assert!(read(request, events).now_or_never().is_some());
+    }
+
+    #[test]
+    fn a_subtask_always_presents_itself_in_the_same_way() {
+        let id = SubtaskId::new(TaskName::parse("t").unwrap(), SourceId::parse("s").unwrap());
+        assert_eq!(replica_uuid("c", &id), replica_uuid("c", &id));
+        assert_ne!(replica_uuid("c", &id), replica_uuid("d", &id));
+        assert!(uuid::Uuid::parse_str(&replica_uuid("c", &id)).is_ok());
+    }
+
+    #[test]
+    fn two_subtasks_of_one_source_never_have_one_server_id() {
+        let of = |given, cluster: &str, task: &str, of_source| {
+            let id = SubtaskId::new(TaskName::parse(task).unwrap(), SourceId::parse("s").unwrap());
+            server_id(given, cluster, &id, of_source)
+        };
+        let id = of(101, "c", "t", 1);
+        assert_eq!(id, of(101, "c", "t", 1));
+        for other in [of(101, "c", "u", 1), of(101, "d", "t", 1), of(102, "c", "t", 1), of(101, "c", "t", id)] {
+            assert_ne!(id, other);
+        }
+        assert!(id >= FIRST_SERVER_ID);
+    }
+
+    #[test]
+    fn intervals_of_a_dump_request_are_half_open_and_tagged() {
+        let set = mysql::Set::parse("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5:9:tag:2").unwrap();
+        let sids = sids(&set).unwrap();
+        assert_eq!(sids.len(), 2);
+        assert_eq!((sids[0].intervals()[0].start(), sids[0].intervals()[0].end()), (1, 6));
+        assert_eq!(sids[0].intervals().len(), 2);
+        assert_eq!(sids[1].tag().map(|t| t.as_str().to_owned()), Some("tag".to_owned()));
+    }
+}

@@ -1,0 +1,24 @@
+//! The input of a unit.
+
+use dm_model::{ClusterId, SubtaskId};
+use tokio::sync::watch;
+
+use crate::{
+    assignment::{Assignment, PasswordKey},
+    lock_client::LockClient,
+    status::StatusCell,
+};
+
+/// Everything that a unit may know about its subtask.
+#[derive(Debug, Clone)]
+pub struct UnitContext {
+    pub id: SubtaskId,
+    pub cluster_id: ClusterId,
+    pub secret_key: PasswordKey,
+    /// As it was when this run began.
+    pub assignment: Assignment,
+    /// As it is now: binlog operators and table commands may arrive during the run.
+    pub desired: watch::Receiver<Assignment>,
+    pub cell: StatusCell,
+    pub locks: LockClient,
+}

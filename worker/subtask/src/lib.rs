@@ -1,0 +1,17 @@
+//! What the units of a running subtask share: its assignment, its ownership of the target, and its status.
+
+#![allow(clippy::result_large_err, reason = "an error comes once in a run")]
+
+pub mod assignment;
+pub mod config;
+pub mod context;
+pub mod counters;
+pub mod end;
+pub mod fail_point;
+pub mod lock_client;
+pub mod log_field;
+pub mod ownership;
+pub mod schema_defaults;
+pub mod status;
+pub mod table_snapshot;
+pub mod target;

@@ -1,0 +1,188 @@
+//! Begins an [`Ownership`] of the target.
+//!
+//! An ownership starts with a takeover, and ends as soon as the target contradicts this worker's state. The progress
+//! rows of the main stream belong to the binlog reader; those of the *control stream* guard metadata writes and the DDL
+//! of merged tables.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use dm_config::{SubtaskConfig, subtask::Rules};
+use dm_copy_plan::overlap_filter::Copied;
+use dm_feed::Source;
+use dm_fence::{ProgressRow, Slicing, StreamId};
+use dm_model::{Location, Pauses, error::Retry};
+use dm_mysql::{Connector, Purpose, capabilities, facts};
+use dm_rules::{OtherSources, online_ddl::OnlineDdl};
+use dm_store::fence::{
+    Applier, FenceTarget, RowColumns, TakeoverOptions, TakeoverReport, appliers_present, take_over, task_fact,
+};
+use dm_translate::{Capabilities, Translator};
+use tracing::info;
+
+use crate::{
+    config::{ResolvedSubtask, checks_foreign_keys, n_appliers},
+    context::UnitContext,
+    end::{EarlyEnd, Failure},
+    target::{missing_applier, writer::Writer},
+};
+
+/// The period in which this worker may write to the target for a subtask, and what all its units use.
+#[derive(Debug)]
+pub struct Ownership {
+    pub context: UnitContext,
+    pub config: SubtaskConfig,
+    pub rules: Rules,
+    pub online_ddl: Option<OnlineDdl>,
+    /// The rules of the task's other sources.
+    pub others: OtherSources,
+    pub source: Source,
+    pub target: Arc<FenceTarget>,
+    /// With the progress rows of the main stream only.
+    pub takeover: TakeoverReport,
+    /// Those of [`StreamId::CONTROL`]; none before a table first needs them.
+    pub control_rows: Vec<ProgressRow>,
+    pub translator: Arc<Translator>,
+    /// What a complete full copy has left in the target; `None` when there was none.
+    pub copy: Option<FullCopy>,
+    pub validator: dm_validator::Handle,
+}
+
+/// What replication has to know of a complete full copy: where to begin, and which changes the copy has already.
+#[derive(Debug)]
+pub struct FullCopy {
+    /// The oldest snapshot position at which rows were read. The progress rows have it too, unless they were further
+    /// on. Empty only where the source has no binlog (mode `full`).
+    pub location: Location,
+    /// The binlog positions at which the tables were read, so that earlier changes can be skipped. Its per-table
+    /// filters are empty once replication has passed them all.
+    pub copied: Copied,
+    /// The copy was completed in this run, so replication has not begun yet.
+    pub is_fresh: bool,
+}
+
+impl Ownership {
+    /// Connects to both sides and takes the target over. It waits as long as an earlier owner holds its locks.
+    pub async fn begin(
+        context: &UnitContext,
+        resolved: &ResolvedSubtask,
+        validator: dm_validator::Handle,
+    ) -> Result<Self, EarlyEnd> {
+        let config = &resolved.config;
+        let source = Source::connect(config, &context.cluster_id, context.cell.relay().clone()).await?;
+        let target = Connector::new(&config.target, Purpose::Applier);
+        let counts = Arc::clone(context.cell.metrics());
+        let target = FenceTarget::new(
+            &target,
+            config.meta_schema.clone(),
+            context.id.clone(),
+            context.cluster_id.clone(),
+            context.assignment.epoch,
+            instance_uuid(),
+            source.flavor,
+        );
+        let target = Arc::new(target.on_lost_commit(move |outcome| counts.lost_commit(outcome)));
+        let supported = inspect_target(&target, &context.cell).await?;
+        let translator = Arc::new(capabilities::translator(source.capabilities.clone(), supported, config.collation));
+        let options = TakeoverOptions {
+            n_appliers: n_appliers(config),
+            slicing: Slicing::FIRST,
+            from_foreign_cluster: context.assignment.take_over,
+            contents: RowColumns::Trusted,
+        };
+        let since = Instant::now();
+        let mut takeover = take_over(&target, options).await?;
+        let control_rows = takeover.taken.rows.iter().filter(|row| row.stream == StreamId::CONTROL).cloned().collect();
+        takeover.taken.rows.retain(|row| row.stream == StreamId::MAIN);
+        context.cell.metrics().taken_over(since.elapsed(), takeover.taken.n_killed);
+        info!(
+            location = %takeover.taken.resume.location,
+            low_watermark = %takeover.taken.resume.low_watermark,
+            n_killed = takeover.taken.n_killed,
+            "target taken over"
+        );
+        let ResolvedSubtask { config, rules, online_ddl, others } = resolved.clone();
+        let context = context.clone();
+        Ok(Self {
+            context,
+            config,
+            rules,
+            online_ddl,
+            others,
+            source,
+            target,
+            takeover,
+            control_rows,
+            translator,
+            copy: None,
+            validator,
+        })
+    }
+
+    /// Whether replication has to change child rows itself: the source does not log what its foreign keys change, and
+    /// the target does not check foreign keys.
+    pub fn applies_cascades(&self) -> bool {
+        self.config.mode.has_sync() && !self.source.facts.logs_cascades && !checks_foreign_keys(&self.config)
+    }
+
+    /// Writes through an applier of this ownership; `row` is its progress row as it is in the target.
+    pub fn writer(&self, row: ProgressRow) -> Writer {
+        Writer::new(Applier::new(Arc::clone(&self.target), row.stream, row.applier, &self.takeover), row)
+    }
+
+    /// The progress rows have changed since the takeover: something was written through their appliers.
+    pub fn know_rows(&mut self, rows: &[ProgressRow]) {
+        if let Some(resume) = dm_fence::resume(rows, StreamId::MAIN) {
+            self.takeover.taken.rows = rows.to_vec();
+            self.takeover.taken.resume = resume;
+        }
+    }
+}
+/// A takeover creates missing rows. Before it does, this checks whether some were deleted. It also asks what the target
+/// supports.
+async fn inspect_target(target: &FenceTarget, cell: &crate::status::StatusCell) -> Result<Capabilities, EarlyEnd> {
+    /// Waits for a target that does not answer as long as the takeover does.
+    const TRIES: u32 = 10;
+    let mut n_tries = 0;
+    let mut pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(1));
+    let (present, n_known, supported) = loop {
+        n_tries += 1;
+        let asked = async {
+            let mut conn = target.connector().for_purpose(Purpose::Check).connect().await?;
+            let present = async {
+                let present = appliers_present(&mut conn, target).await?;
+                let facts = facts(&mut conn).await?;
+                let supported = capabilities::of_target(&mut conn, &facts).await?;
+                Ok::<_, dm_mysql::Error>((present, task_fact::load(&mut conn, target).await?.n_appliers, supported))
+            }
+            .await;
+            // if the connection does not close, the server ends it
+            let _ = conn.disconnect().await;
+            present
+        };
+        match asked.await {
+            Ok(present) => break present,
+            Err(error) if n_tries < TRIES && error.retry() == Retry::Backoff => {
+                tokio::time::sleep(pauses.after_failure()).await;
+            }
+            Err(error) => return Err(error.into()),
+        }
+    };
+    // Otherwise the subtask would start over, and write into tables that it has already filled.
+    if present.is_empty() && cell.read().has_seen_checkpoint() {
+        return Err(Failure::new(super::target::no_checkpoint(&target.meta_schema)).into());
+    }
+    match missing_applier(&present, n_known) {
+        None => Ok(supported),
+        Some(report) => Err(Failure::new(report).into()),
+    }
+}
+
+/// One UUID for each process, for people who read the table of sessions.
+fn instance_uuid() -> &'static str {
+    use std::sync::OnceLock;
+    static INSTANCE: OnceLock<String> = OnceLock::new();
+    INSTANCE.get_or_init(|| uuid::Uuid::new_v4().to_string())
+}
