@@ -35,6 +35,7 @@ use dm_proto::pb::{CutoverReport, TableResult};
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::job::{Command, CutoverJob, LeaderApi};
+pub use self::objects::{Restoration, definitions};
 use self::{
     handover::Verified,
     inventory::Inventory,

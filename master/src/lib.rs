@@ -10,7 +10,7 @@ pub mod boot;
 pub mod cluster;
 mod console;
 pub mod context;
-mod cutover;
+pub mod cutover;
 pub mod error;
 pub mod flags;
 pub mod forward;

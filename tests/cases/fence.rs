@@ -15,9 +15,12 @@ use dm_model::{
     BinlogPosition, ClusterId, Epoch, Flavor, Location, SourceId, SubtaskId, TableName, TaskName, error::Coded,
 };
 use dm_mysql::{Connector, Error, Purpose, facts};
-use dm_store::fence::{
-    Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, RowColumns, RunningDdl, SqlWrite, TakeoverOptions,
-    TakeoverReport, current_table_def, current_table_def::TableDefOutcome, remove_meta, take_over,
+use dm_store::{
+    StoreError,
+    fence::{
+        Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, RowColumns, RunningDdl, SqlWrite, TakeoverOptions,
+        TakeoverReport, current_table_def, current_table_def::TableDefOutcome, remove_meta, take_over,
+    },
 };
 use dm_tests::{
     Server, ServerKind, ServerOptions, Version,
@@ -332,8 +335,8 @@ async fn of_two_first_owners_the_later_epoch_wins(kind: ServerKind) -> Result<()
                 let outcome = older.insert(99).await;
                 assert!(matches!(outcome, ApplierOutcome::Fenced { owner: Epoch(2) }), "{outcome:?}");
             }
-            Err(error) => match error.downcast_ref::<Error>() {
-                Some(Error::Takeover(TakeoverError::Superseded { seen: Epoch(2) })) => {}
+            Err(error) => match error.downcast_ref::<Error>().and_then(Error::downcast_ref::<StoreError>) {
+                Some(StoreError::Takeover(TakeoverError::Superseded { seen: Epoch(2) })) => {}
                 Some(_) | None => return Err(error),
             },
         }
@@ -476,7 +479,7 @@ async fn rows_of_another_cluster_are_not_taken_and_name_their_owner(kind: Server
     let error = take_over(&target, OPTIONS).await.expect_err("the rows are cluster-a's");
     assert_eq!(error.code().number, 60001);
     assert!(
-        matches!(&error, Error::Takeover(TakeoverError::ForeignCluster { owner }) if owner.as_str() == "cluster-a")
+        matches!(error.downcast_ref(), Some(StoreError::Takeover(TakeoverError::ForeignCluster { owner })) if owner.as_str() == "cluster-a")
     );
     assert!(theirs.insert(1).await.is_committed());
 
@@ -495,7 +498,7 @@ async fn removed_meta_leaves_a_zombie_nothing_to_write_through(kind: ServerKind)
     assert!(old.insert(1).await.is_committed());
     take_over(&bench.target(2), OPTIONS).await?;
     let error = remove_meta(&bench.target(1)).await.expect_err("an older epoch may not remove");
-    assert!(matches!(error, Error::Takeover(TakeoverError::Superseded { seen: Epoch(2) })));
+    assert!(matches!(error.downcast_ref(), Some(StoreError::Takeover(TakeoverError::Superseded { seen: Epoch(2) }))));
     remove_meta(&bench.target(2)).await?;
     let mut outcome = old.insert(2).await;
     if let ApplierOutcome::NotCommitted { .. } = outcome {
@@ -529,7 +532,7 @@ async fn an_edited_row_is_refused_but_can_be_removed(kind: ServerKind) -> Result
     for edit in EDITS {
         conn.query_drop(format!("UPDATE dm_meta.dm_applier_progress SET {edit} WHERE applier = 0")).await?;
         let error = take_over(&bench.target(2), OPTIONS).await.expect_err(edit);
-        assert!(matches!(error, Error::EditedRow { applier: 0, .. }), "{edit}: {error:?}");
+        assert!(matches!(error.downcast_ref(), Some(StoreError::EditedRow { applier: 0, .. })), "{edit}: {error:?}");
         conn.query_drop("DELETE FROM dm_meta.dm_applier_progress").await?;
         conn.query_drop("INSERT INTO dm_meta.dm_applier_progress SELECT * FROM app.kept").await?;
     }
@@ -544,7 +547,7 @@ async fn an_edited_row_is_refused_but_can_be_removed(kind: ServerKind) -> Result
     conn.query_drop("UPDATE dm_meta.dm_applier_progress SET committed_above = x'07ffff' WHERE applier = 0").await?;
     take_over(&bench.target(3), TakeoverOptions { contents: RowColumns::Ignored, ..OPTIONS }).await?;
     let error = take_over(&bench.target(4), OPTIONS).await.expect_err("the row stays as it was edited");
-    assert!(matches!(error, Error::EditedRow { applier: 0, .. }), "{error:?}");
+    assert!(matches!(error.downcast_ref(), Some(StoreError::EditedRow { applier: 0, .. })), "{error:?}");
     remove_meta(&bench.target(4)).await?;
     assert!(bench.own(4).await?.report.taken.resume.is_fresh());
     Ok(())
@@ -566,7 +569,7 @@ async fn rows_whose_checksum_was_removed_get_a_new_one(kind: ServerKind) -> Resu
     assert!(owner.insert(2).await.is_committed());
     conn.query_drop("UPDATE dm_meta.dm_applier_progress SET low_watermark = 1 WHERE applier = 1").await?;
     let error = take_over(&bench.target(5), OPTIONS).await.expect_err("accepted once");
-    assert!(matches!(error, Error::EditedRow { applier: 1, .. }), "{error:?}");
+    assert!(matches!(error.downcast_ref(), Some(StoreError::EditedRow { applier: 1, .. })), "{error:?}");
     Ok(())
 }
 

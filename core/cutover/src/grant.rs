@@ -1,6 +1,6 @@
 //! Narrows global and wildcard grants to the migrated databases, because the target may have other tenants.
 
-use dm_model::name::quote_identifier;
+use dm_model::name::{matches_pattern, quote_identifier};
 
 /// The privileges that MySQL, MariaDB and TiDB all accept at the database level.
 const DATABASE_PRIVILEGES: &str = "ALL PRIVILEGES,ALTER,ALTER ROUTINE,CREATE,CREATE ROUTINE,CREATE TEMPORARY TABLES,\
@@ -49,20 +49,4 @@ impl<'a> Grant<'a> {
         let pattern = self.pattern.as_ref().filter(|it| matches_pattern(it, database))?;
         Some(pattern.find('%').unwrap_or(usize::MAX))
     }
-}
-
-/// Whether the database name of a grant covers `database`. It may contain `%`, `_`, and `\` before either.
-pub fn matches_pattern(pattern: &str, database: &str) -> bool {
-    let (text, mut pattern) = (database.chars().collect::<Vec<_>>(), pattern.chars().peekable());
-    // The lengths of the prefixes that match so far, in ascending order.
-    let mut ends = vec![0_usize];
-    while let (Some(next), Some(&shortest)) = (pattern.next(), ends.first()) {
-        let literal = pattern.next_if(|it| next == '\\' && matches!(it, '%' | '_')).unwrap_or(next);
-        let fits = |end: &usize| text.get(*end).is_some_and(|it| next == '_' || *it == literal);
-        ends = match next {
-            '%' => (shortest..=text.len()).collect(),
-            _ => ends.into_iter().filter(fits).map(|end| end + 1).collect(),
-        };
-    }
-    ends.contains(&text.len())
 }

@@ -1,11 +1,12 @@
 //! The rules of the cutover that are not about comparing rows.
 //!
 //! The *cutover* (`dmctl cutover`) prepares the target so that the application can move to it from the source.
+//! This crate computes the statements and scripts for that, without I/O; the master executes them.
 
 pub mod account;
 pub mod counter;
 pub mod definition;
-pub mod grant;
+mod grant;
 pub mod object;
 pub mod rollback_plan;
 pub mod routes;

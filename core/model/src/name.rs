@@ -140,6 +140,22 @@ pub fn quote_identifier(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
+/// Whether the database name of a grant covers `database`. It may contain `%`, `_`, and `\` before either.
+pub fn matches_pattern(pattern: &str, database: &str) -> bool {
+    let (text, mut pattern) = (database.chars().collect::<Vec<_>>(), pattern.chars().peekable());
+    // The lengths of the prefixes that match so far, in ascending order.
+    let mut ends = vec![0_usize];
+    while let (Some(next), Some(&shortest)) = (pattern.next(), ends.first()) {
+        let literal = pattern.next_if(|it| next == '\\' && matches!(it, '%' | '_')).unwrap_or(next);
+        let fits = |end: &usize| text.get(*end).is_some_and(|it| next == '_' || *it == literal);
+        ends = match next {
+            '%' => (shortest..=text.len()).collect(),
+            _ => ends.into_iter().filter(fits).map(|end| end + 1).collect(),
+        };
+    }
+    ends.contains(&text.len())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

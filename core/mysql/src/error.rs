@@ -4,6 +4,8 @@ pub mod password;
 pub mod redact;
 pub mod workaround;
 
+use std::fmt;
+
 use dm_model::error::{Class, Code, Coded, Level, Retry, Scope};
 
 use self::{password::PasswordError, redact::Sent};
@@ -28,61 +30,6 @@ pub const EXECUTE_FAILED: Code = Code::new(10006, Class::Database, Scope::NotSet
 pub const QUERY_FAILED: Code = Code::new(10005, Class::Database, Scope::NotSet, Level::High, "");
 /// A connection description that cannot be used.
 pub const DRIVER: Code = Code::new(10001, Class::Database, Scope::NotSet, Level::High, CHECK);
-/// The subtask's rows in the target belong to another cluster.
-pub const FOREIGN_CLUSTER: Code = Code::new(
-    60001,
-    Class::Checkpoint,
-    Scope::Downstream,
-    Level::High,
-    "Another DM cluster runs this task into this target. Stop it there, or start the task with --take-over.",
-);
-/// The target's meta tables hold something this version does not understand.
-pub const CORRUPT_META: Code = Code::new(
-    60002,
-    Class::Checkpoint,
-    Scope::Downstream,
-    Level::High,
-    "The meta tables in the target were changed by hand or by a newer version. Do not edit them; restore them or start over with --remove-meta.",
-);
-/// A newer release has taken over the subtask.
-pub const NEWER_META: Code = Code::new(
-    61421,
-    Class::Checkpoint,
-    Scope::Downstream,
-    Level::High,
-    "Upgrade all masters and workers to the release that last ran this task, then start or resume it. Do not edit the meta tables.",
-);
-/// Takeover did not succeed.
-pub const TAKEOVER: Code = Code::new(
-    60003,
-    Class::Checkpoint,
-    Scope::Downstream,
-    Level::High,
-    "Look at the target's processlist for connections of an earlier worker; KILL them if they do not end.",
-);
-/// A later owner has the subtask.
-pub const SUPERSEDED: Code = Code::new(60004, Class::Checkpoint, Scope::Downstream, Level::Low, "");
-
-/// A progress row is not as it was written.
-pub const EDITED_ROW: Code = Code::new(
-    60008,
-    Class::Checkpoint,
-    Scope::Downstream,
-    Level::High,
-    "Someone changed what a row of `dm_applier_progress` says is in the target. Put the old values back, or make source and target \
-     equal and start over with `start-task --remove-meta`. To go on from the row as it is now, set its `row_crc` to NULL.",
-);
-
-/// The target does not know the time zone in which the source executed a DDL.
-pub const UNKNOWN_TIME_ZONE: Code = Code::new(
-    60035,
-    Class::SyncUnit,
-    Scope::Downstream,
-    Level::High,
-    "Load the time zone tables into the target (`mysql_tzinfo_to_sql /usr/share/zoneinfo | mysql mysql`, on MariaDB \
-     `mariadb-tzinfo-to-sql`), then resume the task; or execute the statement there by hand in a session with the right \
-     time zone, then leave it out with `binlog skip`.",
-);
 
 /// The servers' error for a packet that is larger than they accept.
 pub const TOO_LARGE: u16 = 1153;
@@ -135,23 +82,44 @@ pub enum Error {
         needed_packet(.n_bytes)
     )]
     TooLarge { n_bytes: usize, limit: u64 },
-    #[error("{table} holds an invalid {column}: {text}")]
-    CorruptMeta { table: &'static str, column: &'static str, text: String },
-    #[error(
-        "a newer release of DM has run this subtask: its meta tables have version {found}, and this release reads up to version {known}"
-    )]
-    NewerMeta { found: u32, known: u32 },
-    #[error("the row of stream {stream}, applier {applier} in dm_applier_progress is not as it was written")]
-    EditedRow { stream: dm_fence::StreamId, applier: u16 },
-    #[error("the target does not know the time zone in which the source executed the statement (`{names}`)")]
-    UnknownTimeZone { names: String },
-    #[error("takeover of the target failed")]
-    Takeover(#[source] dm_fence::TakeoverError),
+    #[error(transparent)]
+    Caller(CallerError),
     #[error("the server did not answer within {seconds} s")]
     Timeout { seconds: u64 },
 }
 
+/// An error of a crate that builds on this one, such as an answer that breaks that crate's rules. See [`Error::caller`].
+#[derive(Debug)]
+pub struct CallerError {
+    code: Code,
+    retry: Retry,
+    error: Box<dyn std::error::Error + Send + Sync>,
+}
+
+impl fmt::Display for CallerError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.error, f)
+    }
+}
+
+impl std::error::Error for CallerError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        self.error.source()
+    }
+}
+
 impl Error {
+    /// Carries `error` with its own text, causes and code, as `std::io::Error::other` does.
+    pub fn caller(retry: Retry, error: impl Coded + Send + Sync + 'static) -> Self {
+        Self::Caller(CallerError { code: error.code(), retry, error: Box::new(error) })
+    }
+
+    /// The error that was passed to [`Self::caller`], if it is an `E`.
+    pub fn downcast_ref<E: Coded + 'static>(&self) -> Option<&E> {
+        if let Self::Caller(caller) = self { caller.error.downcast_ref() } else { None }
+    }
+
+    /// For queries without values of rows. `doing` completes "cannot …".
     pub fn query(doing: &'static str) -> impl FnOnce(mysql_async::Error) -> Self {
         move |source| Self::Query { doing, source: redact::server_error(source, Sent::Names) }
     }
@@ -184,11 +152,7 @@ impl Error {
             Self::Tls { .. }
             | Self::Password(_)
             | Self::ConnectTimeout { .. }
-            | Self::CorruptMeta { .. }
-            | Self::NewerMeta { .. }
-            | Self::EditedRow { .. }
-            | Self::UnknownTimeZone { .. }
-            | Self::Takeover(_)
+            | Self::Caller(_)
             | Self::Timeout { .. } => None,
         }
     }
@@ -201,22 +165,8 @@ impl Error {
             }
             Self::ConnectTimeout { .. } | Self::Timeout { .. } => Retry::Backoff,
             Self::Password(error) => error.retry(),
-            Self::Tls { .. }
-            | Self::TooLarge { .. }
-            | Self::Config { .. }
-            | Self::CorruptMeta { .. }
-            | Self::NewerMeta { .. }
-            | Self::EditedRow { .. }
-            | Self::UnknownTimeZone { .. } => Retry::Never,
-            Self::Takeover(stop) => match stop {
-                dm_fence::TakeoverError::Locked { .. }
-                | dm_fence::TakeoverError::Lost { .. }
-                | dm_fence::TakeoverError::SessionStays { .. }
-                | dm_fence::TakeoverError::DdlStays { .. } => Retry::Backoff,
-                dm_fence::TakeoverError::Superseded { .. }
-                | dm_fence::TakeoverError::ForeignCluster { .. }
-                | dm_fence::TakeoverError::Unexpected { .. } => Retry::Never,
-            },
+            Self::Tls { .. } | Self::TooLarge { .. } | Self::Config { .. } => Retry::Never,
+            Self::Caller(error) => error.retry,
         }
     }
 }
@@ -236,19 +186,7 @@ impl Error {
             Self::Password(error) => error.code(),
             Self::Query { .. } => QUERY_FAILED,
             Self::Execute { .. } | Self::TooLarge { .. } => EXECUTE_FAILED,
-            Self::CorruptMeta { .. } => CORRUPT_META,
-            Self::NewerMeta { .. } => NEWER_META,
-            Self::EditedRow { .. } => EDITED_ROW,
-            Self::UnknownTimeZone { .. } => UNKNOWN_TIME_ZONE,
-            Self::Takeover(stop) => match stop {
-                dm_fence::TakeoverError::ForeignCluster { .. } => FOREIGN_CLUSTER,
-                dm_fence::TakeoverError::Superseded { .. } => SUPERSEDED,
-                dm_fence::TakeoverError::SessionStays { .. }
-                | dm_fence::TakeoverError::DdlStays { .. }
-                | dm_fence::TakeoverError::Locked { .. }
-                | dm_fence::TakeoverError::Lost { .. }
-                | dm_fence::TakeoverError::Unexpected { .. } => TAKEOVER,
-            },
+            Self::Caller(error) => error.code,
         }
     }
 }

@@ -4,8 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use dm_fence::ServerRun;
-use dm_model::{Flavor, Provider};
+use dm_model::{Flavor, Provider, ServerRun};
 pub use dm_translate::Product;
 use mysql_async::Conn;
 
@@ -81,7 +80,7 @@ impl ServerFacts {
 
     /// The *run* of a connection's server: its identity and start time, within which connection ids are unique. A TiDB
     /// cluster counts as one run that never ends: its data is replicated, and KILL reaches all its servers. Its
-    /// connections are distinguished by [`dm_fence::RegisteredSession::alias`].
+    /// connections are distinguished by `tidb_session_alias`.
     pub fn run(&self) -> ServerRun {
         if self.is_tidb {
             return ServerRun { uuid: "tidb".to_owned(), start: 0 };

@@ -5,25 +5,26 @@
 //! contain neither the query nor values. After an error the connection must not be used again.
 
 mod activity;
-mod definitions;
 mod objects;
-mod restoration;
 mod scanner;
 
 use std::time::Duration;
 
 use dm_config::db::DbConfig;
 use dm_model::TableName;
+pub use mysql_async::Row;
 use mysql_async::{
     Conn, Value,
     prelude::{FromRow, Queryable},
 };
+use tracing::{instrument::WithSubscriber as _, subscriber::NoSubscriber};
 
-pub use self::{restoration::Restoration, scanner::Scanner};
+pub use self::scanner::Scanner;
 use crate::{
-    Connector, Error, Purpose, Result, ServerFacts,
+    Connector, Error, Purpose, Result, ServerFacts, SingleStatement,
     catalog::schema::{self, TableEntry},
     facts,
+    privileges::{Grants, grants},
 };
 
 /// The longest wait for one answer or one row.
@@ -99,7 +100,55 @@ impl Inspector {
         Ok(n_rows)
     }
 
-    async fn query<T: FromRow>(&mut self, sql: &str) -> Result<Vec<T>> {
+    /// Whether a global variable exists and is ON.
+    ///
+    /// # Errors
+    /// The server does not answer.
+    pub async fn is_on(&mut self, variable: &'static str) -> Result<bool> {
+        let rows: Vec<(String, String)> = self.query(&format!("SHOW GLOBAL VARIABLES LIKE '{variable}'")).await?;
+        Ok(rows.iter().any(|(_, value)| value == "ON"))
+    }
+
+    /// The privileges of the connection's user.
+    ///
+    /// # Errors
+    /// The server does not answer.
+    pub async fn grants(&mut self) -> Result<Grants> {
+        limited(grants(&mut self.conn)).await
+    }
+
+    /// `read_only` and, where it exists, `super_read_only`, in this order, each with whether it is on.
+    ///
+    /// # Errors
+    /// The server does not answer.
+    pub async fn read_only_variables(&mut self) -> Result<Vec<(&'static str, bool)>> {
+        let rows: Vec<(String, String)> = self.query("SHOW GLOBAL VARIABLES LIKE '%read_only'").await?;
+        let find = |name: &'static str| rows.iter().find(|row| row.0 == name).map(|row| (name, row.1 != "OFF"));
+        Ok(["read_only", "super_read_only"].into_iter().filter_map(find).collect())
+    }
+
+    /// Executes `sql` as a prepared statement, so that the server refuses a second statement in it.
+    pub async fn execute_prepared(&mut self, sql: &str) -> Result<()> {
+        let statement = SingleStatement::new(sql);
+        limited(async { statement.execute(&mut self.conn).await.map(drop).map_err(Error::execute(sql)) }).await
+    }
+
+    /// Executes a statement that may well be refused, and returns the number and message of the refusal.
+    ///
+    /// # Errors
+    /// The server does not answer.
+    pub async fn try_execute(&mut self, sql: &str, doing: &'static str) -> Result<Option<(u16, String)>> {
+        // The client library would log the refusal as an error.
+        let answer = self.conn.query_drop(sql).with_subscriber(NoSubscriber::default());
+        match limited(async { Ok(answer.await) }).await? {
+            Ok(()) => Ok(None),
+            Err(mysql_async::Error::Server(error)) => Ok(Some((error.code, error.message))),
+            Err(error) => Err(Error::query(doing)(error)),
+        }
+    }
+
+    /// All rows of a query that contains no row values. An answer that does not fit `T` is an error.
+    pub async fn query<T: FromRow>(&mut self, sql: &str) -> Result<Vec<T>> {
         let rows = limited(async { self.conn.query(sql).await.map_err(Error::execute(sql)) }).await?;
         let unexpected = |_| Error::execute(sql)(mysql_async::Error::Other("the answer has unexpected columns".into()));
         rows.into_iter().map(|row| T::from_row_opt(row).map_err(unexpected)).collect()

@@ -1,9 +1,8 @@
-//! All SQL for sources and targets: connections, properties of servers, privileges of users, and the fence's
-//! statements.
+//! The client for MySQL, MariaDB and TiDB: connections, properties of servers, their catalogs, and privileges of users.
 //!
-//! The crate dm-fence has the fence's logic; this crate executes and returns what happened as values. It does not
-//! decode rows or binlog events. Errors have the server's number and DM's code; `error_number` decides which errors may
-//! be retried.
+//! A [`Connector`] opens connections whose session is set up for a [`Purpose`], and [`ServerFacts`] describes the server.
+//! An [`Error`] has the server's number and DM's code; [`error_number`] decides which errors may be retried. The crate
+//! decodes no rows, and knows none of DM's own tables: those are in dm-store.
 
 pub mod catalog;
 pub mod connector;

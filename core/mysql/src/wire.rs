@@ -13,13 +13,13 @@ use mysql_async::ServerError;
 /// The protocol's limit.
 pub(crate) const MAX_PACKET_BYTES: usize = 1 << 30;
 pub(crate) const OK: u8 = 0x00;
-pub const END: u8 = 0xfe;
-pub const NULL: u8 = 0xfb;
+pub(crate) const END: u8 = 0xfe;
+pub(crate) const NULL: u8 = 0xfb;
 pub(crate) const QUERY: u8 = 0x03;
 const ERROR: u8 = 0xff;
 
 /// The server's error; `None` when the packet is no error. Before the end of the handshake it has no SQL state.
-pub fn refusal(packet: &[u8]) -> Option<mysql_async::Error> {
+pub(crate) fn refusal(packet: &[u8]) -> Option<mysql_async::Error> {
     let [ERROR, low, high, rest @ ..] = packet else { return None };
     let (state, message) = match rest {
         [b'#', rest @ ..] => rest.split_at_checked(5).unwrap_or((b"HY000", rest)),

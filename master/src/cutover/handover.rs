@@ -17,7 +17,7 @@ use super::{
     inventory::Inventory,
     job::{Command, CutoverJob, JobSource, LeaderApi},
     lag,
-    objects::Objects,
+    objects::{Objects, definitions::create_object},
     obstacle::{Failure, Obstacle, require_none},
     read_only::{self, Switch},
     reverse,
@@ -140,7 +140,7 @@ async fn pause(job: &CutoverJob, leader: &impl LeaderApi, undo: &mut UndoLog<'_>
 }
 
 async fn create(job: &CutoverJob, creation: &Creation) -> dm_mysql::Result<()> {
-    Inspector::connect(&job.target).await?.create_object(&creation.name.schema, &creation.definition).await
+    create_object(&mut Inspector::connect(&job.target).await?, &creation.name.schema, &creation.definition).await
 }
 
 fn note(creation: &Creation, created: dm_mysql::Result<()>, report: &mut CutoverReport) -> Result<(), Obstacle> {

@@ -4,6 +4,9 @@
 //! are warnings, but with `--create-objects` they are *obstacles* that fail the cutover, unless `--accept-incomplete`
 //! is given.
 
+pub mod definitions;
+mod restoration;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_cutover::{
@@ -14,9 +17,10 @@ use dm_cutover::{
     script::Section,
 };
 use dm_model::{Flavor, TableName, error::Chain};
-use dm_mysql::inspector::{Inspector, Restoration};
+use dm_mysql::inspector::Inspector;
 use dm_precheck::notices::hidden_kinds;
 
+pub use self::restoration::Restoration;
 use super::{
     inventory::Inventory,
     job::{CutoverJob, JobSource},
@@ -56,13 +60,13 @@ pub(super) struct Objects {
 impl Objects {
     pub(super) async fn read(job: &CutoverJob, inventory: &Inventory) -> Result<Self, Error> {
         let mut target = job.connect_target().await?;
-        let existing = target.stored_objects().await?;
+        let existing = definitions::stored_objects(&mut target).await?;
         let existing: BTreeMap<_, _> = existing.iter().map(|it| ((it.kind, inventory.key(&it.name)), it)).collect();
         let target_flavor = (!target.facts().is_tidb).then_some(target.facts().flavor);
         let mut objects = Self { target_flavor, ..Self::default() };
         for (source_idx, source) in job.sources.iter().enumerate() {
             let mut server = source.connect().await?;
-            let mut listed = server.stored_objects().await?;
+            let mut listed = definitions::stored_objects(&mut server).await?;
             listed.retain(|object| is_migrated(source, object));
             let routes = routes(source_idx, source, inventory, &listed);
             let databases: Vec<&str> = routes.databases.keys().map(String::as_str).collect();
@@ -77,7 +81,7 @@ impl Objects {
             let n_earlier = objects.active.len();
             for object in listed {
                 objects.definers.insert(object.quoted_definer());
-                let definition = server.definition(&object).await?;
+                let definition = definitions::definition(&mut server, &object).await?;
                 let mut creation = Creation::new(object, definition, &routes);
                 if target.facts().is_tidb && creation.object.kind != Kind::View {
                     creation.refusal = Some("TiDB has no stored programs".to_owned());
@@ -106,13 +110,13 @@ impl Objects {
 
     /// Asks the target which objects it cannot take or run.
     async fn check(&mut self, mut target: Inspector) -> Result<(), Error> {
-        let accounts = target.account_names().await?;
+        let accounts = definitions::account_names(&mut target).await?;
         if self.active.iter().any(|it| it.object.kind == Kind::Event && it.refusal.is_none()) {
             self.lacks_event_scheduler = !target.is_on("event_scheduler").await?;
         }
         let names = self.missing_names();
         for creation in self.missing.iter_mut().filter(|it| it.refusal.is_none()) {
-            let refusal = target.check_object(&creation.name.schema, &creation.definition).await?;
+            let refusal = definitions::check_object(&mut target, &creation.name.schema, &creation.definition).await?;
             // An "unknown object" error is expected if the object depends on another that is yet to be created.
             let is_early = creation.needs_any(&names);
             let refusal = refusal.filter(|(number, _)| !(is_early && UNKNOWN_OBJECT.contains(number)));
@@ -162,7 +166,7 @@ impl Objects {
     pub(super) async fn compare_existing(&self, job: &CutoverJob) -> Result<Option<String>, Error> {
         let (mut target, mut titles) = (job.connect_target().await?, BTreeSet::new());
         for (creation, found) in &self.existing {
-            if creation.differs_from(target.definition(found).await?) {
+            if creation.differs_from(definitions::definition(&mut target, found).await?) {
                 titles.insert(creation.title());
             }
         }
@@ -267,12 +271,12 @@ fn routes(source_idx: usize, source: &JobSource, inventory: &Inventory, objects:
 
 async fn accounts(source: &JobSource, target: Option<Flavor>) -> Result<Option<Vec<account::Account>>, Error> {
     let mut server = source.connect().await?;
-    let Some(names) = server.account_names().await? else { return Ok(None) };
+    let Some(names) = definitions::account_names(&mut server).await? else { return Ok(None) };
     let is_foreign = target.is_some_and(|flavor| flavor != server.facts().flavor);
     let mut accounts = Vec::new();
     for (user, host) in &names {
         if !["", "root", "PUBLIC", "mariadb.sys"].contains(&user.as_str()) && !user.starts_with("mysql.") {
-            accounts.push(account::Account { is_foreign, ..server.account(user, host).await? });
+            accounts.push(account::Account { is_foreign, ..definitions::account(&mut server, user, host).await? });
         }
     }
     Ok(Some(accounts))

@@ -14,6 +14,7 @@ use tokio::time::sleep;
 
 use super::{
     job::{Command, CutoverJob, LeaderApi},
+    objects::definitions::create_object,
     obstacle::Obstacle,
 };
 
@@ -128,7 +129,8 @@ impl Undo {
         let outcome = match self {
             Self::Execute(server, sql) => async { Inspector::connect(server).await?.execute(sql).await }.await,
             Self::CreateTrigger(server, name, definition) => {
-                let created = async { Inspector::connect(server).await?.create_object(&name.schema, definition).await };
+                let created =
+                    async { create_object(&mut Inspector::connect(server).await?, &name.schema, definition).await };
                 created.await.or_else(|error| if error.number() == Some(TRIGGER_EXISTS) { Ok(()) } else { Err(error) })
             }
             Self::Stop(task) => return stop(leader, task).await,

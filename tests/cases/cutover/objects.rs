@@ -4,7 +4,8 @@ use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Result, ensure};
 use dm_cutover::{definition::Definition, object::Creation, routes::Routes};
-use dm_mysql::inspector::{Inspector, Restoration};
+use dm_master::cutover::{Restoration, definitions};
+use dm_mysql::inspector::Inspector;
 use dm_tests::{Server, ServerKind, ServerOptions, Version};
 use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 
@@ -100,12 +101,12 @@ async fn a_second_statement_never_runs(version: impl Into<Version>) -> Result<()
         for (sql_mode, tail) in attacks {
             let definition =
                 Definition { sql: format!("{create}{tail}"), sql_mode: sql_mode.into(), ..Definition::default() };
-            ensure!(session.check_object("a", &definition).await?.is_some(), "{definition:?}");
-            ensure!(session.create_object("a", &definition).await.is_err(), "{definition:?}");
+            ensure!(definitions::check_object(&mut session, "a", &definition).await?.is_some(), "{definition:?}");
+            ensure!(definitions::create_object(&mut session, "a", &definition).await.is_err(), "{definition:?}");
         }
         let definition = Definition { sql: create.into(), ..Definition::default() };
-        ensure!(session.check_object("a", &definition).await?.is_none(), "{create}");
-        session.create_object("a", &definition).await?;
+        ensure!(definitions::check_object(&mut session, "a", &definition).await?.is_none(), "{create}");
+        definitions::create_object(&mut session, "a", &definition).await?;
     }
     server.execute(&["CREATE DATABASE owned"]).await
 }
@@ -166,15 +167,16 @@ async fn triggers_are_read_as_by_their_server(version: Version) -> Result<()> {
             created => created?,
         }
         let mut session = Inspector::connect(&server.config()).await?;
-        let object = session.stored_objects().await?.into_iter().find(|it| it.name.schema == "a").unwrap();
-        let definition = session.definition(&object).await?;
+        let object =
+            definitions::stored_objects(&mut session).await?.into_iter().find(|it| it.name.schema == "a").unwrap();
+        let definition = definitions::definition(&mut session, &object).await?;
         let mut creation = Creation::new(object, definition, &Routes::default());
         let restoration = Restoration::check(&mut session, &creation).await?;
         ensure!(restoration.suspension().is_ok() == is_restorable, "{restoration:?}");
         ensure!(creation.refusal.is_none() == is_restorable, "{creation:?}");
         let Ok(drop) = restoration.suspension() else { continue };
         server.execute(&["INSERT INTO a.t VALUES ('')", &drop]).await?;
-        session.create_object("a", &restoration.creation().definition).await?;
+        definitions::create_object(&mut session, "a", &restoration.creation().definition).await?;
         server.execute(&["INSERT INTO a.t VALUES ('')"]).await?;
         ensure!(server.number("SELECT COUNT(DISTINCT HEX(v)) FROM a.t").await? == 1, "{restoration:?}");
 

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_cutover::grant::matches_pattern;
+use dm_model::name::matches_pattern;
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{Error, Result};

@@ -33,7 +33,7 @@ pub fn allow(passwords: &AllowedPasswords) {
 }
 
 /// `config` with the password for one login. If that login fails, pass the result to [`login_failed`].
-pub async fn current(config: &DbConfig) -> Result<DbConfig, PasswordError> {
+pub(crate) async fn current(config: &DbConfig) -> Result<DbConfig, PasswordError> {
     let Some(origin) = &config.external_password else { return Ok(config.clone()) };
     let login = DbConfig { password: read(origin).await?, ..config.clone() };
     let mut denied = lock(&DENIED);

@@ -55,7 +55,7 @@ pub enum ForeignKeyChecks {
 /// Variables that the user cannot override. In a client charset such as gbk, an escaped value could end its string.
 const OURS: [&str; 4] = ["time_zone", "sql_mode", "autocommit", "character_set_client"];
 
-pub fn statements(
+pub(crate) fn statements(
     purpose: Purpose,
     product: Product,
     foreign_keys: ForeignKeyChecks,

@@ -55,7 +55,7 @@ pub async fn run(conn: &mut Conn, packet: Vec<u8>, silence: Duration) -> Results
     }
 }
 
-pub async fn answer<T>(silence: Duration, answer: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+pub(crate) async fn answer<T>(silence: Duration, answer: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     match timeout(silence, answer).await {
         Ok(answer) => answer,
         Err(_) => Err(Error::Io(IoError::Io(io::ErrorKind::TimedOut.into()))),

@@ -68,7 +68,7 @@ impl Login {
 }
 
 /// Logs in for a binlog stream.
-pub async fn connect(config: &DbConfig, silence: Duration) -> mysql_async::Result<PacketStream> {
+pub(crate) async fn connect(config: &DbConfig, silence: Duration) -> mysql_async::Result<PacketStream> {
     Ok(connect_with(config, silence, CapabilityFlags::empty()).await?.packets)
 }
 

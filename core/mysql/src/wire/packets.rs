@@ -35,7 +35,7 @@ impl fmt::Debug for PacketStream {
 }
 
 impl PacketStream {
-    pub fn new(stream: Box<dyn Duplex>, silence: Duration, max_bytes: usize) -> Self {
+    pub(crate) fn new(stream: Box<dyn Duplex>, silence: Duration, max_bytes: usize) -> Self {
         Self { stream: BufReader::with_capacity(READ_BUFFER, stream), sequence: 0, silence, max_bytes }
     }
 
@@ -64,7 +64,7 @@ impl PacketStream {
     }
 
     /// One packet; a refusal is an error.
-    pub async fn read(&mut self) -> mysql_async::Result<Vec<u8>> {
+    pub(crate) async fn read(&mut self) -> mysql_async::Result<Vec<u8>> {
         let mut packet = Vec::new();
         loop {
             let mut head = [0; 4];
@@ -116,7 +116,7 @@ impl PacketStream {
         self.sequence = self.sequence.wrapping_add(n_packets as u8);
     }
 
-    pub async fn write(&mut self, packet: &[u8]) -> mysql_async::Result<()> {
+    pub(crate) async fn write(&mut self, packet: &[u8]) -> mysql_async::Result<()> {
         let mut bytes = Vec::with_capacity(packet.len() + 4);
         let mut rest = packet;
         loop {

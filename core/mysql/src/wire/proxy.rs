@@ -26,7 +26,7 @@ pub(crate) const CAPABILITIES: CapabilityFlags = CapabilityFlags::CLIENT_MULTI_S
     .union(CapabilityFlags::CLIENT_PS_MULTI_RESULTS)
     .union(CapabilityFlags::CLIENT_DEPRECATE_EOF);
 
-pub async fn connect(login: Login, opts: OptsBuilder, silence: Duration) -> mysql_async::Result<Conn> {
+pub(crate) async fn connect(login: Login, opts: OptsBuilder, silence: Duration) -> mysql_async::Result<Conn> {
     let Login { packets: server, greeting, .. } = login;
     let name = format!("\0dm-{}", uuid::Uuid::new_v4());
     let listener = UnixListener::bind(&name).map_err(io_error)?;

@@ -2,7 +2,7 @@
 //! each outcome.
 //!
 //! This crate decides who may write to a target and what is already in it. It does no I/O and never waits: all values
-//! are passed in, so that a model and production drive the same functions. The SQL is in dm-mysql. Invalid input gives
+//! are passed in, so that a model and production drive the same functions. The SQL is in dm-store. Invalid input gives
 //! an error, never a panic.
 
 pub mod acknowledged;

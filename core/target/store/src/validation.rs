@@ -25,9 +25,12 @@ use mysql_async::{
 use serde::{Serialize, de::DeserializeOwned};
 
 pub use self::differences::Selection;
-use crate::fence::{
-    ensure_meta_tables,
-    tables::{PROGRESS, TABLE_STREAM, VALIDATION, VALIDATION_TABLE},
+use crate::{
+    error::StoreError,
+    fence::{
+        ensure_meta_tables,
+        tables::{PROGRESS, TABLE_STREAM, VALIDATION, VALIDATION_TABLE},
+    },
 };
 
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
@@ -207,9 +210,11 @@ fn encode<T: Serialize>(record: &T) -> String {
 }
 
 fn decode<T: DeserializeOwned>(table: &'static str, column: &'static str, text: &str) -> Result<T> {
-    serde_json::from_str(text).map_err(|error| Error::CorruptMeta {
-        table,
-        column,
-        text: format!("unexpected JSON at character {}", error.column()),
+    serde_json::from_str(text).map_err(|error| {
+        Error::from(StoreError::CorruptMeta {
+            table,
+            column,
+            text: format!("unexpected JSON at character {}", error.column()),
+        })
     })
 }

@@ -279,7 +279,7 @@ impl Coded for Error {
             Self::Collision { .. } => COLLISION,
             Self::IndexBuild { .. } => INDEX_BUILD,
             Self::Option { .. } => BAD_OPTION,
-            Self::Corrupt(_) => dm_mysql::error::CORRUPT_META,
+            Self::Corrupt(_) => dm_store::CORRUPT_META,
         }
     }
 }

@@ -12,10 +12,11 @@ use dm_model::error::{Class, Code, Level, Scope};
 use super::*;
 
 /// The crates that run inside a subtask.
-const FOLDERS: [&str; 12] = [
+const FOLDERS: [&str; 13] = [
     "core/config/src",
     "core/sql/ddl/src",
     "core/target/fence/src",
+    "core/target/store/src",
     "core/mysql/src",
     "core/rules/src",
     "core/sql/translate/src",

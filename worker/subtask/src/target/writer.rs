@@ -110,7 +110,7 @@ impl Writer {
         let update = match progress {
             None => self.row.touch(),
             Some(progress) => self.row.advance(progress).map_err(|error| {
-                let report = Report::new(dm_mysql::error::CORRUPT_META, Retry::Never, error.to_string());
+                let report = Report::new(dm_store::CORRUPT_META, Retry::Never, error.to_string());
                 WriteRefusal::EarlyEnd(Failure::new(report).into())
             })?,
         };

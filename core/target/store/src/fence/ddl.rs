@@ -33,7 +33,7 @@ use super::{
     intent, row_step,
     running_ddl::{self, StatementState},
 };
-use crate::{ddl_jobs, fail_point};
+use crate::{ddl_jobs, error::StoreError, fail_point};
 
 /// Somebody ended the statement (KILL QUERY).
 const INTERRUPTED: u16 = 1317;
@@ -212,7 +212,9 @@ impl Applier {
         match ended {
             Ok(true) => Ok(()),
             Ok(false) => Err(ApplierOutcome::NotCommitted {
-                error: Error::Takeover(dm_fence::TakeoverError::DdlStays { statement: sent.statement.clone() }),
+                error: Error::from(StoreError::Takeover(dm_fence::TakeoverError::DdlStays {
+                    statement: sent.statement.clone(),
+                })),
             }),
             Err(error) => {
                 self.abandon();
@@ -414,7 +416,7 @@ impl Applier {
         match refused {
             None => Ok(()),
             Some(number) => {
-                let error = Error::UnknownTimeZone { names: names.join("`, `") };
+                let error = Error::from(StoreError::UnknownTimeZone { names: names.join("`, `") });
                 Err(ApplierOutcome::Data { number, statement: 0, error })
             }
         }

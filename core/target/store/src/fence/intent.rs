@@ -11,6 +11,7 @@ use dm_mysql::{
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use super::{FenceTarget, row::column, row_step, tables, tidb_server::THIS_SERVER};
+use crate::error::StoreError;
 
 /// Announces a piece, or announces it again with what the target looks like now.
 pub(crate) fn announce_sql(target: &FenceTarget, intent: &Intent) -> String {
@@ -146,20 +147,16 @@ pub async fn read(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<Intent>> 
                 stream: StreamId(column(row, TABLE, 2, "stream")?),
                 epoch: Epoch(column::<Option<u64>>(row, TABLE, 3, "epoch")?.unwrap_or_default()),
                 uuid: column::<Option<String>>(row, TABLE, 4, "uuid")?.unwrap_or_default(),
-                state: IntentState::parse(&state).ok_or(Error::CorruptMeta {
-                    table: TABLE,
-                    column: "state",
-                    text: state,
+                state: IntentState::parse(&state).ok_or_else(|| {
+                    Error::from(StoreError::CorruptMeta { table: TABLE, column: "state", text: state })
                 })?,
                 statement: column(row, TABLE, 6, "stmt")?,
                 target: TableName::new(
                     column::<String>(row, TABLE, 7, "target_schema")?,
                     column::<String>(row, TABLE, 8, "target_table")?,
                 ),
-                effect: DdlEffect::parse(&effect).ok_or(Error::CorruptMeta {
-                    table: TABLE,
-                    column: "effect",
-                    text: effect,
+                effect: DdlEffect::parse(&effect).ok_or_else(|| {
+                    Error::from(StoreError::CorruptMeta { table: TABLE, column: "effect", text: effect })
                 })?,
                 before: Observed {
                     hash: column(row, TABLE, 10, "pre_hash")?,

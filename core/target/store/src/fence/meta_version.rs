@@ -7,6 +7,7 @@ use dm_mysql::{Error, Result, catalog::schema, error_number};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{FenceTarget, row::Lock, tables::PROGRESS};
+use crate::error::StoreError;
 
 /// The newest version that this program reads.
 pub const META_VERSION: u32 = 1;
@@ -29,6 +30,6 @@ pub(super) async fn check(conn: &mut Conn, target: &FenceTarget, lock: Lock) -> 
     };
     rows.iter().try_for_each(|row| match super::row::column::<u32>(row, PROGRESS, 0, "meta_version")? {
         ..=META_VERSION => Ok(()),
-        found => Err(Error::NewerMeta { found, known: META_VERSION }),
+        found => Err(Error::from(StoreError::NewerMeta { found, known: META_VERSION })),
     })
 }

@@ -5,7 +5,9 @@ use dm_model::{
     Epoch,
     error::{Class, Code, Level, Report, Retry, Scope},
 };
-use dm_mysql::{Error, error};
+use dm_mysql::Error;
+
+use crate::error;
 
 /// Every variant says whether the transaction is in the target and what the caller may do.
 #[derive(Debug)]

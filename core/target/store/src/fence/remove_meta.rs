@@ -13,6 +13,7 @@ use super::{
     FenceTarget, intent, row, running_ddl,
     tables::{self, ALL},
 };
+use crate::error::StoreError;
 
 /// Deletes the subtask's rows in all meta tables in one transaction.
 ///
@@ -25,15 +26,19 @@ pub async fn remove_meta(target: &FenceTarget) -> Result<()> {
     conn.query_drop("BEGIN").await.map_err(failed)?;
     let rows = row::owners(&mut conn, target, row::Which::All).await?;
     if let Some(seen) = rows.iter().map(|row| row.epoch).max().filter(|seen| *seen > target.epoch) {
-        return Err(Error::Takeover(TakeoverError::Superseded { seen }));
+        return Err(Error::from(StoreError::Takeover(TakeoverError::Superseded { seen })));
     }
     if let Some(foreign) = rows.iter().find(|row| row.cluster_id != target.cluster_id) {
-        return Err(Error::Takeover(TakeoverError::ForeignCluster { owner: foreign.cluster_id.clone() }));
+        return Err(Error::from(StoreError::Takeover(TakeoverError::ForeignCluster {
+            owner: foreign.cluster_id.clone(),
+        })));
     }
     for sent in intent::read(&mut conn, target).await?.iter().filter(|intent| intent.state == IntentState::Sent) {
         // Otherwise its intent would be lost, and the DDL could take effect in the middle of a new copy.
         if !running_ddl::end(&mut conn, target, &facts, sent).await? {
-            return Err(Error::Takeover(TakeoverError::DdlStays { statement: sent.statement.clone() }));
+            return Err(Error::from(StoreError::Takeover(TakeoverError::DdlStays {
+                statement: sent.statement.clone(),
+            })));
         }
     }
     for table in ALL {

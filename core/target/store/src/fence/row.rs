@@ -17,6 +17,7 @@ use mysql_async::{
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{FenceTarget, tables};
+use crate::error::StoreError;
 
 const COLUMNS: &str = "stream, applier, cluster_id, epoch, row_version, low_watermark, low_watermark_file, low_watermark_off, low_watermark_gtid, committed_above, committed_above_gtid, source_uuid, \
                        src_ts, batch_crc, consistency, slice_rows, row_crc";
@@ -130,10 +131,10 @@ pub(crate) async fn read(
         if contents == RowColumns::Trusted {
             let (columns, row_crc) = columns(row).map_err(ReadError::Corrupt)?;
             if !columns.is_as_written(row_crc) {
-                return Err(ReadError::Corrupt(Error::EditedRow {
+                return Err(ReadError::Corrupt(Error::from(StoreError::EditedRow {
                     stream: found_row.stream,
                     applier: found_row.applier,
-                }));
+                })));
             }
             if row_crc.is_none() {
                 found.unsummed.push(Unsummed {
@@ -169,8 +170,8 @@ impl From<ReadError> for Error {
 pub(crate) fn column<T: FromValue>(row: &Row, table: &'static str, at: usize, column: &'static str) -> Result<T> {
     match row.get_opt::<T, usize>(at) {
         Some(Ok(value)) => Ok(value),
-        Some(Err(error)) => Err(Error::CorruptMeta { table, column, text: format!("{:?}", error.0) }),
-        None => Err(Error::CorruptMeta { table, column, text: "nothing".to_owned() }),
+        Some(Err(error)) => Err(Error::from(StoreError::CorruptMeta { table, column, text: format!("{:?}", error.0) })),
+        None => Err(Error::from(StoreError::CorruptMeta { table, column, text: "nothing".to_owned() })),
     }
 }
 
@@ -181,11 +182,8 @@ pub(super) fn json_column<T: DeserializeOwned>(
     at: usize,
     name: &'static str,
 ) -> Result<T> {
-    serde_json::from_str(&column::<String>(row, table, at, name)?).map_err(|error| Error::CorruptMeta {
-        table,
-        column: name,
-        text: error.to_string(),
-    })
+    serde_json::from_str(&column::<String>(row, table, at, name)?)
+        .map_err(|error| Error::from(StoreError::CorruptMeta { table, column: name, text: error.to_string() }))
 }
 
 pub(super) fn json_literal(value: &impl Serialize) -> String {
@@ -193,11 +191,9 @@ pub(super) fn json_literal(value: &impl Serialize) -> String {
 }
 
 pub(crate) fn gtid(text: Option<String>, flavor: Flavor, table: &'static str) -> Result<Option<GtidSet>> {
-    text.map(|text| GtidSet::parse(flavor, &text)).transpose().map_err(|error| Error::CorruptMeta {
-        table,
-        column: "gtid",
-        text: error.text,
-    })
+    text.map(|text| GtidSet::parse(flavor, &text))
+        .transpose()
+        .map_err(|error| Error::from(StoreError::CorruptMeta { table, column: "gtid", text: error.text }))
 }
 
 /// Only the owner of a row.
@@ -242,16 +238,15 @@ fn fill(row: &mut ProgressRow, columns: ProgressColumns, flavor: Flavor) -> Resu
         BinlogPosition::new(columns.low_watermark_file, columns.low_watermark_offset),
         gtid(columns.low_watermark_gtid, flavor, TABLE)?,
     );
-    row.committed_above = CommittedAbove::decode(&columns.committed_above, columns.low_watermark)
-        .map_err(|error| Error::CorruptMeta { table: TABLE, column: "committed_above", text: error.to_string() })?;
+    row.committed_above = CommittedAbove::decode(&columns.committed_above, columns.low_watermark).map_err(|error| {
+        Error::from(StoreError::CorruptMeta { table: TABLE, column: "committed_above", text: error.to_string() })
+    })?;
     row.committed_above_gtid = gtid(columns.committed_above_gtid, flavor, TABLE)?;
     row.source_uuid = columns.source_uuid;
     row.src_ts = columns.src_ts;
     row.slicing = Slicing {
-        consistency: Consistency::parse(&columns.consistency).ok_or(Error::CorruptMeta {
-            table: TABLE,
-            column: "consistency",
-            text: columns.consistency,
+        consistency: Consistency::parse(&columns.consistency).ok_or_else(|| {
+            Error::from(StoreError::CorruptMeta { table: TABLE, column: "consistency", text: columns.consistency })
         })?,
         slice_rows: columns.slice_rows,
     };

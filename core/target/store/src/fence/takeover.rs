@@ -22,7 +22,7 @@ use super::{
     row::{self, Lock, ReadError, RowColumns, Unsummed, Which},
     running_ddl, session,
 };
-use crate::fail_point;
+use crate::{error::StoreError, fail_point};
 
 /// The state after a successful takeover, as appliers need it.
 #[derive(Debug)]
@@ -78,9 +78,9 @@ pub async fn take_over(target: &FenceTarget, options: TakeoverOptions) -> Result
             }
             // Too many attempts have failed. Report the last cause, such as a target that is read-only or down.
             TakeoverStep::Stopped(stop @ dm_fence::TakeoverError::Lost { .. }) => {
-                return Err(run.last_error.unwrap_or(Error::Takeover(stop)));
+                return Err(run.last_error.unwrap_or(Error::from(StoreError::Takeover(stop))));
             }
-            TakeoverStep::Stopped(stop) => return Err(Error::Takeover(stop)),
+            TakeoverStep::Stopped(stop) => return Err(Error::from(StoreError::Takeover(stop))),
             step => run.execute(step).await?,
         };
         fail_point::pass(point);
@@ -219,7 +219,7 @@ impl TakeoverRun<'_> {
 
     async fn finish(&mut self, taken: TakenOver) -> Result<TakeoverReport> {
         let Some(TakeoverConnection { mut conn, facts, session, .. }) = self.connected.take() else {
-            return Err(Error::Takeover(dm_fence::TakeoverError::Lost { n_tries: 0 }));
+            return Err(Error::from(StoreError::Takeover(dm_fence::TakeoverError::Lost { n_tries: 0 })));
         };
         // This connection has no open transaction any more. If it stayed registered, a successor would have to kill it.
         let forgotten = query(&mut conn, &session::forget_sql(self.target, &session)).await;

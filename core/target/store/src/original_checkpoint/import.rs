@@ -15,11 +15,14 @@ use dm_original_checkpoint::{
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::tables::{execute, global_point, select, store};
-use crate::fence::{
-    FenceTarget,
-    records::{table_def, table_def::TableDefRow, task_fact::Fact},
-    row,
-    row::{Lock, RowColumns, Which},
+use crate::{
+    error::StoreError,
+    fence::{
+        FenceTarget,
+        records::{table_def, table_def::TableDefRow, task_fact::Fact},
+        row,
+        row::{Lock, RowColumns, Which},
+    },
 };
 
 pub async fn has_rows(conn: &mut Conn, table: &TableName) -> Result<bool> {
@@ -64,7 +67,7 @@ pub async fn write_start(target: &FenceTarget, location: &Location, server: &str
     let is_new = rows.iter().all(|row| row.low_watermark_location.is_empty());
     if is_new {
         let first = rows.into_iter().find(|row| row.stream == StreamId::MAIN);
-        let first = first.ok_or(Error::Takeover(TakeoverError::Lost { n_tries: 1 }))?;
+        let first = first.ok_or_else(|| Error::from(StoreError::Takeover(TakeoverError::Lost { n_tries: 1 })))?;
         let first = ProgressRow { low_watermark_location: location.clone(), source_uuid: server.to_owned(), ..first };
         execute(&mut conn, &row::update_sql(target, &first.touch(), first.row_version, 0)).await?;
     }
@@ -80,7 +83,7 @@ async fn write_progress(conn: &mut Conn, target: &FenceTarget, import: &Import) 
     };
     execute(conn, &row::update_sql(target, &first.touch(), first.row_version, 0)).await?;
     if conn.affected_rows() != 1 {
-        return Err(Error::Takeover(TakeoverError::Lost { n_tries: 1 }));
+        return Err(Error::from(StoreError::Takeover(TakeoverError::Lost { n_tries: 1 })));
     }
     for (table, table_def) in &import.table_defs {
         // DM does not store checks.
@@ -103,7 +106,7 @@ async fn begin(target: &FenceTarget) -> Result<Conn> {
     execute(&mut conn, "BEGIN").await?;
     let rows = row::read(&mut conn, target, Which::All, Lock::ForUpdate, RowColumns::Ignored).await?.rows;
     match rows.iter().find(|row| row.epoch != target.epoch) {
-        Some(row) => Err(Error::Takeover(TakeoverError::Superseded { seen: row.epoch })),
+        Some(row) => Err(Error::from(StoreError::Takeover(TakeoverError::Superseded { seen: row.epoch }))),
         None => Ok(conn),
     }
 }

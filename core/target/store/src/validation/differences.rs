@@ -6,7 +6,7 @@ use dm_runtime::clock;
 use dm_validation::record::{DifferenceCounts, DifferenceState, StoredDifference};
 
 use super::{RecordScope, ValidationStore, decode};
-use crate::fence::tables::DIFFERENCE;
+use crate::{error::StoreError, fence::tables::DIFFERENCE};
 
 /// Selects the differences that meet all given conditions. The default selects all of a subtask.
 #[derive(Debug, Clone, Copy, Default)]
@@ -90,5 +90,6 @@ impl Selection<'_> {
 }
 
 fn parse_state(text: String) -> Result<DifferenceState> {
-    DifferenceState::parse(&text).ok_or(Error::CorruptMeta { table: DIFFERENCE, column: "state", text })
+    DifferenceState::parse(&text)
+        .ok_or_else(|| Error::from(StoreError::CorruptMeta { table: DIFFERENCE, column: "state", text }))
 }

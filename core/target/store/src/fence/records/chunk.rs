@@ -13,10 +13,13 @@ use dm_mysql::{
 };
 use mysql_async::{Conn, Row, prelude::Queryable};
 
-use crate::fence::{
-    FenceTarget, SqlWrite,
-    row::{column, gtid},
-    tables,
+use crate::{
+    error::StoreError,
+    fence::{
+        FenceTarget, SqlWrite,
+        row::{column, gtid},
+        tables,
+    },
 };
 
 /// Writes a chunk's row, whole.
@@ -85,10 +88,8 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<ChunkRow>
                 lower_key: column(row, TABLE, 6, "lower_key")?,
                 upper_key: column(row, TABLE, 7, "upper_key")?,
                 last_key: column(row, TABLE, 8, "last_key")?,
-                state: ChunkState::parse(&state).ok_or(Error::CorruptMeta {
-                    table: TABLE,
-                    column: "state",
-                    text: state,
+                state: ChunkState::parse(&state).ok_or_else(|| {
+                    Error::from(StoreError::CorruptMeta { table: TABLE, column: "state", text: state })
                 })?,
                 n_rows: column::<Option<u64>>(row, TABLE, 10, "row_count")?.unwrap_or_default(),
                 n_bytes: column::<Option<u64>>(row, TABLE, 11, "byte_count")?.unwrap_or_default(),

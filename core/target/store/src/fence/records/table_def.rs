@@ -17,7 +17,10 @@ use mysql_async::{
     prelude::{FromValue, Queryable},
 };
 
-use crate::fence::{FenceTarget, SqlWrite, row::column, tables};
+use crate::{
+    error::StoreError,
+    fence::{FenceTarget, SqlWrite, row::column, tables},
+};
 
 /// The definition of a source table from a transaction on; `create_sql` is empty when the table does not exist from
 /// there on, or when its definition is not known. For a table of an online schema change tool it is a JSON object.
@@ -179,9 +182,8 @@ pub async fn load_with_schemas(conn: &mut Conn, target: &FenceTarget) -> Result<
 fn existence(row: &Row, has_text: bool) -> Result<Existence> {
     const COLUMN: &str = "existence";
     match added(row, COLUMN)? {
-        Some(text) => {
-            Existence::parse(&text).ok_or(Error::CorruptMeta { table: tables::TABLE_DEF, column: COLUMN, text })
-        }
+        Some(text) => Existence::parse(&text)
+            .ok_or_else(|| Error::from(StoreError::CorruptMeta { table: tables::TABLE_DEF, column: COLUMN, text })),
         None if has_text => Ok(Existence::Exists),
         None => Ok(Existence::RowsLeft),
     }

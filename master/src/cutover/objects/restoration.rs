@@ -4,9 +4,9 @@ use dm_cutover::{
     object::{Creation, Kind},
     script::Section,
 };
+use dm_mysql::{Result, inspector::Inspector};
 
-use super::Inspector;
-use crate::Result;
+use super::definitions::check_object;
 
 /// How a trigger or an enabled event returns to its source, as checked by that server.
 #[derive(Debug, Clone)]
@@ -14,14 +14,14 @@ pub struct Restoration(Creation);
 
 impl Restoration {
     /// Has `source` parse the text of the script as one statement. Executes nothing, but changes the session as
-    /// [`Inspector::check_object`] does.
+    /// [`check_object`] does.
     ///
     /// # Errors
     /// The server does not answer.
     pub async fn check(source: &mut Inspector, active: &Creation) -> Result<Self> {
         let mut creation = active.in_source();
         if creation.refusal.is_none() {
-            let objection = source.check_object(&creation.name.schema, &creation.definition).await?;
+            let objection = check_object(source, &creation.name.schema, &creation.definition).await?;
             creation.refusal =
                 objection.map(|(number, message)| format!("the source answers with error {number}: {message}"));
         }

@@ -1,0 +1,123 @@
+//! What can go wrong in the target although every statement succeeds, with the codes that operators see.
+
+use dm_fence::{StreamId, TakeoverError};
+use dm_model::error::{Class, Code, Coded, Level, Retry, Scope};
+
+/// The subtask's rows in the target belong to another cluster.
+pub(crate) const FOREIGN_CLUSTER: Code = Code::new(
+    60001,
+    Class::Checkpoint,
+    Scope::Downstream,
+    Level::High,
+    "Another DM cluster runs this task into this target. Stop it there, or start the task with --take-over.",
+);
+/// The target's meta tables hold something this version does not understand.
+pub const CORRUPT_META: Code = Code::new(
+    60002,
+    Class::Checkpoint,
+    Scope::Downstream,
+    Level::High,
+    "The meta tables in the target were changed by hand or by a newer version. Do not edit them; restore them or start over with --remove-meta.",
+);
+/// A newer release has taken over the subtask.
+const NEWER_META: Code = Code::new(
+    61421,
+    Class::Checkpoint,
+    Scope::Downstream,
+    Level::High,
+    "Upgrade all masters and workers to the release that last ran this task, then start or resume it. Do not edit the meta tables.",
+);
+/// Takeover did not succeed.
+const TAKEOVER: Code = Code::new(
+    60003,
+    Class::Checkpoint,
+    Scope::Downstream,
+    Level::High,
+    "Look at the target's processlist for connections of an earlier worker; KILL them if they do not end.",
+);
+/// A later owner has the subtask.
+pub(crate) const SUPERSEDED: Code = Code::new(60004, Class::Checkpoint, Scope::Downstream, Level::Low, "");
+
+/// A progress row is not as it was written.
+const EDITED_ROW: Code = Code::new(
+    60008,
+    Class::Checkpoint,
+    Scope::Downstream,
+    Level::High,
+    "Someone changed what a row of `dm_applier_progress` says is in the target. Put the old values back, or make source and target \
+     equal and start over with `start-task --remove-meta`. To go on from the row as it is now, set its `row_crc` to NULL.",
+);
+
+/// The target does not know the time zone in which the source executed a DDL.
+const UNKNOWN_TIME_ZONE: Code = Code::new(
+    60035,
+    Class::SyncUnit,
+    Scope::Downstream,
+    Level::High,
+    "Load the time zone tables into the target (`mysql_tzinfo_to_sql /usr/share/zoneinfo | mysql mysql`, on MariaDB \
+     `mariadb-tzinfo-to-sql`), then resume the task; or execute the statement there by hand in a session with the right \
+     time zone, then leave it out with `binlog skip`.",
+);
+
+/// Functions of this crate return it inside a [`dm_mysql::Error`]; [`dm_mysql::Error::downcast_ref`] finds it.
+#[derive(Debug, thiserror::Error)]
+pub enum StoreError {
+    #[error("{table} holds an invalid {column}: {text}")]
+    CorruptMeta { table: &'static str, column: &'static str, text: String },
+    #[error(
+        "a newer release of DM has run this subtask: its meta tables have version {found}, and this release reads up to version {known}"
+    )]
+    NewerMeta { found: u32, known: u32 },
+    #[error("the row of stream {stream}, applier {applier} in dm_applier_progress is not as it was written")]
+    EditedRow { stream: StreamId, applier: u16 },
+    #[error("the target does not know the time zone in which the source executed the statement (`{names}`)")]
+    UnknownTimeZone { names: String },
+    #[error("takeover of the target failed")]
+    Takeover(#[source] TakeoverError),
+}
+
+impl From<StoreError> for dm_mysql::Error {
+    fn from(error: StoreError) -> Self {
+        Self::caller(error.retry(), error)
+    }
+}
+
+impl StoreError {
+    fn retry(&self) -> Retry {
+        match self {
+            Self::CorruptMeta { .. }
+            | Self::NewerMeta { .. }
+            | Self::EditedRow { .. }
+            | Self::UnknownTimeZone { .. } => Retry::Never,
+            Self::Takeover(stop) => match stop {
+                TakeoverError::Locked { .. }
+                | TakeoverError::Lost { .. }
+                | TakeoverError::SessionStays { .. }
+                | TakeoverError::DdlStays { .. } => Retry::Backoff,
+                TakeoverError::Superseded { .. }
+                | TakeoverError::ForeignCluster { .. }
+                | TakeoverError::Unexpected { .. } => Retry::Never,
+            },
+        }
+    }
+}
+
+impl Coded for StoreError {
+    fn code(&self) -> Code {
+        match self {
+            Self::CorruptMeta { .. } => CORRUPT_META,
+            Self::NewerMeta { .. } => NEWER_META,
+            Self::EditedRow { .. } => EDITED_ROW,
+            Self::UnknownTimeZone { .. } => UNKNOWN_TIME_ZONE,
+            Self::Takeover(stop) => match stop {
+                TakeoverError::ForeignCluster { .. } => FOREIGN_CLUSTER,
+                TakeoverError::Superseded { .. } => SUPERSEDED,
+                TakeoverError::SessionStays { .. }
+                | TakeoverError::DdlStays { .. }
+                | TakeoverError::Locked { .. }
+                | TakeoverError::Lost { .. }
+                | TakeoverError::Unexpected { .. } => TAKEOVER,
+            },
+        }
+    }
+}
