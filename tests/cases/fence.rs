@@ -19,7 +19,7 @@ use dm_store::{
     StoreError,
     fence::{
         Applier, ApplierOutcome, DdlPiece, DdlSettings, FenceTarget, RowColumns, RunningDdl, SqlWrite, TakeoverOptions,
-        TakeoverReport, current_table_def, current_table_def::TableDefOutcome, remove_meta, take_over,
+        TakeoverReport, remove_meta, take_over,
     },
 };
 use dm_tests::{
@@ -570,20 +570,6 @@ async fn rows_whose_checksum_was_removed_get_a_new_one(kind: ServerKind) -> Resu
     conn.query_drop("UPDATE dm_meta.dm_applier_progress SET low_watermark = 1 WHERE applier = 1").await?;
     let error = take_over(&bench.target(5), OPTIONS).await.expect_err("accepted once");
     assert!(matches!(error.downcast_ref(), Some(StoreError::EditedRow { applier: 1, .. })), "{error:?}");
-    Ok(())
-}
-
-/// In a rolling upgrade, the masters are newer than the worker that has made the meta tables.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_definition_is_replaced_in_meta_tables_of_an_earlier_version() -> Result<()> {
-    let bench = Bench::start(ServerKind::MariaDb).await?;
-    bench.own(1).await?;
-    let mut conn = bench.server.connect().await?;
-    conn.query_drop("ALTER TABLE dm_meta.dm_table_structure DROP existence").await?;
-    conn.disconnect().await?;
-    let (target, table, create) = (bench.target(0), TableName::new("app", "t"), "CREATE TABLE t (id INT)");
-    assert_eq!(current_table_def::replace(&target, &table, create.to_owned()).await?, TableDefOutcome::Replaced);
-    assert_eq!(current_table_def::list(&target).await?, [(table, create.to_owned())].into());
     Ok(())
 }
 

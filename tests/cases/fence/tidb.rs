@@ -30,14 +30,6 @@ async fn the_stand_in_goes_back_in_time_and_refuses_rows_at_commit() -> Result<(
     let bench = Bench::start(ServerKind::MySql).await?;
     let tidb = StandIn::start(bench.server.port()).await?;
     lose_a_commit(&bench, bench.target_at(tidb.port(), 1, "cluster-a")).await?;
-    // As the meta tables of an earlier version.
-    bench
-        .server
-        .execute(&[
-            "ALTER TABLE dm_meta.dm_fence_session DROP alias",
-            "ALTER TABLE dm_meta.dm_ddl_intent DROP job_floor, DROP sender, DROP gtid",
-        ])
-        .await?;
     let mut owner = Owner::take(bench.target_at(tidb.port(), 2, "cluster-a")).await?;
     assert!(owner.insert(2).await.is_committed());
     tidb.answer("COMMIT", &Answer::recorded("duplicate at commit")?, 1);

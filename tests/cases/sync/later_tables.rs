@@ -324,13 +324,6 @@ async fn a_shard_without_a_definition_keeps_its_rows(mut bench: Bench) -> Result
     replicate(&bench, operators).await?;
     script(&bench, "TRUNCATE app.online_1; TRUNCATE app.staged_1").await?;
     replicate(&bench, Vec::new()).await?;
-    // An earlier version stored the same for a definition that is not known as for a table that is gone.
-    let as_before = [
-        "UPDATE dm_meta.dm_table_structure SET create_sql = '' WHERE src_table = 'old_2' AND from_sequence_number > 0",
-        "ALTER TABLE dm_meta.dm_table_structure DROP existence",
-        "ALTER TABLE dm_meta.dm_task_fact DROP listed_rules",
-    ];
-    bench.on_target(&as_before).await?;
     script(&bench, "TRUNCATE app.old_1").await?;
     replicate(&bench, Vec::new()).await?;
     has_rows(&bench, &names.map(|name| (name, 2))).await

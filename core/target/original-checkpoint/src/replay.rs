@@ -18,7 +18,6 @@ use crate::order::{Binlog, has_reached, seems_contained, seems_reached};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replay {
     /// The server that the positions belong to. Empty when it is not known.
-    #[serde(default)]
     pub server: String,
     /// DM has written nothing after it.
     pub until: Location,

@@ -126,8 +126,6 @@ async fn a_killed_dm_by_gtid() -> Result<()> {
     bench.at_source(&changes).await?;
     bench.at_target(&changes).await?;
     write_as_dm(bench, "killed", ", exit_safe_binlog_name = '', exit_safe_binlog_gtid = ''").await?;
-    // as in the meta tables of an earlier version
-    bench.at_target(&["ALTER TABLE dm_meta.dm_task_fact DROP replay"]).await?;
     says(&dmctl.json(&["start-task", &task]).await?["msg"], &["STILL RUNS", "safe mode"])?;
     says(&bench.wait_error("killed").await?, &["60561", "RENAME"])?;
     dmctl.ok(&["binlog", "skip", "killed"]).await?;

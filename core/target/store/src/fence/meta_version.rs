@@ -12,9 +12,8 @@ use crate::error::StoreError;
 /// The newest version that this program reads.
 pub const META_VERSION: u32 = 1;
 
-/// ER_DBACCESS_DENIED_ERROR, ER_TABLEACCESS_DENIED_ERROR and ER_BAD_FIELD_ERROR. Creating or upgrading the meta tables
-/// reports or resolves them.
-const NOT_SET_UP: [u16; 3] = [1044, 1142, 1054];
+/// ER_DBACCESS_DENIED_ERROR and ER_TABLEACCESS_DENIED_ERROR. Creating the meta tables reports or resolves them.
+const NOT_SET_UP: [u16; 2] = [1044, 1142];
 
 /// Refuses a subtask that a newer release has taken over. The meta tables need not exist.
 pub(super) async fn check(conn: &mut Conn, target: &FenceTarget, lock: Lock) -> Result<()> {

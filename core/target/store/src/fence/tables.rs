@@ -177,26 +177,6 @@ const COLUMNS: [(&str, &str); 16] = [
     ),
 ];
 
-/// Columns that tables of earlier versions lack: table, column, type.
-const ADDED_COLUMNS: [(&str, &str, &str); 16] = [
-    (PROGRESS, "meta_version", "SMALLINT UNSIGNED NOT NULL DEFAULT 1"),
-    (CHUNK, "duplicate_count", "BIGINT"),
-    (CHUNK, "has_collided", "BOOL"),
-    (SESSION, "alias", "VARCHAR(64)"),
-    (INTENT, "job_floor", "BIGINT UNSIGNED"),
-    (INTENT, "sender", "VARCHAR(300)"),
-    (INTENT, "gtid", "VARCHAR(128)"),
-    (FACT, "table_command", "VARCHAR(64)"),
-    (FACT, "unseen_tables", "LONGTEXT"),
-    (FACT, "replay", "MEDIUMTEXT"),
-    (FACT, "handover", "LONGTEXT"),
-    (FACT, "copy_rules", "LONGTEXT"),
-    (FACT, "listed_rules", "LONGTEXT"),
-    (FACT, "ignored_columns", "LONGTEXT"),
-    (TABLE_DEF, "existence", "VARCHAR(16)"),
-    (TABLE_DEF, "deleted_sql", "MEDIUMTEXT"),
-];
-
 /// Creates the schema and missing tables.
 ///
 /// A user without the privilege to create schemas can be used if the schema exists.
@@ -229,26 +209,6 @@ pub async fn ensure_meta_tables(conn: &mut Conn, meta_schema: &str) -> Result<()
     for (reply, request) in replies.into_iter().zip(&creates) {
         reply.map_err(|refusal| Error::execute(&request[0])(refusal.into()))?;
         fail_point::pass("meta-table");
-    }
-    add_columns(conn, &schema).await
-}
-
-/// Adds the columns that the meta tables of an earlier version lack. `schema` is quoted.
-async fn add_columns(conn: &mut Conn, schema: &str) -> Result<()> {
-    let probes =
-        ADDED_COLUMNS.map(|(table, column, _)| vec![format!("SELECT {column} FROM {schema}.`{table}` LIMIT 0")]);
-    let replies = pipeline::run(conn, &probes).await.map_err(Error::query("inspect the meta tables"))?;
-    for ((reply, probe), (table, column, data_type)) in replies.into_iter().zip(probes).zip(ADDED_COLUMNS) {
-        let (mut sql, mut result) = (probe.concat(), reply.map(drop).map_err(mysql_async::Error::from));
-        if result.as_ref().is_err_and(|error| error_number::number(error) == Some(1054)) {
-            sql = format!("ALTER TABLE {schema}.`{table}` ADD COLUMN {column} {data_type}");
-            result = conn.query_drop(&sql).await;
-        }
-        match result {
-            // Another worker has added it first.
-            Err(error) if error_number::number(&error) == Some(1060) => {}
-            result => result.map_err(Error::execute(&sql))?,
-        }
     }
     Ok(())
 }

@@ -55,8 +55,8 @@ impl Stored<'_> {
             && !now.iter().any(|table| gone.contains(&spelling.of_table(table)))
     }
 
-    /// The tables that are stored as dropped or renamed at the watermark. They may exist nevertheless: earlier releases
-    /// stored an unknown definition the same way, and a CREATE TABLE is not recorded while the rules exclude the table.
+    /// The tables that are stored as dropped or renamed at the watermark. They may exist nevertheless: a CREATE TABLE
+    /// is not recorded while the rules exclude the table.
     fn seem_gone(&self, spelling: Spelling) -> BTreeSet<TableName> {
         let mut rows = newest(spelling, self.table_defs);
         rows.retain(|table, row| {

@@ -66,7 +66,6 @@ pub fn remove(target: &FenceTarget, table: &TableName) -> SqlWrite {
 /// All chunks of the subtask, by table and number.
 pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<ChunkRow>> {
     const TABLE: &str = tables::CHUNK;
-    // Tables of earlier versions lack the last two columns until the next takeover.
     let sql = format!(
         "SELECT * FROM {} WHERE {} ORDER BY src_schema, src_table, chunk",
         target.table(TABLE),
@@ -93,8 +92,8 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<ChunkRow>
                 })?,
                 n_rows: column::<Option<u64>>(row, TABLE, 10, "row_count")?.unwrap_or_default(),
                 n_bytes: column::<Option<u64>>(row, TABLE, 11, "byte_count")?.unwrap_or_default(),
-                n_duplicates: row.get_opt("duplicate_count").and_then(|count| count.ok()).unwrap_or(0),
-                has_collided: row.get_opt("has_collided").and_then(|flag| flag.ok()).unwrap_or(false),
+                n_duplicates: column(row, TABLE, 16, "duplicate_count")?,
+                has_collided: column(row, TABLE, 17, "has_collided")?,
                 snapshot: file.map(|file| Location::new(BinlogPosition::new(file, offset.unwrap_or_default()), set)),
                 server: column::<Option<String>>(row, TABLE, 15, "snap_server")?.unwrap_or_default(),
             })

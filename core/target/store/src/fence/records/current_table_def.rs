@@ -47,7 +47,7 @@ pub async fn list(target: &FenceTarget) -> Result<BTreeMap<TableName, String>> {
 pub async fn replace(target: &FenceTarget, table: &TableName, create_sql: String) -> Result<TableDefOutcome> {
     let mut conn = target.connector().connect().await?;
     meta_version::check(&mut conn, target, Lock::Without).await?;
-    // The subtask's worker may be of an earlier version, whose tables lack a column.
+    // The subtask may have paused before its first takeover.
     tables::ensure_meta_tables(&mut conn, &target.meta_schema).await?;
     let (Some(resume), rows) = begin(&mut conn, target, Lock::ForUpdate).await? else {
         return Ok(TableDefOutcome::InUse);

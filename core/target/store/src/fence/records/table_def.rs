@@ -105,7 +105,7 @@ pub struct StoredTables {
 pub async fn tables_of_task(conn: &mut Conn, target: &FenceTarget) -> Result<BTreeMap<String, StoredTables>> {
     const TABLE: &str = tables::TABLE_DEF;
     let sql = format!(
-        "SELECT source, src_schema, src_table, create_sql <> '', target_was_empty IS NOT NULL, existence FROM {} \
+        "SELECT source, src_schema, src_table, target_was_empty IS NOT NULL, existence FROM {} \
          WHERE task = {} AND src_table <> '' ORDER BY from_sequence_number",
         target.table(TABLE),
         literal(target.subtask.task.as_str()),
@@ -115,9 +115,8 @@ pub async fn tables_of_task(conn: &mut Conn, target: &FenceTarget) -> Result<BTr
     for row in &rows {
         let text = |at, name| column::<String>(row, TABLE, at, name);
         let stored = all.entry(text(0, "source")?).or_default();
-        let has_text = column::<Option<bool>>(row, TABLE, 3, "create_sql")?.unwrap_or_default();
-        stored.tables.insert(TableName::new(text(1, "src_schema")?, text(2, "src_table")?), existence(row, has_text)?);
-        stored.is_copied |= column::<bool>(row, TABLE, 4, "target_was_empty")?;
+        stored.tables.insert(TableName::new(text(1, "src_schema")?, text(2, "src_table")?), existence(row)?);
+        stored.is_copied |= column::<bool>(row, TABLE, 3, "target_was_empty")?;
     }
     Ok(all)
 }
@@ -150,7 +149,6 @@ pub async fn load(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<TableDefR
 /// As [`load`], with the defaults of schemas. These have an empty table name.
 pub async fn load_with_schemas(conn: &mut Conn, target: &FenceTarget) -> Result<Vec<TableDefRow>> {
     const TABLE: &str = tables::TABLE_DEF;
-    // Meta tables of earlier versions lack a column until the next takeover.
     let sql = format!(
         "SELECT * FROM {} WHERE {} ORDER BY src_schema, src_table, from_sequence_number",
         target.table(TABLE),
@@ -158,19 +156,18 @@ pub async fn load_with_schemas(conn: &mut Conn, target: &FenceTarget) -> Result<
     );
     let rows: Vec<Row> = conn.query(sql).await.map_err(Error::query("read the stored definitions"))?;
     let read = |row: &Row| {
-        let create_sql = named::<Option<String>>(row, "create_sql")?.unwrap_or_default();
         Ok(TableDefRow {
             table: TableName::new(named::<String>(row, "src_schema")?, named::<String>(row, "src_table")?),
             from_sequence_number: SequenceNumber(named(row, "from_sequence_number")?),
-            existence: existence(row, !create_sql.is_empty())?,
-            create_sql,
+            existence: existence(row)?,
+            create_sql: named::<Option<String>>(row, "create_sql")?.unwrap_or_default(),
             copied: match named::<Option<bool>>(row, "target_was_empty")? {
                 None => None,
                 Some(target_was_empty) => Some(CopiedTable {
                     created: named(row, "src_created")?,
                     table_id: named(row, "src_table_id")?,
                     target_was_empty,
-                    deleted_sql: added(row, "deleted_sql")?,
+                    deleted_sql: named(row, "deleted_sql")?,
                 }),
             },
         })
@@ -178,26 +175,13 @@ pub async fn load_with_schemas(conn: &mut Conn, target: &FenceTarget) -> Result<
     rows.iter().map(read).collect()
 }
 
-/// Earlier versions did not store it, nor whether the rows of a dropped table stayed.
-fn existence(row: &Row, has_text: bool) -> Result<Existence> {
-    const COLUMN: &str = "existence";
-    match added(row, COLUMN)? {
-        Some(text) => Existence::parse(&text)
-            .ok_or_else(|| Error::from(StoreError::CorruptMeta { table: tables::TABLE_DEF, column: COLUMN, text })),
-        None if has_text => Ok(Existence::Exists),
-        None => Ok(Existence::RowsLeft),
-    }
-}
-
-/// A column that the table may lack until the next takeover.
-fn added(row: &Row, name: &'static str) -> Result<Option<String>> {
-    if position(row, name).is_some() { named(row, name) } else { Ok(None) }
+fn existence(row: &Row) -> Result<Existence> {
+    let text: String = named(row, "existence")?;
+    Existence::parse(&text)
+        .ok_or_else(|| Error::from(StoreError::CorruptMeta { table: tables::TABLE_DEF, column: "existence", text }))
 }
 
 fn named<T: FromValue>(row: &Row, name: &'static str) -> Result<T> {
-    column(row, tables::TABLE_DEF, position(row, name).unwrap_or(usize::MAX), name)
-}
-
-fn position(row: &Row, name: &str) -> Option<usize> {
-    row.columns_ref().iter().position(|column| column.name_ref() == name.as_bytes())
+    let at = row.columns_ref().iter().position(|column| column.name_ref() == name.as_bytes());
+    column(row, tables::TABLE_DEF, at.unwrap_or(usize::MAX), name)
 }

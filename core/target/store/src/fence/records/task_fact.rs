@@ -183,13 +183,13 @@ pub async fn ignored_columns(conn: &mut Conn, target: &FenceTarget) -> Result<Ve
     Ok(json(conn, target, "ignored_columns").await?.unwrap_or_default())
 }
 
-/// Meta tables of earlier versions lack the column until the next takeover.
 async fn json<T: DeserializeOwned>(conn: &mut Conn, target: &FenceTarget, name: &'static str) -> Result<Option<T>> {
-    let sql = format!("SELECT * FROM {} WHERE {}", target.table(tables::FACT), target.condition());
+    let sql = format!(
+        "SELECT {name} FROM {} WHERE {} AND {name} IS NOT NULL",
+        target.table(tables::FACT),
+        target.condition()
+    );
     let row: Option<Row> =
         conn.query_first(sql).await.map_err(dm_mysql::Error::query("read the facts about the subtask"))?;
-    let Some(row) = row else { return Ok(None) };
-    let Some(at) = row.columns_ref().iter().position(|column| column.name_str() == name) else { return Ok(None) };
-    let text: Option<String> = column(&row, tables::FACT, at, name)?;
-    text.map(|_| json_column(&row, tables::FACT, at, name)).transpose()
+    row.map(|row| json_column(&row, tables::FACT, 0, name)).transpose()
 }
