@@ -1,7 +1,6 @@
 //! Runs a subtask: takes the target over, then runs its *units*, the full copy and replication.
 //!
-//! The [`Ownership`] that the takeover begins also carries what replication needs from the full copy. Read [`config`]
-//! first, then [`source`] and [`ownership`], then the units.
+//! The [`Ownership`] that the takeover begins also carries what replication needs from the full copy.
 //!
 //! Units return how they ended, and the supervisor decides on a restart. The exception is a target that has lost
 //! commits: all in-memory state is dropped and the takeover repeats, a few times at most (exactly-once.md rule 4).

@@ -57,7 +57,38 @@ pub struct ServerFacts {
     pub read_only: bool,
 }
 
+/// Equal for two connections if they lead to the same server. The UUID alone is not enough, because a clone keeps it.
+///
+/// It is never stored: a binlog position belongs to [`ServerFacts::server_uuid`], and stays valid on another host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServerIdentity {
+    uuid: String,
+    server_id: u32,
+    hostname: String,
+    port: u16,
+}
+
+impl ServerIdentity {
+    /// The global variables that [`Self::of`] needs.
+    pub const VARIABLES: [&'static str; 7] =
+        ["server_uuid", "server_uid", "server_id", "hostname", "port", "version", "version_comment"];
+
+    /// For a connection that cannot read all [`ServerFacts`].
+    pub fn of(variables: &BTreeMap<String, String>) -> Self {
+        assemble(variables.get("version").cloned().unwrap_or_default(), 0, 0, variables).identity()
+    }
+}
+
 impl ServerFacts {
+    pub fn identity(&self) -> ServerIdentity {
+        ServerIdentity {
+            uuid: self.server_uuid.clone(),
+            server_id: self.server_id,
+            hostname: self.hostname.clone(),
+            port: self.port,
+        }
+    }
+
     /// For a source that is not contacted. Everything except the flavor is empty or off.
     pub fn offline(flavor: Option<Flavor>) -> Self {
         let unknown = assemble(String::new(), 0, 0, &BTreeMap::new());
@@ -216,6 +247,19 @@ mod tests {
     fn facts_of(version: &str, variables: &[(&str, &str)]) -> ServerFacts {
         let variables = variables.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         assemble(version.to_owned(), 1, 1, &variables)
+    }
+
+    #[test]
+    fn a_clone_or_a_server_with_the_same_id_is_another_server() {
+        let own = [("server_uuid", "u"), ("server_id", "1"), ("hostname", "h"), ("port", "3306")];
+        let identity = facts_of("8.0.36", &own).identity();
+        let variables = BTreeMap::from(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        assert_eq!(ServerIdentity::of(&variables), identity);
+        for (name, _) in own {
+            let mut other = variables.clone();
+            other.insert(name.to_owned(), "2".to_owned());
+            assert_ne!(ServerIdentity::of(&other), identity, "{name}");
+        }
     }
 
     #[test]

@@ -20,7 +20,7 @@ pub use catalog::{capabilities, foreign_keys, privileges, probe, schema, scratch
 pub use connector::{Connector, liveness, packet_buffers, password, session_setup, session_setup::Purpose};
 pub use error::{Error, redact, workaround};
 pub use error_number::retry;
-pub use facts::{Product, ServerFacts, facts};
+pub use facts::{Product, ServerFacts, ServerIdentity, facts};
 pub use query::{packet, pipeline, script, single_statement, single_statement::SingleStatement};
 pub use source::{binlog_gap, blockers, consequences, gtid_check, replica, replica_status, time_zone, xa};
 

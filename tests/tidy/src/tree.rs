@@ -64,6 +64,15 @@ pub fn files(root: &Path, extensions: &[&str]) -> io::Result<Vec<Source>> {
 /// Names that say nothing about what is inside.
 const EMPTY_NAMES: [&str; 7] = ["utils", "util", "helpers", "helper", "common", "misc", "manager"];
 
+/// Code that requests a binlog stream or a consistent snapshot, in lower case.
+const OPENS_SOURCE: [&str; 3] = ["get_binlog_stream", "with consistent snapshot", "with_consistent_snapshot"];
+
+fn opens_source(code: &str) -> bool {
+    let code = code.to_ascii_lowercase();
+    // `Connector::replica` takes an argument, unlike the getters of that name.
+    code.replace(".replica()", "").contains(".replica(") || OPENS_SOURCE.iter().any(|text| code.contains(*text))
+}
+
 /// Every breach of a file rule, as a sentence.
 pub fn violations(sources: &[Source]) -> Vec<String> {
     let mut found = Vec::new();
@@ -86,8 +95,12 @@ pub fn violations(sources: &[Source]) -> Vec<String> {
         if source.path.starts_with("tests/tidy") {
             continue;
         }
+        let must_use_feed = source.path.starts_with("worker") && !source.path.starts_with("worker/source/feed");
         for (i, line) in source.text.lines().enumerate() {
             let code = line.split("//").next().unwrap_or_default();
+            if must_use_feed && opens_source(code) {
+                found.push(format!("{path}:{}: only dm-feed opens a binlog stream or a read view", i + 1));
+            }
             for forbidden in ["todo!(", "unimplemented!(", "#[ignore]", "dbg!("] {
                 if code.contains(forbidden) {
                     found.push(format!("{path}:{}: `{forbidden}` must not be committed", i + 1));
@@ -96,4 +109,20 @@ pub fn violations(sources: &[Source]) -> Vec<String> {
         }
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_feed_opens_a_source() {
+        let n_found =
+            |path: &str, code: &str| violations(&[Source { path: path.into(), text: format!("//! A.\n{code}") }]).len();
+        for code in ["source.replica(LIMIT)", "START TRANSACTION WITH CONSISTENT SNAPSHOT"] {
+            assert_eq!(n_found("worker/validator/src/a.rs", code), 1);
+            assert_eq!(n_found("worker/source/feed/src/a.rs", code), 0);
+        }
+        assert_eq!(n_found("worker/src/a.rs", "measure.replica()"), 0);
+    }
 }

@@ -6,7 +6,7 @@
 use std::{convert::Infallible, time::Duration};
 
 use dm_config::SubtaskConfig;
-use dm_feed::log;
+use dm_feed::{direct, log};
 use dm_insight::retention::{Activity, Forecast, Listing, Risk, Settings, Tracker};
 use dm_model::{BinlogPosition, ClusterId, GtidSet, Location, Stage, error::Retry};
 use dm_mysql::{Connector, Error, Purpose, facts, schema, source::retention};
@@ -104,7 +104,7 @@ impl Watcher {
 
         let period = (PERIOD_PER_FILE * u32::try_from(files.len()).unwrap_or(u32::MAX)).clamp(MIN_PERIOD, MAX_PERIOD);
         let files = files.into_iter().map(|file| BinlogPosition::new(file.name, file.n_bytes)).collect();
-        let listing = Listing { server: facts.server_uuid, at, settings, files };
+        let listing = Listing { server: facts.server_uuid.clone(), at, settings, files };
         let tracker = match self.known.take() {
             Some(Binlogs { mut tracker, .. }) => {
                 tracker.observe(listing);
@@ -116,7 +116,7 @@ impl Watcher {
         let name = format!("{}/retention", self.cluster);
         let server_id = log::server_id(self.config.server_id, &name, &self.config.id, facts.server_id);
         for file in known.tracker.undated(known.resume_position(needed)) {
-            if let Some(at) = retention::created_at(&source, server_id, &file).await? {
+            if let Some(at) = direct::created_at(&source, &facts, server_id, &file).await? {
                 known.tracker.set_created(file, at);
             }
         }

@@ -5,14 +5,13 @@
 //! configuration of the current run, and `desired` the latest assignment from the DM-master leader. The `Inbox`
 //! receives replication's progress.
 
-use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
 use dm_runtime::Tasks;
 use dm_subtask::{
-    assignment::{Assignment, PasswordKey},
     end::{Stop, UnitEnd},
     ownership::Ownership,
+    validation::{peers, subtask},
 };
-use dm_validator::{Inbox, Replication, Subtask};
+use dm_validator::{Inbox, Replication};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
@@ -53,26 +52,4 @@ pub(super) async fn compare_copy(ownership: &Ownership, stop: &Stop) -> UnitEnd 
             UnitEnd::Finished
         }
     }
-}
-
-/// The validator's input, with the current peers.
-pub(super) fn subtask(ownership: &Ownership, replication: Replication) -> Subtask {
-    let (config, others) = (ownership.config.clone(), ownership.others.clone());
-    let limiter = ownership.context.cell.throttle().validation.clone();
-    Subtask {
-        config,
-        peers: peers(&ownership.context.desired.borrow(), &ownership.context.secret_key, &ownership.config),
-        others,
-        epoch: ownership.context.assignment.epoch,
-        replication,
-        relay: ownership.source.relay.clone(),
-        limiter,
-    }
-}
-
-/// The task's other subtasks. Sources of other tasks do not resolve.
-fn peers(assignment: &Assignment, key: &PasswordKey, own: &SubtaskConfig) -> Vec<SubtaskConfig> {
-    let Ok((task, _)) = TaskConfig::parse(&assignment.task_yaml) else { return Vec::new() };
-    let resolve = |yaml: &String| SubtaskConfig::resolve(&task, &SourceConfig::parse(yaml).ok()?.0, key.known()).ok();
-    assignment.peer_source_yamls.iter().filter_map(resolve).filter(|peer| peer.id != own.id).collect()
 }

@@ -6,7 +6,7 @@
 
 mod skip;
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use dm_model::gtid::mariadb;
 use mysql_async::DriverError;
@@ -75,7 +75,7 @@ impl Replica {
     }
 
     /// A query for one short text.
-    pub async fn ask(&mut self, sql: &str) -> mysql_async::Result<Option<String>> {
+    async fn ask(&mut self, sql: &str) -> mysql_async::Result<Option<String>> {
         self.command(QUERY, sql.as_bytes()).await?;
         if self.packets.read().await?.as_slice() != [1] {
             return Err(DriverError::PacketOutOfOrder.into());
@@ -94,6 +94,30 @@ impl Replica {
                 }
                 Some(_) | None => None,
             };
+        }
+    }
+
+    /// The global variables with these names, except those that the server lacks.
+    pub async fn variables(&mut self, names: &[&str]) -> mysql_async::Result<BTreeMap<String, String>> {
+        let sql = format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ('{}')", names.join("','"));
+        self.command(QUERY, sql.as_bytes()).await?;
+        if self.packets.read().await?.as_slice() != [2] {
+            return Err(DriverError::PacketOutOfOrder.into());
+        }
+        let _name_column = self.packets.read().await?;
+        let _value_column = self.packets.read().await?;
+        let _end_of_columns = self.packets.read().await?;
+        let mut variables = BTreeMap::new();
+        loop {
+            let row = self.packets.read().await?;
+            if is_end(&row) {
+                return Ok(variables);
+            }
+            let mut fields = mysql_common::io::ParseBuf(&row);
+            let mut text = || fields.checked_eat_lenenc_str().map(|text| String::from_utf8_lossy(text).into_owned());
+            if let (Some(name), Some(value)) = (text(), text()) {
+                variables.insert(name.to_ascii_lowercase(), value);
+            }
         }
     }
 

@@ -27,7 +27,7 @@ pub use difference::AmbiguousColumns;
 pub use new_keys::{AddedForeignKey, KeyChanges};
 pub use normalize::{DefaultValue, plain_words};
 pub use parse::parse_create;
-pub use schema_defaults::SchemaDefaults;
+pub use schema_defaults::{SchemaDefaults, SourceCharsets};
 
 /// A clause whose effect on the table definition is not known: the definition must be read from the server again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

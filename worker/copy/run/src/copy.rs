@@ -28,6 +28,7 @@ use dm_copy_plan::{
     timeline::SnapshotPosition,
 };
 use dm_ddl::Condition;
+use dm_feed::read_view;
 use dm_fence::{ChunkRow, ChunkState};
 use dm_model::{TableName, error::Report};
 use dm_mysql::error_number;
@@ -53,7 +54,6 @@ use crate::{
     identity,
     identity::TableIdentity,
     pages::{AfterRow, Pages},
-    read_view,
     source::{MAX_KEY_BYTES, values},
 };
 
@@ -251,7 +251,7 @@ async fn read_chunk(
         if let Err(end) = read {
             // A SELECT that has failed keeps its metadata lock.
             if matches!(end, ReadEnd::Changed)
-                && let Err(Error::Read(error)) = Box::pin(read_view::release(reader)).await
+                && let Err(error) = Box::pin(read_view::release(reader)).await
             {
                 return ReadEnd::Lost(error);
             }
@@ -318,12 +318,7 @@ async fn is_still_unchanged(round: &CopyRound, table: &TableCopy) -> bool {
 /// Then releases it.
 async fn ends_unchanged(table: &TableCopy, reader: &mut Conn) -> Result<bool, mysql_async::Error> {
     let now = identity::created(reader, table.copy.mapping().source()).await?;
-    match read_view::release(reader).await {
-        Ok(()) => {}
-        Err(Error::Read(error)) => return Err(error),
-        // `release` returns no other error.
-        Err(_) => return Ok(false),
-    }
+    read_view::release(reader).await?;
     Ok(now.is_some_and(|now| now.may_be(&table.identity)))
 }
 

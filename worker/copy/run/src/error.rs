@@ -1,12 +1,12 @@
 //! Errors of the full copy, with the codes that operators see. Messages never contain values of rows.
 
 use dm_copy_plan::{ledger::CorruptPlan, timeline::Unordered};
-use dm_feed::gtid_check;
+use dm_feed::{NO_BINLOG, read_view::Error as ViewError};
 use dm_model::{
     Location, TableName,
     error::{Class, Code, Coded, Level, Report, Retry, Scope},
 };
-use dm_mysql::workaround;
+use dm_mysql::{gtid_check, workaround};
 use dm_row::{literal, mapping};
 use dm_subtask::{
     end::{EarlyEnd, Failure},
@@ -21,13 +21,6 @@ const LOCK: Code = Code::new(
     Scope::Upstream,
     Level::High,
     "Grant RELOAD or LOCK TABLES on the source; one that uses GTIDs may also just be left without writes while the copy begins.",
-);
-const NO_BINLOG: Code = Code::new(
-    11125,
-    Class::Functional,
-    Scope::Upstream,
-    Level::High,
-    "Please check that the binlog is enabled on the source and that the user may read its status.",
 );
 /// The copy of a table has to begin again, but its rows in the target cannot be distinguished from other rows.
 pub const CANNOT_EMPTY: Code = Code::new(
@@ -142,20 +135,10 @@ pub enum Error {
     },
     #[error("{table} has no key, and its target {target} holds rows already")]
     NotEmpty { table: TableName, target: TableName },
-    #[error("XA transactions are prepared in the source, and neither committed nor rolled back: {}", names.join(", "))]
-    Prepared { names: Vec<String> },
     #[error("the source has no binlog position to replicate from")]
     NoBinlog,
-    #[error(
-        "no consistent snapshot of the source: locks are denied, and it is written to all the time or has prepared XA transactions"
-    )]
-    NoView(#[source] Option<mysql_async::Error>),
-    #[error(
-        "no consistent snapshot of the source: locks are denied, and without GTIDs it cannot be determined which commits are complete"
-    )]
-    NoProof,
-    #[error("connections to the source lead to several servers")]
-    SeveralServers,
+    #[error(transparent)]
+    View(ViewError),
     #[error("the source (now {server}) is not known to have all that was copied at {copied}")]
     NotSeen { server: String, copied: Location },
     #[error("the copy was read from several servers")]
@@ -212,13 +195,9 @@ impl Error {
             Self::Load(error) => error.retry(),
             Self::Read(error) => dm_mysql::retry(error),
             Self::DumpDirectory(error) => error.retry(),
+            Self::View(error) => error.retry(),
             // A replica may only be behind.
-            Self::ListMoves
-            | Self::Altered { .. }
-            | Self::NoView(_)
-            | Self::SeveralServers
-            | Self::NotSeen { .. }
-            | Self::Prepared { .. } => Retry::Backoff,
+            Self::ListMoves | Self::Altered { .. } | Self::NotSeen { .. } => Retry::Backoff,
             Self::TableDef { .. }
             | Self::Translate { .. }
             | Self::Route(_)
@@ -232,7 +211,6 @@ impl Error {
             | Self::Unordered(_)
             | Self::NotEmpty { .. }
             | Self::NoBinlog
-            | Self::NoProof
             | Self::Value { .. }
             | Self::NoCharacter { .. }
             | Self::Timestamp { .. }
@@ -254,12 +232,9 @@ impl Coded for Error {
             Self::Route(error) => error.code(),
             Self::Load(error) => error.code(),
             Self::Read(error) => workaround::specific(READ, dm_mysql::error_number::number(error)),
-            Self::TableDef { .. }
-            | Self::Plan { .. }
-            | Self::SeveralServers
-            | Self::ListMoves
-            | Self::Altered { .. }
-            | Self::Value { .. } => READ,
+            Self::TableDef { .. } | Self::Plan { .. } | Self::ListMoves | Self::Altered { .. } | Self::Value { .. } => {
+                READ
+            }
             Self::NotSeen { .. } | Self::Unordered(_) => gtid_check::MISSING,
             Self::Mapping { source: dm_copy_plan::Error::Mapping(error), .. } => error.code(),
             Self::Mapping { .. } => READ,
@@ -270,9 +245,10 @@ impl Coded for Error {
                 workaround::specific(CANNOT_CREATE, source.number())
             }
             Self::CannotEmpty { .. } | Self::Apart { .. } | Self::NotEmpty { .. } => CANNOT_EMPTY,
-            Self::Prepared { .. } => PREPARED,
+            Self::View(ViewError::Prepared { .. }) => PREPARED,
             Self::NoBinlog => NO_BINLOG,
-            Self::NoView(_) | Self::NoProof => LOCK,
+            Self::View(ViewError::NoView(_) | ViewError::NoProof) => LOCK,
+            Self::View(_) => READ,
             Self::Refused { number, .. } => workaround::specific(ROWS_REFUSED, Some(*number)),
             Self::NoCharacter { .. } => Code { workaround: CORRECT_TEXT, ..ROWS_REFUSED },
             Self::Timestamp { .. } => Code { workaround: mapping::USE_DATETIME, ..ROWS_REFUSED },
@@ -280,6 +256,17 @@ impl Coded for Error {
             Self::IndexBuild { .. } => INDEX_BUILD,
             Self::Option { .. } => BAD_OPTION,
             Self::Corrupt(_) => dm_store::CORRUPT_META,
+        }
+    }
+}
+
+impl From<ViewError> for Error {
+    fn from(error: ViewError) -> Self {
+        match error {
+            ViewError::Database(error) => error.into(),
+            ViewError::Read(error) => Self::Read(error),
+            ViewError::TableDropped => Self::ListMoves,
+            error => Self::View(error),
         }
     }
 }

@@ -4,7 +4,7 @@
 //! round copies the rest with one view. Replication starts at the oldest snapshot position, which is stored in the
 //! progress rows, and overlap filters drop the changes that later views already included.
 //!
-//! Read in this order: [`options`], [`read_view`], [`source`] and [`target`], [`plan`], [`copy`], [`round`]. The rules
+//! Read in this order: [`options`], [`snapshot`], [`source`] and [`target`], [`plan`], [`copy`], [`round`]. The rules
 //! about chunks, SQL generation and skipped changes are in dm-copy-plan.
 //!
 //! `resume.location`, which the takeover reads from the progress rows, is empty until the copy has completed.
@@ -24,9 +24,9 @@ mod pages;
 mod plan;
 mod planned_table;
 mod progress;
-mod read_view;
 mod round;
 mod single_tables;
+mod snapshot;
 mod source;
 mod target;
 

@@ -23,6 +23,7 @@ use dm_copy_plan::{
     timeline::SnapshotPosition,
 };
 use dm_ddl::table::Table;
+use dm_feed::read_view;
 use dm_fence::ChunkRow;
 use dm_model::TableName;
 use dm_mysql::schema::TableEntry;
@@ -37,8 +38,8 @@ use mysql_async::Conn;
 use tracing::{info, warn};
 
 use crate::{
-    Estimated, SnapshotRun, copy::locked, error::Error, identity::TableIdentity, planned_table::PlannedTable,
-    read_view, source, target,
+    Estimated, SnapshotRun, copy::locked, error::Error, identity::TableIdentity, planned_table::PlannedTable, source,
+    target,
 };
 
 /// Rows that one DELETE removes while a table is emptied.
@@ -154,7 +155,7 @@ impl SnapshotRun<'_> {
             return Err(Error::NotEmpty { table: name.clone(), target: routed.target.table.clone() });
         }
         let chunks = source::plan_chunks(from, name, &table_def, &routed.entry, &self.options).await?;
-        read_view::release(from).await?;
+        read_view::release(from).await.map_err(Error::Read)?;
         let known = PlannedTable { table_def, identity: routed.identity.clone(), found_empty };
         Ok(TablePlan { name: name.clone(), rows: planned(name, &chunks), create_sql, known })
     }
@@ -271,7 +272,7 @@ impl SnapshotRun<'_> {
         let mut verdicts = BTreeMap::new();
         for name in unfinished {
             let now = source::table_def(from, &name).await?;
-            read_view::release(from).await?;
+            read_view::release(from).await.map_err(Error::Read)?;
             let verdict = match (tables.get(&name), now) {
                 (Some(routed), Some((_, now))) => {
                     let there = found.get(&routed.target.table);

@@ -18,6 +18,7 @@ use dm_copy_plan::{
     timeline::SnapshotPosition,
 };
 use dm_ddl::table::Table;
+use dm_feed::read_view;
 use dm_model::{
     TableName,
     error::{Report, Retry},
@@ -43,8 +44,7 @@ use crate::{
     identity,
     plan::RoutedTable,
     planned_table::PlannedTable,
-    read_view,
-    read_view::ReadView,
+    snapshot::{self, ReadView},
     source, target,
 };
 
@@ -126,8 +126,8 @@ impl SnapshotRun<'_> {
             // which it may not after a failover to a lagging replica. For MariaDB, `server_with` asks the server
             // beforehand whether it has executed those GTIDs.
             let timeline = locked(&self.ledger).timeline()?;
-            let server_with_copy = read_view::server_with(&mut conn, timeline.newest()).await?;
-            let mut view = read_view::open(&ownership.source, &ownership.context.cell, n, consistency, &names).await?;
+            let server_with_copy = snapshot::server_with(&mut conn, timeline.newest()).await?;
+            let mut view = snapshot::open(&ownership.source, &ownership.context.cell, n, consistency, &names).await?;
             if let Some(newest) = timeline.newest()
                 && !view.snapshot_position.go_on_from(newest, server_with_copy.as_deref())
             {
@@ -174,7 +174,7 @@ impl SnapshotRun<'_> {
             let (Some(routed), Some(known)) = (tables.get(&name), self.known.get(&name)) else { continue };
             let now = source::table_def(from, &name).await?;
             // Releases the metadata lock, so that DDL in the source need not wait. The view stays open.
-            read_view::release(from).await?;
+            read_view::release(from).await.map_err(Error::Read)?;
             // Create the target table only from the planned definition (`known`). A later round recognizes the table as
             // this copy's by that definition, before it drops and re-creates it.
             let Some((create_sql, _)) = now.filter(|(_, now)| revision::same_rows(&known.table_def, now)) else {

@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use dm_copy_plan::timeline::SnapshotPosition;
 use dm_ddl::table::Table;
+use dm_feed::read_view;
 use dm_model::TableName;
 use dm_mysql::Purpose;
 use dm_rules::route::RouteTarget;
@@ -27,7 +28,7 @@ use crate::{
     options,
     options::CopyOptions,
     pages::{AfterRow, Pages},
-    read_view, source, target,
+    snapshot, source, target,
 };
 
 /// Opens snapshots of individual tables for replication.
@@ -93,7 +94,7 @@ impl OpenedSnapshot {
         let names: Vec<TableName> = tables.values().flatten().map(|(entry, _)| entry.name.clone()).collect();
         // Prepared XA transactions do not matter: the table's stream applies them where they are committed.
         let mut view =
-            read_view::open(&ownership.source, &ownership.context.cell, 1, options.consistency, &names).await?;
+            snapshot::open(&ownership.source, &ownership.context.cell, 1, options.consistency, &names).await?;
         let mut create_sqls = BTreeMap::new();
         for (table, before) in &tables {
             let now = source::table_def(&mut conn, table).await?;
@@ -144,7 +145,7 @@ impl OpenedSnapshot {
                 if chunk.upper.is_none() && !pages.has_more() {
                     lock_unchanged(reader, &table, table_def, IdentityCheck::Full).await?;
                 }
-                read_view::release(reader).await?;
+                read_view::release(reader).await.map_err(Error::Read)?;
                 if batches.send(open.into_rows()).await.is_err() {
                     return Ok(());
                 }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use dm_copy_plan::{overlap_filter::Copied, timeline::SnapshotPosition};
-use dm_ddl::{Timestamps, table::SchemaDefaults};
+use dm_ddl::{Timestamps, table::SourceCharsets};
 use dm_fence::{ProgressRow, Resume, SequenceNumber, Slicing, StreamId};
 use dm_model::{Flavor, GtidSet, Location, SourceId, TableName};
 use dm_original_checkpoint::replay::Replay;
@@ -100,17 +100,6 @@ impl Config {
     pub(crate) fn expression_filters_of(&self, table: &TableName) -> impl Iterator<Item = &dm_expression::Filter> {
         self.expression_filters.filters.iter().filter(move |filter| filter.is_about(table, self.case_sensitive))
     }
-}
-
-/// The source's defaults for statements that specify no character set or collation.
-#[derive(Debug, Clone, Default)]
-pub struct SourceCharsets {
-    /// Collation names by the IDs that binlog events use.
-    pub collations: BTreeMap<u16, String>,
-    /// The default collation of `CHARACTER SET utf8mb4`; an event may override it.
-    pub utf8mb4: Option<String>,
-    /// Each database's defaults at the start of the run. They may differ from those at the binlog position being read.
-    pub schemas: Vec<(String, SchemaDefaults)>,
 }
 
 /// Limits on batch size, memory and concurrency, and the intervals of progress updates.

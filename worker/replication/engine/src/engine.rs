@@ -45,7 +45,7 @@ use self::{
 use crate::name_case::Spelling;
 pub use crate::{
     apply::watermark::Reached,
-    config::{BeforeCopy, Config, Limits, SourceCharsets, Start, StreamRole},
+    config::{BeforeCopy, Config, Limits, Start, StreamRole},
     merges::Merges,
     stop::{Error, EventSpan, RunError},
 };

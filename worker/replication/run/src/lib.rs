@@ -11,6 +11,7 @@ mod applier;
 mod config;
 mod ddl_log;
 mod driver;
+mod file_identity;
 mod look_ahead;
 mod running_ddls;
 mod sharing;

@@ -123,10 +123,10 @@ impl LogAhead {
         ahead: &mut LookAhead,
     ) -> Result<Option<(String, Location)>, Report> {
         let request = self.source.look_ahead_from(from.clone());
-        let Some(gtids) = request.gtids() else { return Ok(None) };
+        let (Some(gtids), Some(relay)) = (request.gtids(), &request.relay) else { return Ok(None) };
         // If the relay log fails, the current server must have the transactions.
-        let Ok(Some(mut reader)) = Box::pin(request.relay.open_former(current, gtids)).await else { return Ok(None) };
-        while let Some(raw) = reader.next().await.map_err(|error| error.to_report())? {
+        let Ok(Some(mut reader)) = relay.open_former(current, gtids).await else { return Ok(None) };
+        while let Some(raw) = reader.next(Retry::Never).await? {
             ahead.read(&raw).map_err(|error| Report::of(&error, Retry::Never))?;
         }
         Ok(Some((reader.server().to_owned(), Location::new(BinlogPosition::default(), reader.into_gtids()))))

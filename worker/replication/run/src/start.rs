@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use dm_config::task::OnRefused;
 use dm_copy_plan::overlap_filter::Copied;
-use dm_feed::{file_identity, gtids_at, start_time};
+use dm_feed::{gtids_at, start_time};
 use dm_fence::{Intent, Progress, ProgressRow, ReadPoint, Resume, StreamId, intent::discard_at_start_time, resume};
 use dm_model::{
     BinlogPosition, GtidSet, Location, TableName,
@@ -45,7 +45,7 @@ use dm_subtask::{
 use mysql_async::prelude::Queryable;
 use tracing::{info, warn};
 
-use crate::table_defs;
+use crate::{file_identity, table_defs};
 
 const BAD_META: Code = Code::new(
     20011,

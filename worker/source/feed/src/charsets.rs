@@ -1,8 +1,7 @@
 //! Reads the source's collation ids and its default charsets and collations. They are needed to interpret binlog
 //! events, and DDL that names no charset, such as `CREATE TABLE t (c TEXT)`.
 
-use dm_ddl::table::SchemaDefaults;
-use dm_replication::engine::SourceCharsets;
+use dm_ddl::table::{SchemaDefaults, SourceCharsets};
 use mysql_async::{Conn, prelude::Queryable};
 
 /// MariaDB lists its collations for several charsets here only, from 10.10 on.

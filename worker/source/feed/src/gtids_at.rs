@@ -8,7 +8,8 @@ use dm_model::{BinlogPosition, GtidSet, error::Report};
 use dm_mysql::schema;
 
 use crate::{
-    Source, of_ours,
+    log_error::of_ours,
+    source::Source,
     start_time::{NextEvent, next, open, undecodable},
 };
 
@@ -45,7 +46,8 @@ pub async fn find(source: &Source, position: &BinlogPosition) -> Result<Option<G
         }
     }
     // The source may have purged transactions after a position that the relay log has.
-    let purged = source.relay.purged_before(&source.facts.server_uuid, &position.file).unwrap_or(purged);
+    let relayed = source.relay.as_ref().and_then(|it| it.purged_before(&source.facts.server_uuid, &position.file));
+    let purged = relayed.unwrap_or(purged);
     Ok(boundary.end.gtid.map(|mut set| {
         set.union(&purged);
         set

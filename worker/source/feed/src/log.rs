@@ -17,12 +17,8 @@ use dm_model::{
     error::{Report, Retry},
     gtid::mysql,
 };
-use dm_mysql::{
-    Connector, Purpose, ServerFacts, facts,
-    replica::{DumpStart, Events, Replica},
-};
-use dm_relay::{Reader, Relay};
-use mysql_async::{Conn, GnoInterval, Sid, prelude::Queryable};
+use dm_mysql::{Connector, Purpose, ServerFacts, facts, gtid_check};
+use mysql_async::{GnoInterval, Sid};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
     time::timeout,
@@ -30,9 +26,9 @@ use tokio::{
 use tracing::info;
 
 use crate::{
-    gtid_check,
-    log_error::{failed, of_library},
-    relayed::Stream,
+    direct::{Dump, DumpStart, Events, OpenError},
+    log_error::{failed, of_library, of_ours},
+    relayed::{RelayLog, RelayReader, Stream},
 };
 
 /// The source sends a heartbeat when nothing happens for so long.
@@ -76,7 +72,7 @@ pub struct BinlogRequest {
     pub replica_uuid: String,
     /// GTIDs that the target has beyond `location`: the source must have them, too.
     pub above: Vec<GtidSet>,
-    pub relay: Relay,
+    pub relay: Option<Arc<dyn RelayLog>>,
     /// The server to which a position refers; `None` for the current one.
     pub server: Option<String>,
     /// Set while the events come from the relay log.
@@ -100,7 +96,7 @@ pub fn server_id(given: u32, cluster: &str, subtask: &SubtaskId, of_source: u32)
 }
 
 /// A UUID that belongs to this subtask only.
-pub fn replica_uuid(cluster: &str, subtask: &SubtaskId) -> String {
+pub(crate) fn replica_uuid(cluster: &str, subtask: &SubtaskId) -> String {
     let text = format!("{cluster}/{subtask}");
     let (a, b) = (stable_hash(&text), stable_hash(&format!("{text}/2")));
     let hex = format!("{a:016x}{b:016x}");
@@ -157,60 +153,48 @@ async fn forward(mut stream: Stream, is_relayed: &AtomicBool, events: &mpsc::Sen
 /// Returns the events and the UUID of their server. A failure of the relay log goes to `relay_error`.
 async fn open(request: &BinlogRequest, relay_error: &mut Option<Report>) -> Result<(Stream, String), Report> {
     let late = |_| failed("the source does not open its binlog stream in time", String::new(), Retry::Backoff);
-    let (found, identity) = timeout(OPEN_LIMIT, check(request)).await.map_err(late)??;
+    let found = timeout(OPEN_LIMIT, check(request)).await.map_err(late)??;
     match open_relay(request, &found.server_uuid).await {
         Ok(Some(reader)) => {
             let (server, by_gtid) = (reader.server().to_owned(), request.gtids().is_some());
             info!(location = %request.location, by_gtid, server, "opening the relay log");
-            return Ok((Stream::Relayed { reader: Box::new(reader), by_gtid }, server));
+            return Ok((Stream::Relayed { reader, by_gtid }, server));
         }
-        opened => *relay_error = opened.err().map(|error| error.to_report()),
+        opened => *relay_error = opened.err(),
     }
     if request.server.as_ref().is_some_and(|server| *server != found.server_uuid) {
         return Err(failed("the source is another server than before", String::new(), Retry::Backoff));
     }
-    let events = timeout(OPEN_LIMIT, dump(request, &found, identity)).await.map_err(late)??;
+    let events = timeout(OPEN_LIMIT, dump(request, &found)).await.map_err(late)??;
     Ok((Stream::Direct(events), found.server_uuid))
 }
 
-async fn open_relay(request: &BinlogRequest, current: &str) -> Result<Option<Reader>, dm_relay::Error> {
+async fn open_relay(request: &BinlogRequest, current: &str) -> Result<Option<Box<dyn RelayReader>>, Report> {
+    let Some(relay) = &request.relay else { return Ok(None) };
     let Some(gtids) = request.gtids() else {
-        return request.relay.open_at(request.server.as_deref().unwrap_or(current), &request.location.position).await;
+        return relay.open_at(request.server.as_deref().unwrap_or(current), &request.location.position).await;
     };
-    match request.relay.open_former(current, gtids).await? {
+    match relay.open_former(current, gtids).await? {
         Some(reader) => Ok(Some(reader)),
-        None => request.relay.open_after(current, gtids).await,
+        None => relay.open_after(current, gtids).await,
     }
 }
 
-/// Checks that the source has all GTIDs that were already applied. Also returns the result of [`identity_sql`].
-async fn check(request: &BinlogRequest) -> Result<(ServerFacts, Option<String>), Report> {
-    let of_ours = |error: dm_mysql::Error| Report::of(&error, error.retry());
+/// Checks that the source has all GTIDs that were already applied.
+async fn check(request: &BinlogRequest) -> Result<ServerFacts, Report> {
     let mut conn = request.source.for_purpose(Purpose::Check).connect().await.map_err(of_ours)?;
     let found = facts(&mut conn).await.map_err(of_ours)?;
     if let Some(read) = request.gtids() {
         let known: Vec<GtidSet> = [read].into_iter().chain(&request.above).cloned().collect();
         gtid_check::check(&mut conn, &found, &known).await?;
     }
-    let asked = identity(&mut conn, found.flavor).await.map_err(|error| of_library(&error))?;
     let _ = conn.disconnect().await;
-    Ok((found, asked))
+    Ok(found)
 }
 
 /// Requests the binlog from the server that [`check`] has found.
-async fn dump(request: &BinlogRequest, found: &ServerFacts, asked: Option<String>) -> Result<Events, Report> {
-    let (by_gtid, of_ours) = (request.gtids().is_some(), |error: dm_mysql::Error| Report::of(&error, error.retry()));
-    let mut replica = request.source.for_purpose(Purpose::Replication).replica(SILENCE).await.map_err(of_ours)?;
-    // the same address may lead to another server at the next connection
-    let answers = replica.ask(identity_sql(found.flavor)).await.map_err(|error| of_library(&error))?;
-    if answers != asked {
-        return Err(failed(
-            "the source is another server from one connection to the next",
-            String::new(),
-            Retry::Backoff,
-        ));
-    }
-    prepare(&mut replica, request).await.map_err(|error| of_library(&error))?;
+async fn dump(request: &BinlogRequest, found: &ServerFacts) -> Result<Events, Report> {
+    let by_gtid = request.gtids().is_some();
     info!(location = %request.location, by_gtid, server_id = request.server_id, server = %found.server_uuid, "opening the binlog stream");
     let position = &request.location.position;
     let begin = match (&request.location.gtid, by_gtid) {
@@ -221,36 +205,21 @@ async fn dump(request: &BinlogRequest, found: &ServerFacts, asked: Option<String
         }
         (Some(_) | None, _) => DumpStart::Position { file: position.file.clone(), offset: position.offset },
     };
-    replica.dump(request.server_id, &begin).await.map_err(|error| of_library(&error))
-}
-
-/// Returns the same text on two connections to one server.
-fn identity_sql(flavor: Flavor) -> &'static str {
-    match flavor {
-        Flavor::MySql => "SELECT CONCAT_WS('/', @@server_uuid, @@hostname, @@port)",
-        Flavor::MariaDb => "SELECT CONCAT_WS('/', @@server_id, @@hostname, @@port)",
-    }
-}
-
-async fn identity(conn: &mut Conn, flavor: Flavor) -> mysql_async::Result<Option<String>> {
-    conn.query_first::<Option<String>, _>(identity_sql(flavor)).await.map(Option::flatten)
-}
-
-async fn prepare(replica: &mut Replica, request: &BinlogRequest) -> mysql_async::Result<()> {
-    let period_ns = HEARTBEAT.as_nanos();
-    replica
-        .execute(&format!("SET @master_heartbeat_period = {period_ns}, @source_heartbeat_period = {period_ns}"))
-        .await?;
-    match request.flavor {
-        Flavor::MySql => {
-            let uuid = &request.replica_uuid;
-            replica.execute(&format!("SET @slave_uuid = '{uuid}', @replica_uuid = '{uuid}'")).await?;
+    let dump = Dump {
+        flavor: request.flavor,
+        heartbeat: HEARTBEAT,
+        server_id: request.server_id,
+        replica_uuid: Some(request.replica_uuid.as_str()),
+        mariadb_gtids: request.location.mariadb_gtids().filter(|_| by_gtid),
+        ..Dump::new(&request.source, found, SILENCE)
+    };
+    dump.open(&begin).await.map_err(|error| match error {
+        OpenError::Connect(error) => of_ours(error),
+        OpenError::Request(error) => of_library(&error),
+        OpenError::OtherServer => {
+            failed("the source is another server from one connection to the next", String::new(), Retry::Backoff)
         }
-        Flavor::MariaDb => {
-            replica.prepare_mariadb(request.location.mariadb_gtids().filter(|_| request.by_gtid)).await?;
-        }
-    }
-    Ok(())
+    })
 }
 
 /// The GTID set in the form of the dump request, where the end of an interval is not included.
@@ -300,7 +269,7 @@ mod tests {
             server_id: 1,
             replica_uuid: String::new(),
             above: Vec::new(),
-            relay: Relay::default(),
+            relay: None,
             server: None,
             is_relayed: Arc::default(),
         };

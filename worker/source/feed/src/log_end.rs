@@ -10,7 +10,6 @@ use dm_mysql::{
     Connector, Purpose, ServerFacts,
     schema::{self, BinlogFile},
 };
-use dm_relay::Relay;
 use dm_runtime::clock;
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::{
@@ -18,6 +17,8 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval, timeout},
 };
 use tracing::{debug, info};
+
+use crate::relayed::RelayLog;
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// DM uses the same limit of five seconds.
@@ -41,7 +42,12 @@ pub struct SourceEnd {
 }
 
 /// Asks until the receiver is dropped.
-pub async fn follow(source: Connector, facts: ServerFacts, relay: Relay, end: watch::Sender<SourceEnd>) {
+pub async fn follow(
+    source: Connector,
+    facts: ServerFacts,
+    relay: Option<Arc<dyn RelayLog>>,
+    end: watch::Sender<SourceEnd>,
+) {
     let source = source.for_purpose(Purpose::Check);
     let mut conn: Option<Conn> = None;
     let mut files = BinlogFiles { relay, ..BinlogFiles::default() };
@@ -79,7 +85,7 @@ pub async fn follow(source: Connector, facts: ServerFacts, relay: Relay, end: wa
 
 #[derive(Debug, Default)]
 struct BinlogFiles {
-    relay: Relay,
+    relay: Option<Arc<dyn RelayLog>>,
     known: Arc<Vec<BinlogFile>>,
     asked_at: Option<Instant>,
 }
@@ -112,7 +118,9 @@ async fn ask(
     let location = schema::binlog_status(conn, facts).await?.unwrap_or_default();
     if !location.is_empty() && !files.is_good_for(&location.position.file) {
         let mut known = schema::binary_logs(conn).await?;
-        files.relay.add_files(&facts.server_uuid, &mut known);
+        if let Some(relay) = &files.relay {
+            relay.add_files(&facts.server_uuid, &mut known);
+        }
         files.known = Arc::new(known);
         files.asked_at = Some(Instant::now());
     }

@@ -4,7 +4,6 @@
 
 use dm_model::error::{Class, Code, Level, Report, Retry, Scope};
 use dm_mysql::error_number;
-use dm_replication::source::reconnect::DisconnectCause;
 
 const GET_EVENT: Code = Code::new(
     36069,
@@ -20,17 +19,13 @@ pub fn failed(message: &str, cause: String, retry: Retry) -> Report {
     Report::new(GET_EVENT, retry, message).with_cause(cause)
 }
 
-/// What the error with which the reader of the log has ended is about.
-pub fn disconnect_cause(report: &Report) -> DisconnectCause {
-    if report.code == dm_mysql::gtid_check::MISSING.number {
-        DisconnectCause::Contents
-    } else {
-        DisconnectCause::Connection
-    }
+/// An error of a connection to the source.
+pub(crate) fn of_ours(error: dm_mysql::Error) -> Report {
+    Report::of(&error, error.retry())
 }
 
 /// An error of the connection on which the log is read.
-pub fn of_library(error: &mysql_async::Error) -> Report {
+pub(crate) fn of_library(error: &mysql_async::Error) -> Report {
     let text = error.to_string();
     let retry = retry(error_number::number(error), &text).unwrap_or_else(|| error_number::retry(error));
     failed("get binlog event", text, retry)

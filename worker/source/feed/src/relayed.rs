@@ -1,14 +1,55 @@
 //! A binlog stream from the source or from its relay log.
 
-use dm_model::error::{Report, Retry};
-use dm_mysql::replica::Events;
-use dm_relay::{Error, Reader};
+use dm_model::{
+    BinlogPosition, GtidSet,
+    error::{Report, Retry},
+};
+use dm_mysql::schema::BinlogFile;
+use futures::future::BoxFuture;
 
-use crate::log_error::{failed, of_library};
+use crate::{
+    direct::Events,
+    log_error::{failed, of_library},
+};
+
+/// Yields `None` if the relay log is disabled or does not have the location.
+pub type Opening<'a> = BoxFuture<'a, Result<Option<Box<dyn RelayReader>>, Report>>;
+
+/// A copy of the source's binlog files. A *server* is a `server_uuid`; a *former* one was the source before a failover.
+pub trait RelayLog: std::fmt::Debug + Send + Sync {
+    /// Waits until the files are known.
+    fn ready(&self) -> BoxFuture<'_, Result<(), Report>>;
+    /// Whether it is being written, and has reached this position.
+    fn is_serving(&self, at: &BinlogPosition) -> bool;
+    /// Adds its files of `server` to those of the source. Oldest first.
+    fn add_files(&self, server: &str, files: &mut Vec<BinlogFile>);
+    /// A value of `gtid_purged` from when the source still had `file`.
+    fn purged_before(&self, server: &str, file: &str) -> Option<GtidSet>;
+    /// The events from a position of `server`.
+    fn open_at<'a>(&'a self, server: &'a str, at: &'a BinlogPosition) -> Opening<'a>;
+    /// The transactions after `gtids` in the files of the `current` server.
+    fn open_after<'a>(&'a self, current: &'a str, gtids: &'a GtidSet) -> Opening<'a>;
+    /// The transactions after `gtids` in a former server's files, as far as the `current` server has them too.
+    fn open_former<'a>(&'a self, current: &'a str, gtids: &'a GtidSet) -> Opening<'a>;
+}
+
+/// A stream of raw events from a [`RelayLog`].
+pub trait RelayReader: Send {
+    /// The server to which the positions in the events refer.
+    fn server(&self) -> &str;
+    /// False while the events come directly from the source.
+    fn is_local(&self) -> bool;
+    /// Only a former server's stream ends. `if_missing` classifies the error for a file that nobody has. Not cancel safe.
+    fn next(&mut self, if_missing: Retry) -> BoxFuture<'_, Result<Option<Vec<u8>>, Report>>;
+    /// The next event, if it is available without waiting.
+    fn try_next(&mut self) -> Option<Vec<u8>>;
+    /// After the end of a former server's stream: the GTIDs with which to open the next one.
+    fn into_gtids(self: Box<Self>) -> Option<GtidSet>;
+}
 
 pub(super) enum Stream {
     Direct(Events),
-    Relayed { reader: Box<Reader>, by_gtid: bool },
+    Relayed { reader: Box<dyn RelayReader>, by_gtid: bool },
 }
 
 impl Stream {
@@ -20,12 +61,11 @@ impl Stream {
                 let next = events.next().await.map_err(|error| of_library(&error))?;
                 next.ok_or_else(|| ended("the source ended its binlog stream"))
             }
-            Self::Relayed { reader, by_gtid } => match reader.next().await {
-                Ok(next) => next.ok_or_else(|| ended("the relay log continues with another server")),
-                // The missing files may have had no transactions. The next request by GTID determines that.
-                Err(error @ Error::Missing { .. }) if *by_gtid => Err(Report::of(&error, Retry::Backoff)),
-                Err(error) => Err(error.to_report()),
-            },
+            Self::Relayed { reader, by_gtid } => {
+                // Missing files may have had no transactions. The next request by GTID determines that.
+                let next = reader.next(if *by_gtid { Retry::Backoff } else { Retry::Never }).await?;
+                next.ok_or_else(|| ended("the relay log continues with another server"))
+            }
         }
     }
 

@@ -16,7 +16,7 @@ use dm_mysql::{Purpose, time_zone};
 use tokio::{sync::mpsc, time::timeout};
 use tracing::warn;
 
-use crate::{Source, log, log::FromSource, of_ours};
+use crate::{log, log::FromSource, log_error::of_ours, source::Source};
 
 /// The source's stream does not end while the source writes. So the search ends when nothing comes for this long.
 const IDLE_LIMIT: Duration = Duration::from_secs(10);
@@ -34,7 +34,9 @@ const TOO_LATE: Code = Code::new(
 pub async fn find(source: &Source, text: &str) -> Result<Location, Report> {
     let wanted = resolve_time(source, text).await?;
     // Without the relay log's files, the task would start too late.
-    source.relay.ready().await.map_err(|error| error.to_report())?;
+    if let Some(relay) = &source.relay {
+        relay.ready().await?;
+    }
     let files = source.log_files().await?;
     let Some(first) = files.first() else {
         return Err(too_late("the source has no binlog files"));

@@ -12,6 +12,7 @@
 
 #![allow(clippy::result_large_err, reason = "an error ends a connection")]
 
+mod adapter;
 mod continuity;
 mod error;
 mod feed;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use dm_config::db::DbConfig;
+use dm_feed::direct::{Dump, DumpStart, Events, OpenError};
 use dm_model::{BinlogPosition, Flavor, GtidSet};
 use dm_mysql::{
     Connector, Purpose, ServerFacts, facts,
-    replica::{DumpStart, Events, Replica},
     schema::{self, BinlogFile},
 };
 use tokio::time::timeout;
@@ -21,7 +21,6 @@ use crate::{
     },
 };
 
-const HEARTBEAT: Duration = Duration::from_secs(1);
 pub(crate) const SILENCE: Duration = Duration::from_secs(15);
 const CHUNK_BYTES: usize = 256 << 10;
 /// ER_SOURCE_FATAL_ERROR_READING_BINLOG
@@ -60,35 +59,23 @@ impl Upstream {
 
     /// The server's part in the name of a subdirectory.
     pub(crate) async fn label(&self) -> Result<String> {
-        let sql = match self.facts.flavor {
-            Flavor::MySql => "SELECT @@server_uuid",
-            Flavor::MariaDb => "SELECT CONCAT(@@gtid_domain_id, '-', @@server_id)",
-        };
-        let failed = |source| dm_mysql::Error::Query { doing: "identify the source", source };
-        let label = self.connect().await?.ask(sql).await.map_err(failed)?;
-        label.filter(|it| !it.is_empty()).as_deref().map(folder_name).ok_or(OTHER_SERVER)
+        if self.facts.flavor == Flavor::MySql {
+            return Ok(folder_name(&self.facts.server_uuid));
+        }
+        let domain = self.request().variable("gtid_domain_id").await.map_err(not_opened)?.ok_or(OTHER_SERVER)?;
+        Ok(folder_name(&format!("{domain}-{}", self.facts.server_id)))
     }
 
     pub(crate) async fn pull(&self, from: &BinlogPosition) -> Result<Pull> {
-        let failed = |source| dm_mysql::Error::Query { doing: "open the binlog", source };
-        let (mut replica, flavor) = (self.connect().await?, self.facts.flavor);
-        if replica.ask("SELECT @@server_id").await.map_err(failed)? != Some(self.facts.server_id.to_string()) {
-            return Err(OTHER_SERVER);
-        }
-        let sql = format!("SET @master_heartbeat_period = {0}, @source_heartbeat_period = {0}", HEARTBEAT.as_nanos());
-        replica.execute(&sql).await.map_err(failed)?;
+        let flavor = self.facts.flavor;
         // The request has 32 bits for the offset.
         let (file, offset) = (from.file.clone(), u32::try_from(from.offset).unwrap_or(FIRST as u32));
         let mirror = Mirror::new(flavor, BinlogPosition::new(&file, offset.into()));
         let start = match flavor {
             Flavor::MySql => DumpStart::Position { file, offset: offset.into() },
-            Flavor::MariaDb => {
-                replica.prepare_mariadb(None).await.map_err(failed)?;
-                DumpStart::Annotated { file, offset }
-            }
+            Flavor::MariaDb => DumpStart::Annotated { file, offset },
         };
-        // A source closes the older of two connections with one ID. This range is above the IDs of subtasks.
-        let events = replica.dump(u32::MAX - rand::random_range(0..1_u32 << 25), &start).await.map_err(failed)?;
+        let events = self.request().open(&start).await.map_err(not_opened)?;
         Ok(Pull { events, mirror, flavor, from: from.clone(), last_len: 0 })
     }
 
@@ -109,9 +96,13 @@ impl Upstream {
         Ok(search.found().unwrap_or(0))
     }
 
-    async fn connect(&self) -> Result<Replica> {
-        Ok(Box::pin(self.connector.replica(SILENCE)).await?)
+    fn request(&self) -> Dump<'_> {
+        Dump::new(&self.connector, &self.facts, SILENCE)
     }
+}
+
+fn not_opened(error: OpenError) -> Error {
+    error.into_cause().map_or(OTHER_SERVER, Error::from)
 }
 
 /// A binlog connection.

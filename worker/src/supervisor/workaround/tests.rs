@@ -12,7 +12,7 @@ use dm_model::error::{Class, Code, Level, Scope};
 use super::*;
 
 /// The crates that run inside a subtask.
-const FOLDERS: [&str; 13] = [
+const FOLDERS: [&str; 17] = [
     "core/config/src",
     "core/sql/ddl/src",
     "core/target/fence/src",
@@ -21,6 +21,10 @@ const FOLDERS: [&str; 13] = [
     "core/rules/src",
     "core/sql/translate/src",
     "worker/src",
+    "worker/subtask/src",
+    "worker/source/feed/src",
+    "worker/copy/run/src",
+    "worker/replication/run/src",
     "worker/source/binlog/src",
     "worker/replication/row/src",
     "worker/copy/plan/src",

@@ -6,7 +6,7 @@
 
 /// Upper bounds of a histogram's buckets.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Buckets {
+pub enum Buckets {
     /// First, factor, number.
     Exponential(f64, f64, u16),
     /// First, step, number.

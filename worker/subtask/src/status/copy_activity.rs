@@ -24,7 +24,7 @@ pub enum Activity {
 
 /// Cheap to clone; all clones share the measurements.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct CopyActivity(Arc<Mutex<Totals>>);
+pub struct CopyActivity(Arc<Mutex<Totals>>);
 
 /// Arrays are indexed by [`Activity`].
 #[derive(Debug, Default)]

@@ -19,6 +19,7 @@ use dm_dump::{
     directory::Attempt,
     files::{File, Inserts, data_name},
 };
+use dm_feed::read_view;
 use dm_mysql::error_number;
 use dm_subtask::status::StatusCell;
 use mysql_async::{Conn, prelude::Queryable};
@@ -29,7 +30,7 @@ use crate::{
     error::Error,
     options::CopyOptions,
     pages::{AfterRow, Pages},
-    read_view, source,
+    source,
 };
 
 pub(super) struct ChunkQueue {
@@ -71,7 +72,7 @@ impl ChunkQueue {
         let (mut tables, mut jobs) = (Vec::new(), Vec::new());
         for table in sources {
             let chunks = source::split(reader, &table.entry.name, &table.table_def, &table.entry, options).await?;
-            read_view::release(reader).await?;
+            read_view::release(reader).await.map_err(Error::Read)?;
             jobs.extend((0..chunks.len()).map(|chunk_idx| (tables.len(), chunk_idx)));
             let dump = TableDump::new(table.entry.name.clone(), table.table_def.clone());
             tables.push(QueuedTable { source: table, dump, chunks, progress: Progress::default() });

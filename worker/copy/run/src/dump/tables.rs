@@ -4,7 +4,7 @@
 
 use dm_copy_plan::revision::same_rows;
 use dm_ddl::table::Table;
-use dm_feed::Source;
+use dm_feed::{Source, read_view};
 use dm_model::TableName;
 use dm_mysql::schema::{self, TableEntry};
 use dm_subtask::{config::ResolvedSubtask, context::UnitContext};
@@ -12,7 +12,11 @@ use mysql_async::Conn;
 use tracing::info;
 
 use crate::{
-    error::Error, identity, identity::TableIdentity, options::SnapshotConsistency, read_view, read_view::ReadView,
+    error::Error,
+    identity,
+    identity::TableIdentity,
+    options::SnapshotConsistency,
+    snapshot::{self, ReadView},
     source,
 };
 
@@ -51,7 +55,7 @@ impl Snapshot {
             let before = read_tables(&mut conn, resolved).await?;
             let databases = read_databases(&mut conn, resolved, &before).await?;
             let names: Vec<TableName> = before.iter().map(|table| table.entry.name.clone()).collect();
-            let view = read_view::open(&source, &context.cell, n_readers, consistency, &names).await?;
+            let view = snapshot::open(&source, &context.cell, n_readers, consistency, &names).await?;
             let tables = read_tables(&mut conn, resolved).await?;
             if before.len() == tables.len()
                 && before.iter().zip(&tables).all(|(before, after)| before.is_same(after))
@@ -75,7 +79,7 @@ impl SourceTable {
         if now
             .is_some_and(|(identity, (_, def))| identity.may_be(&self.identity) && same_rows(&def, &self.complete_def))
         {
-            read_view::release(reader).await
+            read_view::release(reader).await.map_err(Error::Read)
         } else {
             Err(Error::Altered { table: name.clone() })
         }

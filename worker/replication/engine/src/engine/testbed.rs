@@ -330,7 +330,7 @@ pub(crate) fn config(shape: Shape) -> Config {
         source_version: None,
         timestamps: dm_ddl::Timestamps::Plain,
         default_engine: None,
-        charsets: crate::engine::SourceCharsets::default(),
+        charsets: dm_ddl::table::SourceCharsets::default(),
         views: crate::engine::Views::default(),
         translator: translator(shape).into(),
         case_sensitive: true,

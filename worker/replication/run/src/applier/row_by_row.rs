@@ -7,8 +7,8 @@ use dm_model::shell_word;
 use dm_replication::apply::batch::Batch;
 use dm_row::sqlgen::{Affected, Dml};
 use dm_store::fence::ApplierOutcome;
+use dm_subtask::validation;
 use dm_validator::{Blocker, Replication};
-use dm_worker::unit::validation;
 
 use super::{ApplierEnd, ApplierTask, DUPLICATE_KEY, NotCommitted, Shared};
 

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use dm_feed::{Source, file_identity::ResetDetector, log, log::FromSource, log_error};
+use dm_feed::{Source, log, log::FromSource, log_error};
 use dm_model::{
     GtidSet, Location, Pauses,
     error::{Report, Retry},
@@ -22,6 +22,8 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 use tracing::warn;
+
+use crate::file_identity::ResetDetector;
 
 /// Capacity of the channel from the binlog reader to the engine, in messages of about 64 KB.
 const EVENT_QUEUE: usize = 16;
@@ -114,7 +116,8 @@ impl BinlogConnection {
                     ConnectionEvent::Readable
                 }
                 Some(FromSource::Ended(report)) => {
-                    let cause = log_error::disconnect_cause(&report);
+                    let lacks_gtids = report.code == dm_mysql::gtid_check::MISSING.number;
+                    let cause = if lacks_gtids { DisconnectCause::Contents } else { DisconnectCause::Connection };
                     ConnectionEvent::Broken(report, cause)
                 }
                 None => ConnectionEvent::Broken(
@@ -155,7 +158,8 @@ impl BinlogConnection {
             return false;
         }
         let now = Instant::now();
-        let switches = now >= self.switch_at && self.source.relay.is_serving(&at.position);
+        let switches =
+            now >= self.switch_at && self.source.relay.as_ref().is_some_and(|it| it.is_serving(&at.position));
         if switches {
             (self.state, self.unread) = (State::Closed { open_at: now }, Vec::new().into_iter());
         }

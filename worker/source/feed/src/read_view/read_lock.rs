@@ -8,14 +8,14 @@
 
 use std::time::Duration;
 
+use dm_config::task::extra_args::SnapshotConsistency;
 use dm_model::{Pauses, TableName};
-use dm_mysql::{Connector, blockers, error_number};
-use dm_subtask::status::StatusCell;
+use dm_mysql::{Connector, ServerFacts, blockers, error_number};
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use crate::{error::Error, options::SnapshotConsistency};
+use super::error::Error;
 
 /// For the whole statement. The server's own timeouts apply to each table separately.
 const ACQUIRE_LIMIT: Duration = Duration::from_millis(800);
@@ -50,7 +50,7 @@ pub(super) struct ReadLock<'a> {
     source: &'a Connector,
     consistency: SnapshotConsistency,
     tables: &'a [TableName],
-    cell: &'a StatusCell,
+    show: &'a (dyn Fn(Option<String>) + Sync),
     pauses: Pauses,
     n_failed: u32,
 }
@@ -60,13 +60,13 @@ impl<'a> ReadLock<'a> {
         source: &'a Connector,
         consistency: SnapshotConsistency,
         tables: &'a [TableName],
-        cell: &'a StatusCell,
+        show: &'a (dyn Fn(Option<String>) + Sync),
     ) -> Self {
-        Self { source, consistency, tables, cell, pauses: PAUSES, n_failed: 0 }
+        Self { source, consistency, tables, show, pauses: PAUSES, n_failed: 0 }
     }
 
     /// Tries each kind of lock that the task allows, once. `observer` is an idle connection to `server`.
-    pub(super) async fn acquire(&self, observer: &mut Conn, server: &str) -> Result<LockOutcome, Error> {
+    pub(super) async fn acquire(&self, observer: &mut Conn, server: &ServerFacts) -> Result<LockOutcome, Error> {
         let kinds: &[LockKind] = match self.consistency {
             SnapshotConsistency::Auto => &[LockKind::Global, LockKind::Tables],
             SnapshotConsistency::Flush => &[LockKind::Global],
@@ -80,7 +80,7 @@ impl<'a> ReadLock<'a> {
             }
             let mut locker = self.source.connect().await?;
             let facts = dm_mysql::facts(&mut locker).await?;
-            if facts.server_uuid != server {
+            if facts.identity() != server.identity() {
                 return Err(Error::SeveralServers);
             }
             let mut found = match kind {
@@ -119,7 +119,7 @@ impl<'a> ReadLock<'a> {
     /// Shows in the status what the copy waits for.
     pub(super) fn show(&self, blocked_on: String) {
         info!(blocked_on, "the copy waits to lock the source");
-        self.cell.announce(|view| view.copy_blocked_on = Some(blocked_on));
+        (self.show)(Some(blocked_on));
     }
 
     async fn request(
@@ -156,7 +156,7 @@ impl<'a> ReadLock<'a> {
             // Lock wait timeout, deadlock, statement timeouts.
             Some(1205 | 1213 | 1969 | 3024) => Ok(LockOutcome::Busy),
             // A database or table was dropped after it was listed.
-            Some(1049 | 1146) => Err(Error::ListMoves),
+            Some(1049 | 1146) => Err(Error::TableDropped),
             Some(1044 | 1045 | 1142 | 1227 | 1235 | 1290) if self.consistency == SnapshotConsistency::Auto => {
                 warn!(%error, global = kind == LockKind::Global, "the source denies a read lock");
                 Ok(LockOutcome::Denied)
@@ -168,6 +168,6 @@ impl<'a> ReadLock<'a> {
 
 impl Drop for ReadLock<'_> {
     fn drop(&mut self) {
-        self.cell.update(|view| view.copy_blocked_on = None);
+        (self.show)(None);
     }
 }

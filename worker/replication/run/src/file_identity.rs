@@ -7,6 +7,7 @@
 //! the same GTIDs again, and they look like the old ones as soon as there are as many.
 
 use dm_binlog::{Body, Decoder, EventType};
+use dm_feed::{Source, start_time};
 use dm_fence::Resume;
 use dm_model::{
     Flavor,
@@ -14,8 +15,6 @@ use dm_model::{
 };
 use dm_store::fence::task_fact::BinlogFileIdentity;
 use tracing::info;
-
-use crate::{Source, start_time};
 
 const RESET: Code = Code::new(
     60033,
@@ -32,7 +31,7 @@ const RESET: Code = Code::new(
 /// # Errors
 /// 60033 when the file was created at another time. If the source does not have the file any more, nothing is compared
 /// here: reading it will fail.
-pub async fn check(
+pub(crate) async fn check(
     source: &Source,
     resume: &Resume,
     stored: Option<&BinlogFileIdentity>,
@@ -71,7 +70,7 @@ async fn created(source: &Source, file: &str) -> Result<i64, Report> {
 /// Detects a reset between two connections of a running stream. Each connection begins with a rotate event, which names
 /// the file, and with that file's format description, which has its creation time.
 #[derive(Debug)]
-pub struct ResetDetector {
+pub(crate) struct ResetDetector {
     flavor: Flavor,
     decoder: Decoder,
     server: String,
@@ -80,11 +79,11 @@ pub struct ResetDetector {
 }
 
 impl ResetDetector {
-    pub fn new(flavor: Flavor) -> Self {
+    pub(crate) fn new(flavor: Flavor) -> Self {
         Self { flavor, decoder: Decoder::new(flavor), server: String::new(), file: String::new(), last: None }
     }
 
-    pub fn connected(&mut self, server: &str) {
+    pub(crate) fn connected(&mut self, server: &str) {
         *self = Self { server: server.to_owned(), last: self.last.take(), ..Self::new(self.flavor) };
     }
 
@@ -92,7 +91,7 @@ impl ResetDetector {
     ///
     /// # Errors
     /// 60033 if the file that was read last has another creation time now.
-    pub fn observe(&mut self, raw: &[u8]) -> Result<(), Report> {
+    pub(crate) fn observe(&mut self, raw: &[u8]) -> Result<(), Report> {
         const TYPE_OFFSET: usize = 4;
         if !matches!(
             raw.get(TYPE_OFFSET).copied().map(EventType),

@@ -9,7 +9,7 @@ use dm_mysql::xa;
 use mysql_async::Conn;
 use tracing::warn;
 
-use crate::error::Error;
+use super::error::Error;
 
 /// Applications decide at once; what stays prepared for five seconds is reported.
 const TRIES: u32 = 100;
@@ -19,7 +19,7 @@ const PAUSE_BETWEEN_TRIES: Duration = Duration::from_millis(50);
 ///
 /// # Errors
 /// [`Error::Prepared`] names those that stay undecided.
-pub(crate) async fn wait_for_decisions(conn: &mut Conn) -> Result<(), Error> {
+pub async fn wait_for_decisions(conn: &mut Conn) -> Result<(), Error> {
     let Some(mut names) = xa::prepared(conn).await? else {
         warn!("cannot ask for prepared XA transactions: one whose binlog is purged stops the task at its COMMIT");
         return Ok(());

@@ -7,31 +7,33 @@
 //! is first tried without a lock. Otherwise the snapshots start under a read lock or, if none can be had, in an
 //! interval without commits.
 
-pub(super) mod prepared_xa;
+mod error;
+pub mod prepared_xa;
 mod read_lock;
 
 use std::time::Duration;
 
-use dm_copy_plan::timeline::SnapshotPosition;
-use dm_feed::Source;
+use dm_config::task::extra_args::SnapshotConsistency;
 use dm_model::{
     BinlogPosition, Flavor, GtidSet, Location, TableName,
     error::{Chain, Retry},
 };
 use dm_mysql::{Connector, ServerFacts, schema, xa};
-use dm_subtask::status::StatusCell;
 use futures::future::try_join_all;
 use mysql_async::{Conn, prelude::Queryable};
 use tracing::{info, warn};
 
+pub use self::error::Error;
 use self::read_lock::{LockOutcome, ReadLock};
-use crate::{error::Error, options::SnapshotConsistency};
+use crate::source::Source;
 
 /// A consistent snapshot of the source: connections with one snapshot position.
 #[derive(Debug)]
-pub(super) struct ReadView {
-    pub(super) readers: Vec<Conn>,
-    pub(super) snapshot_position: SnapshotPosition,
+pub struct ReadView {
+    pub readers: Vec<Conn>,
+    /// The `server_uuid` to which `location` belongs.
+    pub server: String,
+    pub location: Location,
 }
 
 const SAVEPOINT: &str = "dm_view";
@@ -40,15 +42,15 @@ const QUIET_TRIES: u32 = 20;
 const PAUSE_BETWEEN_TRIES: Duration = Duration::from_millis(200);
 
 /// Opens `n` readers, and waits for as long as the source is too busy to be locked. `tables` are the tables that
-/// `LOCK TABLES` names. Cancel safe.
-pub(super) async fn open(
+/// `LOCK TABLES` names. `show` is told what the lock waits for, and `None` at the end. Cancel safe.
+pub async fn open(
     source: &Source,
-    cell: &StatusCell,
     n: usize,
     consistency: SnapshotConsistency,
     tables: &[TableName],
+    show: &(dyn Fn(Option<String>) + Sync),
 ) -> Result<ReadView, Error> {
-    let mut lock = ReadLock::new(&source.connector, consistency, tables, cell);
+    let mut lock = ReadLock::new(&source.connector, consistency, tables, show);
     loop {
         if let Some(view) = Box::pin(try_open(source, n, consistency, &lock)).await? {
             return Ok(view);
@@ -70,9 +72,7 @@ async fn try_open(
         readers.push(reader(source).await?);
     }
     let server = one_server(&mut readers).await?;
-    let view = |readers, location| {
-        Some(ReadView { readers, snapshot_position: SnapshotPosition { server: server.clone(), location } })
-    };
+    let view = |readers, location| Some(ReadView { readers, server: server.server_uuid.clone(), location });
     let without_lock = matches!(consistency, SnapshotConsistency::Auto | SnapshotConsistency::None);
     if without_lock && facts.flavor == Flavor::MariaDb && facts.log_bin {
         if let Some(location) = reported_by_server(&mut readers).await? {
@@ -124,24 +124,16 @@ async fn begin_under_lock(mut locker: Conn, readers: &mut [Conn], facts: &Server
     Ok(location)
 }
 
-/// The server of this connection, if it has executed the MariaDB GTIDs of the snapshot position.
-pub(super) async fn server_with(conn: &mut Conn, snapshot: Option<&SnapshotPosition>) -> Result<Option<String>, Error> {
-    let Some(set @ GtidSet::MariaDb(_)) = snapshot.and_then(|it| it.location.gtid.as_ref()) else { return Ok(None) };
-    let facts = dm_mysql::facts(conn).await?;
-    Ok((facts.flavor == Flavor::MariaDb && schema::has_executed(conn, set).await?).then_some(facts.server_uuid))
-}
-
 /// Checks that all connections lead to the same server. A position means something only on the server that gave it, and
 /// an address may lead to different servers.
-async fn one_server(conns: &mut [Conn]) -> Result<String, Error> {
-    let mut server = None;
-    for conn in conns {
-        let found = dm_mysql::facts(conn).await?.server_uuid;
-        if *server.get_or_insert_with(|| found.clone()) != found {
+async fn one_server(conns: &mut [Conn]) -> Result<ServerFacts, Error> {
+    let server = dm_mysql::facts(&mut conns[0]).await?;
+    for conn in &mut conns[1..] {
+        if dm_mysql::facts(conn).await?.identity() != server.identity() {
             return Err(Error::SeveralServers);
         }
     }
-    Ok(server.unwrap_or_default())
+    Ok(server)
 }
 
 async fn reader(source: &Connector) -> Result<Conn, Error> {
@@ -191,8 +183,8 @@ async fn begin_between_xa_commits(readers: &mut [Conn]) -> Result<bool, Error> {
 
 /// Releases the metadata locks of tables that were read. So a DDL in the source, and everything that waits behind it,
 /// need not wait for the end of the copy. The view stays.
-pub(super) async fn release(conn: &mut Conn) -> Result<(), Error> {
-    conn.query_drop(format!("ROLLBACK TO SAVEPOINT {SAVEPOINT}")).await.map_err(Error::Read)
+pub async fn release(conn: &mut Conn) -> mysql_async::Result<()> {
+    conn.query_drop(format!("ROLLBACK TO SAVEPOINT {SAVEPOINT}")).await
 }
 
 async fn position(conn: &mut Conn, facts: &ServerFacts) -> Result<Location, Error> {

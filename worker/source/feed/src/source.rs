@@ -1,0 +1,197 @@
+//! The source of a subtask: what kind of server it is, and the ids under which the subtask connects as a replica.
+//!
+//! A subtask may have several streams, each with a second connection to look ahead for later DDL. All need distinct
+//! ids, because a source disconnects the older of two replicas with the same id.
+
+use std::sync::Arc;
+
+use dm_config::SubtaskConfig;
+use dm_ddl::table::SourceCharsets;
+use dm_fence::StreamId;
+use dm_model::{
+    BinlogPosition, ClusterId, Flavor, GtidSet, Location, SubtaskId,
+    error::{Class, Code, Level, Report, Retry, Scope},
+};
+use dm_mysql::{Connector, Purpose, ServerFacts, facts, schema};
+use mysql_async::Conn;
+
+use crate::{charsets, log, log_error::of_ours, relayed::RelayLog};
+
+pub const NO_BINLOG: Code = Code::new(
+    11125,
+    Class::Functional,
+    Scope::Upstream,
+    Level::High,
+    "Please check that the binlog is enabled on the source and that the user may read its status.",
+);
+
+/// The source server as it was when this run began.
+#[derive(Debug, Clone)]
+pub struct Source {
+    pub connector: Connector,
+    pub facts: ServerFacts,
+    /// The configured flavor, else the server's.
+    pub flavor: Flavor,
+    pub charsets: SourceCharsets,
+    pub capabilities: dm_translate::Capabilities,
+    pub relay: Option<Arc<dyn RelayLog>>,
+    /// The server to which file names and offsets refer, if that may be a former one.
+    server: Option<String>,
+    /// The task reads by GTID set if there is one, else by file and offset.
+    by_gtid: bool,
+    server_id: u32,
+    replica_uuid: String,
+    /// The same for a second stream beside the one that is replicated: a server ends the older of two with one id.
+    second_server_id: u32,
+    second_replica_uuid: String,
+}
+
+impl Source {
+    /// Asks the server what it is, unless the task only loads a dump.
+    pub async fn connect(
+        config: &SubtaskConfig,
+        cluster: &ClusterId,
+        relay: impl RelayLog + 'static,
+    ) -> dm_mysql::Result<Self> {
+        let connector = Connector::new(&config.from, Purpose::SourceRead);
+        let (capabilities, charsets, facts) = if config.mode.has_source() {
+            let mut conn = connector.for_purpose(Purpose::Check).connect().await?;
+            let facts = facts(&mut conn).await?;
+            let capabilities = dm_mysql::capabilities::of_source(&mut conn, &facts).await;
+            let charsets = charsets::read(&mut conn).await;
+            // if the connection does not close, the server ends it
+            let _ = conn.disconnect().await;
+            (capabilities?, charsets?, facts)
+        } else {
+            let facts = ServerFacts::offline(config.flavor);
+            (dm_mysql::capabilities::of_offline_source(&facts), SourceCharsets::default(), facts)
+        };
+        let cluster = cluster.as_str();
+        let second = format!("{cluster}/second");
+        Ok(Self {
+            flavor: config.flavor.unwrap_or(facts.flavor),
+            by_gtid: config.enable_gtid,
+            server_id: log::server_id(config.server_id, cluster, &config.id, facts.server_id),
+            replica_uuid: log::replica_uuid(cluster, &config.id),
+            second_server_id: log::server_id(config.server_id, &second, &config.id, facts.server_id),
+            second_replica_uuid: log::replica_uuid(&second, &config.id),
+            relay: Some(Arc::new(relay)),
+            server: None,
+            connector,
+            facts,
+            charsets,
+            capabilities,
+        })
+    }
+
+    /// The same server for another stream of the subtask, which needs ids of its own.
+    pub fn for_stream(&self, stream: StreamId, subtask: &SubtaskId) -> Self {
+        let mut source = self.clone();
+        if stream != StreamId::MAIN {
+            let ids = |uuid: &str| {
+                let name = format!("{uuid}/{stream}");
+                (
+                    log::server_id(self.server_id, &name, subtask, self.facts.server_id),
+                    log::replica_uuid(&name, subtask),
+                )
+            };
+            (source.server_id, source.replica_uuid) = ids(&self.replica_uuid);
+            (source.second_server_id, source.second_replica_uuid) = ids(&self.second_replica_uuid);
+        }
+        source
+    }
+
+    /// For reading the files of `server`, which the relay log may still have after a failover.
+    pub fn on_server(&self, server: &str) -> Self {
+        Self { server: Some(server.to_owned()), ..self.clone() }
+    }
+
+    /// For reading the server's own files.
+    pub fn without_relay(&self) -> Self {
+        Self { relay: None, ..self.clone() }
+    }
+
+    /// A connection for queries.
+    pub async fn check_connection(&self) -> dm_mysql::Result<Conn> {
+        self.connector.for_purpose(Purpose::Check).connect().await
+    }
+
+    /// The request to replicate from `location`. `above`: GTIDs that the target has beyond that location.
+    pub fn replicate_from(&self, location: Location, above: Vec<GtidSet>) -> log::BinlogRequest {
+        log::BinlogRequest { location, by_gtid: self.by_gtid, above, ..self.request() }
+    }
+
+    /// The request to read what comes after `location` while the replicated stream continues. It asks by GTID where
+    /// that is possible.
+    pub fn look_ahead_from(&self, location: Location) -> log::BinlogRequest {
+        log::BinlogRequest {
+            by_gtid: self.by_gtid,
+            location,
+            server_id: self.second_server_id,
+            replica_uuid: self.second_replica_uuid.clone(),
+            ..self.request()
+        }
+    }
+
+    /// The request to read a binlog file from its beginning.
+    pub fn read_file(&self, file: &str) -> log::BinlogRequest {
+        let location = Location::new(BinlogPosition::new(file, BinlogPosition::FIRST_OFFSET), None);
+        log::BinlogRequest { location, ..self.request() }
+    }
+
+    /// As `read_file`, but on the look-ahead connection, beside the replicated stream. The reader waits for it, so it
+    /// does not look ahead meanwhile.
+    pub fn search_file(&self, file: &str) -> log::BinlogRequest {
+        self.look_ahead_from(self.read_file(file).location)
+    }
+
+    fn request(&self) -> log::BinlogRequest {
+        log::BinlogRequest {
+            source: self.connector.clone(),
+            flavor: self.flavor,
+            location: Location::default(),
+            by_gtid: false,
+            server_id: self.server_id,
+            replica_uuid: self.replica_uuid.clone(),
+            above: Vec::new(),
+            relay: self.relay.clone(),
+            server: self.server.clone(),
+            is_relayed: Default::default(),
+        }
+    }
+
+    /// The present end of its binlog.
+    ///
+    /// # Errors
+    /// 11125 when it writes none.
+    pub async fn end_of_log(&self) -> Result<Location, Report> {
+        let asked = async {
+            let mut conn = self.check_connection().await?;
+            let status = schema::binlog_status(&mut conn, &self.facts).await;
+            let _ = conn.disconnect().await;
+            status
+        };
+        let status = asked.await.map_err(of_ours)?;
+        status.ok_or_else(|| Report::new(NO_BINLOG, Retry::Never, "the source has no binlog position"))
+    }
+
+    /// The names of the binlog files on the server or in the relay log, oldest first.
+    pub async fn log_files(&self) -> Result<Vec<String>, Report> {
+        let asked = async {
+            let mut conn = self.check_connection().await?;
+            let answer = (facts(&mut conn).await?.server_uuid, schema::binary_logs(&mut conn).await?);
+            let _ = conn.disconnect().await;
+            Ok(answer)
+        };
+        let (current, mut files) = asked.await.map_err(of_ours)?;
+        let server = self.server.as_ref().unwrap_or(&current);
+        if *server != current {
+            files.clear();
+        }
+        if let Some(relay) = &self.relay {
+            let _reported_when_read = relay.ready().await;
+            relay.add_files(server, &mut files);
+        }
+        Ok(files.into_iter().map(|file| file.name).collect())
+    }
+}

@@ -1,0 +1,31 @@
+//! Describes a subtask to the validator. Its peers are needed for target tables that merge several sources.
+
+use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
+use dm_validator::{Replication, Subtask};
+
+use crate::{
+    assignment::{Assignment, PasswordKey},
+    ownership::Ownership,
+};
+
+/// The validator's input, with the current peers.
+pub fn subtask(ownership: &Ownership, replication: Replication) -> Subtask {
+    let (config, others) = (ownership.config.clone(), ownership.others.clone());
+    let limiter = ownership.context.cell.throttle().validation.clone();
+    Subtask {
+        config,
+        peers: peers(&ownership.context.desired.borrow(), &ownership.context.secret_key, &ownership.config),
+        others,
+        epoch: ownership.context.assignment.epoch,
+        replication,
+        relay: ownership.context.cell.relay().clone(),
+        limiter,
+    }
+}
+
+/// The task's other subtasks. Sources of other tasks do not resolve.
+pub fn peers(assignment: &Assignment, key: &PasswordKey, own: &SubtaskConfig) -> Vec<SubtaskConfig> {
+    let Ok((task, _)) = TaskConfig::parse(&assignment.task_yaml) else { return Vec::new() };
+    let resolve = |yaml: &String| SubtaskConfig::resolve(&task, &SourceConfig::parse(yaml).ok()?.0, key.known()).ok();
+    assignment.peer_source_yamls.iter().filter_map(resolve).filter(|peer| peer.id != own.id).collect()
+}
