@@ -387,6 +387,12 @@ impl Coded for Error {
     }
 }
 
+impl From<dm_precheck::Unreachable> for Error {
+    fn from(it: dm_precheck::Unreachable) -> Self {
+        Self::of_database(it.scope, it.error)
+    }
+}
+
 impl Error {
     /// An error of a database: DM's code and scope when it cannot be reached.
     pub fn of_database(scope: Scope, error: dm_mysql::Error) -> Self {

@@ -11,6 +11,7 @@ pub mod event_name;
 pub mod online_ddl;
 pub mod other_sources;
 pub mod pattern;
+pub mod reachability;
 pub mod route;
 pub mod row_omission;
 pub mod shard_marks;

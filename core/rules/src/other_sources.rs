@@ -10,7 +10,8 @@ use dm_model::{SourceId, TableName};
 use crate::{
     CaseSensitivity, Error, Regexes,
     block_allow::{self, BlockAllowList},
-    route::{self, Reachability, Router},
+    reachability::Reachability,
+    route::{self, Router},
 };
 
 /// Compiled rules of sources that are not ours. The default has none.

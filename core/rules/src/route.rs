@@ -3,13 +3,10 @@
 //! Table rules are matched first; schema rules count only if no table rule matches. If two rules of the same level
 //! match, that is an error. It fails while compiling, and while routing when a route is ambiguous.
 
-mod inverse;
-
 use dm_model::TableName;
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 
-pub use self::inverse::Reachability;
 use crate::{
     CaseSensitivity, Error, Regexes,
     pattern::{Pattern, PatternError},
@@ -84,16 +81,16 @@ pub struct RouteTarget {
 /// Compiled routes: which target table a source table is written to. The default routes everything to itself.
 #[derive(Debug, Clone, Default)]
 pub struct Router {
-    table_rules: Vec<(Pattern, CompiledRoute)>,
-    schema_rules: Vec<CompiledRoute>,
+    pub(crate) table_rules: Vec<(Pattern, CompiledRoute)>,
+    pub(crate) schema_rules: Vec<CompiledRoute>,
 }
 
 #[derive(Debug, Clone)]
-struct CompiledRoute {
+pub(crate) struct CompiledRoute {
     label: String,
-    schema: Pattern,
-    target_schema: String,
-    target_table: Option<String>,
+    pub(crate) schema: Pattern,
+    pub(crate) target_schema: String,
+    pub(crate) target_table: Option<String>,
     extractors: Vec<Extractor>,
 }
 

@@ -8,7 +8,6 @@ mod cascades;
 mod collisions;
 pub mod dry_run;
 mod filters;
-pub mod from_dm;
 pub mod gather;
 mod key_ranges;
 pub mod layout;
@@ -24,7 +23,6 @@ pub mod verdict;
 use std::time::Duration;
 
 use dm_config::{SubtaskConfig, TaskConfig, Warning};
-use dm_master::error::Error;
 use dm_model::error::Scope;
 use futures::future::join_all;
 use tokio::time::timeout;
@@ -43,6 +41,13 @@ pub enum Checkpoints {
     Removed,
 }
 
+/// A source or the target cannot be reached, so there is nothing to check.
+#[derive(Debug)]
+pub struct Unreachable {
+    pub scope: Scope,
+    pub error: dm_mysql::Error,
+}
+
 /// Checks a task on all its sources.
 ///
 /// # Errors
@@ -54,7 +59,7 @@ pub async fn run(
     limits: FindingLimits,
     checkpoints: Checkpoints,
     prechecks: &progress::Prechecks,
-) -> Result<PrecheckResult, Error> {
+) -> Result<PrecheckResult, Unreachable> {
     let is_ignored = |item: &str| task.ignore_checking_items.iter().any(|one| one == item || one == "all");
     if is_ignored("all") {
         return Ok(if warnings.is_empty() {
@@ -86,7 +91,7 @@ pub async fn run(
         ));
     };
     let (seen, trials, of_sources): (Vec<_>, Vec<_>, Vec<_>) = seen.into_iter().collect();
-    let seen = seen.into_iter().map(reached).collect::<Result<Vec<Both>, Error>>()?;
+    let seen = seen.into_iter().map(reached).collect::<Result<Vec<Both>, Unreachable>>()?;
     let mut checks = vec![keys(warnings)];
     checks.extend(of_sources.into_iter().flatten());
     for (subtask, seen) in subtasks.iter().zip(&seen).filter(|_| task.mode.has_source()) {
@@ -104,7 +109,10 @@ pub async fn run(
 ///
 /// # Errors
 /// A database cannot be reached.
-pub async fn of_update(task: &TaskConfig, pairs: &[(SubtaskConfig, SubtaskConfig)]) -> Result<PrecheckResult, Error> {
+pub async fn of_update(
+    task: &TaskConfig,
+    pairs: &[(SubtaskConfig, SubtaskConfig)],
+) -> Result<PrecheckResult, Unreachable> {
     let is_ignored = |item: &str| task.ignore_checking_items.iter().any(|one| one == item || one == "all");
     let changed = pairs.iter().filter(|(old, new)| {
         old.target != new.target
@@ -119,7 +127,7 @@ pub async fn of_update(task: &TaskConfig, pairs: &[(SubtaskConfig, SubtaskConfig
     }
     let steps = progress::Steps::default();
     let seen = join_all(subtasks.iter().map(|subtask| gather::look(subtask, &steps))).await;
-    let seen = seen.into_iter().map(reached).collect::<Result<Vec<Both>, Error>>()?;
+    let seen = seen.into_iter().map(reached).collect::<Result<Vec<Both>, Unreachable>>()?;
     let mut checks = server_checks::of_target(&subtasks, &seen, &is_ignored);
     for ((subtask, seen), old) in subtasks.iter().zip(&seen).zip(former).filter(|_| !is_ignored("all")) {
         checks.extend(match &seen.source {
@@ -139,13 +147,13 @@ fn keys(warnings: &[Warning]) -> Check {
 }
 
 /// What the servers have answered, unless one of the two cannot be reached.
-fn reached(seen: Both) -> Result<Both, Error> {
+fn reached(seen: Both) -> Result<Both, Unreachable> {
     let unreachable = |scope, unseen| match unseen {
         Unseen::Failed(
             error @ (dm_mysql::Error::Connect { .. }
             | dm_mysql::Error::ConnectTimeout { .. }
             | dm_mysql::Error::Password(_)),
-        ) => Err(Error::of_database(scope, error)),
+        ) => Err(Unreachable { scope, error }),
         unseen => Ok(unseen),
     };
     let Both { source, target } = seen;

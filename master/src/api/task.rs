@@ -5,8 +5,8 @@
 //! good, that is impossible. `stop-task --force` removes its subtasks nevertheless, and says so.
 
 mod direction;
+mod from_dm;
 pub(crate) mod lifecycle;
-pub(crate) mod refused_rows;
 pub(super) mod shared_tables;
 mod start_position;
 pub(crate) mod start_task;
@@ -68,7 +68,11 @@ pub(crate) async fn operate(
 }
 
 /// Sets the desired stage of subtasks of one task, which may be none. Returns the revision that workers must reach.
-async fn set_stage(leading: &LeaderState, ids: &[SubtaskId], desired_stage: DesiredStage) -> Result<Revision, Error> {
+pub(super) async fn set_stage(
+    leading: &LeaderState,
+    ids: &[SubtaskId],
+    desired_stage: DesiredStage,
+) -> Result<Revision, Error> {
     let Some(SubtaskId { task, .. }) = ids.first() else { return Ok(Revision::default()) };
     let sources = ids.iter().map(|id| id.source.clone()).collect();
     let set = SetDesiredStage { task: task.clone(), sources, desired_stage };

@@ -17,7 +17,7 @@ use dm_ddl::{
 };
 use dm_model::TableName;
 use dm_projection::Projection;
-use dm_rules::{EventName, event_filter::FilterDecision, route::Reachability};
+use dm_rules::{EventName, event_filter::FilterDecision, reachability::Reachability};
 use dm_store::fence::kept_rows;
 use dm_validation::{
     ComparisonSide,

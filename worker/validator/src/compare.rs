@@ -11,7 +11,7 @@ pub(crate) mod window;
 
 use std::collections::BTreeMap;
 
-use dm_rules::route::Reachability;
+use dm_rules::reachability::Reachability;
 use dm_runtime::clock;
 use dm_store::validation::ValidationStore;
 use dm_validation::{

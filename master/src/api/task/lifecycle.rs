@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use dm_config::{SourceConfig, start_time::StartTime};
 use dm_model::{SubtaskId, TaskName};
 use dm_openapi::Error::{Invalid, SourceDisabled, TaskRunning};
-use dm_precheck::{FindingLimits, from_dm};
+use dm_precheck::FindingLimits;
 use dm_proto::pb;
 use dm_state::{
     Command, Rejection, State,
@@ -18,7 +18,7 @@ use dm_state::{
 use tracing::{info, warn};
 
 use super::{
-    Unfenced, halt, select, set_stage, shared_tables, start_position,
+    Unfenced, from_dm, halt, select, set_stage, shared_tables, start_position,
     start_task::{self, CheckedTask},
     stop,
 };

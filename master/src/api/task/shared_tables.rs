@@ -42,7 +42,8 @@ impl SharedTables {
         for other in others {
             let rules = other.rules()?;
             let mut targets: BTreeSet<&TableName> = ours.values().collect();
-            targets.retain(|it| rules.router.way_to(it, &rules.block_allow) != dm_rules::route::Reachability::None);
+            targets
+                .retain(|it| rules.router.way_to(it, &rules.block_allow) != dm_rules::reachability::Reachability::None);
             if targets.is_empty() || !has_same_target(context, own, &other).await {
                 continue;
             }

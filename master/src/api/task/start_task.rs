@@ -14,7 +14,7 @@ use dm_config::{
 };
 use dm_model::{Epoch, SourceId, SubtaskId, TaskName};
 use dm_mysql::session_setup::foreign_key_checks;
-use dm_precheck::{FindingLimits, from_dm, from_dm::StartFlags};
+use dm_precheck::FindingLimits;
 use dm_proto::pb;
 use dm_shard::Mode;
 use dm_state::{
@@ -25,7 +25,11 @@ use dm_state::{
 };
 use tracing::info;
 
-use super::{direction, shared_tables, start_position, unfinished_copy};
+use super::{
+    direction,
+    from_dm::{self, StartFlags},
+    shared_tables, start_position, unfinished_copy,
+};
 use crate::{
     api::{ApiError, PerSource, SourceOutcome, StateView, password, wait, wait::Goal},
     context::Context,

@@ -15,10 +15,7 @@ use super::{
     records::Records,
 };
 use crate::{
-    api::{
-        ApiError,
-        task::{refused_rows, shared_tables::SharedTables},
-    },
+    api::{ApiError, table::refused_rows, task::shared_tables::SharedTables},
     context::Context,
     error::Error,
     leader_state::LeaderState,

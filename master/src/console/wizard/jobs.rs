@@ -142,7 +142,8 @@ async fn check(context: &Context, files: &Files) -> Result<Vec<Finding>, Error> 
         dm_precheck::Checkpoints::Kept,
         &context.prechecks,
     )
-    .await?;
+    .await
+    .map_err(Error::from)?;
     Ok(result.checks().iter().flat_map(findings).collect())
 }
 

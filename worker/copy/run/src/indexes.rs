@@ -16,7 +16,7 @@ use dm_model::{
     TableName,
     error::{Report, Retry},
 };
-use dm_rules::route::Reachability;
+use dm_rules::reachability::Reachability;
 use dm_subtask::{
     end::{EarlyEnd, UnitEnd},
     target::writer::{ROWS_REFUSED, Writer},

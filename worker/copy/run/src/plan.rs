@@ -27,7 +27,7 @@ use dm_feed::read_view;
 use dm_fence::ChunkRow;
 use dm_model::TableName;
 use dm_mysql::schema::TableEntry;
-use dm_rules::route::{Reachability, RouteTarget};
+use dm_rules::{reachability::Reachability, route::RouteTarget};
 use dm_store::fence::{SqlWrite, chunk, table_def, table_def::TableDefRow, task_fact, task_fact::Fact};
 use dm_subtask::{
     config::checks_foreign_keys,

@@ -24,7 +24,7 @@ use dm_model::{
     error::{Report, Retry},
 };
 use dm_row::{literal::Dialect, mapping::Spec};
-use dm_rules::route::Reachability;
+use dm_rules::reachability::Reachability;
 use dm_subtask::{
     end::{EarlyEnd, Failure, Stop, UnitEnd},
     target::{

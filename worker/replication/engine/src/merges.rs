@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use dm_model::TableName;
-use dm_rules::{OtherSources, route::Reachability};
+use dm_rules::{OtherSources, reachability::Reachability};
 
 /// Which target tables have several source tables. The definition of such a target must match all of them, so a DDL on
 /// one shard needs the shard-DDL lock.

@@ -22,7 +22,8 @@ use dm_row::{
 use dm_rules::{
     EventName,
     event_filter::FilterDecision,
-    route::{Reachability, RouteTarget},
+    reachability::Reachability,
+    route::RouteTarget,
     shard_marks::{OtherWriters, ShardMarks},
 };
 use dm_translate::Feature;

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_fence::Existence;
 use dm_model::{SourceId, TableName};
-use dm_rules::{OtherSources, other_sources::SourceRules, route::Reachability};
+use dm_rules::{OtherSources, other_sources::SourceRules, reachability::Reachability};
 
 use crate::merges::Merges;
 

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use dm_copy_plan::overlap_filter::OverlapFilter;
 use dm_fence::StreamId;
 use dm_model::{TableName, UnixMillis};
-use dm_rules::route::Reachability;
+use dm_rules::reachability::Reachability;
 use dm_schema::is_schema;
 
 use super::{existing::TableCensus, parse::DdlObjects, plan::DdlPlan};

@@ -18,7 +18,7 @@ use dm_row::cascade::{Cascades, Link};
 use dm_rules::{
     EventName,
     event_filter::FilterDecision,
-    route::Reachability,
+    reachability::Reachability,
     shard_marks::{OtherWriters, ShardMarks},
 };
 use dm_schema::{

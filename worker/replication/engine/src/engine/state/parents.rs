@@ -12,7 +12,7 @@ use dm_model::TableName;
 use dm_rules::{
     CaseSensitivity,
     block_allow::{self, BlockAllowList},
-    route::Reachability,
+    reachability::Reachability,
 };
 use dm_schema::{
     changed_tables::changed_tables,

@@ -7,8 +7,11 @@
 
 use dm_model::TableName;
 
-use super::{CompiledRoute, Router};
-use crate::{block_allow::BlockAllowList, pattern::Pattern};
+use crate::{
+    block_allow::BlockAllowList,
+    pattern::Pattern,
+    route::{CompiledRoute, Router},
+};
 
 /// How tables of a source can come to a target table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -14,9 +14,11 @@ use futures::future::join_all;
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::{select, set_stage};
 use crate::{
-    api::{ApiError, table},
+    api::{
+        ApiError, table,
+        task::{select, set_stage},
+    },
     authorization::members::to_worker,
     context::Context,
     leader::fence::config_of,

@@ -10,12 +10,16 @@
 use std::collections::BTreeMap;
 
 use dm_config::SubtaskConfig;
-use dm_master::error::Error;
 use dm_model::{SubtaskId, TableName, error::Scope};
 use dm_mysql::{Connector, Purpose, facts, probe, schema};
 use dm_original_checkpoint::{
     plan::{self, ImportPlan, Situation, keys_separate},
     stored::StoredCheckpoint,
+};
+use dm_precheck::{
+    gather,
+    gather::{Both, GatheredSource, GatheredTarget, LIMIT, Unseen},
+    progress::Steps,
 };
 use dm_store::{
     original_checkpoint::{import, tables},
@@ -24,36 +28,36 @@ use dm_store::{
 use futures::future::try_join_all;
 use tokio::time::timeout;
 
-use crate::{
-    gather,
-    gather::{Both, GatheredSource, GatheredTarget, LIMIT, Unseen},
-    progress::Steps,
-};
+use crate::error::Error;
 
 /// What the command says.
 #[derive(Debug, Clone, Copy)]
-pub struct StartFlags {
-    pub accepts_replay: bool,
-    pub discards_load: bool,
-    pub has_start_time: bool,
+pub(super) struct StartFlags {
+    pub(super) accepts_replay: bool,
+    pub(super) discards_load: bool,
+    pub(super) has_start_time: bool,
 }
 
 /// A subtask that resumes from DM's work.
 #[derive(Debug)]
-pub struct Planned {
-    pub subtask: SubtaskConfig,
-    pub plan: ImportPlan,
+pub(super) struct Planned {
+    pub(super) subtask: SubtaskConfig,
+    pub(super) plan: ImportPlan,
 }
 
 /// What was found and what will be done, for the user: one line for each subtask. It stays the same while DM's tables do, also if
 /// the source is written.
-pub fn text(plans: &[Planned]) -> String {
+pub(super) fn text(plans: &[Planned]) -> String {
     let line = |it: &Planned| format!("Task {}, source {}: {}\n", it.subtask.id.task, it.subtask.id.source, it.plan);
     plans.iter().map(line).collect()
 }
 
 /// Plans for the subtasks in `new`. `subtasks` are all of the task, because they may share target tables.
-pub async fn plans(subtasks: &[SubtaskConfig], new: &[SubtaskId], flags: StartFlags) -> Result<Vec<Planned>, Error> {
+pub(super) async fn plans(
+    subtasks: &[SubtaskConfig],
+    new: &[SubtaskId],
+    flags: StartFlags,
+) -> Result<Vec<Planned>, Error> {
     let mut found = Vec::new();
     for (idx, subtask) in subtasks.iter().enumerate().filter(|(_, it)| new.contains(&it.id) && it.mode.has_target()) {
         found.extend(limited(subtask, Box::pin(read(subtask, flags))).await?.map(|left| (idx, left)));
@@ -106,7 +110,7 @@ pub async fn plans(subtasks: &[SubtaskConfig], new: &[SubtaskId], flags: StartFl
 }
 
 /// Removes `meta` from subtasks that have a checkpoint, DM's or our copy. They do not begin at `meta`, so its binlog may be purged.
-pub async fn forget_passed_meta(subtasks: &mut [SubtaskConfig]) {
+pub(super) async fn forget_passed_meta(subtasks: &mut [SubtaskConfig]) {
     for subtask in subtasks {
         if subtask.meta.is_none() {
             continue;
