@@ -27,7 +27,9 @@ async fn copies_every_kind_of_table(kind: ServerKind) -> Result<()> {
             "ANALYZE TABLE src.pair, src.words",
         ])
         .await?;
+    bench.run_sql(&["SET GLOBAL sql_select_limit = 2"]).await?;
     let finished = bench.copy(1).await?;
+    bench.run_sql(&["SET GLOBAL sql_select_limit = DEFAULT"]).await?;
     bench.same(&["big", "pair", "words", "bag", "nothing"]).await?;
     ensure!(bench.number("SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'dst'").await? == 5);
     ensure!(bench.number("SELECT COUNT(*) FROM dm_meta.dm_snapshot_chunk WHERE state <> 'done'").await? == 0);

@@ -53,7 +53,7 @@ pub enum ForeignKeyChecks {
 }
 
 /// Variables that the user cannot override. In a client charset such as gbk, an escaped value could end its string.
-const OURS: [&str; 4] = ["time_zone", "sql_mode", "autocommit", "character_set_client"];
+const OURS: [&str; 5] = ["time_zone", "sql_mode", "autocommit", "character_set_client", "sql_select_limit"];
 
 pub(crate) fn statements(
     purpose: Purpose,
@@ -74,6 +74,8 @@ pub(crate) fn statements(
     } else {
         // `max_join_size` protects against large queries by mistake, but we have to read whole tables.
         set("sql_big_selects", "1".to_owned());
+        // A global limit would silently truncate tables and catalog queries.
+        set("sql_select_limit", u64::MAX.to_string());
     }
     if writes {
         set("foreign_key_checks", "0".to_owned());
