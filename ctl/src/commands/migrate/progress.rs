@@ -104,7 +104,9 @@ impl Progress {
             let source = one.source_status.as_ref().map_or("", |it| it.source.as_str());
             for subtask in &one.sub_task_status {
                 phases.push(Phase::of(subtask));
-                let named = |(label, text): Line| (label, printable(&format!("{source}: {text}")));
+                let dmctl = format!("`{} ", self.dmctl);
+                let named =
+                    |(label, text): Line| (label, printable(&format!("{source}: {}", text.replace("`dmctl ", &dmctl))));
                 problems.extend(problems_of(subtask).into_iter().map(named));
                 match &subtask.status {
                     Some(Status::Load(load)) => {
