@@ -49,6 +49,11 @@ async fn ask(source: &Connector) -> dm_mysql::Result<Location> {
 fn show(cell: &StatusCell, end: Location) {
     cell.update(|view| {
         if let UnitView::Sync(sync) = &mut view.unit_view {
+            if sync.source.position != end.position {
+                let (from, to) = (&sync.synced.position, &end.position);
+                sync.remaining_bytes = (from.file == to.file).then(|| to.offset.saturating_sub(from.offset));
+                sync.remaining_seconds = None;
+            }
             sync.source = end;
             view.source_error = None;
         }
