@@ -142,8 +142,7 @@ async fn check(context: &Context, files: &Files) -> Result<Vec<Finding>, Error> 
         dm_precheck::Checkpoints::Kept,
         &context.prechecks,
     )
-    .await
-    .map_err(Error::from)?;
+    .await?;
     Ok(result.checks().iter().flat_map(findings).collect())
 }
 

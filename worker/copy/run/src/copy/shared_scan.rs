@@ -29,7 +29,7 @@ struct SharedScan {
 }
 
 impl SharedScans {
-    pub fn of(jobs: &VecDeque<ChunkJob>) -> Self {
+    pub(crate) fn of(jobs: &VecDeque<ChunkJob>) -> Self {
         let scan = |job: &ChunkJob| {
             let (tx, rx) = mpsc::channel(QUEUE);
             (job.row.table.clone(), SharedScan { tx: Some(tx).into(), rx: Some(rx).into() })

@@ -63,7 +63,7 @@ enum BuildState {
 }
 
 impl PendingIndexes {
-    pub fn new(ownership: &Ownership) -> Self {
+    pub(crate) fn new(ownership: &Ownership) -> Self {
         Self { target: Arc::clone(&ownership.target), cell: ownership.context.cell.clone(), tables: Mutex::default() }
     }
 
@@ -96,7 +96,7 @@ impl PendingIndexes {
     }
 
     /// Adds the deferred indexes to the current definition of a target table.
-    pub fn complete(&self, table: &TableName, mut table_def: Table) -> Table {
+    pub(crate) fn complete(&self, table: &TableName, mut table_def: Table) -> Table {
         if let Some(pending) = locked(&self.tables).get(table) {
             pending.complete.complete(&mut table_def);
         }

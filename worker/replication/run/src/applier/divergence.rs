@@ -39,7 +39,7 @@ pub(crate) struct DivergenceLog {
 }
 
 impl DivergenceLog {
-    pub fn report(&mut self, diverged: &Diverged, now: Instant) {
+    pub(crate) fn report(&mut self, diverged: &Diverged, now: Instant) {
         if let Some(n_rows) = self.due(diverged.n_rows, now) {
             let Diverged { start, end, .. } = diverged;
             warn!(n_rows, %start, %end, "the target has diverged: it did not have the rows that the source changed");

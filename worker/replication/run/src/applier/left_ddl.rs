@@ -41,11 +41,11 @@ impl LeftDdl {
     }
 
     /// What users see of the statement now.
-    pub fn text(&self) -> Option<String> {
+    pub(crate) fn text(&self) -> Option<String> {
         self.shared.running_ddls.of(self.applier).as_ref().map(running_ddls::text)
     }
 
-    pub async fn end(mut self) {
+    pub(crate) async fn end(mut self) {
         self.task.shutdown().await;
     }
 }

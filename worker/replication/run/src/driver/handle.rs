@@ -56,7 +56,7 @@ pub(crate) struct StreamEnd {
 
 /// Dropping it kills the stream.
 #[derive(Debug)]
-pub struct Handle {
+pub(crate) struct Handle {
     requests: Option<mpsc::UnboundedSender<Request>>,
     task: Option<JoinHandle<()>>,
     kill: CancellationToken,
@@ -100,12 +100,12 @@ impl Handle {
 
     /// Kills the stream. Its appliers drop their connections, except those that wait for a DDL. A running DDL continues
     /// in the target.
-    pub fn kill(&self) {
+    pub(crate) fn kill(&self) {
         self.kill.cancel();
     }
 
     /// Stops the stream, and waits until its appliers have finished their current jobs. Cancel safe.
-    pub async fn close(&mut self) {
+    pub(crate) async fn close(&mut self) {
         self.requests = None;
         if let Some(task) = &mut self.task {
             // a panic has already been logged
