@@ -35,7 +35,12 @@ pub async fn run(env: &Environment) -> Result<Validation> {
         Ok(items(&status, "validators")?.iter().all(|it| it["stage"] == "Finished").then_some(()))
     })
     .await?;
-    let report = dmctl.json(&["validation", "report", TASK]).await?;
+    // The verdict is stale until the workers have reported that replication has caught up.
+    let report = wait::until_every(POLL_INTERVAL, "a current verdict", LIMIT, || async {
+        let report = dmctl.json(&["validation", "report", TASK]).await?;
+        Ok((report["verdict"] != "stale").then_some(report))
+    })
+    .await?;
     let text = dmctl.run(&["validation", "report", TASK, "--output", "table"]).await?.stdout;
     Ok(Validation {
         is_valid: report["verdict"] == "valid",
