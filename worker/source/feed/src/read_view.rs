@@ -42,7 +42,7 @@ const QUIET_TRIES: u32 = 20;
 const PAUSE_BETWEEN_TRIES: Duration = Duration::from_millis(200);
 
 /// Opens `n` readers, and waits for as long as the source is too busy to be locked. `tables` are the tables that
-/// `LOCK TABLES` names. `show` is told what the lock waits for, and `None` at the end. Cancel safe.
+/// `LOCK TABLES` names. `show` receives what the lock waits for, and `None` at the end. Cancel safe.
 pub async fn open(
     source: &Source,
     n: usize,
