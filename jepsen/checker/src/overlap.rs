@@ -7,16 +7,11 @@
 
 use dm_model::TableName;
 
-use crate::{log::LogPosition, subtask::Subtask, tables::TableId};
-
-/// The positions at which the rows of a source table were read.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Bounds {
-    pub(crate) oldest: LogPosition,
-    pub(crate) newest: LogPosition,
-    /// The target table of these rows.
-    pub(crate) target: Option<TableId>,
-}
+use crate::{
+    log::LogPosition,
+    subtask::{Bounds, Subtask},
+    tables::TableId,
+};
 
 /// Which changes of a source table the copy contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,7 +12,6 @@ use dm_model::TableName;
 use crate::{
     log::LogPosition,
     meta::{ChunkImage, ChunkState, ProgressImage},
-    overlap::Bounds,
     source::Source,
     streams::Streams,
     tables::TableId,
@@ -39,6 +38,15 @@ pub(crate) struct Subtask {
     /// The newest of these positions.
     pub(crate) newest_copy: Option<LogPosition>,
     pub(crate) is_copied: bool,
+}
+
+/// The positions at which the rows of a source table were read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Bounds {
+    pub(crate) oldest: LogPosition,
+    pub(crate) newest: LogPosition,
+    /// The target table of these rows.
+    pub(crate) target: Option<TableId>,
 }
 
 /// What a change of a progress row says about its transaction.

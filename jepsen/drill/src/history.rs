@@ -1,14 +1,12 @@
-//! The record of a run: what clients requested and what answers they got, in the order of time.
+//! The record of a run: what clients requested and what answers they got, and the faults, in the order of time.
 //!
 //! Every operation begins once and ends at most once: with `ok` (it took effect), `fail` (it did not) or `info` (nobody
 //! knows). After `info`, the client continues with a new process number, so a process never has two open operations.
 //! The record is written as EDN for other tools, with one map in each line, and as JSON lines, which [`read`] reads.
 
-use std::fmt::Write as _;
+use std::{collections::BTreeMap, fmt::Write as _};
 
 use serde::{Deserialize, Serialize};
-
-use super::check::coverage::Happened;
 
 /// What a client requested. Every value that is written to a register is unique.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,6 +70,58 @@ impl Operation {
     pub fn is_certain(&self) -> bool {
         matches!(self.completion, Completion::Ok { .. } | Completion::Differs { .. })
     }
+}
+
+/// Whether a planned fault took effect.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Effect {
+    /// It took effect. The text says how this was observed.
+    Proven(String),
+    /// It was started, but no effect was observed.
+    NotSeen(String),
+    /// It could not be started.
+    Skipped(String),
+}
+
+/// A fault that happened. All times are in milliseconds since the beginning of the run.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Happened {
+    pub step: usize,
+    pub what: String,
+    /// The processes or servers that it hit.
+    pub whom: String,
+    pub begin_ms: u64,
+    pub heal_ms: u64,
+    /// `None`: the cluster did not recover in time.
+    pub recovered_ms: Option<u64>,
+    pub effect: Effect,
+    /// Longest time without an acknowledged write to the masters, from the fault until recovery.
+    pub write_gap_ms: Option<f64>,
+    /// Longest time without a new row of each source in the target, from the fault until recovery.
+    pub row_gap_ms: Vec<Option<f64>>,
+    /// From the fault to the first new row of each source under a new owner, where the owner changed.
+    pub takeover_ms: Vec<Option<f64>>,
+    /// The backlog that the fault hit, in source transactions, if one was planned.
+    pub n_pending: Option<u64>,
+    /// Why the cluster did not recover, or what else went wrong.
+    pub trouble: Option<String>,
+}
+
+/// The number of operations of each kind.
+pub fn count(history: &[Operation]) -> BTreeMap<&'static str, u64> {
+    let mut counts = BTreeMap::new();
+    for operation in history {
+        let kind = match operation.asked {
+            Asked::Read { .. } => "reads",
+            Asked::Write { .. } => "writes",
+            Asked::Cas { .. } => "swaps",
+            Asked::Append { .. } => "appended rows",
+            Asked::Transfer { .. } => "transfers",
+        };
+        *counts.entry(kind).or_default() += 1;
+    }
+    counts
 }
 
 /// The operations as JSON, one in each line.
@@ -172,7 +222,6 @@ fn value(asked: &Asked, read: Option<u64>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::coverage::Effect;
 
     fn operations() -> Vec<Operation> {
         vec![

@@ -14,12 +14,12 @@ mod process;
 use std::{sync::Arc, time::Duration};
 
 use anyhow::Result;
+use fastrand::Rng;
 
 use super::{
-    check::coverage::Effect,
     environment::Environment,
+    history::Effect,
     plan::{Fault, Role},
-    random::Random,
 };
 
 /// How long it may take to find out which process has a role.
@@ -51,7 +51,7 @@ enum Undo {
 ///
 /// # Errors
 /// It cannot be started. Then nothing of it is left.
-pub async fn install(env: &Arc<Environment>, fault: &Fault, random: &mut Random) -> Result<Struck> {
+pub async fn install(env: &Arc<Environment>, fault: &Fault, random: &mut Rng) -> Result<Struck> {
     let (whom, undo) = match fault {
         Fault::Partition { cut } => {
             let cut = partition::install(env, *cut, random).await?;

@@ -12,14 +12,15 @@ use std::{
 
 use anyhow::{Context, Result};
 use dm_tests::wait;
+use fastrand::Rng;
 
 use super::{
-    check::coverage::{Effect, Happened},
     data::N_SOURCES,
     environment::Environment,
+    history::{Effect, Happened},
     measurements, nemesis,
     plan::{Group, Plan, Step},
-    random::Random,
+    random,
     samples::Samples,
     workload::{backlog, prober::Acks, source::Ticks},
 };
@@ -67,7 +68,7 @@ async fn play_group(gauges: &Gauges, plan: &Plan, group: Group, over: &(dyn Fn(H
             continue;
         }
         tokio::time::sleep(Duration::from_millis(step.after_ms)).await;
-        let mut random = Random::derive(plan.seed, &format!("step {number}"));
+        let mut random = random::stream(plan.seed, &format!("step {number}"));
         for _ in 0..max_attempts {
             let (fault, undone) = play_step(gauges, number, step, &mut random).await;
             let is_proven = matches!(fault.effect, Effect::Proven(_));
@@ -83,7 +84,7 @@ async fn play_group(gauges: &Gauges, plan: &Plan, group: Group, over: &(dyn Fn(H
 }
 
 /// Returns what happened, and whether the fault could be ended.
-async fn play_step(gauges: &Gauges, number: usize, step: &Step, random: &mut Random) -> (Happened, Result<()>) {
+async fn play_step(gauges: &Gauges, number: usize, step: &Step, random: &mut Rng) -> (Happened, Result<()>) {
     let env = &gauges.env;
     let begin_ms = env.now_ms();
     let mut fault = Happened {

@@ -11,11 +11,10 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    check::{Finding, coverage::Happened},
-    history::{self, Operation},
+    check::Finding,
+    history::{self, Happened, Operation},
     measurements::Series,
     plan::Plan,
-    run::is_pass,
 };
 
 pub use page::page;
@@ -37,8 +36,9 @@ pub struct Outcome {
 }
 
 impl Outcome {
+    /// True when every checker passed.
     pub fn is_pass(&self) -> bool {
-        is_pass(&self.findings)
+        !self.findings.is_empty() && self.findings.iter().all(Finding::passed)
     }
 
     /// A line for each checker.

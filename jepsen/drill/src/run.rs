@@ -28,14 +28,10 @@ use mysql_async::prelude::Queryable;
 use tokio::task::JoinHandle;
 
 use super::{
-    check::{
-        self, Finding, append, bank, control,
-        coverage::{self, Happened},
-        log_scan, memory, register, relay, revision, validation, votes,
-    },
+    check::{Finding, append, bank, control, coverage, log_scan, memory, register, relay, revision, validation, votes},
     data::{FIRST_BALANCE, N_ACCOUNTS, N_SOURCES, Shard, TASKS},
     environment::{self, Environment},
-    history::{Asked, Operation},
+    history::{Happened, Operation},
     measurements::{self, Series},
     net::Network,
     plan::{Plan, Target},
@@ -347,28 +343,7 @@ fn series(gauges: &Gauges, seen: &Seen, end_ms: u64) -> Series {
     }
 }
 
-/// The number of operations of each kind.
-pub fn count(history: &[Operation]) -> BTreeMap<&'static str, u64> {
-    let mut counts = BTreeMap::new();
-    for operation in history {
-        let kind = match operation.asked {
-            Asked::Read { .. } => "reads",
-            Asked::Write { .. } => "writes",
-            Asked::Cas { .. } => "swaps",
-            Asked::Append { .. } => "appended rows",
-            Asked::Transfer { .. } => "transfers",
-        };
-        *counts.entry(kind).or_default() += 1;
-    }
-    counts
-}
-
 /// Returns true if the run was not executed to its end.
 pub fn broke_off(findings: &[Finding]) -> bool {
     findings.iter().any(|finding| finding.checker == TO_ITS_END)
-}
-
-/// True when every checker passed.
-pub fn is_pass(findings: &[Finding]) -> bool {
-    !findings.is_empty() && findings.iter().all(check::Finding::passed)
 }

@@ -5,45 +5,9 @@
 use std::collections::BTreeMap;
 
 use dm_tests::binlog_text::ProofResult;
-use serde::{Deserialize, Serialize};
 
 use super::{CheckOutcome, Finding};
-
-/// Whether a planned fault took effect.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Effect {
-    /// It took effect. The text says how this was observed.
-    Proven(String),
-    /// It was started, but no effect was observed.
-    NotSeen(String),
-    /// It could not be started.
-    Skipped(String),
-}
-
-/// A fault that happened. All times are in milliseconds since the beginning of the run.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Happened {
-    pub step: usize,
-    pub what: String,
-    /// The processes or servers that it hit.
-    pub whom: String,
-    pub begin_ms: u64,
-    pub heal_ms: u64,
-    /// `None`: the cluster did not recover in time.
-    pub recovered_ms: Option<u64>,
-    pub effect: Effect,
-    /// Longest time without an acknowledged write to the masters, from the fault until recovery.
-    pub write_gap_ms: Option<f64>,
-    /// Longest time without a new row of each source in the target, from the fault until recovery.
-    pub row_gap_ms: Vec<Option<f64>>,
-    /// From the fault to the first new row of each source under a new owner, where the owner changed.
-    pub takeover_ms: Vec<Option<f64>>,
-    /// The backlog that the fault hit, in source transactions, if one was planned.
-    pub n_pending: Option<u64>,
-    /// Why the cluster did not recover, or what else went wrong.
-    pub trouble: Option<String>,
-}
+use crate::history::{Effect, Happened};
 
 /// Checks that every planned fault took effect.
 pub fn check_effects(n_planned: usize, happened: &[Happened]) -> Finding {

@@ -230,8 +230,9 @@ impl Node {
 
 #[cfg(test)]
 mod tests {
+    use fastrand::Rng;
+
     use super::*;
-    use crate::random::Random;
 
     fn operation(asked: Asked, invoked: u64, completion: Completion, completed: u64) -> Operation {
         Operation { process: invoked, asked, invoked, completion, completed }
@@ -344,20 +345,20 @@ mod tests {
     /// What the five clients of the smoke profile do to one register in eight seconds, while nobody answers for the
     /// time `outage`. Operations without an answer take effect soon, late or never.
     fn with_an_outage(seed: u64, outage: &std::ops::Range<u64>) -> Vec<Operation> {
-        let mut random = Random::new(seed);
+        let mut random = Rng::with_seed(seed);
         let mut asked = Vec::new();
         for client in 0..5 {
             let mut now = 0;
             loop {
                 // a client waits 20 to 60 ms between operations, and one in three is for this register
-                now += random.between(20, 180);
+                now += random.u64(20..=180);
                 if now > 8000 {
                     break;
                 }
                 let is_open = outage.contains(&now);
-                let took = if is_open && random.below(2) == 0 { 1500 } else { random.between(1, 60) };
-                let (has_effect, late) = if is_open { (random.below(3) == 0, 3000) } else { (true, took) };
-                asked.push((now + random.below(late), has_effect, client, is_open, now, now + took));
+                let took = if is_open && random.bool() { 1500 } else { random.u64(1..=60) };
+                let (has_effect, late) = if is_open { (random.u64(..3) == 0, 3000) } else { (true, took) };
+                asked.push((now + random.u64(..late), has_effect, client, is_open, now, now + took));
                 now += took + if is_open { 300 } else { 0 };
             }
         }
@@ -366,7 +367,7 @@ mod tests {
         let mut history = Vec::new();
         for (value, (_, has_effect, client, is_open, invoked, completed)) in (1u64..).zip(asked) {
             let expect: Option<u64> = seen[client];
-            let kind = random.below(4);
+            let kind = random.u64(..4);
             let takes = has_effect && (kind == 1 || kind > 1 && expect == state);
             if takes {
                 state = Some(value);
@@ -402,27 +403,27 @@ mod tests {
     /// A correct register that several clients use at the same time. With `stale`, some reads get the value from before
     /// the last change.
     fn simulated(seed: u64, stale: bool) -> Vec<Operation> {
-        let mut random = Random::new(seed);
+        let mut random = Rng::with_seed(seed);
         let (mut state, mut before) = (None, None);
         let mut history = Vec::new();
         for n in 1..120u64 {
             // operation n takes effect at time 100 n, and overlaps with two others on each side
-            let (invoked, completed) = (100 * n - random.below(200).min(100 * n), 100 * n + random.between(1, 200));
-            match random.below(3) {
+            let (invoked, completed) = (100 * n - random.u64(..200).min(100 * n), 100 * n + random.u64(1..=200));
+            match random.u64(..3) {
                 0 => {
-                    let seen = if stale && random.below(8) == 0 { before } else { state };
+                    let seen = if stale && random.u64(..8) == 0 { before } else { state };
                     history.push(read(seen, invoked, completed));
                 }
                 1 => {
                     (before, state) = (state, Some(n));
-                    history.push(if random.below(6) == 0 {
+                    history.push(if random.u64(..6) == 0 {
                         lost_write(n, invoked)
                     } else {
                         write(n, invoked, completed)
                     });
                 }
                 _ => {
-                    let expect = if random.below(2) == 0 { state } else { before };
+                    let expect = if random.bool() { state } else { before };
                     let swapped = expect == state;
                     if swapped {
                         (before, state) = (state, Some(n));

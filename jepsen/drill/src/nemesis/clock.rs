@@ -11,7 +11,7 @@ use dm_tests::http;
 use dm_tests::wait;
 
 use super::{WHO_LIMIT, resolve};
-use crate::{check::coverage::Effect, clock::Clocks, environment::Environment, plan::Role};
+use crate::{clock::Clocks, environment::Environment, history::Effect, plan::Role};
 
 /// A new leader may be a process whose clock was changed before. This can happen once for each master.
 const MAX_FRESH_TRIES: usize = 6;

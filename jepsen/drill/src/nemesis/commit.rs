@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use dm_tests::{server::Loss, wait};
 
-use crate::{check::coverage::Effect, environment::Environment, plan::LostPart};
+use crate::{environment::Environment, history::Effect, plan::LostPart};
 
 /// Appliers commit several times a second, so this is long enough.
 const LIMIT: Duration = Duration::from_secs(20);

@@ -7,8 +7,8 @@ use mysql_async::prelude::Queryable;
 use tokio::sync::Mutex;
 
 use crate::{
-    check::coverage::Effect,
     environment::{self, Environment},
+    history::Effect,
     nodes::state_of,
     plan::Database,
 };

@@ -11,7 +11,7 @@ use std::{
 
 use tokio::task::JoinHandle;
 
-use crate::{check::coverage::Effect, environment::Environment};
+use crate::{environment::Environment, history::Effect};
 
 /// On a slow machine the planned time may be over after one move. Then the storm goes on up to this many tries.
 const MIN_TRIES: usize = 6;

@@ -9,7 +9,7 @@ use dm_tests::wait;
 use serde_json::Value;
 
 use super::{WHO_LIMIT, resolve};
-use crate::{check::coverage::Effect, environment::Environment, plan::Role};
+use crate::{environment::Environment, history::Effect, plan::Role};
 
 /// How long a change of members may take on a busy machine.
 const LIMIT: Duration = Duration::from_secs(40);

@@ -9,15 +9,15 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::wait;
+use fastrand::Rng;
 
 use super::WHO_LIMIT;
 use crate::{
-    check::coverage::Effect,
     environment::Environment,
+    history::Effect,
     net::filter::{Block, Side},
     nodes,
     plan::{self, generate::Ground},
-    random::Random,
 };
 
 /// How long a connection that is not cut may fail: the master at its other end may be down for a while.
@@ -48,7 +48,7 @@ struct Map {
     bridge: usize,
 }
 
-pub(super) async fn install(env: &Environment, cut: plan::Cut, random: &mut Random) -> Result<Cut> {
+pub(super) async fn install(env: &Environment, cut: plan::Cut, random: &mut Rng) -> Result<Cut> {
     ensure!(env.nodes().network().ground() == Ground::Namespaces, "networks of loopback cannot be cut");
     let map = map(env, cut, random).await?;
     let (whom, blocks) = blocks(cut, &map)?;
@@ -105,7 +105,7 @@ fn network(env: &Environment) -> crate::net::View {
     env.nodes().network().view()
 }
 
-async fn map(env: &Environment, cut: plan::Cut, random: &mut Random) -> Result<Map> {
+async fn map(env: &Environment, cut: plan::Cut, random: &mut Rng) -> Result<Map> {
     use plan::Cut::{
         Bridge, FollowerFromMasters, LeaderDeaf, LeaderFromAll, LeaderFromMasters, LeaderMute, NoMajority, OwnerDeaf,
         OwnerFromMasters, OwnerFromSource, OwnerFromTarget, OwnerMute,
@@ -121,7 +121,7 @@ async fn map(env: &Environment, cut: plan::Cut, random: &mut Random) -> Result<M
     let at = |name: &String| Ok((name.clone(), nodes.network().address(name)?));
     let masters: Vec<(String, Ipv4Addr)> = nodes.master_names().iter().map(at).collect::<Result<_>>()?;
     let workers = nodes.worker_names().iter().map(at).collect::<Result<_>>()?;
-    let bridge = usize::try_from(random.below(masters.len() as u64)).unwrap_or(0);
+    let bridge = random.choice(0..masters.len()).unwrap_or(0);
     let source = *env.sources_at.first().context("find a source")?.ip();
     Ok(Map { masters, workers, leader, owner, target: *env.target_at.ip(), source, bridge })
 }

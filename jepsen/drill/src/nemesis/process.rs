@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use dm_tests::wait;
 use nix::sys::signal::Signal;
 
-use crate::{check::coverage::Effect, environment::Environment, nodes::state_of};
+use crate::{environment::Environment, history::Effect, nodes::state_of};
 
 #[derive(Debug)]
 pub(super) struct Killed {

@@ -1,7 +1,9 @@
 //! Creates a plan from a profile, a number, a seed and a setup. The same inputs give the same plan on every machine.
 
+use fastrand::Rng;
+
 use super::{Database, Fault, Group, Plan, Profile, Role, Step, Target};
-use crate::random::Random;
+use crate::random;
 
 /// What the machine permits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +39,7 @@ const BACKLOG_EVERY: u64 = 6;
 
 /// The plan of run number `n` of a profile.
 pub fn generate(profile: Profile, n: u64, seed: u64, setup: Setup) -> Plan {
-    let mut random = Random::derive(seed, "plan");
+    let mut random = random::stream(seed, "plan");
     let is_possible = |fault: &Fault| match fault {
         Fault::Partition { .. } => setup.ground == Ground::Namespaces,
         // Unlike TiKV, the embedded storage loses parts of committed transactions when it is killed.
@@ -74,10 +76,10 @@ pub fn generate(profile: Profile, n: u64, seed: u64, setup: Setup) -> Plan {
 }
 
 /// Each fault once, one at a time.
-fn sequence(faults: Vec<Fault>, is_short: bool, random: &mut Random) -> Vec<Step> {
+fn sequence(faults: Vec<Fault>, is_short: bool, random: &mut Rng) -> Vec<Step> {
     let step = |fault| Step {
         group: Group::Sequence,
-        after_ms: if is_short { random.between(300, 1000) } else { random.between(500, 2500) },
+        after_ms: if is_short { random.u64(300..=1000) } else { random.u64(500..=2500) },
         hold_ms: hold_ms(&fault, is_short, random),
         fault,
         has_backlog: false,
@@ -87,7 +89,7 @@ fn sequence(faults: Vec<Fault>, is_short: bool, random: &mut Random) -> Vec<Step
 }
 
 /// Enough steps to keep every group busy, even if recovery took no time. The second half restarts no node.
-fn soak(mut faults: Vec<Fault>, soak_ms: u64, random: &mut Random) -> Vec<Step> {
+fn soak(mut faults: Vec<Fault>, soak_ms: u64, random: &mut Rng) -> Vec<Step> {
     let mut steps = Vec::new();
     let restarts_end_ms = MAX_RESTART_PHASE_MS.min(soak_ms / 2);
     for (begin_ms, deadline_ms) in [(0, restarts_end_ms), (restarts_end_ms, soak_ms)] {
@@ -97,9 +99,9 @@ fn soak(mut faults: Vec<Fault>, soak_ms: u64, random: &mut Random) -> Vec<Step> 
                 random.shuffle(&mut faults);
                 for fault in faults.iter().filter(|fault| group_of(fault) == group) {
                     // The longer pauses let validation complete rounds.
-                    let (after_ms, hold_ms) = (random.between(500, 30_000), hold_ms(fault, false, random));
+                    let (after_ms, hold_ms) = (random.u64(500..=30_000), hold_ms(fault, false, random));
                     planned_ms += after_ms + hold_ms;
-                    let has_backlog = group != Group::Masters && random.below(BACKLOG_EVERY) == 0;
+                    let has_backlog = group != Group::Masters && random.u64(..BACKLOG_EVERY) == 0;
                     steps.push(Step {
                         group,
                         after_ms,
@@ -118,24 +120,24 @@ fn soak(mut faults: Vec<Fault>, soak_ms: u64, random: &mut Random) -> Vec<Step> 
 
 /// How long a fault lasts. A worker is paused for about as long as its lease, because this is where errors with leases
 /// appear.
-fn hold_ms(fault: &Fault, is_short: bool, random: &mut Random) -> u64 {
+fn hold_ms(fault: &Fault, is_short: bool, random: &mut Rng) -> u64 {
     let ttl_ms = KEEPALIVE_TTL_S * 1000;
     match fault {
         Fault::Pause { who: Role::FirstOwner | Role::SecondOwner | Role::AllWorkers } => {
             if is_short {
-                random.between(ttl_ms + 500, ttl_ms + 1500)
+                random.u64(ttl_ms + 500..=ttl_ms + 1500)
             } else {
-                random.between(ttl_ms - 500, 2 * ttl_ms)
+                random.u64(ttl_ms - 500..=2 * ttl_ms)
             }
         }
-        Fault::Partition { .. } if is_short => random.between(3000, 4000),
-        Fault::Partition { .. } => random.between(3000, 7000),
-        Fault::Kill { .. } | Fault::KillDatabase { .. } => random.between(500, 3000),
-        Fault::Pause { .. } | Fault::PauseDatabase { .. } => random.between(1500, 4000),
-        Fault::Clock { .. } => random.between(3000, 4000),
-        Fault::TransferStorm { .. } if is_short => random.between(3000, 4000),
-        Fault::TransferStorm { .. } => random.between(4000, 8000),
-        Fault::ReplaceMaster | Fault::GrowAndShrink | Fault::KillSessions => random.between(500, 1500),
+        Fault::Partition { .. } if is_short => random.u64(3000..=4000),
+        Fault::Partition { .. } => random.u64(3000..=7000),
+        Fault::Kill { .. } | Fault::KillDatabase { .. } => random.u64(500..=3000),
+        Fault::Pause { .. } | Fault::PauseDatabase { .. } => random.u64(1500..=4000),
+        Fault::Clock { .. } => random.u64(3000..=4000),
+        Fault::TransferStorm { .. } if is_short => random.u64(3000..=4000),
+        Fault::TransferStorm { .. } => random.u64(4000..=8000),
+        Fault::ReplaceMaster | Fault::GrowAndShrink | Fault::KillSessions => random.u64(500..=1500),
         // It lasts until that number of COMMITs was lost.
         Fault::LoseCommits { .. } => 0,
     }

@@ -2,10 +2,7 @@
 
 use std::fmt::Write as _;
 
-use crate::{
-    check::coverage::Happened,
-    history::{Asked, Completion, Operation},
-};
+use crate::history::{Asked, Completion, Happened, Operation};
 
 const WIDTH: f64 = 1160.0;
 const LEFT: f64 = 64.0;

@@ -7,11 +7,8 @@ use super::{
     chart::{self, Line, escape},
 };
 use crate::{
-    check::{
-        CheckOutcome,
-        coverage::{Effect, Happened},
-    },
-    run,
+    check::CheckOutcome,
+    history::{self, Effect, Happened},
 };
 
 const STYLE: &str = include_str!("page.css");
@@ -26,7 +23,7 @@ pub fn page(outcome: &Outcome) -> String {
          <h1>{0} <span class=\"{class}\">{word}</span></h1>",
         escape(&title)
     );
-    let counts: Vec<String> = run::count(history).iter().map(|(kind, n)| format!("{n} {kind}")).collect();
+    let counts: Vec<String> = history::count(history).iter().map(|(kind, n)| format!("{n} {kind}")).collect();
     let _ = write!(
         html,
         "<p>{} masters, {} workers, 2 sources, 1 target; keepalive-ttl {} s; {seconds:.0} s in all, {:.0} s of them under load: {}.</p>\

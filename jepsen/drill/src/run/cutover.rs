@@ -7,20 +7,21 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
 use dm_tests::{cluster::dmctl::Output, wait};
+use fastrand::Rng;
 use mysql_async::{Opts, prelude::Queryable};
 
 use crate::{
     check::{
         Finding,
-        coverage::Effect,
         cutover::{self, Attempt, End},
     },
     data::{META, N_SOURCES, TASK},
     environment::{Environment, connect},
+    history::Effect,
     nemesis,
     plan::{Fault, Plan},
     play::{self, Gauges, RECOVERY_LIMIT},
-    random::Random,
+    random,
 };
 
 /// Longer than a lease and an election.
@@ -30,7 +31,7 @@ pub(super) async fn run(gauges: &Gauges, plan: &Plan, say: &(dyn Fn(&str) + Sync
     // The comparison after a cutover includes the other task's shards, which must have caught up. Checker 10 reports it
     // if they never do.
     super::merged::check(&gauges.env).await;
-    let mut random = Random::derive(plan.seed, "cutover");
+    let mut random = random::stream(plan.seed, "cutover");
     let mut attempts = Vec::new();
     for fault in plan.cutover_faults.iter().map(Some).chain([None]) {
         let attempt = match Box::pin(attempt(gauges, fault, &mut random)).await {
@@ -46,7 +47,7 @@ pub(super) async fn run(gauges: &Gauges, plan: &Plan, say: &(dyn Fn(&str) + Sync
     cutover::check(&attempts)
 }
 
-async fn attempt(gauges: &Gauges, fault: Option<&Fault>, random: &mut Random) -> Result<Attempt> {
+async fn attempt(gauges: &Gauges, fault: Option<&Fault>, random: &mut Rng) -> Result<Attempt> {
     let env = &gauges.env;
     let (output, was_hit) = cut_over(env, fault, random).await?;
     let end = if output.code == Some(0) {
@@ -71,7 +72,7 @@ async fn attempt(gauges: &Gauges, fault: Option<&Fault>, random: &mut Random) ->
 }
 
 /// Returns the output of dmctl, and whether the fault hit the cutover.
-async fn cut_over(env: &Arc<Environment>, fault: Option<&Fault>, random: &mut Random) -> Result<(Output, bool)> {
+async fn cut_over(env: &Arc<Environment>, fault: Option<&Fault>, random: &mut Rng) -> Result<(Output, bool)> {
     let (dmctl, mut source) = (env.dmctl(), connect(env.source_opts(1)?).await?);
     let command = tokio::spawn(async move { dmctl.run(&["cutover", TASK, "--set-read-only", "--timeout=40s"]).await });
     while !command.is_finished() && source.query_first("SELECT @@read_only").await? != Some(true) {

@@ -3,7 +3,7 @@
 //! In the terms of the lock, ADD and a wider type expand, DROP and a narrower type contract, and RENAME switches. An
 //! ADD that another shard has made before is of the kind none. No name is used twice, so no operator is needed.
 
-use crate::random::Random;
+use fastrand::Rng;
 
 /// Every round has each kind once, in a random order.
 const ROUND: [Kind; 4] = [Kind::Add, Kind::Retype, Kind::Rename, Kind::Drop];
@@ -32,7 +32,7 @@ impl Column {
 
 #[derive(Debug)]
 pub struct Alters {
-    random: Random,
+    random: Rng,
     clauses: Vec<String>,
     /// At the beginning, and after each clause.
     columns: Vec<Vec<Column>>,
@@ -42,7 +42,7 @@ impl Alters {
     /// After this many, there has been one of each kind.
     pub const N_KINDS: usize = ROUND.len();
 
-    pub fn new(random: Random) -> Self {
+    pub fn new(random: Rng) -> Self {
         let first = ["a", "b"].map(|name| Column { name: name.to_owned(), is_wide: false, options: "NULL" });
         Self { random, clauses: Vec::new(), columns: vec![first.to_vec()] }
     }
@@ -69,10 +69,9 @@ impl Alters {
         let name = format!("c{}", self.clauses.len());
         self.clauses.push(match kind {
             Kind::Add => {
-                let options =
-                    self.random.pick(&["NULL", "NOT NULL DEFAULT 7", "NOT NULL"]).copied().unwrap_or_default();
-                let position = self.random.pick(&["", " AFTER id", " AFTER n"]).copied().unwrap_or_default();
-                columns.insert(0, Column { name, is_wide: self.random.below(2) == 0, options });
+                let options = self.random.choice(["NULL", "NOT NULL DEFAULT 7", "NOT NULL"]).unwrap_or_default();
+                let position = self.random.choice(["", " AFTER id", " AFTER n"]).unwrap_or_default();
+                columns.insert(0, Column { name, is_wide: self.random.bool(), options });
                 format!("ADD COLUMN {}{position}", columns[0].definition())
             }
             Kind::Retype => {
@@ -94,7 +93,7 @@ mod tests {
 
     #[test]
     fn every_round_has_every_kind() {
-        let mut alters = Alters::new(Random::new(1));
+        let mut alters = Alters::new(Rng::with_seed(1));
         let mut verbs: Vec<String> = (0..100).map(|n| alters.clause(n)[..3].to_owned()).collect();
         for round in verbs.chunks_mut(Alters::N_KINDS) {
             round.sort();

@@ -7,13 +7,14 @@
 use std::time::Duration;
 
 use dm_proto::meta::{CasRequest, GetRequest, PutRequest, meta_client::MetaClient};
+use fastrand::Rng;
 use tokio::task::JoinHandle;
 use tonic::transport::{Channel, Endpoint};
 
 use super::Record;
 use crate::{
     history::{Asked, Completion},
-    random::Random,
+    random,
 };
 
 const LIMIT: Duration = Duration::from_millis(1500);
@@ -48,25 +49,25 @@ pub(super) fn clients(addrs: &[String]) -> anyhow::Result<Vec<MetaClient<Channel
 pub fn start(record: &Record, addrs: &[String], n: usize, seed: u64) -> anyhow::Result<Vec<JoinHandle<()>>> {
     (0..n)
         .map(|client| {
-            let random = Random::derive(seed, &format!("register {client}"));
+            let random = random::stream(seed, &format!("register {client}"));
             Ok(tokio::spawn(run(record.clone(), clients(addrs)?, random)))
         })
         .collect()
 }
 
-async fn run(record: Record, clients: Vec<MetaClient<Channel>>, mut random: Random) {
+async fn run(record: Record, clients: Vec<MetaClient<Channel>>, mut random: Rng) {
     let mut process = record.process();
     // the value that this client saw last, which it expects in a compare-and-swap
     let mut seen: (u64, Option<u64>) = (0, None);
     let round_ns = ROUND_NS * u64::from(record.slowdown);
     while !record.is_stopped() {
-        tokio::time::sleep(Duration::from_nanos(round_ns - record.now() % round_ns + random.below(ROUND_NS / 8))).await;
-        let Some(mut client) = random.pick(&clients).cloned() else { return };
+        tokio::time::sleep(Duration::from_nanos(round_ns - record.now() % round_ns + random.u64(..ROUND_NS / 8))).await;
+        let Some(mut client) = random.choice(&clients).cloned() else { return };
         let invoked = record.now();
-        let key = invoked / GROUP_NS * N_REGISTERS + random.below(N_REGISTERS);
+        let key = invoked / GROUP_NS * N_REGISTERS + random.u64(..N_REGISTERS);
         // unique among all clients, because process numbers are
         let value = record.process();
-        let asked = match random.below(4) {
+        let asked = match random.u64(..4) {
             0 => Asked::Read { key },
             1 => Asked::Write { key, value },
             // the expected value is mostly the one that was seen last, so that some of these operations succeed

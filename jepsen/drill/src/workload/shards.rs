@@ -7,6 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
 use dm_tests::wait;
+use fastrand::Rng;
 use mysql_async::prelude::Queryable;
 use tokio::task::JoinHandle;
 
@@ -14,7 +15,7 @@ use super::{Record, alters::Alters};
 use crate::{
     data::Shard,
     environment::{self, Environment},
-    random::Random,
+    random,
 };
 
 const PACE: Duration = Duration::from_millis(70);
@@ -34,8 +35,8 @@ pub fn start(env: &Arc<Environment>, record: &Record, mode: &str, seed: u64) -> 
         env: Arc::clone(env),
         n_done: vec![0; shards.len()],
         shards,
-        alters: Alters::new(Random::derive(seed, &format!("alters {mode}"))),
-        random: Random::derive(seed, &format!("shards {mode}")),
+        alters: Alters::new(random::stream(seed, &format!("alters {mode}"))),
+        random: random::stream(seed, &format!("shards {mode}")),
     };
     tokio::spawn(client.run(record.clone()))
 }
@@ -46,7 +47,7 @@ struct Client {
     /// The number of ALTERs of each shard.
     n_done: Vec<usize>,
     alters: Alters,
-    random: Random,
+    random: Rng,
 }
 
 impl Client {
@@ -72,7 +73,7 @@ impl Client {
     fn pick(&mut self, fits: impl Fn(&Shard, usize) -> bool) -> Option<usize> {
         let fitting: Vec<usize> =
             (0..self.shards.len()).filter(|at| fits(&self.shards[*at], self.n_done[*at])).collect();
-        self.random.pick(&fitting).copied()
+        self.random.choice(&fitting).copied()
     }
 
     /// The row that follows shows in the target that the shard has passed its ALTER.
@@ -116,13 +117,13 @@ impl Client {
     }
 
     fn change(&mut self, at: usize) -> String {
-        let (name, id) = (self.shards[at].name(), self.shards[at].first_id + self.random.between(1, N_IDS));
+        let (name, id) = (self.shards[at].name(), self.shards[at].first_id + self.random.u64(1..=N_IDS));
         let values: String = self
             .alters
             .columns(self.n_done[at])
-            .map(|it| format!(", {it} = {}", self.random.below(1_000_000)))
+            .map(|it| format!(", {it} = {}", self.random.u64(..1_000_000)))
             .collect();
-        match self.random.below(4) {
+        match self.random.u64(..4) {
             0 => format!("DELETE FROM {name} WHERE id = {id}"),
             1 => format!("UPDATE {name} SET n = n + 1{values} WHERE id = {id}"),
             _ => format!("INSERT INTO {name} SET id = {id}, n = 0{values} ON DUPLICATE KEY UPDATE n = n + 1"),

@@ -11,6 +11,7 @@ use std::{
 };
 
 use anyhow::Result;
+use fastrand::Rng;
 use mysql_async::{Conn, Opts, OptsBuilder, prelude::Queryable};
 use tokio::{task::JoinHandle, time::MissedTickBehavior};
 
@@ -20,7 +21,7 @@ use crate::{
     environment,
     history::{Asked, Completion},
     plan::Plan,
-    random::Random,
+    random,
 };
 
 /// After this time, a statement counts as unanswered.
@@ -52,7 +53,7 @@ pub fn start(record: &Record, opts: &Opts, k: u64, plan: &Plan) -> (Ticks, Vec<J
         opts: OptsBuilder::from_opts(opts.clone()).user(Some(data::APP_USER)).into(),
         conn: None,
         k,
-        random: Random::derive(plan.seed, &format!("{purpose} {k}")),
+        random: random::stream(plan.seed, &format!("{purpose} {k}")),
     };
     let pace = Duration::from_secs(1) / plan.tx_per_second.max(1);
     let append_pace = (pace * 2).max(Duration::from_millis(plan.soak_ms.unwrap_or_default() / N_SOAK_ENTRIES));
@@ -69,7 +70,7 @@ struct Writer {
     opts: Opts,
     conn: Option<Conn>,
     k: u64,
-    random: Random,
+    random: Rng,
 }
 
 impl Writer {
@@ -101,7 +102,7 @@ impl Writer {
         while !self.record.is_stopped() {
             pace.tick().await;
             n += 1;
-            let (k, token) = (self.k, self.random.below(N_TOKENS));
+            let (k, token) = (self.k, self.random.u64(..N_TOKENS));
             let sql = format!(
                 "BEGIN; UPDATE bank_{k}.tokens SET v = v + 1 WHERE id = {token}; UPDATE bank_{k}.ticks SET n = {n}; COMMIT"
             );
@@ -118,9 +119,9 @@ impl Writer {
         while !self.record.is_stopped() {
             pace.tick().await;
             let k = self.k;
-            let from = data::account(k, self.random.below(N_ACCOUNTS));
-            let to = data::account(k, self.random.below(N_ACCOUNTS));
-            let amount = self.random.between(1, 50);
+            let from = data::account(k, self.random.u64(..N_ACCOUNTS));
+            let to = data::account(k, self.random.u64(..N_ACCOUNTS));
+            let amount = self.random.u64(1..=50);
             let sql = format!(
                 "BEGIN; UPDATE bank_{k}.accounts SET balance = balance - {amount}, n_changes = n_changes + 1 WHERE id = {from}; \
                  UPDATE bank_{k}.accounts SET balance = balance + {amount}, n_changes = n_changes + 1 WHERE id = {to}; COMMIT"
