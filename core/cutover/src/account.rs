@@ -1,116 +1,196 @@
-//! Turns a source's accounts into a script for the target. DM never runs it.
-//!
-//! `dmctl cutover` gives the script to the operator for review. A `Section` with a `refusal` is written as a comment.
+//! Whether a source's accounts work in the target, and the [`Scripts`] that create them there.
+
+mod access;
+mod login;
+mod scripts;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 
 use dm_ddl::ParseContext;
-use dm_model::TableName;
+use dm_model::{Product, name::quote_identifier};
 
+pub use self::scripts::Scripts;
+use self::{
+    access::{Level, Line},
+    login::Login,
+};
 use crate::{
     grant::Grant,
     routes::{Routed, Routes},
-    script::Section,
 };
 
 /// A user or role. No `Debug`: the statements contain password hashes.
+#[derive(Clone)]
 pub struct Account {
-    pub name: String,
+    pub user: String,
+    /// Empty for a role of MariaDB.
+    pub host: String,
     pub create_sql: String,
     pub grants: Vec<String>,
-    /// It moves between MySQL and MariaDB, whose authentication plugins and account options differ.
+}
+
+/// What the target can take of a source's accounts.
+pub struct Destination {
+    pub product: Product,
+    /// It does not understand the source's CREATE USER and roles, as between MySQL and MariaDB.
     pub is_foreign: bool,
+    /// The authentication plugins with which a client can log in.
+    pub plugins: BTreeSet<String>,
 }
 
-/// The statements for the accounts of all sources.
-#[derive(Default)]
-pub struct Scripts {
-    pub accounts: Vec<Section>,
-    /// Grants on views and routines that the target lacks. They fail until these exist.
-    pub object_grants: Vec<Section>,
-    /// The accounts that are created without their password.
-    pub n_locked: usize,
-    /// The accounts of which a grant is narrowed or skipped.
-    pub reduced: BTreeSet<String>,
+/// How an account's privileges reach the migrated databases.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reach {
+    None,
+    /// Only by global privileges, as those of an administrator or a backup.
+    Global,
+    /// It was granted privileges on them or on their objects.
+    Granted,
 }
 
-impl Scripts {
-    /// Adds all accounts, then all grants, because a grant may name a role. Grants are narrowed to the migrated
-    /// databases. An account that keeps none is written as a comment, unless it is a role or one of the `definers`.
-    /// `missing`: the objects that the target lacks.
-    pub fn add(
-        &mut self,
-        mut accounts: Vec<Account>,
-        routes: &Routes,
-        missing: &BTreeSet<TableName>,
-        definers: &BTreeSet<String>,
-    ) {
-        accounts.sort_by_key(|it| it.create_sql.contains(" DEFAULT ROLE "));
-        let role_grants = accounts.iter().flat_map(|it| &it.grants).filter(|sql| is_about_role(sql));
-        let roles: Vec<&str> = role_grants.filter_map(|sql| Some(sql.split_once(" TO ")?.0)).collect();
-        let mut grants = Vec::new();
-        for account in &accounts {
-            let Account { name, create_sql, .. } = account;
-            let is_role = create_sql.starts_with("CREATE ROLE ") || roles.iter().any(|it| it.contains(name.as_str()));
-            let mut is_needed = is_role || definers.contains(name);
-            for sql in narrowed_grants(account, routes) {
-                let routed = if account.is_foreign && is_about_role(&sql) {
-                    Err("roles differ between MySQL and MariaDB")
-                } else {
-                    route(&sql, routes)
-                };
-                is_needed |= routed.is_ok() || is_about_role(&sql);
-                self.reduced.extend(routed.is_err().then(|| name.clone()));
-                let is_late = routed.as_ref().is_ok_and(|it| !it.references.is_disjoint(missing));
-                let script = if is_late { &mut self.object_grants } else { &mut grants };
-                script.push(section(name.clone(), &sql, routed));
-            }
-            if is_needed {
-                self.create(account, routes);
-            } else {
-                self.accounts.push(section(name.clone(), create_sql, Err("it has no privilege on migrated objects")));
-            }
-        }
-        self.accounts.extend(grants);
+/// Why an account of the source does not work in the target.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Fault {
+    Missing,
+    /// As in ``SELECT ON `shop`.*``.
+    LacksPrivileges(String),
+    /// With the account's name in the target, like the following.
+    Locked(String),
+    /// Its password cannot be carried over, was left out, or has expired.
+    NeedsPassword(String),
+    /// No client can log in with the plugin that it has in the target.
+    UnusablePlugin { name: String, plugin: String },
+    OtherPassword(String),
+}
+
+impl Account {
+    /// Quoted, as in SQL.
+    pub fn name(&self) -> String {
+        let user = quote_identifier(&self.user);
+        if self.host.is_empty() { user } else { format!("{user}@{}", quote_identifier(&self.host)) }
     }
 
-    fn create(&mut self, Account { name, create_sql, is_foreign, .. }: &Account, routes: &Routes) {
-        let (title, sql) = if *is_foreign && create_sql.starts_with("CREATE USER ") {
-            self.n_locked += 1;
-            let title = format!("To enable it: ALTER USER {name} IDENTIFIED BY '...' ACCOUNT UNLOCK");
-            (title, format!("CREATE USER IF NOT EXISTS {name} ACCOUNT LOCK"))
-        } else {
-            (name.clone(), create_sql.replacen("CREATE USER ", "CREATE USER IF NOT EXISTS ", 1))
+    /// False for a role, and for a locked or expired account.
+    pub fn can_log_in(&self) -> bool {
+        let login = Login::parse(&self.create_sql);
+        !self.is_mariadb_role() && !login.is_locked && !login.is_expired
+    }
+
+    /// `all`: the accounts of its server, among them its roles.
+    pub fn reach(&self, all: &[Self], routes: &Routes) -> Reach {
+        let mut reach = Reach::None;
+        for sql in self.with_roles(all).into_iter().flat_map(|it| &it.grants) {
+            let line = Line::parse(sql);
+            let narrowed = narrowed_grants("x", &Vec::from_iter(line.to_sql("x")), routes);
+            if narrowed.iter().any(|it| route(it, routes).is_ok()) {
+                if !matches!(line, Line::Privileges { level: Level::Global, .. }) {
+                    return Reach::Granted;
+                }
+                reach = Reach::Global;
+            }
+        }
+        reach
+    }
+
+    /// The account among the target's that takes this one's connections.
+    pub fn counterpart<'a>(&self, in_target: &'a [Self]) -> Option<&'a Self> {
+        let find = |host: &str| in_target.iter().find(|it| it.user == self.user && it.host.eq_ignore_ascii_case(host));
+        find(&self.host).or_else(|| find("%"))
+    }
+
+    /// Whether the target has the account with its privileges. `all` and `in_target` are the accounts of the servers.
+    pub fn access_fault(&self, all: &[Self], routes: &Routes, in_target: &[Self]) -> Option<Fault> {
+        let Some(other) = self.counterpart(in_target) else { return Some(Fault::Missing) };
+        let needed = self.narrowed_with_roles(all, routes);
+        let needed: Vec<Line> = needed.iter().filter_map(|it| Some(Line::parse(&route(it, routes).ok()?.sql))).collect();
+        // An application that had no need for SET ROLE in the source will not run it in the target.
+        let uses_roles = other.has_default_role() || !self.has_default_role();
+        let holders = other.with_roles(if uses_roles { in_target } else { &[] });
+        let held: Vec<Line> = holders.iter().flat_map(|it| &it.grants).map(|it| Line::parse(it)).collect();
+        let missing = Vec::from_iter(access::missing(&needed, &held)).join("; ");
+        (!missing.is_empty()).then_some(Fault::LacksPrivileges(missing))
+    }
+
+    /// Whether its clients can log in to the target, as `other` or, without that, as the script creates the account.
+    pub fn login_fault(&self, other: Option<&Self>, destination: &Destination) -> Option<Fault> {
+        let own = Login::parse(&self.create_sql);
+        let Some(other) = other else {
+            return (!destination.keeps_password(&own)).then(|| Fault::NeedsPassword(self.name()));
         };
-        self.accounts.push(section(title, &sql, route(&sql, routes)));
+        let (name, login) = (other.name(), Login::parse(&other.create_sql));
+        let hashes = own.native_hash().zip(login.native_hash());
+        if login.is_expired || (login.has_empty_password() && !own.has_empty_password()) {
+            Some(Fault::NeedsPassword(name))
+        } else if !destination.plugins.contains(&login.plugin) {
+            Some(Fault::UnusablePlugin { name, plugin: login.plugin })
+        } else if login.is_locked {
+            Some(Fault::Locked(name))
+        } else {
+            hashes.is_some_and(|(own, other)| !own.eq_ignore_ascii_case(other)).then_some(Fault::OtherPassword(name))
+        }
+    }
+
+    fn is_mariadb_role(&self) -> bool {
+        self.create_sql.starts_with("CREATE ROLE ")
+    }
+
+    fn has_default_role(&self) -> bool {
+        !Login::parse(&self.create_sql).default_roles.is_empty()
+            || self.grants.iter().any(|it| matches!(Line::parse(it), Line::DefaultRole))
+    }
+
+    fn roles(&self) -> Vec<String> {
+        let roles = |sql: &String| if let Line::Roles(names) = Line::parse(sql) { names } else { Vec::new() };
+        self.grants.iter().flat_map(roles).collect()
+    }
+
+    /// The account, its roles among `all`, and theirs.
+    fn with_roles<'a>(&'a self, all: &'a [Self]) -> Vec<&'a Self> {
+        let (mut found, mut seen, mut waiting) = (vec![self], BTreeSet::from([self.name()]), self.roles());
+        while let Some(name) = waiting.pop() {
+            if let Some(role) = all.iter().find(|it| it.name() == name).filter(|_| seen.insert(name.clone())) {
+                found.push(role);
+                waiting.extend(role.roles());
+            }
+        }
+        found
+    }
+}
+
+impl Destination {
+    /// The statement that makes an account usable. It is a syntax error until the operator fills in the password.
+    pub fn set_password(&self, name: &str) -> String {
+        let plugin = match self.product {
+            // It has no WITH before BY, and switches to the native plugin.
+            Product::MariaDb => "",
+            Product::MySql if self.plugins.contains("caching_sha2_password") => "WITH caching_sha2_password ",
+            Product::MySql | Product::TiDb => "WITH mysql_native_password ",
+        };
+        format!("ALTER USER {name} IDENTIFIED {plugin}BY <password> ACCOUNT UNLOCK")
+    }
+
+    fn keeps_password(&self, login: &Login<'_>) -> bool {
+        let is_understood = !self.is_foreign || login.native_hash().is_some();
+        login.has_empty_password() || (is_understood && self.plugins.contains(&login.plugin))
     }
 }
 
 /// A global or wildcard grant stays in the list, so that the script shows it as skipped.
-fn narrowed_grants(account: &Account, routes: &Routes) -> Vec<String> {
-    let all: Vec<Grant<'_>> = account.grants.iter().filter_map(|sql| Grant::parse(sql)).collect();
+fn narrowed_grants(name: &str, grants: &[String], routes: &Routes) -> Vec<String> {
+    let all: Vec<Grant<'_>> = grants.iter().filter_map(|sql| Grant::parse(sql)).collect();
     let mut statements = Vec::new();
-    for sql in account.grants.iter().filter(|sql| !sql.starts_with("GRANT USAGE ON *.* ")) {
+    for sql in grants.iter().filter(|sql| !sql.starts_with("GRANT USAGE ON *.* ")) {
         let grant = Grant::parse(sql);
         let narrowed: Vec<String> =
-            routes.databases.keys().filter_map(|it| grant.as_ref()?.narrow(it, &account.name, &all)).collect();
+            routes.databases.keys().filter_map(|it| grant.as_ref()?.narrow(it, name, &all)).collect();
         if narrowed.is_empty() || grant.is_some_and(|it| it.is_broad()) {
             statements.push(sql.clone());
         }
         statements.extend(narrowed);
     }
     statements
-}
-
-fn is_about_role(sql: &str) -> bool {
-    !sql.contains(" ON ")
-}
-
-fn section(title: String, original: &str, routed: Result<Routed, &str>) -> Section {
-    match routed {
-        Ok(routed) => Section { title, statements: vec![routed.sql], refusal: None },
-        Err(reason) => Section { title, statements: vec![original.to_owned()], refusal: Some(reason.to_owned()) },
-    }
 }
 
 fn route(sql: &str, routes: &Routes) -> Result<Routed, &'static str> {

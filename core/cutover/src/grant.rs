@@ -6,6 +6,10 @@ use dm_model::name::{matches_pattern, quote_identifier};
 const DATABASE_PRIVILEGES: &str = "ALL PRIVILEGES,ALTER,ALTER ROUTINE,CREATE,CREATE ROUTINE,CREATE TEMPORARY TABLES,\
     CREATE VIEW,DELETE,DROP,EVENT,EXECUTE,INDEX,INSERT,LOCK TABLES,REFERENCES,SELECT,SHOW VIEW,TRIGGER,UPDATE";
 
+pub(super) fn is_database_privilege(name: &str) -> bool {
+    DATABASE_PRIVILEGES.split(',').any(|known| known == name)
+}
+
 /// A line of SHOW GRANTS at the global or database level.
 pub(super) struct Grant<'a> {
     privileges: &'a str,
@@ -36,7 +40,7 @@ impl<'a> Grant<'a> {
     pub(super) fn narrow(&self, database: &str, account: &str, all: &[Self]) -> Option<String> {
         let mut privileges: Vec<&str> = self.privileges.split(',').map(str::trim).collect();
         if self.pattern.is_none() {
-            privileges.retain(|it| DATABASE_PRIVILEGES.split(',').any(|known| known == *it));
+            privileges.retain(|it| is_database_privilege(it));
         } else if self.specificity(database)? < all.iter().filter_map(|it| it.specificity(database)).max()? {
             return None;
         }

@@ -7,8 +7,15 @@ pub mod account;
 pub mod counter;
 pub mod definition;
 mod grant;
+pub mod inverse;
 pub mod object;
 pub mod rollback_plan;
 pub mod routes;
+pub mod schema;
 pub mod script;
+pub mod settings;
+mod tokens;
+pub mod writers;
 pub mod writes;
+
+pub use tokens::Dialects;

@@ -2,7 +2,7 @@
 //!
 //! A DEFINER clause is always kept: without it, code from the source would run with the privileges of DM's user.
 //!
-//! Replication does not migrate them, so `dmctl cutover` creates them or writes a script for the operator.
+//! Replication does not migrate them, so the cutover creates them, and writes a script for those that it cannot.
 
 use std::collections::BTreeSet;
 
@@ -12,6 +12,7 @@ use crate::{
     definition::Definition,
     routes::{Routed, Routes},
     script::Section,
+    tokens::{Dialects, Tokens},
 };
 
 /// In the order of creation. Only views resolve names when they are created.
@@ -113,15 +114,32 @@ impl Creation {
         format!("{} {}", self.object.kind.keyword(), self.name)
     }
 
-    /// Whether the target's definition has another text, apart from comments, spacing, quoting, the object's own
-    /// database and an event's status. False if either is unreadable.
-    pub fn differs_from(&self, existing: Definition) -> bool {
+    /// Whether the target's definition means something else. An event's status does not count, nor does what servers
+    /// print differently. False if either is unreadable.
+    pub fn differs_from(&self, existing: Definition, dialects: Dialects) -> bool {
         let existing = Self::new(self.object.clone(), existing, &Routes::default());
         let [own, other] = [self, &existing].map(|it| {
-            let sql = it.definition.sql.replacen("PRESERVE DISABLE", "PRESERVE ENABLE", 1);
-            sql.replace(|c: char| c == '`' || c.is_whitespace(), "").replace(&format!("{}.", self.name.schema), "")
+            let tokens = Tokens::in_context(&it.definition.sql, &it.definition.context());
+            // A server stores the body of a program as it was written, but prints that of a view itself.
+            let mut words = match (self.object.kind, dialects) {
+                (Kind::View, Dialects::Different) => Vec::from_iter(tokens.operands()),
+                _ => without_spellings(&tokens.words()),
+            };
+            words.retain(|word| *word != self.name.schema.to_lowercase());
+            words
         });
         !own.is_empty() && !other.is_empty() && own != other
+    }
+
+    /// Whether it is a function that a server with a binlog refuses without `log_bin_trust_function_creators` (1418).
+    pub fn needs_trust(&self) -> bool {
+        let declares = |it: &&str| self.original.sql.contains(&format!("\n    {it}\n"));
+        self.object.kind == Kind::Function && !["DETERMINISTIC", "NO SQL", "READS SQL DATA"].iter().any(declares)
+    }
+
+    /// The statement that removes it from the target. It can be repeated.
+    pub fn drop_sql(&self) -> String {
+        format!("DROP {} IF EXISTS {}", self.object.kind.keyword(), self.name)
     }
 
     /// Whether it uses one of these objects of the target.
@@ -163,6 +181,25 @@ pub fn in_dependency_order(mut waiting: Vec<Creation>) -> Vec<Creation> {
         ordered.push(next);
     }
     ordered
+}
+
+/// Leaves out qualifying dots, an event's status, and the display widths and charsets that servers add to a RETURNS.
+fn without_spellings(mut words: &[String]) -> Vec<String> {
+    let mut kept: Vec<String> = Vec::new();
+    while let [word, rest @ ..] = words {
+        let is_return_type = kept.iter().rev().take(8).any(|it| it == "returns");
+        let previous = kept.last().map_or("", String::as_str);
+        let n_skipped = match word.as_str() {
+            "." => 1,
+            "enable" | "disable" if previous == "preserve" => 1,
+            "charset" | "collate" if is_return_type => 2,
+            "(" if is_return_type && (previous.ends_with("int") || previous == "year") => 3,
+            _ => 0,
+        };
+        kept.extend((n_skipped == 0).then(|| word.clone()));
+        words = words.get(n_skipped..).filter(|_| n_skipped > 0).unwrap_or(rest);
+    }
+    kept
 }
 
 #[cfg(test)]

@@ -5,8 +5,17 @@
 //!
 //! `dmctl cutover` uses this to verify that the application has stopped writing to the source.
 
+use std::collections::BTreeSet;
+
 use dm_ddl::{ParseContext, StatementKind, Treatment};
 use dm_model::{Flavor, TableName};
+
+use crate::writers::statement::Names;
+
+/// How the reverse task appears in the binlog: the tables of its fence and of its DDL intents, and its DDL's comment.
+const META_TABLE: &str = "(dm_meta.";
+const INTENT_TABLE: &str = "(dm_meta.dm_ddl_intent)";
+const DDL_MARK: &str = "/* dm:";
 
 /// What a task migrates.
 pub trait Scope {
@@ -14,6 +23,53 @@ pub trait Scope {
     fn has_table(&self, table: &TableName) -> bool;
     /// Replication itself stops at a change of its tables that was logged as a statement.
     fn is_replicated(&self) -> bool;
+}
+
+/// Evaluates the events of one binlog in order. An event may be repeated.
+#[derive(Debug, Default)]
+pub struct Scan {
+    expects_reverse_task: bool,
+    /// The current transaction has passed the reverse task's fence.
+    is_fenced: bool,
+    /// The reverse task has recorded a DDL intent since the last DDL.
+    has_intent: bool,
+    /// The XA transactions whose changes the scan has seen, until they end.
+    prepared: BTreeSet<String>,
+}
+
+impl Scan {
+    /// A scan of a former source, in which the writes of the reverse task do not count.
+    pub fn after_commit() -> Self {
+        Self { expects_reverse_task: true, ..Self::default() }
+    }
+
+    /// What the next event changes in the scope, for a message. `None`: nothing.
+    pub fn next(&mut self, event_type: &str, info: &str, flavor: Flavor, scope: &impl Scope) -> Option<String> {
+        match event_type {
+            "Gtid" | "Anonymous_Gtid" | "Gtid_tagged" => self.is_fenced = false,
+            "Table_map" if self.expects_reverse_task && info.contains(META_TABLE) => {
+                self.is_fenced = true;
+                self.has_intent |= info.ends_with(INTENT_TABLE);
+                return None;
+            }
+            "Table_map" if self.is_fenced => return None,
+            "Query" | "Query_compressed" if self.is_accounted_for(split_schema(info).1) => return None,
+            _ => {}
+        }
+        written(event_type, info, flavor, scope)
+    }
+
+    fn is_accounted_for(&mut self, sql: &str) -> bool {
+        if let Some(xid) = sql.strip_prefix("XA END ") {
+            self.prepared.insert(xid.to_owned());
+        } else if let Some(xid) = sql.strip_prefix("XA COMMIT ").or(sql.strip_prefix("XA ROLLBACK ")) {
+            return self.prepared.remove(xid);
+        }
+        // A server rewrites DROP TABLE, without its comment.
+        let is_own = sql.starts_with(DDL_MARK) || (self.has_intent && sql.starts_with("DROP TABLE "));
+        self.has_intent &= !is_own;
+        is_own && self.expects_reverse_task
+    }
 }
 
 /// What the event changes in the scope, for a message. `None`: nothing.
@@ -35,8 +91,16 @@ fn rows(info: &str, scope: &impl Scope) -> Option<String> {
     tables.find(|table| scope.has_table(table)).map(|table| format!("rows of {table}"))
 }
 
+/// The default database of a Query event, still quoted, and its statement.
+fn split_schema(info: &str) -> (&str, &str) {
+    info.strip_prefix("use `").and_then(|rest| rest.split_once("`; ")).unwrap_or(("", info))
+}
+
 fn statement(info: &str, flavor: Flavor, scope: &impl Scope) -> Option<String> {
-    let (schema, sql) = info.strip_prefix("use `").and_then(|rest| rest.split_once("`; ")).unwrap_or(("", info));
+    let (schema, sql) = split_schema(info);
+    if sql == "BEGIN" {
+        return None;
+    }
     let context = ParseContext { flavor, tidb_comments: false, ..ParseContext::default() };
     let Ok(pieces) = dm_ddl::pieces(sql, &context, &schema.replace("``", "`")) else {
         return Some("a statement that cannot be parsed".to_owned());
@@ -46,7 +110,11 @@ fn statement(info: &str, flavor: Flavor, scope: &impl Scope) -> Option<String> {
         (Treatment::Ddl, None) => {
             piece.tables().find(|(_, table)| scope.has_table(table)).map(|(_, table)| format!("a DDL on {table}"))
         }
-        (Treatment::Dml, _) => (!scope.is_replicated()).then(|| "a change in statement format".to_owned()),
+        (Treatment::Dml, _) => {
+            // After the commit point, no replication is left that would stop at it.
+            let names_table = || Names::find(sql, schema).written.iter().any(|table| scope.has_table(table));
+            (!scope.is_replicated() || names_table()).then(|| "a change in statement format".to_owned())
+        }
         (Treatment::Transaction, _) => (piece.kind() == StatementKind::XaCommit).then(|| "an XA COMMIT".to_owned()),
         (Treatment::Skip, _) => None,
     })
@@ -91,5 +159,40 @@ mod tests {
         ] {
             assert_eq!(written(event_type, info, Flavor::MySql, &Shop).is_some(), is_write, "{info}");
         }
+    }
+
+    /// The indexes of the events that are writes.
+    fn writes(mut scan: Scan, events: &[(&str, &str)]) -> Vec<usize> {
+        (0..events.len())
+            .filter(|idx| scan.next(events[*idx].0, events[*idx].1, Flavor::MySql, &Shop).is_some())
+            .collect()
+    }
+
+    #[test]
+    fn the_reverse_task_is_no_writer_after_the_commit_point() {
+        let (begin, rows) = (("Gtid", ""), ("Table_map", "table_id: 3 (my.shop.t)"));
+        let drop = ("Query", "use `my.shop`; DROP TABLE `t` /* generated by server */");
+        let events = [
+            begin,
+            ("Table_map", "table_id: 1 (dm_meta.dm_progress)"),
+            rows,
+            begin,
+            rows,
+            drop,
+            ("Table_map", "table_id: 2 (dm_meta.dm_ddl_intent)"),
+            begin,
+            drop,
+            drop,
+            ("Query", "use `my.shop`; /* dm:1f */ TRUNCATE t"),
+            ("Query", "use `my.shop`; TRUNCATE t"),
+        ];
+        assert_eq!(writes(Scan::after_commit(), &events), [4, 5, 9, 11]);
+        assert_eq!(writes(Scan::default(), &events), [2, 4, 5, 8, 9, 10, 11]);
+    }
+
+    #[test]
+    fn an_xa_commit_is_a_write_if_its_changes_precede_the_scan() {
+        let commit = ("Query", "XA COMMIT X'61',X'',1");
+        assert_eq!(writes(Scan::default(), &[commit, ("Query", "XA END X'61',X'',1"), commit]), [0]);
     }
 }

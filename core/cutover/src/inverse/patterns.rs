@@ -1,0 +1,115 @@
+//! Conversions between names, the patterns of a task file, and those of GRANT.
+
+use dm_model::TableName;
+use dm_rules::{CaseSensitivity, Regexes, block_allow::TablePattern, pattern::Pattern};
+
+/// The characters that have a meaning in a pattern.
+const SPECIAL: [char; 4] = ['*', '?', '[', '~'];
+
+/// The pattern that matches only `name`.
+pub fn escape(name: &str) -> String {
+    name.chars().map(|c| if SPECIAL.contains(&c) { format!("[{c}]") } else { c.to_string() }).collect()
+}
+
+/// The database name of a GRANT that covers everything that `pattern` matches. `None` for a regular expression, and for
+/// a pattern that matches every name.
+pub fn grant_pattern(pattern: &str) -> Option<String> {
+    let piece = |token| match token {
+        Token::Character(c @ ('_' | '%' | '\\')) => format!("\\{c}"),
+        Token::Character(c) => c.to_string(),
+        Token::One => "_".to_owned(),
+        Token::Rest => "%".to_owned(),
+    };
+    Some(tokens(pattern)?.into_iter().map(piece).collect::<String>()).filter(|it| it != "%")
+}
+
+/// The inverse of [`escape`]. `None` if the pattern may match several names.
+pub(super) fn literal(pattern: &str) -> Option<String> {
+    let character = |token| if let Token::Character(c) = token { Some(c) } else { None };
+    tokens(pattern)?.into_iter().map(character).collect::<Option<String>>().filter(|name| !name.is_empty())
+}
+
+pub(super) fn table_pattern(table: &TableName) -> TablePattern {
+    TablePattern { db_name: escape(&table.schema), tbl_name: escape(&table.table) }
+}
+
+#[derive(Clone, Copy)]
+enum Token {
+    Character(char),
+    One,
+    Rest,
+}
+
+/// `None` for a regular expression.
+fn tokens(pattern: &str) -> Option<Vec<Token>> {
+    if pattern.starts_with('~') {
+        return None;
+    }
+    let (mut tokens, mut rest) = (Vec::new(), pattern.chars());
+    while let Some(c) = rest.next() {
+        tokens.push(match (c, rest.as_str().split_once(']')) {
+            ('*', _) => Token::Rest,
+            ('?', _) => Token::One,
+            ('[', Some((set, after))) => {
+                rest = after.chars();
+                set.parse().map_or(Token::One, Token::Character)
+            }
+            (c, _) => Token::Character(c),
+        });
+    }
+    Some(tokens)
+}
+
+/// Matches single patterns. An invalid one matches nothing.
+#[derive(Clone, Copy)]
+pub(super) struct Matcher(pub(super) CaseSensitivity);
+
+impl Matcher {
+    pub(super) fn is_same(self, one: &str, other: &str) -> bool {
+        one == other || (self.0 == CaseSensitivity::Insensitive && one.to_lowercase() == other.to_lowercase())
+    }
+
+    pub(super) fn is_same_table(self, one: &TableName, other: &TableName) -> bool {
+        self.is_same(&one.table, &other.table) && self.is_same(&one.schema, &other.schema)
+    }
+
+    pub(super) fn matches(self, pattern: &str, name: &str) -> bool {
+        Pattern::compile(pattern, self.0, &mut Regexes::default()).is_ok_and(|it| it.matches(name))
+    }
+
+    pub(super) fn matches_any(self, patterns: &[String], name: &str) -> bool {
+        patterns.iter().any(|pattern| self.matches(pattern, name))
+    }
+
+    pub(super) fn matches_table(self, pattern: &TablePattern, table: &TableName) -> bool {
+        self.matches(&pattern.db_name, &table.schema) && self.matches(&pattern.tbl_name, &table.table)
+    }
+
+    /// Whether the pattern matches this table and no other.
+    pub(super) fn names_table(self, pattern: &TablePattern, table: &TableName) -> bool {
+        literal(&pattern.db_name).is_some()
+            && literal(&pattern.tbl_name).is_some()
+            && self.matches_table(pattern, table)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_escaped_name_matches_only_itself() {
+        let names = ["a", "a*", "a?", "ab", "[a]", "~a", "a[", "a]", "[*]"];
+        for (name, other) in names.iter().flat_map(|name| names.iter().map(move |other| (name, other))) {
+            assert_eq!(Matcher(CaseSensitivity::Sensitive).matches(&escape(name), other), name == other);
+            assert_eq!(literal(&escape(name)).as_deref(), Some(*name));
+        }
+    }
+
+    #[test]
+    fn a_grant_covers_the_pattern() {
+        let granted = ["my_db", "app*", "s[0-9]?", "100%", "*", "~^a"].map(grant_pattern);
+        let expected = [Some(r"my\_db"), Some("app%"), Some("s__"), Some(r"100\%"), None, None];
+        assert_eq!(granted.each_ref().map(Option::as_deref), expected);
+    }
+}

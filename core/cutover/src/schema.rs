@@ -1,0 +1,77 @@
+//! Compares a target table with its source tables, as the application would notice the difference.
+//!
+//! The target must accept what the source accepts, refuse what it refuses, and have an index for the same lookups.
+//! Spellings, names of keys, wider types and optional additions are no difference. A repair is taken from the
+//! *translation*: the CREATE TABLE that the full copy would run. So there is none for what the target cannot have.
+
+mod columns;
+mod keys;
+mod shown;
+#[cfg(test)]
+mod tests;
+
+use dm_model::TableName;
+
+pub use self::shown::ShownTable;
+use crate::tokens::Dialects;
+
+/// A source table, with the names that the target uses and without its ignored columns.
+pub struct Shard {
+    pub table: ShownTable,
+    /// `None`: differences get no repair, and no substitute of a type or collation is accepted.
+    pub translation: Option<ShownTable>,
+    pub dialects: Dialects,
+    /// The columns that routes add in the target. Its keys may contain them.
+    pub extracted: Vec<String>,
+}
+
+/// One way in which the target table may break the application.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Difference {
+    /// Continues "the target's table …", such as ``lacks KEY `a` (`a`)``.
+    pub text: String,
+    /// Clauses of ALTER TABLE. Empty if the target cannot be repaired.
+    pub repair: Vec<String>,
+}
+
+/// What `target` lacks of any shard, and the restrictions that it has beyond every shard.
+pub fn differences(shards: &[Shard], target: &ShownTable) -> Vec<Difference> {
+    let additions = |shard| [columns::additions(shard, target), keys::additions(shard, target)].concat();
+    let mut found = shards.first().map(additions).unwrap_or_default();
+    for shard in shards.iter().skip(1) {
+        let own = additions(shard);
+        found.retain(|it| own.contains(it));
+    }
+    for shard in shards {
+        let order = if shards.len() == 1 { columns::Order::Kept } else { columns::Order::Free };
+        for loss in [columns::losses(shard, target, order), keys::losses(shard, target), options(shard, target)].concat()
+        {
+            if !found.contains(&loss) {
+                found.push(loss);
+            }
+        }
+    }
+    found
+}
+
+/// The ALTER TABLE with all repairs, on one line. `None` if there is none.
+pub fn repair(table: &TableName, differences: &[Difference]) -> Option<String> {
+    let mut clauses: Vec<&str> = Vec::new();
+    for clause in differences.iter().flat_map(|it| &it.repair) {
+        if !clauses.contains(&clause.as_str()) {
+            clauses.push(clause);
+        }
+    }
+    let sql = format!("ALTER TABLE {table} {}", clauses.join(", "));
+    // The `mysql` client reads these differently from the server.
+    let is_safe = !sql.contains(char::is_control) && !sql.contains("\\`");
+    (!clauses.is_empty() && is_safe).then_some(sql)
+}
+
+fn options(shard: &Shard, target: &ShownTable) -> Vec<Difference> {
+    let lost = [
+        ("is not partitioned", shard.table.is_partitioned() && !target.is_partitioned()),
+        ("has no system versioning", shard.table.def.is_system_versioned() && !target.def.is_system_versioned()),
+    ];
+    lost.into_iter().filter(|it| it.1).map(|(text, _)| Difference { text: text.to_owned(), repair: Vec::new() }).collect()
+}

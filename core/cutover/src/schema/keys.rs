@@ -1,0 +1,110 @@
+//! Compares the indexes, foreign keys and CHECK constraints of a source table and a target table, by what they do and
+//! not by their names.
+
+use dm_ddl::table::{ForeignKey, Index, IndexKind, IndexOn, IndexPart, print};
+use dm_model::name::quote_identifier;
+
+use super::{Difference, Shard, ShownTable, shown::Check};
+
+/// The source's keys and constraints that the target lacks.
+pub(super) fn losses(shard: &Shard, target: &ShownTable) -> Vec<Difference> {
+    let (source, translation) = (&shard.table, shard.translation.as_ref());
+    let mut found = Vec::new();
+    for index in source.def.indexes.iter().filter(|it| !has_index(shard, it, target)) {
+        let sql = translation.filter(|it| has_index(shard, index, it)).and_then(|it| it.index_sql(index));
+        let drop = target.def.index(&index.name).map(drop_index);
+        let repair = sql.map(|sql| drop.into_iter().chain([format!("ADD {sql}")]).collect()).unwrap_or_default();
+        let text = format!("lacks {}", print::index(&Index { invisible: false, ..index.clone() }));
+        found.push(Difference { text, repair });
+    }
+    for key in source.def.foreign_keys.iter().filter(|it| !has_foreign_key(it, target)) {
+        // One ALTER cannot drop and add a foreign key of the same name.
+        let name = key.name.clone().filter(|name| target.def.foreign_key(name).is_none());
+        let add = format!("ADD {}", print::foreign_key(&ForeignKey { name, ..key.clone() }));
+        let repair = Vec::from_iter(translation.is_some_and(|it| has_foreign_key(key, it)).then_some(add));
+        found.push(Difference { text: format!("lacks {}", print::foreign_key(key)), repair });
+    }
+    for check in source.checks.iter().filter(|it| find_check(shard, it, target).is_none()) {
+        let translated = translation.and_then(|it| find_check(shard, check, it));
+        let is_free = |name: &&String| target.checks.iter().all(|it| it.name.as_ref() != Some(name));
+        let name = check.name.as_ref().filter(is_free).map(|it| format!("CONSTRAINT {it} ")).unwrap_or_default();
+        let repair = Vec::from_iter(translated.map(|it| format!("ADD {name}CHECK ({})", it.condition)));
+        found.push(Difference { text: format!("lacks CHECK ({})", check.condition), repair });
+    }
+    found
+}
+
+/// The target's constraints that may refuse a row of the source's columns which the source accepts.
+pub(super) fn additions(shard: &Shard, target: &ShownTable) -> Vec<Difference> {
+    let source = &shard.table;
+    let is_shared = |part: &IndexPart| match &part.on {
+        IndexOn::Column(name) => source.def.column(name).is_some(),
+        IndexOn::Expression(_) => true,
+    };
+    let is_implied = |key: &Index| source.def.unique_keys().any(|own| implies(shard, &own.parts, &key.parts));
+    let unique = target.def.unique_keys().filter(|key| key.parts.iter().all(is_shared) && !is_implied(key));
+    let unique = unique.map(|key| (print::index(key), Some(drop_index(key))));
+    let foreign = target.def.foreign_keys.iter().filter(|key| !has_foreign_key(key, source)).map(|key| {
+        (print::foreign_key(key), key.name.as_deref().map(|it| format!("DROP FOREIGN KEY {}", quote_identifier(it))))
+    });
+    let checks = target.checks.iter().filter(|check| find_check(shard, check, source).is_none()).map(|check| {
+        (format!("CHECK ({})", check.condition), check.name.as_ref().map(|it| format!("DROP CONSTRAINT {it}")))
+    });
+    let difference = |(sql, drop)| Difference { text: format!("has an additional {sql}"), repair: Vec::from_iter(drop) };
+    unique.chain(foreign).chain(checks).map(difference).collect()
+}
+
+pub(super) fn uses(index: &Index, column: &str) -> bool {
+    index.parts.iter().any(|part| is_column(part, column))
+}
+
+/// Whether `other` has an index for the lookups of `own`, and one that refuses its duplicates.
+fn has_index(shard: &Shard, own: &Index, other: &ShownTable) -> bool {
+    let parts = |index: &Index| -> Vec<IndexPart> {
+        index.parts.iter().filter(|part| !shard.extracted.iter().any(|it| is_column(part, it))).cloned().collect()
+    };
+    let is_special = |index: &Index| matches!(index.kind, IndexKind::Fulltext | IndexKind::Spatial);
+    let serves = |index: &Index| {
+        let parts = parts(index);
+        let begins_alike = own.parts.iter().zip(&parts).all(|(one, other)| is_on_same(shard, one, other));
+        let is_usable = match is_special(own) || is_special(index) {
+            true => own.kind == index.kind && parts.len() == own.parts.len(),
+            false => parts.len() >= own.parts.len(),
+        };
+        begins_alike && is_usable && !index.invisible
+    };
+    let is_unique = matches!(own.kind, IndexKind::Primary | IndexKind::Unique);
+    (own.invisible || other.def.indexes.iter().any(serves))
+        && (!is_unique || other.def.unique_keys().any(|key| implies(shard, &parts(key), &own.parts)))
+}
+
+/// Whether rows that are unique in `key` are also unique in `other`.
+fn implies(shard: &Shard, key: &[IndexPart], other: &[IndexPart]) -> bool {
+    let length = |part: &IndexPart| part.prefix.unwrap_or(u32::MAX);
+    key.iter().all(|part| other.iter().any(|it| is_on_same(shard, part, it) && length(part) <= length(it)))
+}
+
+fn is_on_same(shard: &Shard, one: &IndexPart, other: &IndexPart) -> bool {
+    match (&one.on, &other.on) {
+        (IndexOn::Column(name), _) => is_column(other, name),
+        (IndexOn::Expression(one), IndexOn::Expression(other)) => shard.dialects.agree(one, other),
+        (IndexOn::Expression(_), IndexOn::Column(_)) => false,
+    }
+}
+
+fn is_column(part: &IndexPart, column: &str) -> bool {
+    matches!(&part.on, IndexOn::Column(name) if name.eq_ignore_ascii_case(column))
+}
+
+fn drop_index(index: &Index) -> String {
+    format!("DROP INDEX {}", quote_identifier(&index.name))
+}
+
+fn has_foreign_key(own: &ForeignKey, other: &ShownTable) -> bool {
+    let meaning = |key: &ForeignKey| print::foreign_key(&ForeignKey { name: None, ..key.clone() }).to_lowercase();
+    other.def.foreign_keys.iter().any(|key| meaning(key) == meaning(own))
+}
+
+fn find_check<'a>(shard: &Shard, own: &Check, other: &'a ShownTable) -> Option<&'a Check> {
+    other.checks.iter().find(|it| shard.dialects.agree(&own.condition, &it.condition))
+}

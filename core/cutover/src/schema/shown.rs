@@ -1,0 +1,111 @@
+//! A table definition with the text of its parts. A [`Table`] alone has neither CHECK conditions nor display widths,
+//! and a repair must keep `tinyint(1)`, which drivers read as a boolean.
+
+use dm_ddl::{
+    Capabilities, SqlMode,
+    table::{Column, Index, IndexKind, Table, of_collation, parse_create, standard_name},
+};
+use dm_model::TableName;
+
+use crate::tokens::Tokens;
+
+/// The parsed result of SHOW CREATE TABLE.
+pub struct ShownTable {
+    /// Every text column has its collation, and every foreign key the database of its parent.
+    pub(super) def: Table,
+    pub(super) checks: Vec<Check>,
+    /// The columns in order, and then the keys and constraints.
+    elements: Vec<String>,
+}
+
+/// An enforced CHECK constraint.
+pub(super) struct Check {
+    /// Quoted. `None` for one that MariaDB keeps in a column.
+    pub(super) name: Option<String>,
+    pub(super) condition: String,
+}
+
+impl ShownTable {
+    /// `server` knows the default collations. `parent` gives the target's name for the parent of a foreign key.
+    ///
+    /// # Errors
+    /// The text is not a CREATE TABLE that DM understands.
+    pub fn parse(
+        sql: &str,
+        name: &TableName,
+        server: &Capabilities,
+        parent: impl Fn(TableName) -> TableName,
+    ) -> Result<Self, dm_ddl::Error> {
+        let (.., mut def) = parse_create(sql, SqlMode::default())?;
+        for idx in 0..def.columns.len() {
+            let charset = def.column_charset(idx).map(standard_name);
+            def.columns[idx].collation = match (def.column_collation(idx), &charset) {
+                (Some(name), Some(charset)) if of_collation(name).is_none() => Some(format!("{charset}_{name}")),
+                (Some(name), _) => Some(standard_name(name)),
+                (None, _) => charset.and_then(|charset| server.charsets.get(&charset).cloned()),
+            };
+        }
+        for key in &mut def.foreign_keys {
+            let TableName { schema, table } = parent(key.parent(name));
+            (key.parent_schema, key.parent_table) = (Some(schema), table);
+        }
+        let text = dm_ddl::lexer::without_comments(sql, &dm_ddl::ParseContext::default())?;
+        let tokens = Tokens::new(&text);
+        let runs = tokens.list(tokens.find(0, &["("]).map_or(0, |idx| idx + 1)..tokens.len());
+        let elements: Vec<String> = runs.into_iter().map(|run| tokens.slice(run).to_owned()).collect();
+        let checks = elements.iter().filter(|it| it.contains("CHECK")).filter_map(|it| Check::parse(it)).collect();
+        Ok(Self { def, checks, elements })
+    }
+
+    /// The parents of its foreign keys.
+    pub fn parents(&self) -> impl Iterator<Item = TableName> {
+        self.def.foreign_keys.iter().map(|key| key.parent(&TableName::new("", "")))
+    }
+
+    /// The column as in ADD or MODIFY. It names the collation, because the target's table may have another default.
+    pub(super) fn column_sql(&self, name: &str) -> Option<String> {
+        let (idx, column) = self.def.column(name)?;
+        let tokens = Tokens::new(self.elements.get(idx)?);
+        let type_end = if tokens.is(2, &["("]) { tokens.group_end(3) + 1 } else { 2 };
+        let is_named = tokens.is(type_end, &["CHARACTER"]) || tokens.is(type_end, &["COLLATE"]);
+        let collation = column.collation.as_ref().filter(|_| !is_named);
+        // Older servers know utf8mb3 only as utf8.
+        let collate = collation.map(|it| format!("COLLATE {}", it.replace("utf8mb3", "utf8"))).unwrap_or_default();
+        let parts = [tokens.slice(0..type_end), &collate, tokens.slice(type_end..tokens.len())];
+        Some(parts.into_iter().filter(|it| !it.is_empty()).collect::<Vec<_>>().join(" "))
+    }
+
+    /// The index as in ADD.
+    pub(super) fn index_sql(&self, index: &Index) -> Option<&str> {
+        let defines = |sql: &&String| {
+            let tokens = Tokens::new(sql);
+            let is_named = |idx| tokens.is(idx, &["KEY"]) && tokens.unquoted(idx + 1) == index.name;
+            if index.kind == IndexKind::Primary { tokens.is(0, &["PRIMARY"]) } else { is_named(0) || is_named(1) }
+        };
+        self.elements.iter().skip(self.def.columns.len()).find(defines).map(String::as_str)
+    }
+
+    /// Whether the server numbers new rows in this column, by AUTO_INCREMENT or TiDB's AUTO_RANDOM.
+    pub(super) fn numbers(&self, column: &Column) -> bool {
+        let sql = self.def.column(&column.name).and_then(|(idx, _)| self.elements.get(idx));
+        let is_random = |sql: &String| sql.contains("AUTO_RANDOM") && Tokens::new(sql).find(1, &["AUTO_RANDOM"]).is_some();
+        column.auto_increment || sql.is_some_and(is_random)
+    }
+
+    pub(super) fn is_partitioned(&self) -> bool {
+        Tokens::new(&self.def.tail).find(0, &["PARTITION", "BY"]).is_some()
+    }
+}
+
+impl Check {
+    fn parse(element: &str) -> Option<Self> {
+        let tokens = Tokens::new(element);
+        let start = tokens.find(0, &["CHECK", "("])? + 2;
+        let end = tokens.group_end(start);
+        // That is how MariaDB spells the type JSON.
+        let is_json = tokens.is(start, &["json_valid", "("]) && end == start + 4;
+        let name = (tokens.is(0, &["CONSTRAINT"]) && start == 4).then(|| tokens.text(1).to_owned());
+        let is_enforced = !tokens.is(end + 1, &["NOT", "ENFORCED"]);
+        (is_enforced && !is_json).then(|| Self { name, condition: tokens.slice(start..end).to_owned() })
+    }
+}

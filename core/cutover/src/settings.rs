@@ -1,0 +1,256 @@
+//! Compares the server settings that a new session of the application inherits.
+//!
+//! A setting differs only if the application's statements could fail or give other results. A larger limit or a more
+//! lenient check is no difference.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_ddl::table::{of_collation, print::quote_text, standard_name};
+use dm_model::Product;
+
+/// Variables that change results, and must be equal.
+const EQUAL: [&str; 14] = [
+    "transaction_isolation",
+    "tx_isolation",
+    "autocommit",
+    "auto_increment_increment",
+    "auto_increment_offset",
+    "block_encryption_mode",
+    "default_week_format",
+    "div_precision_increment",
+    "foreign_key_checks",
+    "ft_min_word_len",
+    "innodb_ft_min_token_size",
+    "lc_time_names",
+    "sql_auto_is_null",
+    "sql_safe_updates",
+];
+/// Limits that must not shrink.
+const LIMITS: [&str; 6] = [
+    "max_allowed_packet",
+    "group_concat_max_len",
+    "max_sp_recursion_depth",
+    "wait_timeout",
+    "innodb_lock_wait_timeout",
+    "sql_select_limit",
+];
+/// Time limits that must not shrink, for which 0 means none.
+const TIME_LIMITS: [&str; 2] = ["max_execution_time", "max_statement_time"];
+/// Variables that only a restart changes.
+const STATIC: [&str; 2] = ["ft_min_word_len", "innodb_ft_min_token_size"];
+
+/// Modes that only refuse statements. The target may lack them.
+const REFUSING_MODES: [&str; 4] = ["ONLY_FULL_GROUP_BY", "NO_ZERO_DATE", "NO_ZERO_IN_DATE", "ERROR_FOR_DIVISION_BY_ZERO"];
+/// Modes that change the meaning of statements, and exist in every product.
+const COMMON_MODES: [&str; 11] = [
+    "STRICT_TRANS_TABLES",
+    "ALLOW_INVALID_DATES",
+    "ANSI_QUOTES",
+    "HIGH_NOT_PRECEDENCE",
+    "IGNORE_SPACE",
+    "NO_AUTO_VALUE_ON_ZERO",
+    "NO_BACKSLASH_ESCAPES",
+    "NO_UNSIGNED_SUBTRACTION",
+    "PAD_CHAR_TO_FULL_LENGTH",
+    "PIPES_AS_CONCAT",
+    "REAL_AS_FLOAT",
+];
+/// The same for modes that only MariaDB has.
+const MARIADB_MODES: [&str; 3] = ["ORACLE", "EMPTY_STRING_IS_NULL", "SIMULTANEOUS_ASSIGNMENT"];
+/// Modes that stand for several others, which the server lists, too.
+const COMBINATION_MODES: [&str; 2] = ["ANSI", "TRADITIONAL"];
+
+/// What one server gives a new session.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    pub product: Product,
+    /// SHOW GLOBAL VARIABLES.
+    pub variables: BTreeMap<String, String>,
+    /// The offsets of `time_zone` from UTC, at times throughout a year that are the same for all servers.
+    pub offsets_seconds: Vec<i64>,
+    /// `collation_connection` after SET NAMES utf8mb4.
+    pub connection_collation: String,
+    /// The status variable `Max_used_connections`.
+    pub n_peak_connections: u64,
+}
+
+/// A setting of the target that may break the application.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Difference {
+    /// Continues "in the target, …".
+    pub text: String,
+    /// `variable = value`, if SET GLOBAL can remove the difference.
+    pub assignment: Option<String>,
+}
+
+impl Settings {
+    /// How `target` differs from this source. `collations` are those of the target. `has_capitals`: whether the name
+    /// of a migrated table or database has a capital letter.
+    pub fn differences(&self, target: &Self, collations: &BTreeSet<String>, has_capitals: bool) -> Vec<Difference> {
+        let mut found = Vec::from_iter(self.time_zone(target));
+        found.extend(self.sql_mode(target));
+        found.extend(self.connection_collation(target, collations));
+        found.extend(self.server_collation(target, collations));
+        let variables = EQUAL.iter().chain(&LIMITS).chain(&TIME_LIMITS);
+        // Some versions have both names of the isolation level.
+        let is_alias = |name: &str| name == "tx_isolation" && target.variables.contains_key("transaction_isolation");
+        found.extend(variables.filter(|name| !is_alias(name)).filter_map(|name| self.variable(target, name)));
+        let limit = target.value("max_connections").and_then(|it| it.parse::<u64>().ok());
+        if let Some(limit) = limit.filter(|limit| (1..self.n_peak_connections).contains(limit)) {
+            let text = format!("`max_connections` is {limit}, and the source has had {}", self.n_peak_connections);
+            let own = self.value("max_connections").and_then(|it| it.parse().ok()).unwrap_or(0);
+            let assignment = Some(format!("max_connections = {}", self.n_peak_connections.max(own)));
+            found.push(Difference { text, assignment });
+        }
+        // With 1, the source does not even show how the application spells its names.
+        let case = [self, target].map(|it| it.value("lower_case_table_names").unwrap_or("0"));
+        if matches!(case, ["1" | "2", "0"]) || (has_capitals && case == ["0", "1"]) {
+            let text = format!("`lower_case_table_names` is {} instead of {}", case[1], case[0]);
+            found.push(Difference { text, assignment: None });
+        }
+        found
+    }
+
+    fn value(&self, name: &str) -> Option<&str> {
+        let alias = match name {
+            "transaction_isolation" => "tx_isolation",
+            "tx_isolation" => "transaction_isolation",
+            name => name,
+        };
+        self.variables.get(name).or_else(|| self.variables.get(alias)).map(String::as_str)
+    }
+
+    fn variable(&self, target: &Self, name: &str) -> Option<Difference> {
+        let (own, other) = (self.value(name)?, target.variables.get(name)?);
+        let size = |value: &str| match value.parse::<f64>() {
+            Ok(0.0) if TIME_LIMITS.contains(&name) => Some(f64::INFINITY),
+            size => size.ok(),
+        };
+        // TiDB shows the variables of features that it lacks, which the other items report.
+        let is_unused = target.product == Product::TiDb && (STATIC.contains(&name) || name == "max_sp_recursion_depth");
+        let differs = if EQUAL.contains(&name) { !own.eq_ignore_ascii_case(other) } else { size(other)? < size(own)? };
+        let literal = if own.parse::<f64>().is_ok() { own.to_owned() } else { quote_text(own) };
+        (differs && !is_unused).then(|| Difference {
+            text: format!("`{name}` is {other} instead of {own}"),
+            assignment: (!STATIC.contains(&name)).then(|| format!("{name} = {literal}")),
+        })
+    }
+
+    fn time_zone(&self, target: &Self) -> Option<Difference> {
+        let offset = |seconds: &i64| {
+            format!("{}{:02}:{:02}", if *seconds < 0 { '-' } else { '+' }, seconds.abs() / 3600, seconds.abs() / 60 % 60)
+        };
+        let offsets = |it: &Self| Vec::from_iter(it.offsets_seconds.iter().map(offset).collect::<BTreeSet<_>>());
+        let describe = |it: &Self| format!("{} ({})", it.value("time_zone").unwrap_or("?"), offsets(it).join(", "));
+        // The name of a SYSTEM zone with daylight saving time cannot be determined.
+        let zone = match offsets(self).as_slice() {
+            [fixed] => Some(fixed.clone()),
+            _ => self.value("time_zone").filter(|it| *it != "SYSTEM").map(str::to_owned),
+        };
+        (self.offsets_seconds != target.offsets_seconds).then(|| Difference {
+            text: format!("`time_zone` is {} instead of {}", describe(target), describe(self)),
+            assignment: zone.map(|zone| format!("time_zone = {}", quote_text(&zone))),
+        })
+    }
+
+    fn sql_mode(&self, target: &Self) -> Option<Difference> {
+        let (own, other) = (self.modes(), target.modes());
+        let changes_meaning = |mode: &&str| COMMON_MODES.contains(mode) || MARIADB_MODES.contains(mode);
+        let added = other.difference(&own).copied().filter(|it| changes_meaning(it) || REFUSING_MODES.contains(it));
+        let (added, lost): (Vec<&str>, Vec<&str>) =
+            (added.collect(), own.difference(&other).copied().filter(changes_meaning).collect());
+        let parts = [("has", &added), ("lacks", &lost)].into_iter().filter(|(_, modes)| !modes.is_empty());
+        let parts: Vec<String> = parts.map(|(verb, modes)| format!("{verb} {}", modes.join(", "))).collect();
+        let kept = other.iter().filter(|it| !added.contains(it) && !COMBINATION_MODES.contains(it));
+        let modes: Vec<&str> = kept.chain(&lost).copied().collect();
+        let is_possible = target.product == Product::MariaDb || !lost.iter().any(|it| MARIADB_MODES.contains(it));
+        (!parts.is_empty()).then(|| Difference {
+            text: format!("`sql_mode` {}", parts.join(", and ")),
+            assignment: is_possible.then(|| format!("sql_mode = {}", quote_text(&modes.join(",")))),
+        })
+    }
+
+    /// The target's tables are transactional, so both strict modes are the same.
+    fn modes(&self) -> BTreeSet<&str> {
+        let modes = self.value("sql_mode").unwrap_or_default().split(',').filter(|it| !it.is_empty());
+        modes.map(|it| if it == "STRICT_ALL_TABLES" { "STRICT_TRANS_TABLES" } else { it }).collect()
+    }
+
+    fn connection_collation(&self, target: &Self, collations: &BTreeSet<String>) -> Option<Difference> {
+        let (own, other) = (&self.connection_collation, &target.connection_collation);
+        let has = |name| target.variables.contains_key(name) && collations.contains(own);
+        let assignment = match own.as_str() {
+            // It accepts only these.
+            "utf8mb4_general_ci" | "utf8mb4_0900_ai_ci" if has("default_collation_for_utf8mb4") => {
+                Some(format!("default_collation_for_utf8mb4 = '{own}'"))
+            }
+            _ if has("character_set_collations") => Some(format!("character_set_collations = 'utf8mb4={own}'")),
+            _ => None,
+        };
+        let text = format!("a utf8mb4 connection gets the collation {other} instead of {own}");
+        (own != other).then_some(Difference { text, assignment })
+    }
+
+    /// Some drivers adopt it. They lose nothing if it moves from another charset to utf8mb4.
+    fn server_collation(&self, target: &Self, collations: &BTreeSet<String>) -> Option<Difference> {
+        let [own, other] = [self, target].map(|it| standard_name(it.value("collation_server").unwrap_or_default()));
+        let widens = of_collation(&own) != Some("utf8mb4") && of_collation(&other) == Some("utf8mb4");
+        (own != other && !widens && collations.contains(&own)).then(|| Difference {
+            text: format!("`collation_server` is {other} instead of {own}"),
+            assignment: Some(format!("collation_server = '{}'", own.replace("utf8mb3", "utf8"))),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn server(variables: &str) -> Settings {
+        let pairs = variables.split(' ').filter_map(|it| it.split_once('='));
+        Settings {
+            product: Product::MySql,
+            variables: pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+            offsets_seconds: vec![0, 0],
+            connection_collation: "utf8mb4_general_ci".to_owned(),
+            n_peak_connections: 100,
+        }
+    }
+
+    /// `-` stands for a difference without an assignment.
+    fn fixes(source: &Settings, target: &Settings) -> String {
+        let found = source.differences(target, &["utf8mb4_general_ci".to_owned()].into(), false);
+        found.iter().map(|it| it.assignment.as_deref().unwrap_or("-")).collect::<Vec<_>>().join("; ")
+    }
+
+    #[test]
+    fn only_what_the_application_notices_differs() {
+        for (source, target, expected) in [
+            ("sql_mode=ONLY_FULL_GROUP_BY,STRICT_ALL_TABLES", "sql_mode=STRICT_TRANS_TABLES,NO_AUTO_CREATE_USER", ""),
+            ("sql_mode=ANSI_QUOTES", "sql_mode=NO_ZERO_DATE,STRICT_ALL_TABLES,TRADITIONAL", "sql_mode = 'ANSI_QUOTES'"),
+            ("sql_mode=ORACLE", "sql_mode=", "-"),
+            ("wait_timeout=10 max_execution_time=5", "wait_timeout=20 max_execution_time=0", ""),
+            ("wait_timeout=20 max_execution_time=0", "wait_timeout=9 max_execution_time=5", "wait_timeout = 20; max_execution_time = 0"),
+            ("tx_isolation=READ-COMMITTED", "tx_isolation=X transaction_isolation=X", "transaction_isolation = 'READ-COMMITTED'"),
+            ("max_connections=500", "max_connections=151", ""),
+            ("max_connections=500", "max_connections=99", "max_connections = 500"),
+            ("lower_case_table_names=0", "lower_case_table_names=1", ""),
+            ("lower_case_table_names=1", "lower_case_table_names=0", "-"),
+        ] {
+            assert_eq!(fixes(&server(source), &server(target)), expected, "{source}");
+        }
+    }
+
+    #[test]
+    fn time_zones_are_compared_by_their_offsets() {
+        let zone = |name: &str, offsets: [i64; 2]| Settings {
+            offsets_seconds: offsets.into(),
+            ..server(&format!("time_zone={name}"))
+        };
+        let utc = zone("SYSTEM", [0, 0]);
+        assert_eq!(fixes(&zone("+00:00", [0, 0]), &utc), "");
+        assert_eq!(fixes(&zone("SYSTEM", [-12_600, -12_600]), &utc), "time_zone = '-03:30'");
+        assert_eq!(fixes(&zone("Europe/London", [0, 3600]), &utc), "time_zone = 'Europe/London'");
+        assert_eq!(fixes(&zone("SYSTEM", [0, 3600]), &utc), "-");
+    }
+}

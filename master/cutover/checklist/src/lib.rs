@@ -1,0 +1,98 @@
+//! The items of the checklist that say whether the application can run on the target: Schema, Objects, Accounts,
+//! Settings and Statistics. It also creates the views and stored programs that replication does not migrate.
+//!
+//! [`review`] only reads. The rules are in `dm-cutover`; this crate asks the servers, and words the findings.
+
+mod accounts;
+pub mod definitions;
+mod fingerprint;
+mod objects;
+mod problem;
+mod program;
+mod schema;
+mod settings;
+mod statistics;
+
+use dm_cutover::{
+    Dialects,
+    script::{self, Section},
+};
+use dm_cutover_machine::{
+    checklist::Item,
+    plan::{Account, Program},
+};
+use dm_inventory::{Inventory, Migration, Result};
+use dm_model::shell_word;
+use dm_mysql::ServerFacts;
+
+pub use self::{
+    fingerprint::Fingerprint,
+    objects::Restoration,
+    program::{create, remove},
+    statistics::analyze,
+};
+use self::{objects::Objects, schema::Catalogs};
+
+/// The result of [`review`].
+pub struct Review {
+    /// Schema, Objects, Accounts, Settings and Statistics.
+    pub items: Vec<Item>,
+    /// Within each role, in the order of creation.
+    pub programs: Vec<Program>,
+    /// Name and text of those that are not empty: `schema`, `objects`, `accounts`, `object-grants` and
+    /// `restore-source`. They may contain password hashes.
+    pub scripts: Vec<(String, String)>,
+    /// Why the source's triggers and events cannot be moved to the target and restored later. Each forbids a reverse
+    /// task.
+    pub irreversible: Vec<String>,
+    pub fingerprint: Fingerprint,
+}
+
+/// Compares the target with the sources. `own_locks` are the accounts that DM has locked in the target and will unlock.
+///
+/// # Errors
+/// A server does not answer. A missing privilege is a finding.
+pub async fn review(migration: &Migration, inventory: &Inventory, own_locks: &[Account]) -> Result<Review> {
+    migration.say("the comparison of schemas, objects, accounts and settings");
+    let of_objects = async {
+        // First, so that it notices every change that the review may have missed.
+        let fingerprint = Fingerprint::take(migration, inventory).await?;
+        let objects = Objects::read(migration, inventory).await?;
+        let accounts = accounts::review(migration, &objects, own_locks).await?;
+        Result::Ok((fingerprint, objects, accounts))
+    };
+    let of_tables = async {
+        let catalogs = Catalogs::read(migration).await?;
+        let schema = schema::review(migration, inventory, &catalogs).await?;
+        Result::Ok((schema, settings::review(migration, inventory, &catalogs.target).await?))
+    };
+    let ((fingerprint, objects, (accounts, account_scripts)), ((schema, repairs), settings), statistics) =
+        tokio::try_join!(Box::pin(of_objects), Box::pin(of_tables), Box::pin(statistics::review(migration, inventory)))?;
+    let scripts: [(&str, Vec<Section>); 5] = [
+        ("schema", repairs),
+        ("objects", objects.script()),
+        ("accounts", account_scripts.accounts),
+        ("object-grants", objects.before(account_scripts.object_grants)),
+        ("restore-source", objects.restore_script()),
+    ];
+    let scripts = scripts.iter().filter(|(_, sections)| !sections.is_empty());
+    Ok(Review {
+        items: vec![schema, objects.item(), accounts, settings, statistics],
+        programs: objects.programs(),
+        scripts: scripts.map(|(name, sections)| ((*name).to_owned(), script::render(sections))).collect(),
+        irreversible: objects.irreversible,
+        fingerprint,
+    })
+}
+
+/// The shell command that runs one of the scripts in the target, from the folder in which dmctl saves them.
+fn script_command(migration: &Migration, script: &str) -> String {
+    let (host, port) = (shell_word(&migration.target.host), migration.target.port);
+    let file = shell_word(&format!("{}-{script}.sql", migration.task));
+    format!("mysql --binary-mode -h {host} -P {port} -u root -p < {file}")
+}
+
+fn dialects(source: &ServerFacts, target: &ServerFacts) -> Dialects {
+    let [source, target] = [source, target].map(|it| (it.product(), it.version_number.0, it.version_number.1));
+    if source == target { Dialects::Same } else { Dialects::Different }
+}

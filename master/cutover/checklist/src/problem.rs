@@ -1,0 +1,157 @@
+//! What the checklist can find, each with its code and what to do.
+
+use dm_cutover_machine::checklist::{Finding, Severity};
+use dm_model::{
+    Provider, SourceId, TableName,
+    error::{Class, Code, Coded, Level, Scope},
+};
+
+/// So many entries of a list are shown.
+const MAX_NAMED: usize = 5;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Problem {
+    #[error("in the target, {differences}")]
+    Schema { differences: String },
+    #[error("in the target, {differences}")]
+    SchemaBeyondRepair { differences: String },
+    #[error("cannot compare the definitions of {tables}")]
+    UnparsedTables { tables: String },
+    #[error("the cutover cannot create {objects}: {reason}")]
+    Refused { objects: String, reason: String },
+    #[error("the target lacks the DEFINER {definers} of {objects}")]
+    MissingDefiner { definers: String, objects: String },
+    #[error("DM's user in the target may not create {objects}")]
+    Unprivileged { objects: String },
+    #[error("DM's user in the target may not create {objects}, and {provider} restricts administrative privileges")]
+    Restricted { objects: String, provider: Provider },
+    #[error("the target refuses functions that are not declared DETERMINISTIC, NO SQL or READS SQL DATA: {objects}")]
+    Untrusted { objects: String },
+    #[error("source {id} may have {kinds} that DM's user cannot read")]
+    Hidden { id: SourceId, kinds: String },
+    #[error("the target's event scheduler is off, so {events} would not run")]
+    SchedulerOff { events: String },
+    #[error("{events} would start to run in the target, although the source's event scheduler is off")]
+    SchedulerOn { events: String },
+    #[error("the target already runs {objects}, whose changes also arrive from the source")]
+    RunsTwice { objects: String },
+    #[error("the target has another definition of {objects}")]
+    OtherDefinition { objects: String },
+    #[error("cannot create {title}: {reason}")]
+    NotCreated { title: String, reason: String },
+    #[error("source {id} has changed since the checklist was made: {objects}")]
+    Changed { id: SourceId, objects: String },
+    #[error("the target lacks {what}")]
+    MissingAccess { what: String },
+    #[error("in the target, these accounts are locked: {accounts}")]
+    Locked { accounts: String },
+    #[error("in the target, these accounts need their password set: {accounts}")]
+    NeedsPassword { accounts: String },
+    #[error("clients cannot use the authentication plugin that these accounts have in the target: {accounts}")]
+    UnusablePlugin { accounts: String },
+    #[error("in the target, these accounts have another password: {accounts}")]
+    OtherPassword { accounts: String },
+    #[error("cannot read the accounts of {server}: {reason}")]
+    HiddenAccounts { server: String, reason: String },
+    #[error("in the target, {difference}")]
+    Setting { difference: String },
+    #[error("in the target, {difference}")]
+    SettingBeyondReach { difference: String },
+    #[error("DM's user in the target may not analyse {tables}")]
+    MayNotAnalyze { tables: String },
+    #[error("cannot analyse {table}: {reason}")]
+    NotAnalyzed { table: TableName, reason: String },
+}
+
+impl Problem {
+    /// A finding that blocks until it is fixed or accepted. Each command gets one line.
+    pub(crate) fn blocks(self, commands: impl IntoIterator<Item = String>) -> Finding {
+        self.finding(Severity::Blocks, commands)
+    }
+
+    pub(crate) fn finding(self, severity: Severity, commands: impl IntoIterator<Item = String>) -> Finding {
+        // A name with a line break or a backslash before its quote could end its statement in the `mysql` client.
+        let commands = commands.into_iter().filter(|it| !it.contains(char::is_control) && !it.contains("\\`"));
+        Finding::new(severity, &self).with_command(commands.collect::<Vec<_>>().join("\n"))
+    }
+}
+
+impl Coded for Problem {
+    fn code(&self) -> Code {
+        let (number, workaround) = match self {
+            Self::Schema { .. } => (61540, "Alter the target's tables. If they differ on purpose, add `--accept schema`."),
+            Self::SchemaBeyondRepair { .. } => (
+                61541,
+                "DM has no statement that fixes this in the target. Change the table or the application, and add `--accept schema` for what remains.",
+            ),
+            Self::UnparsedTables { .. } => (61542, "Compare SHOW CREATE TABLE in both servers yourself."),
+            Self::Refused { .. } => (
+                61543,
+                "Adapt the definitions in the objects script and create them yourself, triggers and events only after the cutover. Add `--accept objects` for those that the target still lacks.",
+            ),
+            Self::MissingDefiner { .. } => (61544, "Create these accounts in the target; the accounts script does that."),
+            Self::Unprivileged { .. } => (61545, "Grant the privileges in the target."),
+            Self::Restricted { .. } => (
+                61546,
+                "Set `log_bin_trust_function_creators` in the provider's console. If that is not enough, add `--accept objects`, and run the objects script without its DEFINER clauses after the cutover.",
+            ),
+            Self::Untrusted { .. } => (61547, "Set `log_bin_trust_function_creators` in the target."),
+            Self::Hidden { .. } => (61548, "Grant the privileges in the source."),
+            Self::SchedulerOff { .. } => (61549, "Start the scheduler in the target, also in its configuration file."),
+            Self::SchedulerOn { .. } => {
+                (61550, "Disable the events in the source. If they should run, add `--accept objects`.")
+            }
+            Self::RunsTwice { .. } => (
+                61551,
+                "Drop the triggers and disable the events in the target; the cutover creates and enables the source's. Then cut over with `--recompare`.",
+            ),
+            Self::OtherDefinition { .. } => (
+                61552,
+                "Drop them in the target, and the cutover creates the source's. To keep them, add `--accept objects`; a disabled event then stays disabled.",
+            ),
+            Self::NotCreated { .. } => (61553, "Remove the cause, and repeat the command."),
+            Self::Changed { .. } => (61554, "Repeat the cutover when no DDL is running."),
+            Self::MissingAccess { .. } => (
+                61555,
+                "Review the accounts script and run it in the target. It limits all privileges to the migrated databases.",
+            ),
+            Self::Locked { .. } => (61556, "Unlock them in the target."),
+            Self::NeedsPassword { .. } => (
+                61557,
+                "Set the passwords once the accounts exist. The target cannot use the source's hashes, or the passwords are empty or expired there.",
+            ),
+            Self::UnusablePlugin { .. } => (
+                61558,
+                "Set the passwords with another plugin. Or enable the plugin in the target: TiDB needs TLS for `caching_sha2_password`, and MySQL 8.4 needs `--mysql-native-password=ON`.",
+            ),
+            Self::OtherPassword { .. } => (61559, "Give the application the new passwords when it switches."),
+            Self::HiddenAccounts { .. } => (61560, "Grant the privilege on that server, or check the accounts yourself."),
+            Self::Setting { .. } => (
+                61561,
+                "Change the setting in the target; after SET GLOBAL, also in its configuration file. If the application sets it in its sessions, add `--accept settings`.",
+            ),
+            Self::SettingBeyondReach { .. } => (
+                61562,
+                "Change the target's configuration or the application's connection settings. If the application does not depend on the server's setting, add `--accept settings`.",
+            ),
+            Self::MayNotAnalyze { .. } => (61563, "Grant the privileges in the target."),
+            Self::NotAnalyzed { .. } => (61564, "Run ANALYZE TABLE yourself, or add `--accept statistics`."),
+        };
+        Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
+    }
+}
+
+/// The first entries of a list, and how many follow.
+pub(crate) fn listed<T: ToString>(entries: impl IntoIterator<Item = T>, separator: &str) -> String {
+    let mut entries = entries.into_iter();
+    let first = entries.by_ref().take(MAX_NAMED).map(|it| it.to_string()).collect::<Vec<_>>().join(separator);
+    match entries.count() {
+        0 => first,
+        n_more => format!("{first} and {n_more} more"),
+    }
+}
+
+/// As in "1 table" and "2 tables".
+pub(crate) fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}

@@ -1,0 +1,143 @@
+//! What the sources and the target contain: each target table with the source tables that are routed to it, and the
+//! objects that no migration brings. It only sees what the users of the task may see.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_ddl::{SqlMode, table::parse_create};
+use dm_model::TableName;
+use dm_mysql::inspector::Inspector;
+use dm_projection::Projection;
+use dm_rules::{online_ddl::TableKind, route::RouteTarget};
+
+use crate::{Migration, Result, Source};
+
+#[derive(Debug, Default)]
+pub struct Inventory {
+    /// By name, in lower case if the target ignores case.
+    pub tables: BTreeMap<TableName, TargetTable>,
+    /// Tables in the same schemas of the target that have no source table.
+    pub foreign_tables: Vec<TableName>,
+    /// Sequences that both sides have.
+    pub sequences: Vec<Sequence>,
+    /// Sequences and packages that the target lacks.
+    pub unscripted_objects: Vec<String>,
+    /// Source tables that are named like the temporary tables of gh-ost or pt-online-schema-change.
+    pub tool_tables: Vec<TableName>,
+    /// The source columns that `ignore-columns` leaves out, with their tables.
+    pub ignored_columns: BTreeSet<String>,
+    ignores_case: bool,
+}
+
+#[derive(Debug, Clone)]
+pub struct TargetTable {
+    pub name: TableName,
+    /// `None`: the target lacks the table.
+    pub create_sql: Option<String>,
+    /// In the order of the migration's sources.
+    pub shards: Vec<InventoryTable>,
+}
+
+#[derive(Debug, Clone)]
+pub struct InventoryTable {
+    pub source_idx: usize,
+    pub name: TableName,
+    pub create_sql: String,
+    pub extracted: Vec<(String, String)>,
+    pub projection: Projection,
+}
+
+/// A sequence of a MariaDB source, and its counterpart in the target.
+#[derive(Debug, Clone)]
+pub struct Sequence {
+    pub source_idx: usize,
+    pub name: TableName,
+    pub target: TableName,
+}
+
+impl Inventory {
+    pub async fn read(migration: &Migration) -> Result<Self> {
+        let mut target = migration.connect_target().await?;
+        let mut inventory = Self { ignores_case: target.facts().lower_case_table_names != 0, ..Self::default() };
+        let objects = target.objects().await?.into_iter().map(|(kind, name)| (kind, inventory.key(&name))).collect();
+        for (source_idx, source) in migration.sources.iter().enumerate() {
+            let mut server = source.connect().await?;
+            inventory.add_tables(source_idx, source, &mut server).await?;
+            inventory.add_objects(source_idx, source, &mut server, &objects).await?;
+        }
+        let schemas: BTreeSet<String> = inventory.tables.keys().map(|name| name.schema.clone()).collect();
+        for entry in target.tables().await? {
+            let key = inventory.key(&entry.name);
+            match inventory.tables.get_mut(&key) {
+                Some(table) => table.create_sql = target.create_table(&entry.name).await?,
+                None if entry.is_table() && schemas.contains(&key.schema) => inventory.foreign_tables.push(entry.name),
+                None => {}
+            }
+        }
+        Ok(inventory)
+    }
+
+    /// Whether routes can lead every target table back to its source table.
+    pub fn is_one_to_one(&self) -> bool {
+        self.tables.values().all(|table| matches!(table.shards.as_slice(), [shard] if shard.extracted.is_empty()))
+    }
+
+    async fn add_tables(&mut self, source_idx: usize, source: &Source, server: &mut Inspector) -> Result<()> {
+        for entry in server.tables().await? {
+            if !entry.is_table() || !source.rules.block_allow.allows_table(&entry.name) {
+                continue;
+            }
+            if source.kind(&entry.name) != TableKind::Real {
+                self.tool_tables.push(entry.name);
+                continue;
+            }
+            // Without a text the table is reported as not compared.
+            let create_sql = server.create_table(&entry.name).await?.unwrap_or_default();
+            let projection = source.rules.ignored_columns.of(&entry.name);
+            if !projection.keeps_all()
+                && let Ok((.., table_def)) = parse_create(&create_sql, SqlMode::default())
+            {
+                self.ignored_columns
+                    .extend(projection.ignored_in(&table_def).map(|it| format!("{}.`{it}`", entry.name)));
+            }
+            let RouteTarget { table: name, extracted } = route(source, &entry.name)?;
+            let table = self.tables.entry(self.key(&name));
+            let table = table.or_insert(TargetTable { name, create_sql: None, shards: Vec::new() });
+            table.shards.push(InventoryTable { source_idx, name: entry.name, create_sql, extracted, projection });
+        }
+        Ok(())
+    }
+
+    async fn add_objects(
+        &mut self,
+        source_idx: usize,
+        source: &Source,
+        server: &mut Inspector,
+        in_target: &BTreeSet<(String, TableName)>,
+    ) -> Result<()> {
+        for (kind, name) in server.objects().await? {
+            let is_scripted = kind != "sequence" && !kind.starts_with("package");
+            if is_scripted || !source.rules.block_allow.allows_schema(&name.schema) {
+                continue;
+            }
+            let routed = route(source, &name).map_or_else(|_| name.clone(), |target| target.table);
+            if !in_target.contains(&(kind.clone(), self.key(&routed))) {
+                self.unscripted_objects.push(format!("{} {routed} (not in the script)", kind.to_uppercase()));
+            } else if kind == "sequence" {
+                self.sequences.push(Sequence { source_idx, name, target: routed });
+            }
+        }
+        Ok(())
+    }
+
+    pub fn key(&self, name: &TableName) -> TableName {
+        if self.ignores_case {
+            TableName::new(name.schema.to_lowercase(), name.table.to_lowercase())
+        } else {
+            name.clone()
+        }
+    }
+}
+
+fn route(source: &Source, table: &TableName) -> Result<RouteTarget> {
+    source.rules.router.route_table(table, source.id().as_str()).map_err(|error| dm_config::Error::from(error).into())
+}

@@ -1,0 +1,12 @@
+//! What every part of a cutover works with: the task's servers ([`Migration`]), their tables ([`Inventory`]), and the
+//! [`Failure`] that ends a step.
+
+mod failure;
+mod inventory;
+mod migration;
+
+pub use self::{
+    failure::{Failure, Result},
+    inventory::{Inventory, InventoryTable, Sequence, TargetTable},
+    migration::{Migration, Source},
+};

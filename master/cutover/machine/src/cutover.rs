@@ -1,0 +1,158 @@
+//! The replicated record of one cutover. It outlives its task, so that a finished migration stays visible.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use dm_model::{Location, Revision, SourceId, TaskName, UnixMillis};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Cause, Options, Step,
+    checklist::{Checklist, Finding},
+    options::TrafficCommand,
+    plan::{Plan, Program},
+};
+
+/// One attempt to move an application. Only [`Cutover::apply`] changes it. Times are those of the proposing leader.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cutover {
+    pub task: TaskName,
+    /// The log entry that began it.
+    pub id: Revision,
+    /// The Raft term in which it began. Only that leader may commit it.
+    pub term: u64,
+    pub options: Options,
+    /// `None`: it has ended.
+    pub step: Option<Step>,
+    /// Every step that was entered, with its start.
+    pub history: Vec<(Step, UnixMillis)>,
+    /// The last progress, or the operator's last decision to continue.
+    pub advanced_at: UnixMillis,
+    pub checklist: Checklist,
+    pub plan: Arc<Plan>,
+    /// In the order of creation.
+    pub programs: Arc<Vec<Program>>,
+    /// Scripts and reports by name. They may contain password hashes.
+    pub files: Arc<BTreeMap<String, String>>,
+    pub commit_point: Option<CommitPoint>,
+    /// Why it is, or was, undone.
+    pub undo: Option<Cause>,
+    /// The user's commands that are still to be run, in order. They do not hold up the steps after the commit point.
+    pub outstanding: Vec<TrafficCommand>,
+    /// When the application could write again, to either side.
+    pub outage_ended_at: Option<UnixMillis>,
+    /// Why it failed, and what was found after the commit point, such as a write to the former source.
+    pub findings: Vec<Finding>,
+}
+
+/// The positions at which the sources and the target had the same rows.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CommitPoint {
+    /// Each source's server UUID and the end of its binlog.
+    pub sources: BTreeMap<SourceId, (String, Location)>,
+    /// The end of the target's binlog; `None` if it has none that DM may read.
+    pub target: Option<Location>,
+    /// TiDB's timestamp, at which TiCDC can start.
+    pub target_timestamp: Option<u64>,
+}
+
+/// Which side the application may write to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// The source; nothing is blocked yet.
+    Preparing,
+    /// Neither, and the outcome is open.
+    Blocking,
+    /// The target; some steps or commands remain.
+    Committed,
+    /// The target. The former source may still be watched.
+    Done,
+    /// The source, as soon as the undo has lifted the block.
+    Undoing,
+    /// The source.
+    Undone,
+}
+
+impl Cutover {
+    /// A cutover in [`Step::Check`].
+    pub fn begin(task: TaskName, id: Revision, term: u64, options: Options, now: UnixMillis) -> Self {
+        Self {
+            task,
+            id,
+            term,
+            options,
+            step: Some(Step::Check),
+            history: vec![(Step::Check, now)],
+            advanced_at: now,
+            checklist: Checklist::default(),
+            plan: Arc::default(),
+            programs: Arc::default(),
+            files: Arc::default(),
+            commit_point: None,
+            undo: None,
+            outstanding: Vec::new(),
+            outage_ended_at: None,
+            findings: Vec::new(),
+        }
+    }
+
+    pub fn stage(&self) -> Stage {
+        match (&self.undo, &self.commit_point) {
+            (Some(_), _) if self.is_settled() => Stage::Undone,
+            (Some(_), _) => Stage::Undoing,
+            (None, Some(_)) if self.is_settled() => Stage::Done,
+            (None, Some(_)) => Stage::Committed,
+            (None, None) if self.step.is_some_and(Step::is_timed) => Stage::Blocking,
+            (None, None) => Stage::Preparing,
+        }
+    }
+
+    /// Whether it will change nothing any more, unless an operator asks for it.
+    pub fn is_settled(&self) -> bool {
+        matches!(self.step, None | Some(Step::Watch)) && self.outstanding.is_empty()
+    }
+
+    /// Whether it has passed the commit point, and no operator has taken it back.
+    pub fn is_committed(&self) -> bool {
+        self.commit_point.is_some() && self.undo.is_none()
+    }
+
+    /// When `step` was last entered. From then on, any part of it may have run.
+    pub fn entered_at(&self, step: Step) -> Option<UnixMillis> {
+        self.history.iter().rfind(|(entered, _)| *entered == step).map(|(_, at)| *at)
+    }
+
+    /// Whether any part of `step` may have run.
+    pub fn has_entered(&self, step: Step) -> bool {
+        self.entered_at(step).is_some()
+    }
+
+    /// When the application was first kept from writing.
+    pub fn outage_began_at(&self) -> Option<UnixMillis> {
+        self.history.iter().find(|(step, _)| step.is_timed()).map(|(_, at)| *at)
+    }
+
+    /// Names the first broken invariant.
+    ///
+    /// # Errors
+    /// The record cannot result from any sequence of events.
+    pub fn validate(&self) -> Result<(), &'static str> {
+        let is_undo = |step| step >= Step::Restore;
+        let rules = [
+            (self.commit_point.is_some() == self.has_entered(Step::Open), "only the commit point opens the target"),
+            (self.commit_point.is_none() || self.has_entered(Step::Drain), "the commit point follows the drain"),
+            (self.commit_point.is_none() || !self.options.is_rehearsal, "a rehearsal never commits"),
+            (self.step.is_none_or(|step| is_undo(step) == self.undo.is_some()), "an undo has a cause"),
+            (self.step.is_some() || self.commit_point.is_some() || self.undo.is_some(), "it ends committed or undone"),
+            (self.is_committed() || !self.outstanding.contains(&TrafficCommand::Switch), "the switch follows a commit"),
+        ];
+        rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, rule)| Err(rule))
+    }
+}
+
+/// Without `files`, which contain password hashes.
+impl std::fmt::Debug for Cutover {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { task, id, step, commit_point, undo, outstanding, .. } = self;
+        write!(f, "Cutover({task}, {id}, {step:?}, {commit_point:?}, {undo:?}, {outstanding:?})")
+    }
+}

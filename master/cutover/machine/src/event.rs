@@ -1,0 +1,279 @@
+//! The events of a cutover, and the transitions that they cause.
+//!
+//! The Raft log orders the events, so a commit and an undo that race cannot both be accepted. An event that comes twice
+//! or late no longer fits the step, and is refused.
+
+use std::sync::Arc;
+
+use dm_model::UnixMillis;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    CommitPoint, Cutover, Step,
+    checklist::{Checklist, Finding},
+    options::{Reverse, TrafficCommand},
+    plan::{Plan, Program},
+};
+
+/// Later findings are only logged.
+const MAX_FINDINGS: usize = 50;
+
+/// The result of a step, or a decision of the leader or an operator.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Event {
+    /// Appends to the programs of the plan. All of them may not fit into one log entry.
+    Programs(Vec<Program>),
+    /// Stores a part of a file. Offset 0 replaces the file.
+    File { name: String, offset: usize, text: Secret },
+    /// The result of [`Step::Check`]. The cutover continues only if the checklist is ready.
+    Checked { checklist: Checklist, plan: Plan },
+    /// The result of [`Step::HandOver`]: the commit point. It undoes a rehearsal.
+    Commit(CommitPoint),
+    /// The result of any other step.
+    Completed(Step),
+    /// The step has found something that does not change its outcome.
+    Found(Vec<Finding>),
+    /// The first outstanding command has succeeded.
+    CommandSucceeded(TrafficCommand),
+    Undo(Cause),
+    /// An operator lets a leader act that has waited for a decision.
+    Continue,
+    /// An operator asks for the reverse task after the cutover.
+    AddReverse,
+}
+
+/// Text that `Debug` does not show.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Secret(pub String);
+
+impl std::fmt::Debug for Secret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Secret({} bytes)", self.0.len())
+    }
+}
+
+/// Why a cutover is undone.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Cause {
+    /// The checklist blocks.
+    NotReady,
+    /// A step or the pause command has failed; the findings say why.
+    Failed(Step),
+    /// `--max-downtime` has passed.
+    TimedOut { step: Step, waiting_for: String },
+    Cancelled,
+    ClientGone,
+    LeaderChanged,
+    Rehearsed,
+    /// After the commit point, an operator discards what was written to the target, and lets the task replicate again.
+    Abandoned,
+    /// After the commit point, an operator returns to the source without the target.
+    FellBack,
+}
+
+/// Why an event does not fit the cutover.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub enum Refusal {
+    #[error("it is no longer at that step")]
+    Outdated,
+    #[error("it has passed its commit point")]
+    Committed,
+    #[error("it has not been committed, or was taken back")]
+    NotCommitted,
+    #[error("it has not ended yet")]
+    Unsettled,
+    #[error("its reverse task has been started, so the former source has the target's writes")]
+    Reversed,
+    #[error("its checklist found no way back")]
+    Irreversible,
+}
+
+impl Cutover {
+    /// Applies the event that a leader has proposed at `now`.
+    ///
+    /// # Errors
+    /// The event does not fit, and nothing has changed.
+    pub fn apply(&mut self, event: Event, now: UnixMillis) -> Result<(), Refusal> {
+        let require = |holds: bool, refusal| if holds { Ok(()) } else { Err(refusal) };
+        let at = |step| require(self.step == Some(step), Refusal::Outdated);
+        match event {
+            Event::Programs(programs) => {
+                at(Step::Check)?;
+                Arc::make_mut(&mut self.programs).extend(programs);
+            }
+            Event::File { name, offset, text } => {
+                require(offset == 0 || self.files.get(&name).is_some_and(|it| it.len() == offset), Refusal::Outdated)?;
+                let file = Arc::make_mut(&mut self.files).entry(name).or_default();
+                file.truncate(offset);
+                file.push_str(&text.0);
+            }
+            Event::Checked { checklist, plan } => {
+                at(Step::Check)?;
+                (self.checklist, self.plan) = (checklist, Arc::new(plan));
+                if self.checklist.is_ready() { self.complete(Step::Check, now) } else { self.undo(Cause::NotReady, now) }
+            }
+            Event::Commit(point) => {
+                at(Step::HandOver)?;
+                if self.options.is_rehearsal {
+                    self.undo(Cause::Rehearsed, now);
+                } else {
+                    self.commit_point = Some(point);
+                    self.complete(Step::HandOver, now);
+                }
+            }
+            Event::Completed(step) => {
+                at(step)?;
+                require(!matches!(step, Step::Check | Step::PauseTraffic | Step::HandOver), Refusal::Outdated)?;
+                self.complete(step, now);
+            }
+            Event::Found(findings) => {
+                for finding in findings {
+                    if self.findings.len() < MAX_FINDINGS && !self.findings.contains(&finding) {
+                        self.findings.push(finding);
+                    }
+                }
+            }
+            Event::CommandSucceeded(command) => {
+                require(self.outstanding.first() == Some(&command), Refusal::Outdated)?;
+                self.outstanding.remove(0);
+                self.advanced_at = now;
+                if command == TrafficCommand::Pause {
+                    self.complete(Step::PauseTraffic, now);
+                } else if self.outstanding.is_empty() {
+                    self.outage_ended_at.get_or_insert(now);
+                }
+            }
+            Event::Undo(cause) => {
+                self.check_undo(&cause)?;
+                self.undo(cause, now);
+            }
+            Event::Continue => self.advanced_at = now,
+            Event::AddReverse => {
+                self.check_reverse()?;
+                self.enter(Some(Step::Reverse), now);
+            }
+        }
+        debug_assert_eq!(self.validate(), Ok(()));
+        Ok(())
+    }
+
+    /// Where the reverse task starts.
+    pub fn target_position(&self) -> Option<&dm_model::Location> {
+        self.commit_point.as_ref()?.target.as_ref()
+    }
+
+    /// Whether [`Step::Reverse`] follows the commit point by itself.
+    pub fn starts_reverse(&self) -> bool {
+        self.plan.reverse.is_some() && self.options.reverse != Reverse::Never
+    }
+
+    /// Whether the cutover could be undone for `cause` now.
+    ///
+    /// # Errors
+    /// Only an operator takes back a committed cutover, and only once.
+    pub fn check_undo(&self, cause: &Cause) -> Result<(), Refusal> {
+        match cause {
+            Cause::Abandoned | Cause::FellBack if !self.is_committed() => Err(Refusal::NotCommitted),
+            // The task would apply the target's own writes to it again.
+            Cause::Abandoned if self.has_entered(Step::Reverse) => Err(Refusal::Reversed),
+            Cause::Abandoned | Cause::FellBack => Ok(()),
+            Cause::NotReady
+            | Cause::Failed(_)
+            | Cause::TimedOut { .. }
+            | Cause::Cancelled
+            | Cause::ClientGone
+            | Cause::LeaderChanged
+            | Cause::Rehearsed => match (&self.undo, &self.commit_point) {
+                (Some(_), _) => Err(Refusal::Outdated),
+                (None, Some(_)) => Err(Refusal::Committed),
+                (None, None) => Ok(()),
+            },
+        }
+    }
+
+    /// Whether [`Event::AddReverse`] would be accepted now.
+    ///
+    /// # Errors
+    /// A reverse task starts at the commit point, so it can start only once.
+    pub fn check_reverse(&self) -> Result<(), Refusal> {
+        let rules = [
+            (self.is_committed(), Refusal::NotCommitted),
+            (!self.has_entered(Step::Reverse), Refusal::Reversed),
+            (matches!(self.step, None | Some(Step::Watch)), Refusal::Unsettled),
+            (self.plan.reverse.is_some() && self.target_position().is_some(), Refusal::Irreversible),
+        ];
+        rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, refusal)| Err(refusal))
+    }
+
+    /// The steps that follow the current one if nothing fails. [`Step::Reverse`] is known only after the check.
+    pub fn expected_steps(&self) -> Vec<Step> {
+        let mut future = self.clone();
+        while let Some(step) = future.step {
+            if step == Step::HandOver && self.options.is_rehearsal {
+                future.undo(Cause::Rehearsed, self.advanced_at);
+            } else {
+                future.complete(step, self.advanced_at);
+            }
+        }
+        future.history.drain(self.history.len()..).map(|(step, _)| step).collect()
+    }
+
+    fn undo(&mut self, cause: Cause, now: UnixMillis) {
+        self.undo = Some(cause);
+        self.outstanding.clear();
+        if self.has_entered(Step::Reverse) {
+            self.enter(Some(Step::Restore), now);
+        } else if self.has_entered(Step::Block) {
+            self.enter(Some(Step::Unblock), now);
+        } else {
+            self.complete(Step::Unblock, now);
+        }
+    }
+
+    fn complete(&mut self, step: Step, now: UnixMillis) {
+        let next = match step {
+            Step::Check => Some(Step::Prepare),
+            Step::Prepare => {
+                self.queue(&[TrafficCommand::Pause]);
+                Some(if self.outstanding.is_empty() { Step::Block } else { Step::PauseTraffic })
+            }
+            Step::PauseTraffic => Some(Step::Block),
+            Step::Block => Some(Step::Drain),
+            Step::Drain => Some(Step::HandOver),
+            Step::HandOver => Some(Step::Open),
+            Step::Open => {
+                self.end_outage(&[TrafficCommand::Switch, TrafficCommand::Resume], now);
+                Some(Step::Finish)
+            }
+            Step::Finish => Some(if self.starts_reverse() { Step::Reverse } else { Step::Watch }),
+            Step::Reverse => Some(Step::Watch),
+            Step::Restore => Some(Step::Unblock),
+            Step::Unblock => {
+                // After the commit point the traffic may lead to either side, so it is left to the operator.
+                if self.outage_began_at().is_some() {
+                    self.end_outage(if self.commit_point.is_none() { &[TrafficCommand::Resume] } else { &[] }, now);
+                }
+                (self.has_entered(Step::Prepare) && self.undo != Some(Cause::FellBack)).then_some(Step::Revert)
+            }
+            Step::Watch | Step::Revert => None,
+        };
+        self.enter(next, now);
+    }
+
+    fn end_outage(&mut self, commands: &[TrafficCommand], now: UnixMillis) {
+        self.queue(commands);
+        if self.outstanding.is_empty() {
+            self.outage_ended_at.get_or_insert(now);
+        }
+    }
+
+    fn queue(&mut self, commands: &[TrafficCommand]) {
+        self.outstanding.extend(commands.iter().filter(|it| self.options.traffic.commands.contains_key(it)));
+    }
+
+    fn enter(&mut self, step: Option<Step>, now: UnixMillis) {
+        (self.step, self.advanced_at) = (step, now);
+        self.history.extend(step.map(|step| (step, now)));
+    }
+}

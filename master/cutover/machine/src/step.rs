@@ -1,0 +1,85 @@
+//! The steps of a cutover, and their order.
+
+use serde::{Deserialize, Serialize};
+
+/// A unit of work on the servers. It is in the Raft log before it runs. A step after the commit point or of an undo may
+/// run any number of times, on any leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Step {
+    /// Evaluates the checklist, and makes the [`Plan`](crate::plan::Plan). Changes nothing.
+    Check,
+    /// Does in the target what needs no outage: statistics, views, routines and counters.
+    Prepare,
+    /// Waits for the user's pause command. The outage begins here, or with [`Step::Block`] if there is no such command.
+    PauseTraffic,
+    /// Imposes the write block on every source.
+    Block,
+    /// Waits until the last transaction is applied and validated.
+    Drain,
+    /// Pauses the task, creates the triggers in the target, and verifies the block. Its result is the commit point.
+    HandOver,
+    /// Makes the target writable.
+    Open,
+    /// Starts the events in the target, and stops the task.
+    Finish,
+    /// Drops the former source's triggers, and starts the reverse task at the commit point.
+    Reverse,
+    /// Reads the former sources' binlogs for writes.
+    Watch,
+    /// Undoes [`Step::Reverse`].
+    Restore,
+    /// Lifts the write block.
+    Unblock,
+    /// Drops what was created in the target, and lets the task replicate again.
+    Revert,
+}
+
+impl Step {
+    /// The name in the API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Check => "check",
+            Self::Prepare => "prepare",
+            Self::PauseTraffic => "pause-traffic",
+            Self::Block => "block",
+            Self::Drain => "drain",
+            Self::HandOver => "hand-over",
+            Self::Open => "open",
+            Self::Finish => "finish",
+            Self::Reverse => "reverse",
+            Self::Watch => "watch",
+            Self::Restore => "restore",
+            Self::Unblock => "unblock",
+            Self::Revert => "revert",
+        }
+    }
+
+    /// What the step does, for operators.
+    pub fn title(self) -> &'static str {
+        match self {
+            Self::Check => "Evaluate the checklist",
+            Self::Prepare => "Prepare the target",
+            Self::PauseTraffic => "Pause the traffic",
+            Self::Block => "Block writes to the source",
+            Self::Drain => "Apply and validate the last changes",
+            Self::HandOver => "Pause the task, and create the triggers",
+            Self::Open => "Open the target for writes",
+            Self::Finish => "Start the events, and stop the task",
+            Self::Reverse => "Start the reverse task",
+            Self::Watch => "Watch the former source for writes",
+            Self::Restore => "Stop the reverse task, and restore the source's triggers",
+            Self::Unblock => "Allow writes to the source again",
+            Self::Revert => "Restore the target, and resume the task",
+        }
+    }
+
+    /// Whether the step leads to the commit point, so that its failure undoes the cutover.
+    pub fn precedes_commit(self) -> bool {
+        self <= Self::HandOver
+    }
+
+    /// Whether the step counts towards `--max-downtime`.
+    pub fn is_timed(self) -> bool {
+        (Self::PauseTraffic..=Self::HandOver).contains(&self)
+    }
+}

@@ -1,0 +1,174 @@
+//! Explores every sequence of events, and tells the stories of single cutovers.
+
+use std::collections::BTreeSet;
+
+use dm_model::{Location, Revision, SourceId, TaskName, UnixMillis};
+
+use crate::{
+    Cause, CommitPoint, Cutover, Event, GRACE_MS, Next, Options, Refusal, Stage, Step, View,
+    checklist::{Checklist, Finding, Item, Severity, Topic},
+    options::{Reverse, Runner, Traffic, TrafficCommand},
+    plan::{Plan, ReverseTask},
+};
+
+const NOW: UnixMillis = UnixMillis(0);
+const VIEW: View = View { term: 1, now: NOW, downtime_ms: 0, is_client_gone: false };
+
+fn begin(options: Options) -> Cutover {
+    Cutover::begin(TaskName::parse("t").unwrap(), Revision(1), 1, options, NOW)
+}
+
+fn with_commands() -> Options {
+    let commands = TrafficCommand::ALL.into_iter().map(|it| (it, String::new())).collect();
+    Options { traffic: Traffic { runner: Runner::Client, commands }, ..Options::default() }
+}
+
+fn checklist(topic: Topic, severities: &[Severity]) -> Checklist {
+    let finding = |&severity| Finding { severity, code: 1, text: "x".into(), fix: "y".into(), command: String::new() };
+    let findings = |it| if it == topic { severities.iter().map(finding).collect() } else { Vec::new() };
+    Checklist { items: Topic::ALL.map(|it| Item::new(it, "", findings(it))).into(), accepted: BTreeSet::new() }
+}
+
+fn success(step: Step) -> Event {
+    let (source_id, file) = (SourceId::parse("back").unwrap(), String::new());
+    let reverse = Some(ReverseTask { source_id, source_file: file.clone(), task_file: file });
+    match step {
+        Step::Check => Event::Checked { checklist: checklist(Topic::Data, &[]), plan: Plan { reverse, ..Plan::default() } },
+        Step::PauseTraffic => Event::CommandSucceeded(TrafficCommand::Pause),
+        Step::HandOver => Event::Commit(CommitPoint { target: Some(Location::default()), ..CommitPoint::default() }),
+        step => Event::Completed(step),
+    }
+}
+
+/// Lets every step succeed until the cutover is at `end`.
+fn run_until(cutover: &mut Cutover, end: Option<Step>) {
+    while cutover.step != end {
+        cutover.apply(success(cutover.step.unwrap()), NOW).unwrap();
+    }
+}
+
+fn steps(cutover: &Cutover) -> String {
+    cutover.history.iter().map(|(step, _)| step.as_str()).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn no_sequence_of_events_makes_both_sides_writable_or_strands_the_traffic() {
+    use Step::*;
+    let all = [Check, Prepare, PauseTraffic, Block, Drain, HandOver, Open, Finish, Reverse, Watch, Restore, Unblock, Revert];
+    let mut events: Vec<Event> = all.into_iter().flat_map(|step| [success(step), Event::Completed(step)]).collect();
+    events.extend(TrafficCommand::ALL.map(Event::CommandSucceeded));
+    events.extend([Cause::Cancelled, Cause::Abandoned, Cause::FellBack].map(Event::Undo));
+    events.push(Event::AddReverse);
+    let variants = [
+        Options::default(),
+        with_commands(),
+        Options { is_rehearsal: true, ..with_commands() },
+        Options { reverse: crate::options::Reverse::Never, ..with_commands() },
+    ];
+    let (mut open, mut n_ends) = (Vec::from(variants.map(begin)), 0);
+    while let Some(cutover) = open.pop() {
+        assert_eq!(cutover.validate(), Ok(()));
+        let is_operators = matches!(cutover.undo, Some(Cause::Abandoned | Cause::FellBack));
+        assert!(is_operators || !(cutover.has_entered(Open) && cutover.has_entered(Unblock)), "{}", steps(&cutover));
+        if cutover.step.is_none() && cutover.outstanding.is_empty() {
+            n_ends += 1;
+            assert_eq!(cutover.has_entered(Block), cutover.is_committed() || cutover.has_entered(Unblock));
+            assert_eq!(cutover.outage_began_at().is_some(), cutover.outage_ended_at.is_some(), "{}", steps(&cutover));
+        }
+        for event in &events {
+            let mut next = cutover.clone();
+            match next.apply(event.clone(), NOW) {
+                Ok(()) => open.push(next),
+                Err(_) => assert!(next == cutover, "{event:?} was refused, but changed the record"),
+            }
+        }
+    }
+    assert!(n_ends > 100, "{n_ends}");
+}
+
+#[test]
+fn the_switch_follows_the_commit_point_and_holds_up_no_step() {
+    let mut cutover = begin(with_commands());
+    run_until(&mut cutover, Some(Step::Open));
+    assert_eq!(cutover.next_command(Runner::Client, 1, NOW), None);
+    assert_eq!(cutover.apply(Event::Undo(Cause::Cancelled), NOW), Err(Refusal::Committed));
+    run_until(&mut cutover, None);
+    assert_eq!(steps(&cutover), "check prepare pause-traffic block drain hand-over open finish reverse watch");
+    assert_eq!(cutover.next_command(Runner::Master, 1, NOW), None);
+    for command in [TrafficCommand::Switch, TrafficCommand::Resume] {
+        assert_eq!((cutover.stage(), cutover.next_command(Runner::Client, 2, NOW)), (Stage::Committed, Some(command)));
+        cutover.apply(Event::CommandSucceeded(command), UnixMillis(9)).unwrap();
+    }
+    assert_eq!((cutover.stage(), cutover.outage_ended_at), (Stage::Done, Some(UnixMillis(9))));
+}
+
+#[test]
+fn a_rehearsal_resumes_the_traffic_once_the_source_is_writable() {
+    let mut cutover = begin(Options { is_rehearsal: true, ..with_commands() });
+    assert_eq!(cutover.expected_steps().len(), 7);
+    run_until(&mut cutover, Some(Step::Unblock));
+    assert_eq!(cutover.outstanding, []);
+    run_until(&mut cutover, None);
+    assert_eq!(steps(&cutover), "check prepare pause-traffic block drain hand-over unblock revert");
+    assert_eq!(cutover.outstanding, [TrafficCommand::Resume]);
+}
+
+#[test]
+fn a_new_leader_undoes_before_the_commit_point_and_finishes_after_it_but_not_when_it_is_late() {
+    let mut cutover = begin(Options::default());
+    let (new, late) = (View { term: 2, ..VIEW }, UnixMillis(30_001 + GRACE_MS as i64));
+    run_until(&mut cutover, Some(Step::HandOver));
+    assert_eq!(cutover.next(new), Next::Propose(Event::Undo(Cause::LeaderChanged)));
+    // Also the leader that began it, if it was frozen for so long.
+    assert_eq!(cutover.next(View { now: late, downtime_ms: GRACE_MS, ..VIEW }), Next::Wait);
+    run_until(&mut cutover, Some(Step::Open));
+    assert_eq!(cutover.next(new), Next::Run(Step::Open));
+    assert_eq!(cutover.next(View { now: late, ..new }), Next::Wait);
+    cutover.apply(Event::Continue, late).unwrap();
+    assert_eq!(cutover.next(View { now: late, ..new }), Next::Run(Step::Open));
+}
+
+#[test]
+fn the_limit_and_a_lost_client_undo_only_before_the_commit_point() {
+    let mut cutover = begin(Options { is_attended: true, ..Options::default() });
+    let (slow, alone) = (View { downtime_ms: 30_000, ..VIEW }, View { is_client_gone: true, ..VIEW });
+    assert_eq!(cutover.next(alone), Next::Propose(Event::Undo(Cause::ClientGone)));
+    run_until(&mut cutover, Some(Step::Drain));
+    let timed_out = Cause::TimedOut { step: Step::Drain, waiting_for: String::new() };
+    assert_eq!(cutover.next(slow), Next::Propose(Event::Undo(timed_out)));
+    run_until(&mut cutover, Some(Step::Open));
+    assert_eq!([cutover.next(slow), cutover.next(alone)], [Next::Run(Step::Open), Next::Run(Step::Open)]);
+}
+
+#[test]
+fn a_reverse_task_is_added_once_and_then_only_a_fall_back_takes_the_cutover_back() {
+    let mut cutover = begin(Options { reverse: Reverse::Never, ..Options::default() });
+    run_until(&mut cutover, None);
+    assert_eq!(cutover.check_undo(&Cause::Abandoned), Ok(()));
+    cutover.apply(Event::AddReverse, NOW).unwrap();
+    run_until(&mut cutover, None);
+    assert_eq!(cutover.apply(Event::AddReverse, NOW), Err(Refusal::Reversed));
+    assert_eq!(cutover.apply(Event::Undo(Cause::Abandoned), NOW), Err(Refusal::Reversed));
+    cutover.apply(Event::Undo(Cause::FellBack), NOW).unwrap();
+    run_until(&mut cutover, None);
+    assert!(steps(&cutover).ends_with("finish watch reverse watch restore unblock"), "{}", steps(&cutover));
+}
+
+#[test]
+fn only_a_blocking_finding_can_be_accepted() {
+    use Severity::*;
+    for (severities, is_accepted, verdict, may_start) in [
+        (&[Warning][..], false, "Ready.", true),
+        (&[NotChecked], false, "Ready. Not checked: Way back.", true),
+        (&[Blocks], false, "Not ready. What remains: Way back.", false),
+        (&[Blocks], true, "Ready. Accepted: Way back.", true),
+        (&[Pending], true, "Not ready. What remains: Way back.", true),
+        (&[Fatal], true, "Not ready. What remains: Way back.", false),
+    ] {
+        let mut list = checklist(Topic::WayBack, severities);
+        list.accepted.extend(Topic::parse("way-back").filter(|_| is_accepted));
+        assert_eq!((list.verdict().as_str(), list.may_start()), (verdict, may_start));
+        assert_eq!(list.is_ready(), verdict.starts_with("Ready"));
+    }
+    assert!(!Checklist::default().is_ready());
+}

@@ -1,0 +1,231 @@
+//! A source with the database `shop`, an application that writes to it, and the calls that a cutover makes.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, Result, anyhow, ensure};
+use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
+use dm_cutover_machine::{CommitPoint, Options, options::BlockKind, plan::WriteBlock};
+use dm_inventory::{Inventory, Migration};
+use dm_mysql::inspector::Inspector;
+use dm_tests::{Server, config_text, wait};
+use dm_write_block::{Survey, Watch};
+use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
+use tokio::{sync::watch, task::JoinSet};
+
+pub(crate) const SOON: Duration = Duration::from_secs(30);
+pub(crate) const INCREMENT: &str = "UPDATE shop.t SET n = n + 1 WHERE id = 1";
+
+pub(crate) struct Shop<'a> {
+    pub(crate) source: &'a Server,
+    pub(crate) target: &'a Server,
+}
+
+/// A cutover that has been surveyed.
+pub(crate) struct Attempt {
+    pub(crate) migration: Migration,
+    pub(crate) survey: Survey,
+    progress: watch::Receiver<String>,
+}
+
+/// Sessions that reconnect at once, and never roll back.
+pub(crate) struct Application {
+    sessions: JoinSet<()>,
+    n_commits: Arc<AtomicU64>,
+}
+
+impl<'a> Shop<'a> {
+    /// The account `app` may write to `shop`.
+    pub(crate) async fn reset(source: &'a Server, target: &'a Server) -> Result<Self> {
+        let statements = [
+            "SET GLOBAL read_only = OFF",
+            "DROP DATABASE IF EXISTS shop",
+            "DROP DATABASE IF EXISTS crm",
+            "DROP DATABASE IF EXISTS dm_meta",
+            "DROP USER IF EXISTS app, crm, lean, old, dba, member",
+            // Where DM connects as another user, this one is an administrator.
+            "GRANT GRANT OPTION ON *.* TO dm",
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.t (id INT PRIMARY KEY, n INT)",
+            "INSERT INTO shop.t VALUES (1, 0), (2, 0)",
+            "CREATE USER app IDENTIFIED BY 'dm'",
+            "GRANT ALL ON shop.* TO app",
+        ];
+        source.execute_as_root(&statements).await?;
+        Ok(Self { source, target })
+    }
+
+    pub(crate) async fn run(&self, statements: &[&str]) -> Result<()> {
+        self.source.execute_as_root(statements).await
+    }
+
+    /// Another application's database and account.
+    pub(crate) async fn add_crm(&self) -> Result<()> {
+        let account = ["CREATE USER crm IDENTIFIED BY 'dm'", "GRANT ALL ON crm.* TO crm"];
+        self.run(&[&["CREATE DATABASE crm", "CREATE TABLE crm.t (n INT)"][..], &account].concat()).await
+    }
+
+    /// A session whose default database is `schema`.
+    pub(crate) async fn login(&self, user: &str, schema: Option<&str>) -> Result<Conn> {
+        Ok(Conn::new(OptsBuilder::from_opts(self.source.opts_as(user, "dm")).db_name(schema)).await?)
+    }
+
+    pub(crate) async fn counter(&self) -> Result<u64> {
+        self.source.number("SELECT n FROM shop.t WHERE id = 1").await
+    }
+
+    /// Surveys as `dm`, for a cutover with a reverse task.
+    pub(crate) async fn survey(&self, options: Options) -> Result<Attempt> {
+        self.survey_as("dm", options, true).await
+    }
+
+    pub(crate) async fn survey_as(&self, user: &str, options: Options, starts_reverse: bool) -> Result<Attempt> {
+        let (migration, progress) = migration(user, self.source, self.target, options)?;
+        let inventory = ok(Inventory::read(&migration).await)?;
+        let survey = ok(sendable(dm_write_block::survey(&migration, &inventory, starts_reverse)).await)?;
+        Ok(Attempt { migration, survey, progress })
+    }
+
+    /// Four sessions that repeat `BEGIN`, `n_updates` updates of one row with 20 ms after each, and `COMMIT`.
+    pub(crate) async fn start_application(&self, user: &str, n_updates: u64) -> Result<Application> {
+        let mut application = Application { sessions: JoinSet::new(), n_commits: Arc::default() };
+        for _ in 0..4 {
+            let opts = OptsBuilder::from_opts(self.source.opts_as(user, "dm")).db_name(Some("shop"));
+            application.sessions.spawn(write_for_ever(opts, n_updates, application.n_commits.clone()));
+        }
+        application.await_commits().await?;
+        Ok(application)
+    }
+}
+
+impl Attempt {
+    pub(crate) fn block(&self) -> &WriteBlock {
+        &self.survey.blocks[0]
+    }
+
+    /// Fails unless the findings have these codes.
+    pub(crate) fn finds(self, codes: &[u32]) -> Result<Self> {
+        let found: Vec<u32> = self.survey.item.findings.iter().map(|it| it.code).collect();
+        ensure!(found == codes, "expected {codes:?}: {:#?}", self.survey);
+        Ok(self)
+    }
+
+    /// Fails unless the block has this kind and these restrictions.
+    pub(crate) fn plans(self, kind: BlockKind, restrictions: &[&str]) -> Result<Self> {
+        let mut planned: Vec<String> = self.block().restrictions.iter().map(dm_write_block::describe).collect();
+        // Only MySQL has it.
+        planned.retain(|it| it != "super_read_only on");
+        ensure!(self.block().kind == kind && planned == restrictions, "{:#?}", self.survey);
+        Ok(self)
+    }
+
+    pub(crate) async fn session(&self) -> Result<Inspector> {
+        Ok(self.migration.sources[0].connect().await?)
+    }
+
+    /// Imposes, marks and verifies.
+    pub(crate) async fn impose(&self) -> Result<(Watch, CommitPoint)> {
+        let (migration, mut session) = (&self.migration, self.session().await?);
+        let mut watch = ok(sendable(Watch::connect(migration)).await)?;
+        let start = Instant::now();
+        let outage = sendable(async {
+            dm_write_block::impose(migration, &migration.sources[0], &mut session, self.block()).await?;
+            let sources = watch.mark(migration).await?;
+            watch.verify(migration, &self.survey.blocks).await.map(|()| sources)
+        });
+        let sources = tokio::time::timeout(SOON, outage).await.with_context(|| self.progress.borrow().clone())?;
+        eprintln!("{:?} on {}: {:?}", self.block().kind, session.facts().version, start.elapsed());
+        Ok((watch, CommitPoint { sources: ok(sources)?, ..CommitPoint::default() }))
+    }
+
+    pub(crate) async fn admit_reverse(&self) -> Result<()> {
+        ok(sendable(dm_write_block::admit_reverse(&mut self.session().await?, self.block())).await)
+    }
+
+    /// Twice, as after a change of the leader.
+    pub(crate) async fn lift(&self) -> Result<()> {
+        for _ in 0..2 {
+            ok(sendable(dm_write_block::lift(&mut self.session().await?, &self.block().restrictions)).await)?;
+        }
+        Ok(())
+    }
+}
+
+impl Application {
+    pub(crate) fn n_commits(&self) -> u64 {
+        self.n_commits.load(Ordering::SeqCst)
+    }
+
+    pub(crate) async fn await_commits(&self) -> Result<()> {
+        let enough = self.n_commits() + 5;
+        wait::until("commits", SOON, || async { Ok((self.n_commits() >= enough).then_some(())) }).await
+    }
+
+    pub(crate) async fn stop(mut self) {
+        self.sessions.shutdown().await;
+    }
+}
+
+pub(crate) fn migration(
+    user: &str,
+    source: &Server,
+    target: &Server,
+    options: Options,
+) -> Result<(Migration, watch::Receiver<String>)> {
+    let task = config_text::task_head("shop", "all", &config_text::database(target.port()))
+        + "mysql-instances: [{source-id: s1, block-allow-list: b}]\nblock-allow-list: {b: {do-dbs: [shop]}}";
+    let source = config_text::source("s1", &config_text::database_at("127.0.0.1", source.port(), user), false);
+    let subtask = SubtaskConfig::resolve(&TaskConfig::parse(&task)?.0, &SourceConfig::parse(&source)?.0, None)?;
+    let (progress_tx, progress_rx) = watch::channel(String::new());
+    Ok((Migration::new(vec![subtask], options, progress_tx)?.context("a subtask")?, progress_rx))
+}
+
+pub(crate) fn with(kind: BlockKind) -> Options {
+    Options { block: Some(kind), quiet_ms: 100, ..Options::default() }
+}
+
+/// The error has the code of each finding.
+pub(crate) fn ok<T>(result: dm_inventory::Result<T>) -> Result<T> {
+    result.map_err(|failure| anyhow!("{:?}: {failure}", failure.0.iter().map(|it| it.code).collect::<Vec<_>>()))
+}
+
+pub(crate) fn fails<T>(result: Result<T>, code: u32) -> Result<()> {
+    let error = result.err().with_context(|| format!("expected error {code}"))?;
+    ensure!(error.to_string().starts_with(&format!("[{code}]")), "expected error {code}: {error}");
+    Ok(())
+}
+
+/// The master runs these futures in tasks.
+pub(crate) fn sendable<F: Future + Send>(future: F) -> std::pin::Pin<Box<F>> {
+    Box::pin(future)
+}
+
+async fn write_for_ever(opts: OptsBuilder, n_updates: u64, n_commits: Arc<AtomicU64>) {
+    let think = || tokio::time::sleep(Duration::from_millis(20));
+    loop {
+        let Ok(mut conn) = Conn::new(opts.clone()).await else {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+            continue;
+        };
+        let transaction = async |conn: &mut Conn| {
+            conn.query_drop("BEGIN").await?;
+            for _ in 0..n_updates {
+                conn.query_drop(INCREMENT).await?;
+                think().await;
+            }
+            conn.query_drop("COMMIT").await
+        };
+        loop {
+            match transaction(&mut conn).await {
+                Ok(()) => drop(n_commits.fetch_add(1, Ordering::SeqCst)),
+                Err(mysql_async::Error::Server(_)) => think().await,
+                Err(_) => break,
+            }
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! Whom each kind of block stops, and whom it leaves alone.
+
+use anyhow::{Result, ensure};
+use dm_cutover_machine::{Options, options::BlockKind};
+use dm_tests::{ServerKind, wait};
+use mysql_async::prelude::Queryable;
+
+use crate::fixture::{INCREMENT, SOON, Shop, fails, migration, ok, sendable, with};
+
+const APP_LOCKED: &str = "account app@% locked";
+
+pub(crate) async fn every_kind_stops_sessions_that_queue_for_a_row(shop: &Shop<'_>) -> Result<()> {
+    for n_updates in [1, 2] {
+        let (before, application) = (shop.counter().await?, shop.start_application("app", n_updates).await?);
+        for (kind, restriction) in [(BlockKind::Accounts, APP_LOCKED), (BlockKind::Server, "read_only on")] {
+            let attempt = shop.survey(with(kind)).await?.finds(&[])?.plans(kind, &[restriction])?;
+            let (mut watch, _) = attempt.impose().await?;
+            let (n_commits, blocked) = (application.n_commits(), shop.counter().await?);
+            ensure!(blocked >= before + n_commits * n_updates, "an acknowledged commit is missing");
+            ok(watch.verify(&attempt.migration, &attempt.survey.blocks).await)?;
+            attempt.admit_reverse().await?;
+            // No row lock is left for the reverse task to wait for.
+            shop.source.execute(&["SET innodb_lock_wait_timeout = 1", "SELECT * FROM shop.t FOR UPDATE"]).await?;
+            ensure!(shop.counter().await? == blocked);
+            attempt.lift().await?;
+            application.await_commits().await?;
+        }
+        let external = shop.survey(with(BlockKind::External)).await?.finds(&[])?;
+        fails(external.impose().await, 60540)?;
+        application.stop().await;
+        external.impose().await?;
+    }
+
+    // After error 1290, this transaction is never rolled back.
+    let mut careless = shop.login("app", None).await?;
+    careless.query_drop(format!("BEGIN; {INCREMENT}")).await?;
+    let attempt = shop.survey(with(BlockKind::Server)).await?.finds(&[])?;
+    attempt.impose().await?;
+    attempt.lift().await?;
+    ensure!(careless.query_drop("COMMIT").await.is_err());
+    Ok(())
+}
+
+pub(crate) async fn what_passes_read_only_is_locked(shop: &Shop<'_>) -> Result<()> {
+    shop.run(&["GRANT ALL ON *.* TO app"]).await?;
+    let mut open = shop.login("app", None).await?;
+    open.query_drop("BEGIN; UPDATE shop.t SET n = 7 WHERE id = 2").await?;
+    let application = shop.start_application("app", 1).await?;
+    let attempt = shop.survey(with(BlockKind::Server)).await?.finds(&[])?;
+    let attempt = attempt.plans(BlockKind::Server, &[APP_LOCKED, "read_only on"])?;
+    attempt.impose().await?;
+    attempt.admit_reverse().await?;
+    ensure!(open.query_drop("COMMIT").await.is_err() && shop.login("app", None).await.is_err());
+    shop.source.execute(&[INCREMENT]).await?;
+
+    // On the way back, this server is the target.
+    let (back, _) = migration("dm", shop.target, shop.source, Options::default())?;
+    let (inherited, findings) =
+        ok(sendable(dm_write_block::survey_target(&back, attempt.block().restrictions.clone())).await)?;
+    ensure!(findings.is_empty() && inherited == attempt.block().restrictions[..2], "{inherited:?}");
+    let mut session = attempt.session().await?;
+    ok(dm_write_block::lift(&mut session, &inherited).await)?;
+    application.await_commits().await?;
+    application.stop().await;
+    ok(sendable(dm_write_block::reimpose(&mut session, &inherited)).await)?;
+    ensure!(shop.login("app", None).await.is_err() && shop.source.number("SELECT @@read_only").await? == 1);
+    Ok(())
+}
+
+pub(crate) async fn a_shared_server_keeps_its_other_applications(shop: &Shop<'_>) -> Result<()> {
+    shop.add_crm().await?;
+    let accounts = [
+        "CREATE USER old ACCOUNT LOCK",
+        "GRANT INSERT ON shop.* TO old",
+        "CREATE ROLE IF NOT EXISTS clerk",
+        "GRANT DELETE ON `sh%`.* TO clerk",
+        "CREATE USER member, lean, dba",
+        "GRANT clerk TO member",
+        "GRANT UPDATE (n) ON shop.t TO lean",
+        "GRANT SELECT, EXECUTE ON shop.* TO dba",
+    ];
+    shop.run(&accounts).await?;
+    let server = shop.survey(with(BlockKind::Server)).await?.finds(&[61501])?;
+    ensure!(server.survey.item.findings[0].text.ends_with("would also stop database `crm`"));
+    shop.survey(Options { stops_others: true, ..with(BlockKind::Server) }).await?.finds(&[])?;
+
+    let mut other = shop.login("crm", Some("crm")).await?;
+    other.query_drop("BEGIN; INSERT INTO t VALUES (1)").await?;
+    let locks = [APP_LOCKED, "account lean@% locked", "account member@% locked"];
+    let attempt = shop.survey(Options::default()).await?.finds(&[])?.plans(BlockKind::Accounts, &locks)?;
+    let end = attempt.session().await?.binlog_end().await?;
+    let (mut watch, _) = attempt.impose().await?;
+    ensure!(attempt.session().await?.binlog_end().await? == end, "the locks have reached the binlog");
+    other
+        .query_drop("COMMIT; XA START 'x'; INSERT INTO t VALUES (2); XA END 'x'; XA PREPARE 'x'; XA COMMIT 'x'")
+        .await?;
+    ok(watch.verify(&attempt.migration, &attempt.survey.blocks).await)?;
+    attempt.lift().await?;
+    ensure!(shop.source.text("SHOW CREATE USER old").await?.contains("ACCOUNT LOCK"));
+
+    // A procedure runs with its definer's privileges.
+    shop.run(&[&format!("CREATE PROCEDURE crm.sell() {INCREMENT}")]).await?;
+    let both = shop.survey(Options::default()).await?.finds(&[61501])?;
+    ensure!(both.survey.item.findings[0].text.contains("account crm@%"));
+    other.disconnect().await?;
+    let only = |name: &str| Options { accounts: vec![name.to_owned()], ..Options::default() };
+    shop.survey(only("app@%")).await?.finds(&[61510])?.plans(BlockKind::Accounts, &[APP_LOCKED])?;
+    ensure!(shop.survey(only("ap")).await?.survey.item.findings.iter().any(|it| it.code == 61505));
+    Ok(())
+}
+
+pub(crate) async fn neither_dm_nor_an_administrator_is_locked_unasked(shop: &Shop<'_>) -> Result<()> {
+    shop.run(&["CREATE USER dba IDENTIFIED BY 'dm'", "GRANT ALL ON *.* TO dba WITH GRANT OPTION"]).await?;
+    let mut dba = shop.login("dba", None).await?;
+    let attempt = shop.survey(Options::default()).await?.finds(&[])?.plans(BlockKind::Accounts, &[APP_LOCKED])?;
+    attempt.impose().await?;
+    attempt.lift().await?;
+    dba.query_drop("USE shop").await?;
+    shop.survey(Options::default()).await?.finds(&[61502])?;
+    fails(attempt.impose().await, 61502)?;
+    attempt.lift().await?;
+    let named = Options { accounts: vec!["dba".to_owned(), "app".to_owned()], ..Options::default() };
+    let attempt = shop.survey(named).await?.finds(&[])?;
+    attempt.impose().await?;
+    ensure!(dba.ping().await.is_err());
+    attempt.lift().await?;
+
+    // DM and the application share an account.
+    shop.run(&["GRANT ALL ON *.* TO app"]).await?;
+    shop.survey_as("app", Options::default(), true).await?.finds(&[61504])?;
+    let application = shop.start_application("app", 1).await?;
+    shop.survey_as("app", Options::default(), true).await?.finds(&[61503])?;
+    let attempt = shop.survey_as("app", Options::default(), false).await?;
+    if shop.source.kind() == ServerKind::MySql {
+        let attempt = attempt.finds(&[])?.plans(BlockKind::Server, &["read_only on"])?;
+        attempt.impose().await?;
+        fails(attempt.admit_reverse().await, 61513)?;
+        attempt.lift().await?;
+        application.await_commits().await?;
+    } else {
+        attempt.finds(&[61503])?;
+    }
+    application.stop().await;
+    Ok(())
+}
+
+pub(crate) async fn the_printed_grants_are_enough(shop: &Shop<'_>) -> Result<()> {
+    shop.run(&[
+        "CREATE DEFINER = app EVENT shop.daily ON SCHEDULE EVERY 1 DAY DO DO 1",
+        "SET GLOBAL event_scheduler = ON",
+    ])
+    .await?;
+    let application = shop.start_application("app", 1).await?;
+    for kind in [BlockKind::Accounts, BlockKind::Server] {
+        let replication = "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO lean";
+        shop.run(&["DROP USER IF EXISTS lean", "CREATE USER lean IDENTIFIED BY 'dm'", replication]).await?;
+        shop.run(&["GRANT SELECT, EVENT ON shop.* TO lean"]).await?;
+        let first = shop.survey_as("lean", with(kind), true).await?.finds(&[60967, 61508, 61509])?;
+        let grants: Vec<&str> = first.survey.item.findings.iter().flat_map(|it| it.command.lines()).collect();
+        eprintln!("{kind:?} on {}: {grants:#?}", shop.source.version());
+        shop.run(&grants).await?;
+        let attempt = shop.survey_as("lean", with(kind), true).await?.finds(&[])?;
+        attempt.impose().await?;
+        attempt.admit_reverse().await?;
+        attempt.lift().await?;
+        application.await_commits().await?;
+    }
+    application.stop().await;
+    Ok(())
+}
+
+pub(crate) async fn events_are_stopped_and_run_again(shop: &Shop<'_>) -> Result<()> {
+    shop.add_crm().await?;
+    let events = [
+        "SET NAMES latin1 COLLATE latin1_bin",
+        "CREATE EVENT shop.slow ON SCHEDULE EVERY 1 SECOND DO BEGIN DO SLEEP(0.3); UPDATE shop.t SET n = n + 1 WHERE id = 2; END",
+        &format!("CREATE PROCEDURE crm.sell() {INCREMENT}"),
+        "REVOKE EXECUTE ON crm.* FROM crm",
+        "CREATE EVENT crm.sales ON SCHEDULE EVERY 1 SECOND DO CALL sell",
+        "CREATE DEFINER = crm EVENT crm.own ON SCHEDULE EVERY 1 SECOND DO INSERT INTO t VALUES (1)",
+        "SET GLOBAL event_scheduler = ON",
+    ];
+    shop.run(&events).await?;
+    let definitions = "SELECT GROUP_CONCAT(status, definer, character_set_client, collation_connection, sql_mode, time_zone \
+                       ORDER BY event_name) FROM information_schema.events";
+    let before = shop.source.text(definitions).await?;
+    let refused = shop.survey(with(BlockKind::External)).await?.finds(&[61506])?;
+    ensure!(refused.survey.item.findings[0].command.ends_with("EVENT `crm`.`sales` DISABLE;"));
+
+    let attempt = shop.survey(Options { stops_others: true, ..with(BlockKind::Server) }).await?.finds(&[])?;
+    let restrictions = ["event `shop`.`slow` disabled", "event `crm`.`sales` disabled", "read_only on"];
+    let attempt = attempt.plans(BlockKind::Server, &restrictions)?;
+    let has = async |what: &str, sql: &str, least: u64| {
+        wait::until(what, SOON, || async { Ok((shop.source.number(sql).await? >= least).then_some(())) }).await
+    };
+    let sleeping = "SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'User sleep'";
+    has("a running event", sleeping, 1).await?;
+    attempt.impose().await?;
+    ensure!(shop.source.number(sleeping).await? == 0);
+    if shop.source.kind() == ServerKind::MySql {
+        let is_gone = "SELECT COUNT(*) = 0 FROM information_schema.processlist WHERE user = 'event_scheduler'";
+        has("the end of the scheduler", is_gone, 1).await?;
+    }
+    let blocked = shop.counter().await?;
+    attempt.lift().await?;
+    has("the event", "SELECT n FROM shop.t WHERE id = 1", blocked + 1).await?;
+    ensure!(shop.source.text(definitions).await? == before);
+    shop.run(&["DROP EVENT shop.slow", "DROP EVENT crm.sales"]).await?;
+    has("the last event", &sleeping.replace("(*)", "(*) = 0"), 1).await
+}
