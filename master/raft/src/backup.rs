@@ -192,11 +192,6 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<BackupContents, BackupError> {
     Ok(BackupContents { about, last, state, sha256: hex::encode(Sha256::digest(bytes)) })
 }
 
-/// What the file says about itself, after its checksum was verified.
-pub fn about(bytes: &[u8]) -> Result<About, BackupError> {
-    Ok(decode(bytes)?.about)
-}
-
 #[cfg(test)]
 mod tests {
     use openraft::vote::RaftLeaderId as _;

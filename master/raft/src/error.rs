@@ -142,8 +142,6 @@ pub enum Error {
     NobodyAnswered,
     #[error("the cluster refused the request to join: {0}")]
     JoinRefused(String),
-    #[error("this master was admitted as node {node}, but did not become a voter in time; it goes on as a learner")]
-    NotPromoted { node: u64 },
     #[error("cannot listen on the peer address")]
     Listen(#[source] io::Error),
     #[error("raft configuration is not valid: {0}")]
@@ -247,7 +245,7 @@ impl Coded for Error {
                 LOST_STORE
             }
             Self::DamagedEntry { .. } | Self::Hole { .. } | Self::Damaged { .. } | Self::DamagedLog(_) => DAMAGED_STORE,
-            Self::ClusterExists { .. } | Self::NobodyAnswered | Self::JoinRefused(_) | Self::NotPromoted { .. } => JOIN,
+            Self::ClusterExists { .. } | Self::NobodyAnswered | Self::JoinRefused(_) => JOIN,
             Self::Directory { .. } | Self::OpenLog(_) | Self::ReadLog(_) | Self::Write(_) => STORAGE,
             Self::OtherStore { .. } | Self::NotInInitialCluster { .. } | Self::Listen(_) | Self::Config(_) => START,
             Self::Diverged { .. } => DIVERGED,

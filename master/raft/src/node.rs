@@ -27,7 +27,7 @@ use std::{
     time::Duration,
 };
 
-use dm_model::{NodeId, Revision};
+use dm_model::Revision;
 use dm_state::State;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::{
@@ -49,7 +49,6 @@ pub use crate::disk::DiskLimits;
 use crate::{
     disk::Disk,
     error::Error,
-    log_store::StoreIdentity,
     network::{Peers, server::PeerService},
     state_machine::{AppliedState, Raft, StateChange},
 };
@@ -92,13 +91,9 @@ impl Node {
         self.shared.peers.identity().node_id
     }
 
-    /// The id, in the state's type.
-    pub fn id(&self) -> NodeId {
-        NodeId(self.node_id())
-    }
-
     /// Cluster, node and store, as they are on disk.
-    pub fn identity(&self) -> &StoreIdentity {
+    #[cfg(test)]
+    pub(crate) fn identity(&self) -> &crate::log_store::StoreIdentity {
         self.shared.peers.identity()
     }
 

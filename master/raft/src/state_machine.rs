@@ -53,14 +53,6 @@ pub enum StateChange {
     },
 }
 
-impl StateChange {
-    pub fn revision(&self) -> Revision {
-        match self {
-            Self::Applied { revision, .. } | Self::Replaced { revision } => *revision,
-        }
-    }
-}
-
 /// The applied state, shared with readers.
 pub struct AppliedState {
     inner: RwLock<Inner>,

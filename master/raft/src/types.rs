@@ -23,7 +23,6 @@ pub type LogId = openraft::alias::LogIdOf<TypeConfig>;
 pub type LeaderId = openraft::alias::LeaderIdOf<TypeConfig>;
 pub type Vote = openraft::alias::VoteOf<TypeConfig>;
 pub type LogEntry = openraft::alias::EntryOf<TypeConfig>;
-pub type Payload = openraft::alias::PayloadOf<TypeConfig>;
 pub type Membership = openraft::Membership<u64, MasterNode>;
 pub type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
 pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;

@@ -8,6 +8,7 @@
 
 pub mod access;
 pub mod assign;
+pub mod cutover;
 pub mod member;
 pub mod meta_kv;
 pub mod operator;

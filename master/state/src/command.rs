@@ -20,6 +20,7 @@ use crate::{
 pub use crate::apply::{
     access::{ChangeAccess, PutAuditRecord},
     assign::{Assign, BeginMove, ConfirmFence, ExpireAndAssign, FenceOff, Place, Release},
+    cutover::{AdvanceCutover, BeginCutover, ForgetCutover},
     member::{Bootstrap, BumpIncarnation, RegisterMaster, RetireMaster, SetClusterVersion, SetEvicted},
     meta_kv::{CasMeta, DeleteMeta, PutMeta},
     operator::{ConsumeOperators, PutOperator, RemoveOperators, Selection},
@@ -38,8 +39,8 @@ pub use crate::apply::{
 /// The newest cluster version of this program. [`Command::since`] is never above it.
 ///
 /// 1: the commands of the first release. 2: the orders of `drain-worker` and `rebalance`. 3: shard-DDL locks and
-/// table commands. 4: access rules, the audit log and unstarted tasks.
-pub const COMMAND_VERSION: u32 = 4;
+/// table commands. 4: access rules, the audit log and unstarted tasks. 5: cutovers.
+pub const COMMAND_VERSION: u32 = 5;
 
 /// The content of a log entry with a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -166,6 +167,10 @@ commands! {
     ReportShards         3  Accept
     UnlockShards         3  Accept
     PutTableCommands     3  Accept
+    // cutovers
+    BeginCutover         5  Refuse
+    AdvanceCutover       5  Accept
+    ForgetCutover        5  Accept
     // key-value space
     PutMeta              1  Refuse
     CasMeta              1  Refuse

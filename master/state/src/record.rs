@@ -3,11 +3,13 @@
 //! Readers see them, and snapshots contain them. Only `apply` changes the state; changing a copy of a record has no
 //! effect.
 
+pub mod cutover;
 pub mod member;
 pub mod source;
 pub mod task;
 pub mod worker;
 
+pub use cutover::{CutoverRecord, SubtaskFiles};
 pub use member::{ClusterRecord, Master, MasterAddresses};
 pub use source::{ConfigText, Placement, Source};
 pub use task::{

@@ -85,6 +85,13 @@ pub enum Rejection {
     #[error("cannot unlock: {reason}")]
     NotUnlocked { reason: String },
 
+    #[error("a cutover of task {task} has not ended yet")]
+    CutoverRunning { task: TaskName },
+    #[error("task {task} was cut over, and the application belongs on its target")]
+    CutOver { task: TaskName },
+    #[error("the cutover of task {task} cannot do that: {refusal}")]
+    CutoverRefuses { task: TaskName, refusal: dm_cutover_machine::Refusal },
+
     /// `present` is the revision that wrote the value that is there.
     #[error("key has another value than expected")]
     MetaDiffers { present: Option<Revision> },
@@ -134,6 +141,9 @@ impl Rejection {
             | Self::OperatorWithoutStatement { .. }
             | Self::NotSharded { .. }
             | Self::NotUnlocked { .. }
+            | Self::CutoverRunning { .. }
+            | Self::CutOver { .. }
+            | Self::CutoverRefuses { .. }
             | Self::MetaDiffers { .. }
             | Self::TooLarge { .. }
             | Self::TooMany { .. }
@@ -184,6 +194,16 @@ impl Coded for Rejection {
             Self::OperatorWithoutStatement { .. } => (60409, "Please give the statements to execute."),
             Self::NotSharded { .. } => (60620, ""),
             Self::NotUnlocked { .. } => (60621, "Please look at `shard-ddl-lock` again: the lock has just changed."),
+            Self::CutoverRunning { .. } => {
+                (60966, "Run `dmctl cutover TASK --status`, which shows what it waits for and how to end it.")
+            }
+            Self::CutOver { .. } => (
+                61600,
+                "Run `dmctl cutover TASK --status`, which shows the way back. To use the name for another migration, run `dmctl cutover TASK --forget`.",
+            ),
+            Self::CutoverRefuses { .. } => {
+                (61601, "Run `dmctl cutover TASK --status`, which shows the commands that apply now.")
+            }
             Self::NoSources { .. } => (60410, "Please name at least one source of the task."),
             Self::MasterStoreDiffers { .. } => {
                 (60411, "Please take the member off with `offline-member` and join it again.")

@@ -116,6 +116,8 @@ pub struct Touched {
     pub sources: BTreeSet<SourceId>,
     pub tasks: BTreeSet<TaskName>,
     pub subtasks: BTreeSet<SubtaskId>,
+    /// Tasks whose cutover has changed.
+    pub cutovers: BTreeSet<TaskName>,
     pub meta_keys: BTreeSet<String>,
 }
 

@@ -24,7 +24,7 @@ pub use self::{
     validate::{Broken, Invariant},
     views::{MetaValue, SourceAssignment, WorkerStage},
 };
-use crate::record::{ClusterRecord, Master, Session, Source, Subtask, Task, Worker};
+use crate::record::{ClusterRecord, CutoverRecord, Master, Session, Source, Subtask, Task, Worker};
 
 /// Everything the masters agree on. The default is the state before the first entry.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -45,6 +45,7 @@ pub struct State {
     pub(crate) clients: Arc<clients::Clients>,
     pub(crate) access: Arc<Rules>,
     pub(crate) audit: Arc<audit::Log>,
+    pub(crate) cutovers: Arc<BTreeMap<TaskName, Arc<CutoverRecord>>>,
 }
 
 /// A state as lists of records, sorted by key, as a snapshot contains it. Every record includes its own key.
@@ -67,6 +68,8 @@ pub struct Parts {
     pub access: Rules,
     #[serde(default, skip_serializing_if = "audit::Log::is_empty")]
     pub audit: audit::Log,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cutovers: Vec<Arc<CutoverRecord>>,
 }
 
 impl State {
@@ -96,6 +99,7 @@ impl State {
             clients: self.clients.to_list(),
             access: (*self.access).clone(),
             audit: (*self.audit).clone(),
+            cutovers: self.cutovers.values().cloned().collect(),
         }
     }
 
@@ -118,6 +122,7 @@ impl State {
             clients: Arc::new(clients::Clients::of_list(parts.clients)),
             access: Arc::new(parts.access),
             audit: Arc::new(parts.audit),
+            cutovers: Arc::new(parts.cutovers.into_iter().map(|it| (it.cutover.task.clone(), it)).collect()),
         };
         if state.lengths() != lengths {
             return Err(Broken { invariant: Invariant::KeysUnique, object: "snapshot".to_owned() });
@@ -126,7 +131,7 @@ impl State {
         Ok(state)
     }
 
-    fn lengths(&self) -> [usize; 9] {
+    fn lengths(&self) -> [usize; 10] {
         [
             self.masters.len(),
             self.retired_stores.len(),
@@ -137,6 +142,7 @@ impl State {
             self.subtasks.len(),
             self.meta.len(),
             self.clients.len(),
+            self.cutovers.len(),
         ]
     }
 
@@ -148,7 +154,7 @@ impl State {
 }
 
 impl Parts {
-    fn lengths(&self) -> [usize; 9] {
+    fn lengths(&self) -> [usize; 10] {
         [
             self.masters.len(),
             self.retired_stores.len(),
@@ -159,6 +165,7 @@ impl Parts {
             self.subtasks.len(),
             self.meta.len(),
             self.clients.len(),
+            self.cutovers.len(),
         ]
     }
 }

@@ -1,6 +1,7 @@
 //! Everything that is written can be read again; unknown parts are never skipped; the format does not change.
 
 mod commands;
+mod cutovers;
 mod golden;
 mod parts;
 mod shards;

@@ -135,19 +135,6 @@ pub enum Profile {
 }
 
 impl Profile {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Lan => "lan",
-            Self::Fast => "fast",
-            Self::Wan => "wan",
-        }
-    }
-
-    /// `None` for an unknown name.
-    pub fn parse(text: &str) -> Option<Self> {
-        [Self::Lan, Self::Fast, Self::Wan].into_iter().find(|profile| profile.as_str() == text)
-    }
-
     fn milliseconds(self) -> (u64, u64, u64) {
         match self {
             // A follower waits for the lease of 240 ms, and then for a random time of at least 60 ms. So silence
@@ -223,7 +210,6 @@ mod tests {
     fn every_profile_is_valid_for_raft() {
         for profile in [Profile::Lan, Profile::Fast, Profile::Wan] {
             assert!(config(profile, SnapshotLimits::default(), "c").is_ok());
-            assert_eq!(Profile::parse(profile.as_str()), Some(profile));
         }
     }
 

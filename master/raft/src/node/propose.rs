@@ -62,14 +62,6 @@ impl ProposeError {
         }
     }
 
-    /// The same command may succeed at another master or later.
-    pub fn is_retryable(&self) -> bool {
-        match self {
-            Self::NotLeader { .. } | Self::Transferring { .. } | Self::NoQuorum => true,
-            Self::TooLarge { .. } | Self::DiskFull { .. } | Self::Unknown { .. } | Self::Fatal(_) => false,
-        }
-    }
-
     pub fn leader(&self) -> Option<&LeaderHint> {
         match self {
             Self::NotLeader { leader } | Self::Transferring { leader } | Self::Unknown { leader, .. } => {

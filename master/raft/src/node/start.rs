@@ -39,7 +39,7 @@ use crate::{
     network::{self, MAX_MESSAGE_BYTES, Peers, Traffic, client::Factory, gate::Gate, server::PeerService},
     snapshot_store::SnapshotStore,
     state_machine::{Machine, Raft},
-    types::{MasterNode, TypeConfig},
+    types::MasterNode,
     wire,
 };
 
@@ -193,19 +193,6 @@ impl Node {
         let read = tokio::task::spawn_blocking(move || log_store::read_identity(&directory)).await;
         let identity = read.map_err(|error| Error::Fatal(error.to_string()))??;
         Ok(identity.is_some_and(|identity| identity.node_id != 0))
-    }
-
-    /// Waits until this node may vote. Only a master that has joined has to wait.
-    pub async fn wait_voter(&self, limit: Duration) -> Result<(), Error> {
-        let me = self.node_id();
-        let voter = |metrics: &openraft::RaftMetrics<TypeConfig>| {
-            metrics.membership_config.voter_ids().any(|voter| voter == me)
-        };
-        match self.shared.raft.wait(Some(limit)).metrics(voter, "to be a voter").await {
-            Ok(_) => Ok(()),
-            Err(openraft::metrics::WaitError::ShuttingDown) => Err(Error::Fatal("raft is gone".to_owned())),
-            Err(openraft::metrics::WaitError::Timeout(..)) => Err(Error::NotPromoted { node: me }),
-        }
     }
 }
 

@@ -21,13 +21,10 @@ pub struct NodeStats {
     pub snapshot: Option<u64>,
     pub purged: Option<u64>,
     pub n_voters: usize,
-    pub n_learners: usize,
     /// Voters that have answered within twice the election time, including this node; 0 when it does not lead.
     pub n_voters_alive: usize,
     /// The time since a majority last confirmed this leader.
     pub quorum_silence: Option<Duration>,
-    /// The time since a leader was heard; not on the leader itself.
-    pub leader_silence: Option<Duration>,
     /// The last entry that is known to be on each peer; only on the leader.
     pub replicated: BTreeMap<u64, Option<u64>>,
     /// The time since each peer last answered; only on the leader.
@@ -66,10 +63,8 @@ impl Node {
             snapshot: metrics.snapshot.map(|id| id.index),
             purged: metrics.purged.map(|id| id.index),
             n_voters: metrics.membership_config.voter_ids().count(),
-            n_learners: metrics.membership_config.membership().learner_ids().count(),
             n_voters_alive,
             quorum_silence: metrics.last_quorum_acked.map(|at| at.into_inner().elapsed()),
-            leader_silence: self.shared.peers.leader_silence(),
             replicated: metrics
                 .replication
                 .iter()

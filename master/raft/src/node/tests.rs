@@ -22,6 +22,16 @@ use crate::network::Traffic;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
+/// Only a master that has joined has to wait.
+async fn wait_until_voter(node: &Node) {
+    node.shared
+        .raft
+        .wait(Some(LIMIT))
+        .metrics(|it| it.membership_config.voter_ids().any(|id| id == it.id), "to be a voter")
+        .await
+        .unwrap();
+}
+
 /// Names, addresses and folders of a cluster. Its nodes are started and stopped.
 struct Cluster {
     dir: tempfile::TempDir,
@@ -153,7 +163,9 @@ async fn what_the_leader_commits_is_read_everywhere() {
     let mut changes = leader.changes();
     let committed = leader.propose(put("k", "v")).await.unwrap();
     assert_eq!(committed.reply, Reply::Done);
-    assert_eq!(changes.recv().await.unwrap().revision(), committed.revision);
+    assert!(
+        matches!(changes.recv().await.unwrap(), StateChange::Applied { revision, .. } if revision == committed.revision)
+    );
     for node in cluster.nodes.values() {
         assert_eq!(value(&node.read().await.unwrap(), "k").as_deref(), Some("v"));
     }
@@ -352,7 +364,7 @@ async fn a_master_joins_votes_and_is_removed() {
     cluster.listeners.insert("m4".into(), TcpListener::bind("127.0.0.1:0").unwrap());
     let peers = cluster.initial.members.values().cloned().collect();
     let joined = timeout(LIMIT, Node::open(cluster.options("m4", NodeStart::Join(peers)))).await.unwrap().unwrap();
-    joined.wait_voter(LIMIT).await.unwrap();
+    wait_until_voter(&joined).await;
     assert!(joined.node_id() > 1000);
     assert_eq!(value(&joined.read().await.unwrap(), "k").as_deref(), Some("v"));
     let id = joined.node_id();

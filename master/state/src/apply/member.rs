@@ -148,6 +148,7 @@ impl Transition for BumpIncarnation {
         match self.tasks {
             RestoredTasks::Keep => {}
             RestoredTasks::Pause => {
+                change.suspend_cutovers();
                 let revision = change.index();
                 for subtask in Arc::make_mut(&mut change.state.subtasks).values_mut() {
                     match subtask.desired_stage {

@@ -29,16 +29,6 @@ impl DesiredStage {
         }
     }
 
-    /// `None` for a stage that can be reported but not asked for.
-    pub fn of_stage(stage: Stage) -> Option<Self> {
-        match stage {
-            Stage::Running => Some(Self::Running),
-            Stage::Paused => Some(Self::Paused),
-            Stage::Stopped => Some(Self::Stopped),
-            Stage::New | Stage::Finished | Stage::Pausing | Stage::Resuming | Stage::Stopping => None,
-        }
-    }
-
     /// Whether a worker has to own the subtask. A paused one keeps its owner, a stopped one needs none.
     pub fn needs_owner(self) -> bool {
         match self {

@@ -11,7 +11,7 @@ use super::State;
 
 /// Must be raised with every change of what the digest is computed from. If a field of a record is added, renamed or
 /// removed, equal states get other digests. Masters of two versions compare digests only if this number is equal.
-pub const DIGEST_FORMAT: u32 = 3;
+pub const DIGEST_FORMAT: u32 = 4;
 
 impl State {
     /// A number to compare masters at the same applied index, if their [`DIGEST_FORMAT`] is equal.

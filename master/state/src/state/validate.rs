@@ -57,6 +57,8 @@ invariants! {
     TableCommandsBounded,
     /// The locks know every subtask of their task, and have no report from an epoch that was never given out.
     ReportOfGrantedEpoch,
+    /// A cutover has a state that its events can produce.
+    CutoverValid,
     /// The key-value space is within its limits.
     MetaBounded,
     /// `meta_bytes` is the size of the key-value space.
@@ -94,6 +96,9 @@ impl State {
         for task in self.tasks.values() {
             hold(Invariant::TaskHasSubtask, tasks_seen.contains(&task.name), || task.name.to_string())?;
             hold(Invariant::FromTheLog, task.config_revision <= self.applied, || task.name.to_string())?;
+        }
+        for record in self.cutovers.values() {
+            hold(Invariant::CutoverValid, record.cutover.validate().is_ok(), || record.cutover.task.to_string())?;
         }
         self.validate_bounds()
     }

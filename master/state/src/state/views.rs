@@ -1,8 +1,7 @@
 //! Functions that read the state.
 
 use dm_model::{
-    ClusterId, Epoch, Incarnation, MasterName, NodeId, Revision, SessionId, SourceId, Stage, SubtaskId, TaskName,
-    WorkerName,
+    ClusterId, Epoch, Incarnation, MasterName, Revision, SessionId, SourceId, Stage, SubtaskId, TaskName, WorkerName,
 };
 use dm_shard::Locks;
 use serde::{Deserialize, Serialize};
@@ -72,10 +71,6 @@ impl State {
 
     pub fn master(&self, name: &MasterName) -> Option<&Master> {
         self.masters.get(name)
-    }
-
-    pub fn master_of_node(&self, node: NodeId) -> Option<&Master> {
-        self.masters.values().find(|master| master.node == node)
     }
 
     pub fn is_store_retired(&self, store_uuid: &str) -> bool {

@@ -187,6 +187,8 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
     all.push(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
     all.extend(access(fill));
     all.push(Command::ThrottleTask(throttle));
+    all.push(Command::SetClusterVersion(SetClusterVersion { version: 5 }));
+    all.extend(super::cutovers::examples(fill));
     all
 }
 

@@ -29,6 +29,7 @@ pub(super) fn full(fill: &Fill) -> Parts {
         // Omitted while empty, so that masters of version 3 can read the snapshot.
         access: Default::default(),
         audit: Default::default(),
+        cutovers: Vec::new(),
         applied: revision,
         cluster: ClusterRecord {
             id: Some(ClusterId(text())),

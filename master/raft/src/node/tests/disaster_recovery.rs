@@ -105,7 +105,7 @@ async fn one_is_restored_and_others_join_it() {
     assert_eq!(desired_stage(&leader.read().await.unwrap()), DesiredStage::Running);
     let join = NodeStart::Join(vec![cluster.initial.members["m1"].clone()]);
     let second = Node::open(cluster.options("m2", join)).await.unwrap();
-    second.wait_voter(LIMIT).await.unwrap();
+    wait_until_voter(&second).await;
     let last = leader.propose(put("k", "2")).await.unwrap();
     applied(&second, last.revision).await;
     cluster.nodes.insert("m2".into(), second);

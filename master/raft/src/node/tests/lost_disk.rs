@@ -15,7 +15,7 @@ impl Cluster {
         for name in &names[1..] {
             let join = NodeStart::Join(vec![cluster.initial.members["m1"].clone()]);
             let node = Node::open(cluster.options(name, join)).await.unwrap();
-            node.wait_voter(LIMIT).await.unwrap();
+            wait_until_voter(&node).await;
             cluster.nodes.insert((*name).to_owned(), node);
         }
         // it may vote already while both memberships still have to agree; until that is over, the founder cannot be

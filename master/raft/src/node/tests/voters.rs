@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use openraft::async_runtime::watch::WatchReceiver as _;
 
 use super::*;
-use crate::types::{Membership, Payload};
+use crate::types::Membership;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_that_was_left_half_done_ends_by_itself() {
@@ -17,7 +17,7 @@ async fn a_change_that_was_left_half_done_ends_by_itself() {
     let two = BTreeSet::from([leader.node_id(), cluster.followers(&leader)[0].node_id()]);
     let nodes: BTreeMap<_, _> = now.nodes().map(|(id, node)| (*id, node.clone())).collect();
     let half = Membership::new(vec![all, two.clone()], nodes).unwrap();
-    raft.append_membership(half, Payload::Blank, []).await.unwrap();
+    raft.append_membership(half, openraft::EntryPayload::Blank, []).await.unwrap();
 
     let ended = |metrics: &openraft::RaftMetrics<crate::types::TypeConfig>| {
         let membership = metrics.committed_membership_config.membership();

@@ -1,0 +1,148 @@
+//! Begins, advances and deletes cutovers. `dm_cutover_machine` has their rules; this module keeps the cutovers of the two
+//! directions of a migration apart.
+
+use std::sync::Arc;
+
+use dm_cutover_machine::{Cutover, Event, Options, Refusal};
+use dm_model::{Revision, TaskName};
+use serde::{Deserialize, Serialize};
+
+use super::{StateUpdate, Transition};
+use crate::{
+    Rejection, Reply, State,
+    record::{CutoverRecord, SubtaskFiles},
+};
+
+/// Replaces the task's last cutover by a new one, whose ID is the index of this entry.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BeginCutover {
+    pub task: TaskName,
+    pub opposite: TaskName,
+    /// The term of the proposing leader.
+    pub term: u64,
+    pub options: Options,
+    pub subtasks: Vec<SubtaskFiles>,
+    pub target_address: String,
+}
+
+/// Applies an event to the cutover `id`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AdvanceCutover {
+    pub task: TaskName,
+    pub id: Revision,
+    pub event: Event,
+}
+
+/// Deletes the task's cutover, unless it has changed since `revision`. Nothing is undone.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForgetCutover {
+    pub task: TaskName,
+    pub revision: Revision,
+}
+
+impl State {
+    /// The last cutover of a task, which may no longer exist.
+    pub fn cutover(&self, task: &TaskName) -> Option<&Arc<CutoverRecord>> {
+        self.cutovers.get(task)
+    }
+
+    /// Ordered by task.
+    pub fn cutovers(&self) -> impl Iterator<Item = &Arc<CutoverRecord>> {
+        self.cutovers.values()
+    }
+
+    /// The cutover in the other direction, if it began after this one.
+    pub fn way_back(&self, record: &CutoverRecord) -> Option<&Cutover> {
+        Some(&self.cutover(&record.opposite)?.cutover).filter(|back| back.id > record.cutover.id)
+    }
+
+    /// The cutover that has moved the application to the task's target, unless the application has moved back since.
+    pub fn cutover_in_force(&self, task: &TaskName) -> Option<&Arc<CutoverRecord>> {
+        self.cutover(task).filter(|it| it.cutover.is_committed() && !self.way_back(it).is_some_and(Cutover::is_committed))
+    }
+}
+
+impl Transition for BeginCutover {
+    fn subject(&self) -> String {
+        self.task.to_string()
+    }
+
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
+        let Self { task, opposite, term, options, subtasks, target_address } = self;
+        for name in [&task, &opposite] {
+            if change.state.cutover(name).is_some_and(|it| !it.cutover.is_settled()) {
+                return Err(Rejection::CutoverRunning { task: name.clone() });
+            }
+        }
+        if change.state.cutover_in_force(&task).is_some() {
+            return Err(Rejection::CutOver { task });
+        }
+        if change.state.task(&task).is_none() {
+            return Err(Rejection::TaskUnknown { task });
+        }
+        let revision = change.index();
+        let cutover = Cutover::begin(task, revision, term, options, change.metadata.time);
+        change.put_cutover(CutoverRecord { cutover, opposite, subtasks, target_address, revision });
+        Ok(Reply::Done)
+    }
+}
+
+impl Transition for AdvanceCutover {
+    fn subject(&self) -> String {
+        format!("{} {}", self.task, self.id)
+    }
+
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
+        let Self { task, id, event } = self;
+        let refused = |refusal| Rejection::CutoverRefuses { task: task.clone(), refusal };
+        let record = change.state.cutover(&task).filter(|it| it.cutover.id == id).ok_or(refused(Refusal::Outdated))?;
+        // Only one direction may change the servers.
+        if let Some(back) = change.state.way_back(record).filter(|_| matches!(event, Event::Undo(_) | Event::AddReverse)) {
+            if back.is_committed() {
+                return Err(refused(Refusal::NotCommitted));
+            }
+            if !back.is_settled() {
+                return Err(Rejection::CutoverRunning { task: back.task.clone() });
+            }
+        }
+        let mut record = CutoverRecord { revision: change.index(), ..CutoverRecord::clone(record) };
+        record.cutover.apply(event, change.metadata.time).map_err(refused)?;
+        change.put_cutover(record);
+        Ok(Reply::Done)
+    }
+}
+
+impl Transition for ForgetCutover {
+    fn subject(&self) -> String {
+        self.task.to_string()
+    }
+
+    fn apply(self, change: &mut StateUpdate<'_>) -> Result<Reply, Rejection> {
+        let Some(record) = change.state.cutover(&self.task).filter(|it| it.revision == self.revision).cloned() else {
+            return Err(Rejection::CutoverRefuses { task: self.task, refusal: Refusal::Outdated });
+        };
+        let cutovers = Arc::make_mut(&mut change.state.cutovers);
+        // A cutover that this one has superseded must not come into force again.
+        let is_older = cutovers.get(&record.opposite).is_some_and(|it| it.cutover.id < record.cutover.id);
+        if is_older && record.cutover.is_committed() {
+            cutovers.remove(&record.opposite);
+        }
+        cutovers.remove(&self.task);
+        change.touched.cutovers.insert(self.task);
+        Ok(Reply::Done)
+    }
+}
+
+impl StateUpdate<'_> {
+    /// The servers may have changed in any way since a backup, so no leader continues its cutovers by itself.
+    pub(super) fn suspend_cutovers(&mut self) {
+        for record in Arc::make_mut(&mut self.state.cutovers).values_mut() {
+            Arc::make_mut(record).cutover.expire();
+        }
+    }
+
+    fn put_cutover(&mut self, record: CutoverRecord) {
+        self.touched.cutovers.insert(record.cutover.task.clone());
+        Arc::make_mut(&mut self.state.cutovers).insert(record.cutover.task.clone(), Arc::new(record));
+    }
+}

@@ -1,0 +1,31 @@
+//! The last cutover of a task, with what it needs once the task is gone.
+
+use dm_cutover_machine::Cutover;
+use dm_model::{Revision, SourceId, TaskName};
+use serde::{Deserialize, Serialize};
+
+use super::ConfigText;
+
+/// Stays until the next cutover of the task replaces it, or an operator deletes it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CutoverRecord {
+    pub cutover: Cutover,
+    /// The name of the task for the other direction.
+    pub opposite: TaskName,
+    /// The task's subtasks when the cutover began.
+    pub subtasks: Vec<SubtaskFiles>,
+    /// `host:port`, for display.
+    pub target_address: String,
+    /// The entry that last changed the record.
+    pub revision: Revision,
+}
+
+/// The configuration of one subtask.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SubtaskFiles {
+    pub source: SourceId,
+    /// `host:port`, for display.
+    pub address: String,
+    pub source_file: ConfigText,
+    pub task_file: ConfigText,
+}
