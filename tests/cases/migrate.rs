@@ -2,6 +2,8 @@
 
 #[path = "migrate/fixture.rs"]
 mod fixture;
+#[path = "migrate/grants.rs"]
+mod grants;
 #[path = "migrate/install.rs"]
 mod install;
 #[path = "migrate/interruptions.rs"]

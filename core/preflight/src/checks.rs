@@ -7,19 +7,31 @@ use std::collections::BTreeSet;
 
 use dm_migration::{
     Migration,
-    code::{BINLOG, PRIVILEGES, SAME_SERVER, STALE_CHECKPOINT, TARGET_HAS_ROWS, refusal},
+    code::{BINLOG, SAME_SERVER, STALE_CHECKPOINT, TARGET_HAS_ROWS, refusal},
     files::META_SCHEMA,
     start::Intent,
 };
-use dm_model::{Flavor, TableName, error::Report, name::quote_identifier};
-use dm_mysql::{privileges::PrivilegeNeed, text::literal};
+use dm_model::{Flavor, TableName, error::Report};
+use dm_mysql::text::literal;
 use dm_store::fence::tables::{CHUNK, PROGRESS};
 
-use crate::server::{Server, Servers};
+use crate::{
+    privileges,
+    server::{Server, Servers},
+};
 
 type Result<T> = std::result::Result<T, Report>;
 
-/// Checks the servers, given the selected tables of each source. Returns whether the target has a checkpoint of the task.
+/// The result of checks that have passed.
+#[derive(Debug)]
+pub struct Passed {
+    /// The target has a checkpoint of the task.
+    pub has_checkpoint: bool,
+    /// For each server, a heading and the GRANT statements that the copy can start without. Empty if none is missing.
+    pub grants: String,
+}
+
+/// Checks the servers, given the selected tables of each source.
 ///
 /// # Errors
 /// The first problem, with a code of [`dm_migration::code`].
@@ -28,17 +40,14 @@ pub async fn check(
     servers: Servers,
     selected: &[Vec<TableName>],
     intent: Intent,
-) -> Result<bool> {
+) -> Result<Passed> {
     let Servers { mut sources, mut target } = servers;
     check_distinct(&sources, selected, &target)?;
-    for ((source, server), tables) in migration.sources.iter().zip(&mut sources).zip(selected) {
+    for server in &sources {
         check_binlog(server, migration)?;
-        // Without SELECT, the user does not even see the tables.
-        let databases = if tables.is_empty() { Vec::from_iter(source.database_name()) } else { databases(tables) };
-        check_source_privileges(server, migration, &databases).await?;
     }
     let wanted = migration.target_tables(selected)?;
-    check_target_privileges(&mut target, databases(&wanted)).await?;
+    let grants = privileges::check(migration, &mut sources, selected, &mut target, &wanted).await?;
     let mut target = Target::read(target, &migration.name).await?;
     let has_checkpoint = !target.meta(PROGRESS, "source", "TRUE").await?.is_empty();
     if !has_checkpoint || intent == Intent::StartOver {
@@ -51,11 +60,7 @@ pub async fn check(
             target.check_same_tables(&wanted).await?;
         }
     }
-    Ok(has_checkpoint)
-}
-
-fn databases<'a>(tables: impl IntoIterator<Item = &'a TableName>) -> Vec<&'a str> {
-    tables.into_iter().map(|table| table.schema.as_str()).collect::<BTreeSet<_>>().into_iter().collect()
+    Ok(Passed { has_checkpoint, grants })
 }
 
 fn check_distinct(sources: &[Server], selected: &[Vec<TableName>], target: &Server) -> Result<()> {
@@ -106,49 +111,6 @@ fn check_binlog(source: &Server, migration: &Migration) -> Result<()> {
         }
     }
     Ok(())
-}
-
-async fn check_source_privileges(source: &mut Server, migration: &Migration, databases: &[&str]) -> Result<()> {
-    let grants = source.grants().await?;
-    let mut missing = grants.missing(PrivilegeNeed::Dump { with_lock: false }, databases);
-    let mut needed: Vec<String> = match databases {
-        _ if missing.is_empty() => Vec::new(),
-        [] => vec!["SELECT ON *.*".to_owned()],
-        _ => databases.iter().map(|name| format!("SELECT ON {}.*", quote_identifier(name))).collect(),
-    };
-    // A copy reads the binlog position, but not the binlog.
-    let replication = grants.missing(PrivilegeNeed::Replication, &[]).into_iter();
-    missing.extend(replication.filter(|privilege| !migration.copy_only || privilege != "REPLICATION SLAVE"));
-    // Without GTIDs, a consistent snapshot needs a lock.
-    let can_lock = ["RELOAD", "FLUSH_TABLES"].iter().any(|privilege| grants.has_globally(privilege))
-        || databases.iter().all(|database| grants.has_on_schema("LOCK TABLES", database));
-    // A managed service may deny the global read lock in spite of RELOAD.
-    let lock = if source.facts().provider.is_some() { "LOCK TABLES" } else { "RELOAD" };
-    if !can_lock && !source.facts().has_gtid() {
-        missing.push(lock.to_owned());
-    }
-    needed.push(format!("{lock}, PROCESS, REPLICATION SLAVE, REPLICATION CLIENT ON *.*"));
-    require(source, &missing, &needed).await
-}
-
-async fn check_target_privileges(target: &mut Server, mut databases: Vec<&str>) -> Result<()> {
-    const NEEDED: &str = "CREATE, SELECT, INSERT, UPDATE, DELETE, ALTER, DROP, INDEX, REFERENCES, TRIGGER, PROCESS";
-    databases.push(META_SCHEMA);
-    let missing = target.grants().await?.missing(PrivilegeNeed::Meta, &databases);
-    require(target, &missing, &[format!("{NEEDED} ON *.*")]).await
-}
-
-/// `needed` includes the recommended privileges, so that the user has to ask an administrator only once.
-async fn require(server: &mut Server, missing: &[String], needed: &[String]) -> Result<()> {
-    if missing.is_empty() {
-        return Ok(());
-    }
-    let account = server.column("SELECT CURRENT_USER()").await?.concat();
-    let (user, host) = account.rsplit_once('@').unwrap_or((&account, "%"));
-    let account = format!("{}@{}", literal(user), literal(host));
-    let statements: Vec<String> = needed.iter().map(|what| format!("  GRANT {what} TO {account};")).collect();
-    Err(refusal(PRIVILEGES, format!("{account} lacks {} on {}", missing.join(", "), server.title))
-        .with_workaround(format!("Run this there as an administrator:\n{}", statements.join("\n"))))
 }
 
 /// The target with its tables.

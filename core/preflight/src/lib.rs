@@ -9,7 +9,9 @@
 //! ```
 
 mod checks;
+pub mod grants;
+mod privileges;
 mod server;
 
-pub use checks::check;
+pub use checks::{Passed, check};
 pub use server::{Server, Servers};

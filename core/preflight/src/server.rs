@@ -8,12 +8,9 @@ use dm_model::{
     TableName,
     error::{Chain, Report, Retry},
 };
-use dm_mysql::{
-    Connector, Product, Purpose, ServerFacts,
-    inspector::Inspector,
-    privileges::{self, Grants},
-    schema::TableEntry,
-};
+use dm_mysql::{Product, ServerFacts, inspector::Inspector, schema::TableEntry};
+
+use crate::grants::Account;
 
 /// `ER_ACCESS_DENIED_ERROR` and `ER_ACCESS_DENIED_NO_PASSWORD_ERROR`.
 const ACCESS_DENIED: [u16; 2] = [1045, 1698];
@@ -23,7 +20,6 @@ pub struct Server {
     /// For messages: `the source db1:3306`.
     pub(crate) title: String,
     inspector: Inspector,
-    config: DbConfig,
 }
 
 /// The servers of a migration, with the sources in its order.
@@ -39,7 +35,7 @@ impl Server {
     /// [`LOGIN_REFUSED`], [`UNREACHABLE`], or the code of a password that cannot be read or sent.
     pub async fn connect(title: String, config: DbConfig) -> Result<Self, Report> {
         match Inspector::connect(&config).await {
-            Ok(inspector) => Ok(Self { title, inspector, config }),
+            Ok(inspector) => Ok(Self { title, inspector }),
             Err(error @ dm_mysql::Error::Password(_)) => {
                 let mut report = Report::of(&error, Retry::Never);
                 report.message = format!("cannot log in to {title}: {}", Chain(&error));
@@ -112,10 +108,14 @@ impl Server {
         Ok(tables)
     }
 
-    pub(crate) async fn grants(&self) -> Result<Grants, Report> {
-        let read =
-            async { privileges::grants(&mut Connector::new(&self.config, Purpose::Check).connect().await?).await };
-        read.await.map_err(|error| self.failed(&error))
+    pub(crate) async fn account(&mut self) -> Result<Account, Report> {
+        Account::read(&mut self.inspector).await.map_err(|error| self.failed(&error))
+    }
+
+    /// The databases that have views or stored programs, as far as the user can see.
+    pub(crate) async fn databases_with_objects(&mut self) -> Result<BTreeSet<String>, Report> {
+        let objects = self.inspector.objects().await.map_err(|error| self.failed(&error))?;
+        Ok(objects.into_iter().map(|(_, name)| name.schema).collect())
     }
 
     fn failed(&self, error: &dm_mysql::Error) -> Report {

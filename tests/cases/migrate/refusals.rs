@@ -1,4 +1,4 @@
-//! Bad input is refused before anything is written, and the printed fixes work.
+//! Bad input is refused before anything is written.
 
 use std::net::TcpListener;
 
@@ -25,39 +25,16 @@ async fn bad_input_writes_nothing() -> Result<()> {
         ("SRC/shop DST", "already have rows: `shop`.`log`"),
         (&format!("SRC/shop mysql://dm:dm@localhost:{}/new", shop.source.port()), "are the same server"),
         ("SRC/shop SRC DST", "two URLs select"),
-        ("SRC/shpo DST", "has no table to migrate"),
+        ("SRC/shpo DST", "matches `shpo`; the nearest name is `shop`"),
+        ("SRC/sohp* DST", "matches `sohp*`; the nearest name is `shop`"),
         ("SRC/shop DST --tables users,lgo", "matches `lgo`"),
         (&format!("SRC/shop DST --port={}", taken.local_addr()?.port()), "address in use"),
     ] {
         let output = shop.refuses(line, expected)?;
-        ensure!(output.contains("\nFix: ") && !output.contains("s3cret"), "{output}");
+        ensure!(output.contains("\nFix: ") && !output.contains("s3cret") && !output.contains("GRANT"), "{output}");
     }
     ensure!(written().await? == before);
     Ok(())
-}
-
-async fn printed_statements_fix(kind: ServerKind, lacking: &str) -> Result<()> {
-    let shop = Shop::start_with(kind, kind, ServerOptions::default().with_gtid(false)).await?;
-    shop.source.execute_as_root(&["CREATE USER app", "SET GLOBAL binlog_format = MIXED"]).await?;
-    shop.target.execute_as_root(&["CREATE USER app"]).await?;
-    let line = "mysql://app@SRC/shop mysql://app@DST";
-    for (server, problem) in [(&shop.source, "MIXED, not ROW"), (&shop.source, lacking), (&shop.target, "lacks")] {
-        let output = shop.refuses(line, problem)?;
-        server.execute_as_root(&output.lines().filter(|line| line.ends_with(';')).collect::<Vec<_>>()).await?;
-    }
-    let _run = shop.migrate(line)?.prints("In sync").await?;
-    shop.refuses(line, "another dmctl migrate is running")?;
-    shop.replicates().await
-}
-
-#[tokio::test]
-async fn printed_statements_fix_mariadb() -> Result<()> {
-    printed_statements_fix(ServerKind::MariaDb, "lacks SELECT, REPLICATION SLAVE").await
-}
-
-#[tokio::test]
-async fn printed_statements_fix_mysql() -> Result<()> {
-    printed_statements_fix(ServerKind::MySql, "CLIENT, RELOAD on the source").await
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dm_migration::{Migration, start::Intent};
 use dm_model::{TableName, error::Report};
 use dm_mysql::schema::TableEntry;
-use dm_preflight::Servers;
+use dm_preflight::{Passed, Servers};
 use indicatif::HumanBytes;
 
 use super::screen::{Screen, counted, printable};
@@ -26,7 +26,11 @@ pub(super) async fn run(
         selected.push(tables.into_iter().map(|table| table.name).collect());
     }
     screen.print("Target", &format!("{} at {}", printable(&servers.target.product()), migration.target.address()));
-    dm_preflight::check(migration, servers, &selected, intent).await
+    let Passed { has_checkpoint, grants } = dm_preflight::check(migration, servers, &selected, intent).await?;
+    if !grants.is_empty() {
+        screen.print("Grants", &printable(&format!("The copy can start, but later steps lack privileges.\n{grants}")));
+    }
+    Ok(has_checkpoint)
 }
 
 /// `2 of 5 tables, about 3 GiB`, where the total covers the databases of the selected tables.
