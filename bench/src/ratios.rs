@@ -29,7 +29,7 @@ use anyhow::Result;
 use clap::ValueEnum;
 
 use self::{
-    data::Data,
+    data::{Data, Load},
     measurements::Verdicts,
     production::{Case, Distance},
 };
@@ -152,10 +152,10 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
             }
             Part::Lag => production::run(Case::Lag, options, out, &mut verdicts).await?,
             Part::Relay => Box::pin(production::relay::run(options, out, &mut verdicts)).await?,
-            Part::Sync1 => sync::run(options, &data, sync::Load::Four, 1, out, &mut verdicts).await?,
-            Part::Sync2 => sync::run(options, &data, sync::Load::Four, 2, out, &mut verdicts).await?,
-            Part::Hot1 => sync::run(options, &data, sync::Load::Hot, 1, out, &mut verdicts).await?,
-            Part::Hot2 => sync::run(options, &data, sync::Load::Hot, 2, out, &mut verdicts).await?,
+            Part::Sync1 => sync::run(options, &data, Load::Four, 1, out, &mut verdicts).await?,
+            Part::Sync2 => sync::run(options, &data, Load::Four, 2, out, &mut verdicts).await?,
+            Part::Hot1 => sync::run(options, &data, Load::Hot, 1, out, &mut verdicts).await?,
+            Part::Hot2 => sync::run(options, &data, Load::Hot, 2, out, &mut verdicts).await?,
             Part::Cascades => cascades::run(options, out, &mut verdicts).await?,
             Part::Snapshot => snapshot::run(options, &data, out, &mut verdicts).await?,
             Part::Validation => Box::pin(validation::run(options, out, &mut verdicts)).await?,

@@ -8,7 +8,8 @@ use mysql_async::Conn;
 
 use super::{
     environment::{Environment, TASK},
-    shop::{self, Ends, SHOPS},
+    markers::Ends,
+    shop::{self, SHOPS},
 };
 use dm_tests::progress_rows::{self, Appliers};
 

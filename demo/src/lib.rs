@@ -9,6 +9,7 @@ pub mod console;
 pub mod copy;
 pub mod environment;
 pub mod faults;
+pub mod markers;
 pub mod monitoring;
 pub mod report;
 pub mod rollout;
@@ -122,8 +123,8 @@ async fn migrate(env: &mut Environment, options: &Options, console: &Console) ->
 
     console.step("Stop the application and compare every row");
     console.status("waiting until DM has recorded the last transaction in the target");
-    let ends = shop::write_markers(env).await?;
-    shop::wait_markers(env, CATCH_UP_LIMIT).await?;
+    let ends = markers::write(env).await?;
+    markers::wait(env, CATCH_UP_LIMIT).await?;
     appliers::wait_low(env, &ends, CATCH_UP_LIMIT).await?;
     Ok((written, outages))
 }

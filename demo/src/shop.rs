@@ -2,13 +2,8 @@
 //!
 //! Owns names, table definitions and the rows that are there before the task starts, made by the servers themselves.
 
-use std::{collections::BTreeMap, time::Duration};
-
 use anyhow::{Context, Result};
-use dm_tests::wait;
-use mysql_async::{Conn, Opts, Row, prelude::Queryable};
-
-use super::environment::Environment;
+use mysql_async::{Conn, Opts, prelude::Queryable};
 
 /// A source and what is on it.
 #[derive(Debug)]
@@ -31,10 +26,6 @@ pub const SHOPS: [Shop; 2] = [
 pub const SHARD_STRIDE: u64 = 10_000_000;
 /// Ids that writers give to new rows start this far into the shard's range.
 pub const FRESH_IDS: u64 = 5_000_000;
-/// The id of the last row of all, within the shard's range.
-const MARKER_ID: u64 = 9_999_999;
-/// The kind of the last row of `events`.
-const MARKER_KIND: i64 = -1;
 
 /// Keyless rows; each is there four times.
 const N_EVENTS: u64 = 20_000;
@@ -144,60 +135,4 @@ pub async fn connect(opts: Opts) -> Result<Conn> {
     let mut conn = Conn::new(opts).await.context("connect")?;
     conn.query_drop("SET NAMES utf8mb4, time_zone = '+00:00'").await?;
     Ok(conn)
-}
-
-/// Where a source's binlog ends, by source.
-pub type Ends = BTreeMap<&'static str, (String, u64)>;
-
-/// Writes one last transaction with a row for every table of each source.
-///
-/// # Errors
-/// A source refuses.
-pub async fn write_markers(env: &Environment) -> Result<Ends> {
-    let mut ends = Ends::new();
-    for shop in &SHOPS {
-        let mut conn = connect(env.source(shop)?.root_opts()).await?;
-        conn.query_drop("BEGIN").await?;
-        for shard in shop.shards {
-            let id = shard * SHARD_STRIDE + MARKER_ID;
-            conn.query_drop(format!(
-                "INSERT INTO {} (id, customer, amount, state, placed_at, token) VALUES ({id}, 'the end', 0, 'new', NOW(6), '')",
-                shop.orders(shard)
-            ))
-            .await?;
-        }
-        if shop.has_events {
-            let sql = format!("INSERT INTO {}.events VALUES ({MARKER_KIND}, 'the end', NOW(6), NULL)", shop.schema);
-            conn.query_drop(sql).await?;
-        }
-        conn.query_drop("COMMIT").await?;
-        let status: Row = conn.query_first("SHOW MASTER STATUS").await?.context("ask for the end of the binlog")?;
-        let file = status.get_opt::<String, _>(0).context("find File")?.context("read File")?;
-        let offset = status.get_opt::<u64, _>(1).context("find Position")?.context("read Position")?;
-        ends.insert(shop.source_id, (file, offset));
-        conn.disconnect().await?;
-    }
-    Ok(ends)
-}
-
-/// Until the target has all rows of [`write_markers`].
-///
-/// # Errors
-/// It has not after `limit`.
-pub async fn wait_markers(env: &Environment, limit: Duration) -> Result<()> {
-    let ids: Vec<String> =
-        SHOPS.iter().flat_map(|shop| shop.shards).map(|shard| (shard * SHARD_STRIDE + MARKER_ID).to_string()).collect();
-    let sql = format!(
-        "SELECT (SELECT COUNT(*) FROM shop.orders WHERE id IN ({})) + (SELECT COUNT(*) FROM shop.events WHERE kind = \
-         {MARKER_KIND})",
-        ids.join(",")
-    );
-    let n_markers = ids.len() as u64 + SHOPS.iter().filter(|shop| shop.has_events).count() as u64;
-    wait::until("the last rows of all sources in the target", limit, || async {
-        let mut conn = connect(env.target().root_opts()).await?;
-        let n_seen: Option<u64> = conn.query_first(sql.as_str()).await?;
-        conn.disconnect().await?;
-        Ok((n_seen >= Some(n_markers)).then_some(()))
-    })
-    .await
 }

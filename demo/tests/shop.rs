@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use dm_demo::{
     environment::Environment,
+    markers,
     shop::{self, SHARD_STRIDE, SHOPS},
     writer::Writer,
 };
@@ -75,7 +76,7 @@ async fn an_exact_copy_is_equal_and_every_difference_is_found() {
         let counts = writer.stop().await.unwrap();
         assert!(counts.n_rows > 0 && counts.n_transactions > 0, "{counts}");
     }
-    let ends = shop::write_markers(&env).await.unwrap();
+    let ends = markers::write(&env).await.unwrap();
     assert_eq!(ends.len(), SHOPS.len());
 
     let mut target = shop::connect(env.target().root_opts()).await.unwrap();
@@ -89,7 +90,7 @@ async fn an_exact_copy_is_equal_and_every_difference_is_found() {
             copy_table(&mut source, &format!("{}.events", shop.schema), &mut target, "shop.events").await;
         }
     }
-    shop::wait_markers(&env, Duration::from_secs(1)).await.unwrap();
+    markers::wait(&env, Duration::from_secs(1)).await.unwrap();
     let found = compare(&env).await.unwrap();
     assert!(found.is_equal(), "{found:#?}");
     assert_eq!(found.n_sources, found.n_target);

@@ -1,8 +1,8 @@
 //! A cluster of our own processes on loopback: masters, workers, and dmctl to speak with them.
 
 pub mod dmctl;
+mod fake_worker;
 mod membership;
-pub mod minimal;
 mod repair;
 
 use std::{
@@ -12,13 +12,14 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::{
     process::{Process, free_port},
     wait,
 };
 pub use dmctl::Dmctl;
+pub use fake_worker::FakeWorker;
 
 /// What a cluster is made of.
 #[derive(Debug, Clone)]
@@ -26,7 +27,8 @@ pub struct Options {
     pub n_masters: usize,
     pub n_workers: usize,
     /// The masters' `raft.profile`. The default here is `wan`: at the heartbeat rate of `lan`, three idle, unoptimised
-    /// masters take 40 % of a core, and a busy machine causes elections.
+    /// masters take 40 % of a core, and a busy machine causes elections. If it is empty, masters get no configuration
+    /// file.
     pub raft_profile: &'static str,
     /// Further sections of every master's configuration file.
     pub master_sections: String,
@@ -44,6 +46,8 @@ pub struct Options {
     pub first_worker_gid: Option<u32>,
     /// The absolute path of a folder with dm-master and dm-worker; empty for those of this build.
     pub programs: PathBuf,
+    /// The same for dmctl.
+    pub dmctl_programs: PathBuf,
 }
 
 impl Default for Options {
@@ -60,8 +64,31 @@ impl Default for Options {
             tls_args: Vec::new(),
             first_worker_gid: None,
             programs: PathBuf::new(),
+            dmctl_programs: PathBuf::new(),
         }
     }
+}
+
+impl Options {
+    /// One master, one worker and dmctl from the absolute path `programs`. They get their default settings, and only
+    /// flags that the original DM has too.
+    pub fn plain(programs: &Path) -> Self {
+        let (programs, dmctl_programs) = (programs.to_owned(), programs.to_owned());
+        Self { n_masters: 1, n_workers: 1, raft_profile: "", programs, dmctl_programs, ..Self::default() }
+    }
+}
+
+/// The folder with the original DM's programs, which `REAL_DM` names.
+///
+/// # Errors
+/// The variable is not set, or a program is missing.
+pub fn real_dm() -> Result<PathBuf> {
+    let fix = "set REAL_DM to the folder with dm-master, dm-worker and dmctl of the original DM";
+    let folder = std::path::absolute(std::env::var_os("REAL_DM").context(fix)?).context(fix)?;
+    for program in ["dm-master", "dm-worker", "dmctl"] {
+        ensure!(folder.join(program).is_file(), "{} has no {program}: {fix}", folder.display());
+    }
+    Ok(folder)
 }
 
 #[derive(Debug, Clone)]
@@ -89,9 +116,11 @@ impl Cluster {
     /// A binary is not built, a process ends early, or nothing answers within 30 s.
     pub async fn start(folder: &Path, mut options: Options) -> Result<Self> {
         fs::create_dir_all(folder).context("make the cluster's folder")?;
-        let config = folder.join("masters.toml");
-        fs::write(&config, format!("[raft]\nprofile = \"{}\"\n{}", options.raft_profile, options.master_sections))?;
-        options.master_args.push(format!("--config={}", config.display()));
+        if !options.raft_profile.is_empty() {
+            let config = folder.join("masters.toml");
+            fs::write(&config, format!("[raft]\nprofile = \"{}\"\n{}", options.raft_profile, options.master_sections))?;
+            options.master_args.push(format!("--config={}", config.display()));
+        }
         let mut masters = BTreeMap::new();
         for i in 1..=options.n_masters {
             let place = MasterPlace { client_port: free_port()?, peer_port: free_port()? };
@@ -204,6 +233,17 @@ impl Cluster {
         Ok(())
     }
 
+    /// Starts the next worker of `worker1…`, and waits until every worker has a session.
+    ///
+    /// # Errors
+    /// It cannot be started, or a worker stays offline.
+    pub async fn add_worker(&mut self) -> Result<()> {
+        let name = format!("worker{}", self.workers.len() + 1);
+        self.workers.insert(name.clone(), free_port()?);
+        self.start_worker(&name)?;
+        self.wait_workers().await
+    }
+
     /// # Errors
     /// The name is unknown or the process was never started.
     pub fn process(&mut self, name: &str) -> Result<&mut Process> {
@@ -235,7 +275,9 @@ impl Cluster {
     }
 
     pub fn dmctl(&self) -> Dmctl {
-        Dmctl::new(self.master_addrs(), self.folder.clone()).with_flags(self.dmctl_flags.clone())
+        Dmctl::new(self.master_addrs(), self.folder.clone())
+            .with_flags(self.dmctl_flags.clone())
+            .with_programs(&self.options.dmctl_programs)
     }
 
     /// The name of the leader as `list-member` tells it.

@@ -7,6 +7,7 @@
 //! | TiDB as the target | `#[ignore = "needs TiDB"]` and [`Version::TIDB`] |
 //! | a task between two servers, without masters | [`Pair`], [`subtask`] |
 //! | masters, workers and dmctl | [`cluster`] |
+//! | a worker that only holds a session | [`cluster::FakeWorker`] |
 //! | a task in a cluster, and what its validator finds | [`validated_task`] |
 //! | source and task files | [`config_text`] |
 //! | clients that write in the background | [`writer`] |

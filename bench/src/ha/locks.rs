@@ -26,7 +26,7 @@ use self::shards::Shards;
 use super::{
     deployment::RECOVERY_LIMIT,
     samples::{Limit, Samples, Table},
-    scale::idle_worker::IdleWorker,
+    scale::start_worker,
 };
 use crate::ratios::process::peak_mb;
 
@@ -42,8 +42,8 @@ pub async fn run(folder: &Path, table: &mut Table) -> Result<()> {
     let mut cluster =
         Cluster::start(&folder.join("locks"), Options { n_workers: 0, raft_profile: "lan", ..Options::default() })
             .await?;
-    let (worker, dmctl) = (IdleWorker::start("idle", cluster.master_addrs()), cluster.dmctl());
-    wait::until("the worker's session", RECOVERY_LIMIT, || async { Ok(worker.is_welcome().then_some(())) }).await?;
+    let (worker, dmctl) = (start_worker("idle", &cluster), cluster.dmctl());
+    wait::until("the worker's session", RECOVERY_LIMIT, || async { Ok((worker.session() != 0).then_some(())) }).await?;
     let db = config_text::database(server.port());
     let file = folder.join("locks.yaml").display().to_string();
     for source in SOURCES {

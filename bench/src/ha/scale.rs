@@ -3,8 +3,6 @@
 //!
 //! The workers are part of this process. Once a second they report every assigned subtask as running.
 
-pub mod idle_worker;
-
 use std::{
     collections::BTreeMap,
     fs,
@@ -16,12 +14,11 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use dm_tests::{
     Server, ServerKind, ServerOptions,
-    cluster::{Cluster, Dmctl, Options},
+    cluster::{Cluster, Dmctl, FakeWorker, Options},
     config_text, wait,
 };
 use mysql_async::prelude::Queryable;
 
-use self::idle_worker::IdleWorker;
 use super::{
     deployment::RECOVERY_LIMIT,
     disk::Disk,
@@ -49,13 +46,13 @@ pub async fn run(folder: &Path, disk: &Disk, table: &mut Table, out: &mut dyn Wr
     let mut cluster =
         Cluster::start(&folder.join("scale"), Options { n_workers: 0, raft_profile: "lan", ..Options::default() })
             .await?;
-    let mut workers: BTreeMap<String, IdleWorker> = BTreeMap::new();
+    let mut workers: BTreeMap<String, FakeWorker> = BTreeMap::new();
     for at in 0..N_WORKERS {
         let name = format!("idle-{at:03}");
-        workers.insert(name.clone(), IdleWorker::start(&name, cluster.master_addrs()));
+        workers.insert(name.clone(), start_worker(&name, &cluster));
     }
     wait::until_every(wait::PAUSE, "all workers to be welcome", RECOVERY_LIMIT, || async {
-        Ok(workers.values().all(IdleWorker::is_welcome).then_some(()))
+        Ok(workers.values().all(|worker| worker.session() != 0).then_some(()))
     })
     .await?;
     let begun = Instant::now();
@@ -95,6 +92,11 @@ pub async fn run(folder: &Path, disk: &Disk, table: &mut Table, out: &mut dyn Wr
     Ok(())
 }
 
+/// A fake worker that sends its heartbeats as often as a real one.
+pub(super) fn start_worker(name: &str, cluster: &Cluster) -> FakeWorker {
+    FakeWorker::start(FakeWorker::hello(name, name), cluster.master_addrs(), Duration::from_secs(1))
+}
+
 async fn create(folder: &Path, dmctl: &Dmctl, server: &Server) -> Result<()> {
     let db = config_text::database(server.port());
     for at in 0..N_SOURCES {
@@ -121,9 +123,9 @@ async fn create(folder: &Path, dmctl: &Dmctl, server: &Server) -> Result<()> {
 }
 
 /// Until the workers that are there have all subtasks.
-async fn wait_placed(workers: &BTreeMap<String, IdleWorker>, n_subtasks: usize) -> Result<()> {
+async fn wait_placed(workers: &BTreeMap<String, FakeWorker>, n_subtasks: usize) -> Result<()> {
     wait::until_every(wait::PAUSE, "all subtasks to be placed", RECOVERY_LIMIT, || async {
-        let n_placed: usize = workers.values().map(IdleWorker::n_subtasks).sum();
+        let n_placed: usize = workers.values().map(FakeWorker::n_subtasks).sum();
         ensure!(n_placed == n_subtasks, "{n_placed} subtasks are placed");
         Ok(Some(()))
     })
@@ -131,7 +133,7 @@ async fn wait_placed(workers: &BTreeMap<String, IdleWorker>, n_subtasks: usize) 
 }
 
 /// Ends workers without notice until half of the subtasks are without a worker.
-fn end_half(workers: &mut BTreeMap<String, IdleWorker>, n_subtasks: usize) {
+fn end_half(workers: &mut BTreeMap<String, FakeWorker>, n_subtasks: usize) {
     let mut n_ended = 0;
     while n_ended * 2 < n_subtasks {
         let busy = workers.iter().find(|(_, worker)| worker.n_subtasks() > 0).map(|(name, _)| name.clone());

@@ -15,7 +15,7 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{Server, ServerKind, ServerOptions};
 use mysql_async::prelude::Queryable;
 
-use super::{Part, decode_file, process::want_programs, sync::Load};
+use super::{Part, process::want_programs};
 
 pub const SCHEMA: &str = "sbtest";
 pub const N_TABLES: u32 = 4;
@@ -24,6 +24,38 @@ pub const N_TABLE_ROWS: u32 = 250_000;
 pub const ROWS_PER_TRANSACTION: u64 = 4;
 /// Clients that write the backlog: what they commit together, a replica may apply together.
 const N_WRITERS: u32 = 8;
+/// The rows in the folder `binlog`, which are only decoded.
+const N_WIDE_ROWS: u64 = 2_400_000;
+const ROWS_PER_STATEMENT: u64 = 50_000;
+const WIDE_TABLE: &str = "CREATE TABLE bench.wide (id BIGINT NOT NULL PRIMARY KEY, account INT UNSIGNED NOT NULL, customer VARCHAR(64) \
+     NOT NULL, note VARCHAR(160), amount DECIMAL(14,4) NOT NULL, weight DOUBLE, state ENUM('new','paid','sent','returned') \
+     NOT NULL, placed_at DATETIME(6) NOT NULL, changed_at TIMESTAMP NOT NULL, day DATE, token VARBINARY(32) NOT NULL, flags \
+     SMALLINT) ENGINE=BLACKHOLE";
+
+/// What the backlog writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Load {
+    /// All four tables.
+    Four,
+    /// One table.
+    Hot,
+}
+
+impl Load {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Four => "four",
+            Self::Hot => "hot",
+        }
+    }
+
+    pub fn n_tables(self) -> u32 {
+        match self {
+            Self::Four => N_TABLES,
+            Self::Hot => 1,
+        }
+    }
+}
 
 /// Where the data is.
 #[derive(Debug)]
@@ -50,7 +82,7 @@ impl Data {
             }
         }
         if has(&[Part::Decode]) {
-            data.make("binlog", out, decode_file::server()).await?;
+            data.make("binlog", out, binlog_server()).await?;
         }
         Ok(data)
     }
@@ -117,6 +149,30 @@ impl Data {
         sysbench(&server, &[&tables, &threads, &events, "--time=0", "--rand-seed=7", "run"])?;
         Ok(server)
     }
+}
+
+/// A server whose first binlog holds the wide rows.
+async fn binlog_server() -> Result<Server> {
+    let options = options(1, 2).with("--plugin-load-add=ha_blackhole");
+    let server = Server::start(ServerKind::MariaDb, options.with("--max-binlog-size=1G")).await?;
+    let mut root = server.root().await?;
+    root.query_drop("CREATE DATABASE bench").await.context("make a schema")?;
+    root.query_drop("USE bench").await.context("choose a schema")?;
+    root.query_drop(WIDE_TABLE).await.context("make a table")?;
+    let mut first = 1;
+    while first <= N_WIDE_ROWS {
+        let last = first + ROWS_PER_STATEMENT - 1;
+        let sql = format!(
+            "INSERT INTO bench.wide SELECT seq, seq % 4000000, CONCAT('customer ', seq), CONCAT('deliver to number ', \
+             seq % 977, ', second floor, ring twice'), seq / 7, seq / 3, 1 + seq % 4, '2024-02-29 23:59:59.5' + INTERVAL seq SECOND, \
+             FROM_UNIXTIME(1600000000 + seq), '2024-02-29' + INTERVAL seq % 1000 DAY, UNHEX(MD5(seq)), seq % 32000 \
+             FROM seq_{first}_to_{last}"
+        );
+        root.query_drop(sql).await.context("fill a binlog")?;
+        first = last + 1;
+    }
+    root.disconnect().await?;
+    Ok(server)
 }
 
 /// The folder that keeps generated data between runs.

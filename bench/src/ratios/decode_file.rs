@@ -5,47 +5,14 @@ use std::{fs, io::Write};
 use anyhow::{Context, Result};
 use dm_binlog::{Body, Decoder, Tables, Value};
 use dm_model::Flavor;
-use dm_tests::{Server, ServerKind};
-use mysql_async::prelude::Queryable;
 
 use super::{
     Options,
-    data::{self, Data},
+    data::Data,
     decode,
     measurements::{Goal, Series, Verdicts},
     process,
 };
-
-const N_ROWS: u64 = 2_400_000;
-const ROWS_PER_STATEMENT: u64 = 50_000;
-const TABLE: &str = "CREATE TABLE bench.wide (id BIGINT NOT NULL PRIMARY KEY, account INT UNSIGNED NOT NULL, customer VARCHAR(64) \
-     NOT NULL, note VARCHAR(160), amount DECIMAL(14,4) NOT NULL, weight DOUBLE, state ENUM('new','paid','sent','returned') \
-     NOT NULL, placed_at DATETIME(6) NOT NULL, changed_at TIMESTAMP NOT NULL, day DATE, token VARBINARY(32) NOT NULL, flags \
-     SMALLINT) ENGINE=BLACKHOLE";
-
-/// A server whose first binlog holds the rows.
-pub async fn server() -> Result<Server> {
-    let options = data::options(1, 2).with("--plugin-load-add=ha_blackhole");
-    let server = Server::start(ServerKind::MariaDb, options.with("--max-binlog-size=1G")).await?;
-    let mut root = server.root().await?;
-    root.query_drop("CREATE DATABASE bench").await.context("make a schema")?;
-    root.query_drop("USE bench").await.context("choose a schema")?;
-    root.query_drop(TABLE).await.context("make a table")?;
-    let mut first = 1;
-    while first <= N_ROWS {
-        let last = first + ROWS_PER_STATEMENT - 1;
-        let sql = format!(
-            "INSERT INTO bench.wide SELECT seq, seq % 4000000, CONCAT('customer ', seq), CONCAT('deliver to number ', \
-             seq % 977, ', second floor, ring twice'), seq / 7, seq / 3, 1 + seq % 4, '2024-02-29 23:59:59.5' + INTERVAL seq SECOND, \
-             FROM_UNIXTIME(1600000000 + seq), '2024-02-29' + INTERVAL seq % 1000 DAY, UNHEX(MD5(seq)), seq % 32000 \
-             FROM seq_{first}_to_{last}"
-        );
-        root.query_drop(sql).await.context("fill a binlog")?;
-        first = last + 1;
-    }
-    root.disconnect().await?;
-    Ok(server)
-}
 
 /// Prints rates of all rounds.
 ///

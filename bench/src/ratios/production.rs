@@ -8,19 +8,25 @@
 pub mod chart;
 mod contest;
 mod copy;
+mod distance;
 mod lag;
 pub mod relay;
 mod replication;
 mod servers;
 mod spirit;
 
-use std::io::Write;
+use std::{io::Write, time::Duration};
 
 use anyhow::Result;
 
-pub use self::contest::Distance;
+pub use self::distance::Distance;
 use self::{contest::Contest, servers::Servers};
 use super::{Options, measurements::Verdicts};
+
+const POLL: Duration = Duration::from_millis(25);
+const LIMIT: Duration = Duration::from_secs(600);
+const OURS: &str = "DM";
+const BASELINE: &str = "DM, earlier version";
 
 #[derive(Debug, Clone, Copy)]
 pub enum Case {

@@ -4,6 +4,7 @@
 //! measured from the first commit in the target to the last one, so that starting does not count. The target's settings
 //! are the same for both. After the first round the target's rows are compared with the source's.
 
+pub mod environment;
 pub mod replica;
 pub mod run;
 
@@ -13,40 +14,16 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::Server;
 
 use self::{
+    environment::Environment,
     replica::Threads,
     run::{Contender, Outcome},
 };
 use super::{
     Options,
-    data::{self, Data, ROWS_PER_TRANSACTION},
+    data::{self, Data, Load, ROWS_PER_TRANSACTION},
     machine::Machine,
     measurements::{Goal, Series, Verdicts},
 };
-
-/// What the backlog writes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Load {
-    /// All four tables.
-    Four,
-    /// One table.
-    Hot,
-}
-
-impl Load {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Four => "four",
-            Self::Hot => "hot",
-        }
-    }
-
-    pub fn n_tables(self) -> u32 {
-        match self {
-            Self::Four => data::N_TABLES,
-            Self::Hot => 1,
-        }
-    }
-}
 
 /// Measurements of one contender over all rounds.
 #[derive(Debug, Default)]
@@ -78,7 +55,7 @@ pub async fn run(
 ) -> Result<()> {
     let source = data::warm_server(data::options(1, 2), &data.source(load)).await?;
     let n_transactions = replica::n_transactions(&source).await?;
-    let env = run::Environment { data, source: &source, flush, n_transactions, options };
+    let env = Environment { data, source: &source, flush, n_transactions, options };
     let title = format!("{} at flush={flush}", if load == Load::Four { "sync, 4 tables" } else { "sync, 1 hot table" });
     writeln!(
         out,

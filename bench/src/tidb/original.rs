@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, io::Write};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use dm_tests::{cluster::minimal, process, server::tidb};
+use dm_tests::{cluster, process, server::tidb};
 
 use self::migration::{Migration, Size};
 use crate::ratios::{machine::Machine, measurements::Series};
@@ -32,7 +32,7 @@ pub struct Options {
 /// The original DM or TiDB is missing, or a contender fails or leaves rows that differ from the source's.
 pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
     options.size.validate()?;
-    let original = minimal::real_dm()?;
+    let original = cluster::real_dm()?;
     ensure!(tidb::origin().is_some(), "set TIDB_SERVER to a tidb-server program, or TIDB_ADDR to an empty TiDB");
     let ours = process::binary("dmctl")?.parent().context("find our programs")?.to_owned();
     writeln!(out, "machine\n{}", Machine::measure()?)?;

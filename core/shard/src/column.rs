@@ -119,7 +119,7 @@ fn covers_type(wide: &Column, narrow: &Column) -> bool {
     if wide.unsigned && !narrow.unsigned {
         return false;
     }
-    if let (Some(n_wide), Some(n_narrow)) = (integer_bytes(&wide.data_type), integer_bytes(&narrow.data_type)) {
+    if let (Some(n_wide), Some(n_narrow)) = (wide.data_type.integer_bytes(), narrow.data_type.integer_bytes()) {
         return (n_wide > n_narrow && !wide.zerofill) || (n_wide == n_narrow && wide.unsigned == narrow.unsigned);
     }
     match (&wide.data_type, &narrow.data_type) {
@@ -150,17 +150,6 @@ fn large_type_covers(wide: &Column, narrow: &Column) -> bool {
         other => large_bytes(other),
     };
     large_bytes(&wide.data_type).zip(needed).is_some_and(|(room, needed)| room >= needed)
-}
-
-fn integer_bytes(data_type: &DataType) -> Option<u8> {
-    match data_type {
-        DataType::TinyInt => Some(1),
-        DataType::SmallInt => Some(2),
-        DataType::MediumInt => Some(3),
-        DataType::Int => Some(4),
-        DataType::BigInt => Some(8),
-        _ => None,
-    }
 }
 
 fn large_bytes(data_type: &DataType) -> Option<u64> {

@@ -32,8 +32,8 @@ struct Client {
 pub async fn run(number: u64, n_masters: u64) {
     let mut client = Client { number, n_masters, master: 1, next_seq: 1, next_op: 1 };
     while !world::is_quiet() {
-        sleep(Duration::from_micros(runtime::draw(|rng| rng.between(10_000, 120_000)))).await;
-        let (key, is_write) = runtime::draw(|rng| (format!("r{}", rng.below(REGISTERS)), rng.permille(600)));
+        sleep(Duration::from_micros(runtime::draw(|rng| rng.u64(10_000..=120_000)))).await;
+        let (key, is_write) = runtime::draw(|rng| (format!("r{}", rng.u64(..REGISTERS)), rng.u64(..100) < 60));
         if is_write {
             client.put(key).await;
         } else {
@@ -83,7 +83,7 @@ impl Client {
                     self.turn_to(None);
                 }
             }
-            sleep(Duration::from_millis(runtime::draw(|rng| rng.between(10, 100)))).await;
+            sleep(Duration::from_millis(runtime::draw(|rng| rng.u64(10..=100)))).await;
         }
         let client = self.number;
         history::record(if is_unknown { Event::Unknown { client, op } } else { Event::Failed { client, op } });

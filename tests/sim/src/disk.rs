@@ -93,7 +93,7 @@ impl Disk {
     /// How long the next sync takes.
     pub fn latency(&self) -> Duration {
         let (from, to) = self.lock().latency;
-        Duration::from_micros(runtime::draw(|rng| rng.between(from, to)))
+        Duration::from_micros(runtime::draw(|rng| rng.u64(from..=to)))
     }
 
     pub fn write(&self, batch: Vec<Write>) {
@@ -130,7 +130,7 @@ impl Disk {
         let mut state = self.lock();
         let batches = std::mem::take(&mut state.unsafe_batches);
         let n_batches = batches.len();
-        let kept = runtime::draw(|rng| rng.below(n_batches as u64 + 1)) as usize;
+        let kept = runtime::draw(|rng| rng.usize(..=n_batches));
         for write in batches.into_iter().take(kept).flatten() {
             state.safe.apply(write);
         }

@@ -16,7 +16,7 @@ pub async fn run(storm: Duration) {
     // a cluster that never was whole is another test
     sleep(Duration::from_millis(1200)).await;
     while runtime::world_time() < storm {
-        sleep(Duration::from_millis(runtime::draw(|rng| rng.between(50, 1500)))).await;
+        sleep(Duration::from_millis(runtime::draw(|rng| rng.u64(50..=1500)))).await;
         act();
     }
     mend().await;
@@ -27,20 +27,20 @@ fn fault(text: String) {
 }
 
 fn pick(from: &[u64]) -> u64 {
-    from[runtime::draw(|rng| rng.below(from.len() as u64)) as usize]
+    from[runtime::draw(|rng| rng.usize(..from.len()))]
 }
 
 fn act() {
     let masters = world::masters();
     let node = pick(&masters);
-    let span = Duration::from_millis(runtime::draw(|rng| rng.between(50, 2500)));
-    if runtime::draw(|rng| rng.permille(450)) {
+    let span = Duration::from_millis(runtime::draw(|rng| rng.u64(50..=2500)));
+    if runtime::draw(|rng| rng.u64(..100) < 45) {
         return act_on_workers(&masters);
     }
-    match runtime::draw(|rng| rng.below(16)) {
+    match runtime::draw(|rng| rng.u64(..16)) {
         0 | 1 => restart(vec![node], Power::Fails, span),
         2 => restart(vec![node], Power::Stays, span),
-        3 if runtime::draw(|rng| rng.permille(300)) => restart(masters, Power::Fails, span),
+        3 if runtime::draw(|rng| rng.u64(..100) < 30) => restart(masters, Power::Fails, span),
         3 => restart(vec![node], Power::Fails, Duration::ZERO),
         4 | 5 => pause(node, span),
         6 | 7 => partition(&masters, span),
@@ -56,10 +56,10 @@ fn act() {
 
 /// Workers are silent for up to half as long again as leaders wait for them.
 fn act_on_workers(masters: &[u64]) {
-    let worker = 1 + runtime::draw(|rng| rng.below(operator::WORKERS));
-    let span = Duration::from_millis(runtime::draw(|rng| rng.between(50, leader::TTL.0 * 3 / 2)));
+    let worker = 1 + runtime::draw(|rng| rng.u64(..operator::WORKERS));
+    let span = Duration::from_millis(runtime::draw(|rng| rng.u64(50..=leader::TTL.0 * 3 / 2)));
     let me = Addr::Worker(worker);
-    match runtime::draw(|rng| rng.below(7)) {
+    match runtime::draw(|rng| rng.u64(..7)) {
         0 => {
             fault(format!("kill w{worker} for {span:?}"));
             world::stop_worker(worker);
@@ -91,7 +91,7 @@ fn act_on_workers(masters: &[u64]) {
         }
         _ => {
             // long enough to be given up, mostly too short for the server to end the transaction
-            let span = Duration::from_millis(runtime::draw(|rng| rng.between(leader::TTL.0, leader::TTL.0 * 2)));
+            let span = Duration::from_millis(runtime::draw(|rng| rng.u64(leader::TTL.0..=leader::TTL.0 * 2)));
             fault(format!("w{worker} will stand still before a COMMIT for {span:?}"));
             world::lay_ambush(worker, span);
         }
@@ -160,12 +160,12 @@ fn block_for(block: fn(Addr, Addr, bool), pairs: Vec<(Addr, Addr)>, span: Durati
 /// Two sides that do not hear each other; with five masters sometimes with a bridge that hears both.
 fn partition(masters: &[u64], span: Duration) {
     let mut order = masters.to_vec();
-    runtime::draw(|rng| (1..order.len()).for_each(|at| order.swap(at, rng.below(at as u64 + 1) as usize)));
-    let has_bridge = order.len() > 3 && runtime::draw(|rng| rng.permille(400));
+    runtime::draw(|rng| rng.shuffle(&mut order));
+    let has_bridge = order.len() > 3 && runtime::draw(|rng| rng.u64(..100) < 40);
     let bridge = has_bridge.then(|| order.remove(0));
-    let at = 1 + runtime::draw(|rng| rng.below(order.len() as u64 - 1)) as usize;
+    let at = runtime::draw(|rng| rng.usize(1..order.len()));
     let (one, other) = order.split_at(at);
-    let rejects = runtime::draw(|rng| rng.permille(500));
+    let rejects = runtime::draw(|rng| rng.bool());
     fault(format!("partition {one:?} from {other:?}, bridge {bridge:?}, rejects {rejects}, for {span:?}"));
     let pairs = one
         .iter()
@@ -185,10 +185,10 @@ fn one_way(masters: &[u64], span: Duration) {
 
 fn weather() {
     let weather = runtime::draw(|rng| Weather {
-        delay: (100, rng.between(300, 15_000)),
-        lost: rng.below(60),
-        late: rng.below(100),
-        late_by: rng.below(400_000),
+        delay: (100, rng.u64(300..=15_000)),
+        lost: rng.u64(..60),
+        late: rng.u64(..100),
+        late_by: rng.u64(..400_000),
     });
     fault(format!("{weather:?}"));
     network::set_weather(weather);
@@ -212,7 +212,7 @@ fn failing_disk(node: u64) {
 
 fn clock(node: u64) {
     let Some(process) = world::master_process(node) else { return };
-    let rate = runtime::draw(|rng| rng.between(900, 1100));
+    let rate = runtime::draw(|rng| rng.u64(900..=1100));
     fault(format!("clock of m{node} runs at {rate}/1000"));
     runtime::set_rate(process, rate);
 }
@@ -237,7 +237,7 @@ fn there_and_back(masters: Vec<u64>) {
     spawn_in(ProcessId(0), async move {
         let Some(from) = who_leads(&masters).await else { return };
         let others: Vec<u64> = masters.into_iter().filter(|node| *node != from).collect();
-        let (to, stay) = (pick(&others), Duration::from_millis(runtime::draw(|rng| rng.between(50, 500))));
+        let (to, stay) = (pick(&others), Duration::from_millis(runtime::draw(|rng| rng.u64(50..=500))));
         fault(format!("transfer from m{from} to m{to}, and back after {stay:?}"));
         ask_to_hand_over(from, to).await;
         sleep(stay).await;

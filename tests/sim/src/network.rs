@@ -130,8 +130,8 @@ pub fn is_listening(addr: Addr) -> bool {
 pub async fn travel(from: Addr, to: Addr) -> bool {
     let weather = with(|net| net.weather.clone());
     let (micros, is_lost) = runtime::draw(|rng| {
-        let late = if rng.permille(weather.late) { rng.below(weather.late_by) } else { 0 };
-        (rng.between(weather.delay.0, weather.delay.1) + late, rng.permille(weather.lost))
+        let late = if rng.u64(..1000) < weather.late { rng.u64(..=weather.late_by) } else { 0 };
+        (rng.u64(weather.delay.0..=weather.delay.1) + late, rng.u64(..1000) < weather.lost)
     });
     sleep(Duration::from_micros(micros)).await;
     from == to || !(is_lost || is_cut(from, to))

@@ -40,8 +40,8 @@ pub async fn run(n_masters: u64) {
     };
     insist(n_masters, Command::CreateTask(create)).await;
     while !world::is_calm() {
-        sleep(Duration::from_millis(runtime::draw(|rng| rng.between(1_000, 6_000)))).await;
-        let (from, to) = runtime::draw(|rng| (rng.between(1, SOURCES), rng.between(1, WORKERS)));
+        sleep(Duration::from_millis(runtime::draw(|rng| rng.u64(1_000..=6_000)))).await;
+        let (from, to) = runtime::draw(|rng| (rng.u64(1..=SOURCES), rng.u64(1..=WORKERS)));
         let to = WorkerName::parse(format!("w{to}")).ok();
         // refused while its worker or source is not there: the next one may be
         ask(n_masters, Command::BeginMove(BeginMove { source: source(from), to })).await;

@@ -22,6 +22,8 @@ use std::{
     time::Duration,
 };
 
+use fastrand::Rng;
+
 use self::core::{Core, Turn};
 pub use self::{
     core::ProcessId,
@@ -30,7 +32,6 @@ pub use self::{
     sleep::{Elapsed, Sleep, Timeout, sleep, sleep_until, timeout},
     watch::{SimWatch, WatchReceiver, WatchSender, channel as watch_channel},
 };
-use crate::rng::Rng;
 
 type Future_ = Pin<Box<dyn Future<Output = ()> + Send>>;
 

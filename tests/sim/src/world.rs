@@ -117,7 +117,7 @@ pub fn run_script(seed: u64, script: impl Future<Output = ()> + Send + 'static) 
 /// Creates the world with three or five masters, and returns their number.
 fn start_masters() -> u64 {
     with(|world| *world = World::default());
-    let n_masters = if runtime::draw(|rng| rng.permille(250)) { 5 } else { 3 };
+    let n_masters = if runtime::draw(|rng| rng.u64(..100) < 25) { 5 } else { 3 };
     with(|world| {
         world.masters = (1..=n_masters).map(|node| (node, Slot { disk: Disk::new(), process: None })).collect();
     });
@@ -131,7 +131,7 @@ fn play(settings: Settings) {
     mutants::set(settings.mutant);
     let n_masters = start_masters();
     with(|world| world.source_ends = settings.storm);
-    let may_kill = !runtime::draw(|rng| rng.permille(WITHOUT_KILL)) && !mutants::hides_behind_kill();
+    let may_kill = !runtime::draw(|rng| rng.u64(..1000) < WITHOUT_KILL) && !mutants::hides_behind_kill();
     let mut calm = settings.calm;
     if !may_kill {
         history::record(Event::Fault("the target refuses every KILL".to_owned()));

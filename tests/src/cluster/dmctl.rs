@@ -17,6 +17,7 @@ const LIMIT: Duration = Duration::from_secs(90);
 
 #[derive(Debug, Clone)]
 pub struct Dmctl {
+    program: String,
     masters: Vec<String>,
     flags: Vec<String>,
     folder: PathBuf,
@@ -40,12 +41,17 @@ impl Output {
 
 impl Dmctl {
     pub fn new(masters: Vec<String>, folder: PathBuf) -> Self {
-        Self { masters, flags: Vec::new(), folder }
+        Self { program: "dmctl".to_owned(), masters, flags: Vec::new(), folder }
     }
 
     /// Flags that come before every command.
     pub fn with_flags(&self, flags: Vec<String>) -> Self {
         Self { flags, ..self.clone() }
+    }
+
+    /// Runs the dmctl in a folder with an absolute path; an empty path means that of this build.
+    pub fn with_programs(&self, folder: &Path) -> Self {
+        Self { program: folder.join("dmctl").display().to_string(), ..self.clone() }
     }
 
     /// Asks only one master.
@@ -61,7 +67,7 @@ impl Dmctl {
         let addr = format!("--master-addr={}", self.masters.join(","));
         let flags = self.flags.iter().map(String::as_str);
         let words: Vec<&str> = std::iter::once(addr.as_str()).chain(flags).chain(args.iter().copied()).collect();
-        run_program("dmctl", &words, "", &self.folder).await
+        run_program(&self.program, &words, "", &self.folder).await
     }
 
     /// Runs a command that prints JSON; the answer's `result` may be false.

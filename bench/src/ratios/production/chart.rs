@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt::Write, fs, path::PathBuf};
 
 use anyhow::{Context, Result};
 
-use super::contest::{BASELINE, OURS};
+use super::{BASELINE, OURS};
 use crate::ratios::{data, measurements::Series};
 
 /// For each case, the contenders with their minimum, median and maximum in rows per second.

@@ -1,55 +1,16 @@
 //! Lets contenders take turns, and reports their rates and our ratios.
 
-use std::{
-    env,
-    io::Write,
-    path::PathBuf,
-    time::{Duration, Instant},
-};
+use std::{env, io::Write, path::PathBuf, time::Instant};
 
 use anyhow::{Context, Result};
-use dm_tests::{Server, server::delay_proxy::DelayProxy};
+use dm_tests::Server;
 
-use super::{chart, servers::Servers};
+use super::{BASELINE, OURS, chart, servers::Servers};
 use crate::ratios::{
     Options, data,
     measurements::{Goal, Series, Verdicts},
     process,
 };
-
-pub(super) const POLL: Duration = Duration::from_millis(25);
-pub(super) const LIMIT: Duration = Duration::from_secs(600);
-pub(super) const OURS: &str = "DM";
-pub(super) const BASELINE: &str = "DM, earlier version";
-
-/// The round-trip time between a contender and the target.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Distance {
-    /// Loopback.
-    Near,
-    /// 30 ms.
-    Far,
-}
-
-impl Distance {
-    /// The writer threads of peers. DM always has its defaults.
-    pub(super) fn n_threads(self) -> u32 {
-        if self == Self::Near { 4 } else { 16 }
-    }
-
-    pub(super) fn title(self, case: &str) -> String {
-        if self == Self::Near { case.to_owned() } else { format!("{case}, target 30 ms away") }
-    }
-
-    /// The port at which the server has this distance for as long as the proxy is kept.
-    pub(super) async fn link(self, server: &Server) -> Result<(u16, Option<DelayProxy>)> {
-        if self == Self::Near {
-            return Ok((server.port(), None));
-        }
-        let proxy = DelayProxy::start(server.port(), Duration::from_millis(30)).await?;
-        Ok((proxy.port(), Some(proxy)))
-    }
-}
 
 /// The `dm-bench` of the earlier version.
 pub(super) fn baseline() -> Option<PathBuf> {

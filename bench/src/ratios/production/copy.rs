@@ -7,7 +7,9 @@ use futures::future::try_join_all;
 use tokio::{process::Command, time::sleep};
 
 use super::{
-    contest::{self, BASELINE, Contest, Cost, Distance, Entry, LIMIT, OURS, POLL, Stopwatch},
+    BASELINE, LIMIT, OURS, POLL,
+    contest::{self, Contest, Cost, Entry, Stopwatch},
+    distance::Distance,
     servers::{COLUMNS, Servers, add_indexes, execute, output, row_literals, tables},
     spirit::Spirit,
 };

@@ -12,7 +12,8 @@ use mysql_async::prelude::Queryable;
 use tokio::time::{Instant, interval, sleep};
 
 use super::{
-    contest::{Contest, LIMIT, Stopwatch},
+    LIMIT,
+    contest::{Contest, Stopwatch},
     replication::{caught_up, start_worker},
     servers::Servers,
 };

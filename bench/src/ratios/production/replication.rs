@@ -11,7 +11,9 @@ use mysql_async::prelude::Queryable;
 use tokio::time::sleep;
 
 use super::{
-    contest::{self, BASELINE, Contest, Cost, Distance, Entry, LIMIT, OURS, POLL, Stopwatch},
+    BASELINE, LIMIT, OURS, POLL,
+    contest::{self, Contest, Cost, Entry, Stopwatch},
+    distance::Distance,
     servers::{Servers, execute, row_literals, tables},
     spirit::Spirit,
 };

@@ -12,7 +12,7 @@ use futures::future::try_join_all;
 use mysql_async::prelude::Queryable;
 use tokio::process::Command;
 
-use super::{contest::LIMIT, spirit::Spirit};
+use super::{LIMIT, spirit::Spirit};
 use crate::ratios::{
     data::{self, N_TABLES, SCHEMA},
     process::want_programs,

@@ -11,7 +11,7 @@ use nix::{
 use tempfile::NamedTempFile;
 use tokio::process::{Child, Command};
 
-use super::contest::{Distance, LIMIT, POLL};
+use super::{LIMIT, POLL, distance::Distance};
 use crate::ratios::data::SCHEMA;
 
 const VARIABLE: &str = "SPIRIT";

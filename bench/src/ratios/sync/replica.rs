@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 use dm_tests::Server;
 use mysql_async::{Conn, Row, prelude::Queryable};
 
-use super::run::Environment;
+use super::environment::Environment;
 use crate::ratios::data::ROWS_PER_TRANSACTION;
 
 /// How transactions may run beside each other.

@@ -10,13 +10,11 @@ use dm_fence::{CommittedAbove, SequenceNumber};
 use dm_tests::Server;
 use mysql_async::{Conn, prelude::Queryable};
 
-use super::replica::{self, Threads};
-use crate::ratios::{
-    Options,
-    data::{self, Data, ROWS_PER_TRANSACTION},
-    process,
-    subtask::Subtask,
+use super::{
+    environment::Environment,
+    replica::{self, Threads},
 };
+use crate::ratios::{data::ROWS_PER_TRANSACTION, process, subtask::Subtask};
 
 const LIMIT: Duration = Duration::from_secs(240);
 /// Between two looks at the target.
@@ -35,31 +33,6 @@ impl fmt::Display for Contender {
             Self::Replica(threads) => f.pad(&format!("replica, {threads}")),
             Self::Worker => f.pad("worker"),
         }
-    }
-}
-
-/// What the runs of a part share.
-#[derive(Debug)]
-pub struct Environment<'a> {
-    pub data: &'a Data,
-    pub source: &'a Server,
-    pub flush: u8,
-    /// Transactions of the backlog.
-    pub n_transactions: u64,
-    pub options: &'a Options,
-}
-
-impl Environment<'_> {
-    /// A fresh target.
-    ///
-    /// # Errors
-    /// The server does not start.
-    pub async fn target(&self) -> Result<Server> {
-        let mut options = data::options(2, self.flush);
-        if !self.options.target_binlog {
-            options = options.with("--skip-log-bin").with("--skip-log-slave-updates");
-        }
-        data::warm_server(options, &self.data.baseline()).await
     }
 }
 

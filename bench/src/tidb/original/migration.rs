@@ -10,7 +10,11 @@ use std::{
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use dm_tests::{Server, ServerOptions, Version, cluster::minimal::MinimalCluster, config_text, wait};
+use dm_tests::{
+    Server, ServerOptions, Version,
+    cluster::{Cluster, Dmctl, Options},
+    config_text, wait,
+};
 use tempfile::TempDir;
 
 use crate::{
@@ -19,6 +23,8 @@ use crate::{
 };
 
 const TASK: &str = "bench";
+/// The worker that runs the task until it is killed.
+const WORKER: &str = "worker1";
 const N_TABLES: u64 = 4;
 const CHANGES_PER_TRANSACTION: u64 = 3;
 /// Changes are applied in parallel, so a backlog is done only when this many of each table's last inserts have arrived.
@@ -47,7 +53,9 @@ impl Size {
 
 /// The servers and the cluster of one contender. Dropping it stops them.
 pub(super) struct Migration {
-    cluster: MinimalCluster,
+    cluster: Cluster,
+    dmctl: Dmctl,
+    worker_pid: u32,
     source: Server,
     target: Server,
     n_table_rows: u64,
@@ -70,15 +78,16 @@ impl Migration {
         let from = config_text::database(source.port());
         fs::write(folder.path().join("source.yaml"), config_text::source("source", &from, true))?;
         fs::write(folder.path().join("task.yaml"), task_file(&target, tuning))?;
-        let cluster = MinimalCluster::start(programs, folder.path()).await?;
-        cluster.ok(&["operate-source", "create", "source.yaml"]).await?;
-        Ok(Self { cluster, source, target, n_table_rows, n_table_transactions, _folder: folder })
+        let mut cluster = Cluster::start(folder.path(), Options::plain(programs)).await?;
+        let (dmctl, worker_pid) = (cluster.dmctl(), cluster.process(WORKER)?.pid());
+        dmctl.ok(&["operate-source", "create", "source.yaml"]).await?;
+        Ok(Self { cluster, dmctl, worker_pid, source, target, n_table_rows, n_table_transactions, _folder: folder })
     }
 
     /// Rows per second, from `start-task` until the task replicates.
     pub(super) async fn copy(&self) -> Result<f64> {
         let begun = Instant::now();
-        self.cluster.ok(&["start-task", "task.yaml"]).await?;
+        self.dmctl.ok(&["start-task", "task.yaml"]).await?;
         // Polling with dmctl all the time would take CPU time from the copy.
         self.wait_rows(&format!("id = {}", self.n_table_rows - 1), N_TABLES).await?;
         self.wait_status("\"unit\": \"Sync\"").await?;
@@ -99,7 +108,7 @@ impl Migration {
             self.wait_rows(&format!("id >= {}", end - N_LAST_INSERTS), N_TABLES * N_LAST_INSERTS).await?;
             anyhow::Ok(begun.elapsed().as_secs_f64())
         };
-        let (seconds, _) = tokio::try_join!(watch, self.cluster.ok(&["resume-task", TASK]))?;
+        let (seconds, _) = tokio::try_join!(watch, self.dmctl.ok(&["resume-task", TASK]))?;
         self.wait_equal().await?;
         Ok((self.n_table_transactions * N_TABLES * CHANGES_PER_TRANSACTION) as f64 / seconds)
     }
@@ -109,10 +118,10 @@ impl Migration {
         self.cluster.add_worker().await?;
         // Pausing saves the checkpoint, so the original need not replay the backlog after the kill.
         self.pause().await?;
-        self.cluster.ok(&["resume-task", TASK]).await?;
+        self.dmctl.ok(&["resume-task", TASK]).await?;
         self.replicate_update(-1).await?;
         let begun = Instant::now();
-        self.cluster.workers[0].kill()?;
+        self.cluster.process(WORKER)?.kill()?;
         self.replicate_update(-2).await?;
         let seconds = begun.elapsed().as_secs_f64();
         self.wait_equal().await?;
@@ -120,11 +129,11 @@ impl Migration {
     }
 
     pub(super) fn worker_cpu_seconds(&self) -> f64 {
-        process::cpu_seconds(self.cluster.workers[0].pid())
+        process::cpu_seconds(self.worker_pid)
     }
 
     pub(super) fn worker_peak_mb(&self) -> f64 {
-        process::peak_mb(self.cluster.workers[0].pid())
+        process::peak_mb(self.worker_pid)
     }
 
     fn backlog(&self, table: u64) -> Vec<String> {
@@ -147,13 +156,13 @@ impl Migration {
     }
 
     async fn pause(&self) -> Result<()> {
-        self.cluster.ok(&["pause-task", TASK]).await?;
+        self.dmctl.ok(&["pause-task", TASK]).await?;
         self.wait_status("\"stage\": \"Paused\"").await
     }
 
     async fn wait_status(&self, text: &str) -> Result<()> {
         wait::until_every(POLL, text, LIMIT, || async {
-            let status = self.cluster.ok(&["query-status", TASK]).await?;
+            let status = format!("{:#}", self.dmctl.ok(&["query-status", TASK]).await?);
             ensure!(status.contains(text), "{status}");
             Ok(Some(()))
         })
@@ -166,7 +175,7 @@ impl Migration {
         let sql = format!("SELECT {}", (0..N_TABLES).map(count).collect::<Vec<_>>().join(" + "));
         let ask = || async { Ok((self.target.number(&sql).await? >= n_rows).then_some(())) };
         let Err(error) = wait::until_every(POLL, condition, LIMIT, ask).await else { return Ok(()) };
-        Err(error.context(self.cluster.ok(&["query-status", TASK]).await?))
+        Err(error.context(self.dmctl.ok(&["query-status", TASK]).await?))
     }
 
     async fn wait_equal(&self) -> Result<()> {

@@ -3,7 +3,7 @@
 //! A shard's original statements are preferred to a generated ALTER TABLE, because they contain details that table
 //! definitions do not keep, such as the digits of `FLOAT(7,2)`.
 //!
-//! An *opaque* DDL has effects that definitions do not show. `follow` computes the definition that statements produce.
+//! `follow` computes the definition that statements produce.
 
 use std::collections::BTreeSet;
 

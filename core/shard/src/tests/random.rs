@@ -1,6 +1,7 @@
 //! Three shards make the same long, random history of DDLs, each at its own speed. No operator helps.
 
 use dm_ddl::table::Table;
+use fastrand::Rng;
 
 use super::world::{Phase, World, deliver, source, statements, table, target};
 use crate::Mode;
@@ -8,43 +9,33 @@ use crate::alter::follow;
 
 const SHARDS: [&str; 3] = ["a1", "a2", "b1"];
 
-struct Dice(u64);
+fn pick<'a>(rng: &mut Rng, all: &[&'a str]) -> &'a str {
+    all[rng.usize(..all.len())]
+}
 
-impl Dice {
-    fn below(&mut self, limit: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) as usize % limit
+fn clause(rng: &mut Rng, column: &str, new: &str, table: &Table) -> String {
+    let data_type = pick(rng, &["INT", "BIGINT", "INT", "BIGINT", "VARCHAR(9)"]);
+    let definition = format!("{data_type} {}", pick(rng, &["", "NOT NULL", "DEFAULT 1", "NOT NULL DEFAULT 2"]));
+    match rng.usize(..10) {
+        0 | 1 => format!("ADD {new} {definition}"),
+        2 if table.columns.len() > 4 => format!("DROP {column}"),
+        3 => format!("CHANGE {column} {new} {definition}"),
+        4 => format!("ALTER {column} {}", pick(rng, &["DROP DEFAULT", "SET DEFAULT 3"])),
+        5 => format!("ADD {} k{new} ({column}{})", pick(rng, &["KEY", "UNIQUE"]), pick(rng, &["", ", id"])),
+        6 if table.indexes.len() > 1 => format!("DROP INDEX {}", table.indexes[1].name),
+        _ => format!("MODIFY {column} {definition}"),
     }
+}
 
-    fn pick<'a>(&mut self, all: &[&'a str]) -> &'a str {
-        all[self.below(all.len())]
-    }
-
-    fn clause(&mut self, column: &str, new: &str, table: &Table) -> String {
-        let data_type = self.pick(&["INT", "BIGINT", "INT", "BIGINT", "VARCHAR(9)"]);
-        let definition = format!("{data_type} {}", self.pick(&["", "NOT NULL", "DEFAULT 1", "NOT NULL DEFAULT 2"]));
-        match self.below(10) {
-            0 | 1 => format!("ADD {new} {definition}"),
-            2 if table.columns.len() > 4 => format!("DROP {column}"),
-            3 => format!("CHANGE {column} {new} {definition}"),
-            4 => format!("ALTER {column} {}", self.pick(&["DROP DEFAULT", "SET DEFAULT 3"])),
-            5 => format!("ADD {} k{new} ({column}{})", self.pick(&["KEY", "UNIQUE"]), self.pick(&["", ", id"])),
-            6 if table.indexes.len() > 1 => format!("DROP INDEX {}", table.indexes[1].name),
-            _ => format!("MODIFY {column} {definition}"),
-        }
-    }
-
-    fn history(&mut self, table: &mut Table) -> Vec<String> {
-        let step = |n: usize| {
-            let (first, n_clauses) = (self.below(100), 1 + self.below(2));
-            let column = |at: usize| &table.columns[1 + (first + at) % (table.columns.len() - 1)].name;
-            let clauses =
-                Vec::from_iter((0..n_clauses).map(|at| self.clause(column(at), &format!("c{n}_{at}"), table)));
-            *table = follow(&target(), table, &statements(&clauses.join(", ")), 0)?;
-            Some(clauses.join(", "))
-        };
-        (0..10).filter_map(step).collect()
-    }
+fn history(rng: &mut Rng, table: &mut Table) -> Vec<String> {
+    let step = |n: usize| {
+        let (first, n_clauses) = (rng.usize(..100), rng.usize(1..=2));
+        let column = |at: usize| &table.columns[1 + (first + at) % (table.columns.len() - 1)].name;
+        let clauses = Vec::from_iter((0..n_clauses).map(|at| clause(rng, column(at), &format!("c{n}_{at}"), table)));
+        *table = follow(&target(), table, &statements(&clauses.join(", ")), 0)?;
+        Some(clauses.join(", "))
+    };
+    (0..10).filter_map(step).collect()
 }
 
 #[test]
@@ -56,17 +47,17 @@ fn every_history_ends_with_equal_tables_and_no_lock() {
 }
 
 fn play(seed: u64) {
-    let (mut dice, mut last) = (Dice(seed), table("(id INT PRIMARY KEY, x INT, y INT, z INT)"));
+    let (mut rng, mut last) = (Rng::with_seed(seed), table("(id INT PRIMARY KEY, x INT, y INT, z INT)"));
     let mut world = World::new(last.clone());
-    let history = dice.history(&mut last);
+    let history = history(&mut rng, &mut last);
     for name in SHARDS {
         world.add(name, world.target.clone(), Phase::Active);
         world.shard(name).todo.extend(history.clone());
     }
     let mut locks = world.leader(if seed.is_multiple_of(5) { Mode::Pessimistic } else { Mode::Optimistic });
     for _ in 0..400 {
-        let name = dice.pick(&SHARDS);
-        for _ in 0..dice.below(12) {
+        let name = pick(&mut rng, &SHARDS);
+        for _ in 0..rng.usize(..12) {
             let before = world.clone();
             world.advance(name);
             deliver(&mut locks, &source(name), world.report(&source(name)));

@@ -45,8 +45,8 @@ impl Service {
         let leadership = token.map(|token| (token.term, token.node));
         history::record(Event::Proposed { id, node: self.node, leadership, command: command.to_string() });
         // what was thought out may be proposed much later
-        if token.is_some() && runtime::draw(|rng| rng.permille(30)) {
-            let micros = runtime::draw(|rng| rng.below(1_500_000));
+        if token.is_some() && runtime::draw(|rng| rng.u64(..100) < 3) {
+            let micros = runtime::draw(|rng| rng.u64(..1_500_000));
             runtime::sleep(std::time::Duration::from_micros(micros)).await;
         }
         // the clock of an entry is for display only, so it carries the proposal's name here

@@ -9,8 +9,9 @@ use std::{
     task::{Wake, Waker},
 };
 
+use fastrand::Rng;
+
 use super::{Future_, SimInstant, clock::Clock};
-use crate::rng::Rng;
 
 /// Polls without time moving after which something spins.
 const SPINS: u64 = 300_000;
@@ -80,7 +81,7 @@ impl Core {
     pub(super) fn new(seed: u64) -> Self {
         let mut core = Self {
             now: 0,
-            rng: Rng::new(seed),
+            rng: Rng::with_seed(seed),
             current: ProcessId(0),
             trace: 0xcbf2_9ce4_8422_2325,
             n_polls: 0,
@@ -181,7 +182,7 @@ impl Core {
             if self.ready.is_empty() {
                 break;
             }
-            let at = self.rng.below(self.ready.len() as u64) as usize;
+            let at = self.rng.usize(..self.ready.len());
             let id = self.ready.swap_remove(at);
             let Some(slot) = self.tasks.get_mut(&id) else { continue };
             let Some(process) = self.processes.get_mut(&slot.process) else { continue };

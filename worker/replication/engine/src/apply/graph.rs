@@ -257,11 +257,6 @@ impl Graph {
         }
     }
 
-    /// True when a transaction in flight changes the table definition of `resource`.
-    pub fn is_changing(&self, resource: Resource) -> bool {
-        self.holders.get(&resource).is_some_and(|holders| holders.exclusive.is_some())
-    }
-
     /// The transactions that wait for this one directly.
     pub(crate) fn successors(&self, transaction: SequenceNumber) -> &[SequenceNumber] {
         self.nodes.get(&transaction).map_or(&[], |node| &node.successors)
@@ -359,14 +354,12 @@ mod tests {
         graph.add(transaction(4), ONE_ROW, vec![4], vec![(a, Access::Shared)]);
         graph.add(transaction(5), ONE_ROW, vec![5], vec![(b, Access::Shared)]);
         assert_eq!(graph.ready, BTreeSet::from([transaction(1), transaction(2), transaction(5)]));
-        assert!(graph.is_changing(a) && !graph.is_changing(b));
         graph.commit(transaction(1));
         assert_eq!(graph.take_solo(), Some(transaction(3)));
         assert!(!graph.ready.contains(&transaction(4)));
         graph.commit(transaction(3));
         graph.validate().unwrap();
         assert!(graph.ready.contains(&transaction(4)));
-        assert!(!graph.is_changing(a));
     }
 
     #[test]

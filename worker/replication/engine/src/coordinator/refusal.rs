@@ -3,9 +3,8 @@
 //! Depending on the error, `on-refused-row` and `on-refused-ddl`, the stream restarts, the affected tables are
 //! suspended while the others continue, or the subtask fails.
 //!
-//! The *main stream* (binlog reader) applies all tables except *detached* ones, which are suspended, being copied, or
-//! applied by a *catch-up stream* that rereads the binlog. For a shard of a merged table, a duplicate key is retried
-//! for a while, and another rejected row first restarts the stream.
+//! For a shard of a merged table, a duplicate key is retried for a while, and another rejected row first restarts the
+//! stream.
 
 use std::time::Duration;
 

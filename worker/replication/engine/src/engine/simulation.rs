@@ -8,7 +8,6 @@
 
 mod copied;
 mod ddl_order;
-mod dice;
 mod history;
 mod mutants;
 pub(super) mod schema;
@@ -25,11 +24,11 @@ use dm_model::{BinlogPosition, TableName, UnixMillis};
 use dm_row::sqlgen::Dml;
 use dm_rules::{CaseSensitivity, route};
 use dm_schema::{ObsoleteVersions, StoredTableDef, history::LaterStatement};
+use fastrand::Rng;
 use proptest::prelude::ProptestConfig;
 
 use self::{
     copied::SimulatedCopy,
-    dice::Dice,
     history::{History, Plan},
     mutants::Broken,
     target::Target,
@@ -99,7 +98,7 @@ enum Todo {
 struct World<'a> {
     plan: &'a Plan,
     broken: Option<Broken>,
-    dice: Dice,
+    rng: Rng,
     history: History,
     source_now: Tracker,
     config: Config,
@@ -145,12 +144,12 @@ impl<'a> World<'a> {
             }
         }
         let target = Target::new(plan);
-        let mut dice = Dice(schedule ^ 0x5bd1_e995);
-        let copied = plan.copied.then(|| SimulatedCopy::of(plan, &history, &mut dice, broken));
+        let mut rng = Rng::with_seed(schedule ^ 0x5bd1_e995);
+        let copied = plan.copied.then(|| SimulatedCopy::of(plan, &history, &mut rng, broken));
         Self {
             plan,
             broken,
-            dice,
+            rng,
             history,
             source_now,
             config,
@@ -168,7 +167,7 @@ impl<'a> World<'a> {
 
     fn run(&mut self) -> Result<(), String> {
         if let Some(copied) = &self.copied {
-            copied.write(self.plan, &mut self.target, &mut self.dice)?;
+            copied.write(self.plan, &mut self.target, &mut self.rng)?;
         }
         while self.ownership()? == End::Crashed {}
         Ok(())
@@ -212,7 +211,7 @@ impl<'a> World<'a> {
         let mut todo: Vec<Todo> = Vec::new();
         let mut is_draining = false;
         // Slow targets keep several appliers busy.
-        let laziness = 2 + self.dice.roll(12);
+        let laziness = 2 + self.rng.usize(..12);
         for _ in 0..200_000 {
             while let Some(command) = engine.poll() {
                 match command {
@@ -236,20 +235,20 @@ impl<'a> World<'a> {
                     }
                 }
             }
-            self.now.0 += self.dice.roll(50) as i64;
-            let input = if may_crash && self.dice.one_in(120) {
+            self.now.0 += self.rng.i64(0..50);
+            let input = if may_crash && self.rng.usize(..120) == 0 {
                 self.crash(todo)?;
                 return Ok(End::Crashed);
-            } else if self.dice.one_in(60) {
+            } else if self.rng.usize(..60) == 0 {
                 self.now.0 += 6_000;
                 Some(Input::Tick)
-            } else if !is_draining && self.dice.one_in(80) {
+            } else if !is_draining && self.rng.usize(..80) == 0 {
                 events = self.connect(&mut engine)?;
                 None
-            } else if !todo.is_empty() && self.dice.one_in(laziness) {
-                let work = todo.remove(self.dice.roll(todo.len()));
+            } else if !todo.is_empty() && self.rng.usize(..laziness) == 0 {
+                let work = todo.remove(self.rng.usize(..todo.len()));
                 Some(self.execute(&work)?)
-            } else if engine.wants_events() || (self.dice.one_in(10) && !is_draining) {
+            } else if engine.wants_events() || (self.rng.usize(..10) == 0 && !is_draining) {
                 match events.next() {
                     // As the driver does with events that have arrived together.
                     Some(raw) if self.now.0 % 4 == 0 => {
@@ -276,7 +275,7 @@ impl<'a> World<'a> {
     /// The process dies: some of what is in flight arrives, and some DDLs run without being completed.
     fn crash(&mut self, todo: Vec<Todo>) -> Result<(), String> {
         for work in todo {
-            match (self.dice.roll(3), &work) {
+            match (self.rng.usize(..3), &work) {
                 (0, _) => {}
                 (1, Todo::Ddl { transaction, piece, sql: Some(sql), .. }) => {
                     self.target.execute_ddl(*transaction, *piece, sql, &self.history)?

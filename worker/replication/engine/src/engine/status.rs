@@ -5,7 +5,7 @@
 
 use dm_fence::SequenceNumber;
 use dm_insight::profile::{Probe, ReaderState};
-use dm_model::{Location, TableName, UnixMillis, error::Report};
+use dm_model::{Location, TableName, UnixMillis};
 
 use super::{Ending, Engine, Reached};
 use crate::tables::sharing::TargetObject;
@@ -33,8 +33,6 @@ pub struct Status {
     pub prepared: Vec<String>,
     /// Why no event is being read, if so.
     pub blocked_on: Option<Blocked>,
-    /// The error that ends this run once everything before it is committed.
-    pub stopping: Option<Report>,
 }
 
 impl Status {
@@ -130,10 +128,6 @@ impl Engine {
     }
 
     pub fn status(&self) -> Status {
-        let stopping = match &self.ending {
-            Ending::Stopping(stop) => Some(stop.report.clone()),
-            Ending::Running | Ending::Draining | Ending::Ended => None,
-        };
         let (watermark, appliers) = (self.committer.watermark(), self.committer.appliers());
         Status {
             counters: self.counters(),
@@ -160,7 +154,6 @@ impl Engine {
                 .map(ToString::to_string)
                 .collect(),
             blocked_on: self.blocked_on(),
-            stopping,
         }
     }
 }

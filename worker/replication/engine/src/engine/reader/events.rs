@@ -101,16 +101,11 @@ impl Reader {
             | Body::AnnotateRows(_)
             | Body::RowsQuery(_)
             | Body::BinlogCheckpoint(_)
-            | Body::StartEncryption(_)
+            | Body::StartEncryption
             | Body::Heartbeat(_)
             | Body::Ignorable
-            // These belong to a statement in STATEMENT format, which is either ignored or stops the run.
-            | Body::Intvar(_)
-            | Body::Rand(_)
-            | Body::UserVar(_)
-            | Body::BeginLoadQuery(_)
-            | Body::AppendBlock(_)
-            | Body::DeleteFile(_)
+            // It belongs to a statement in STATEMENT format, which is either ignored or stops the run.
+            | Body::StatementInput
             | Body::Unknown { ignorable: true, .. } => Ok(Flow::Done),
             Body::Rotate(rotate) => {
                 let file = rotate.file_name().map_err(|cause| self.cursor.error(&Error::Decode(cause)))?;
@@ -159,7 +154,7 @@ Flow::after(self.rows_handler().handle(rows, src_ts))
                 let message = String::from_utf8_lossy(incident.message).into_owned();
                 Err(self.cursor.error(&Error::Incident { message }))
             }
-            Body::ExecuteLoadQuery(load) => self.query(&load.query, &event.header),
+            Body::ExecuteLoadQuery(query) => self.query(query, &event.header),
             Body::Unknown { event_type, ignorable: false } => {
                 Err(self.cursor.error(&Error::UnknownEvent { event_type: event_type.0 }))
             }
@@ -199,7 +194,7 @@ Flow::after(self.rows_handler().handle(rows, src_ts))
 /// The event's timestamp, if it dates a data change. Artificial events and file headers do not: the latter are as old
 /// as the file, and are resent on every reconnect.
 fn time_of_data(event: &Event<'_>) -> Option<UnixMillis> {
-    let is_data = event.moves_position() && !matches!(event.body, Body::BinlogCheckpoint(_) | Body::StartEncryption(_));
+    let is_data = event.moves_position() && !matches!(event.body, Body::BinlogCheckpoint(_) | Body::StartEncryption);
     source_time(&event.header).filter(|_| is_data)
 }
 

@@ -14,10 +14,10 @@ use dm_copy_plan::{
 };
 use dm_ddl::table::Table;
 use dm_model::{BinlogPosition, Location, TableName};
+use fastrand::Rng;
 
 use super::{
     Plan, SEEDS,
-    dice::Dice,
     history::{History, SourceTable, Step},
     mutants::Broken,
     run,
@@ -52,7 +52,7 @@ impl Plan {
         });
         if plan.tables.is_empty() {
             let target = TableName::new("s", "t9");
-            let table = super::schema::Table::random(&mut Dice(seed));
+            let table = super::schema::Table::random(&mut Rng::with_seed(!seed));
             plan.tables.push(SourceTable { name: target.clone(), target, table });
         }
         plan.steps.retain(|step| matches!(step, Step::Transaction(_) | Step::Other));
@@ -69,15 +69,15 @@ impl Plan {
 
 impl SimulatedCopy {
     /// Reads each table at one position or at several.
-    pub(super) fn of(plan: &Plan, history: &History, dice: &mut Dice, broken: Option<Broken>) -> Self {
-        let at = |dice: &mut Dice| dice.roll(history.ends.len());
+    pub(super) fn of(plan: &Plan, history: &History, rng: &mut Rng, broken: Option<Broken>) -> Self {
+        let at = |rng: &mut Rng| rng.usize(..history.ends.len());
         let chunks = plan.tables.iter().enumerate().map(|(table, source)| {
             let key = source.table.keys.first().filter(|key| key.primary);
             let mut uppers: Vec<Option<Datum>> = vec![None];
             if let Some(key) = key {
                 let kind = source.table.columns[key.parts[0].0].kind;
-                let mut bounds: Vec<Datum> = (0..dice.roll(3))
-                    .filter_map(|_| kind.compared(&kind.value(dice.byte(), plan.n_values), None))
+                let mut bounds: Vec<Datum> = (0..rng.usize(..3))
+                    .filter_map(|_| kind.compared(&kind.value(rng.u8(..), plan.n_values), None))
                     .collect();
                 bounds.sort();
                 bounds.dedup();
@@ -86,7 +86,7 @@ impl SimulatedCopy {
             let mut lower: Option<Datum> = None;
             let mut chunks = Vec::new();
             for upper in uppers {
-                let read = at(dice);
+                let read = at(rng);
                 let (position, rows) = &history.ends[read];
                 let first = key.map(|key| key.parts[0].0);
                 let compared =
@@ -150,7 +150,7 @@ impl SimulatedCopy {
     }
 
     /// Writes the chunks in any order.
-    pub(super) fn write(&self, plan: &Plan, target: &mut Target, dice: &mut Dice) -> Result<(), String> {
+    pub(super) fn write(&self, plan: &Plan, target: &mut Target, rng: &mut Rng) -> Result<(), String> {
         let mut all: Vec<(usize, &Chunk)> = self
             .chunks
             .iter()
@@ -158,7 +158,7 @@ impl SimulatedCopy {
             .flat_map(|(table, chunks)| chunks.iter().map(move |chunk| (table, chunk)))
             .collect();
         while !all.is_empty() {
-            let (table, chunk) = all.remove(dice.roll(all.len()));
+            let (table, chunk) = all.remove(rng.usize(..all.len()));
             let source = &plan.tables[table];
             let is_later = |shard: usize| self.chunks[shard].iter().any(|other| other.position != chunk.position);
             let is_shard = |shard: &usize| plan.tables[*shard].target == source.target;

@@ -9,9 +9,9 @@ use dm_fence::{ProgressRow, SequenceNumber, StreamId};
 use dm_model::{ClusterId, Epoch, TableName, UnixMillis};
 use dm_row::literal::Dialect;
 use dm_schema::StoredTableDef;
+use fastrand::Rng;
 use proptest::prelude::ProptestConfig;
 
-use super::Dice;
 use crate::engine::{
     Command, Config, DdlOutcome, Engine, Input, Start,
     testbed::{Binlog, Shape, config, start, table_def},
@@ -67,14 +67,14 @@ struct Server {
 }
 
 impl Statement {
-    fn random(dice: &mut Dice, number: usize) -> Self {
-        let mut table = || TableName::new(["s", "s", "d"][dice.roll(3)], ["a", "b", "c", "e"][dice.roll(4)]);
-        let (one, other, key) = (table(), table(), ["f", "g"][dice.roll(2)]);
-        match dice.roll(20) {
+    fn random(rng: &mut Rng, number: usize) -> Self {
+        let mut table = || TableName::new(["s", "s", "d"][rng.usize(..3)], ["a", "b", "c", "e"][rng.usize(..4)]);
+        let (one, other, key) = (table(), table(), ["f", "g"][rng.usize(..2)]);
+        match rng.usize(..20) {
             0 | 1 => Self::CreateSchema(one.schema),
-            2 => Self::AlterSchema(one.schema, ["latin1", "ascii"][dice.roll(2)]),
-            3 if dice.one_in(2) => Self::DropSchema("d".to_owned()),
-            3..=6 => Self::Create(one, dice.one_in(2).then_some((key, other)), dice.one_in(3)),
+            2 => Self::AlterSchema(one.schema, ["latin1", "ascii"][rng.usize(..2)]),
+            3 if rng.bool() => Self::DropSchema("d".to_owned()),
+            3..=6 => Self::Create(one, rng.bool().then_some((key, other)), rng.usize(..3) == 0),
             7 => Self::CreateLike(one, other),
             8 | 9 => Self::Drop(one),
             10 | 11 => Self::Rename(one, other),
@@ -167,7 +167,7 @@ impl Server {
 }
 
 struct World {
-    dice: Dice,
+    rng: Rng,
     config: Config,
     history: Vec<Statement>,
     source: Server,
@@ -180,8 +180,8 @@ struct World {
 
 impl World {
     fn new(seed: u32) -> Self {
-        let mut dice = Dice(u64::from(seed) ^ 0x5bd1_e995);
-        let mut config = Config { dialect: [Dialect::MySql, Dialect::TiDb][dice.roll(2)], ..config(SHAPE) };
+        let mut rng = Rng::with_seed(seed.into());
+        let mut config = Config { dialect: [Dialect::MySql, Dialect::TiDb][rng.usize(..2)], ..config(SHAPE) };
         config.limits.n_appliers = N_APPLIERS;
         let (parent, child) = (TableName::new("s", "a"), TableName::new("d", "b"));
         let mut source =
@@ -190,7 +190,7 @@ impl World {
         for (table, key) in [(parent.clone(), None), (child, Some(("f", parent)))] {
             let create = Statement::Create(table.clone(), key, true);
             source = source.after(&create).unwrap();
-            if dice.one_in(3) {
+            if rng.usize(..3) == 0 {
                 config.merges.unseen.push(table);
             } else {
                 let (table_def, from_sequence_number) = (Some(table_def(&create.sql()).into()), SequenceNumber(0));
@@ -199,7 +199,7 @@ impl World {
         }
         let (target, mut history) = (source.clone(), Vec::new());
         while history.len() < 20 {
-            let statement = Statement::random(&mut dice, history.len() + 1);
+            let statement = Statement::random(&mut rng, history.len() + 1);
             if let Some(next) = source.after(&statement) {
                 source = next;
                 history.push(statement);
@@ -208,7 +208,7 @@ impl World {
         let row =
             |applier| ProgressRow::first(StreamId::MAIN, applier, ClusterId("c".into()), Epoch(1), config.slicing);
         let rows = (0..N_APPLIERS).map(row).collect();
-        Self { dice, config, history, source, target, executed: Vec::new(), rows, table_defs }
+        Self { rng, config, history, source, target, executed: Vec::new(), rows, table_defs }
     }
 
     fn run(&mut self) -> Result<(), String> {
@@ -243,17 +243,17 @@ impl World {
             if commands.is_empty() && engine.wants_events() && engine.committer.is_settled() {
                 return Ok(true);
             }
-            if self.dice.one_in(25) {
+            if self.rng.usize(..25) == 0 {
                 for command in commands {
-                    if let (Command::Ddl(ddl), true) = (command, self.dice.one_in(2)) {
+                    if let (Command::Ddl(ddl), true) = (command, self.rng.bool()) {
                         self.execute(ddl.transaction)?;
                     }
                 }
                 return Ok(false);
             }
-            if !commands.is_empty() && self.dice.one_in(2) {
+            if !commands.is_empty() && self.rng.bool() {
                 // The newest one mostly ends first.
-                let at = if self.dice.one_in(3) { self.dice.roll(commands.len()) } else { commands.len() - 1 };
+                let at = if self.rng.usize(..3) == 0 { self.rng.usize(..commands.len()) } else { commands.len() - 1 };
                 inputs.extend(self.answer(commands.remove(at))?);
             }
         }

@@ -7,11 +7,9 @@ use std::collections::BTreeMap;
 use dm_fence::SequenceNumber;
 use dm_model::TableName;
 use dm_row::sqlgen::WriteMode;
+use fastrand::Rng;
 
-use super::{
-    dice::Dice,
-    schema::{Datum, Table},
-};
+use super::schema::{Datum, Table};
 use crate::engine::testbed::{Binlog, Shape};
 
 /// A table of the source, and the target it goes to.
@@ -94,14 +92,13 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn random(seed: u64) -> Self {
-        let mut dice = Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        dice.roll(2);
+        let mut rng = Rng::with_seed(seed);
         let mut tables = Vec::new();
-        for idx in 0..1 + dice.roll(3) {
-            let table = Table::random(&mut dice);
+        for idx in 0..rng.usize(1..=3) {
+            let table = Table::random(&mut rng);
             let target = TableName::new("s", format!("t{idx}"));
-            if dice.one_in(4) {
-                for shard in 0..2 + dice.roll(2) {
+            if rng.usize(..4) == 0 {
+                for shard in 0..rng.usize(2..=3) {
                     let name = TableName::new("s", format!("t{idx}_shard{shard}"));
                     tables.push(SourceTable { name, target: target.clone(), table: table.clone() });
                 }
@@ -109,21 +106,21 @@ impl Plan {
                 tables.push(SourceTable { name: target.clone(), target, table });
             }
         }
-        let n_steps = 1 + dice.roll(80);
+        let n_steps = rng.usize(1..=80);
         let n_tables = tables.len();
-        let steps = (0..n_steps).map(|_| step(&mut dice, n_tables)).collect();
+        let steps = (0..n_steps).map(|_| step(&mut rng, n_tables)).collect();
         Self {
             steps,
-            shape: [Shape::MariaDb, Shape::MySqlGtid, Shape::MySqlPlain][dice.roll(3)],
-            n_appliers: 1 + dice.roll(4) as u16,
-            slice_rows: [1, 3, 1000, 1000][dice.roll(4)],
-            batch_rows: 1 + dice.roll(12),
-            memory_bytes: 400 + dice.roll(4000),
-            wide_target: dice.one_in(2),
-            fewer_keys: dice.one_in(5),
-            n_values: 3 + dice.roll(12) as u8,
+            shape: [Shape::MariaDb, Shape::MySqlGtid, Shape::MySqlPlain][rng.usize(..3)],
+            n_appliers: rng.u16(1..=4),
+            slice_rows: [1, 3, 1000, 1000][rng.usize(..4)],
+            batch_rows: rng.usize(1..=12),
+            memory_bytes: 400 + rng.usize(..4000),
+            wide_target: rng.bool(),
+            fewer_keys: rng.usize(..5) == 0,
+            n_values: 3 + rng.u8(..12),
             mode: [WriteMode::NORMAL, WriteMode::NORMAL, WriteMode::NORMAL, WriteMode::SINGLE, WriteMode::SAFE]
-                [dice.roll(5)],
+                [rng.usize(..5)],
             tables,
             copied: false,
             is_tidb: seed % 3 == 2,
@@ -152,25 +149,25 @@ impl Plan {
     }
 }
 
-fn step(dice: &mut Dice, n_tables: usize) -> Step {
-    match dice.roll(24) {
+fn step(rng: &mut Rng, n_tables: usize) -> Step {
+    match rng.usize(..24) {
         0 => Step::Other,
-        1 => Step::AddColumn(dice.roll(n_tables)),
-        2 => Step::Truncate(dice.roll(n_tables)),
-        _ => Step::Transaction((0..dice.roll(5)).map(|_| op(dice, n_tables)).collect()),
+        1 => Step::AddColumn(rng.usize(..n_tables)),
+        2 => Step::Truncate(rng.usize(..n_tables)),
+        _ => Step::Transaction((0..rng.usize(..5)).map(|_| op(rng, n_tables)).collect()),
     }
 }
 
-fn op(dice: &mut Dice, n_tables: usize) -> Op {
-    let table = dice.roll(n_tables);
-    let row = |dice: &mut Dice| (0..12).map(|_| dice.byte()).collect::<Vec<u8>>();
-    let (at, column) = (dice.roll(20), dice.roll(8));
-    match dice.roll(12) {
-        0..=3 => Op::Insert { table, rows: (0..1 + dice.roll(3)).map(|_| row(dice)).collect() },
-        4..=6 => Op::Update { table, at, row: row(dice), columns: dice.byte() },
+fn op(rng: &mut Rng, n_tables: usize) -> Op {
+    let table = rng.usize(..n_tables);
+    let row = |rng: &mut Rng| (0..12).map(|_| rng.u8(..)).collect::<Vec<u8>>();
+    let (at, column) = (rng.usize(..20), rng.usize(..8));
+    match rng.usize(..12) {
+        0..=3 => Op::Insert { table, rows: (0..rng.usize(1..=3)).map(|_| row(rng)).collect() },
+        4..=6 => Op::Update { table, at, row: row(rng), columns: rng.u8(..) },
         7 => Op::Delete { table, at },
-        8 => Op::Swap { table, first: at, second: dice.roll(20), column, between: dice.byte() },
-        9 | 10 => Op::Chain { table, at, column, free: dice.byte() },
+        8 => Op::Swap { table, first: at, second: rng.usize(..20), column, between: rng.u8(..) },
+        9 | 10 => Op::Chain { table, at, column, free: rng.u8(..) },
         _ => Op::Move { table, at },
     }
 }

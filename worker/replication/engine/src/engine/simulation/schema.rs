@@ -1,6 +1,6 @@
 //! Random tables, their values, and how a server compares them.
 
-use super::dice::Dice;
+use fastrand::Rng;
 
 /// A value. Texts are short, so that equal ones are frequent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,8 +33,8 @@ pub(in crate::engine) enum Kind {
 const TEXTS: [&str; 10] = ["a", "A", "b", "á", "ab", "aB", "a ", "abc", "b ", "ac"];
 
 impl Kind {
-    pub(super) fn random(dice: &mut Dice) -> Self {
-        [Self::Int, Self::Int, Self::Folded, Self::Exact][dice.roll(4)]
+    pub(super) fn random(rng: &mut Rng) -> Self {
+        [Self::Int, Self::Int, Self::Folded, Self::Exact][rng.usize(..4)]
     }
 
     pub(super) fn value(self, choice: u8, n_values: u8) -> Datum {
@@ -85,14 +85,14 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub(super) fn random(dice: &mut Dice) -> Self {
-        let n_columns = 2 + dice.roll(3);
+    pub(super) fn random(rng: &mut Rng) -> Self {
+        let n_columns = rng.usize(2..=4);
         let mut columns: Vec<Column> = (0..n_columns)
-            .map(|idx| Column { name: format!("c{idx}"), kind: Kind::random(dice), nullable: dice.one_in(2) })
+            .map(|idx| Column { name: format!("c{idx}"), kind: Kind::random(rng), nullable: rng.bool() })
             .collect();
         let mut keys = Vec::new();
         // One table in five has no key, one has only keys that may be NULL.
-        let primary = match dice.roll(5) {
+        let primary = match rng.usize(..5) {
             0 => Vec::new(),
             1 if n_columns > 2 => vec![0, 1],
             _ => vec![0],
@@ -103,11 +103,11 @@ impl Table {
             }
             keys.push(Key { primary: true, parts: primary.iter().map(|idx| (*idx, None)).collect() });
         }
-        for _ in 0..dice.roll(3) {
+        for _ in 0..rng.usize(..3) {
             let mut parts: Vec<(usize, Option<usize>)> = Vec::new();
-            for _ in 0..1 + dice.roll(2) {
-                let idx = dice.roll(n_columns);
-                let prefix = (columns[idx].kind != Kind::Int && dice.one_in(2)).then(|| 1 + dice.roll(2));
+            for _ in 0..rng.usize(1..=2) {
+                let idx = rng.usize(..n_columns);
+                let prefix = (columns[idx].kind != Kind::Int && rng.bool()).then(|| rng.usize(1..=2));
                 if parts.iter().all(|(other, _)| *other != idx) {
                     parts.push((idx, prefix));
                 }

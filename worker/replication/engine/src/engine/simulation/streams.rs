@@ -22,13 +22,13 @@ use dm_model::{
 use dm_row::literal::Dialect;
 use dm_rules::{CaseSensitivity, route};
 use dm_shard::{LockAnswer, Verdict};
+use fastrand::Rng;
 use proptest::prelude::ProptestConfig;
 
 use self::{
     source::{SHAPE, Source, Variant},
     target::{N_APPLIERS, Target},
 };
-use super::Dice;
 use crate::{
     apply::batch::Metadata,
     coordinator::Coordinator,
@@ -108,7 +108,7 @@ struct Running {
 }
 
 struct World {
-    dice: Dice,
+    rng: Rng,
     now: UnixMillis,
     config: Arc<Config>,
     source: Source,
@@ -126,7 +126,7 @@ struct World {
 
 impl World {
     fn new(seed: u32) -> Self {
-        let (mut dice, mut config) = (Dice(u64::from(seed) ^ 0x5bd1_e995), config(SHAPE));
+        let (mut rng, mut config) = (Rng::with_seed(seed.into()), config(SHAPE));
         let shards = route::Rule {
             schema_pattern: "s".into(),
             table_pattern: "m?".into(),
@@ -142,37 +142,37 @@ impl World {
             ..route::Rule::default()
         };
         let (has_long_ddls, blocks_d) = (seed % 4 == 2 || seed.is_multiple_of(8), seed.is_multiple_of(8));
-        let variant = Variant { joins_schemas: !blocks_d, moves_late_table: dice.one_in(2) };
+        let variant = Variant { joins_schemas: !blocks_d, moves_late_table: rng.bool() };
         let routes = if variant.moves_late_table { vec![shards, moved] } else { vec![shards] };
         config.router = route::Router::compile(&routes, CaseSensitivity::Sensitive).unwrap();
-        config.dialect = [Dialect::MySql, Dialect::MariaDb][dice.roll(2)];
+        config.dialect = [Dialect::MySql, Dialect::MariaDb][rng.usize(..2)];
         config.merges.is_sharded = true;
         config.merges.targets.insert(TableName::new("s", "m"));
-        (config.limits.n_appliers, config.limits.batch_rows) = (N_APPLIERS, 1 + dice.roll(4));
-        config.slicing.slice_rows = [1, 2, 1000, 1000][dice.roll(4)];
-        if has_long_ddls && dice.one_in(2) {
+        (config.limits.n_appliers, config.limits.batch_rows) = (N_APPLIERS, rng.usize(1..=4));
+        config.slicing.slice_rows = [1, 2, 1000, 1000][rng.usize(..4)];
+        if has_long_ddls && rng.bool() {
             config.limits.memory_bytes = 500;
         }
-        let (source, mut target) = (Source::random(&mut dice, variant), Target::new());
+        let (source, mut target) = (Source::random(&mut rng, variant), Target::new());
         target.blocks_d = blocks_d;
-        target.long_ddl_period = if has_long_ddls { 1 + dice.roll(3) as u64 } else { 0 };
-        Self { may_fail_over: seed % 2 == 1, ..Self::of(dice, config, source, target) }
+        target.long_ddl_period = if has_long_ddls { rng.u64(1..=3) } else { 0 };
+        Self { may_fail_over: seed % 2 == 1, ..Self::of(rng, config, source, target) }
     }
 
     /// With `shard-mode` no target has two tables at one time, because the lock would keep it merged.
     fn routed(seed: u32) -> Self {
-        let (mut dice, mut config) = (Dice(u64::from(seed) ^ 0x2545_f491), config(SHAPE));
+        let (mut rng, mut config) = (Rng::with_seed(seed.into()), config(SHAPE));
         config.router = route::Router::compile(&routed::routes(), CaseSensitivity::Sensitive).unwrap();
-        config.dialect = [Dialect::MySql, Dialect::MariaDb][dice.roll(2)];
+        config.dialect = [Dialect::MySql, Dialect::MariaDb][rng.usize(..2)];
         (config.merges.is_listed, config.merges.is_sharded) = (true, seed.is_multiple_of(3));
-        (config.limits.n_appliers, config.limits.batch_rows) = (N_APPLIERS, 1 + dice.roll(4));
-        let (source, mut target) = (routed::history(&mut dice, seed % 3 == 1), Target::new());
+        (config.limits.n_appliers, config.limits.batch_rows) = (N_APPLIERS, rng.usize(1..=4));
+        let (source, mut target) = (routed::history(&mut rng, seed % 3 == 1), Target::new());
         target.contents = Some(routed::Contents::default());
-        target.long_ddl_period = [0, 0, 3, 7][dice.roll(4)];
-        Self { n_faults: 20, ..Self::of(dice, config, source, target) }
+        target.long_ddl_period = [0, 0, 3, 7][rng.usize(..4)];
+        Self { n_faults: 20, ..Self::of(rng, config, source, target) }
     }
 
-    fn of(dice: Dice, config: Config, source: Source, mut target: Target) -> Self {
+    fn of(rng: Rng, config: Config, source: Source, mut target: Target) -> Self {
         let config = Arc::new(config);
         target.reset(MAIN, &TableProgress::of_stream(&start(SHAPE, &config).resume).start, config.slicing);
         Self {
@@ -180,7 +180,7 @@ impl World {
             may_fail_over: false,
             n_faults: 8,
             trace: vec![("start", format!("slices of {} rows, {}", config.slicing.slice_rows, source.describe()))],
-            dice,
+            rng,
             now: UnixMillis(0),
             config,
             source,
@@ -192,14 +192,14 @@ impl World {
     }
 
     fn run(&mut self) -> Result<(), String> {
-        let laziness = 1 + self.dice.roll(6);
+        let laziness = 1 + self.rng.usize(..6);
         for _ in 0..MAX_STEPS {
-            self.now.0 += self.dice.roll(100) as i64;
-            if self.n_faults > 0 && self.dice.one_in(100) {
+            self.now.0 += self.rng.i64(0..100);
+            if self.n_faults > 0 && self.rng.usize(..100) == 0 {
                 self.n_faults -= 1;
                 self.fault()?;
             }
-            if self.dice.one_in(8) {
+            if self.rng.usize(..8) == 0 {
                 self.steer()?;
             }
             self.target.step(&self.source)?.into_iter().for_each(|number| self.core.ddl_ended(number));
@@ -236,8 +236,8 @@ impl World {
         if let Some(error) = run.error.take() {
             return self.on_error(stream, error.report);
         }
-        if !run.commands.is_empty() && self.dice.one_in(2 * laziness) {
-            let command = run.commands.remove(self.dice.roll(run.commands.len()));
+        if !run.commands.is_empty() && self.rng.usize(..2 * laziness) == 0 {
+            let command = run.commands.remove(self.rng.usize(..run.commands.len()));
             if !matches!(&command, Command::Ddl(ddl) if self.target.is_running(ddl.transaction)) {
                 self.trace.extend(traced(stream, &command));
             }
@@ -245,14 +245,14 @@ impl World {
                 Some(answer) => run.answers.push(answer),
                 None => run.commands.push(command),
             }
-        } else if !run.answers.is_empty() && self.dice.one_in(laziness) {
-            let answer = run.answers.remove(self.dice.roll(run.answers.len()));
+        } else if !run.answers.is_empty() && self.rng.usize(..laziness) == 0 {
+            let answer = run.answers.remove(self.rng.usize(..run.answers.len()));
             self.feed(stream, answer);
         } else if run.engine.wants_events()
             && let Some(raw) = run.events.pop_front()
         {
             self.feed(stream, Input::RawEvent(raw));
-        } else if self.dice.one_in(10) {
+        } else if self.rng.usize(..10) == 0 {
             self.feed(stream, Input::Tick);
         }
         Ok(())
@@ -278,9 +278,9 @@ impl World {
     }
 
     fn fault(&mut self) -> Result<(), String> {
-        let kind = self.dice.roll(5);
+        let kind = self.rng.usize(..5);
         if kind > 1 {
-            let table = self.source.any_table(&mut self.dice);
+            let table = self.source.any_table(&mut self.rng);
             return self.refuse(table.clone(), Report::of(&Error::TargetMissing { table }, Retry::Never));
         }
         if kind == 0 {
@@ -289,7 +289,7 @@ impl World {
             self.trace.push(("crash", String::new()));
         }
         if std::mem::take(&mut self.may_fail_over) {
-            self.source.fail_over(&mut self.dice);
+            self.source.fail_over(&mut self.rng);
             self.trace.push(("failover", self.source.describe()));
         }
         self.streams().into_iter().for_each(|stream| self.connect(stream));
@@ -310,7 +310,7 @@ impl World {
     /// Some of what the stream has sent is still committed, without an answer.
     fn close(&mut self, stream: StreamId) -> Result<(), String> {
         for command in self.running.remove(&stream).into_iter().flat_map(|run| run.commands) {
-            if self.dice.one_in(2) {
+            if self.rng.bool() {
                 self.trace.extend(traced(stream, &command));
                 self.target.execute(stream, command, &self.source)?;
             }
@@ -336,7 +336,7 @@ impl World {
             role: StreamRole {
                 stream,
                 tables: self.core.rows().cloned().collect(),
-                combines: stream != MAIN && self.dice.one_in(5),
+                combines: stream != MAIN && self.rng.usize(..5) == 0,
                 ..StreamRole::default()
             },
             ..start(SHAPE, &self.config)
@@ -368,7 +368,7 @@ impl World {
 
     /// One step of the shell.
     fn steer(&mut self) -> Result<(), String> {
-        if self.target.long_ddl_period > 0 && self.dice.one_in(5) {
+        if self.target.long_ddl_period > 0 && self.rng.usize(..5) == 0 {
             self.streams().into_iter().try_for_each(|stream| self.leave(stream))?;
         }
         self.open(MAIN);
@@ -379,7 +379,7 @@ impl World {
                     self.feed(MAIN, Input::Returned(catch_up.table_defs));
                 }
                 self.end_meeting();
-            } else if self.dice.one_in(10) {
+            } else if self.rng.usize(..10) == 0 {
                 self.end_meeting();
             }
             return Ok(());
@@ -387,7 +387,7 @@ impl World {
         let main = &self.running[&MAIN].engine;
         let (last_read, watermark) = (main.last_read(), main.watermark().low_watermark);
         let (reached, behind) = (main.watermark().clone(), self.core.behind(&main.status()));
-        let stream = StreamId::CATCH_UP[self.dice.roll(2)];
+        let stream = StreamId::CATCH_UP[self.rng.usize(..2)];
         if self.core.tables_of(stream).next().is_some() {
             self.open(stream);
             if let Some(behind) = behind {
@@ -395,7 +395,7 @@ impl World {
             }
             self.feed(stream, self.core.main_watermark(reached));
             self.feed(stream, Input::ReadUntil(Some(last_read)));
-            if self.dice.one_in(6) {
+            if self.rng.usize(..6) == 0 {
                 self.meeting = Some(stream);
                 self.feed(MAIN, Input::ReadUntil(Some(SequenceNumber(0))));
             }
@@ -413,7 +413,7 @@ impl World {
         for row in self.core.catch_up_planner().left_behind(watermark) {
             self.commit("needs a new copy", vec![row]);
         }
-        let table = self.source.any_table(&mut self.dice);
+        let table = self.source.any_table(&mut self.rng);
         self.end_wait(table);
         // These names exist only inside a RENAME.
         let spare: Vec<TableName> = self.target.tables.keys().filter(|it| it.table.starts_with('x')).cloned().collect();
@@ -443,7 +443,7 @@ impl World {
             let rows = self.core.suspended(&wait.tables, &closed, self.now);
             self.commit(if stream == MAIN { "long DDL" } else { "long DDL again" }, rows);
             // Sometimes the connection that waits for the DDL breaks.
-            if !self.dice.one_in(4) {
+            if self.rng.usize(..4) != 0 {
                 self.core.wait_for_ddl(wait);
             }
         }

@@ -6,11 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_model::TableName;
 use dm_rules::route;
+use fastrand::Rng;
 
-use super::{
-    Dice,
-    source::{Source, TABLES, name},
-};
+use super::source::{Source, TABLES, name};
 
 /// They come after [`TABLES`]. Those of one letter have one target, and that of `u` is in a schema that is dropped.
 pub(super) const ROUTED: [(&str, &str); 8] =
@@ -94,15 +92,15 @@ struct Author {
 }
 
 /// `may_merge`: a target may have several tables at one time.
-pub(super) fn history(dice: &mut Dice, may_merge: bool) -> Source {
+pub(super) fn history(rng: &mut Rng, may_merge: bool) -> Source {
     let mut author = Author::default();
     for _ in 0..40 {
-        let table = TABLES.len() + dice.roll(N_TABLES);
+        let table = TABLES.len() + rng.usize(..N_TABLES);
         let others = author.others(table);
         let old = if author.existing.contains(&table) { Some(table) } else { others.first().copied() };
         let stranger = author.existing.iter().copied().find(|it| target(*it) != target(table));
         let stranger = stranger.filter(|it| author.others(*it).is_empty());
-        match (old, dice.roll(10)) {
+        match (old, rng.usize(..10)) {
             (None, 0..=2) if stranger.is_some() && !author.wanted.tables.contains_key(&target(table)) => {
                 author.rename(stranger.unwrap(), table);
             }

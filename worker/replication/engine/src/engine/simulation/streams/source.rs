@@ -2,11 +2,9 @@
 
 use dm_binlog::EventType;
 use dm_model::{Flavor, GtidSet, Location, TableName};
+use fastrand::Rng;
 
-use super::{
-    Dice,
-    routed::{Contents, ROUTED},
-};
+use super::routed::{Contents, ROUTED};
 use crate::engine::testbed::{Binlog, Shape};
 
 pub(super) const SHAPE: Shape = Shape::MySqlGtid;
@@ -74,11 +72,11 @@ pub(super) struct Source {
 }
 
 impl Source {
-    pub(super) fn random(dice: &mut Dice, Variant { joins_schemas, moves_late_table }: Variant) -> Self {
+    pub(super) fn random(rng: &mut Rng, Variant { joins_schemas, moves_late_table }: Variant) -> Self {
         let (mut source, mut n_tables) = (Self::default(), LATE_TABLE);
         for number in 0..24 {
-            let table = dice.roll(n_tables);
-            match dice.roll(18) {
+            let table = rng.usize(..n_tables);
+            match rng.usize(..18) {
                 0..=3 if 2 + source.n_added_columns[table] < MAX_COLUMNS => {
                     // The statement of a shard is found again by its number of columns.
                     let number = if table < 2 { 0 } else { number };
@@ -93,15 +91,15 @@ impl Source {
                     let all = [FIRST_OF_D, SCHEMA, LATE_TABLE];
                     let created = &all[..3 - usize::from(moves_late_table)];
                     let dropped = if n_tables > LATE_TABLE { &all } else { created };
-                    if dice.one_in(4) {
+                    if rng.usize(..4) == 0 {
                         source.ddl(format!("CREATE OR REPLACE DATABASE d /* {number} */"), dropped, &[]);
                     } else {
                         source.ddl(format!("DROP DATABASE d /* {number} */"), dropped, &[]);
                         source.ddl(format!("CREATE DATABASE d /* {number} */"), created, &[]);
                     }
-                    n_tables = LATE_TABLE + dice.roll(2);
+                    n_tables = LATE_TABLE + rng.usize(..2);
                     for table in FIRST_OF_D..n_tables {
-                        let like = (joins_schemas && dice.one_in(2)).then(|| 2 + dice.roll(2));
+                        let like = (joins_schemas && rng.bool()).then(|| rng.usize(2..=3));
                         let body = like.map_or("(id INT PRIMARY KEY, v INT)".into(), |it| format!("LIKE {}", name(it)));
                         let sql = format!("CREATE TABLE {} {body} /* {number} */", name(table));
                         source.ddl(sql, &[table], &[like.as_slice(), &[SCHEMA]].concat());
@@ -116,7 +114,7 @@ impl Source {
                     source.push(Kind::Statement(format!("XA COMMIT X'{xid:02x}',X'',1")), &[], &[table]);
                 }
                 _ => {
-                    let ids: Vec<usize> = (0..=dice.roll(4)).map(|_| dice.roll(2 * n_tables)).collect();
+                    let ids: Vec<usize> = (0..=rng.usize(..4)).map(|_| rng.usize(..2 * n_tables)).collect();
                     source.push(Kind::Rows, &ids, &[]);
                 }
             }
@@ -125,8 +123,8 @@ impl Source {
     }
 
     /// One of the tables and schemas of this history.
-    pub(super) fn any_table(&self, dice: &mut Dice) -> TableName {
-        name(if self.wanted.is_some() { TABLES.len() + dice.roll(ROUTED.len()) } else { dice.roll(TABLES.len()) })
+    pub(super) fn any_table(&self, rng: &mut Rng) -> TableName {
+        name(if self.wanted.is_some() { TABLES.len() + rng.usize(..ROUTED.len()) } else { rng.usize(..TABLES.len()) })
     }
 
     pub(super) fn rows(&mut self, id: usize) {
@@ -149,10 +147,10 @@ impl Source {
     }
 
     /// A replica takes over, which has logged independent transactions in another order.
-    pub(super) fn fail_over(&mut self, dice: &mut Dice) {
+    pub(super) fn fail_over(&mut self, rng: &mut Rng) {
         self.has_failed_over = true;
         for _ in 0..self.log.len() {
-            let at = dice.roll(self.log.len() - 1);
+            let at = rng.usize(..self.log.len() - 1);
             if self.log[at].tables.iter().all(|table| !self.log[at + 1].tables.contains(table)) {
                 self.log.swap(at, at + 1);
             }

@@ -1,10 +1,13 @@
 //! A worker that only uses the session protocol: it reports every assigned subtask as running.
+//!
+//! Its `wait_*` methods have no time limit; the caller sets one.
 
 use std::{
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
+use anyhow::Result;
 use dm_proto::{
     pb,
     session::{
@@ -16,10 +19,9 @@ use tokio::{sync::mpsc, task::JoinHandle, time::sleep};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
-const LOOK: Duration = Duration::from_millis(20);
-const BEAT: Duration = Duration::from_millis(100);
+const POLL: Duration = Duration::from_millis(20);
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Seen {
     session: u64,
     leader: String,
@@ -27,29 +29,18 @@ struct Seen {
     rejected: Option<String>,
 }
 
-pub(crate) struct Worker {
+/// Dropping it breaks its stream without a goodbye.
+#[derive(Debug)]
+pub struct FakeWorker {
     seen: Arc<Mutex<Seen>>,
     leave: CancellationToken,
     done: JoinHandle<()>,
 }
 
-impl Worker {
-    pub(crate) fn start(name: &str, masters: Vec<String>) -> Self {
-        // nobody listens there, so a broken stream looks like a dead process
-        Self::start_at(name, "127.0.0.1:1", masters)
-    }
-
-    pub(crate) fn start_at(name: &str, addr: &str, masters: Vec<String>) -> Self {
-        Self::start_as(name, addr, &format!("{name}-{addr}"), masters)
-    }
-
-    /// One of several processes with the same name.
-    pub(crate) fn start_as(name: &str, addr: &str, instance: &str, masters: Vec<String>) -> Self {
-        Self::start_with(Hello { advertise_addr: addr.to_owned(), ..Self::hello(name, instance) }, masters)
-    }
-
-    /// The first message of a worker of an older version. Nobody listens at its address.
-    pub(crate) fn hello(name: &str, instance: &str) -> Hello {
+impl FakeWorker {
+    /// The first message of a worker. Nobody listens at its address, so a broken stream looks like
+    /// a dead process. `instance` distinguishes processes with the same name.
+    pub fn hello(name: &str, instance: &str) -> Hello {
         Hello {
             worker: name.to_owned(),
             instance_uuid: instance.to_owned(),
@@ -58,27 +49,39 @@ impl Worker {
         }
     }
 
-    pub(crate) fn start_with(hello: Hello, masters: Vec<String>) -> Self {
+    /// Sends a heartbeat every `period`, and when its assignments change. It tries the masters in turn, and so again
+    /// after a broken stream.
+    pub fn start(hello: Hello, masters: Vec<String>, period: Duration) -> Self {
         let seen = Arc::new(Mutex::new(Seen::default()));
         let leave = CancellationToken::new();
-        let done = tokio::spawn(run(hello, masters, Arc::clone(&seen), leave.clone()));
+        let done = tokio::spawn(run(hello, masters, period, Arc::clone(&seen), leave.clone()));
         Self { seen, leave, done }
     }
 
-    pub(crate) fn session(&self) -> u64 {
-        self.seen.lock().unwrap().session
+    /// The id of its session; 0 until a leader has welcomed it.
+    pub fn session(&self) -> u64 {
+        lock(&self.seen).session
+    }
+
+    /// The subtasks that it has now.
+    pub fn assignments(&self) -> Vec<Assignment> {
+        lock(&self.seen).assignments.last().map(|newest| newest.subtasks.clone()).unwrap_or_default()
+    }
+
+    pub fn n_subtasks(&self) -> usize {
+        lock(&self.seen).assignments.last().map_or(0, |newest| newest.subtasks.len())
     }
 
     async fn wait<T>(&self, look: impl Fn(&Seen) -> Option<T>) -> T {
         loop {
-            if let Some(found) = look(&self.seen.lock().unwrap()) {
+            if let Some(found) = look(&lock(&self.seen)) {
                 return found;
             }
-            sleep(LOOK).await;
+            sleep(POLL).await;
         }
     }
 
-    pub(crate) async fn wait_assigned(&self, task: &str, source: &str) -> Assignment {
+    pub async fn wait_assigned(&self, task: &str, source: &str) -> Assignment {
         self.wait(|seen| {
             let subtasks = &seen.assignments.last()?.subtasks;
             subtasks.iter().find(|one| one.task == task && one.source == source).cloned()
@@ -86,33 +89,26 @@ impl Worker {
         .await
     }
 
-    /// The sources that it has now.
-    pub(crate) fn assigned(&self) -> Vec<String> {
-        let seen = self.seen.lock().unwrap();
-        let newest = seen.assignments.last();
-        newest.map(|newest| newest.subtasks.iter().map(|one| one.source.clone()).collect()).unwrap_or_default()
-    }
-
-    pub(crate) async fn wait_welcomed(&self) {
+    pub async fn wait_welcomed(&self) {
         self.wait(|seen| (seen.session != 0).then_some(())).await;
     }
 
-    pub(crate) async fn wait_welcomed_by(&self, leader: &str) {
+    pub async fn wait_welcomed_by(&self, leader: &str) {
         self.wait(|seen| (seen.leader == leader).then_some(())).await;
     }
 
     /// Waits for the first answer: why it was refused, or `None` when it was accepted.
-    pub(crate) async fn wait_answered(&self) -> Option<String> {
+    pub async fn wait_answered(&self) -> Option<String> {
         self.wait(|seen| (seen.session != 0 || seen.rejected.is_some()).then(|| seen.rejected.clone())).await
     }
 
-    pub(crate) async fn wait_rejected(&self) -> String {
+    pub async fn wait_rejected(&self) -> String {
         self.wait(|seen| seen.rejected.clone()).await
     }
 
     /// Every epoch that it ever got for a subtask, in order.
-    pub(crate) fn epochs_seen(&self, task: &str, source: &str) -> Vec<u64> {
-        let seen = self.seen.lock().unwrap();
+    pub fn epochs_seen(&self, task: &str, source: &str) -> Vec<u64> {
+        let seen = lock(&self.seen);
         let mut epochs: Vec<u64> = seen
             .assignments
             .iter()
@@ -124,55 +120,84 @@ impl Worker {
         epochs
     }
 
-    /// Disappears like a killed process, without a goodbye.
-    pub(crate) async fn vanish(self) {
+    /// Disappears like a killed process. Unlike dropping it, this waits until it sends nothing more.
+    pub async fn vanish(mut self) {
         self.done.abort();
-        let _ = self.done.await;
+        let _cancelled = (&mut self.done).await;
     }
 
-    pub(crate) async fn leave(self) {
+    /// Says goodbye, and waits until the leader has closed the stream.
+    ///
+    /// # Errors
+    /// Its task has panicked.
+    pub async fn leave(mut self) -> Result<()> {
         self.leave.cancel();
-        self.done.await.unwrap();
+        Ok((&mut self.done).await?)
     }
 }
 
-async fn run(mut hello: Hello, masters: Vec<String>, seen: Arc<Mutex<Seen>>, leave: CancellationToken) {
+impl Drop for FakeWorker {
+    fn drop(&mut self) {
+        self.done.abort();
+    }
+}
+
+fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
+    seen.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+async fn run(
+    mut hello: Hello,
+    masters: Vec<String>,
+    period: Duration,
+    seen: Arc<Mutex<Seen>>,
+    leave: CancellationToken,
+) {
     loop {
         for addr in &masters {
-            if attach(&mut hello, addr, &seen, &leave).await {
+            if attach(&mut hello, addr, period, &seen, &leave).await {
                 return;
             }
         }
-        sleep(LOOK).await;
+        sleep(period / 10).await;
     }
 }
 
 /// True when it has said goodbye.
-async fn attach(hello: &mut Hello, addr: &str, seen: &Mutex<Seen>, leave: &CancellationToken) -> bool {
+async fn attach(
+    hello: &mut Hello,
+    addr: &str,
+    period: Duration,
+    seen: &Mutex<Seen>,
+    leave: &CancellationToken,
+) -> bool {
     let Ok(mut client) = SessionClient::connect(format!("http://{addr}")).await else { return false };
     let (outbox, queue) = mpsc::channel(4);
     let up = |body| WorkerMessage { body: Some(body) };
-    outbox.send(up(Up::Hello(hello.clone()))).await.unwrap();
+    outbox.try_send(up(Up::Hello(hello.clone()))).expect("invariant: the queue is new");
     let Ok(stream) = client.attach(ReceiverStream::new(queue)).await else { return false };
     let mut stream = stream.into_inner();
-    let mut beat = tokio::time::interval(BEAT);
+    let mut beat = tokio::time::interval(period);
     let mut seq = 0;
     loop {
         tokio::select! {
             message = stream.message() => match message.ok().flatten().and_then(|message| message.body) {
                 Some(Down::Welcome(welcome)) => {
                     hello.session_id = welcome.session_id;
-                    let mut seen = seen.lock().unwrap();
+                    let mut seen = lock(seen);
                     seen.session = welcome.session_id;
                     seen.leader = welcome.leader_name;
                 }
-                Some(Down::Assignments(assignments)) => seen.lock().unwrap().assignments.push(assignments),
+                Some(Down::Assignments(assignments)) => {
+                    lock(seen).assignments.push(assignments);
+                    beat.reset_immediately();
+                }
                 Some(Down::Rejected(rejected)) => {
                     if rejected.reason() == Reason::SessionExpired {
                         hello.session_id = 0;
                     }
                     if !matches!(rejected.reason(), Reason::NotLeader | Reason::NotReady) {
-                        seen.lock().unwrap().rejected = Some(rejected.message);
+                        lock(seen).rejected = Some(rejected.message);
                     }
                     return false;
                 }
@@ -181,11 +206,14 @@ async fn attach(hello: &mut Hello, addr: &str, seen: &Mutex<Seen>, leave: &Cance
             },
             _ = beat.tick() => {
                 seq += 1;
-                let heartbeat = heartbeat(seq, &seen.lock().unwrap());
-                let _ = outbox.try_send(up(Up::Heartbeat(heartbeat)));
+                let heartbeat = heartbeat(seq, &lock(seen));
+                // A full queue means that the leader does not read. The next heartbeat has the same content.
+                let _full = outbox.try_send(up(Up::Heartbeat(heartbeat)));
             }
             () = leave.cancelled() => {
-                outbox.send(up(Up::Goodbye(Goodbye { reason: "drained".into() }))).await.unwrap();
+                if outbox.send(up(Up::Goodbye(Goodbye { reason: "drained".into() }))).await.is_err() {
+                    return false;
+                }
                 drop(outbox);
                 while let Ok(Some(_)) = stream.message().await {}
                 return true;

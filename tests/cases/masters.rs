@@ -1,9 +1,7 @@
 //! Three masters in one process on loopback, and workers that only use the session protocol.
 
-mod cluster {
-    pub(crate) mod masters;
-    pub(crate) mod worker;
-}
+#[path = "masters/fixture.rs"]
+mod fixture;
 
 use std::time::Duration;
 
@@ -19,12 +17,21 @@ use dm_state::{
     command::{COMMAND_VERSION, CreateTask, Expect, NewSubtask, PutSource},
     record::{ConfigText, DesiredStage},
 };
+use dm_tests::cluster::FakeWorker;
 use tonic::Code;
 
-use crate::cluster::{masters::Masters, worker::Worker};
+use crate::fixture::Masters;
 
 /// Far longer than anything here takes, for a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
+
+fn start_worker(hello: Hello, masters: &Masters) -> FakeWorker {
+    FakeWorker::start(hello, masters.addresses(), Duration::from_millis(100))
+}
+
+fn sources_of(worker: &FakeWorker) -> Vec<String> {
+    worker.assignments().into_iter().map(|it| it.source).collect()
+}
 
 fn source(name: &str) -> SourceId {
     SourceId::parse(name).unwrap()
@@ -53,20 +60,18 @@ async fn a_new_worker_gets_its_share_after_the_old_one_has_drained_it() {
     let work = async {
         let mut masters = Masters::start(1, Duration::from_secs(5)).await;
         masters.wait_leader().await;
-        let first = Worker::start("w1", masters.addresses());
+        let first = start_worker(FakeWorker::hello("w1", "w1"), &masters);
         for source_id in ["s1", "s2", "s3"] {
             put_task(&masters, source_id).await;
         }
         let old = first.wait_assigned("t", "s1").await;
         first.wait_assigned("t", "s3").await;
-        // the first worker is of a version that does not know shared texts
-        assert_eq!((old.task_yaml.as_str(), old.task_text, old.source_text), ("name: t\n", 0, 0));
-        let hello = Hello { shares_texts: true, ..Worker::hello("w2", "w2") };
-        let second = Worker::start_with(hello, masters.addresses());
+        let hello = FakeWorker::hello("w2", "w2");
+        let second = start_worker(hello, &masters);
         let moved = second.wait_assigned("t", "s1").await;
         assert!(moved.epoch > old.epoch);
         assert_eq!((moved.task_yaml.as_str(), moved.task_text, moved.source_text), ("", 1, 2));
-        assert_eq!(first.assigned(), ["s2", "s3"]);
+        assert_eq!(sources_of(&first), ["s2", "s3"]);
 
         // stop-task answers only after the worker has ended the subtask
         let stop = pb::OperateTaskRequest {
@@ -78,7 +83,7 @@ async fn a_new_worker_gets_its_share_after_the_old_one_has_drained_it() {
         let addr = masters.addresses()[0].clone();
         let answer = masters.client(&addr).await.operate_task(stop).await.unwrap().into_inner();
         assert!(answer.result && answer.sources[0].result, "{answer:?}");
-        assert_eq!(first.assigned(), ["s3"]);
+        assert_eq!(sources_of(&first), ["s3"]);
         masters.stop_all().await;
     };
     tokio::time::timeout(LIMIT, work).await.expect("within the limit");
@@ -90,7 +95,7 @@ async fn a_leader_change_moves_nothing_and_a_lost_worker_is_replaced_under_a_hig
         let mut masters = Masters::start(3, Duration::from_secs(5)).await;
         masters.wait_leader().await;
         put_task(&masters, "s1").await;
-        let first = Worker::start("w1", masters.addresses());
+        let first = start_worker(FakeWorker::hello("w1", "w1"), &masters);
         let assigned = first.wait_assigned("t", "s1").await;
         let session = first.session();
 
@@ -111,7 +116,7 @@ async fn a_leader_change_moves_nothing_and_a_lost_worker_is_replaced_under_a_hig
         first.wait_welcomed_by(&answer.new_leader).await;
         masters.stop(&answer.old_leader).await;
         masters.wait_leader().await;
-        let second = Worker::start("w2", masters.addresses());
+        let second = start_worker(FakeWorker::hello("w2", "w2"), &masters);
         second.wait_welcomed().await;
         assert_eq!(first.session(), session, "the session goes on at the new leader");
         assert_eq!(first.epochs_seen("t", "s1"), [assigned.epoch], "nothing was assigned again");
@@ -119,7 +124,7 @@ async fn a_leader_change_moves_nothing_and_a_lost_worker_is_replaced_under_a_hig
         first.vanish().await;
         let taken = second.wait_assigned("t", "s1").await;
         assert!(taken.epoch > assigned.epoch, "{} > {}", taken.epoch, assigned.epoch);
-        second.leave().await;
+        second.leave().await.unwrap();
         masters.wait_offline("w2").await;
         masters.stop_all().await;
     };
@@ -150,16 +155,19 @@ async fn names_are_kept_apart_and_the_key_value_space_is_one() {
         assert_eq!((refused.swapped, refused.current.as_deref()), (false, Some("2")));
         assert!(meta.cas(cas(Some("2"))).await.unwrap().into_inner().swapped);
 
-        let worker = Worker::start("w1", masters.addresses());
+        let worker = start_worker(FakeWorker::hello("w1", "w1"), &masters);
         worker.wait_welcomed().await;
-        let impostor = Worker::start_at("w1", "127.0.0.1:2", masters.addresses());
+        let impostor = start_worker(
+            Hello { advertise_addr: "127.0.0.1:2".into(), ..FakeWorker::hello("w1", "impostor") },
+            &masters,
+        );
         assert!(impostor.wait_rejected().await.contains("[code=46003"));
 
         // the same name and address while the first process is alive
         let (mut alive, mut n_twins) = (worker, 0);
         let twin = loop {
             n_twins += 1;
-            let twin = Worker::start_as("w1", "127.0.0.1:1", &format!("twin{n_twins}"), masters.addresses());
+            let twin = start_worker(FakeWorker::hello("w1", &format!("twin{n_twins}")), &masters);
             let Some(refusal) = twin.wait_answered().await else {
                 // on a busy machine the first worker was silent for so long that its name was free: they have changed
                 // roles
@@ -175,8 +183,8 @@ async fn names_are_kept_apart_and_the_key_value_space_is_one() {
         twin.wait_welcomed().await;
 
         // a worker that belongs to other masters changes nothing here
-        let hello = Hello { cluster_id: "theirs".into(), ..Worker::hello("stray", "stray") };
-        let stray = Worker::start_with(hello, masters.addresses());
+        let hello = Hello { cluster_id: "theirs".into(), ..FakeWorker::hello("stray", "stray") };
+        let stray = start_worker(hello, &masters);
         let refusal = stray.wait_rejected().await;
         assert!(refusal.starts_with("this is cluster ") && refusal.ends_with(", not theirs"), "{refusal}");
         stray.vanish().await;
@@ -254,7 +262,7 @@ async fn what_an_old_master_does_not_know_is_refused_until_it_is_upgraded() {
         let mut masters = Masters::start_with(3, Duration::from_secs(5), None, old).await;
         masters.wait_leader().await;
         let addr = masters.addresses()[0].clone();
-        let worker = Worker::start("w1", masters.addresses());
+        let worker = start_worker(FakeWorker::hello("w1", "w1"), &masters);
         worker.wait_welcomed().await;
         masters.wait_version(1).await;
         let drain = || pb::DrainWorkerRequest { name: "w1".into(), cancel: false };

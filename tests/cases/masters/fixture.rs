@@ -73,6 +73,7 @@ impl Masters {
                 master_addr: api.clone(),
                 advertise_addr: api.clone(),
                 webhook: None,
+                traffic: BTreeMap::new(),
                 peer_addr: peer.clone(),
                 advertise_peer_addr: peer,
                 data_dir: folder.path().join(name.as_str()),
