@@ -7,7 +7,7 @@
 pub mod join;
 pub mod restore;
 
-use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use axum::Router;
 use dm_access::{Digest, browser};
@@ -68,6 +68,8 @@ pub struct BootOptions {
     pub data_dir: PathBuf,
     pub membership: InitialMembership,
     pub webhook: Option<Webhook>,
+    /// The traffic commands of each task.
+    pub traffic: BTreeMap<String, dm_traffic::Commands>,
     pub profile: Profile,
     /// Whether the HTTP API and the console are served.
     pub openapi: bool,
@@ -100,7 +102,6 @@ impl BootOptions {
         };
         token::from_env(token::CLUSTER_TOKEN_ENV)?;
         dm_mysql::password::allow(&config.allowed_passwords);
-        dm_storage::allow_endpoints(&config.allowed_s3_endpoints);
         let access = AccessOptions {
             admin_token: token::from_env(token::ADMIN_TOKEN_ENV)?.as_deref().map(Digest::of),
             allowed_hosts: config.allowed_hosts,
@@ -118,6 +119,7 @@ impl BootOptions {
             data_dir: config.data_dir.into(),
             membership: config.membership,
             webhook: config.webhook.as_ref().map(Webhook::new).transpose()?,
+            traffic: config.cutover.into_iter().map(|(task, section)| (task, section.into())).collect(),
             openapi: config.openapi,
             profile: match config.raft_profile {
                 RaftProfile::Lan => Profile::Lan,
@@ -153,7 +155,6 @@ pub(crate) fn authority(url: &str) -> String {
 pub struct RunningMaster {
     context: Context,
     shutdown: Shutdown,
-    api_addr: SocketAddr,
     duties: Tasks,
     stop_duties: CancellationToken,
     server: tokio::task::JoinHandle<()>,
@@ -185,6 +186,7 @@ impl RunningMaster {
             options.access.clone(),
             options.knows_version,
             options.config_text.clone(),
+            options.traffic.clone(),
         );
         let (duties, stop_duties) = (Tasks::new(), CancellationToken::new());
         duties.spawn("leader", leader::supervise(context.clone(), options.webhook.clone(), stop_duties.clone()));
@@ -198,11 +200,7 @@ impl RunningMaster {
             status.map(|listener| probes::spawn_status_port(&context.tasks, listener, monitoring.clone()));
         let (server, server_shutdown) = start_server(&context, monitoring, listener, web, &options);
         info!(name = %options.name, api = %api_addr, peer = %context.cluster.node().peer_addr(), "dm-master runs");
-        Ok(Self { context, shutdown, api_addr, duties, stop_duties, server, server_shutdown, status_port })
-    }
-
-    pub fn api_addr(&self) -> SocketAddr {
-        self.api_addr
+        Ok(Self { context, shutdown, duties, stop_duties, server, server_shutdown, status_port })
     }
 
     pub fn context(&self) -> &Context {

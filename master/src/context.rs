@@ -4,7 +4,7 @@ pub mod access;
 pub mod task_lock;
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     ops::Deref,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
@@ -56,6 +56,8 @@ pub struct Shared {
     pub knows_version: u32,
     /// What `config master` shows.
     pub config_text: String,
+    /// The traffic commands of each task, from this master's configuration file.
+    pub(crate) traffic: BTreeMap<String, dm_traffic::Commands>,
     pub prechecks: Prechecks,
     pub(crate) cutovers: Cutovers,
     /// What this process knows as a leader; `None` while it does not lead.
@@ -85,6 +87,7 @@ impl Context {
         access: AccessOptions,
         knows_version: u32,
         config_text: String,
+        traffic: BTreeMap<String, dm_traffic::Commands>,
     ) -> Self {
         Self {
             shared: Arc::new(Shared {
@@ -100,6 +103,7 @@ impl Context {
                 access: Access::new(access, tls.clone()),
                 knows_version,
                 config_text,
+                traffic,
                 prechecks: Prechecks::default(),
                 cutovers: Cutovers::default(),
                 leading: watch::Sender::new(None),

@@ -67,6 +67,8 @@ pub enum Error {
     SubtaskFailed { errors: String },
     #[error("request to the dm-worker of {source_id} is not done after {seconds} s")]
     WorkerTimeout { source_id: SourceId, seconds: u64 },
+    #[error("no dm-worker is available for source {source_id}: {why}")]
+    WorkerUnavailable { source_id: SourceId, why: String },
     #[error("request has {n_bytes} bytes, more than {max_bytes}")]
     RequestTooLarge { n_bytes: usize, max_bytes: usize },
     #[error("other operations on task {task} are in progress")]
@@ -121,9 +123,9 @@ pub enum Error {
     #[error("task {task} only writes a dump, so it has no target")]
     NoTarget { task: String },
     #[error(
-        "the task was cut over, so a repair would destroy the application's writes to the target (to abandon the cutover: {statement})"
+        "the task was cut over, so a repair would destroy the application's writes to the target"
     )]
-    CutOver { statement: String },
+    CutOver,
     #[error("task {other} also writes to {table}, and this command could delete or overwrite its rows")]
     SharedTable { table: dm_model::TableName, other: TaskName },
     #[error("the task has no difference with ID {id} to which the command applies")]
@@ -276,6 +278,11 @@ impl Coded for Error {
             }
             Self::SubtaskFailed { .. } => master(38045, Level::High, SEE_STATUS),
             Self::WorkerTimeout { .. } => master(38033, Level::High, SEE_STATUS),
+            Self::WorkerUnavailable { .. } => master(
+                60322,
+                Level::High,
+                "Check with `list-member` that a dm-worker is online, and that the masters can reach its `advertise-addr`. Then repeat the command.",
+            ),
             Self::Busy { .. } => Code::new(
                 46024,
                 Class::Scheduler,
@@ -286,7 +293,7 @@ impl Coded for Error {
             Self::BadOperation { .. } | Self::BadArgument { .. } => {
                 master(60303, Level::Medium, "Please correct the command.")
             }
-            Self::CutOver { .. } => master(
+            Self::CutOver => master(
                 60969,
                 Level::High,
                 "If the application uses the target, run `stop-task`. If it uses the source again, run that statement in the target and repeat the repair.",

@@ -114,9 +114,6 @@ struct Flags {
     /// directories and files that `password-file` may name, comma separated
     #[arg(long, value_delimiter = ',')]
     allowed_password_paths: Option<Vec<String>>,
-    /// endpoints that may receive the S3 credentials of this process, comma separated
-    #[arg(long, value_delimiter = ',')]
-    allowed_s3_endpoints: Option<Vec<String>>,
     // They belong to the embedded etcd of DM. They are accepted so that scripts still work.
     #[arg(long, hide = true)]
     max_txn_ops: Option<String>,
@@ -292,10 +289,10 @@ fn with_command(
             secret_key_path: flags.secret_key_path,
             allowed_password_env: flags.allowed_password_env,
             allowed_password_paths: flags.allowed_password_paths,
-            allowed_s3_endpoints: flags.allowed_s3_endpoints,
         },
         raft: None,
         webhook: None,
+        cutover: Default::default(),
     };
     Ok(asked(Box::new(RunCommand { config_file: flags.config, flags: config, is_repair })))
 }

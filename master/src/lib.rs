@@ -16,6 +16,7 @@ pub mod flags;
 pub mod forward;
 mod grpc;
 mod http;
+mod jobs;
 pub mod leader;
 pub mod leader_state;
 pub mod metrics;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, btree_map::Entry};
 use crate::session::Assignments;
 
 impl Assignments {
-    /// Moves the texts of all subtasks to `texts`. For a worker that said `shares_texts` only: any other would see none.
+    /// Moves the texts of all subtasks to `texts`.
     pub fn share_texts(&mut self) {
         let mut places: BTreeMap<String, u32> = BTreeMap::new();
         for one in &mut self.subtasks {
@@ -28,7 +28,7 @@ impl Assignments {
         }
     }
 
-    /// The reverse of [`share_texts`](Self::share_texts); changes nothing in a message whose texts are not shared.
+    /// The reverse of [`share_texts`](Self::share_texts).
     pub fn restore_texts(&mut self) {
         let texts = std::mem::take(&mut self.texts);
         for one in &mut self.subtasks {
@@ -71,7 +71,5 @@ mod tests {
         let mut read = Assignments::decode(&*sent.encode_to_vec()).unwrap();
         read.restore_texts();
         assert!(read == whole);
-        read.restore_texts();
-        assert!(read == whole, "what an older master sends stays as it is");
     }
 }

@@ -1,6 +1,8 @@
 //! The gRPC service on a worker's own port. It returns the worker's configuration, its log and the rows that the target
-//! has rejected (`dmctl show-refused-row`), and purges relay logs. Other commands arrive on the worker's connection to
-//! the DM-master leader.
+//! has rejected (`dmctl show-refused-row`), purges relay logs, and runs jobs. Other commands arrive on the worker's
+//! connection to the DM-master leader.
+
+mod job;
 
 use dm_access::Digest;
 use dm_config::worker::ResolvedWorker;
@@ -10,17 +12,30 @@ use dm_proto::pb::{
     worker_server::{Worker, WorkerServer},
 };
 use dm_runtime::{metrics::Metrics, telemetry, token, version};
-use dm_subtask::status::{
-    Board,
-    refused_row::{ColumnLiteral, RefusedRow},
+use dm_subtask::{
+    assignment::Assignments,
+    status::{
+        Board,
+        refused_row::{ColumnLiteral, RefusedRow},
+    },
 };
 use jiff::Timestamp;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, service::Routes};
 
 /// Callers must present `instance_uuid` as their token. Only the masters know it, and they check the user's role.
-pub(crate) fn routes(config: &ResolvedWorker, board: Board, metrics: Metrics, instance_uuid: &str) -> axum::Router {
-    let service = WorkerService { config: config.clone(), board, metrics, token: Digest::of(instance_uuid) };
-    Routes::new(WorkerServer::new(service)).into_axum_router()
+pub(crate) fn routes(
+    config: &ResolvedWorker,
+    board: Board,
+    metrics: Metrics,
+    instance_uuid: &str,
+    desired: watch::Receiver<Option<Assignments>>,
+    drain: CancellationToken,
+) -> axum::Router {
+    let service =
+        WorkerService { config: config.clone(), board, metrics, token: Digest::of(instance_uuid), desired, drain };
+    Routes::new(WorkerServer::new(service).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES)).into_axum_router()
 }
 
 struct WorkerService {
@@ -28,6 +43,9 @@ struct WorkerService {
     board: Board,
     metrics: Metrics,
     token: Digest,
+    /// Has the key for encrypted passwords.
+    desired: watch::Receiver<Option<Assignments>>,
+    drain: CancellationToken,
 }
 
 impl WorkerService {
@@ -89,6 +107,17 @@ impl Worker for WorkerService {
             Err(error) => (false, error.to_report().to_string()),
         };
         Ok(Response::new(pb::CommonWorkerResponse { result, msg, ..Default::default() }))
+    }
+
+    async fn run_job(&self, request: Request<pb::JobRequest>) -> Result<Response<pb::JobResponse>, Status> {
+        let (request, mut desired) = (self.admit(request)?, self.desired.clone());
+        let run = async {
+            // A new session has its first assignments a moment after the masters have its token.
+            let key = desired.wait_for(Option::is_some).await.ok()?.as_ref()?.secret_key.clone();
+            Some(job::run(request, key).await)
+        };
+        let ended = self.drain.run_until_cancelled(run).await.flatten();
+        ended.ok_or_else(|| Status::unavailable("the worker is shutting down"))?.map(Response::new)
     }
 
     async fn show_refused_rows(

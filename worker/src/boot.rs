@@ -97,7 +97,7 @@ async fn run(config: ResolvedWorker, tls: Option<Tls>, secret_key: Option<Secret
         keepalive_ttl: config.keepalive_ttl,
         ephemeral: config.ephemeral,
     };
-    let api = crate::api::routes(&config, board.clone(), metrics.clone(), &identity.instance_uuid);
+    let token = identity.instance_uuid.clone();
     let session = session::SessionService::new(
         identity,
         config.join.clone(),
@@ -107,6 +107,8 @@ async fn run(config: ResolvedWorker, tls: Option<Tls>, secret_key: Option<Secret
         config.self_fence_after,
         secret_key,
     );
+    let api =
+        crate::api::routes(&config, board.clone(), metrics.clone(), &token, session.desired(), shutdown.drain.clone());
     let ((locks, requests), leader) = (LockClient::channel(), session.leader());
     let ask = move |question| lock_client::ask_leader(leader.clone(), question);
     let supervisor = supervisor::SupervisorService::new(

@@ -152,8 +152,8 @@ pub fn parse(args: Vec<String>) -> WorkerInvocation {
             secret_key_path: flags.secret_key_path,
             allowed_password_env: flags.allowed_password_env,
             allowed_password_paths: flags.allowed_password_paths,
-            allowed_s3_endpoints: flags.allowed_s3_endpoints,
         },
+        allowed_s3_endpoints: flags.allowed_s3_endpoints,
     };
     WorkerInvocation::Run { file: flags.config, flags: Box::new(config) }
 }

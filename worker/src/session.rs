@@ -1,4 +1,4 @@
-//! Maintains the worker's *session*, a leased gRPC stream to the DM-master leader. The worker sends heartbeats with the
+//! Maintains the worker's session with the leader. The worker sends heartbeats with the
 //! status of its subtasks, taken from the `Board`. The leader sends the desired state.
 //!
 //! Owns the session id. When the stream is lost, all known masters are tried until a leader answers. Meanwhile all
@@ -290,8 +290,7 @@ impl SessionService {
             cluster_id: self.cluster_id.as_ref().map(ToString::to_string).unwrap_or_default(),
             keepalive_ttl_ms: u32::try_from(self.identity.keepalive_ttl.as_millis()).unwrap_or(u32::MAX),
             ephemeral: self.identity.ephemeral,
-            shares_texts: true,
-            key_fingerprint: Some(self.own_key.as_ref().map(SecretKey::fingerprint).unwrap_or_default()),
+            key_fingerprint: self.own_key.as_ref().map(SecretKey::fingerprint).unwrap_or_default(),
         };
         if outbox.send(WorkerMessage { body: Some(Up::Hello(hello)) }).await.is_err() {
             return Ok(None);

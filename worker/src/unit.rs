@@ -1,4 +1,4 @@
-//! Runs a subtask: takes the target over, then runs its *units*, the full copy and replication.
+//! Runs a subtask: takes the target over, then runs its units, the full copy and replication.
 //!
 //! The [`Ownership`] that the takeover begins also carries what replication needs from the full copy.
 //!

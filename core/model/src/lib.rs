@@ -5,6 +5,7 @@
 //! variants through [`error::Coded`].
 
 pub mod backoff;
+pub mod dump;
 pub mod error;
 pub mod flavor;
 pub mod gtid;
@@ -12,6 +13,7 @@ pub mod id;
 pub mod location;
 pub mod name;
 pub mod position;
+mod product;
 mod progress_table;
 mod provider;
 mod server_run;
@@ -26,6 +28,7 @@ pub use id::{ClusterId, Epoch, Incarnation, NodeId, Revision, SessionId};
 pub use location::Location;
 pub use name::{MasterName, SourceId, SubtaskId, TableName, TaskName, WorkerName};
 pub use position::BinlogPosition;
+pub use product::Product;
 pub use provider::Provider;
 pub use server_run::ServerRun;
 pub use shell::shell_word;

@@ -83,17 +83,6 @@ impl UnitKind {
             Self::Relay => "Relay",
         }
     }
-
-    /// DM's number on the wire.
-    pub fn number(self) -> i32 {
-        match self {
-            Self::Check => 1,
-            Self::Dump => 2,
-            Self::Load => 3,
-            Self::Sync => 4,
-            Self::Relay => 100,
-        }
-    }
 }
 
 impl fmt::Display for UnitKind {

@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_config::{SubtaskConfig, TaskConfig, task::TaskMode};
 use dm_ddl::table::{DataType, ForeignKey, IndexOn, ReferentialAction, Table, is_no_pad};
 use dm_model::TableName;
-use dm_mysql::capabilities;
 use dm_rules::{
     OtherSources,
     route::Router,
@@ -69,7 +68,7 @@ pub(super) fn problems(
     let targets_of_others = other_sources.flat_map(|source| &source.tables).flat_map(|table| &table.target).collect();
     let (id, router, existing) = (subtask.id.source.as_str(), &rules.router, &target.tables);
     let translator =
-        &capabilities::translator(source.capabilities.clone(), target.capabilities.clone(), subtask.collation);
+        &Translator::new(source.capabilities.clone(), target.capabilities.clone(), subtask.collation.into());
     let may_replay = subtask.mode == TaskMode::Incremental || subtask.sync.safe_mode;
     CascadeSource {
         id,
@@ -221,10 +220,10 @@ mod tests {
                 targets_of_others: has_other_source.then_some(&merged).into_iter().collect(),
                 tables: &tables.split(' ').map(table).collect::<Vec<_>>(),
                 existing: &BTreeMap::from([(merged.clone(), table_def(target_columns))]),
-                translator: &capabilities::translator(
+                translator: &Translator::new(
                     Capabilities::new(Product::MySql),
                     Capabilities::new(Product::TiDb),
-                    dm_config::task::Collation::Loose,
+                    dm_ddl::CollationPolicy::Loose,
                 ),
                 may_replay: true,
             };

@@ -7,10 +7,10 @@ use dm_config::{SubtaskConfig, task::TaskMode};
 use dm_ddl::Piece;
 use dm_model::TableName;
 use dm_mysql::{
-    Connector, Error, Purpose, capabilities,
+    Connector, Error, Purpose,
     scratch_schema::{CreateAnswer, Scratch},
 };
-use dm_translate::Refusal;
+use dm_translate::{Refusal, Translator};
 
 use crate::{
     gather::{Both, TABLES_PER_STEP},
@@ -39,7 +39,7 @@ pub async fn run(subtask: &SubtaskConfig, seen: &Both, steps: &Steps) -> Trials 
         return Trials::default();
     };
     let translator =
-        capabilities::translator(source.capabilities.clone(), target.capabilities.clone(), subtask.collation);
+        Translator::new(source.capabilities.clone(), target.capabilities.clone(), subtask.collation.into());
     let translate = |name: TableName, sql: &str| DryRun {
         translation: translator.translate_create(sql, &name.schema),
         name,

@@ -28,7 +28,10 @@ use futures::future::join_all;
 use tokio::time::timeout;
 
 use self::gather::{Both, Unseen};
-pub use self::verdict::{Check, CheckState, Finding, FindingLimits, PrecheckResult};
+pub use self::{
+    load::DumpReader,
+    verdict::{Check, CheckState, Finding, FindingLimits, PrecheckResult},
+};
 
 /// For everything together.
 const LIMIT: Duration = Duration::from_secs(30 * 60);
@@ -59,6 +62,7 @@ pub async fn run(
     limits: FindingLimits,
     checkpoints: Checkpoints,
     prechecks: &progress::Prechecks,
+    dumps: &dyn DumpReader,
 ) -> Result<PrecheckResult, Unreachable> {
     let is_ignored = |item: &str| task.ignore_checking_items.iter().any(|one| one == item || one == "all");
     if is_ignored("all") {
@@ -74,7 +78,7 @@ pub async fn run(
     let looking = join_all(subtasks.iter().map(|subtask| async move {
         let mut source = gather::source(subtask, steps).await;
         let of_dump = match source.as_mut().ok().filter(|_| subtask.mode.reads_dump()) {
-            Some(source) => Box::pin(load::read(subtask, source, checkpoints)).await,
+            Some(source) => Box::pin(load::read(subtask, source, checkpoints, dumps)).await,
             None => None,
         };
         let mut seen = gather::with_target(subtask, source, steps).await;

@@ -1,17 +1,22 @@
-//! The precheck of `task-mode: load` and `load&sync`: reads the dump, and gives the other checks its table definitions
-//! in place of the source's.
+//! The precheck of `task-mode: load` and `load&sync`: has a worker read the dump, and gives the other checks its table
+//! definitions in place of the source's.
 //!
-//! The master may not see the worker's folder, and reads a large dump only in part. Neither fails the precheck, because
-//! the worker checks all files before it writes the first row.
+//! A dump that is unavailable, or is large and read only in part, causes a warning. It does not fail the precheck,
+//! because the subtask checks all files before it writes the first row.
 
 use std::collections::BTreeSet;
 
 use dm_config::{SubtaskConfig, task::Meta};
 use dm_ddl::{SqlMode, table::parse_create};
-use dm_dumpreader::{Notice, Start, Summary, summarize};
-use dm_model::{error::Report, name::quote_identifier};
+use dm_model::{
+    Flavor, SourceId,
+    dump::{Notice, Start, Summary},
+    error::Report,
+    name::quote_identifier,
+};
 use dm_mysql::{Connector, Purpose, schema};
 use dm_store::source_position;
+use futures::future::BoxFuture;
 use tokio::time::timeout;
 
 use crate::{
@@ -23,17 +28,25 @@ use crate::{
 
 const MAX_NAMES: usize = 10;
 
+/// Reads the dumps of the task that is checked.
+pub trait DumpReader: Sync {
+    /// `flavor` is that of `source`. The error says why the dump was not checked.
+    fn summarize<'a>(&'a self, source: &'a SourceId, flavor: Flavor) -> BoxFuture<'a, Result<Summary, Report>>;
+}
+
 /// Reads the dump of `subtask`, and puts its tables into `source`. Returns `None` if the load is
 /// already complete, because the files are then no longer needed.
 pub(super) async fn read(
     subtask: &SubtaskConfig,
     source: &mut GatheredSource,
     checkpoints: Checkpoints,
+    dumps: &dyn DumpReader,
 ) -> Option<Vec<Finding>> {
     if checkpoints == Checkpoints::Kept && matches!(timeout(LIMIT, is_loaded(subtask)).await, Ok(Ok(true))) {
         return None;
     }
-    let summary = summarize(subtask, source.facts.flavor).await;
+    let summary = dumps.summarize(&subtask.id.source, source.facts.flavor).await;
+    let summary = summary.unwrap_or_else(|report| Summary { unreachable: Some(report), ..Summary::default() });
     let mut findings = of_summary(&summary);
     if let Some(start) = summary.start.as_ref().filter(|_| subtask.mode.has_sync()) {
         findings.extend(of_start(subtask, source, start).await);
@@ -70,8 +83,8 @@ fn of_summary(summary: &Summary) -> Vec<Finding> {
         Finding::fail(format!("error {}: {}", report.code, text(report))).with_instruction(&report.workaround)
     });
     let unreachable = summary.unreachable.iter().map(|report| {
-        Finding::warn(format!("dm-master cannot check the dump: {}", text(report)))
-            .with_instruction("The worker checks the whole dump before it writes the first row.")
+        Finding::warn(format!("the dump was not checked: error {}: {}", report.code, text(report)))
+            .with_instruction(&report.workaround)
     });
     let notices = summary.notices.iter().map(|Notice { text, tables, instruction }| {
         let text = if tables.is_empty() { text.clone() } else { format!("{text}: {}", list(tables)) };
@@ -131,8 +144,9 @@ async fn position_problem(
 }
 
 fn missing_tables(subtask: &SubtaskConfig, source: &GatheredSource, summary: &Summary) -> Option<Finding> {
+    let dumped: BTreeSet<_> = summary.tables.iter().map(|(name, _)| name).collect();
     let names = source.tables.iter().map(|table| &table.name);
-    let missing: Vec<_> = names.filter(|name| !summary.tables.contains_key(name)).collect();
+    let missing: Vec<_> = names.filter(|name| !dumped.contains(name)).collect();
     (!missing.is_empty()).then(|| {
         Finding::warn(format!("the task includes source tables that are not in the dump: {}", list(&missing)))
             .with_instruction(format!(
@@ -171,7 +185,7 @@ fn use_definitions(subtask: &SubtaskConfig, source: &mut GatheredSource, summary
     let Ok(rules) = subtask.rules() else { return };
     let Summary { databases, tables, has_all_tables, .. } = summary;
     // As in the worker, the source defines the databases that the dump uses without creating them.
-    let used: BTreeSet<&String> = tables.keys().map(|name| &name.schema).collect();
+    let used: BTreeSet<&String> = tables.iter().map(|(name, _)| &name.schema).collect();
     source.schemas.retain(|schema| used.contains(&schema.name) && !databases.contains_key(&schema.name));
     let databases = databases.into_iter().filter(|(name, _)| rules.block_allow.allows_schema(name));
     source.schemas.extend(databases.filter_map(|(name, create_sql)| {

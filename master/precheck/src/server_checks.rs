@@ -165,7 +165,11 @@ pub fn of_target(subtasks: &[SubtaskConfig], seen: &[Both], is_ignored: &dyn Fn(
             let has_foreign_keys = seen.iter().flat_map(|both| &both.source).any(|source| {
                 source.tables.iter().any(|one| one.table_def.as_ref().is_ok_and(|table| !table.foreign_keys.is_empty()))
             });
-            let findings = target_privileges(target, &subtask.meta_schema, has_foreign_keys);
+            let sources = || seen.iter().flat_map(|both| &both.source);
+            let of_tables = sources().flat_map(|it| &it.tables).flat_map(|it| &it.target).map(|it| it.schema.as_str());
+            let of_schemas = sources().flat_map(|it| &it.schemas).map(|it| it.target.as_str());
+            let schemas = Vec::from_iter(of_tables.chain(of_schemas).collect::<BTreeSet<_>>());
+            let findings = target_privileges(target, &subtask.meta_schema, &schemas, has_foreign_keys);
             let desc = "check privileges of target DB";
             vec![Check::new("target db privilege checker", desc, findings, GRANT, extra)]
         }
@@ -174,7 +178,12 @@ pub fn of_target(subtasks: &[SubtaskConfig], seen: &[Both], is_ignored: &dyn Fn(
 
 /// The task cannot begin without its own tables. Other privileges may never be needed, or may be granted on single
 /// tables.
-fn target_privileges(target: &GatheredTarget, meta_schema: &str, has_foreign_keys: bool) -> Vec<Finding> {
+fn target_privileges(
+    target: &GatheredTarget,
+    meta_schema: &str,
+    schemas: &[&str],
+    has_foreign_keys: bool,
+) -> Vec<Finding> {
     let lacking = |privilege: &String| {
         let mut letters = privilege.chars();
         let first = letters.next().into_iter();
@@ -218,7 +227,7 @@ fn target_privileges(target: &GatheredTarget, meta_schema: &str, has_foreign_key
         (PrivilegeNeed::TableIds, true),
     ];
     let missing =
-        needs.into_iter().filter(|(_, needed)| *needed).flat_map(|(need, _)| target.grants.missing(need, &[]));
+        needs.into_iter().filter(|(_, needed)| *needed).flat_map(|(need, _)| target.grants.missing(need, schemas));
     let missing: Vec<String> = missing.collect();
     let fix = grant("target", &missing.join(", "), "*.*", account);
     let others = missing.iter().filter(|one| !own.contains(one));
@@ -350,9 +359,7 @@ mod tests {
             log_bin: true,
             binlog_format: "ROW".into(),
             row_image: "FULL".into(),
-            row_metadata: String::new(),
             time_zone: String::new(),
-            system_time_zone: String::new(),
             explicit_defaults_for_timestamp: true,
             default_engine: None,
             logs_cascades: false,
@@ -361,7 +368,6 @@ mod tests {
             sql_mode: String::new(),
             lower_case_table_names: 0,
             max_allowed_packet: 0,
-            character_set: String::new(),
             collation: String::new(),
             read_only: false,
         }

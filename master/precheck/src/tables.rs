@@ -20,6 +20,9 @@ use crate::{
 const TABLE_DEF: &str = "table structure compatibility check";
 const STRUCTURE_DESC: &str = "check compatibility of table structure";
 
+/// The beginning of the finding about triggers in the target.
+pub const HAS_TRIGGERS: &str = "target tables have triggers";
+
 /// Storage engines that roll back completely.
 const TRANSACTIONAL: [&str; 3] = ["innodb", "rocksdb", "xtradb"];
 
@@ -124,7 +127,7 @@ fn triggers(target: &GatheredTarget) -> Option<Finding> {
     let named = |(table, triggers): (&TableName, &Vec<String>)| format!("{table}: {}", triggers.join(", "));
     let all: Vec<String> = target.triggers.iter().map(named).collect();
     Some(Finding::fail(format!(
-        "target tables have triggers, which would fire again on every row: {}. Save their definitions \
+        "{HAS_TRIGGERS}, which would fire again on every row: {}. Save their definitions \
          (SHOW CREATE TRIGGER) and drop them; recreate them when the application moves to the target",
         all.join("; ")
     )))

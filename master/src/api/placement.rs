@@ -2,9 +2,6 @@
 //! `list-member --why`.
 //!
 //! The orders are only stored here. The scheduler moves the sources, one after the other.
-//!
-//! To *drain* a worker is to move its sources away.
-//! An *unsettled* source is still copying, changing stage or has an error, so rebalancing leaves it alone.
 
 use std::{sync::Arc, time::Duration};
 

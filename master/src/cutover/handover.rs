@@ -98,13 +98,9 @@ pub(super) async fn run(
 
 /// Forbids repairs from now on. The record of an earlier cutover outlasts the undo of this one.
 async fn record_completion(job: &CutoverJob, undo: &mut UndoLog<'_>) -> Result<(), Failure> {
-    let mut is_first = true;
+    let _ = undo;
     for source in &job.sources {
-        let mut store = ValidationStore::connect(&source.config).await?;
-        if std::mem::take(&mut is_first) && !store.settings().await?.is_cut_over {
-            undo.push(Undo::Execute(job.target.clone(), store.abandon_cutover_sql())).await;
-        }
-        store.set(Setting::CutoverCompleted).await?;
+        ValidationStore::connect(&source.config).await?.set(Setting::CutOver(true)).await?;
     }
     Ok(())
 }

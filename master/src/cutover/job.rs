@@ -50,6 +50,7 @@ pub(crate) enum Command {
 }
 
 pub(crate) struct CutoverJob {
+    pub(super) context: Context,
     pub(super) request: pb::CutoverRequest,
     pub(super) sources: Vec<JobSource>,
     pub(super) target: DbConfig,
@@ -87,6 +88,7 @@ impl CutoverJob {
         let skipped = skipped.collect::<Result<_, _>>()?;
         let (secret_key, shutdown) = (context.secret_key.clone(), context.cutovers.interrupt.clone());
         Ok(Some(Self {
+            context: context.clone(),
             request,
             sources,
             target,

@@ -139,7 +139,7 @@ impl Validator {
 
     /// What the validator has yet to do, as a message; `None` if its results are complete up to `end`.
     fn missing(&self, status: &Status, n_pending: u64, server: &str, end: Option<&Location>) -> Option<String> {
-        // The cutover compares an idle subtask itself, so a dry run accepts its last round.
+        // An idle subtask is compared only on request, so a dry run accepts its last round.
         let is_last_round = self.is_idle && end.is_none() && status.mode == Mode::Once;
         if (status.mode != Mode::Full || status.is_stopped) && !is_last_round {
             return Some("validation is not running in mode `full`".to_owned());
@@ -165,8 +165,7 @@ impl Validator {
 
 async fn compare_idle(job: &CutoverJob, source: &JobSource) -> Result<(), Failure> {
     job.say(format!("source {} is not replicating: comparing all its rows", source.id()));
-    let peers = job.sources.iter().filter(|it| it.id() != source.id()).map(|it| it.config.clone()).collect();
-    let compared = Box::pin(dm_validator::compare_idle(source.config.clone(), peers)).await;
+    let compared = Box::pin(crate::jobs::compare_idle(&job.context, &source.config.id)).await?;
     compared.map_err(|error| Obstacle::NotValidated { id: source.id().clone(), missing: error.message }.into())
 }
 

@@ -83,6 +83,7 @@ impl<'a> Watch<'a> {
             source: source.id().to_string(),
             binlog: end.position.to_string(),
             binlog_gtid: end.gtid.as_ref().map(ToString::to_string).unwrap_or_default(),
+            ..Default::default()
         };
         self.ends().map(position).collect()
     }

@@ -67,7 +67,7 @@ impl Error {
             | Self::PlanNotShown
             | Self::CopyOnly { .. }
             | Self::NoTarget { .. }
-            | Self::CutOver { .. }
+            | Self::CutOver
             | Self::SharedTable { .. }
             | Self::ChangesNotValidated { .. }
             | Self::CopyRules { .. }
@@ -88,6 +88,7 @@ impl Error {
             | Self::MoveUnfinished { .. }
             | Self::SubtaskFailed { .. }
             | Self::WorkerTimeout { .. }
+            | Self::WorkerUnavailable { .. }
             | Self::Unreachable { .. }
             | Self::SourceSilent { .. }
             | Self::TargetSilent { .. }
@@ -144,6 +145,9 @@ fn rejection_kind(rejection: &Rejection) -> ErrorKind {
         | Rejection::EpochNotPresent { .. }
         | Rejection::NotSharded { .. }
         | Rejection::NotUnlocked { .. }
+        | Rejection::CutoverRunning { .. }
+        | Rejection::CutOver { .. }
+        | Rejection::CutoverRefuses { .. }
         | Rejection::MetaDiffers { .. }
         | Rejection::TooMany { .. }
         | Rejection::RequestForgotten { .. } => ErrorKind::Conflict,

@@ -1,6 +1,6 @@
 //! `config master`, `config worker` and `support-bundle`: forwards the request to the named member. This needs no leader.
 
-use std::{error::Error as _, iter::successors, time::Duration};
+use std::time::Duration;
 
 use dm_model::WorkerName;
 use dm_proto::pb::{
@@ -16,6 +16,7 @@ use crate::{
     api::ApiError,
     authorization::{Caller, members::to_worker},
     forward::{marked, was_forwarded},
+    jobs::reason,
 };
 
 /// How long another member may take to answer.
@@ -104,10 +105,4 @@ async fn relay<T, R, F: Future<Output = Result<Response<R>, Status>>>(
         Ok(response) => Ok(response.into_inner()),
         Err(status) => Err(ApiError::MemberUnreachable { kind, name, addr, reason: reason(&status) }),
     }
-}
-
-/// The innermost cause distinguishes a dead member from a frozen one.
-fn reason(status: &Status) -> String {
-    let cause = successors(status.source(), |&error| error.source()).last();
-    cause.map_or_else(|| status.message().to_owned(), ToString::to_string)
 }

@@ -100,11 +100,11 @@ pub async fn serve(context: Context, leading: Arc<LeaderState>, mut inbox: Strea
     let stream = leading.sessions.attach(session, now());
     // With TLS the worker gets the masters' key.
     let kept_key = context.secret_key.as_ref().filter(|_| !context.is_encrypted);
-    if kept_key.zip(hello.key_fingerprint.as_ref()).is_some_and(|(key, theirs)| key.fingerprint() != *theirs) {
+    if kept_key.is_some_and(|key| key.fingerprint() != hello.key_fingerprint) {
         leading.sessions.note_lacking_key(session);
     }
     info!(%worker, %session, addr = hello.advertise_addr, "worker attached");
-    let end = converse(&context, &leading, &stream, &hello, &mut inbox, &outbox).await;
+    let end = converse(&context, &leading, &stream, &mut inbox, &outbox).await;
     finish(&context, &leading, &stream, &worker, &hello.advertise_addr, &outbox, end).await;
 }
 
@@ -182,7 +182,6 @@ async fn converse(
     context: &Context,
     leading: &Arc<LeaderState>,
     stream: &SessionStream,
-    hello: &wire::Hello,
     inbox: &mut Streaming<WorkerMessage>,
     outbox: &Outbox,
 ) -> WorkerStreamEnd {
@@ -206,9 +205,7 @@ async fn converse(
                 }
                 let mut next = assignments::for_session(&state, stream.session);
                 assignments::report_lag(&mut next, &leading.statuses);
-                if hello.shares_texts {
-                    next.share_texts();
-                }
+                next.share_texts();
                 leading.sessions.mark_notified(&state, stream.session, next.revision);
                 // the revision is sent even if nothing else is new: it shows what the worker has seen
                 if sent.as_ref().is_none_or(|sent| *sent != next) {

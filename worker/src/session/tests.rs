@@ -44,7 +44,7 @@ fn addresses(service: &SessionService) -> Vec<String> {
 fn masters_of_another_cluster_end_nothing_and_teach_nothing() {
     let all =
         [Reason::NotLeader, Reason::NotReady, Reason::NameTaken, Reason::SessionExpired, Reason::Retired].into_iter();
-    // masters of an older version send only the reason
+    // the reason is enough, without the id of the cluster
     let answers = all.map(|reason| rejected(reason, "theirs")).chain([rejected(Reason::WrongCluster, "")]);
     for answer in answers {
         let mut service = service(true);

@@ -22,7 +22,7 @@ pub(super) fn spawn(ownership: &Ownership, mut inbox: Inbox) -> AbortOnDropHandl
     let validate = async move {
         loop {
             let assignment = desired.borrow_and_update().clone();
-            subtask.peers = peers(&assignment, &key, &subtask.config);
+            subtask.peers = peers(&assignment.task_yaml, &assignment.peer_source_yamls, &key, &subtask.config);
             let changed =
                 async { desired.wait_for(|it| it.peer_source_yamls != assignment.peer_source_yamls).await.is_ok() };
             tokio::select! {

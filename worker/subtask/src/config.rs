@@ -28,11 +28,15 @@ pub struct ResolvedSubtask {
 }
 
 impl ResolvedSubtask {
-    /// Refuses what this version does not support, because the leader may be of a newer version.
     pub fn of(assignment: &Assignment, key: &PasswordKey) -> Result<Self, Report> {
+        Self::parse(&assignment.task_yaml, &assignment.source_yaml, key)
+    }
+
+    /// Refuses what this version does not support, because the leader may be of a newer version.
+    pub fn parse(task_yaml: &str, source_yaml: &str, key: &PasswordKey) -> Result<Self, Report> {
         let fail = |error: dm_config::Error| Report::of(&error as &dyn Coded, Retry::Never);
-        let (task, _) = TaskConfig::parse(&assignment.task_yaml).map_err(fail)?;
-        let (source, _) = SourceConfig::parse(&assignment.source_yaml).map_err(fail)?;
+        let (task, _) = TaskConfig::parse(task_yaml).map_err(fail)?;
+        let (source, _) = SourceConfig::parse(source_yaml).map_err(fail)?;
         let config = SubtaskConfig::resolve(&task, &source, key.known()).map_err(fail)?;
         if *key == PasswordKey::Missing {
             refuse_encrypted(&config).map_err(fail)?;

@@ -3,18 +3,16 @@
 use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
 use dm_validator::{Replication, Subtask};
 
-use crate::{
-    assignment::{Assignment, PasswordKey},
-    ownership::Ownership,
-};
+use crate::{assignment::PasswordKey, ownership::Ownership};
 
 /// The validator's input, with the current peers.
 pub fn subtask(ownership: &Ownership, replication: Replication) -> Subtask {
     let (config, others) = (ownership.config.clone(), ownership.others.clone());
     let limiter = ownership.context.cell.throttle().validation.clone();
+    let desired = ownership.context.desired.borrow();
     Subtask {
         config,
-        peers: peers(&ownership.context.desired.borrow(), &ownership.context.secret_key, &ownership.config),
+        peers: peers(&desired.task_yaml, &desired.peer_source_yamls, &ownership.context.secret_key, &ownership.config),
         others,
         epoch: ownership.context.assignment.epoch,
         replication,
@@ -24,8 +22,8 @@ pub fn subtask(ownership: &Ownership, replication: Replication) -> Subtask {
 }
 
 /// The task's other subtasks. Sources of other tasks do not resolve.
-pub fn peers(assignment: &Assignment, key: &PasswordKey, own: &SubtaskConfig) -> Vec<SubtaskConfig> {
-    let Ok((task, _)) = TaskConfig::parse(&assignment.task_yaml) else { return Vec::new() };
+pub fn peers(task_yaml: &str, source_yamls: &[String], key: &PasswordKey, own: &SubtaskConfig) -> Vec<SubtaskConfig> {
+    let Ok((task, _)) = TaskConfig::parse(task_yaml) else { return Vec::new() };
     let resolve = |yaml: &String| SubtaskConfig::resolve(&task, &SourceConfig::parse(yaml).ok()?.0, key.known()).ok();
-    assignment.peer_source_yamls.iter().filter_map(resolve).filter(|peer| peer.id != own.id).collect()
+    source_yamls.iter().filter_map(resolve).filter(|peer| peer.id != own.id).collect()
 }

@@ -74,7 +74,7 @@ pub async fn finish_round(subtask: Subtask) -> Result<(), Report> {
     attempt(&subtask, &mut inbox).await
 }
 
-/// Compares all rows of a subtask that no worker is running, without a budget, and stores the results. Its source must
+/// Compares all rows of a paused or finished subtask, without a budget, and stores the results. Its source must
 /// take no writes. `peers` are the task's other subtasks.
 ///
 /// # Errors

@@ -3,8 +3,7 @@
 //! A session begins with the stored state and ends at the first failure of a server, so recovery from an error is the
 //! same as a takeover.
 //!
-//! A *round* scans every table. Mode `Once` runs one round, `Fast` the follower, and `Full` the follower and repeated
-//! rounds.
+//! Mode `Once` runs one round, `Fast` the follower, and `Full` the follower and repeated rounds.
 
 mod events;
 mod jobs;

@@ -71,7 +71,7 @@ pub(super) fn selection(list: &block_allow::Rule) -> Value {
     let essential: Vec<_> = all.iter().filter(|it| !is_covered(it)).collect();
     let is_narrowed = list.do_tables.iter().any(|table| !list.do_dbs.contains(&table.db_name));
     let narrowing: &[String] = if is_narrowed { &list.do_dbs } else { &[] };
-    json!([essential, narrowing, list.ignore_dbs, list.ignore_tables, list.except_tables])
+    json!([essential, narrowing, list.ignore_dbs, list.except_dbs, list.ignore_tables, list.except_tables])
 }
 
 fn allowed(list: &block_allow::Rule) -> BTreeSet<Patterns<'_>> {

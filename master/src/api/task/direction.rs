@@ -35,7 +35,7 @@ pub(super) async fn cutover_warning(context: &Context, state: &State, ids: &[Sub
         format!(
             "Warning: this task was cut over. If the application uses the target, run `stop-task`: changes in the source \
              would overwrite its writes. If you have abandoned the cutover, allow repairs again in the target: {}\n",
-            store.abandon_cutover_sql()
+            "--abandon"
         )
     })
 }

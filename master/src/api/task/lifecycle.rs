@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use dm_config::{SourceConfig, start_time::StartTime};
 use dm_model::{SubtaskId, TaskName};
 use dm_openapi::Error::{Invalid, SourceDisabled, TaskRunning};
-use dm_precheck::FindingLimits;
+use dm_precheck::{Checkpoints, FindingLimits};
 use dm_proto::pb;
 use dm_state::{
     Command, Rejection, State,
@@ -18,7 +18,7 @@ use dm_state::{
 use tracing::{info, warn};
 
 use super::{
-    Unfenced, from_dm, halt, select, set_stage, shared_tables, start_position,
+    Unfenced, from_dm, halt, select, set_stage, start_position,
     start_task::{self, CheckedTask},
     stop,
 };
@@ -54,20 +54,7 @@ pub(crate) async fn define(
     }
     password::check_target(context, leading, &parsed.task).await?;
     from_dm::forget_passed_meta(&mut parsed.subtasks).await;
-    let limits = FindingLimits::default();
-    let verdict = dm_precheck::run(
-        &parsed.task,
-        &parsed.subtasks,
-        &parsed.warnings,
-        limits,
-        dm_precheck::Checkpoints::Kept,
-        &context.prechecks,
-    )
-    .await?;
-    if !verdict.is_passed() {
-        return Err(ApiError::PrecheckFailed { report: verdict.text() });
-    }
-    let verdict = verdict.with(shared_tables::warning(context, &state, &parsed.subtasks).await);
+    let verdict = parsed.precheck(context, &state, FindingLimits::default(), Checkpoints::Kept).await?;
     let ids: Vec<_> = parsed.subtasks.iter().map(|subtask| subtask.id.clone()).collect();
     leading.propose(Command::ReplaceSubtasks(ReplaceSubtasks { remove, create: unstarted(&parsed, &ids) })).await?;
     info!(%task, "task stored without starting it");

@@ -14,7 +14,7 @@ use dm_config::{
 };
 use dm_model::{Epoch, SourceId, SubtaskId, TaskName};
 use dm_mysql::session_setup::foreign_key_checks;
-use dm_precheck::FindingLimits;
+use dm_precheck::{Checkpoints, FindingLimits, PrecheckResult};
 use dm_proto::pb;
 use dm_shard::Mode;
 use dm_state::{
@@ -34,6 +34,7 @@ use crate::{
     api::{ApiError, PerSource, SourceOutcome, StateView, password, wait, wait::Goal},
     context::Context,
     error::Error,
+    jobs::Dumps,
     leader::fence::{Foreign, adopt_name, config_of, go_on_from_dm, remove_meta, stored_epoch},
     leader_state::LeaderState,
     tables,
@@ -48,6 +49,26 @@ pub(crate) struct CheckedTask {
     start_time: Option<String>,
     /// Settings that have no effect, or will have none in later versions.
     pub(super) warnings: Vec<Warning>,
+}
+
+impl CheckedTask {
+    /// Returns the result if the task has passed.
+    pub(super) async fn precheck(
+        &self,
+        context: &Context,
+        state: &State,
+        limits: FindingLimits,
+        checkpoints: Checkpoints,
+    ) -> Result<PrecheckResult, ApiError> {
+        let Self { task, subtasks, warnings, .. } = self;
+        let dumps = Dumps { context, task_yaml: &self.text };
+        let verdict =
+            dm_precheck::run(task, subtasks, warnings, limits, checkpoints, &context.prechecks, &dumps).await?;
+        if !verdict.is_passed() {
+            return Err(ApiError::PrecheckFailed { report: verdict.text() });
+        }
+        Ok(verdict.with(shared_tables::warning(context, state, subtasks).await))
+    }
 }
 
 /// The result of `start-task`.
@@ -98,21 +119,8 @@ pub(super) async fn start_latched(
     if !request.remove_meta {
         from_dm::forget_passed_meta(&mut parsed.subtasks).await;
     }
-    let checkpoints =
-        if request.remove_meta { dm_precheck::Checkpoints::Removed } else { dm_precheck::Checkpoints::Kept };
-    let verdict = dm_precheck::run(
-        &parsed.task,
-        &parsed.subtasks,
-        &parsed.warnings,
-        FindingLimits::default(),
-        checkpoints,
-        &context.prechecks,
-    )
-    .await?;
-    if !verdict.is_passed() {
-        return Err(ApiError::PrecheckFailed { report: verdict.text() });
-    }
-    let verdict = verdict.with(shared_tables::warning(context, &state, &parsed.subtasks).await);
+    let checkpoints = if request.remove_meta { Checkpoints::Removed } else { Checkpoints::Kept };
+    let verdict = parsed.precheck(context, &state, FindingLimits::default(), checkpoints).await?;
     let flags = StartFlags {
         accepts_replay: request.accept_replay,
         discards_load: request.discard_load,
@@ -195,19 +203,7 @@ pub(crate) async fn check(
     let mut parsed = parse(context, &state, request.task, &request.start_time)?;
     password::check_target(context, leading, &parsed.task).await?;
     from_dm::forget_passed_meta(&mut parsed.subtasks).await;
-    let verdict = dm_precheck::run(
-        &parsed.task,
-        &parsed.subtasks,
-        &parsed.warnings,
-        limits,
-        dm_precheck::Checkpoints::Kept,
-        &context.prechecks,
-    )
-    .await?;
-    if !verdict.is_passed() {
-        return Err(ApiError::PrecheckFailed { report: verdict.text() });
-    }
-    let verdict = verdict.with(shared_tables::warning(context, &state, &parsed.subtasks).await);
+    let verdict = parsed.precheck(context, &state, limits, Checkpoints::Kept).await?;
     let ids = parsed.subtasks.iter().map(|subtask| subtask.id.clone());
     let new: Vec<SubtaskId> = ids.filter(|id| state.subtask(id).is_none_or(|it| it.is_unstarted())).collect();
     let flags = StartFlags {

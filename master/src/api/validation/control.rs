@@ -1,7 +1,7 @@
 //! `validation start`, `stop` and `update`. Each may be repeated after a failure.
 //!
 //! The commands store settings in the target, which each source's validator polls. Mode `once` compares all tables with
-//! the target once (a *round*), `fast` compares changed rows, and `full` compares changed rows and repeats rounds. The
+//! the target once, `fast` compares changed rows, and `full` compares changed rows and repeats rounds. The
 //! *budget* is the share of time during which the validator may work.
 
 use dm_config::task::ValidateOptions;

@@ -101,7 +101,7 @@ pub(crate) async fn repair(
     let mut all = Records::of_task(context, leading, &request.task_name, &request.sources).await?;
     for Records { store, .. } in &mut all {
         if store.settings().await?.is_cut_over {
-            return Err(Error::CutOver { statement: store.abandon_cutover_sql() }.into());
+            return Err(Error::CutOver.into());
         }
     }
     check_ids(&mut all, open).await?;

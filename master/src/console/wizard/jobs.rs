@@ -9,13 +9,13 @@ use dm_migration::{
 };
 use dm_model::{TableName, error::Report};
 use dm_precheck::{Check, CheckState, FindingLimits};
-use dm_preflight::{Server, Servers};
+use dm_preflight::{Passed, Server, Servers};
 use dm_proto::pb::{self, SourceOp, master_server::Master};
 use dm_rules::block_allow::BlockAllowList;
 use dm_web::wizard::{Finding, Job, Review, Wizard};
 use futures::future::join_all;
 
-use crate::{console::visit::Visit, context::Context, error::Error};
+use crate::{console::visit::Visit, context::Context, error::Error, jobs::Dumps};
 
 pub(super) async fn run(visit: &Visit, job: Job, wizard: &mut Wizard) {
     match job {
@@ -121,7 +121,7 @@ async fn preflight(context: &Context, draft: &Draft, mut migration: Migration) -
         let tables = server.tables().await?;
         selected.push(tables.into_iter().map(|it| it.name).filter(|name| source.selects(name)).collect());
     }
-    let has_checkpoint =
+    let Passed { has_checkpoint, .. } =
         dm_preflight::check(&migration, Servers { sources, target }, &selected, Intent::Resume).await?;
     decide(&migration, Intent::Resume, History { task: None, has_checkpoint, is_own_cluster: false })?;
     Ok(draft.files(&migration))
@@ -141,6 +141,7 @@ async fn check(context: &Context, files: &Files) -> Result<Vec<Finding>, Error> 
         FindingLimits::default(),
         dm_precheck::Checkpoints::Kept,
         &context.prechecks,
+        &Dumps { context, task_yaml: &files.task },
     )
     .await?;
     Ok(result.checks().iter().flat_map(findings).collect())

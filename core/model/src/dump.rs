@@ -1,0 +1,45 @@
+//! What a worker reports about a dump to the master's precheck. It travels as JSON.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Location, TableName, error::Report};
+
+/// Everything that the precheck needs from a dump.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Summary {
+    /// The CREATE DATABASE statements.
+    pub databases: BTreeMap<String, String>,
+    /// The CREATE TABLE statements of the tables that the task includes, ordered by name.
+    pub tables: Vec<(TableName, String)>,
+    /// No definition is missing, even if some rows were not read.
+    pub has_all_tables: bool,
+    /// `None` if it cannot be determined.
+    pub start: Option<Start>,
+    /// Why the dump cannot be loaded.
+    pub errors: Vec<Report>,
+    /// Why the dump was not checked: its storage or the worker is unavailable.
+    pub unreachable: Option<Report>,
+    pub notices: Vec<Notice>,
+}
+
+/// Where replication starts after a dump.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Start {
+    /// Empty only if the task does not replicate.
+    pub location: Location,
+    /// The dump was made without locks, and may already contain any change up to here.
+    pub consistent_from: Option<Location>,
+    /// The dump has no position, so this is the task's `meta`.
+    pub is_meta: bool,
+}
+
+/// A warning for the user.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Notice {
+    pub text: String,
+    /// Empty if it concerns the whole dump.
+    pub tables: Vec<TableName>,
+    pub instruction: String,
+}

@@ -1,0 +1,96 @@
+//! Has a worker do what needs a subtask's dump or rows, which a master never reads (ADR 76).
+//!
+//! The source's worker runs the job, or any live worker if the source is not bound. Dropping the future ends the job.
+
+use std::{error::Error as _, iter::successors, time::Duration};
+
+use dm_model::{
+    Flavor, SourceId, SubtaskId,
+    dump::Summary,
+    error::{Report, Retry},
+};
+use dm_precheck::DumpReader;
+use dm_proto::pb::{
+    JobRequest,
+    job_request::{CompareIdle, Job, SummarizeDump},
+    worker_client::WorkerClient,
+};
+use dm_runtime::channel::{ChannelLimits, Dialer};
+use dm_state::Rejection;
+use futures::future::BoxFuture;
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+use tonic::Status;
+
+use crate::{
+    authorization::members::to_worker,
+    context::{Context, SESSION_TTL},
+    error::Error,
+};
+
+/// A worker reads a dump for ten seconds. Before that it lists the files, and S3 may be slow or need retries.
+const DUMP_LIMIT: Duration = Duration::from_secs(120);
+/// A summary has up to 64 MiB of definitions, which grow in JSON.
+const MAX_RESULT_BYTES: usize = 128 << 20;
+
+/// The dumps of a task file.
+pub(crate) struct Dumps<'a> {
+    pub(crate) context: &'a Context,
+    pub(crate) task_yaml: &'a str,
+}
+
+impl DumpReader for Dumps<'_> {
+    fn summarize<'a>(&'a self, source: &'a SourceId, flavor: Flavor) -> BoxFuture<'a, Result<Summary, Report>> {
+        let job = Job::SummarizeDump(SummarizeDump { flavor: flavor.as_str().to_owned() });
+        Box::pin(async move {
+            let answer = timeout(DUMP_LIMIT, run(self.context, self.task_yaml, source, job)).await;
+            let silence = |_| unavailable(source, format!("no answer within {} s", DUMP_LIMIT.as_secs()));
+            answer.map_err(silence).and_then(|it| it).map_err(|error| Report::of(&error, Retry::Backoff))?
+        })
+    }
+}
+
+/// Compares all rows of a paused or finished subtask in a new round, and returns when the results are stored in the
+/// target. The source must take no writes. There is no time limit as long as the worker answers pings.
+///
+/// # Errors
+/// The outer error: no worker has answered. The inner one: the worker could not compare.
+pub(crate) async fn compare_idle(context: &Context, id: &SubtaskId) -> Result<Result<(), Report>, Error> {
+    let state = context.cluster.local();
+    let unknown = || Rejection::SubtasksUnknown { task: id.task.clone(), sources: vec![id.source.clone()] };
+    let subtask = state.subtask(id).ok_or_else(unknown)?;
+    let sources = state.subtasks_of_task(&id.task).filter_map(|peer| state.source(&peer.id.source));
+    let peer_source_yamls = sources.filter(|it| it.id != id.source).map(|it| it.config.as_str().to_owned()).collect();
+    run(context, subtask.config.as_str(), &id.source, Job::CompareIdle(CompareIdle { peer_source_yamls })).await
+}
+
+/// Why a request to a member has failed. The innermost cause distinguishes a dead member from a frozen one.
+pub(crate) fn reason(status: &Status) -> String {
+    let cause = successors(status.source(), |&error| error.source()).last();
+    cause.map_or_else(|| status.message().to_owned(), ToString::to_string)
+}
+
+async fn run<T: DeserializeOwned>(
+    context: &Context,
+    task_yaml: &str,
+    id: &SourceId,
+    job: Job,
+) -> Result<Result<T, Report>, Error> {
+    let state = context.cluster.local();
+    let source = state.source(id).ok_or_else(|| dm_config::Error::NoSource { source_id: id.to_string() })?;
+    let worker = state.worker_of(id).or_else(|| state.workers().find(|worker| worker.session.is_some()));
+    let worker = worker.ok_or_else(|| unavailable(id, "none is online".to_owned()))?;
+    let failed = |why: String| unavailable(id, format!("{} at {}: {why}", worker.name, worker.addr));
+    // A busy worker may be silent for as long as it would keep its sources.
+    let dialer = Dialer::new(ChannelLimits { connect: SESSION_TTL, keepalive: SESSION_TTL }, context.worker_tls());
+    let channel = dialer.lazy(&worker.addr).map_err(|error| failed(error.to_string()))?;
+    let mut client = WorkerClient::new(channel).max_decoding_message_size(MAX_RESULT_BYTES);
+    let request =
+        JobRequest { task_yaml: task_yaml.to_owned(), source_yaml: source.config.as_str().to_owned(), job: Some(job) };
+    let response = client.run_job(to_worker(&state, &worker.name, request)).await.map_err(|it| failed(reason(&it)))?;
+    serde_json::from_slice(&response.into_inner().result).map_err(|error| failed(error.to_string()))
+}
+
+fn unavailable(source: &SourceId, why: String) -> Error {
+    Error::WorkerUnavailable { source_id: source.clone(), why }
+}

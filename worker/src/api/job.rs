@@ -1,0 +1,38 @@
+//! Runs a job for a master: checks a dump, or compares a subtask that does not replicate (ADR 76).
+//!
+//! A job has threads of its own, so that it delays no heartbeat. It ends when its request is dropped.
+
+use dm_model::{Flavor, error::Report};
+use dm_proto::pb::{JobRequest, JobResponse, job_request::Job};
+use dm_runtime::isolated;
+use dm_subtask::{assignment::PasswordKey, config::ResolvedSubtask, validation::peers};
+use serde::Serialize;
+use tonic::Status;
+
+pub(super) async fn run(request: JobRequest, key: PasswordKey) -> Result<JobResponse, Status> {
+    let ended = isolated::run("job", Box::pin(execute(request, key))).await;
+    ended.map_err(|error| Status::internal(error.to_string()))?
+}
+
+async fn execute(request: JobRequest, key: PasswordKey) -> Result<JobResponse, Status> {
+    let JobRequest { task_yaml, source_yaml, job } = request;
+    let config = match ResolvedSubtask::parse(&task_yaml, &source_yaml, &key) {
+        Ok(resolved) => resolved.config,
+        Err(report) => return respond::<()>(&Err(report)),
+    };
+    match job.ok_or_else(|| Status::unimplemented("this version of dm-worker does not know the job"))? {
+        Job::SummarizeDump(job) => {
+            let flavor = Flavor::parse(&job.flavor).ok_or_else(|| Status::invalid_argument("unknown flavor"))?;
+            respond(&Ok(Box::pin(dm_dumpreader::summarize(&config, flavor)).await))
+        }
+        Job::CompareIdle(job) => {
+            let peers = peers(&task_yaml, &job.peer_source_yamls, &key, &config);
+            respond(&Box::pin(dm_validator::compare_idle(config, peers)).await)
+        }
+    }
+}
+
+fn respond<T: Serialize>(result: &Result<T, Report>) -> Result<JobResponse, Status> {
+    let json = serde_json::to_vec(result).map_err(|error| Status::internal(error.to_string()))?;
+    Ok(JobResponse { result: json.into() })
+}
