@@ -9,5 +9,6 @@ pub mod master;
 pub mod secrets;
 pub mod server_tls;
 mod toml_file;
+pub mod traffic;
 pub mod webhook;
 pub mod worker;

@@ -101,6 +101,11 @@ impl Migration {
         })
     }
 
+    /// Whether several sources or tables may share a target table.
+    pub fn is_merge(&self) -> bool {
+        self.sources.len() > 1 || !self.selection.merges.is_empty()
+    }
+
     /// The target tables, given the selected tables of each source in the order of `sources`.
     ///
     /// # Errors
@@ -169,9 +174,46 @@ impl Source {
         self.allowed.allows_table(table)
     }
 
-    /// The URL's database, unless it is a pattern.
-    pub fn database_name(&self) -> Option<&str> {
-        self.url.database.as_deref().filter(|name| is_name(name))
+    /// The names or wildcard patterns of the selected databases; at least one.
+    pub fn database_patterns(&self) -> Vec<&str> {
+        match self.block_allow_list.do_dbs.as_slice() {
+            [] => vec!["*"],
+            patterns => patterns.iter().map(String::as_str).collect(),
+        }
+    }
+
+    /// As [`database_patterns`](Self::database_patterns), for the target.
+    pub fn target_database_patterns(&self) -> Vec<String> {
+        // A route's pattern matches its own text, unless it has a set.
+        let routed = |pattern: &str| match self
+            .routes
+            .iter()
+            .find(|it| it.schema_pattern == pattern && it.table_pattern.is_empty())
+        {
+            Some(route) => route.target_schema.clone(),
+            None => self.router.route_schema(pattern).unwrap_or_else(|_| pattern.to_owned()),
+        };
+        let of_routes = self.routes.iter().map(|route| route.target_schema.clone());
+        self.database_patterns().into_iter().map(routed).chain(of_routes).collect()
+    }
+
+    /// The first of the [`database_patterns`](Self::database_patterns) that matches none of `databases`, and the name
+    /// among them that it resembles most, if any does.
+    pub fn unmatched_pattern<'a>(&self, databases: &'a [String]) -> Option<(&str, Option<&'a str>)> {
+        const MIN_SIMILARITY: f64 = 0.6;
+        let names = || databases.iter().map(String::as_str).filter(|name| !block_allow::is_system_schema(name));
+        let is_unmatched = |pattern: &&str| wildcard(pattern).is_ok_and(|it| !names().any(|name| it.matches(name)));
+        let pattern = self.database_patterns().into_iter().find(is_unmatched)?;
+        let typed = pattern.trim_end_matches('*').to_lowercase();
+        let similarity = |name: &str| {
+            let length = if pattern.ends_with('*') { typed.chars().count() } else { usize::MAX };
+            strsim::normalized_damerau_levenshtein(
+                &typed,
+                &name.to_lowercase().chars().take(length).collect::<String>(),
+            )
+        };
+        let similar = names().map(|name| (similarity(name), name)).filter(|it| it.0 >= MIN_SIMILARITY);
+        Some((pattern, similar.min_by(|one, other| other.0.total_cmp(&one.0)).map(|it| it.1)))
     }
 }
 

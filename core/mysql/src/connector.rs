@@ -83,10 +83,6 @@ impl Connector {
         &self.inner.config
     }
 
-    pub fn purpose(&self) -> Purpose {
-        self.inner.purpose
-    }
-
     pub(crate) fn connect_timeout(&self) -> Duration {
         self.inner.connect_timeout
     }

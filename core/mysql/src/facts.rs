@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
+pub use dm_model::Product;
 use dm_model::{Flavor, Provider, ServerRun};
-pub use dm_translate::Product;
 use mysql_async::Conn;
 
 use crate::{Error, Result, query::typed};
@@ -34,9 +34,7 @@ pub struct ServerFacts {
     pub log_bin: bool,
     pub binlog_format: String,
     pub row_image: String,
-    pub row_metadata: String,
     pub time_zone: String,
-    pub system_time_zone: String,
     /// The global setting; servers that do not have it behave as with OFF.
     pub explicit_defaults_for_timestamp: bool,
     /// The global `default_storage_engine`.
@@ -52,7 +50,6 @@ pub struct ServerFacts {
     pub sql_mode: String,
     pub lower_case_table_names: u8,
     pub max_allowed_packet: u64,
-    pub character_set: String,
     pub collation: String,
     pub read_only: bool,
 }
@@ -109,8 +106,7 @@ impl ServerFacts {
         u32::from(major) * 10_000 + u32::from(minor) * 100 + u32::from(patch)
     }
 
-    /// The *run* of a connection's server: its identity and start time, within which connection ids are unique. A TiDB
-    /// cluster counts as one run that never ends: its data is replicated, and KILL reaches all its servers. Its
+    /// A TiDB cluster counts as one run that never ends: its data is replicated, and KILL reaches all its servers. Its
     /// connections are distinguished by `tidb_session_alias`.
     pub fn run(&self) -> ServerRun {
         if self.is_tidb {
@@ -137,7 +133,7 @@ impl ServerFacts {
 /// Settings that mean [`ServerFacts::wants_primary_keys`]. A group has a name where Group Replication is set up.
 const PRIMARY_KEYS: [&str; 3] = ["sql_require_primary_key", "innodb_force_primary_key", "group_replication_group_name"];
 
-const VARIABLES: [&str; 26] = [
+const VARIABLES: [&str; 23] = [
     "server_uuid",
     "server_uid",
     "server_id",
@@ -147,16 +143,13 @@ const VARIABLES: [&str; 26] = [
     "log_bin",
     "binlog_format",
     "binlog_row_image",
-    "binlog_row_metadata",
     "time_zone",
-    "system_time_zone",
     "explicit_defaults_for_timestamp",
     "default_storage_engine",
     "sql_generate_invisible_primary_key",
     "sql_mode",
     "lower_case_table_names",
     "max_allowed_packet",
-    "character_set_server",
     "collation_server",
     "read_only",
     "super_read_only",
@@ -212,9 +205,7 @@ fn assemble(version: String, connection_id: u64, start: i64, variables: &BTreeMa
         log_bin: is_on("log_bin"),
         binlog_format: text("binlog_format"),
         row_image: text("binlog_row_image"),
-        row_metadata: text("binlog_row_metadata"),
         time_zone: text("time_zone"),
-        system_time_zone: text("system_time_zone"),
         explicit_defaults_for_timestamp: is_on("explicit_defaults_for_timestamp"),
         default_engine: variables.get("default_storage_engine").cloned(),
         logs_cascades: text("innodb_native_foreign_keys").eq_ignore_ascii_case("OFF"),
@@ -227,7 +218,6 @@ fn assemble(version: String, connection_id: u64, start: i64, variables: &BTreeMa
         sql_mode: text("sql_mode"),
         lower_case_table_names: text("lower_case_table_names").parse().unwrap_or(0),
         max_allowed_packet: text("max_allowed_packet").parse().unwrap_or(4 << 20),
-        character_set: text("character_set_server"),
         collation: text("collation_server"),
         read_only: is_on("read_only") || is_on("super_read_only"),
         version,

@@ -79,25 +79,50 @@ impl Inspector {
 
     /// Passes each row of a query to `take`, as the server's text, and returns their number. Only one row is in memory.
     pub async fn read_rows(&mut self, sql: &str, mut take: impl FnMut(&[Option<&[u8]>])) -> Result<u64> {
-        let conn = &mut self.conn;
-        let mut result = limited(async move { conn.query_iter(sql).await.map_err(Error::transaction(DOING)) }).await?;
         let mut n_rows = 0_u64;
-        while let Some(row) = limited(async { result.next().await.map_err(Error::transaction(DOING)) }).await? {
-            // The text protocol has only bytes and NULL.
-            let text = |at| if let Some(Value::Bytes(bytes)) = row.as_ref(at) { Some(bytes.as_slice()) } else { None };
-            take(&(0..row.len()).map(text).collect::<Vec<_>>());
+        let count = |_, values: &[Option<&[u8]>]| {
             n_rows += 1;
-            if n_rows.is_multiple_of(ROWS_PER_TURN) {
-                tokio::task::yield_now().await;
-            }
-        }
-        if result.warnings() > 0 {
+            take(values);
+        };
+        if self.read_results(sql, 1, count).await? != [true] {
             let warnings: Vec<(Value, u16, Value)> = self.query("SHOW WARNINGS").await?;
             if warnings.iter().any(|(_, number, _)| *number == RESULT_TOO_LARGE) {
                 return Err(too_large());
             }
         }
         Ok(n_rows)
+    }
+
+    /// Sends `n_queries` queries, separated by semicolons, in one round trip, and passes each row to `take` with the index
+    /// of its query. Returns for each query whether it had no warning; after a warning, a NULL may stand for a value that
+    /// is too large.
+    ///
+    /// # Errors
+    /// A query fails, possibly after some rows.
+    pub async fn read_results(
+        &mut self,
+        sql: &str,
+        n_queries: usize,
+        mut take: impl FnMut(usize, &[Option<&[u8]>]),
+    ) -> Result<Vec<bool>> {
+        let conn = &mut self.conn;
+        let mut result = limited(async move { conn.query_iter(sql).await.map_err(Error::transaction(DOING)) }).await?;
+        let (mut are_exact, mut n_rows) = (Vec::new(), 0_u64);
+        for query_idx in 0..n_queries {
+            // An error at the start of a result is only reported by `next`.
+            let has_result = result.columns().is_some();
+            while let Some(row) = limited(async { result.next().await.map_err(Error::transaction(DOING)) }).await? {
+                // The text protocol has only bytes and NULL.
+                let text = |at| if let Some(Value::Bytes(it)) = row.as_ref(at) { Some(it.as_slice()) } else { None };
+                take(query_idx, &(0..row.len()).map(text).collect::<Vec<_>>());
+                n_rows += 1;
+                if n_rows.is_multiple_of(ROWS_PER_TURN) {
+                    tokio::task::yield_now().await;
+                }
+            }
+            are_exact.push(has_result && result.warnings() == 0);
+        }
+        Ok(are_exact)
     }
 
     /// Whether a global variable exists and is ON.

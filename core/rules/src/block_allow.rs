@@ -1,7 +1,7 @@
 //! The block-allow list: which schemas and tables are replicated.
 //!
-//! `do-dbs` has precedence over `ignore-dbs`, and `except-tables` over `do-tables` over `ignore-tables`. System schemas
-//! are never replicated. Only compiling can fail.
+//! `except-dbs` has precedence over `do-dbs` over `ignore-dbs`, and likewise for tables. System schemas are never
+//! replicated. Only compiling can fail.
 
 use dm_model::TableName;
 use serde::{Deserialize, Serialize};
@@ -25,6 +25,9 @@ pub struct Rule {
     /// Patterns of the databases to exclude, if `do-dbs` is empty. Default: none.
     #[serde(deserialize_with = "crate::null::as_default", skip_serializing_if = "Vec::is_empty")]
     pub ignore_dbs: Vec<String>,
+    /// Databases that are not migrated even if `do-dbs` matches them. Not a key of DM. Default: none.
+    #[serde(deserialize_with = "crate::null::as_default", skip_serializing_if = "Vec::is_empty")]
+    pub except_dbs: Vec<String>,
     /// The tables to migrate, within the selected databases. Default: all.
     #[serde(deserialize_with = "crate::null::as_default", skip_serializing_if = "Vec::is_empty")]
     pub do_tables: Vec<TablePattern>,
@@ -51,6 +54,7 @@ pub struct TablePattern {
 pub struct BlockAllowList {
     do_dbs: Vec<Pattern>,
     ignore_dbs: Vec<Pattern>,
+    except_dbs: Vec<Pattern>,
     do_tables: Vec<(Pattern, Pattern)>,
     ignore_tables: Vec<(Pattern, Pattern)>,
     except_tables: Vec<(Pattern, Pattern)>,
@@ -76,6 +80,7 @@ impl BlockAllowList {
                 .map_err(in_field(field))
         };
         let (do_dbs, ignore_dbs) = (schemas("do-dbs", &rule.do_dbs)?, schemas("ignore-dbs", &rule.ignore_dbs)?);
+        let except_dbs = schemas("except-dbs", &rule.except_dbs)?;
         let mut tables = |field, pairs: &[TablePattern]| -> Result<Vec<(Pattern, Pattern)>, Error> {
             let pair = |pair: &TablePattern| {
                 Ok((Pattern::compile(&pair.db_name, case, regexes)?, Pattern::compile(&pair.tbl_name, case, regexes)?))
@@ -85,6 +90,7 @@ impl BlockAllowList {
         Ok(Self {
             do_dbs,
             ignore_dbs,
+            except_dbs,
             do_tables: tables("do-tables", &rule.do_tables)?,
             ignore_tables: tables("ignore-tables", &rule.ignore_tables)?,
             except_tables: tables("except-tables", &rule.except_tables)?,
@@ -111,10 +117,10 @@ impl BlockAllowList {
     }
 
     fn selects_schema(&self, schema: &str) -> bool {
-        if is_system_schema(schema) {
+        let any = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(schema));
+        if is_system_schema(schema) || any(&self.except_dbs) {
             return false;
         }
-        let any = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(schema));
         if self.do_dbs.is_empty() { !any(&self.ignore_dbs) } else { any(&self.do_dbs) }
     }
 
@@ -226,6 +232,13 @@ mod tests {
         let list = list(Rule { do_dbs: texts(&["a*"]), ignore_dbs: texts(&["ab"]), ..Rule::default() });
         assert!(list.allows_schema("ab"));
         assert!(!list.allows_schema("b"));
+    }
+
+    #[test]
+    fn except_dbs_beats_do_dbs() {
+        let list = list(Rule { do_dbs: texts(&["a*"]), except_dbs: texts(&["ab"]), ..Rule::default() });
+        assert!(!list.allows_schema("ab") && !list.allows_table(&table("ab", "t")));
+        assert!(list.allows_schema("ac"));
     }
 
     #[test]

@@ -50,14 +50,6 @@ pub fn endpoint(addr: &str, limits: ChannelLimits) -> Result<Endpoint, BadAddres
         .keep_alive_while_idle(true))
 }
 
-/// Dials once, in plain text.
-///
-/// # Errors
-/// The address is wrong, or nobody answers there within the limit.
-pub async fn connect(addr: &str, limits: ChannelLimits) -> Result<Channel, ConnectError> {
-    Dialer::new(limits, None).connect(addr).await
-}
-
 /// How this process dials others: limits, and its TLS identity when the cluster uses TLS.
 #[derive(Debug, Clone)]
 pub struct Dialer {

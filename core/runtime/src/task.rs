@@ -32,12 +32,4 @@ impl Tasks {
         self.tracker.close();
         self.tracker.wait().await;
     }
-
-    pub fn len(&self) -> usize {
-        self.tracker.len()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.tracker.is_empty()
-    }
 }

@@ -30,7 +30,7 @@ const NOT_ALLOWED: Code = Code::new(
     Class::Functional,
     Scope::Internal,
     Level::High,
-    "Add `access-key` and `secret-access-key` to the URL. Or add the endpoint to `allowed-s3-endpoints` on every dm-master and dm-worker, and restart them.",
+    "Add `access-key` and `secret-access-key` to the URL. Or add the endpoint to `allowed-s3-endpoints` on every dm-worker, and restart them.",
 );
 
 /// A failed operation on a file or folder.

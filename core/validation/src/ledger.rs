@@ -2,15 +2,15 @@
 //!
 //! A table keeps its result while a later round scans it again. It loses it when changes may have gone uncompared.
 //!
-//! A *scan* compares all rows of a source table with the target, and a *round* scans every table. A *cursor* says where
-//! a scan resumes: the index of its pass over the table, and the last finished key. A `Pending` table has no result; a
-//! `Compared` one may still have single rows that differ.
+//! A *scan* compares all rows of a source table with the target. A *cursor* says where a scan resumes: the index of its
+//! pass over the table, and the last finished key. A `Pending` table has no result; a `Compared` one
+//! may still have single rows that differ.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_model::{TableName, UnixMillis};
 
-use crate::record::{RowKey, Status, TableCounts, TableState, TableStatus};
+use crate::record::{OtherWriter, RowKey, Status, TableCounts, TableState, TableStatus};
 
 /// With more differences than this, a table differs as a whole, and no further ones are stored.
 pub const MAX_DIFFERENCES: usize = 10_000;
@@ -41,6 +41,16 @@ impl Ledger {
 
     pub fn is_pending(&self, name: &TableName) -> bool {
         self.tables.get(name).is_some_and(|table| table.state == TableState::Pending)
+    }
+
+    /// The tables that are [outdated](TableStatus::is_outdated).
+    pub fn outdated(&self) -> impl Iterator<Item = &TableName> {
+        self.tables().filter(|table| table.is_outdated()).map(|table| &table.source)
+    }
+
+    /// Whether the table is [outdated](TableStatus::is_outdated).
+    pub fn is_outdated(&self, name: &TableName) -> bool {
+        self.tables.get(name).is_some_and(TableStatus::is_outdated)
     }
 
     /// Whether the table's scans keep being interrupted, as by frequent DDL. Other tables must not wait for it.
@@ -78,6 +88,14 @@ impl Ledger {
         });
     }
 
+    /// The target table may have changed outside replication. Only a scan that begins later covers that.
+    pub fn note_other_writer(&mut self, name: &TableName, writer: OtherWriter) {
+        self.change(name, |table| {
+            table.other_writer = table.other_writer.max(Some(writer));
+            table.scan_other_writer = table.scan_other_writer.max(Some(writer));
+        });
+    }
+
     /// Begins or resumes a scan, and returns its cursor.
     pub fn begin_scan(&mut self, name: &TableName, now: UnixMillis) -> Option<(usize, Option<RowKey>)> {
         self.doubted.remove(name);
@@ -85,7 +103,7 @@ impl Ledger {
         let table = self.tables.get_mut(name)?;
         *self.n_attempts.entry(name.clone()).or_default() += 1;
         if table.cursor.is_none() {
-            (table.n_rows_scanned, table.scan_began_at) = (0, Some(now));
+            (table.n_rows_scanned, table.scan_began_at, table.scan_other_writer) = (0, Some(now), None);
         }
         table.cursor.clone()
     }
@@ -105,6 +123,7 @@ impl Ledger {
             (table.round, table.notes, table.cursor) = (round, notes, None);
             if let Some(began_at) = table.scan_began_at.take() {
                 (table.n_rows, table.compared_at) = (std::mem::take(&mut table.n_rows_scanned), Some(began_at));
+                table.other_writer = table.scan_other_writer.take();
             }
         });
     }
@@ -141,7 +160,7 @@ impl Ledger {
                 TableState::NotCompared(_) => counts.n_not_compared += 1,
             }
         }
-        status.tables = Some(counts);
+        (status.tables, status.n_outdated) = (Some(counts), self.outdated().count() as u64);
         status.n_round_rows =
             self.tables().map(|it| if it.round < status.round { it.n_rows_scanned } else { it.n_rows }).sum();
         status.oldest_comparison =

@@ -4,9 +4,11 @@
 mod difference;
 mod settings;
 mod status;
+mod target_watch;
 
 pub use self::{
     difference::{Cell, Difference, DifferenceKind, DifferenceState, RowKey, StoredDifference},
     settings::{Budget, Mode, Settings},
-    status::{ChangeCounts, DifferenceCounts, Gap, Status, TableCounts, TableState, TableStatus, Verdict},
+    status::{ChangeCounts, DifferenceCounts, Gap, Replicated, Status, TableCounts, TableState, TableStatus, Verdict},
+    target_watch::{OtherWriter, TargetPosition, TargetWatch},
 };

@@ -4,8 +4,8 @@
 //! constant over a range of the binlog, and that replication stays within that range until the write has committed.
 //!
 //! The steps read the source row both uncommitted and committed, wait for replication, pause it, and read the target
-//! row; an `Observation` holds the results. The *window*, the binlog written meanwhile, shows whether the row has
-//! changed. `Unlogged` ranks what may have changed it without a row event, such as a foreign-key cascade.
+//! row; an `Observation` holds the results. The window of [`crate::rule`] shows whether the row has changed.
+//! `Unlogged` ranks what may have changed it without a row event, such as a foreign-key cascade.
 
 #[cfg(test)]
 mod tests;

@@ -48,6 +48,7 @@ async fn every_port_is_closed(shop: &Shop) -> Result<()> {
         (&worker, "pb.Worker/PurgeRelay"),
         (&worker, "pb.Worker/ListCopyProgress"),
         (&worker, "pb.Worker/GetCfg"),
+        (&worker, "pb.Worker/RunJob"),
         (peer.context("find the peer port")?.trim_matches('"'), JOIN),
     ] {
         assert_eq!(call(addr, None, method, &[]).await?, Code::PermissionDenied, "{method}");

@@ -1,7 +1,7 @@
 //! What keeps a cutover from saying "ready": differences, writes and lag.
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{Server, ServerKind, Version, wait};
+use dm_tests::{Server, ServerKind, Version, config_text, wait};
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
@@ -271,6 +271,31 @@ async fn a_dry_run_lists_everything_that_mysql_lacks() -> Result<()> {
         .await?;
     env.cluster.dmctl().ok(&["validation", "start", "app", "--mode", "full"]).await?;
     says("", &["is ready for a cutover", "cannot list without TRIGGER"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_compares_the_shards_of_a_finished_copy() -> Result<()> {
+    let mut env = Environment::start(ServerKind::MariaDb.into(), 1).await?;
+    for (source, id) in [(&env.maria, 1), (&env.mysql, 2)] {
+        let (database, row) = (format!("CREATE DATABASE app {UTF8}"), format!("INSERT INTO app.t VALUES ({id})"));
+        source.execute(&[&database, "CREATE TABLE app.t (id INT PRIMARY KEY)", &row]).await?;
+    }
+    let head = config_text::task_head("app", "full", &config_text::database(env.target.port()));
+    let instances = "[{source-id: maria, block-allow-list: b}, {source-id: mysql, block-allow-list: b}]";
+    let task = format!("{head}mysql-instances: {instances}\nblock-allow-list: {{b: {{do-dbs: [app]}}}}");
+    env.with_file(&["start-task"], &task).await?;
+    wait::until("the end of the copy", SOON, || async {
+        let status = env.cluster.dmctl().json(&["query-status", "app"]).await?;
+        Ok(items(&status["sources"]).all(|it| it["subTaskStatus"][0]["stage"] == "Finished").then_some(()))
+    })
+    .await?;
+    ensure!(results(&env.cutover("app", &[]).await?) == ["Equal"]);
+    env.target.execute(&["DELETE FROM app.t WHERE id = 2"]).await?;
+    ensure!(results(&env.cutover("app", &[60544]).await?) == ["Different"]);
+
+    let worker = env.cluster.worker_names().remove(0);
+    env.cluster.process(&worker)?.kill()?;
+    env.cutover("app", &[60322]).await.map(drop)
 }
 
 /// MyISAM puts the row 9 where the deleted one was, so it gets the number 1 only in the source.

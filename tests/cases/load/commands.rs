@@ -4,11 +4,12 @@ use anyhow::{Result, ensure};
 use dm_tests::{
     cluster::{Cluster, Options},
     config_text,
+    server::s3::{ACCESS_KEY, S3Server, SECRET_KEY},
     subtask::LIMIT,
     wait,
 };
 
-use crate::fixture::Fixture;
+use crate::fixture::{Fixture, loader};
 
 const OK: &str = "\"result\": true";
 
@@ -38,7 +39,7 @@ async fn a_load_needs_no_source_and_the_precheck_reads_the_dump() -> Result<()> 
     let sync = load.replace("mode: load", "mode: load&sync").replace("name: t\n", "name: u\n");
     expect(&cluster, &["operate-source", "create"], "source-id: one\nflavor: mariadb\n", OK).await?;
     expect(&cluster, &["check-task"], &sync, "61320").await?;
-    expect(&cluster, &["check-task"], &load, "dm-master cannot check the dump").await?;
+    expect(&cluster, &["check-task"], &load, "the dump was not checked: error 61310").await?;
     fixture.mysqldump(&["--master-data=2", "shop"]).await?;
     fixture.shell("cp shop.sql intact; truncate -s 2000 shop.sql").await?;
     expect(&cluster, &["start-task"], &load, "at offset 2000: the file is truncated").await?;
@@ -54,6 +55,35 @@ async fn a_load_needs_no_source_and_the_precheck_reads_the_dump() -> Result<()> 
     expect(&cluster, &["check-task"], &sync, "not in the dump: `shop`.`newer`").await?;
     fixture.pair.source.purge_binlogs_to(&fixture.pair.source_end().await?.position.file).await?;
     expect(&cluster, &["check-task"], &sync, "cannot start at the dump's position").await.map(drop)
+}
+
+/// Only the worker has the credentials of the bucket.
+#[tokio::test]
+async fn a_worker_reads_the_dump_for_the_precheck() -> Result<()> {
+    let (mut fixture, s3) = tokio::try_join!(Fixture::mariadb("load"), S3Server::start())?;
+    let (with_keys, folder) = (s3.url("shop"), tempfile::tempdir()?);
+    let (url, _) = with_keys.split_once('&').unwrap();
+    let keys = [("AWS_ACCESS_KEY_ID", ACCESS_KEY), ("AWS_SECRET_ACCESS_KEY", SECRET_KEY)];
+    let options = Options {
+        n_masters: 1,
+        n_workers: 1,
+        worker_args: vec![format!("--allowed-s3-endpoints={}", url.split_once('=').unwrap().1)],
+        worker_env: keys.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
+        ..Options::default()
+    };
+    let mut cluster = Cluster::start(folder.path(), options).await?;
+    expect(&cluster, &["operate-source", "create"], "source-id: one\nflavor: mariadb\n", OK).await?;
+    fixture.mysqldump(&["shop"]).await?;
+    let mut dump = std::fs::read(fixture.dir.path().join("shop.sql"))?;
+    dump.truncate(2000);
+    s3.storage("shop")?.put("shop.sql", dump.into()).await?;
+    fixture.pair.instance = loader(url);
+    let load = fixture.pair.task_yaml();
+    expect(&cluster, &["check-task"], &load, "at offset 2000: the file is truncated").await?;
+
+    let worker = cluster.worker_names().remove(0);
+    cluster.process(&worker)?.kill()?;
+    expect(&cluster, &["check-task"], &load, "the dump was not checked: error 60322").await.map(drop)
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@
 //! known by the server's spelling and one by the user's. `DM_JOIN_PAIRS` sets the number of pairs.
 
 use anyhow::{Context as _, Result, ensure};
-use dm_config::task::Collation;
+use dm_ddl::CollationPolicy;
 use dm_ddl::table::{DataType, Table, parse_create};
 use dm_ddl::{ParseContext, SqlMode, pieces};
 use dm_model::{Epoch, SourceId, TableName, UnixMillis};
@@ -93,8 +93,7 @@ async fn check_pairs(version: Version) -> Result<()> {
     let own = capabilities::of_target(&mut conn, &facts).await?;
     let source = if version == Version::TIDB { recorded_servers(Version::MYSQL_9_7)?.source } else { own.clone() };
     conn.query_drop("SET sql_mode = 'STRICT_ALL_TABLES'").await?;
-    let mut target =
-        Target { conn, translator: capabilities::translator(source, own, Collation::Loose), n_statements: 0 };
+    let mut target = Target { conn, translator: Translator::new(source, own, CollationPolicy::Loose), n_statements: 0 };
     let n_pairs = std::env::var("DM_JOIN_PAIRS").map_or(Ok(15), |it| it.parse())?;
     for seed in 0..n_pairs {
         let shapes = random_pair(&mut StdRng::seed_from_u64(seed))?;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context as _, Result, ensure};
 use dm_mysql::{capabilities, facts};
 use dm_tests::{Server, ServerKind, ServerOptions, Version};
+use dm_translate::Collations;
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::translation::recording::recorded_servers;

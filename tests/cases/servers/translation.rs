@@ -14,7 +14,7 @@ mod together;
 use std::{collections::BTreeMap, path::Path};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use dm_config::task::Collation;
+use dm_ddl::CollationPolicy;
 use dm_mysql::{capabilities, facts};
 use dm_subtask::assignment::{Operator, OperatorKind};
 use dm_tests::{Pair, Server, ServerOptions, Version, contents, subtask::Run};
@@ -202,7 +202,7 @@ pub(crate) async fn translator(pair: &Pair) -> Result<Translator> {
     let (mut from, mut to) = (pair.source.session().await?, pair.target.session().await?);
     let (source, target) = (facts(&mut from).await?, facts(&mut to).await?);
     let source = capabilities::of_source(&mut from, &source).await?;
-    Ok(capabilities::translator(source, capabilities::of_target(&mut to, &target).await?, Collation::Loose))
+    Ok(Translator::new(source, capabilities::of_target(&mut to, &target).await?, CollationPolicy::Loose))
 }
 
 /// Rows and columns are the same. So are keys and collations, unless a warning is about them.

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use dm_model::TableName;
 use dm_tests::{
     Server,
-    cluster::{Cluster, Options, dmctl::run_program},
+    cluster::{Cluster, Options},
     config_text, contents,
     server::Version,
     wait,
@@ -118,11 +118,9 @@ impl Upgrade {
 
     /// Repeats a command, which may meet an election, until its output contains `text`.
     async fn old_dmctl_prints(&self, args: &[&str], text: &str) -> Result<()> {
-        let program = self.old_programs.join("dmctl").display().to_string();
-        let masters = format!("--master-addr={}", self.cluster.master_addrs().join(","));
+        let dmctl = self.cluster.dmctl().with_programs(&self.old_programs);
         wait::until(&args.join(" "), LIMIT, || async {
-            let output =
-                run_program(&program, &[&[masters.as_str()], args].concat(), "", self.cluster.folder()).await?;
+            let output = dmctl.run(args).await?;
             ensure!(output.stdout.contains(text), "{}{}", output.stdout, output.stderr);
             Ok(Some(()))
         })

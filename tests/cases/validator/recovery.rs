@@ -103,7 +103,7 @@ async fn after_a_failover_the_rows_of_the_new_source_are_compared() -> Result<()
 }
 
 #[tokio::test]
-async fn an_idle_subtask_can_be_compared_without_a_worker() -> Result<()> {
+async fn an_idle_subtask_can_be_compared() -> Result<()> {
     let mut pair = mariadb_pair("mode: none").await?;
     pair.mode = "full";
     script(&pair.source, "CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t VALUES (1), (2)").await?;

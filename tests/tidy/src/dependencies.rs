@@ -39,10 +39,67 @@ pub const LAWS: &[Law] = &[
     law("dm-insight", Pure, &["dm-model"]),
     law("dm-shard", Pure, &["dm-model", "dm-ddl"]),
     law("dm-validation", Pure, &["dm-model", "dm-projection", "dm-ddl"]),
-    law("dm-cutover", Pure, &["dm-ddl", "dm-model"]),
+    law("dm-cutover-machine", Pure, &["dm-model"]),
+    law("dm-cutover", Pure, &["dm-cutover-machine", "dm-ddl", "dm-model", "dm-rules"]),
+    law(
+        "dm-inventory",
+        Io,
+        &[
+            "dm-config",
+            "dm-cutover",
+            "dm-cutover-machine",
+            "dm-ddl",
+            "dm-model",
+            "dm-mysql",
+            "dm-projection",
+            "dm-rules",
+        ],
+    ),
+    law(
+        "dm-write-block",
+        Io,
+        &["dm-cutover", "dm-cutover-machine", "dm-inventory", "dm-model", "dm-mysql", "dm-rules"],
+    ),
+    law(
+        "dm-cutover-proof",
+        Io,
+        &["dm-config", "dm-cutover", "dm-cutover-machine", "dm-inventory", "dm-model", "dm-mysql"],
+    ),
+    law(
+        "dm-checklist",
+        Io,
+        &[
+            "dm-config",
+            "dm-cutover",
+            "dm-cutover-machine",
+            "dm-ddl",
+            "dm-inventory",
+            "dm-model",
+            "dm-mysql",
+            "dm-rules",
+            "dm-translate",
+        ],
+    ),
+    law(
+        "dm-reverse",
+        Io,
+        &[
+            "dm-config",
+            "dm-cutover",
+            "dm-cutover-machine",
+            "dm-inventory",
+            "dm-model",
+            "dm-mysql",
+            "dm-precheck",
+            "dm-preflight",
+            "dm-proto",
+            "dm-rules",
+        ],
+    ),
+    law("dm-traffic", Io, &["dm-config", "dm-cutover-machine", "dm-model"]),
     law("dm-migration", Pure, &["dm-model", "dm-rules", "dm-config"]),
     law("dm-proto", Io, &["dm-model", "dm-insight", "dm-validation"]),
-    law("dm-mysql", Io, &["dm-config", "dm-ddl", "dm-model", "dm-runtime", "dm-translate"]),
+    law("dm-mysql", Io, &["dm-config", "dm-ddl", "dm-model", "dm-runtime"]),
     law(
         "dm-store",
         Io,
@@ -58,10 +115,10 @@ pub const LAWS: &[Law] = &[
             "dm-validation",
         ],
     ),
-    law("dm-preflight", Io, &["dm-config", "dm-migration", "dm-model", "dm-mysql", "dm-store"]),
+    law("dm-preflight", Io, &["dm-config", "dm-cutover", "dm-migration", "dm-model", "dm-mysql", "dm-store"]),
     law("dm-runtime", Io, &["dm-model"]),
     law("dm-storage", Io, &["dm-model", "dm-config"]),
-    law("dm-state", Pure, &["dm-access", "dm-model", "dm-shard"]),
+    law("dm-state", Pure, &["dm-access", "dm-cutover-machine", "dm-model", "dm-shard"]),
     law("dm-raft", Io, &["dm-access", "dm-model", "dm-state", "dm-proto", "dm-runtime"]),
     // It does no I/O, but encodes protobuf messages, which a pure crate may not.
     law("dm-openapi", Io, &["dm-model", "dm-rules", "dm-config", "dm-proto"]),
@@ -94,11 +151,7 @@ pub const LAWS: &[Law] = &[
         ],
     ),
     law("dm-throttle", Io, &["dm-config", "dm-insight", "dm-mysql"]),
-    law(
-        "dm-feed",
-        Io,
-        &["dm-binlog", "dm-config", "dm-ddl", "dm-fence", "dm-model", "dm-mysql", "dm-runtime", "dm-translate"],
-    ),
+    law("dm-feed", Io, &["dm-binlog", "dm-config", "dm-ddl", "dm-fence", "dm-model", "dm-mysql", "dm-runtime"]),
     law("dm-relay", Io, &["dm-binlog", "dm-config", "dm-feed", "dm-model", "dm-mysql", "dm-storage", "dm-store"]),
     law(
         "dm-validator",
@@ -206,7 +259,6 @@ pub const LAWS: &[Law] = &[
         &[
             "dm-config",
             "dm-ddl",
-            "dm-dumpreader",
             "dm-expression",
             "dm-insight",
             "dm-model",
@@ -243,11 +295,10 @@ pub const LAWS: &[Law] = &[
             "dm-runtime",
             "dm-shard",
             "dm-state",
-            "dm-storage",
             "dm-store",
+            "dm-traffic",
             "dm-translate",
             "dm-validation",
-            "dm-validator",
             "dm-web",
         ],
     ),
@@ -258,6 +309,7 @@ pub const LAWS: &[Law] = &[
             "dm-access",
             "dm-config",
             "dm-copy",
+            "dm-dumpreader",
             "dm-feed",
             "dm-insight",
             "dm-model",
@@ -290,6 +342,7 @@ pub const LAWS: &[Law] = &[
             "dm-proto",
             "dm-redact",
             "dm-runtime",
+            "dm-traffic",
             "dm-validation",
         ],
     ),
@@ -337,6 +390,9 @@ pub const ONLY_IN: &[(&str, &[&str])] = &[
     ),
 ];
 
+/// Programs that never read dumps, binlogs or rows, and so link no crate under `worker/` (ADR 76).
+const WITHOUT_WORKER: [&str; 2] = ["dm-master", "dmctl"];
+
 /// A workspace as its manifests describe it: crate → its direct, non-dev dependencies.
 pub type Graph = BTreeMap<String, BTreeSet<String>>;
 
@@ -381,12 +437,48 @@ pub fn violations(graph: &Graph) -> Vec<String> {
     found
 }
 
+/// Each dependency through which dm-master or dmctl reaches one of `worker_crates`, the crates under `worker/`.
+pub fn worker_links(graph: &Graph, worker_crates: &BTreeSet<String>) -> Vec<String> {
+    let mut found = Vec::new();
+    for program in WITHOUT_WORKER {
+        let (mut pending, mut seen) = (vec![program], BTreeSet::new());
+        while let Some(name) = pending.pop() {
+            for dep in graph.get(name).into_iter().flatten() {
+                if worker_crates.contains(dep) {
+                    found.push(format!("{program} links {dep}, which is under worker/: {name} uses it"));
+                } else if seen.insert(dep) {
+                    pending.push(dep);
+                }
+            }
+        }
+    }
+    found
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn graph(edges: &[(&str, &[&str])]) -> Graph {
         edges.iter().map(|(n, deps)| ((*n).to_owned(), deps.iter().map(|d| (*d).to_owned()).collect())).collect()
+    }
+
+    #[test]
+    fn a_crate_of_the_worker_is_found_at_any_depth() {
+        let graph = graph(&[
+            ("dm-master", &["dm-precheck", "tokio"]),
+            ("dm-precheck", &["dm-store"]),
+            ("dm-store", &["dm-row"]),
+            ("dmctl", &["dm-binlog"]),
+            ("dm-worker", &["dm-relay"]),
+        ]);
+        assert_eq!(
+            worker_links(&graph, &["dm-binlog", "dm-relay", "dm-row"].map(str::to_owned).into()),
+            [
+                "dm-master links dm-row, which is under worker/: dm-store uses it",
+                "dmctl links dm-binlog, which is under worker/: dmctl uses it",
+            ]
+        );
     }
 
     #[test]

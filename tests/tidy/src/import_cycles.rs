@@ -16,6 +16,9 @@ use crate::tree::Source;
 /// `["engine", "ddl"]` for `crate::engine::ddl`.
 type Module = Vec<String>;
 
+/// Folders that are checked like the product, although other rules count them as tests.
+const TOOLS: [&str; 3] = ["bench", "demo", "jepsen"];
+
 /// Circles that may exist: the crate's folder and its modules. Only a recursive grammar is a reason.
 const KNOWN: &[(&str, &[&str])] = &[
     // A column can hold an expression, a statement a table, a table a statement.
@@ -71,7 +74,8 @@ struct Crate {
 fn find(sources: &[Source]) -> Vec<(String, Circle)> {
     let mut crates: BTreeMap<String, Crate> = BTreeMap::new();
     let mut files = Vec::new();
-    for source in sources.iter().filter(|source| !source.is_test()) {
+    let is_tool = |source: &Source| TOOLS.iter().any(|folder| source.path.starts_with(folder));
+    for source in sources.iter().filter(|source| !source.is_test() || is_tool(source)) {
         let path = source.path.to_string_lossy().into_owned();
         let Some((folder, file)) = path.split_once("/src/").filter(|(_, file)| !file.starts_with("bin/")) else {
             continue;
@@ -275,6 +279,15 @@ mod tests {
             check(&[("a/x.rs", "use crate::b::B;"), ("b/y.rs", "use crate::a::A;"), ("a.rs", ""), ("b.rs", "")]),
             ["a b"]
         );
+    }
+
+    #[test]
+    fn tools_are_checked_too() {
+        for folder in ["bench", "demo", "jepsen/drill"] {
+            let source =
+                |name, text: &str| Source { path: format!("{folder}/src/{name}").into(), text: text.to_owned() };
+            assert_eq!(violations(&[source("a.rs", "use crate::b::B;"), source("b.rs", "use crate::a::A;")]).len(), 1);
+        }
     }
 
     #[test]

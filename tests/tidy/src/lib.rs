@@ -9,3 +9,4 @@ pub mod sizes;
 pub mod stored_names;
 pub mod tree;
 pub mod type_sizes;
+pub mod unused;

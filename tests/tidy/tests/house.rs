@@ -1,8 +1,11 @@
 //! Checks the conventions for the whole workspace, and prints the sizes.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
 
-use dm_tidy::{citations, code_map, dependencies, import_cycles, sizes, stored_names, tree, type_sizes};
+use dm_tidy::{citations, code_map, dependencies, import_cycles, sizes, stored_names, tree, type_sizes, unused};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().unwrap()
@@ -19,8 +22,8 @@ fn metadata() -> cargo_metadata::Metadata {
 
 #[test]
 fn crates_depend_downwards_only() {
-    let graph: dependencies::Graph = metadata()
-        .packages
+    let packages = metadata().packages;
+    let graph: dependencies::Graph = packages
         .iter()
         .map(|package| {
             let uses = package
@@ -33,7 +36,10 @@ fn crates_depend_downwards_only() {
         })
         .collect();
     assert!(graph.len() >= dependencies::LAWS.len(), "the workspace has lost crates: {:?}", graph.keys());
-    let found = dependencies::violations(&graph);
+    let of_worker = packages.iter().filter(|package| package.manifest_path.starts_with(root().join("worker")));
+    let worker_crates: BTreeSet<String> = of_worker.map(|package| package.name.to_string()).collect();
+    assert!(worker_crates.contains("dm-worker"), "{worker_crates:?}");
+    let found = [dependencies::violations(&graph), dependencies::worker_links(&graph, &worker_crates)].concat();
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }
 
@@ -95,6 +101,18 @@ fn types_and_folders_stay_small() {
         println!("{folder}: {name}: {} methods, {} fields", size.n_methods, size.n_fields);
     }
     let found = type_sizes::violations(&sources);
+    assert!(found.is_empty(), "\n{}", found.join("\n"));
+}
+
+#[test]
+fn public_items_are_used() {
+    let metadata = metadata();
+    let folder = |path: &Path| path.strip_prefix(&metadata.workspace_root).unwrap().to_owned();
+    let crates = metadata.packages.iter().map(|package| {
+        let uses = package.dependencies.iter().filter_map(|dep| Some(folder(dep.path.as_ref()?.as_std_path())));
+        (folder(package.manifest_path.parent().unwrap().as_std_path()), uses.collect())
+    });
+    let found = unused::violations(&tree::sources(&root()).unwrap(), &crates.collect());
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 }
 

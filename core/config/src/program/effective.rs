@@ -11,6 +11,7 @@ use super::{
     logging::LogOptions,
     master::{self, InitialMembership, RaftProfile},
     server_tls::TlsPaths,
+    traffic::{DEFAULT_TIMEOUT, TrafficConfig},
     worker,
 };
 use crate::{db::AllowedPasswords, duration::GoDuration};
@@ -20,7 +21,6 @@ impl master::ResolvedMaster {
         let mut file =
             File::new(&self.log, self.tls.as_ref(), self.secret_key_path.as_deref(), &self.allowed_passwords);
         file.set("name", self.name.as_str());
-        file.set("allowed-s3-endpoints", self.allowed_s3_endpoints.clone());
         file.set("master-addr", self.master_addr.as_str());
         file.set("advertise-addr", self.advertise_addr.as_str());
         file.set("status-addr", self.status_addr.as_deref().unwrap_or_default());
@@ -45,8 +45,23 @@ impl master::ResolvedMaster {
         if self.webhook.is_some() {
             file.set("webhook", Table::from_iter([("url".to_owned(), Value::from("******"))]));
         }
+        if !self.cutover.is_empty() {
+            file.set("cutover", Table::from_iter(self.cutover.iter().map(|(task, it)| (task.clone(), masked(it)))));
+        }
         file.0.to_string()
     }
+}
+
+/// Shows which commands exist.
+fn masked(traffic: &TrafficConfig) -> Value {
+    let commands = [
+        ("pause-command", &traffic.pause_command),
+        ("switch-command", &traffic.switch_command),
+        ("resume-command", &traffic.resume_command),
+    ];
+    let commands = commands.into_iter().filter(|(_, text)| text.is_some()).map(|(key, _)| (key, "******".to_owned()));
+    let timeout = ("command-timeout", traffic.command_timeout.unwrap_or(GoDuration(DEFAULT_TIMEOUT)).to_string());
+    Value::Table(commands.chain([timeout]).map(|(key, value)| (key.to_owned(), Value::from(value))).collect())
 }
 
 impl worker::ResolvedWorker {

@@ -15,7 +15,8 @@ use super::{
     secrets::RawSecrets,
     server_tls::{RawTls, TlsPaths},
     toml_file::{self, Keys, TomlProblem},
-    webhook::{self, WebhookConfig},
+    traffic::TrafficConfig,
+    webhook::WebhookConfig,
 };
 use crate::{Error, Warning, db::AllowedPasswords, duration::GoDuration};
 
@@ -68,6 +69,8 @@ pub struct Config {
     pub raft: Option<Raft>,
     /// Notifies a chat or a pager. Use the same settings on all masters.
     pub webhook: Option<WebhookConfig>,
+    /// For each task, the commands that move its traffic during a cutover. Use the same settings on all masters.
+    pub cutover: BTreeMap<String, TrafficConfig>,
 }
 
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
@@ -151,9 +154,10 @@ pub struct ResolvedMaster {
     pub v1_sources_path: Option<String>,
     pub secret_key_path: Option<String>,
     pub allowed_passwords: AllowedPasswords,
-    pub allowed_s3_endpoints: Vec<String>,
     pub raft_profile: RaftProfile,
     pub webhook: Option<WebhookConfig>,
+    /// By task.
+    pub cutover: BTreeMap<String, TrafficConfig>,
 }
 
 /// How a master without data gets into its cluster. One that has data ignores this.
@@ -212,7 +216,6 @@ pub const LONG_FLAGS: &[&str] = &[
     "secret-key-path",
     "allowed-password-env",
     "allowed-password-paths",
-    "allowed-s3-endpoints",
 ];
 
 const NO_ETCD: &str = "it tuned the embedded etcd, which this version does not have";
@@ -249,7 +252,6 @@ const KEYS: Keys = Keys {
         "secret-key-path",
         "allowed-password-env",
         "allowed-password-paths",
-        "allowed-s3-endpoints",
         "raft.profile",
         "webhook.url",
         "webhook.authorization",
@@ -257,6 +259,10 @@ const KEYS: Keys = Keys {
         "webhook.events",
         "webhook.ssl-ca",
         "webhook.proxy",
+        "cutover.*.pause-command",
+        "cutover.*.switch-command",
+        "cutover.*.resume-command",
+        "cutover.*.command-timeout",
     ],
     ignored: &[
         ("max-txn-ops", NO_ETCD),
@@ -283,7 +289,7 @@ impl Config {
     pub fn from_toml(text: &str) -> Result<(Self, Vec<Warning>), Error> {
         toml_file::parse(text, &KEYS).map_err(|problem| match problem {
             TomlProblem::Syntax(mut source) => {
-                source.set_input(Some(&webhook::mask(text)));
+                source.set_input(Some(&mask_secrets(text)));
                 Error::MasterToml { source }
             }
             TomlProblem::UnknownKeys(keys) => Error::MasterUnknown { keys },
@@ -360,6 +366,7 @@ impl Config {
         let experimental = self.experimental.and_then(|experimental| experimental.openapi);
         let profile = self.raft.and_then(|raft| raft.profile).unwrap_or_default();
         let rpc_rate_limit = self.rpc.rpc_rate_limit.filter(|limit| limit.is_finite() && *limit > 0.0);
+        self.cutover.values().try_for_each(TrafficConfig::check)?;
         Ok(ResolvedMaster {
             log: self.log.finish()?,
             tls,
@@ -384,10 +391,10 @@ impl Config {
             openapi: self.openapi.or(experimental).unwrap_or(true),
             v1_sources_path: set(self.v1_sources_path),
             allowed_passwords: self.secrets.allowed_passwords()?,
-            allowed_s3_endpoints: self.secrets.allowed_s3_endpoints()?,
             secret_key_path: set(self.secrets.secret_key_path),
             raft_profile: RaftProfile::parse(profile)?,
             webhook: self.webhook,
+            cutover: self.cutover,
         })
     }
 }
@@ -401,6 +408,14 @@ impl RaftProfile {
             _ => Err(Error::Value { key: "raft.profile", text, expected: "one of lan, fast, wan" }),
         }
     }
+}
+
+/// Masks a file from the first mention of a section with secrets on, because a syntax error quotes its line. Offsets
+/// and line numbers are preserved.
+fn mask_secrets(file: &str) -> String {
+    let start = ["webhook", "cutover"].into_iter().filter_map(|section| file.find(section)).min();
+    let (before, rest) = file.split_at(start.unwrap_or(file.len()));
+    before.chars().chain(rest.bytes().map(|byte| if byte == b'\n' { '\n' } else { '*' })).collect()
 }
 
 fn membership(

@@ -1,10 +1,9 @@
-//! The keys with which dm-master and dm-worker obtain the passwords of sources and targets, and restrict their own
-//! credentials.
+//! The keys with which dm-master and dm-worker obtain the passwords of sources and targets.
 
 use serde::Deserialize;
 
 use super::flags::overlay;
-use crate::{Error, db::AllowedPasswords, storage::is_endpoint};
+use crate::{Error, db::AllowedPasswords};
 
 /// The keys as they are written in a file or as flags.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
@@ -18,9 +17,6 @@ pub struct RawSecrets {
     pub allowed_password_env: Option<Vec<String>>,
     /// The directories and files that `password-file` of a source or task may name. Default: none.
     pub allowed_password_paths: Option<Vec<String>>,
-    /// The values of `endpoint` that an S3 URL without keys may have. They receive the S3 credentials of this process.
-    /// Default: none.
-    pub allowed_s3_endpoints: Option<Vec<String>>,
 }
 
 impl RawSecrets {
@@ -28,22 +24,9 @@ impl RawSecrets {
         overlay(&mut self.secret_key_path, flags.secret_key_path);
         overlay(&mut self.allowed_password_env, flags.allowed_password_env);
         overlay(&mut self.allowed_password_paths, flags.allowed_password_paths);
-        overlay(&mut self.allowed_s3_endpoints, flags.allowed_s3_endpoints);
     }
 
     pub(super) fn allowed_passwords(&self) -> Result<AllowedPasswords, Error> {
         AllowedPasswords::parse(self.allowed_password_env.clone(), self.allowed_password_paths.clone())
-    }
-
-    pub(super) fn allowed_s3_endpoints(&self) -> Result<Vec<String>, Error> {
-        let endpoints = self.allowed_s3_endpoints.clone().unwrap_or_default();
-        if let Some(text) = endpoints.iter().find(|it| !is_endpoint(it)).cloned() {
-            return Err(Error::Value {
-                key: "allowed-s3-endpoints",
-                text,
-                expected: "a URL such as `https://minio:9000`",
-            });
-        }
-        Ok(endpoints)
     }
 }

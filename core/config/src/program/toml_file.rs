@@ -13,7 +13,7 @@ pub(crate) enum TomlProblem {
 
 /// Keys a program knows, besides those of its config struct.
 pub(crate) struct Keys {
-    /// Keys of the struct; nested ones as `table.key`.
+    /// Keys of the struct; nested ones as `table.key`. The table `*` stands for any name.
     pub(crate) known: &'static [&'static str],
     /// Accepted and ignored, with the reason.
     pub(crate) ignored: &'static [(&'static str, &'static str)],
@@ -40,17 +40,17 @@ pub(crate) fn parse<T: DeserializeOwned>(text: &str, keys: &Keys) -> Result<(T, 
 }
 
 fn unknown(table: &Table, known: &[&str]) -> Vec<String> {
-    let mut unknown = Vec::new();
+    let mut paths = Vec::new();
     for (key, value) in table {
-        let nested = format!("{key}.");
+        let nested = known.iter().filter_map(|path| path.split_once('.'));
+        let nested: Vec<_> = nested.filter(|(table, _)| table == key || *table == "*").map(|(_, rest)| rest).collect();
         match value {
-            Value::Table(inner) if known.iter().any(|known| known.starts_with(&nested)) => {
-                let paths = inner.keys().map(|inner| format!("{nested}{inner}"));
-                unknown.extend(paths.filter(|path| !known.contains(&path.as_str())));
+            Value::Table(inner) if !nested.is_empty() => {
+                paths.extend(unknown(inner, &nested).iter().map(|path| format!("{key}.{path}")));
             }
             _ if known.contains(&key.as_str()) => {}
-            _ => unknown.push(key.clone()),
+            _ => paths.push(key.clone()),
         }
     }
-    unknown
+    paths
 }

@@ -29,10 +29,3 @@ impl fmt::Debug for WebhookConfig {
         f.write_str("******")
     }
 }
-
-/// Masks a file from the first mention of the webhook on, because a syntax error quotes its line. Offsets and line
-/// numbers are preserved.
-pub(super) fn mask(file: &str) -> String {
-    let (before, rest) = file.split_at(file.find("webhook").unwrap_or(file.len()));
-    before.chars().chain(rest.bytes().map(|byte| if byte == b'\n' { '\n' } else { '*' })).collect()
-}

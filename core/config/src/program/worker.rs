@@ -13,7 +13,7 @@ use super::{
     server_tls::{RawTls, TlsPaths},
     toml_file::{self, Keys, TomlProblem},
 };
-use crate::{Error, Warning, db::AllowedPasswords, duration::GoDuration};
+use crate::{Error, Warning, db::AllowedPasswords, duration::GoDuration, storage::is_endpoint};
 
 /// The file's keys, or the command line's flags. [`merge`](Self::merge) puts flags over the file,
 /// [`finish`](Self::finish) checks the result.
@@ -50,6 +50,9 @@ pub struct Config {
     pub redact_info_log: Option<bool>,
     #[serde(flatten)]
     pub secrets: RawSecrets,
+    /// The values of `endpoint` that an S3 URL without keys may have. They receive the S3 credentials of this process.
+    /// Default: none.
+    pub allowed_s3_endpoints: Option<Vec<String>>,
 }
 
 /// What a worker runs with.
@@ -176,6 +179,7 @@ impl Config {
         overlay(&mut self.self_fence_after, flags.self_fence_after);
         overlay(&mut self.relay_dir, flags.relay_dir);
         overlay(&mut self.redact_info_log, flags.redact_info_log);
+        overlay(&mut self.allowed_s3_endpoints, flags.allowed_s3_endpoints);
         self.secrets.merge(flags.secrets);
     }
 
@@ -207,6 +211,11 @@ impl Config {
             expected: "a name of at most 255 bytes",
         })?;
         let ttl_s = self.keepalive_ttl.filter(|seconds| *seconds > 0).unwrap_or(Self::DEFAULT_KEEPALIVE_TTL_S);
+        let allowed_s3_endpoints = self.allowed_s3_endpoints.unwrap_or_default();
+        if let Some(text) = allowed_s3_endpoints.iter().find(|it| !is_endpoint(it)).cloned() {
+            let expected = "a URL such as `https://minio:9000`";
+            return Err(Error::Value { key: "allowed-s3-endpoints", text, expected });
+        }
         Ok(ResolvedWorker {
             log: self.log.finish()?,
             tls,
@@ -221,7 +230,7 @@ impl Config {
             self_fence_after: self.self_fence_after.map(|after| after.0).filter(|after| !after.is_zero()),
             redact_info_log: self.redact_info_log.unwrap_or(false),
             allowed_passwords: self.secrets.allowed_passwords()?,
-            allowed_s3_endpoints: self.secrets.allowed_s3_endpoints()?,
+            allowed_s3_endpoints,
             secret_key_path: set(self.secrets.secret_key_path),
         })
     }

@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use dm_ddl::CollationPolicy;
 use serde::{Deserialize, Serialize};
 
 macro_rules! choice {
@@ -155,6 +156,15 @@ impl TaskMode {
         match self {
             Self::All | Self::Incremental | Self::LoadAndSync => true,
             Self::Full | Self::Dump | Self::Load => false,
+        }
+    }
+}
+
+impl From<Collation> for CollationPolicy {
+    fn from(choice: Collation) -> Self {
+        match choice {
+            Collation::Loose => Self::Loose,
+            Collation::Strict => Self::Strict,
         }
     }
 }

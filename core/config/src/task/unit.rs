@@ -1,4 +1,4 @@
-//! The task file's settings for each phase (*unit*) of a migration, with their defaults: dump and load (reading and
+//! The task file's settings for each unit of a migration, with their defaults: dump and load (reading and
 //! writing the full copy), sync (binlog replication), and validation. The keys are those of the original DM ("DM"
 //! below). Values are checked here; what depends on the task or the source is checked where both are known.
 

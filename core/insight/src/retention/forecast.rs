@@ -116,7 +116,8 @@ impl Forecast {
     }
 
     /// The shorter of the two predictions.
-    pub fn remaining(&self) -> Option<Duration> {
+    #[cfg(test)]
+    pub(crate) fn remaining(&self) -> Option<Duration> {
         shorter(self.by_settings, self.by_purges)
     }
 }

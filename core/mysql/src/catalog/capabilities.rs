@@ -1,11 +1,7 @@
 //! Asks a server which charsets, collations, types and clauses it has. It changes nothing and needs no privilege.
-//!
-//! The `Translator`, which rewrites the source's DDL for the target, uses the result to replace what the target lacks.
-//! `Feature::PROBES` pairs optional syntax with a sample ALTER clause; `LateTimestamp` is TIMESTAMP beyond 2038.
 
-use dm_config::task::Collation;
-use dm_ddl::table::standard_name;
-use dm_translate::{Capabilities, CollationPolicy, Feature, Product, Servers, Translator};
+use dm_ddl::{Capabilities, Feature, table::standard_name};
+use dm_model::Product;
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{Error, Result, ServerFacts, pipeline};
@@ -18,15 +14,6 @@ const TIDB_CHECKS: &str = "SHOW GLOBAL VARIABLES LIKE 'tidb_enable_check_constra
 const AFTER_2038: &str = "SELECT FROM_UNIXTIME(2147483648) IS NOT NULL";
 /// A syntax error, the same in TiDB, and an unknown type in MariaDB.
 const NOT_UNDERSTOOD: [u16; 3] = [1064, 1149, 4161];
-
-/// The translator of a task.
-pub fn translator(source: Capabilities, target: Capabilities, collation: Collation) -> Translator {
-    let policy = match collation {
-        Collation::Loose => CollationPolicy::Loose,
-        Collation::Strict => CollationPolicy::Strict,
-    };
-    Translator { servers: Servers { source, target }, policy }
-}
 
 /// The kind of a source, its charsets and its collations. These determine what a substitute in the target may stand
 /// for.

@@ -25,6 +25,7 @@
 //! # Ok::<(), dm_ddl::Error>(())
 //! ```
 
+mod capabilities;
 mod error;
 mod event_kind;
 pub mod fold;
@@ -36,6 +37,7 @@ mod syntax;
 pub mod table;
 pub mod tracker;
 
+pub use capabilities::{Capabilities, CollationPolicy, Feature};
 pub use error::Error;
 pub use event_kind::EventKind;
 pub use normalize::charset_defaults::CharsetDefaults;

@@ -89,11 +89,6 @@ impl Tracker {
         self.tables.remove(&self.key(name));
     }
 
-    /// The table exists, but its definition is not certain any more.
-    pub fn mark_stale(&mut self, name: &TableName) {
-        self.tables.insert(self.key(name), TrackedTable { name: name.clone(), table: None });
-    }
-
     /// Every table in order of its name, `None` for stale ones.
     pub fn iter(&self) -> impl Iterator<Item = (&TableName, Option<&Table>)> {
         self.tables.values().map(|entry| (&entry.name, entry.table.as_ref()))

@@ -7,20 +7,12 @@
 
 use std::collections::BTreeSet;
 
+use dm_ddl::Capabilities;
 use dm_ddl::fold::Fold;
 use dm_ddl::table::{Table, is_no_pad, of_collation, standard_name};
-use dm_model::Flavor;
+use dm_model::{Flavor, Product};
 
-use crate::capabilities::{Capabilities, Product, Servers};
-
-/// The task's `collation_compatible`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CollationPolicy {
-    /// A collation that the target lacks gets a substitute.
-    Loose,
-    /// A collation that the target lacks is an error.
-    Strict,
-}
+use crate::servers::Servers;
 
 /// Languages with the same rules in MySQL's `0900` and MariaDB's `uca1400` collations, as each of them names them.
 /// Swedish, Turkish and the others equate different letters in the two.
@@ -44,16 +36,29 @@ pub(crate) fn charset_of(collation: &str) -> &str {
     of_collation(collation).unwrap_or("utf8mb4")
 }
 
-impl Capabilities {
+/// Chooses among the collations of a server.
+pub trait Collations {
     /// The collation of a text column in a table of this server.
-    pub(crate) fn collation_of(&self, table: &Table, column: &str) -> Option<String> {
+    fn collation_of(&self, table: &Table, column: &str) -> Option<String>;
+
+    /// The collation itself if this server has it, otherwise its nearest substitute.
+    fn nearest_collation(&self, collation: &str) -> Option<String>;
+
+    /// As [`nearest_collation`](Self::nearest_collation), but never for another version of Unicode.
+    fn nearest_collation_for_keys(&self, collation: &str) -> Option<String>;
+
+    /// The nearest collation of `charset` or of utf8mb4.
+    fn substitute(&self, collation: &str, charset: &str) -> Option<String>;
+}
+
+impl Collations for Capabilities {
+    fn collation_of(&self, table: &Table, column: &str) -> Option<String> {
         let (at, _) = table.column(column)?;
         let default = self.charsets.get(&standard_name(table.column_charset(at)?));
         table.column_collation(at).map(standard_name).or_else(|| default.cloned())
     }
 
-    /// The collation itself if this server has it, otherwise its nearest substitute.
-    pub fn nearest_collation(&self, collation: &str) -> Option<String> {
+    fn nearest_collation(&self, collation: &str) -> Option<String> {
         // TiDB's latin1 columns hold UTF-8, but its functions and key prefixes count their bytes.
         let is_usable = self.product != Product::TiDb || charset_of(collation) != "latin1";
         if is_usable && self.collations.contains(collation) {
@@ -62,8 +67,7 @@ impl Capabilities {
         self.substitute(collation, if is_usable { charset_of(collation) } else { "utf8mb4" })
     }
 
-    /// As [`nearest_collation`](Self::nearest_collation), but never for another version of Unicode.
-    pub fn nearest_collation_for_keys(&self, collation: &str) -> Option<String> {
+    fn nearest_collation_for_keys(&self, collation: &str) -> Option<String> {
         let nearest = self.nearest_collation(collation)?;
         let rules = |name: &str| name.split_once('_').map(|(_, rules)| rules.replace("nopad_", ""));
         if nearest.ends_with("_bin") || rules(&nearest) == rules(collation) {
@@ -73,8 +77,7 @@ impl Capabilities {
         self.substitute(&format!("{charset}_{}bin", if is_no_pad(collation) { "nopad_" } else { "" }), charset)
     }
 
-    /// The nearest collation of `charset` or of utf8mb4.
-    pub(crate) fn substitute(&self, collation: &str, charset: &str) -> Option<String> {
+    fn substitute(&self, collation: &str, charset: &str) -> Option<String> {
         let (own, rules) = collation.split_once('_')?;
         let mut candidates = if UNICODE.contains(&own) { similar(rules) } else { Vec::new() };
         candidates.extend(["bin", "nopad_bin", "0900_bin"].map(str::to_owned));

@@ -14,10 +14,10 @@
 //! 4. `advice` writes the commands that an error offers to the operator.
 //!
 //! ```
-//! use dm_translate::{Capabilities, CollationPolicy, Product, Servers, Translator};
+//! use dm_translate::{Capabilities, CollationPolicy, Product, Translator};
 //!
-//! let servers = Servers { source: Capabilities::new(Product::MariaDb), target: Capabilities::new(Product::TiDb) };
-//! let translator = Translator { servers, policy: CollationPolicy::Loose };
+//! let (source, target) = (Capabilities::new(Product::MariaDb), Capabilities::new(Product::TiDb));
+//! let translator = Translator::new(source, target, CollationPolicy::Loose);
 //!
 //! // TiDB has no UUID type.
 //! let (create, warnings) = translator.translate_create("CREATE TABLE orders (id UUID)", "shop")?;
@@ -28,7 +28,6 @@
 
 mod advice;
 mod alter;
-mod capabilities;
 mod check;
 mod collation;
 mod expression;
@@ -39,15 +38,18 @@ mod index;
 mod mapping;
 mod refusal;
 mod rewrite;
+mod servers;
 mod source_ddl;
 mod text;
 mod translator;
 
 pub use advice::rebuild::{fills_rebuild_table, is_rebuild_table};
-pub use capabilities::{Capabilities, Feature, Product, Servers};
 pub use check::computed::ComputedValues;
-pub use collation::CollationPolicy;
+pub use collation::Collations;
+pub use dm_ddl::{Capabilities, CollationPolicy, Feature};
+pub use dm_model::Product;
 pub use refusal::{Refusal, Unsupported, VALUE_FOUND};
+pub use servers::Servers;
 pub use source_ddl::Subject;
 pub use translator::check_names::without_check_names;
 pub use translator::renamed_tables::RenamedTable;

@@ -5,10 +5,11 @@ mod index_limits;
 mod key_collation;
 
 use dm_ddl::table::{Column, DataType, Table, max_bytes_per_char, of_collation, standard_name};
+use dm_ddl::{CollationPolicy, Feature};
 
-use crate::capabilities::{Feature, Servers};
-use crate::collation::{CollationPolicy, charset_of};
+use crate::collation::{Collations, charset_of};
 use crate::expression::mentions;
+use crate::servers::Servers;
 
 /// The longest VARCHAR in utf8mb4.
 const MAX_VARCHAR_CHARS: u32 = 16_383;

@@ -8,9 +8,7 @@ use dm_ddl::alter::Change;
 use dm_ddl::table::Table;
 use dm_ddl::{Piece, is_external_engine, named_engines};
 use dm_model::error::{Class, Code, Coded, Level, Report, Retry, Scope};
-use dm_model::shell_word;
-
-use crate::capabilities::Product;
+use dm_model::{Product, shell_word};
 
 const TIDB_MANUAL: &str = "https://docs.pingcap.com/tidb/stable";
 pub(crate) const DEFAULT_VALUES: &str = "data-type-default-values/#specify-expressions-as-default-values";

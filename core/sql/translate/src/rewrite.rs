@@ -11,10 +11,10 @@ mod options;
 
 use std::collections::BTreeSet;
 
-use dm_ddl::Editor;
 use dm_ddl::table::{of_collation, standard_name};
+use dm_ddl::{CollationPolicy, Editor};
 
-use crate::collation::{CollationPolicy, charset_of, describe};
+use crate::collation::{charset_of, describe};
 use crate::refusal::Refusal;
 use crate::source_ddl::SourceDdl;
 

@@ -3,14 +3,14 @@
 
 use dm_ddl::alter::Change;
 use dm_ddl::table::{Column, DataType, Index, IndexKind, IndexOn, SchemaDefaults, Table};
-use dm_ddl::{Piece, SqlMode};
+use dm_ddl::{CollationPolicy, Piece, SqlMode};
 use dm_model::TableName;
 
-use crate::capabilities::Servers;
-use crate::collation::{CollationPolicy, charset_of};
+use crate::collation::charset_of;
 use crate::index::column_definitions;
 use crate::mapping::{Mapping, is_bytes};
 use crate::refusal::Unsupported;
+use crate::servers::Servers;
 
 /// What is known about the table of a statement.
 #[derive(Debug, Clone, Copy, Default)]

@@ -3,9 +3,8 @@
 use dm_ddl::column::ColumnDef;
 use dm_ddl::table::{DataType, print};
 use dm_ddl::{Editor, Error, Piece};
-use dm_model::TableName;
+use dm_model::{Product, TableName};
 
-use crate::capabilities::Product;
 use crate::collation::charset_clause;
 
 /// The table that the statement changes; an empty name for a statement about a database.

@@ -14,27 +14,27 @@ use dm_ddl::alter::{Change, PartitionChange};
 use dm_ddl::lexer::without_comments;
 use dm_ddl::statement::Body;
 use dm_ddl::table::{Column, DataType, Table, parse_create};
-use dm_ddl::{ParseContext, Piece, SqlMode, alter_for_index, pieces};
-use dm_model::TableName;
+use dm_ddl::{Capabilities, CollationPolicy, ParseContext, Piece, SqlMode, alter_for_index, pieces};
+use dm_model::{Product, TableName};
 
 use crate::advice::copy_again;
 use crate::advice::rebuild::{Conversions, Rebuild};
 use crate::alter::AlterPlanner;
 use crate::alter::added_columns::with_final_columns;
 use crate::alter::correction::needs_keys_added_again;
-use crate::capabilities::{Product, Servers};
 use crate::check::computed::{self, ComputedValues};
 use crate::check::conversion::ConvertedColumns;
 use crate::check::doubt::{Doubt, StopsIf};
 use crate::check::duplicates::Duplicates;
 use crate::check::own_results::OwnResults;
 use crate::check::value_check::ValueCheck;
-use crate::collation::{CollationPolicy, is_similar};
+use crate::collation::{Collations, is_similar};
 use crate::expression::mentions;
 use crate::implicit_keys::ImplicitKeys;
 use crate::mapping::is_bytes;
 use crate::refusal::{Refusal, Unsupported, VALUE_REFUSED, check_engines};
 use crate::rewrite::Rewrite;
+use crate::servers::Servers;
 use crate::source_ddl::{SourceDdl, Subject};
 use crate::text::{table_of, without_version_comments};
 
@@ -72,6 +72,10 @@ pub struct Translator {
 }
 
 impl Translator {
+    pub fn new(source: Capabilities, target: Capabilities, policy: CollationPolicy) -> Self {
+        Self { servers: Servers { source, target }, policy }
+    }
+
     /// Translates a piece of the source's binlog.
     ///
     /// # Errors

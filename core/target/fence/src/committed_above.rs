@@ -4,8 +4,8 @@
 //! set is stored as runs of numbers: its size depends on how many transactions wait, not on how many are committed.
 //! Invalid bytes from a target are refused, never guessed.
 //!
-//! Transactions commit in parallel, and the *watermark* is the number up to which all are committed. With 1 to 4, 6, 7
-//! and 9 committed, it is 4 and the set is `6-7,9`. Both are stored in the target's progress rows.
+//! With 1 to 4, 6, 7 and 9 committed, the watermark is 4 and the set is `6-7,9`. Both are stored in the target's
+//! progress rows.
 
 use std::{
     collections::BTreeMap,
@@ -138,11 +138,6 @@ impl CommittedAbove {
         rest
     }
 
-    /// True when every number of `other` is in `self`.
-    pub fn contains_all(&self, other: &Self) -> bool {
-        other.minus(self).is_empty()
-    }
-
     /// The runs, first and last number of each, ascending.
     pub fn runs(&self) -> impl Iterator<Item = (SequenceNumber, SequenceNumber)> {
         self.runs.iter().map(|(&first, &last)| (SequenceNumber(first), SequenceNumber(last)))
@@ -151,10 +146,6 @@ impl CommittedAbove {
     /// The numbers, ascending.
     pub fn iter(&self) -> impl Iterator<Item = SequenceNumber> {
         self.runs.iter().flat_map(|(&first, &last)| (first..=last).map(SequenceNumber))
-    }
-
-    pub fn first(&self) -> Option<SequenceNumber> {
-        self.runs.first_key_value().map(|(first, _)| SequenceNumber(*first))
     }
 
     pub fn last(&self) -> Option<SequenceNumber> {

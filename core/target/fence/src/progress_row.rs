@@ -138,8 +138,6 @@ pub enum AdvanceError {
     AlreadyDone { transaction: SequenceNumber },
     #[error("the committed-above set takes {n_bytes} bytes, the column holds {}", CommittedAbove::MAX_BYTES)]
     TooLarge { n_bytes: usize },
-    #[error("slicing must not change while {n_transactions} transactions above the watermark are committed")]
-    SlicingChanged { n_transactions: u64 },
 }
 
 impl ProgressRow {
@@ -223,14 +221,6 @@ impl ProgressRow {
             src_ts: self.src_ts,
             slicing: self.slicing,
         }
-    }
-
-    /// The UPDATE that changes how source transactions are sliced; needs an empty committed-above set (rule 10).
-    pub fn reslice(&self, slicing: Slicing) -> Result<FenceUpdate, AdvanceError> {
-        if slicing != self.slicing && !self.committed_above.is_empty() {
-            return Err(AdvanceError::SlicingChanged { n_transactions: self.committed_above.len() });
-        }
-        Ok(FenceUpdate { slicing, ..self.touch() })
     }
 
     /// The row after `update` was acknowledged. `batch_crc` is what was written with it.

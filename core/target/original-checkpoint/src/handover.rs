@@ -3,9 +3,6 @@
 //!
 //! Starting a task writes only our own meta tables, so DM can resume wherever the start is interrupted. The worker does
 //! the rest before its first row, and only if DM has not advanced since.
-//!
-//! The *global row* of DM's checkpoint holds the subtask's binlog position and, after a clean stop, the `exit` position
-//! beyond which DM has written nothing.
 
 use std::collections::BTreeSet;
 

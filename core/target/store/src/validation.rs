@@ -62,8 +62,8 @@ pub enum Setting {
     /// Expires by itself, so that an interrupted cutover does not leave the budget lifted. Zero ends it.
     UrgentFor(Duration),
     Cutover(Option<Location>),
-    /// Lasts until [`ValidationStore::abandon_cutover_sql`] is run.
-    CutoverCompleted,
+    /// [`Settings::is_cut_over`].
+    CutOver(bool),
 }
 
 /// The mode that the task file asks for.
@@ -116,7 +116,7 @@ impl ValidationStore {
             Setting::Stopped(is_stopped) => ("is_stopped", is_stopped.to_string()),
             Setting::MinRound(round) => ("min_round", round.to_string()),
             Setting::UrgentFor(time) => ("urgent_until", format!("UNIX_TIMESTAMP() + {}", time.as_secs())),
-            Setting::CutoverCompleted => ("is_cut_over", true.to_string()),
+            Setting::CutOver(is_cut_over) => ("is_cut_over", is_cut_over.to_string()),
             Setting::Cutover(location) => ("cutover", literal_or_null(location.as_ref().map(encode).as_deref())),
         };
         if self.select::<u64>("epoch", VALIDATION, "").await?.is_empty() {
@@ -127,12 +127,6 @@ impl ValidationStore {
             "INSERT INTO {table} (task, source, {column}) VALUES ({key}, {value}) ON DUPLICATE KEY UPDATE {column} = {value}"
         );
         self.write(&sql).await.map(drop)
-    }
-
-    /// The statement that clears [`Settings::is_cut_over`] for the whole task.
-    pub fn abandon_cutover_sql(&self) -> String {
-        let (table, task) = (self.scope.table(VALIDATION), literal(self.scope.subtask.task.as_str()));
-        format!("UPDATE {table} SET is_cut_over = 0 WHERE task = {task}")
     }
 
     /// Discards all table results, so that every row is compared again. A status reflects the request once its

@@ -5,7 +5,7 @@
 use dm_model::{Location, TableName, UnixMillis, error::Report};
 use serde::{Deserialize, Serialize};
 
-use super::{Budget, DifferenceState, Mode, RowKey};
+use super::{Budget, DifferenceState, Mode, OtherWriter, RowKey, TargetPosition, TargetWatch};
 
 /// The state of one subtask's validator.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +33,13 @@ pub struct Status {
     pub validated: Option<Location>,
     /// The UUID of the source server that `validated` refers to.
     pub source_uuid: String,
+    /// Replication's progress, in a mode that follows changes. The progress rows may be seconds behind it.
+    pub replicated: Option<Replicated>,
+    pub target_watch: TargetWatch,
+    /// [`TableStatus::other_writer`] accounts for the target's binlog before this position.
+    pub watched: Option<TargetPosition>,
+    /// The number of tables that are [outdated](TableStatus::is_outdated).
+    pub n_outdated: u64,
     /// Row changes that were read from the binlog and compared, or are still to be compared.
     pub processed: ChangeCounts,
     pub pending: ChangeCounts,
@@ -46,6 +53,16 @@ pub struct Status {
     pub waiting: Option<String>,
     /// Why the last attempt failed. The validator retries by itself.
     pub error: Option<Report>,
+}
+
+/// What replication has committed in the target.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replicated {
+    /// The target has every change before this location, except those of detached tables.
+    pub location: Location,
+    pub n_detached: usize,
+    /// Some of the XA transactions that are prepared at that point; empty if there is none.
+    pub prepared: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,6 +107,9 @@ pub struct TableStatus {
     /// The rows that the unfinished scan has read, and when it began.
     pub n_rows_scanned: u64,
     pub scan_began_at: Option<UnixMillis>,
+    /// Since the last complete scan began, and since the unfinished one began.
+    pub other_writer: Option<OtherWriter>,
+    pub scan_other_writer: Option<OtherWriter>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -178,6 +198,13 @@ impl TableStatus {
             cursor: None,
             n_rows_scanned: 0,
             scan_began_at: None,
+            other_writer: None,
+            scan_other_writer: None,
         }
+    }
+
+    /// Whether the table was compared, but may have changed in the target since. A cutover has it scanned again.
+    pub fn is_outdated(&self) -> bool {
+        self.state == TableState::Compared && self.other_writer.is_some()
     }
 }

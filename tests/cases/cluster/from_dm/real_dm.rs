@@ -4,10 +4,7 @@
 use anyhow::{Context, Result, ensure};
 use dm_tests::{
     Server, ServerKind, ServerOptions, Version,
-    cluster::{
-        Options,
-        minimal::{self, MinimalCluster},
-    },
+    cluster::{self, Cluster, Dmctl, Options},
     contents, wait,
 };
 
@@ -21,21 +18,21 @@ const TYPES: &str = "CREATE TABLE back.types (id BIGINT UNSIGNED NOT NULL, code 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs TiDB and the original DM"]
 async fn dm_goes_on_between_two_alters() -> Result<()> {
-    let programs = minimal::real_dm()?;
+    let programs = cluster::real_dm()?;
     for (source, by_gtid) in [(Version::MARIADB_10_11, false), (Version::MYSQL_8_0, true)] {
         let mut bench =
             Bench::start(ServerKind::MariaDb, Options { n_masters: 1, n_workers: 1, ..Options::default() }).await?;
         bench.source = Server::start(source, ServerOptions::default()).await?;
         bench.target = Server::start(Version::TIDB, ServerOptions::default()).await?;
-        let dm = MinimalCluster::start(&programs, bench.folder()).await?;
-        Box::pin(there_and_back(&bench, &dm, by_gtid))
+        let dm = Cluster::start(&bench.folder().join("original"), Options::plain(&programs)).await?;
+        Box::pin(there_and_back(&bench, &dm.dmctl(), by_gtid))
             .await
-            .with_context(|| format!("{source:?}: {}", dm.workers[0].log_tail(25)))?;
+            .with_context(|| format!("{source:?}: {}", dm.log_tails()))?;
     }
     Ok(())
 }
 
-async fn there_and_back(bench: &Bench, dm: &MinimalCluster, by_gtid: bool) -> Result<()> {
+async fn there_and_back(bench: &Bench, dm: &Dmctl, by_gtid: bool) -> Result<()> {
     let dmctl = bench.dmctl();
     let source = bench.file("src.yaml", &bench.source_text("src").replace("true", &by_gtid.to_string()))?;
     let task = bench.file("back.yaml", &bench.task("back", "all", &["src"], "back"))?;

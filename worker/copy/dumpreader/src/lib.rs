@@ -14,5 +14,5 @@ mod survey;
 pub use dump::{Dump, open_storage};
 pub use error::Error;
 pub use segment_reader::SegmentReader;
-pub use summary::{Notice, Summary, summarize};
-pub use survey::{Start, Survey};
+pub use summary::summarize;
+pub use survey::Survey;

@@ -1,44 +1,21 @@
-//! Everything that the precheck needs from a dump, as plain data. Reading is bounded in time and memory.
+//! Reads a dump for the precheck. Reading is bounded in time and memory.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use dm_config::{SubtaskConfig, storage::Address};
 use dm_dumpfile::{Limits, Problem};
-use dm_model::{Flavor, TableName, error::Report};
+use dm_model::{
+    Flavor, TableName,
+    dump::{Notice, Summary},
+    error::Report,
+};
 
-use crate::{Dump, Error, Start, Survey};
+use crate::{Dump, Error, Survey};
 
 const READ_LIMIT: Duration = Duration::from_secs(10);
 /// The process has more important work than a precheck.
 const N_THREADS: usize = 2;
 const WORKER_CHECKS: &str = "The worker checks the whole dump before it writes the first row.";
-
-/// What [`summarize`] has found.
-#[derive(Debug, Clone, Default)]
-pub struct Summary {
-    /// The CREATE DATABASE statements.
-    pub databases: BTreeMap<String, String>,
-    /// The CREATE TABLE statements of the tables that the task includes.
-    pub tables: BTreeMap<TableName, String>,
-    /// No definition is missing, even if some rows were not read.
-    pub has_all_tables: bool,
-    /// `None` if it cannot be determined.
-    pub start: Option<Start>,
-    /// Why the dump cannot be loaded.
-    pub errors: Vec<Report>,
-    /// Why this process cannot read the dump. Another one may have the folder or the credentials.
-    pub unreachable: Option<Report>,
-    pub notices: Vec<Notice>,
-}
-
-/// A warning for the user.
-#[derive(Debug, Clone)]
-pub struct Notice {
-    pub text: String,
-    /// Empty if it concerns the whole dump.
-    pub tables: Vec<TableName>,
-    pub instruction: String,
-}
 
 /// Reads the subtask's dump for up to ten seconds, within [`Limits::of_precheck`]. `flavor` is the source's.
 pub async fn summarize(subtask: &SubtaskConfig, flavor: Flavor) -> Summary {

@@ -5,7 +5,7 @@ use dm_dumpfile::{
     Contents,
     metadata::{Metadata, Position},
 };
-use dm_model::{BinlogPosition, Flavor, Location};
+use dm_model::{BinlogPosition, Flavor, Location, dump::Start};
 
 use crate::error::Error;
 
@@ -18,17 +18,6 @@ pub struct Survey {
     pub(crate) metadata: Option<Metadata>,
     /// The file that should have the position.
     pub(crate) position_file: String,
-}
-
-/// Where replication starts.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Start {
-    /// Empty only if the task does not replicate.
-    pub location: Location,
-    /// The dump was made without locks, and may already contain any change up to here.
-    pub consistent_from: Option<Location>,
-    /// The dump has no position, so this is the task's `meta`.
-    pub is_meta: bool,
 }
 
 impl Survey {

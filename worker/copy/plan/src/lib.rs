@@ -60,14 +60,6 @@ pub struct Chunk {
 impl Chunk {
     /// The whole table.
     pub const ALL: Self = Self { lower: None, upper: None };
-
-    /// Splits a partially copied chunk after the last key that was written, into the part that is done and the rest.
-    pub fn split_at(&self, last: &Bound) -> (Self, Self) {
-        (
-            Self { lower: self.lower.clone(), upper: Some(last.clone()) },
-            Self { lower: Some(last.clone()), upper: self.upper.clone() },
-        )
-    }
 }
 
 /// Why a chunk cannot be planned or a row not be copied.

@@ -283,14 +283,6 @@ proptest! {
         }
     }
 
-    #[test]
-    fn a_split_chunk_holds_the_same_keys(lower in 0i128..10, last in 0i128..10, upper in 0i128..10, key in -5i128..15) {
-        let (lower, last, upper) = (lower, lower + last, lower + last + upper);
-        let whole = Chunk { lower: Some(Bound::of_integer(lower)), upper: Some(Bound::of_integer(upper)) };
-        let (done, left) = whole.split_at(&Bound::of_integer(last));
-        prop_assert_eq!(usize::from(holds(&done, key)) + usize::from(holds(&left, key)), usize::from(holds(&whole, key)));
-    }
-
     /// Each chunk is read at its own position, then the changes are replayed through the filter; the result must equal
     /// the source.
     #[test]

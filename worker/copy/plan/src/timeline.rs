@@ -1,5 +1,4 @@
-//! Orders the *snapshot positions* of a full copy (the binlog positions as of which its parts were read), and
-//! determines which of them precede a given binlog change.
+//! Orders the snapshot positions of a full copy, and determines which of them precede a given binlog change.
 //!
 //! File positions are comparable only for one server and base name; otherwise GTIDs are required. The sequence
 //! numbers of MariaDB GTIDs can decrease, so such a GTID counts as reached only when the reader's GTID set shows that
@@ -211,8 +210,8 @@ impl Timeline {
         }
     }
 
-    /// Whether the transaction `gtid` was read. A location stored by an older release may lack its server ID; then it
-    /// is only certain that replication began at the oldest snapshot position.
+    /// Whether the transaction `gtid` was read. A location that a server has reported may lack its server ID; then
+    /// it is only certain that replication began at the oldest snapshot position.
     fn has_read(&self, gtid: &mariadb::Gtid, read: &Location) -> Result<bool, Unordered> {
         let read = read.mariadb_gtids().ok_or(Unordered)?;
         let oldest = self.oldest().and_then(|oldest| oldest.location.mariadb_gtids());

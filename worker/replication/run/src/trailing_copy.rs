@@ -3,10 +3,6 @@
 //!
 //! Replication does not depend on the copy, so a failed write is only a warning. But replication stops if DM also
 //! writes to that table.
-//!
-//! Throughout this file, *DM* is the original implementation, to which a user may want to roll back. The *exit point*
-//! is the checkpoint entry that tells DM that nothing was written beyond it. `DmRuns` means that DM has written the
-//! table meanwhile.
 
 use std::{sync::Arc, time::Duration};
 

@@ -478,10 +478,6 @@ impl TableDefs {
         std::mem::take(&mut self.unsaved)
     }
 
-    pub fn has_unsaved(&self) -> bool {
-        !self.unsaved.is_empty()
-    }
-
     /// Whether a former owner has stored the result of this transaction.
     pub fn is_stored(&self, transaction: SequenceNumber) -> bool {
         self.taken_for == Some(transaction)
@@ -595,7 +591,7 @@ mod tests {
         assert!(table_defs.begin(SequenceNumber(19)).is_empty());
         assert_eq!(table_defs.begin(SequenceNumber(20)), [(TableName::new("s", "t"), Existence::Exists)]);
         assert_eq!(comment(&table_defs).as_deref(), Some("later"));
-        assert!(!table_defs.has_unsaved());
+        assert!(table_defs.take_unsaved().is_empty());
     }
 
     #[test]

@@ -5,20 +5,16 @@
 
 pub mod format_description;
 pub mod gtid;
-pub mod load;
 pub mod mariadb;
 pub mod query;
-pub mod session;
 pub mod simple;
 
 use dm_model::Flavor;
 
 pub use format_description::FormatDescription;
 pub use gtid::GtidEvent;
-pub use load::{AppendBlock, ExecuteLoadQuery};
-pub use mariadb::{GtidList, MariaDbGtid, StartEncryption, XaState};
+pub use mariadb::{GtidList, MariaDbGtid, XaState};
 pub use query::{CharsetTriple, Query, StatusVars};
-pub use session::{Intvar, IntvarKind, Rand, UserVar};
 pub use simple::{HeartbeatEvent, Incident, Rotate, XaPrepare, XidEvent};
 
 use crate::{
@@ -76,20 +72,16 @@ pub enum Body<'a> {
     /// MariaDB: the oldest file that crash recovery needs.
     BinlogCheckpoint(&'a [u8]),
     /// MariaDB: the file is encrypted from here on. Servers decrypt what they send.
-    StartEncryption(StartEncryption),
+    StartEncryption,
     TransactionPayload(TransactionPayload<'a>),
     XaPrepare(XaPrepare<'a>),
     Heartbeat(HeartbeatEvent<'a>),
     Incident(Incident<'a>),
-    Intvar(Intvar),
-    Rand(Rand),
-    UserVar(UserVar<'a>),
-    /// First block of a file loaded by statement-format LOAD DATA.
-    BeginLoadQuery(AppendBlock<'a>),
-    AppendBlock(AppendBlock<'a>),
-    ExecuteLoadQuery(ExecuteLoadQuery<'a>),
-    /// A loaded file is deleted without being used; the file's number.
-    DeleteFile(u32),
+    /// Input of a statement in STATEMENT format: an insert id, the seeds of RAND(), a user variable, or a block of a
+    /// loaded file. Such statements are never replayed, so the content is not decoded.
+    StatementInput,
+    /// LOAD DATA in STATEMENT format.
+    ExecuteLoadQuery(Query<'a>),
     /// Known, but irrelevant for the data: ignorable events, and group replication's own events.
     Ignorable,
     /// `ignorable`: the writing server says that readers may skip it.
@@ -144,19 +136,19 @@ impl<'a> Body<'a> {
                 Self::RowsQuery(cursor.take_rest())
             }
             EventType::BINLOG_CHECKPOINT => Self::BinlogCheckpoint(mariadb::read_checkpoint(cursor)?),
-            EventType::START_ENCRYPTION => Self::StartEncryption(StartEncryption::read(cursor)?),
+            EventType::START_ENCRYPTION => Self::StartEncryption,
             EventType::TRANSACTION_PAYLOAD => Self::TransactionPayload(TransactionPayload::read(cursor)?),
             EventType::XA_PREPARE => Self::XaPrepare(XaPrepare::read(cursor)?),
             EventType::HEARTBEAT => Self::Heartbeat(HeartbeatEvent::read(header, cursor, context.flavor)?),
             EventType::HEARTBEAT_V2 => Self::Heartbeat(HeartbeatEvent::read_v2(cursor)?),
             EventType::INCIDENT => Self::Incident(Incident::read(cursor)?),
-            EventType::INTVAR => Self::Intvar(Intvar::read(cursor)?),
-            EventType::RAND => Self::Rand(Rand::read(cursor)?),
-            EventType::USER_VAR => Self::UserVar(UserVar::read(cursor)?),
-            EventType::BEGIN_LOAD_QUERY => Self::BeginLoadQuery(AppendBlock::read(cursor)?),
-            EventType::APPEND_BLOCK => Self::AppendBlock(AppendBlock::read(cursor)?),
-            EventType::EXECUTE_LOAD_QUERY => Self::ExecuteLoadQuery(ExecuteLoadQuery::read(cursor)?),
-            EventType::DELETE_FILE => Self::DeleteFile(cursor.u32("the number of a loaded file")?),
+            EventType::INTVAR
+            | EventType::RAND
+            | EventType::USER_VAR
+            | EventType::BEGIN_LOAD_QUERY
+            | EventType::APPEND_BLOCK
+            | EventType::DELETE_FILE => Self::StatementInput,
+            EventType::EXECUTE_LOAD_QUERY => Self::ExecuteLoadQuery(Query::read_load(cursor)?),
             EventType::IGNORABLE | EventType::TRANSACTION_CONTEXT | EventType::VIEW_CHANGE => Self::Ignorable,
             _ => unknown,
         })

@@ -127,18 +127,10 @@ impl Header {
     pub const BYTES: usize = 19;
     /// The file is open for writing (format descriptions only); not covered by the checksum.
     pub const FLAG_IN_USE: u16 = 0x01;
-    /// The statement used temporary tables.
-    pub const FLAG_THREAD_SPECIFIC: u16 = 0x04;
-    /// No `USE` is needed before the statement.
-    pub const FLAG_SUPPRESS_USE: u16 = 0x08;
     /// Created by the sending server and not part of its binlog, so it never changes the position.
     pub const FLAG_ARTIFICIAL: u16 = 0x20;
-    /// The event was written to a relay log.
-    pub const FLAG_RELAY_LOG: u16 = 0x40;
     /// A reader that does not know the type may skip the event.
     pub const FLAG_IGNORABLE: u16 = 0x80;
-    /// MariaDB: the event must not be replicated further.
-    pub const FLAG_SKIP_REPLICATION: u16 = 0x8000;
 
     /// Reads the header at the front of `raw`; what follows is ignored.
     pub fn read(raw: &[u8]) -> Result<Self, Error> {

@@ -71,7 +71,6 @@ impl<'a> Rows<'a> {
     /// The last event of its statement: table maps end here.
     pub const FLAG_STATEMENT_END: u16 = 0x01;
     pub const FLAG_NO_FOREIGN_KEY_CHECKS: u16 = 0x02;
-    pub const FLAG_RELAXED_UNIQUE_CHECKS: u16 = 0x04;
     /// The table id of an event without rows, written only to end a statement.
     pub const DUMMY_TABLE_ID: u64 = 0x00ff_ffff;
 
@@ -133,14 +132,6 @@ impl<'a> Rows<'a> {
     /// No rows and no table: only ends a statement.
     pub fn is_dummy(&self) -> bool {
         self.table_id == Self::DUMMY_TABLE_ID && self.is_statement_end() && self.n_columns == 0
-    }
-
-    pub fn before_present(&self) -> Option<Present<'a>> {
-        self.before
-    }
-
-    pub fn after_present(&self) -> Option<Present<'a>> {
-        self.after
     }
 
     /// False under `binlog_row_image=MINIMAL` or `NOBLOB` for events that leave columns out.

@@ -230,12 +230,7 @@ fn list(flavor: Flavor, name: &str) -> String {
             Body::XaPrepare(xa) => {
                 format!("one phase {} {} {} {}", xa.one_phase, xa.format_id, text(xa.gtrid), text(xa.bqual))
             }
-            Body::Intvar(variable) => format!("{:?} {}", variable.kind, variable.value),
-            Body::UserVar(variable) => {
-                let value = variable.value.map(|value| (value.value_type, text(value.bytes)));
-                format!("{} {value:?}", text(variable.name))
-            }
-            Body::Rand(_) | Body::Xid(_) | Body::Stop => String::new(),
+            Body::StatementInput | Body::Xid(_) | Body::Stop => String::new(),
             other => format!("{other:?}"),
         };
         writeln!(lines, "{} {}{mark} {detail}", end, event.header.event_type).unwrap();

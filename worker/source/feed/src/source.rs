@@ -33,7 +33,7 @@ pub struct Source {
     /// The configured flavor, else the server's.
     pub flavor: Flavor,
     pub charsets: SourceCharsets,
-    pub capabilities: dm_translate::Capabilities,
+    pub capabilities: dm_ddl::Capabilities,
     pub relay: Option<Arc<dyn RelayLog>>,
     /// The server to which file names and offsets refer, if that may be a former one.
     server: Option<String>,

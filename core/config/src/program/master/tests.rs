@@ -98,9 +98,24 @@ fn every_bad_value_has_its_code() {
         ("master-addr = 'h:1'\nssl-cert = 'a'", 38051),
         ("master-addr = 'h:1'\nlog-level = 'loud'", 60013),
         ("master-addr = 'h:1'\nraft = {profile = 'x'}", 60013),
+        ("cutover.shop.pause-command = 'true'", 60014),
+        ("cutover.shop.command-timeout = '0s'", 60013),
+        ("cutover.shop.swich-command = 'true'", 38011),
+        ("cutover.switch-command = 'true'", 38011),
     ] {
         assert_eq!(code(text), number, "{text}");
     }
+}
+
+#[test]
+fn traffic_commands_are_read_and_never_shown() {
+    let text = "[cutover.'shop.eu']\nswitch-command = 'mysql -pSECRET'";
+    let master = finish(text).unwrap();
+    assert_eq!(master.cutover["shop.eu"].switch_command.as_deref(), Some("mysql -pSECRET"));
+    assert!(master.to_toml().contains("switch-command = \"******\""));
+    let broken = finish(text.trim_end_matches('\'')).unwrap_err();
+    let shown = format!("{} {master:?} {}", master.to_toml(), dm_model::error::Chain(&broken));
+    assert!(shown.contains("line 2") && !shown.contains("SECRET"), "{shown}");
 }
 
 #[test]

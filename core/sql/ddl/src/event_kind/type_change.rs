@@ -21,7 +21,7 @@ pub(super) fn kind(old: &Column, new: &Column) -> Option<EventKind> {
     use EventKind as E;
     let changes_sign = old.unsigned != new.unsigned;
     let (old, new) = (&old.data_type, &new.data_type);
-    if let (Some(a), Some(b)) = (integer_bytes(old), integer_bytes(new)) {
+    if let (Some(a), Some(b)) = (old.integer_bytes(), new.integer_bytes()) {
         let changed = if a == b { E::PrecisionDecrease } else { E::ValueRangeDecrease };
         return (b < a || changes_sign).then_some(changed);
     }
@@ -53,17 +53,6 @@ pub(super) fn kind(old: &Column, new: &Column) -> Option<EventKind> {
         }
         _ if old == new => changes_sign.then_some(E::ValueRangeDecrease),
         _ => Some(E::ModifyColumn),
-    }
-}
-
-fn integer_bytes(data_type: &DataType) -> Option<u8> {
-    match data_type {
-        DataType::TinyInt => Some(1),
-        DataType::SmallInt => Some(2),
-        DataType::MediumInt => Some(3),
-        DataType::Int => Some(4),
-        DataType::BigInt => Some(8),
-        _ => None,
     }
 }
 

@@ -14,7 +14,6 @@ impl SqlMode {
     pub const IGNORE_SPACE: Self = Self(1 << 3);
     pub const ORACLE: Self = Self(1 << 9);
     pub const MSSQL: Self = Self(1 << 10);
-    pub const NO_AUTO_VALUE_ON_ZERO: Self = Self(1 << 19);
     pub const NO_BACKSLASH_ESCAPES: Self = Self(1 << 20);
     /// STRICT_TRANS_TABLES and STRICT_ALL_TABLES.
     pub const STRICT: Self = Self(0b11 << 21);

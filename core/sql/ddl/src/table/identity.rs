@@ -41,11 +41,6 @@ impl Table {
         self.identity_indexes().next().and_then(|index| self.index_columns(index))
     }
 
-    /// Generated columns with their positions: present in row images, never written.
-    pub fn generated_columns(&self) -> impl Iterator<Item = (usize, &Column)> {
-        self.columns.iter().enumerate().filter(|(_, c)| c.generated.is_some())
-    }
-
     pub fn foreign_key(&self, name: &str) -> Option<&ForeignKey> {
         self.foreign_keys.iter().find(|k| k.name.as_deref().is_some_and(|n| n.eq_ignore_ascii_case(name)))
     }

@@ -46,6 +46,18 @@ impl DataType {
         use DataType::{BigInt, Decimal, Double, Float, Int, MediumInt, SmallInt, TinyInt};
         matches!(self, TinyInt | SmallInt | MediumInt | Int | BigInt | Float | Double | Decimal { .. })
     }
+
+    /// `None` if the type is not an integer.
+    pub fn integer_bytes(&self) -> Option<u8> {
+        match self {
+            Self::TinyInt => Some(1),
+            Self::SmallInt => Some(2),
+            Self::MediumInt => Some(3),
+            Self::Int => Some(4),
+            Self::BigInt => Some(8),
+            _ => None,
+        }
+    }
 }
 
 /// The tokens of a text: words and names in lower case and without quotes, strings in single quotes and without escapes,

@@ -15,9 +15,9 @@ use dm_ddl::create_table::TableOption;
 use dm_ddl::index::Constraint;
 use dm_ddl::table::{Column, ForeignKey, Index, IndexKind, Table, of_collation, print};
 use dm_ddl::{Editor, Piece};
+use dm_model::Product;
 use dm_model::name::quote_identifier;
 
-use crate::capabilities::Product;
 use crate::collation::charset_of;
 use crate::implicit_keys::ImplicitKeys;
 use crate::index::{columns, has, spare_name};

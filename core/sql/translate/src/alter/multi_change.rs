@@ -10,13 +10,12 @@
 
 use std::collections::BTreeSet;
 
-use dm_ddl::Piece;
 use dm_ddl::alter::{Change, ColumnPosition};
 use dm_ddl::create_table::TableOption;
 use dm_ddl::index::Constraint;
 use dm_ddl::table::{Column, ForeignKey, Index, IndexOn, Table};
+use dm_ddl::{Feature, Piece};
 
-use crate::capabilities::Feature;
 use crate::expression::mentions;
 use crate::implicit_keys::ImplicitKeys;
 use crate::index::{begins_with, columns, has};

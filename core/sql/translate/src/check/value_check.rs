@@ -15,14 +15,15 @@ use dm_ddl::alter::{AlterClause, Change, PartitionChange};
 use dm_ddl::index::Constraint;
 use dm_ddl::table::{Column, DataType, Table, max_bytes_per_char};
 use dm_ddl::{Editor, SqlMode};
+use dm_model::Product;
 use dm_model::name::quote_identifier;
 
 use super::doubt::{Doubt, StopsIf};
 use super::type_class::TypeClass;
-use crate::capabilities::{Product, Servers};
 use crate::collation::charset_of;
 use crate::expression::is_volatile;
 use crate::refusal::Unsupported;
+use crate::servers::Servers;
 use crate::source_ddl::SourceDdl;
 
 /// The values that both servers convert in the same way.

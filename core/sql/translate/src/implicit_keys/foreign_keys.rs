@@ -20,8 +20,8 @@ use dm_model::TableName;
 use dm_model::name::quote_identifier;
 
 use super::ImplicitKeys;
-use crate::capabilities::Servers;
 use crate::refusal::Refusal;
+use crate::servers::Servers;
 use crate::source_ddl::SourceDdl;
 use crate::text::table_of;
 

@@ -1,10 +1,10 @@
 //! Finds the indexes that the target does not support, or only with shorter prefixes. For example, an index on a latin1
 //! `VARCHAR(1000)` exceeds the limit of 3072 bytes once the column is utf8mb4.
 
+use dm_ddl::Feature;
 use dm_ddl::table::{Index, IndexKind, IndexOn, IndexPart, Table};
 
 use super::Mapping;
-use crate::capabilities::Feature;
 use crate::expression::{functions, mentions};
 
 /// The longest key of InnoDB, and of TiDB by default.

@@ -7,7 +7,7 @@
 use dm_ddl::table::{Column, DataType, IndexKind, Table};
 
 use super::Mapping;
-use crate::collation::{charset_of, has_equal_members};
+use crate::collation::{Collations, charset_of, has_equal_members};
 use crate::index::uses;
 
 impl Mapping<'_> {

@@ -6,6 +6,7 @@ mod partition;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use dm_ddl::Feature;
 use dm_ddl::alter::{AlterClause, Change};
 use dm_ddl::column::ColumnDef;
 use dm_ddl::create_table::Element;
@@ -14,7 +15,6 @@ use dm_ddl::table::{Column, DataType, Index, Table, print};
 use dm_model::name::quote_identifier;
 
 use super::Rewrite;
-use crate::capabilities::Feature;
 use crate::check::doubt::Doubt;
 use crate::collation::{charset_clause, describe};
 use crate::index::has;

@@ -3,11 +3,11 @@
 
 use std::ops::Range;
 
+use dm_ddl::Feature;
 use dm_ddl::column::ColumnDef;
 use dm_ddl::table::{Column, DataType, print};
 
 use super::Rewrite;
-use crate::capabilities::Feature;
 use crate::collation::describe;
 use crate::expression::mentions;
 use crate::refusal::Refusal;

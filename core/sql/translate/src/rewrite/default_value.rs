@@ -8,13 +8,13 @@
 
 use std::ops::Range;
 
+use dm_ddl::Feature;
 use dm_ddl::column::ColumnDef;
 use dm_ddl::lexer::TokenKind;
 use dm_ddl::table::DataType;
 use dm_model::name::quote_identifier;
 
 use super::Rewrite;
-use crate::capabilities::Feature;
 use crate::expression::functions;
 use crate::mapping::implicit_default;
 use crate::refusal::{DEFAULT_VALUES, Refusal, Unsupported};

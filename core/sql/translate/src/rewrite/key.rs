@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 
+use dm_ddl::Feature;
 use dm_ddl::alter::Change;
 use dm_ddl::index::{Constraint, IMPLICIT};
 use dm_ddl::table::{Index, IndexKind, print};
@@ -12,7 +13,6 @@ use dm_model::Flavor;
 use dm_model::name::quote_identifier;
 
 use super::Rewrite;
-use crate::capabilities::Feature;
 use crate::refusal::Refusal;
 
 /// Older versions parse and ignore CHECK constraints, so their rows may violate them.

@@ -62,7 +62,6 @@ proptest! {
 
         prop_assert_eq!(numbers(&a), model.clone());
         prop_assert_eq!(a.len(), model.len() as u64);
-        prop_assert_eq!(a.first().map(|transaction| transaction.0), model.first().copied());
         prop_assert_eq!(a.last().map(|transaction| transaction.0), model.last().copied());
         prop_assert_eq!(CommittedAbove::decode(&a.encode(SequenceNumber(low_watermark)), SequenceNumber(low_watermark)), Ok(a.clone()));
 
@@ -75,8 +74,6 @@ proptest! {
         let mut both = a.clone();
         both.union(&b);
         prop_assert_eq!(numbers(&both), numbers(&a).union(&numbers(&b)).copied().collect::<BTreeSet<_>>());
-        prop_assert!(both.contains_all(&a) && both.contains_all(&b));
-        prop_assert_eq!(a.contains_all(&b), numbers(&b).is_subset(&model));
 
         let mut kept = a.clone();
         kept.drop_up_to(SequenceNumber(cut));

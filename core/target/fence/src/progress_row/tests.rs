@@ -52,10 +52,6 @@ fn a_row_refuses_what_would_double_or_lose_transactions() {
     );
     assert_eq!(applier.advance(progress(2, &[4])), Err(AdvanceError::AlreadyDone { transaction: SequenceNumber(4) }));
     assert_eq!(applier.advance(progress(2, &[1])), Err(AdvanceError::AlreadyDone { transaction: SequenceNumber(1) }));
-    let other = Slicing { slice_rows: 5, ..SLICING };
-    assert_eq!(applier.reslice(other), Err(AdvanceError::SlicingChanged { n_transactions: 1 }));
-    commit(&mut applier, 4, &[]);
-    assert_eq!(applier.reslice(other).map(|update| update.slicing), Ok(other));
 }
 
 #[test]

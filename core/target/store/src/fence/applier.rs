@@ -7,7 +7,7 @@
 //!
 //! A *probe* is the write that settles an unanswered COMMIT. The rule numbers refer to exactly-once.md.
 //!
-//! The applier's *owner* is its caller, which keeps its own count of `row_version`. Each connection is *registered* in
+//! The applier's caller keeps its own count of `row_version`. Each connection is registered in
 //! the target, so that the next worker can kill it. Each new connection also runs a *comparison* of all progress rows
 //! with the commits acknowledged so far, to detect a target that lost some.
 

@@ -8,9 +8,9 @@
 //! [`DdlRun`] orders the steps, [`packet`](self::packet) sends the statement, and [`running_ddl`](super::running_ddl)
 //! detects whether it still runs. The caller waits for the table's earlier transactions, and holds back later ones.
 //!
-//! The *owner* of the progress row is the caller, which counts its `row_version`; the *next owner* is the worker that
-//! takes over. To *note* is to write or delete an intent in a separate fenced transaction. An applier is *left behind*
-//! when the caller stops using it during a DDL; `left_answers` keeps the server's responses to such appliers.
+//! The caller counts the progress row's `row_version`. To *note* is to write or delete an intent in a separate fenced
+//! transaction. An applier is *left behind* when the caller stops using it during a DDL; `left_answers` keeps the
+//! server's responses to such appliers.
 
 pub mod activity;
 mod packet;

@@ -1,8 +1,8 @@
 //! Registers DM's writing connections in the target (`dm_fence_session`), and kills those of earlier owners.
 //!
 //! A worker that hangs may keep a transaction open, whose locks block the next owner of the subtask. So each connection
-//! records its id and its owner's epoch. Ids are reused after a restart, so the server's UUID and start time (its
-//! *run*) are recorded too.
+//! records its id and its owner's epoch. Ids are reused after a restart, so the
+//! [`ServerRun`](dm_model::ServerRun) is recorded too.
 
 use std::time::Duration;
 

@@ -4,8 +4,6 @@
 //!
 //! Location and definitions are read from our meta tables in the same transaction, so they match and are never ahead of
 //! the rows. No progress row is locked. The epoch in the global row keeps former owners out.
-//!
-//! The *global row* holds the resume position, and an *exit point* if nothing beyond it was written.
 
 use std::collections::BTreeMap;
 

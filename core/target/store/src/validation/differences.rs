@@ -37,6 +37,16 @@ impl ValidationStore {
         rows.into_iter().map(read).collect()
     }
 
+    /// The source tables that have a difference in one of these states.
+    ///
+    /// # Errors
+    /// The target does not answer.
+    pub async fn tables_with(&mut self, states: &[DifferenceState]) -> Result<Vec<TableName>> {
+        let selection = Selection { states: Some(states), ..Selection::default() };
+        let rows = self.select("DISTINCT src_schema, src_table", DIFFERENCE, &selection.to_sql()).await?;
+        Ok(rows.into_iter().map(|(schema, table)| TableName { schema, table }).collect())
+    }
+
     pub async fn difference_counts(&mut self) -> Result<DifferenceCounts> {
         let mut counts = DifferenceCounts::default();
         for (state, count) in self.select::<(String, u64)>("state, COUNT(*)", DIFFERENCE, "GROUP BY state").await? {

@@ -12,9 +12,9 @@ use dm_copy_plan::{
     timeline::SnapshotPosition,
 };
 use dm_dumpfile::{Contents, Limits, Segment};
-use dm_dumpreader::{Dump, Start, Survey};
+use dm_dumpreader::{Dump, Survey};
 use dm_fence::{ChunkRow, Existence};
-use dm_model::{TableName, name::quote_identifier};
+use dm_model::{TableName, dump::Start, name::quote_identifier};
 use dm_mysql::Product;
 use dm_original_checkpoint::replay::Replay;
 use dm_store::fence::{SqlWrite, chunk, table_def, table_def::TableDefRow, task_fact, task_fact::Fact};

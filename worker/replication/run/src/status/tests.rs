@@ -37,7 +37,6 @@ fn status(location: Location) -> Status {
         has_foreign_keys: false,
         prepared: Vec::new(),
         blocked_on: None,
-        stopping: None,
     }
 }
 

@@ -1,8 +1,6 @@
 //! The status of all streams together. Rates are the main stream's; lag and position are the oldest table's.
 //!
-//! The *main stream* (binlog reader) applies all tables except *detached* ones, which are suspended, being copied, or
-//! applied by a *catch-up stream* that rereads the binlog. A stream's `reached` is the position up to which it has
-//! committed everything.
+//! A stream's `reached` is the position up to which it has committed everything.
 
 use std::{sync::Arc, time::Duration};
 

@@ -8,7 +8,7 @@
 
 use dm_binlog::table_map::ColumnType;
 use dm_ddl::table::{Column, DataType, Table, of_collation, standard_name};
-use dm_translate::{Capabilities, Feature, Product, Servers};
+use dm_translate::{Capabilities, Collations, Feature, Product, Servers};
 
 use super::{TableFacts, from_target::is_same, has_members, is_integer};
 

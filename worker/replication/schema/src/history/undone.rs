@@ -29,7 +29,7 @@ impl Since {
         }
         // Undoing leaves a modified integer column with its new type, so take its former width from the table map.
         for (column, logged) in table.columns.iter_mut().zip(known.logged_columns()) {
-            if let (Some(_), ColumnType::Int { width }) = (width(&column.data_type), logged) {
+            if let (Some(_), ColumnType::Int { width }) = (column.data_type.integer_bytes(), logged) {
                 column.data_type = of_width(*width)?;
             }
         }
@@ -118,17 +118,6 @@ fn is_determined(column: &Column, known: TableFacts<'_>) -> bool {
         // The former charset is determined in a later step, from the table map or the target's column.
         other if other.has_charset() => true,
         _ => metadata.unsigned.is_some(),
-    }
-}
-
-fn width(data_type: &DataType) -> Option<u8> {
-    match data_type {
-        DataType::TinyInt => Some(1),
-        DataType::SmallInt => Some(2),
-        DataType::MediumInt => Some(3),
-        DataType::Int => Some(4),
-        DataType::BigInt => Some(8),
-        _ => None,
     }
 }
 

@@ -3,7 +3,6 @@ use dm_model::gtid::mariadb;
 use super::*;
 use crate::{
     Tables, Value,
-    event::IntvarKind,
     sample::{decoder, format_description, raw},
 };
 
@@ -146,19 +145,22 @@ fn heartbeats_of_all_kinds_tell_file_and_position() {
 }
 
 #[test]
-fn incidents_and_session_events() {
+fn an_incident_has_a_number_and_a_message() {
     let mut decoder = decoder(Flavor::MySql);
     let incident = raw(EventType::INCIDENT, 0, b"\x01\0\x04lost", false);
     let Body::Incident(incident) = body(&mut decoder, &incident) else { panic!() };
     assert_eq!((incident.number, incident.message), (1, &b"lost"[..]));
+}
 
-    let variable = raw(EventType::INTVAR, 0, &[1, 5, 0, 0, 0, 0, 0, 0, 0], false);
-    let Body::Intvar(variable) = body(&mut decoder, &variable) else { panic!() };
-    assert_eq!((variable.kind, variable.value), (IntvarKind::LastInsertId, 5));
-
-    let null = raw(EventType::USER_VAR, 0, b"\x01\0\0\0x\x01", false);
-    let Body::UserVar(null) = body(&mut decoder, &null) else { panic!() };
-    assert_eq!((null.name, null.value), (&b"x"[..], None));
+#[test]
+fn load_data_is_read_as_a_query() {
+    let mut content = vec![0; 8];
+    content.extend([1, 0, 0, 0, 0]);
+    content.extend([7; 13]);
+    content.extend(b"d\0LOAD DATA");
+    let event = raw(EventType::EXECUTE_LOAD_QUERY, 0, &content, false);
+    let Body::ExecuteLoadQuery(query) = body(&mut decoder(Flavor::MySql), &event) else { panic!() };
+    assert_eq!((query.schema, query.sql.as_ref()), ("d", &b"LOAD DATA"[..]));
 }
 
 #[test]
@@ -224,7 +226,6 @@ fn images_that_lack_columns_are_refused() {
     let event = insert(5, 1, b"\0\x01\0\0\0");
     let Body::Rows(rows) = body(&mut decoder, &event) else { panic!() };
     assert!(!rows.image_is_full());
-    assert!(rows.after_present().is_some_and(|present| present.contains(0) && !present.contains(1)));
     let error = rows.reader(&table.plan).unwrap_err();
     assert!(matches!(error, Error::PartialImage { column: 1 }));
     assert_eq!(error.code().number, 11126);

@@ -8,8 +8,6 @@ use crate::{
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FormatDescription<'a> {
-    /// 4 in every file that can be read.
-    pub binlog_version: u16,
     pub server_version: &'a str,
     /// When the server started, if this is the first file after a start; else 0.
     pub created: u32,
@@ -48,17 +46,13 @@ impl<'a> FormatDescription<'a> {
         } else {
             (rest, ChecksumAlgorithm::None)
         };
-        Ok(Self { binlog_version, server_version, created, checksum, post_header_lengths })
+        Ok(Self { server_version, created, checksum, post_header_lengths })
     }
 
     /// Bytes of the fixed part of a type's body; `None` for types the server does not know.
     pub fn post_header_len(&self, event_type: EventType) -> Option<u8> {
         let index = usize::from(event_type.0).checked_sub(1)?;
         self.post_header_lengths.get(index).copied()
-    }
-
-    pub fn is_mariadb(&self) -> bool {
-        self.server_version.to_ascii_lowercase().contains("mariadb")
     }
 }
 

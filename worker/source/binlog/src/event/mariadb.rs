@@ -28,15 +28,10 @@ pub struct XaState<'a> {
 impl<'a> MariaDbGtid<'a> {
     pub const FLAG_STANDALONE: u8 = 0x01;
     pub const FLAG_GROUP_COMMIT_ID: u8 = 0x02;
-    pub const FLAG_TRANSACTIONAL: u8 = 0x04;
-    pub const FLAG_ALLOW_PARALLEL: u8 = 0x08;
-    pub const FLAG_WAITED: u8 = 0x10;
-    pub const FLAG_DDL: u8 = 0x20;
     pub const FLAG_PREPARED_XA: u8 = 0x40;
     pub const FLAG_COMPLETED_XA: u8 = 0x80;
 
     pub const EXTRA_FLAG_START_ALTER: u8 = 0x02;
-    pub const EXTRA_FLAG_COMMIT_ALTER: u8 = 0x04;
     pub const EXTRA_FLAG_ROLLBACK_ALTER: u8 = 0x08;
 
     pub(crate) fn read(header: &Header, mut cursor: Cursor<'a>) -> Result<Self, Error> {
@@ -111,18 +106,4 @@ pub(crate) fn read_checkpoint(mut cursor: Cursor<'_>) -> Result<&[u8], Error> {
     let what = "a binlog checkpoint event";
     let len = cursor.u32(what)?;
     cursor.take(len as usize, what)
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct StartEncryption {
-    pub scheme: u8,
-    pub key_version: u32,
-    pub nonce: [u8; 12],
-}
-
-impl StartEncryption {
-    pub(crate) fn read(mut cursor: Cursor<'_>) -> Result<Self, Error> {
-        let what = "a start encryption event";
-        Ok(Self { scheme: cursor.u8(what)?, key_version: cursor.u32(what)?, nonce: cursor.array(what)? })
-    }
 }

@@ -65,10 +65,7 @@ pub struct StatusVars<'a> {
 }
 
 impl StatusVars<'_> {
-    pub const FLAG_AUTO_IS_NULL: u32 = 0x4000;
-    pub const FLAG_NOT_AUTOCOMMIT: u32 = 0x8_0000;
     pub const FLAG_NO_FOREIGN_KEY_CHECKS: u32 = 0x400_0000;
-    pub const FLAG_RELAXED_UNIQUE_CHECKS: u32 = 0x800_0000;
     /// `sql_if_exists` of MariaDB.
     pub const FLAG_IF_EXISTS: u32 = 0x1000_0000;
     /// `explicit_defaults_for_timestamp` of MariaDB.
@@ -77,14 +74,10 @@ impl StatusVars<'_> {
     pub fn foreign_key_checks(&self) -> Option<bool> {
         Some(self.flags2? & Self::FLAG_NO_FOREIGN_KEY_CHECKS == 0)
     }
-
-    pub fn autocommit(&self) -> Option<bool> {
-        Some(self.flags2? & Self::FLAG_NOT_AUTOCOMMIT == 0)
-    }
 }
 
 /// The fixed part of a query event.
-pub(crate) struct Head {
+struct Head {
     thread_id: u32,
     exec_time: u32,
     schema_len: u8,
@@ -105,7 +98,15 @@ impl<'a> Query<'a> {
         Ok(query)
     }
 
-    pub(crate) fn read_head(cursor: &mut Cursor<'a>) -> Result<Head, Error> {
+    /// The event of LOAD DATA. Its fixed part also has the file's number, the position of its name in the text, and the
+    /// handling of duplicates.
+    pub(crate) fn read_load(mut cursor: Cursor<'a>) -> Result<Self, Error> {
+        let head = Self::read_head(&mut cursor)?;
+        cursor.take(4 + 4 + 4 + 1, "an execute load query event")?;
+        Self::read_tail(head, cursor)
+    }
+
+    fn read_head(cursor: &mut Cursor<'a>) -> Result<Head, Error> {
         let what = "a query event";
         Ok(Head {
             thread_id: cursor.u32(what)?,
@@ -116,7 +117,7 @@ impl<'a> Query<'a> {
         })
     }
 
-    pub(crate) fn read_tail(head: Head, mut cursor: Cursor<'a>) -> Result<Self, Error> {
+    fn read_tail(head: Head, mut cursor: Cursor<'a>) -> Result<Self, Error> {
         let what = "a query event";
         let status = StatusVars::read(Cursor::new(cursor.take(usize::from(head.status_len), what)?))?;
         let schema = text(cursor.take(usize::from(head.schema_len), what)?, "a schema name is not text")?;

@@ -11,9 +11,9 @@ use std::ops::Range;
 use dm_ddl::SqlMode;
 use dm_ddl::alter::PartitionChange;
 use dm_ddl::table::{Column, IndexOn, Table, plain_words};
+use dm_model::Product;
 
 use super::ClauseRewrite;
-use crate::capabilities::Product;
 use crate::check::doubt::{Doubt, StopsIf};
 use crate::expression::{mentions, text_before};
 use crate::refusal::{Refusal, Unsupported};

@@ -2,13 +2,13 @@
 //! arrives: `BEGIN; fence; check; mark the intent as sent; DDL`.
 //!
 //! The *check* raises an error if the fence matched no row. The DDL's implicit commit commits
-//! both UPDATEs before it runs. A *user lock* (`GET_LOCK`) shows other workers that it is still running.
+//! both UPDATEs before it runs. `GET_LOCK` shows other workers that it is still running.
 //!
 //! A *step* that reads or writes rows ends with `; COMMIT`, and also runs after the fence's commit; [`row_step`] has
 //! the rules for one that writes. The statement's text enters the packet only as a [`SingleStatement`].
 //!
-//! `ahead` counts increments of the progress row's `row_version` that the caller, the row's *owner*, does not count. An
-//! applier is *left* when its caller has stopped waiting; it then only stores the response for its successor.
+//! `ahead` counts increments of the progress row's `row_version` that the caller does not count. An applier that is
+//! left behind only stores the response for its successor.
 
 use std::time::{Duration, Instant};
 

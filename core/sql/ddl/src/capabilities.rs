@@ -1,19 +1,10 @@
-//! The features, charsets and collations that a server supports, as far as they matter for DDL translation. `dm-mysql`
-//! probes the server for them; this crate does no I/O.
+//! The DDL syntax, charsets and collations that a server supports. `dm-mysql` probes a server for them, and
+//! `dm-translate` replaces what the target lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
-use dm_model::Flavor;
+use dm_model::Product;
 use serde::{Deserialize, Serialize};
-
-/// The kind of a server.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Product {
-    MySql,
-    MariaDb,
-    TiDb,
-}
 
 /// Something that only some servers or versions have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -40,7 +31,7 @@ pub enum Feature {
     DropWithOtherClauses,
 }
 
-/// What one server supports. Charsets and collations have their [standard names](dm_ddl::table::standard_name).
+/// What one server supports. Charsets and collations have their [standard names](crate::table::standard_name).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Capabilities {
     pub product: Product,
@@ -50,11 +41,13 @@ pub struct Capabilities {
     pub collations: BTreeSet<String>,
 }
 
-/// The source and the target of a subtask.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Servers {
-    pub source: Capabilities,
-    pub target: Capabilities,
+/// The task's `collation_compatible`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CollationPolicy {
+    /// A collation that the target lacks gets a substitute.
+    Loose,
+    /// A collation that the target lacks is an error.
+    Strict,
 }
 
 impl Feature {
@@ -80,54 +73,5 @@ impl Capabilities {
     /// Empty capabilities, for a server that has not been probed yet.
     pub fn new(product: Product) -> Self {
         Self { product, features: BTreeSet::new(), charsets: BTreeMap::new(), collations: BTreeSet::new() }
-    }
-}
-
-impl Servers {
-    pub(crate) fn is_to_tidb(&self) -> bool {
-        self.target.product == Product::TiDb
-    }
-
-    pub(crate) fn is_to_mariadb(&self) -> bool {
-        self.target.product == Product::MariaDb
-    }
-
-    /// Whether the source is MariaDB and the target is not.
-    pub(crate) fn leaves_mariadb(&self) -> bool {
-        self.source.product == Product::MariaDb && !self.is_to_mariadb()
-    }
-
-    pub fn target_lacks(&self, feature: Feature) -> bool {
-        !self.target.features.contains(&feature)
-    }
-}
-
-impl Product {
-    /// From `VERSION()` and `@@version_comment`. TiDB's setting `server-version` changes only the first.
-    pub fn of(version: &str, comment: &str) -> Self {
-        if comment.starts_with("TiDB") || version.to_ascii_lowercase().contains("tidb") {
-            return Self::TiDb;
-        }
-        match Flavor::of_version(version) {
-            Flavor::MySql => Self::MySql,
-            Flavor::MariaDb => Self::MariaDb,
-        }
-    }
-
-    pub fn flavor(self) -> Flavor {
-        match self {
-            Self::MariaDb => Flavor::MariaDb,
-            Self::MySql | Self::TiDb => Flavor::MySql,
-        }
-    }
-}
-
-impl fmt::Display for Product {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::MySql => "MySQL",
-            Self::MariaDb => "MariaDB",
-            Self::TiDb => "TiDB",
-        })
     }
 }
