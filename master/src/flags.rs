@@ -274,7 +274,12 @@ fn with_command(
         master_addr: flags.master_addr,
         advertise_addr: flags.advertise_addr,
         worker_cert_name: flags.worker_cert_name,
-        http: RawHttp { status_addr: flags.status_addr, web_addr: flags.web_addr, allowed_hosts: flags.allowed_hosts },
+        http: RawHttp {
+            openapi: flags.openapi.then_some(true),
+            status_addr: flags.status_addr,
+            web_addr: flags.web_addr,
+            allowed_hosts: flags.allowed_hosts,
+        },
         peer_urls: flags.peer_urls,
         advertise_peer_urls: flags.advertise_peer_urls,
         data_dir: flags.data_dir,
@@ -282,7 +287,6 @@ fn with_command(
         initial_cluster_state: flags.initial_cluster_state,
         join: flags.join,
         rpc: RawRpc { rpc_timeout, rpc_rate_limit: flags.rpc_rate_limit, rpc_rate_burst: flags.rpc_rate_burst },
-        openapi: flags.openapi.then_some(true),
         experimental: None,
         v1_sources_path: flags.v1_sources_path,
         secrets: RawSecrets {

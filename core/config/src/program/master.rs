@@ -57,8 +57,6 @@ pub struct Config {
     pub initial_cluster_state: Option<String>,
     /// Comma-separated client addresses of a running cluster to join. Excludes `initial-cluster`. Default: none.
     pub join: Option<String>,
-    /// Serves the HTTP API and the console. Default: `true`.
-    pub openapi: Option<bool>,
     /// Ignored: experimental settings of the original DM.
     pub experimental: Option<Experimental>,
     /// Ignored: clusters of DM 1.0 are not upgraded.
@@ -88,10 +86,12 @@ pub struct Raft {
     pub profile: Option<String>,
 }
 
-/// Further addresses and names for HTTP clients.
+/// What the master serves to HTTP clients, and under which addresses and names.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct RawHttp {
+    /// Serves the HTTP API and the console. Default: `true`.
+    pub openapi: Option<bool>,
     /// A second listen address that serves only `/healthz`, `/readyz`, `/status` and `/metrics`, always in plain HTTP
     /// and without authentication. Default: none.
     pub status_addr: Option<String>,
@@ -316,7 +316,7 @@ impl Config {
         overlay(&mut self.rpc.rpc_timeout, flags.rpc.rpc_timeout);
         overlay(&mut self.rpc.rpc_rate_limit, flags.rpc.rpc_rate_limit);
         overlay(&mut self.rpc.rpc_rate_burst, flags.rpc.rpc_rate_burst);
-        overlay(&mut self.openapi, flags.openapi);
+        overlay(&mut self.http.openapi, flags.http.openapi);
         overlay(&mut self.experimental, flags.experimental);
         overlay(&mut self.v1_sources_path, flags.v1_sources_path);
         self.secrets.merge(flags.secrets);
@@ -388,7 +388,7 @@ impl Config {
                 .map_or(Duration::from_secs(30), |d| d.0),
             rpc_rate_limit: rpc_rate_limit.unwrap_or(10.0),
             rpc_rate_burst: self.rpc.rpc_rate_burst.filter(|burst| *burst > 0).unwrap_or(40),
-            openapi: self.openapi.or(experimental).unwrap_or(true),
+            openapi: self.http.openapi.or(experimental).unwrap_or(true),
             v1_sources_path: set(self.v1_sources_path),
             allowed_passwords: self.secrets.allowed_passwords()?,
             secret_key_path: set(self.secrets.secret_key_path),
