@@ -43,6 +43,14 @@ impl Globals {
     pub(crate) fn names_master(&self) -> bool {
         self.connection.master_addr.is_some()
     }
+
+    /// The beginning of a command line that reaches the same masters.
+    pub(crate) fn dmctl(&self) -> String {
+        match self.master_addrs.join(",").as_str() {
+            LOCAL_ADDR => "dmctl".to_owned(),
+            addrs => format!("dmctl --master-addr {addrs}"),
+        }
+    }
 }
 
 /// The meaning of a command line.
@@ -171,8 +179,8 @@ fn parse_words(words: Vec<String>, inherited: &Globals, environment: Option<Stri
     }
 }
 
-/// Only the operands of `migrate` and `encrypt` get the password of a URL. Anywhere else the URL is a mistake, and would
-/// be repeated in an error or sent to the master.
+/// Only the operands of `migrate` and `encrypt`, and the commands of `cutover`, get the password of a URL. Anywhere else
+/// the URL is a mistake, and would be repeated in an error or sent to the master.
 fn parse_masked(words: Vec<String>) -> Result<(App, Output), clap::Error> {
     // A URL after a space is part of an SQL statement.
     let is_url =
@@ -181,6 +189,7 @@ fn parse_masked(words: Vec<String>) -> Result<(App, Output), clap::Error> {
     let (mut app, output) = parse_app(masked.collect())?;
     match (&mut app.command, parse_app(words).ok().and_then(|(typed, _)| typed.command)) {
         (Some(CtlCommand::Migrate(args)), Some(CtlCommand::Migrate(typed))) => args.urls = typed.urls,
+        (Some(CtlCommand::Cutover(args)), Some(CtlCommand::Cutover(typed))) => args.traffic = typed.traffic,
         (command, typed @ Some(CtlCommand::Encrypt { .. })) => *command = typed,
         _ => {}
     }

@@ -2,14 +2,14 @@
 
 pub(crate) mod access;
 pub(crate) mod concealed;
+pub(crate) mod cutover;
 pub(crate) mod migrate;
 pub(crate) mod throttle;
 pub(crate) mod validation;
 
-use std::{io::IsTerminal, path::PathBuf, time::Duration};
+use std::{io::IsTerminal, path::PathBuf};
 
 use clap::{ArgMatches, Args, Command, Subcommand, ValueEnum};
-use dm_config::duration::GoDuration;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CtlCommand {
@@ -186,11 +186,8 @@ pub(crate) enum CtlCommand {
         #[arg(long, value_name = "FILE", num_args = 1..)]
         log_file: Vec<PathBuf>,
     },
-    /// Verifies and prepares the target for the application, and pauses the task
-    #[command(
-        after_help = "Examples:\n  dmctl cutover shop --dry-run\n  dmctl cutover shop --set-read-only --create-objects --reverse"
-    )]
-    Cutover(Cutover),
+    /// Moves the application to the target without losing a write, and sets up the way back
+    Cutover(Box<cutover::CutoverArgs>),
     /// Prints a shell completion script
     #[command(after_help = "Examples:\n  dmctl completion bash > /etc/bash_completion.d/dmctl")]
     Completion {
@@ -645,44 +642,6 @@ pub(crate) struct BackupArgs {
     pub(crate) output: PathBuf,
 }
 
-#[derive(Debug, Args)]
-pub(crate) struct Cutover {
-    /// task name or task file
-    pub(crate) task: String,
-    /// reports whether the task is ready, and writes the scripts; the application may go on writing
-    #[arg(long)]
-    pub(crate) dry_run: bool,
-    /// goes on although some tables were not compared, or some objects cannot be created
-    #[arg(long)]
-    pub(crate) accept_incomplete: bool,
-    /// target tables that are not compared, e.g. 'shop.log_*'; may be repeated or comma separated
-    #[arg(long, value_delimiter = ',', value_name = "SCHEMA.TABLE")]
-    pub(crate) skip: Vec<String>,
-    /// how long nobody must have written to a source that is not read-only
-    #[arg(long, default_value = "5s", value_parser = duration)]
-    pub(crate) quiet_time: Duration,
-    /// longest wait for the writes to end, and for the target to catch up [default: 10m, in a dry run 2s]
-    #[arg(long, value_parser = duration)]
-    pub(crate) timeout: Option<Duration>,
-    /// makes the sources read-only and the target writable; undone if the cutover fails or is interrupted
-    #[arg(long)]
-    pub(crate) set_read_only: bool,
-    /// compares all rows again first, instead of relying on the last round of validation
-    #[arg(long)]
-    pub(crate) recompare: bool,
-    /// creates views, routines, triggers and events in the target, and stops the task
-    #[arg(long)]
-    pub(crate) create_objects: bool,
-    /// replaces the task by one in the other direction; drops the source's triggers and disables its events
-    #[arg(long)]
-    pub(crate) reverse: bool,
-    /// directory for the scripts that create objects and accounts
-    #[arg(long, default_value = ".", value_name = "DIR")]
-    pub(crate) script_dir: PathBuf,
-    #[command(flatten)]
-    pub(crate) output: Output,
-}
-
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Output {
     /// Output format [default: table on a terminal, otherwise json]
@@ -731,8 +690,4 @@ impl Output {
     pub(crate) fn is_table(&self) -> bool {
         self.format.map_or_else(|| std::io::stdout().is_terminal(), |format| format == OutputFormat::Table)
     }
-}
-
-fn duration(text: &str) -> Result<Duration, &'static str> {
-    GoDuration::parse(text).map(|duration| duration.0).ok_or("expected a duration such as 30s or 10m")
 }

@@ -19,7 +19,9 @@ mod task;
 mod validation;
 
 use anyhow::{Context, Result, bail};
-use dm_proto::pb::{QueryStatusListRequest, RelayOp, RelayOpV2, TaskOp, master_client::MasterClient};
+use dm_proto::pb::{
+    QueryStatusListRequest, QueryStatusListResponse, RelayOp, RelayOpV2, TaskOp, master_client::MasterClient,
+};
 use dm_runtime::token::TokenChannel;
 use prost::Message;
 
@@ -65,6 +67,11 @@ impl CommandOutput {
     }
 }
 
+/// A failure that the output has already shown to the user.
+#[derive(Debug, thiserror::Error)]
+#[error("see the output")]
+struct Reported;
+
 /// Commands of DM that this version does not have, and that have no replacement.
 const NOT_BUILT: [&str; 1] = ["decrypt"];
 
@@ -105,7 +112,7 @@ pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<Comman
         CtlCommand::OperateLeader(command) => member::operate_leader::run(globals, command).await,
         CtlCommand::Backup(args) => backup::run(globals, args).await,
         CtlCommand::SupportBundle { output, log_file } => member::support_bundle::run(globals, output, &log_file).await,
-        CtlCommand::Cutover(args) => cutover::run(globals, args).await,
+        CtlCommand::Cutover(args) => cutover::run(globals, &args).await,
         CtlCommand::Completion { shell } => Ok(manual::completion(shell)),
         CtlCommand::Man { folder } => manual::man_pages(&folder),
         CtlCommand::DrainWorker { name, cancel } => placement::drain(globals, name, cancel).await,
@@ -124,6 +131,9 @@ pub(crate) async fn run(globals: &Globals, command: CtlCommand) -> Result<Comman
 
 /// Prints why a command could not be executed.
 pub(crate) fn complain(globals: &Globals, error: &anyhow::Error) {
+    if error.is::<Reported>() {
+        return;
+    }
     let text = format!("{error:#}");
     out::complain(&format!("Error: {}\n", if globals.output.is_table() { view::error::render(&text) } else { text }));
 }
@@ -138,12 +148,28 @@ fn refuse(words: &[String]) -> Result<CommandOutput> {
 }
 
 /// After a refusal. It goes to standard error, because the answer must stay DM's.
-async fn suggest_task(client: &mut MasterClient<TokenChannel>, typed: &str) {
+async fn suggest_task(globals: &Globals, client: &mut MasterClient<TokenChannel>, typed: &str) {
     let Ok(all) = rpc(client.query_status(QueryStatusListRequest::default()).await) else { return };
     let tasks = all.sources.iter().flat_map(|source| &source.sub_task_status).map(|subtask| subtask.name.as_str());
-    if let Some(line) = did_you_mean(typed, tasks).strip_prefix('\n') {
+    let finished = finished_migrations(globals, client, &all, Some(typed)).await;
+    let hint = if finished.is_empty() { did_you_mean(typed, tasks) } else { finished };
+    if let Some(line) = hint.strip_prefix('\n') {
         out::complain(&format!("{line}\n"));
     }
+}
+
+/// Points to the cutover of `task`, or of every task, that is not among `all` tasks. Each line begins with a line break.
+async fn finished_migrations(
+    globals: &Globals,
+    client: &mut MasterClient<TokenChannel>,
+    all: &QueryStatusListResponse,
+    task: Option<&str>,
+) -> String {
+    let exists = |name: &str| all.sources.iter().flat_map(|source| &source.sub_task_status).any(|it| it.name == name);
+    let cutovers = cutover::list(client).await.unwrap_or_default();
+    let tasks =
+        cutovers.iter().map(|it| it.task.as_str()).filter(|it| task.is_none_or(|task| task == *it) && !exists(it));
+    tasks.map(|task| format!("\n{}", view::cutover::pointer(&globals.dmctl(), task))).collect()
 }
 
 async fn connect(globals: &Globals) -> Result<MasterClient<TokenChannel>> {

@@ -15,7 +15,7 @@ use crate::{
 /// In the user's home directory. rustyline creates it with mode 0600.
 const HISTORY: &str = ".dmctl_history";
 /// Lines with one of these stay out of the history, as with `--histignore` of the mysql client.
-const SECRET_WORDS: [&str; 5] = ["encrypt", "password", "identified", "migrate", "://"];
+const SECRET_WORDS: [&str; 6] = ["encrypt", "password", "identified", "migrate", "-command", "://"];
 
 pub(crate) async fn run(globals: Globals) -> ExitCode {
     if std::io::stdin().is_terminal() { on_terminal(&globals).await } else { from_pipe(&globals).await }

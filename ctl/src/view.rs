@@ -5,7 +5,7 @@ pub(crate) mod binlog;
 pub(crate) mod cutover;
 pub(crate) mod error;
 pub(crate) mod explain;
-mod layout;
+pub(crate) mod layout;
 pub(crate) mod locks;
 pub(crate) mod members;
 pub(crate) mod outcome;

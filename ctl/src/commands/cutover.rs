@@ -1,145 +1,261 @@
-//! `cutover`: progress goes to standard error and the report to standard output. The exit code is 0 only if the
-//! application can move, so a script can continue with `&&`.
+//! `cutover`: starts a cutover on the leader and follows it, or operates on an existing one.
+//!
+//! Progress goes to standard error and the report to standard output. The exit code is 0 only if what was asked for has
+//! happened, so a script can continue with `&&`. `result` in the JSON says the same.
+
+mod follow;
+mod link;
+mod progress;
+mod scripts;
+mod traffic;
 
 use std::{
-    collections::BTreeSet,
-    fs::{self, OpenOptions},
-    io::{self, Write},
-    os::unix::fs::OpenOptionsExt,
-    path::Path,
+    io::{self, IsTerminal},
     time::Duration,
 };
 
-use anyhow::{Context, Result, bail, ensure};
-use dm_proto::pb::{CutoverEvent, CutoverReport, CutoverRequest};
-use tokio::signal::unix::{SignalKind, signal};
+use anyhow::{Result, anyhow, bail, ensure};
+use dm_proto::pb::{
+    self, CheckCutoverRequest, CutoverOp, CutoverResponse, CutoverStage, CutoverStatus, OperateCutoverRequest,
+    StartCutoverRequest,
+};
+use dm_traffic::Commands;
+use tokio::time::sleep;
 
-use super::{CommandOutput, connect, rpc};
-use crate::{app::Globals, args::Cutover, files, out, view};
+pub(super) use self::link::list;
+use self::{
+    follow::{Interrupts, Role},
+    link::{Link, Refused},
+    progress::say,
+};
+use super::{CommandOutput, Reported};
+use crate::{
+    app::Globals,
+    args::cutover::CutoverArgs,
+    files, out,
+    view::{self, cutover::Page},
+};
 
-const INTERRUPTED: &str = "the cutover was interrupted";
-const MASTER_LOST: &str = "lost the dm-master during the cutover";
+/// Between the requests of a dry run that compares the tables. The master waits, too.
+const COMPARE_PAUSE: Duration = Duration::from_millis(200);
 
-/// What the master has sent so far.
-#[derive(Default)]
-struct Received {
-    files: BTreeSet<String>,
-    undo_steps: Vec<String>,
-    is_committed: bool,
-}
-
-pub(super) async fn run(globals: &Globals, args: Cutover) -> Result<CommandOutput> {
+pub(super) async fn run(globals: &Globals, args: &CutoverArgs) -> Result<CommandOutput> {
     ensure!(globals.sources.is_empty(), "cutover takes no -s: all sources of a task move together");
-    let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    let task = files::task_name(&args.task)?;
-    let is_quick = args.dry_run && !args.recompare;
-    let request = CutoverRequest {
-        task: task.clone(),
-        dry_run: args.dry_run,
-        accept_incomplete: args.accept_incomplete,
-        skip: args.skip,
-        quiet_ms: millis(args.quiet_time),
-        timeout_ms: millis(args.timeout.unwrap_or(Duration::from_secs(if is_quick { 2 } else { 600 }))),
-        set_read_only: args.set_read_only,
-        recompare: args.recompare,
-        create_objects: args.create_objects,
-        reverse: args.reverse,
-    };
-    let mut events = rpc(connect(globals).await?.cutover(request).await)?;
-    let (mut received, mut interrupt) = (Received::default(), signal(SignalKind::interrupt())?);
-    let mut report = loop {
-        let event = tokio::select! {
-            biased;
-            event = events.message() => event,
-            _ = interrupt.recv() => bail!("{INTERRUPTED}\n{}", received.advice("The dm-master undoes the cutover with these steps")),
-        };
-        let Ok(Some(event)) = event else {
-            bail!("{MASTER_LOST}\n{}", received.advice("To undo the cutover, run these steps in this order"));
-        };
-        if let Some(report) = received.add(event, &args.script_dir, &task)? {
-            break report;
-        }
-    };
-    report.scripts = received.files.into_iter().collect();
-    let answer = if args.output.is_table() {
-        CommandOutput::text(view::cutover::render(&report))
-    } else {
-        CommandOutput::json(&report, "pb.CutoverReport", report.result)?
-    };
-    if !report.result {
-        out::line(&answer.text);
-        bail!(report.msg);
+    let link = Link::connect(globals, files::task_name(&args.task)?).await?;
+    let outcome = Box::pin(Invocation { globals, args, link, commands: args.traffic.to_commands() }.run()).await;
+    if let Err(error) = &outcome
+        && error.is::<Refused>()
+        && !globals.output.is_table()
+    {
+        let response = CutoverResponse { msg: error.to_string(), ..Default::default() };
+        out::line(&CommandOutput::json(&response, "pb.CutoverResponse", false)?.text);
     }
-    Ok(answer)
+    outcome
 }
 
-impl Received {
-    /// Returns the report if this is the last event.
-    fn add(&mut self, event: CutoverEvent, directory: &Path, task: &str) -> Result<Option<CutoverReport>> {
-        let path_of = |name: &str| directory.join(printable(&format!("{task}-{name}")).replace('/', "%2F"));
-        let script = event.script.map(|it| (path_of(&format!("{}.sql", it.name)), it.text));
-        let validation = event.validation.map(|it| {
-            // The report of an earlier cutover is evidence for an audit.
-            let (mut path, mut number) = (path_of("validation.html"), 1_u64);
-            while path.symlink_metadata().is_ok() {
-                number += 1;
-                path = path_of(&format!("validation-{number}.html"));
+struct Invocation<'a> {
+    globals: &'a Globals,
+    args: &'a CutoverArgs,
+    link: Link<'a>,
+    commands: Commands,
+}
+
+impl Invocation<'_> {
+    async fn run(mut self) -> Result<CommandOutput> {
+        let args = self.args;
+        if args.dry_run {
+            return self.dry_run().await;
+        }
+        let last = self.link.last().await?;
+        let operations = [
+            (args.abort, CutoverOp::AbortCutover),
+            (args.continues, CutoverOp::ContinueCutover),
+            (args.forget, CutoverOp::ForgetCutover),
+            (args.abandon, CutoverOp::AbandonCutover),
+            (args.fall_back, CutoverOp::FallBack),
+            (args.done.is_some(), CutoverOp::CommandSucceeded),
+            (args.options.reverse && !args.rehearse && last.as_ref().is_some_and(is_finished), CutoverOp::AddReverse),
+        ];
+        match (operations.into_iter().find_map(|(is_given, op)| is_given.then_some(op)), last) {
+            (None, last) if !args.status => self.start(last.map_or(0, |it| it.id)).await,
+            (_, None) => bail!(Refused(format!("task {} has no cutover", self.link.task))),
+            (None, Some(last)) => self.report(last, |_| true).await,
+            (Some(op), Some(last)) => self.operate(op, last).await,
+        }
+    }
+
+    async fn dry_run(mut self) -> Result<CommandOutput> {
+        let (mut options, mut shown) = (self.args.to_options(), String::new());
+        let (task, compare) = (self.link.task.clone(), options.recompare);
+        let mut response = loop {
+            let request = CheckCutoverRequest { task: task.clone(), options: Some(options.clone()), compare };
+            let response = self.link.check(request).await?;
+            if response.waiting_for.is_empty() {
+                break response;
             }
-            (path, view::report::html(&it))
-        });
-        for (path, text) in script.into_iter().chain(validation) {
-            write_private(&path, &text).with_context(|| format!("write {} (see --script-dir)", path.display()))?;
-            self.files.insert(path.display().to_string());
-        }
-        if !event.progress.is_empty() {
-            out::complain(&format!("{}\n", printable(&event.progress)));
-        }
-        if !event.undo_step.is_empty() {
-            self.undo_steps.insert(0, printable(&event.undo_step));
-        }
-        self.is_committed |= event.committed;
-        Ok(event.report)
+            if response.waiting_for != shown {
+                say(&format!("Waiting for {}", response.waiting_for));
+            }
+            (options.recompare, shown) = (false, response.waiting_for);
+            sleep(COMPARE_PAUSE).await;
+        };
+        let paths = scripts::write(&self.args.script_dir, &task, &mut response.scripts, None)?;
+        let checklist = response.checklist.clone().unwrap_or_default();
+        (response.result, response.msg) = (checklist.ready, checklist.verdict);
+        let json = CommandOutput::json(&response, "pb.CheckCutoverResponse", response.result)?;
+        let output = json.or_view(self.globals, || Page::new(self.globals.dmctl(), &task).dry_run(&response, &paths));
+        self.conclude(output, &response.msg, &paths)
     }
 
-    /// The state of a cutover that has ended without a report.
-    fn advice(&self, introduction: &str) -> String {
-        if self.is_committed {
-            "The task is stopped, and the target is ready. Check that it has the events of the source.".to_owned()
-        } else if self.undo_steps.is_empty() {
-            "Do not move the application. There is nothing to undo.".to_owned()
+    /// `previous` is the ID of the task's last cutover, or 0.
+    async fn start(mut self, previous: u64) -> Result<CommandOutput> {
+        let texts = self.commands.commands.iter();
+        let request = StartCutoverRequest {
+            task: self.link.task.clone(),
+            options: Some(self.args.to_options()),
+            attended: true,
+            commands: texts
+                .map(|(it, text)| pb::TrafficCommand { name: it.as_str().into(), text: text.clone() })
+                .collect(),
+        };
+        // A Ctrl-C while the request is on its way must abort the cutover that it starts.
+        let interrupts = Interrupts::listen()?;
+        let started = self.link.start(request, previous).await?;
+        let ended = follow::run(&self.link, started, Role::Attendant, &self.commands, interrupts).await?;
+        self.report(ended, has_succeeded).await
+    }
+
+    async fn operate(mut self, op: CutoverOp, mut status: CutoverStatus) -> Result<CommandOutput> {
+        let mut request = OperateCutoverRequest {
+            task: self.link.task.clone(),
+            op: op.into(),
+            id: status.id,
+            command: self.args.done.clone().unwrap_or_default(),
+            ..Default::default()
+        };
+        if matches!(op, CutoverOp::AbandonCutover | CutoverOp::FallBack) {
+            self.link.possible_loss(request.clone()).await?.lines().for_each(say);
+            confirm(self.args.yes)?;
+            request.confirmed = true;
+        }
+        // A cutover that needs no decision continues by itself.
+        if op != CutoverOp::ContinueCutover || status.needs_decision {
+            status = self.link.operate(request).await?.unwrap_or(status);
+        }
+        let is_success: fn(&CutoverStatus) -> bool = match op {
+            CutoverOp::ForgetCutover => {
+                let msg = format!("The cutover of task {} is forgotten. No server was changed.", self.link.task);
+                let response = CutoverResponse { result: true, msg, ..Default::default() };
+                let json = CommandOutput::json(&response, "pb.CutoverResponse", true)?;
+                return Ok(json.or_view(self.globals, || response.msg));
+            }
+            CutoverOp::CommandSucceeded | CutoverOp::CommandFailed | CutoverOp::InvalidCutoverOp => {
+                return self.report(status, |_| true).await;
+            }
+            CutoverOp::ContinueCutover => has_succeeded,
+            CutoverOp::AddReverse => |it| is_finished(it) && !it.reverse_task.is_empty(),
+            CutoverOp::AbortCutover | CutoverOp::AbandonCutover | CutoverOp::FallBack => {
+                |it| it.stage() == CutoverStage::Undone
+            }
+        };
+        let ended = follow::run(&self.link, status, Role::Observer, &self.commands, Interrupts::listen()?).await?;
+        self.report(ended, is_success).await
+    }
+
+    /// The outcome is known, so a failure to get or write the files is only a warning.
+    async fn report(mut self, status: CutoverStatus, is_success: fn(&CutoverStatus) -> bool) -> Result<CommandOutput> {
+        let mut response = match self.link.with_files().await {
+            Ok(response) if response.cutover.as_ref().is_some_and(|it| it.id == status.id) => response,
+            other => {
+                let reason = other.map_or_else(
+                    |error| view::error::render(&error.to_string()),
+                    |_| "the task has a newer cutover".into(),
+                );
+                say(&format!("Warning: the scripts and the text of commands are left out: {reason}"));
+                CutoverResponse::default()
+            }
+        };
+        let status = response.cutover.take().unwrap_or(status);
+        let (directory, validation) = (&self.args.script_dir, response.validation.as_ref());
+        let paths =
+            scripts::write(directory, &status.task, &mut response.scripts, validation).unwrap_or_else(|error| {
+                say(&format!("Warning: cannot {error:#}. `{}` writes the files again.", self.link.command("--status")));
+                Vec::new()
+            });
+        let page = Page::new(self.globals.dmctl(), &status.task).report(&status, &response.commands, &paths);
+        (response.result, response.msg) = (is_success(&status), status.summary.clone());
+        response.cutover = Some(status);
+        let json = CommandOutput::json(&response, "pb.CutoverResponse", response.result)?;
+        self.conclude(json.or_view(self.globals, || page), &response.msg, &paths)
+    }
+
+    /// Prints the output also if the command fails with `verdict`.
+    fn conclude(&self, output: CommandOutput, verdict: &str, paths: &[String]) -> Result<CommandOutput> {
+        let is_table = self.globals.output.is_table();
+        if !is_table {
+            paths.iter().for_each(|path| say(&format!("Wrote {path}")));
+        }
+        if output.ok {
+            return Ok(output);
+        }
+        out::line(&output.text);
+        Err(if is_table && io::stdout().is_terminal() {
+            Reported.into()
         } else {
-            format!("Do not move the application. {introduction}:\n  {}", self.undo_steps.join("\n  "))
-        }
+            anyhow!(progress::printable(verdict))
+        })
     }
 }
 
-fn printable(text: &str) -> String {
-    text.replace(char::is_control, " ")
+/// Whether the application has moved to the target, and is still there.
+fn is_finished(status: &CutoverStatus) -> bool {
+    status.stage() == CutoverStage::Done && !status.superseded
 }
 
-/// Scripts contain password hashes. An existing file is replaced, so neither its mode nor a symbolic link applies.
-fn write_private(path: &Path, text: &str) -> io::Result<()> {
-    path.parent().map(fs::create_dir_all).transpose()?;
-    let _absent = fs::remove_file(path);
-    OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?.write_all(text.as_bytes())
+fn has_succeeded(status: &CutoverStatus) -> bool {
+    if status.rehearsal {
+        status.stage() == CutoverStage::Undone && status.cause == "rehearsed"
+    } else {
+        is_finished(status) && !status.findings.iter().any(|finding| finding.severity == "blocks")
+    }
+}
+
+fn confirm(has_yes: bool) -> Result<()> {
+    if has_yes {
+        return Ok(());
+    }
+    let unchanged = |advice: &str| Refused(format!("nothing was changed{advice}"));
+    ensure!(io::stdin().is_terminal() && io::stderr().is_terminal(), unchanged("; add --yes to accept this"));
+    out::complain("Type yes to accept this: ");
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    ensure!(answer.trim() == "yes", unchanged(""));
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use dm_proto::pb::CutoverScript;
-
     use super::*;
 
     #[test]
-    fn a_script_leaves_its_directory_neither_by_its_name_nor_by_a_link() {
-        let root = tempfile::tempdir().unwrap();
-        let (directory, victim) = (root.path().join("scripts"), root.path().join("victim"));
-        let path = directory.join("..%2Ft-%2F..%2Fx.sql");
-        fs::create_dir(&directory).unwrap();
-        std::os::unix::fs::symlink(&victim, &path).unwrap();
-        let script = Some(CutoverScript { name: "/../x".into(), text: "DO 1".into() });
-        Received::default().add(CutoverEvent { script, ..Default::default() }, &directory, "../t").unwrap();
-        assert_eq!(fs::read_to_string(path).unwrap(), "DO 1");
-        assert!(!victim.exists());
+    fn only_a_clean_move_or_a_complete_rehearsal_is_a_success() {
+        let at = |stage: CutoverStage| CutoverStatus { stage: stage.into(), ..Default::default() };
+        let found = |severity: &str| CutoverStatus {
+            findings: vec![pb::CutoverFinding { severity: severity.into(), ..Default::default() }],
+            ..at(CutoverStage::Done)
+        };
+        let rehearsal = |stage, cause: &str| CutoverStatus { rehearsal: true, cause: cause.into(), ..at(stage) };
+        for (status, is_success) in [
+            (found("warning"), true),
+            (found("blocks"), false),
+            (CutoverStatus { superseded: true, ..at(CutoverStage::Done) }, false),
+            (at(CutoverStage::Committed), false),
+            (at(CutoverStage::Undone), false),
+            (rehearsal(CutoverStage::Undone, "rehearsed"), true),
+            (rehearsal(CutoverStage::Undoing, "rehearsed"), false),
+            (rehearsal(CutoverStage::Undone, "timed-out"), false),
+        ] {
+            assert_eq!(has_succeeded(&status), is_success, "{status:?}");
+        }
     }
 }

@@ -27,7 +27,7 @@ mod tests {
     #[test]
     fn scripts_and_pages_know_the_options_of_the_commands() {
         for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
-            assert!(completion(shell).text.contains("accept-incomplete"), "{shell}");
+            assert!(completion(shell).text.contains("max-downtime"), "{shell}");
         }
         let folder = tempfile::tempdir().unwrap();
         man_pages(folder.path()).unwrap();

@@ -1,8 +1,9 @@
 //! `migrate`: from database URLs to a running task, in a cluster of its own or in an existing one.
 //!
 //! `dm-migration` writes the files and decides how to start; these modules do the I/O. The command keeps no progress of
-//! its own, so it may be killed at any point. It writes to no database before the preflight checks have passed.
+//! its own, so it may be killed at any point. It starts no task before the preflight checks have passed.
 
+mod cutovers;
 mod local_cluster;
 mod login;
 mod preflight;
@@ -11,39 +12,28 @@ mod progress;
 mod screen;
 mod submit;
 mod validated;
+mod watch;
 
-use std::time::{Duration, Instant};
-
-use anyhow::{Result, anyhow, bail, ensure};
-use dm_config::master::LOCAL_ADDR;
+use anyhow::{Result, anyhow, ensure};
 use dm_cutover::{rollback_plan, rollback_plan::reverse_name};
 use dm_migration::{
     Migration, Request,
     start::{self, History, Intent, Start},
 };
 use dm_model::error::{Report, Retry};
-use dm_proto::pb::QueryStatusListRequest;
-use tokio::{
-    signal::unix::{SignalKind, signal},
-    time::{sleep, timeout},
-};
+use dm_proto::pb::CutoverStatus;
+use tokio::signal::unix::{SignalKind, signal};
 
 use self::{
     local_cluster::LocalCluster,
-    progress::{Phase, Progress},
     screen::{Screen, labelled, printable},
     submit::Master,
 };
-use super::{CommandOutput, connect, rpc};
+use super::{CommandOutput, connect};
 use crate::{
     app::Globals,
     args::migrate::{MigrateArgs, MigrateLimits},
 };
-
-/// Workers report twice a second.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// A master that takes longer to answer `query-status` is replaced by another one.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(globals: &Globals, args: MigrateArgs) -> Result<CommandOutput> {
     Box::pin(migrate(globals, args)).await.map(CommandOutput::text).map_err(|error| match error.downcast::<Report>() {
@@ -72,27 +62,60 @@ async fn migrate(globals: &Globals, args: MigrateArgs) -> Result<String> {
         globals.master_addrs = vec![cluster.master_addr()];
         globals.token = Some(cluster.bearer());
     }
-    let servers = login::connect(&mut migration).await?;
-    let screen = Screen::new();
-    let has_checkpoint = preflight::run(&migration, servers, intent, &screen).await?;
-    Session { migration, limits: args.limits, globals, local, screen }.run(intent, has_checkpoint).await
+    let mut session = Session { migration, limits: args.limits, globals, local, screen: Screen::new(), cutover: None };
+    // An earlier run may have left a cutover, which must not wait for the preflight checks, nor depend on them.
+    let mut master = None;
+    if session.local.as_ref().is_none_or(LocalCluster::has_run) {
+        let opened = session.open_master().await?;
+        session.refresh_cutover(master.insert(opened)).await?;
+    }
+    let plan = match &session.cutover {
+        Some(cutover) if cutovers::only_shows(&session.migration, cutover, intent)? => Plan::Show,
+        _ => {
+            session.screen.clear();
+            let servers = login::connect(&mut session.migration).await?;
+            let has_checkpoint = preflight::run(&session.migration, servers, intent, &session.screen).await?;
+            Plan::Start { intent, has_checkpoint }
+        }
+    };
+    session.run(master, plan).await
 }
 
-/// A migration that has passed the preflight checks, and the cluster that runs it.
+/// What is done with the task.
+#[derive(Clone, Copy)]
+enum Plan {
+    /// It has passed the preflight checks.
+    Start { intent: Intent, has_checkpoint: bool },
+    /// It belongs to a cutover.
+    Show,
+}
+
+/// A migration and the cluster that runs it.
 struct Session {
     migration: Migration,
     limits: Box<MigrateLimits>,
     globals: Globals,
     local: Option<LocalCluster>,
     screen: Screen,
+    /// The newest cutover in either direction, as last seen.
+    cutover: Option<CutoverStatus>,
 }
 
 impl Session {
-    async fn run(mut self, intent: Intent, has_checkpoint: bool) -> Result<String> {
+    /// `master` is `None` if it has not been started yet.
+    async fn run(mut self, master: Option<Master>, plan: Plan) -> Result<String> {
         // SIGHUP keeps its disposition, so that `nohup` works.
         let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
         let work = async {
-            let (master, start) = self.start(intent, has_checkpoint).await?;
+            let mut master = match master {
+                Some(master) => master,
+                None => self.open_master().await?,
+            };
+            let start = match plan {
+                Plan::Start { intent, has_checkpoint } => self.start(&mut master, intent, has_checkpoint).await?,
+                Plan::Show => self.start_worker(&mut master).await.map(|()| Start::Resume)?,
+            };
+            self.announce(start);
             self.watch(master, start).await
         };
         let outcome = tokio::select! {
@@ -101,16 +124,21 @@ impl Session {
             _ = terminate.recv() => None,
             outcome = work => Some(outcome),
         };
-        if let Some(local) = &mut self.local {
-            self.screen.activity("Stopping");
+        if self.local.is_some() {
             tokio::select! {
                 biased;
                 _ = interrupt.recv() => {}
-                () = local.stop() => {}
+                () = self.stop() => {}
             }
+        }
+        if self.local.is_some() && self.cutover.as_ref().is_some_and(cutovers::is_running) {
+            let warning = "The cutover has not ended, and the application may be unable to write.";
+            self.screen
+                .print("Warning", &format!("{warning}\nRun the same command now: it finishes or undoes the cutover."));
         }
         outcome.unwrap_or_else(|| {
             let next = match self.local {
+                _ if self.is_finished() => "The same command shows the migration again, and resumes a reverse task.",
                 Some(_) => "The same command resumes the migration.",
                 None => "A started task keeps running in the cluster. The same command shows it again.",
             };
@@ -119,39 +147,65 @@ impl Session {
         })
     }
 
-    async fn start(&mut self, intent: Intent, has_checkpoint: bool) -> Result<(Master, Start)> {
+    async fn open_master(&mut self) -> Result<Master> {
         self.screen.activity("Starting");
-        let mut master = match &mut self.local {
-            Some(local) => local.start_master(&self.globals).await?,
-            None => connect(&self.globals).await?,
-        };
-        let stored = submit::stored_files(&mut master).await?;
+        match &mut self.local {
+            Some(local) => local.start_master(&self.globals).await,
+            None => connect(&self.globals).await,
+        }
+    }
+
+    async fn start_worker(&mut self, master: &mut Master) -> Result<()> {
+        match &mut self.local {
+            Some(local) => local.start_worker(master).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Stops the local cluster.
+    async fn stop(&mut self) {
+        self.screen.activity("Stopping");
+        // The port of a master that is not ready may belong to somebody else, who must not receive the token.
+        if self.local.as_mut().is_some_and(LocalCluster::is_ready) {
+            let _master_has_ended = self.settle_cutover().await;
+        }
+        if let Some(local) = &mut self.local {
+            local.stop().await;
+        }
+    }
+
+    async fn start(&mut self, master: &mut Master, intent: Intent, has_checkpoint: bool) -> Result<Start> {
+        self.screen.activity("Starting");
+        let stored = submit::stored_files(master).await?;
         let task = stored.tasks.get(&self.migration.name).map(String::as_str);
         let history = History { task, has_checkpoint, is_own_cluster: self.local.is_some() };
-        // After `cutover --reverse`, starting the original task again would send changes round in a circle.
+        // Starting the original task beside the reverse task would send changes round in a circle.
         let is_reversed = [self.migration.name.clone(), reverse_name(&self.migration.name)]
             .iter()
             .any(|name| stored.tasks.get(name).is_some_and(|file| file.starts_with(rollback_plan::HEADER)));
+        if is_reversed && intent != Intent::Resume {
+            return Err(cutovers::refusal(&self.migration, "has been cut over, and its reverse task exists").into());
+        }
         let start = if is_reversed { Start::Resume } else { start::decide(&self.migration, intent, history)? };
         if start != Start::Resume {
-            submit::remove(&mut master, &self.migration, &stored).await?;
+            submit::remove(master, &self.migration, &stored).await?;
         }
         // Only now, because a worker would at once run the task that was refused or removed above.
-        if let Some(local) = &mut self.local {
-            local.start_worker(&mut master).await?;
-        }
+        self.start_worker(master).await?;
         if start != Start::Resume {
             self.screen.activity("Checking");
-            submit::create(&mut master, &self.migration, start, &self.screen).await?;
+            submit::create(master, &self.migration, start, &self.screen).await?;
+            if self.cutover.take().is_some() && start != Start::TakeOver {
+                submit::forget_cutovers(master, &self.migration).await?;
+            }
         } else if !is_reversed {
             let mut file = None;
             if self.local.is_some() {
-                file = submit::update_logins(&mut master, &self.migration, &stored).await?;
+                file = submit::update_logins(master, &self.migration, &stored).await?;
             }
-            submit::update_limits(&mut master, file.as_deref().or(task).unwrap_or_default(), &self.limits).await?;
+            submit::update_limits(master, file.as_deref().or(task).unwrap_or_default(), &self.limits).await?;
         }
-        self.announce(start);
-        Ok((master, start))
+        Ok(start)
     }
 
     fn announce(&self, start: Start) {
@@ -173,59 +227,6 @@ impl Session {
         let remote = self.globals.master_addrs.first().map(|addr| format!("{scheme}://{addr}/dashboard/"));
         if let Some(url) = self.local.as_ref().map(LocalCluster::console_url).or(remote) {
             self.screen.print("Console", &url);
-        }
-    }
-
-    /// Shows the task until it is finished or stopped. An error of a replicating task does not end this: the commands
-    /// that fix it need the cluster.
-    async fn watch(&mut self, mut master: Master, start: Start) -> Result<String> {
-        let mut name = self.migration.name.clone();
-        let dmctl = match self.globals.master_addrs.join(",").as_str() {
-            LOCAL_ADDR => "dmctl".to_owned(),
-            addrs => format!("dmctl --master-addr {addrs}"),
-        };
-        let (began, mut progress) = (Instant::now(), Progress::new(&name, dmctl.clone(), start));
-        loop {
-            self.local.as_mut().map(LocalCluster::check).transpose()?;
-            let request = QueryStatusListRequest { name: name.clone(), sources: Vec::new() };
-            match timeout(STATUS_TIMEOUT, master.query_status(request)).await.map(rpc) {
-                Ok(Ok(status)) if status.result => {
-                    let update = progress.update(&status, began.elapsed());
-                    update.news.iter().for_each(|(label, text)| self.screen.print(label, text));
-                    match update.phase {
-                        Phase::Finished => {
-                            self.screen.print(update.phase.label(), &update.text);
-                            return validated::of_copy(&mut master, &name).await;
-                        }
-                        Phase::Failed if self.migration.copy_only && self.local.is_some() => {
-                            bail!("the copy has failed\nRemove the cause. The same command then resumes the copy.")
-                        }
-                        Phase::Failed if self.migration.copy_only => bail!("the copy is paused {}", update.text),
-                        phase => self.screen.status(phase.label(), &update.text, &update.bars),
-                    }
-                }
-                Ok(Ok(_)) if submit::task_names(&mut master).await.is_some_and(|tasks| !tasks.contains(&name)) => {
-                    let Some(others) = submit::task_names(&mut master).await else { continue };
-                    if others.contains(&reverse_name(&name)) {
-                        name = reverse_name(&name);
-                        self.screen.print("Reversed", &format!("task {name} replicates in the other direction"));
-                        progress = Progress::new(&name, dmctl.clone(), Start::Resume);
-                        continue;
-                    }
-                    ensure!(!self.migration.copy_only, "task {name} was stopped before the copy was complete");
-                    let removed = format!("task {name} was removed by stop-task");
-                    if self.local.is_none() || others.is_empty() {
-                        return Ok(labelled("Stopped", &removed));
-                    }
-                    let others = printable(&Vec::from_iter(others).join(", "));
-                    self.screen.status("Running", &format!("for other tasks: {others}; {removed}"), &[]);
-                }
-                Ok(_) | Err(_) => {
-                    self.screen.status("Waiting", "for a dm-master", &[]);
-                    master = connect(&self.globals).await.unwrap_or(master);
-                }
-            }
-            sleep(POLL_INTERVAL).await;
         }
     }
 }

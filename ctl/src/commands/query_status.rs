@@ -7,7 +7,7 @@ use anyhow::Result;
 use console::Term;
 use dm_proto::pb::{ExplainRequest, QueryStatusListRequest, QueryStatusListResponse};
 
-use super::{CommandOutput, connect, rpc, suggest_task};
+use super::{CommandOutput, connect, finished_migrations, rpc, suggest_task};
 use crate::{app::Globals, args::QueryStatus, files, out, suggestion::did_you_mean, summary, view};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -43,7 +43,7 @@ pub(super) async fn explain(globals: &Globals, task: Option<&str>) -> Result<Com
     let mut master = connect(globals).await?;
     let response = rpc(master.explain(ExplainRequest { task: task.clone(), sources: globals.sources.clone() }).await)?;
     if !response.result {
-        suggest_task(&mut master, &task).await;
+        suggest_task(globals, &mut master, &task).await;
     }
     let json = CommandOutput::json(&response, "pb.ExplainResponse", response.result)?;
     Ok(json.or_view(globals, || view::explain::render(&response)))
@@ -57,13 +57,16 @@ async fn once(globals: &Globals, args: &QueryStatus, name: &str) -> Result<Comma
     if globals.output.is_table() && !args.more {
         let mut text = view::status::render(&response);
         if !response.result {
-            text += &suggestions(
-                name,
-                &globals.sources,
-                &rpc(master.query_status(QueryStatusListRequest::default()).await)?,
-            );
+            let all = rpc(master.query_status(QueryStatusListRequest::default()).await)?;
+            let finished = finished_migrations(globals, &mut master, &all, Some(name)).await;
+            text += &if finished.is_empty() { suggestions(name, &globals.sources, &all) } else { finished };
+        } else if short {
+            text += &finished_migrations(globals, &mut master, &response, None).await;
         }
         return Ok(CommandOutput { ok: response.result, text });
+    }
+    if !response.result && !name.is_empty() {
+        suggest_task(globals, &mut master, name).await;
     }
     if short
         && response.result

@@ -1,41 +1,225 @@
-//! The report of `cutover`. The verdict comes last, where it stays on the screen.
+//! The checklist and the report of `cutover`. The verdict comes last, where it stays on the screen.
+//!
+//! Prose is wrapped to the terminal. Commands never are, so that they can be pasted.
 
-use dm_proto::pb::{ComparedTable, CutoverObstacle, CutoverReport, TableResult};
+#[cfg(test)]
+mod tests;
+
+use console::Term;
+use dm_model::shell_word;
+use dm_proto::pb::{
+    CheckCutoverResponse, ComparedTable, CutoverFinding, CutoverItem, CutoverStage, CutoverStatus, CutoverStep,
+    TableResult, TrafficCommand,
+};
 use indicatif::HumanCount;
 
-use super::layout::{bad, good, list, notable, one_line, page, table};
+use super::layout::{bad, bold, good, list, notable, one_line, page, table, wrap};
 
-/// The obstacle that quotes the reverse task's precheck, which is JSON on many lines.
-const NOT_REVERSED: u32 = 60963;
+/// Longer lines of prose are hard to read.
+const MAX_WIDTH: usize = 120;
+/// The columns of an item's title and state, each with its gap.
+const TITLE_WIDTH: usize = 12;
+const STATE_WIDTH: usize = 13;
+/// JSON has all tables.
+const MAX_TABLES: usize = 20;
 
-pub(crate) fn render(report: &CutoverReport) -> String {
-    let rollback_plan = report.rollback_plan.clone().unwrap_or_default();
-    let sources = report.sources.iter().map(|it| format!("source {}: {} {}", it.source, it.binlog, it.binlog_gtid));
-    let target = Some(&rollback_plan.target_position).filter(|it| !it.is_empty()).map(|it| format!("target: {it}"));
-    let duration = format!("Ready {} ms after the source became read-only.", report.read_only_ms);
-    page([
-        table(["TABLE", "RESULT", "ROWS SCANNED", "NOTE"], report.tables.iter().map(row)),
-        if report.read_only_ms == 0 { String::new() } else { duration },
-        list("Positions", sources.chain(target)),
-        list(
-            if report.dry_run { "Counters to raise" } else { "Counters raised" },
-            report.counters.iter().map(one_line),
-        ),
-        list("Files", &report.scripts),
-        list("Created objects", report.created_objects.iter().map(one_line)),
-        list("Missing objects", report.missing_objects.iter().map(one_line)),
-        list("Warnings", report.warnings.iter().map(one_line).map(notable)),
-        list("Next steps", &report.next_steps),
-        list("Rollback", &rollback_plan.steps),
-        rollback_plan.task_file.clone(),
-        list("Obstacles", report.obstacles.iter().map(obstacle)),
-        if report.result { good(&report.msg) } else { String::new() },
-    ])
+pub(crate) struct Page {
+    /// The beginning of a command that reaches this cluster.
+    dmctl: String,
+    task: String,
+    width: usize,
 }
 
-fn obstacle(CutoverObstacle { code, msg, workaround }: &CutoverObstacle) -> String {
-    let msg = if *code == NOT_REVERSED { msg.clone() } else { one_line(msg) };
-    format!("{} ({code})\n{workaround}", bad(msg))
+impl Page {
+    pub(crate) fn new(dmctl: String, task: &str) -> Self {
+        let columns = Term::stdout().size_checked().map(|(_, columns)| usize::from(columns).min(MAX_WIDTH));
+        Self { dmctl, task: one_line(task), width: columns.unwrap_or(usize::MAX) }
+    }
+
+    /// `paths` are the files that dmctl has written.
+    pub(crate) fn dry_run(&self, response: &CheckCutoverResponse, paths: &[String]) -> String {
+        let checklist = response.checklist.clone().unwrap_or_default();
+        let verdict = match (checklist.ready, checklist.may_start) {
+            (true, _) => {
+                good(self.prose(0, &format!("{} To cut over, run this command without --dry-run.", checklist.verdict)))
+            }
+            (false, true) => notable(self.prose(
+                0,
+                &format!(
+                    "{} The cutover takes care of that before the outage, so you can start it.",
+                    checklist.verdict
+                ),
+            )),
+            (false, false) => bad(self.prose(0, &checklist.verdict)),
+        };
+        page([self.checklist(&checklist.items), tables(&response.tables), list("Files", paths), verdict])
+    }
+
+    /// `commands` are the outstanding ones with their text, if the user may see it.
+    pub(crate) fn report(&self, status: &CutoverStatus, commands: &[TrafficCommand], paths: &[String]) -> String {
+        let checklist = status.checklist.clone().unwrap_or_default();
+        let findings = status.findings.iter().map(|finding| self.finding(2, finding));
+        let advice = status.next_steps.iter().map(|it| self.advice(&it.msg, &it.command));
+        let colour = match status.stage() {
+            _ if status.needs_decision || status.findings.iter().any(|it| it.severity == "blocks") => bad,
+            CutoverStage::Done => good,
+            CutoverStage::Undone if status.cause == "rehearsed" => good,
+            CutoverStage::Undone => bad,
+            CutoverStage::Preparing | CutoverStage::Blocking | CutoverStage::Committed | CutoverStage::Undoing => {
+                notable
+            }
+        };
+        page([
+            self.checklist(&checklist.items),
+            if checklist.items.is_empty() { String::new() } else { self.prose(0, &checklist.verdict) },
+            table(["STEP", "STATE", "TIME", ""], status.steps.iter().map(step)),
+            self.pause(status),
+            list("Servers", servers(status)),
+            list("Files", paths),
+            section("Findings", findings),
+            section("Outstanding commands", self.outstanding(status, commands)),
+            section("Next steps", advice),
+            colour(self.prose(0, &status.summary)),
+        ])
+    }
+
+    fn checklist(&self, items: &[CutoverItem]) -> String {
+        section(&format!("Checklist of task {}", self.task), items.iter().map(|item| self.item(item)))
+            .trim_end()
+            .to_owned()
+    }
+
+    fn item(&self, item: &CutoverItem) -> String {
+        let (title, state) = (one_line(&item.title), format!("{:STATE_WIDTH$}", one_line(&item.state)));
+        let summary = self.prose(2 + TITLE_WIDTH + STATE_WIDTH, &item.summary);
+        let mut lines = vec![format!("  {title:TITLE_WIDTH$}{}{summary}", coloured(&state))];
+        lines.extend(item.findings.iter().map(|finding| self.finding(4, finding)));
+        if item.omitted_findings > 0 {
+            lines.push(format!("    - and {} more", item.omitted_findings));
+        }
+        if item.acceptable && item.state == "blocks" {
+            lines.push(format!("    To cut over anyway, add --accept {}", one_line(&item.name)));
+        }
+        lines.join("\n") + if item.findings.is_empty() { "" } else { "\n" }
+    }
+
+    fn finding(&self, indent: usize, finding: &CutoverFinding) -> String {
+        let CutoverFinding { severity, code, msg, fix, command } = finding;
+        let (severity, inner) = (one_line(severity), indent + 2);
+        let text = self.prose(inner, &format!("{severity}: {msg} ({code})"));
+        let mut lines = vec![format!("{:indent$}- {}", "", text.replacen(&severity, &coloured(&severity), 1))];
+        lines.extend((!fix.is_empty()).then(|| format!("{:inner$}{}", "", self.prose(inner, &format!("Fix: {fix}")))));
+        lines.extend(self.commands(inner + 2, command));
+        lines.join("\n")
+    }
+
+    fn advice(&self, text: &str, command: &str) -> String {
+        let lines = std::iter::once(format!("  - {}", self.prose(4, text))).chain(self.commands(6, command));
+        lines.collect::<Vec<_>>().join("\n")
+    }
+
+    fn pause(&self, status: &CutoverStatus) -> String {
+        let (pause, limit) = (duration(status.downtime_ms), duration(status.max_downtime_ms));
+        let pause = match (status.outage_began_at, status.in_outage) {
+            (0, _) => None,
+            (_, true) => Some(format!("Writes have been paused for {} (limit: {limit}).", bold(&pause))),
+            (_, false) => Some(format!("Writes were paused for {} (limit: {limit}).", bold(&pause))),
+        };
+        let wait =
+            (!status.waiting_for.is_empty()).then(|| self.prose(0, &format!("Waiting for {}", status.waiting_for)));
+        pause.into_iter().chain(wait).collect::<Vec<_>>().join("\n")
+    }
+
+    fn outstanding(&self, status: &CutoverStatus, commands: &[TrafficCommand]) -> Vec<String> {
+        let render = |name: &String| {
+            let text = commands.iter().find(|it| it.name == *name).map_or("", |it| it.text.as_str());
+            let runner =
+                if status.master_runs_commands { "the leader" } else { "the dmctl that has started the cutover" };
+            let done = format!("dmctl cutover {} --done {}", shell_word(&self.task), shell_word(name));
+            self.advice(
+                &format!("{name}: unless {runner} runs it, run it yourself and report that"),
+                &format!("{text}\n{done}"),
+            )
+        };
+        status.outstanding_commands.iter().map(render).collect()
+    }
+
+    /// Text from a server, for a column that begins at `indent`. The first line is not indented.
+    fn prose(&self, indent: usize, text: &str) -> String {
+        let text = one_line(text).replace("`dmctl ", &format!("`{} ", self.dmctl));
+        wrap(&text, self.width.saturating_sub(indent)).join(&format!("\n{:indent$}", ""))
+    }
+
+    fn commands(&self, indent: usize, text: &str) -> Vec<String> {
+        let render = |line: &str| match line.strip_prefix("dmctl ") {
+            Some(rest) => format!("{:indent$}{} {}", "", self.dmctl, one_line(rest)),
+            None => format!("{:indent$}{}", "", one_line(line)),
+        };
+        text.lines().filter(|line| !line.is_empty()).map(render).collect()
+    }
+}
+
+/// For other commands, about a task that no longer exists.
+pub(crate) fn pointer(dmctl: &str, task: &str) -> String {
+    one_line(format!(
+        "Task {task} no longer exists, but its cutover does: {dmctl} cutover {} --status",
+        shell_word(task)
+    ))
+}
+
+/// Without parts the text is empty.
+fn section(title: &str, parts: impl IntoIterator<Item = String>) -> String {
+    let parts: Vec<String> = parts.into_iter().collect();
+    if parts.is_empty() { String::new() } else { format!("{}\n{}", bold(title), parts.join("\n")) }
+}
+
+/// The state of an item or a step, or the severity of a finding.
+fn coloured(state: &str) -> String {
+    match state.trim_end() {
+        "ok" | "done" => good(state),
+        "blocks" | "failed" => bad(state),
+        "waiting" => state.to_owned(),
+        _ => notable(state),
+    }
+}
+
+fn step(step: &CutoverStep) -> [String; 4] {
+    let time = if step.state == "waiting" { String::new() } else { format!("{:>7}", duration(step.duration_ms)) };
+    let outage = if step.in_outage { "writes paused" } else { "" };
+    [one_line(&step.title), coloured(&one_line(&step.state)), time, outage.to_owned()]
+}
+
+fn duration(ms: u64) -> String {
+    match ms {
+        0..10_000 => format!("{ms} ms"),
+        10_000..600_000 => format!("{} s", ms / 1000),
+        _ => format!("{} min", ms / 60_000),
+    }
+}
+
+/// Each server with its position at the commit point, and what the write block has changed while that is in force.
+fn servers(status: &CutoverStatus) -> Vec<String> {
+    if status.outage_began_at == 0 || status.stage() == CutoverStage::Undone {
+        return Vec::new();
+    }
+    let at =
+        |position: &str| if position.trim().is_empty() { String::new() } else { format!(" at {}", position.trim()) };
+    let sources = status.sources.iter().map(|it| {
+        let first = format!("source {}: {}{}", it.source, it.address, at(&format!("{} {}", it.binlog, it.binlog_gtid)));
+        std::iter::once(&first).chain(&it.restrictions).map(one_line).collect::<Vec<_>>().join("\n")
+    });
+    sources.chain([one_line(format!("target: {}{}", status.target, at(&status.target_position)))]).collect()
+}
+
+/// The tables about which there is more to say than that they are equal.
+fn tables(all: &[ComparedTable]) -> String {
+    let mut shown: Vec<_> = all.iter().filter(|it| it.result() != TableResult::Equal || !it.notes.is_empty()).collect();
+    shown.sort_by_key(|it| (it.result() != TableResult::Different, it.result() == TableResult::Equal));
+    let text = table(["TABLE", "RESULT", "ROWS SCANNED", "NOTE"], shown.iter().take(MAX_TABLES).map(|it| row(it)));
+    match shown.len().saturating_sub(MAX_TABLES) {
+        0 => text,
+        n_more => format!("{text}\nand {n_more} more, which --output json lists"),
+    }
 }
 
 fn row(table: &ComparedTable) -> [String; 4] {
@@ -44,11 +228,6 @@ fn row(table: &ComparedTable) -> [String; 4] {
         TableResult::Different => bad("different"),
         TableResult::NotCompared => notable("not compared"),
     };
-    let notes = [
-        (!table.msg.is_empty()).then(|| table.msg.clone()),
-        (table.source_tables.len() > 1).then(|| format!("{} shards", table.source_tables.len())),
-        (!table.notes.is_empty()).then(|| table.notes.join("; ")),
-    ];
-    let notes = notes.into_iter().flatten().collect::<Vec<_>>().join("; ");
-    [one_line(&table.table), result, HumanCount(table.source_rows).to_string(), one_line(notes)]
+    let notes = std::iter::once(&table.msg).chain(&table.notes).filter(|it| !it.is_empty()).map(one_line);
+    [one_line(&table.table), result, HumanCount(table.source_rows).to_string(), notes.collect::<Vec<_>>().join("; ")]
 }

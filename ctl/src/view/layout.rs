@@ -25,6 +25,29 @@ pub(super) fn list(title: &str, items: impl IntoIterator<Item = impl AsRef<str>>
     if items.is_empty() { String::new() } else { format!("{}\n  - {}", bold(title), items.join("\n  - ")) }
 }
 
+/// Breaks text between words, into lines of at most `width` columns where possible. A command in backticks stays in one
+/// piece.
+pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
+    let (mut words, mut is_command) = (Vec::<String>::new(), false);
+    for word in text.split_inclusive(' ') {
+        match words.last_mut() {
+            Some(command) if is_command => command.push_str(word),
+            _ => words.push(word.to_owned()),
+        }
+        is_command = (is_command && !word.contains('`')) || word == "`dmctl ";
+    }
+    let mut lines = Vec::<String>::new();
+    for word in words {
+        match lines.last_mut() {
+            Some(line) if measure_text_width(line) + measure_text_width(word.trim_end()) <= width => {
+                line.push_str(&word)
+            }
+            _ => lines.push(word),
+        }
+    }
+    lines.iter().map(|line| line.trim_end().to_owned()).collect()
+}
+
 /// The parts that are not empty, with empty lines between them. Control characters are escaped, because names and
 /// messages from a server must not control the terminal.
 pub(super) fn page(parts: impl IntoIterator<Item = String>) -> String {
@@ -62,6 +85,6 @@ pub(super) fn bad(text: impl Display) -> String {
     style(text).red().to_string()
 }
 
-fn bold(text: &str) -> String {
+pub(super) fn bold(text: &str) -> String {
     style(text).bold().to_string()
 }

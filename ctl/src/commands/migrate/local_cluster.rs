@@ -127,6 +127,16 @@ impl LocalCluster {
         &self.directory
     }
 
+    /// Whether a master has run in this directory before.
+    pub(super) fn has_run(&self) -> bool {
+        self.directory.join(OWNER_FILE).exists()
+    }
+
+    /// Whether the master has bound its port, and is still running.
+    pub(super) fn is_ready(&mut self) -> bool {
+        self.token_file.is_some() && self.children.first_mut().is_some_and(|it| matches!(it.child.try_wait(), Ok(None)))
+    }
+
     /// Returns when the master accepts requests.
     pub(super) async fn start_master(&mut self, globals: &Globals) -> Result<Master> {
         fs::write(self.directory.join(OWNER_FILE), &self.task).context("write to the state directory")?;

@@ -136,7 +136,7 @@ impl Progress {
         let text = match phase {
             Phase::Failed => format!("by an error. When it is fixed: {}", self.command("resume-task")),
             Phase::Retrying => format!("automatically. To retry now: {}", self.command("resume-task")),
-            Phase::Paused => format!("by cutover or pause-task. To end the migration: {}", self.command("stop-task")),
+            Phase::Paused => format!("by an operator. To continue: {}", self.command("resume-task")),
             Phase::Copying => self.copy_text(elapsed),
             Phase::Indexing => self.index_text(),
             Phase::Waiting => "for the dm-worker".to_owned(),
@@ -153,8 +153,8 @@ impl Progress {
         let mut lines = Vec::from_iter(std::mem::take(&mut self.is_copying).then(|| ("Copied", copied(elapsed))));
         if !self.was_in_sync && self.problems.is_empty() && syncs.iter().all(|it| it.is_caught_up()) {
             self.was_in_sync = true;
-            let next = "To switch over, stop writing to the source, and run in a second terminal:";
-            lines.push(("In sync", format!("{next}\n{}", self.command("cutover"))));
+            let next = "In a second terminal, read the checklist, and then move the application:";
+            lines.push(("In sync", format!("{next}\n{0} --dry-run\n{0}", self.command("cutover"))));
         }
         lines
     }

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use console::{Term, measure_text_width, style, truncate_str};
+use console::{Term, style, truncate_str};
 use indicatif::{HumanCount, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::out;
+use crate::{out, view::layout};
 
 const LABEL_WIDTH: usize = 13;
 const BAR_WIDTH: usize = 24;
@@ -44,6 +44,11 @@ impl Screen {
         self.live.set_message(labelled(label, "..."));
     }
 
+    /// Erases the status, before a prompt.
+    pub(super) fn clear(&self) {
+        self.live.set_message("");
+    }
+
     pub(super) fn status(&mut self, label: &'static str, text: &str, bars: &[Bar]) {
         if !self.live.is_hidden() {
             let bars = bars.iter().map(|bar| truncate_str(&draw(bar), text_width(), "").into_owned());
@@ -67,16 +72,7 @@ fn wrap(line: &str, width: usize) -> String {
         return line.to_owned();
     }
     let indent = line.len() - text.len();
-    let (mut wrapped, mut column) = (line[..indent].to_owned(), indent);
-    for word in text.split_inclusive(' ') {
-        if column > indent && column + measure_text_width(word) > width {
-            wrapped = format!("{}\n{:indent$}", wrapped.trim_end(), "");
-            column = indent;
-        }
-        wrapped += word;
-        column += measure_text_width(word);
-    }
-    wrapped
+    line[..indent].to_owned() + &layout::wrap(text, width.saturating_sub(indent)).join(&format!("\n{:indent$}", ""))
 }
 
 fn draw(Bar { name, percent }: &Bar) -> String {

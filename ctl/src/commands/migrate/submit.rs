@@ -4,20 +4,26 @@ use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Result, bail, ensure};
 use dm_config::task::throttle;
+use dm_cutover::rollback_plan::reverse_name;
 use dm_migration::{
     Migration, Passwords,
     files::{arguments_of, with_login_of},
     start::Start,
 };
 use dm_proto::pb::{
-    ListConfigsRequest, ListConfigsResponse, OperateSourceRequest, OperateTaskRequest, QueryStatusListRequest,
-    QueryStatusResponse, SourceOp, StartTaskRequest, StartTaskResponse, TaskOp, UpdateTaskRequest,
-    master_client::MasterClient,
+    CutoverOp, CutoverStatus, ListConfigsRequest, ListConfigsResponse, OperateCutoverRequest, OperateSourceRequest,
+    OperateTaskRequest, QueryStatusListRequest, QueryStatusResponse, SourceOp, StartTaskRequest, StartTaskResponse,
+    TaskOp, UpdateTaskRequest, master_client::MasterClient,
 };
 use dm_runtime::token::TokenChannel;
 
 use super::screen::{Screen, printable};
-use crate::{args::migrate::MigrateLimits, commands::rpc, files::inline_tls, view};
+use crate::{
+    args::migrate::MigrateLimits,
+    commands::{cutover, rpc},
+    files::inline_tls,
+    view,
+};
 
 pub(super) type Master = MasterClient<TokenChannel>;
 
@@ -60,6 +66,18 @@ pub(super) async fn remove(master: &mut Master, migration: &Migration, stored: &
     let request = OperateSourceRequest { op: SourceOp::StopSource.into(), source_id, ..Default::default() };
     let response = rpc(master.operate_source(request).await)?;
     accepted(response.result, &response.msg)
+}
+
+/// Deletes the records of an earlier migration's cutovers, in both directions.
+pub(super) async fn forget_cutovers(master: &mut Master, migration: &Migration) -> Result<()> {
+    let names = [migration.name.clone(), reverse_name(&migration.name)];
+    for CutoverStatus { task, id, .. } in cutover::list(master).await?.into_iter().filter(|it| names.contains(&it.task))
+    {
+        let request = OperateCutoverRequest { task, op: CutoverOp::ForgetCutover.into(), id, ..Default::default() };
+        let response = rpc(master.operate_cutover(request).await)?;
+        accepted(response.result, &response.msg)?;
+    }
+    Ok(())
 }
 
 /// Creates the sources and starts the task, which runs the precheck. A refusal leaves nothing in the cluster.

@@ -27,7 +27,7 @@ pub(crate) async fn run(globals: &Globals, op: TaskOp, args: TaskArgs, force: bo
             let request = OperateTaskRequest { op: op.into(), name: name.clone(), sources, force };
             let response = operate(&mut client, request).await?;
             if response.msg.contains("not exist") {
-                suggest_task(&mut client, &name).await;
+                suggest_task(globals, &mut client, &name).await;
             }
             let json = CommandOutput::json(&response, "pb.OperateTaskResponse", response.result)?;
             Ok(json.or_view(globals, || view(op, &name, &response)))

@@ -1,0 +1,260 @@
+//! The cutover's requests to whichever master answers. They outlast the loss of a master and an election.
+//!
+//! A change whose answer is lost is repeated only after a look at the cutover has shown that it had no effect.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use dm_model::{
+    error::{Class, Code, Level, Report, Retry, Scope},
+    shell_word,
+};
+use dm_proto::{
+    error_text,
+    pb::{
+        CheckCutoverRequest, CheckCutoverResponse, CutoverOp, CutoverResponse, CutoverStage, CutoverStatus,
+        FollowCutoverRequest, ListCutoversRequest, ListCutoversResponse, OperateCutoverRequest, StartCutoverRequest,
+        master_client::MasterClient,
+    },
+};
+use dm_runtime::token::TokenChannel;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Response, Status};
+
+use super::progress::{printable, say};
+use crate::{
+    app::Globals,
+    commands::{connect, rpc},
+};
+
+/// How long requests may fail. It covers several elections, and a restart of `dmctl migrate`.
+const PATIENCE: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The leader undoes a cutover that nobody has attended for 5 s, so another master must be tried before that.
+const QUICK_LIMIT: Duration = Duration::from_secs(3);
+/// For requests that connect to the servers or carry files.
+const SLOW_LIMIT: Duration = Duration::from_secs(30);
+/// The errors of a master that has no leader, or has lost its leadership during the request.
+const LEADERSHIP_ERRORS: &[i32] = &[38003, 38043, 60106, 60111, 60115, 60116, 60305, 60306, 61037];
+
+const OUTCOME_UNKNOWN: Code = Code::new(
+    61594,
+    Class::Dmctl,
+    Scope::Internal,
+    Level::High,
+    "Do not move the application yet. Make sure that a majority of the masters runs, and run `dmctl cutover TASK --status`.",
+);
+
+type Master = MasterClient<TokenChannel>;
+
+/// The request was not carried out, and repeating it would not help.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Refused(pub(super) String);
+
+/// The connection for one task. A clone shares the connection until one of them fails.
+#[derive(Clone)]
+pub(super) struct Link<'a> {
+    pub(super) task: String,
+    globals: &'a Globals,
+    master: Option<Master>,
+    /// Rotates the addresses, because a master that is cut off from the leader still accepts connections.
+    n_failures: usize,
+}
+
+impl<'a> Link<'a> {
+    /// Fails at once if no master answers: nothing has begun yet.
+    pub(super) async fn connect(globals: &'a Globals, task: String) -> Result<Self> {
+        Ok(Self { task, globals, master: Some(connect(globals).await?), n_failures: 0 })
+    }
+
+    /// The command line of `cutover` with `flags`, for this task and cluster.
+    pub(super) fn command(&self, flags: &str) -> String {
+        format!("{} cutover {} {flags}", self.globals.dmctl(), shell_word(&self.task))
+    }
+
+    /// The error for a cutover that dmctl leaves while it may still be running.
+    pub(super) fn outcome_unknown(&self, reason: &str) -> anyhow::Error {
+        let report = Report::new(OUTCOME_UNKNOWN, Retry::Never, "the outcome of the cutover is unknown");
+        let fix = OUTCOME_UNKNOWN.workaround.replace("dmctl cutover TASK --status", &self.command("--status"));
+        let reason = printable(&error_text::parse_or_plain(reason).message);
+        anyhow!(report.with_cause(reason).with_workaround(fix).to_string())
+    }
+
+    /// The task's last cutover.
+    pub(super) async fn last(&mut self) -> Result<Option<CutoverStatus>> {
+        let request = ListCutoversRequest { task: self.task.clone() };
+        Ok(self.read(SLOW_LIMIT, async |it| it.list_cutovers(request.clone()).await).await?.cutovers.pop())
+    }
+
+    pub(super) async fn check(&mut self, request: CheckCutoverRequest) -> Result<CheckCutoverResponse> {
+        self.read(self.globals.rpc_timeout, async |it| it.check_cutover(request.clone()).await).await
+    }
+
+    /// What an unconfirmed `request` may lose.
+    pub(super) async fn possible_loss(&mut self, request: OperateCutoverRequest) -> Result<String> {
+        Ok(self.read(SLOW_LIMIT, async |it| it.operate_cutover(request.clone()).await).await?.msg)
+    }
+
+    /// The status with scripts and commands. It is tried once, and needs the role `admin`.
+    pub(super) async fn with_files(&mut self) -> Result<CutoverResponse> {
+        let request = FollowCutoverRequest { task: self.task.clone(), with_files: true, ..Default::default() };
+        self.attempt(SLOW_LIMIT, &async |it| it.follow_cutover(request.clone()).await).await
+    }
+
+    /// Returns when the status has changed, or after a second.
+    pub(super) async fn follow(&mut self, request: FollowCutoverRequest) -> Result<CutoverStatus> {
+        let answer = self.read(QUICK_LIMIT, async |it| it.follow_cutover(request.clone()).await).await;
+        let status = answer.map_err(|error| self.outcome_unknown(&format!("{error:#}")))?.cutover;
+        status.ok_or_else(|| self.outcome_unknown("the master has no record of it"))
+    }
+
+    /// `previous` is the ID of the task's last cutover, or 0.
+    pub(super) async fn start(&mut self, request: StartCutoverRequest, previous: u64) -> Result<CutoverStatus> {
+        let has_effect = |last: Option<&CutoverStatus>| last.is_some_and(|it| it.id > previous);
+        let status = self.change(SLOW_LIMIT, async |it| it.start_cutover(request.clone()).await, has_effect).await?;
+        status.ok_or_else(|| self.outcome_unknown("the master has no record of it"))
+    }
+
+    /// Returns the status after the operation, unless the record is gone.
+    pub(super) async fn operate(&mut self, request: OperateCutoverRequest) -> Result<Option<CutoverStatus>> {
+        let is_slow = matches!(request.op(), CutoverOp::AbandonCutover | CutoverOp::FallBack | CutoverOp::AddReverse);
+        let send = async |it: &mut Master| it.operate_cutover(request.clone()).await;
+        self.change(if is_slow { SLOW_LIMIT } else { QUICK_LIMIT }, send, |last| has_effect(&request, last)).await
+    }
+
+    async fn read<T: Answer>(
+        &mut self,
+        limit: Duration,
+        send: impl AsyncFn(&mut Master) -> Result<Response<T>, Status>,
+    ) -> Result<T> {
+        let mut failing_since = None;
+        loop {
+            let error = match self.attempt(limit, &send).await {
+                Err(error) if !error.is::<Refused>() => error,
+                answer => return answer,
+            };
+            let since = failing_since.get_or_insert_with(|| {
+                let reason = error_text::parse_or_plain(&format!("{error:#}")).message;
+                say(&format!("Lost the leader, and retrying for {} s: {reason}", PATIENCE.as_secs()));
+                Instant::now()
+            });
+            if since.elapsed() > PATIENCE {
+                return Err(error);
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn change(
+        &mut self,
+        limit: Duration,
+        send: impl AsyncFn(&mut Master) -> Result<Response<CutoverResponse>, Status>,
+        has_effect: impl Fn(Option<&CutoverStatus>) -> bool,
+    ) -> Result<Option<CutoverStatus>> {
+        let (deadline, mut is_in_doubt) = (Instant::now() + PATIENCE, false);
+        loop {
+            let error = match self.attempt(limit, &send).await {
+                Ok(response) => return Ok(response.cutover),
+                Err(error) => error,
+            };
+            // A repetition may be refused because an earlier request has arrived after all.
+            is_in_doubt |= !error.is::<Refused>();
+            if is_in_doubt {
+                let last = self.last().await.map_err(|error| self.outcome_unknown(&format!("{error:#}")))?;
+                if has_effect(last.as_ref()) {
+                    return Ok(last);
+                }
+            }
+            if error.is::<Refused>() {
+                return Err(error);
+            }
+            if Instant::now() > deadline {
+                return Err(self.outcome_unknown(&format!("{error:#}")));
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// After any error but [`Refused`], the request may have been carried out, and the next one connects anew.
+    async fn attempt<T: Answer>(
+        &mut self,
+        limit: Duration,
+        send: &impl AsyncFn(&mut Master) -> Result<Response<T>, Status>,
+    ) -> Result<T> {
+        let mut master = match self.master.take() {
+            Some(master) => master,
+            None => self.reconnect().await?,
+        };
+        let answer = timeout(limit, send(&mut master)).await.map_err(|_| anyhow!("no answer within {limit:?}"))?;
+        let outcome = match answer.map(Response::into_inner) {
+            Ok(answer) => match answer.refusal() {
+                None => Ok(answer),
+                Some(msg) if LEADERSHIP_ERRORS.contains(&error_text::parse_or_plain(msg).err_code) => bail!("{msg}"),
+                Some(msg) => Err(Refused(msg.to_owned())),
+            },
+            Err(status) if self.is_refusal(&status) => Err(Refused(status.message().to_owned())),
+            Err(status) => bail!("{}", status.message()),
+        };
+        self.master = Some(master);
+        Ok(outcome?)
+    }
+
+    fn is_refusal(&self, status: &Status) -> bool {
+        use tonic::Code::{InvalidArgument, NotFound, PermissionDenied, Unauthenticated, Unimplemented};
+        // A restarted `dmctl migrate` publishes its new token shortly after its master has opened the port.
+        matches!(status.code(), InvalidArgument | NotFound | PermissionDenied | Unimplemented)
+            || (status.code() == Unauthenticated && self.n_failures == 0)
+    }
+
+    async fn reconnect(&mut self) -> Result<Master> {
+        self.n_failures += 1;
+        let mut globals = self.globals.clone();
+        globals.master_addrs.rotate_left(self.n_failures % self.globals.master_addrs.len().max(1));
+        connect(&globals).await.map_err(|_| anyhow!("no dm-master answers at {}", self.globals.master_addrs.join(",")))
+    }
+}
+
+/// The last cutover of every task, for other commands.
+pub(crate) async fn list(master: &mut Master) -> Result<Vec<CutoverStatus>> {
+    let answer = timeout(SLOW_LIMIT, master.list_cutovers(ListCutoversRequest::default())).await;
+    let response = rpc(answer.context("list the cutovers")?)?;
+    ensure!(response.result, "{}", response.msg);
+    Ok(response.cutovers)
+}
+
+/// Whether the task's `last` cutover shows that `request` is no longer needed.
+fn has_effect(request: &OperateCutoverRequest, last: Option<&CutoverStatus>) -> bool {
+    let Some(status) = last.filter(|it| it.id == request.id) else { return request.op() == CutoverOp::ForgetCutover };
+    match request.op() {
+        CutoverOp::ForgetCutover | CutoverOp::InvalidCutoverOp => false,
+        CutoverOp::AbortCutover => {
+            matches!(status.stage(), CutoverStage::Undoing | CutoverStage::Undone)
+                && !["abandoned", "fell-back"].contains(&status.cause.as_str())
+        }
+        CutoverOp::ContinueCutover => !status.needs_decision,
+        CutoverOp::AbandonCutover => status.cause == "abandoned",
+        CutoverOp::FallBack => status.cause == "fell-back",
+        CutoverOp::AddReverse => status.steps.iter().any(|step| step.name == "reverse" && step.state != "waiting"),
+        CutoverOp::CommandSucceeded | CutoverOp::CommandFailed => {
+            !status.outstanding_commands.contains(&request.command)
+        }
+    }
+}
+
+/// A response with `result` and `msg`.
+trait Answer {
+    fn refusal(&self) -> Option<&str>;
+}
+
+macro_rules! answers {
+    ($($response:ty),*) => {$(
+        impl Answer for $response {
+            fn refusal(&self) -> Option<&str> {
+                (!self.result).then_some(&self.msg)
+            }
+        }
+    )*};
+}
+
+answers!(CheckCutoverResponse, CutoverResponse, ListCutoversResponse);

@@ -1,0 +1,152 @@
+//! What a migration's cutover means for `migrate`: whether the task may be started, and what is shown. Pure.
+
+use dm_cutover::rollback_plan::reverse_name;
+use dm_migration::{Migration, start::Intent};
+use dm_model::{
+    error::{Class, Code, Level, Report, Retry, Scope},
+    shell_word,
+};
+use dm_proto::pb::{CutoverStage, CutoverStatus};
+
+use super::screen::printable;
+
+const CUT_OVER: Code = Code::new(
+    61593,
+    Class::Dmctl,
+    Scope::Internal,
+    Level::High,
+    "Run the command without --take-over and --start-over to see the migration and its way back.",
+);
+
+/// The newest of `cutovers` that moves the application of `migration`, in either direction. A cutover of the same name
+/// with another target belongs to an earlier migration.
+pub(super) fn newest(migration: &Migration, cutovers: Vec<CutoverStatus>) -> Option<CutoverStatus> {
+    let (back, target) = (reverse_name(&migration.name), migration.target.address());
+    let is_ours = |it: &CutoverStatus| {
+        // The servers are recorded with the checklist.
+        (it.target.is_empty() && (it.task == migration.name || it.task == back))
+            || (it.task == migration.name && it.target == target)
+            || (it.task == back && it.sources.iter().any(|source| source.address == target))
+    };
+    cutovers.into_iter().filter(is_ours).max_by_key(|it| it.id)
+}
+
+/// Whether the cutover still changes servers, or waits for an operator.
+pub(super) fn is_running(cutover: &CutoverStatus) -> bool {
+    !matches!(cutover.stage(), CutoverStage::Done | CutoverStage::Undone)
+}
+
+/// Whether a cutover has stopped the migration's task for good.
+pub(super) fn has_ended_task(migration: &Migration, cutover: &CutoverStatus) -> bool {
+    // Only a committed cutover creates the reverse task.
+    cutover.task != migration.name
+        || cutover.cause == "fell-back"
+        || (cutover.stage() == CutoverStage::Done && !cutover.superseded)
+}
+
+/// Whether `migrate` only runs the cluster and shows it. The servers are then neither checked nor needed: one of them
+/// may be blocked or dead, and only the master can make the other one writable.
+///
+/// # Errors
+/// `intent` would replicate over what the application writes, or disturb a running cutover.
+pub(super) fn only_shows(migration: &Migration, cutover: &CutoverStatus, intent: Intent) -> Result<bool, Report> {
+    let state = match (is_running(cutover), has_ended_task(migration, cutover), intent) {
+        (false, false, _) | (false, true, Intent::StartOver) => return Ok(false),
+        (_, _, Intent::Resume) => return Ok(true),
+        (true, _, Intent::TakeOver | Intent::StartOver) => "is being cut over",
+        (false, true, Intent::TakeOver) => "has been cut over, so its checkpoint is no longer valid",
+    };
+    Err(refusal(migration, state))
+}
+
+/// The migration's task must not be started, because it is in `state`.
+pub(super) fn refusal(migration: &Migration, state: &str) -> Report {
+    Report::new(CUT_OVER, Retry::Never, format!("task {} {state}", migration.name))
+}
+
+/// Remembers what was printed about the newest cutover.
+#[derive(Default)]
+pub(super) struct CutoverNews {
+    shown: Vec<(u64, &'static str, String)>,
+}
+
+impl CutoverNews {
+    /// Labels and texts that have not been printed yet. `dmctl` is the beginning of a command that reaches the cluster.
+    pub(super) fn update(&mut self, cutover: &CutoverStatus, dmctl: &str) -> Vec<(&'static str, String)> {
+        let command =
+            |text: &str| text.strip_prefix("dmctl ").map_or_else(|| text.to_owned(), |it| format!("{dmctl} {it}"));
+        let mut lines = Vec::new();
+        if !is_running(cutover) || cutover.needs_decision {
+            let advice = cutover.next_steps.iter().flat_map(|it| [&it.msg, &it.command]).flat_map(|text| text.lines());
+            let report = format!("The report: {dmctl} cutover {} --status", shell_word(&cutover.task));
+            let text: Vec<_> =
+                [cutover.summary.clone()].into_iter().chain(advice.map(command)).chain([report]).collect();
+            lines.push((
+                if cutover.stage() == CutoverStage::Done { "Cut over" } else { "Cutover" },
+                cutover.summary.clone(),
+                text.join("\n"),
+            ));
+        }
+        for it in &cutover.findings {
+            let text = format!("{} (error {})\nFix: {}", it.msg, it.code, it.fix);
+            lines.push((if it.severity == "blocks" { "Error" } else { "Warning" }, it.msg.clone(), text));
+        }
+        self.shown.retain(|(id, ..)| *id == cutover.id);
+        let mut news = Vec::new();
+        for (label, key, text) in lines {
+            let key = (cutover.id, label, key);
+            if !self.shown.contains(&key) {
+                self.shown.push(key);
+                news.push((label, printable(&text)));
+            }
+        }
+        news
+    }
+}
+
+/// The status line of a running cutover.
+pub(super) fn status_text(cutover: &CutoverStatus, dmctl: &str) -> String {
+    let step = cutover.steps.iter().find(|step| step.state == "running");
+    let status = format!("{dmctl} cutover {} --status", shell_word(&cutover.task));
+    printable(&match (cutover.outstanding_commands.first(), step) {
+        _ if cutover.needs_decision => format!("needs a decision: {status}"),
+        (Some(command), _) => format!("waits for the {command} command: {status}"),
+        (None, Some(step)) => step.title.clone(),
+        (None, None) => cutover.summary.clone(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_migration::Request;
+    use dm_proto::pb::CutoverSource;
+
+    use super::*;
+
+    #[test]
+    fn a_cutover_keeps_migrate_from_starting_its_task() {
+        let urls = vec!["mysql://u@db1/shop".into(), "mysql://u@db2".into()];
+        let request = Request { urls, name: None, tables: vec![], exclude: vec![], merge: vec![], copy_only: false };
+        let migration = Migration::new(&request).unwrap();
+        let cutover = |task: &str, source: &str, target: &str, stage: CutoverStage| CutoverStatus {
+            task: task.into(),
+            sources: vec![CutoverSource { address: format!("{source}:3306"), ..Default::default() }],
+            target: format!("{target}:3306"),
+            stage: stage.into(),
+            ..Default::default()
+        };
+        // By default, with --take-over and with --start-over; `None` is a refusal.
+        for (cutover, expected) in [
+            (cutover("shop", "db1", "db2", CutoverStage::Blocking), [Some(true), None, None]),
+            (cutover("shop", "db1", "db2", CutoverStage::Committed), [Some(true), None, None]),
+            (cutover("shop", "db1", "db2", CutoverStage::Done), [Some(true), None, Some(false)]),
+            (cutover("shop", "db1", "db2", CutoverStage::Undone), [Some(false); 3]),
+            (cutover("shop-back", "db2", "db1", CutoverStage::Undone), [Some(true), None, Some(false)]),
+            (cutover("shop", "db1", "elsewhere", CutoverStage::Done), [Some(false); 3]),
+        ] {
+            let ours = newest(&migration, vec![cutover.clone()]);
+            let decide = |intent| ours.as_ref().map_or(Some(false), |it| only_shows(&migration, it, intent).ok());
+            assert_eq!([Intent::Resume, Intent::TakeOver, Intent::StartOver].map(decide), expected, "{cutover:?}");
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Shows the task, its cutover and its reverse task. The local cluster must outlive all three: only its master can
+//! finish or undo a cutover, and it serves the console and the way back.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail, ensure};
+use dm_cutover::rollback_plan::reverse_name;
+use dm_migration::start::Start;
+use dm_proto::pb::{CutoverOp, CutoverStage, CutoverStatus, OperateCutoverRequest, QueryStatusListRequest};
+use tokio::time::{sleep, timeout};
+
+use super::{
+    Session,
+    cutovers::{self, CutoverNews},
+    local_cluster::LocalCluster,
+    progress::{Phase, Progress},
+    screen::{labelled, printable},
+    submit::{self, Master},
+    validated,
+};
+use crate::commands::{connect, cutover, rpc};
+
+/// Workers report twice a second.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A master that takes longer to answer `query-status` is replaced by another one.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a cutover may delay the end of the local cluster.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl Session {
+    /// Returns the last line when the task is finished or stopped. An error of a replicating task does not end this:
+    /// the commands that fix it need the cluster.
+    pub(super) async fn watch(&mut self, mut master: Master, start: Start) -> Result<String> {
+        let (mut name, dmctl) = (self.migration.name.clone(), self.globals.dmctl());
+        let (began, mut progress) = (Instant::now(), Progress::new(&name, dmctl.clone(), start));
+        let mut news = CutoverNews::default();
+        loop {
+            self.local.as_mut().map(LocalCluster::check).transpose()?;
+            let request = QueryStatusListRequest { name: name.clone(), sources: Vec::new() };
+            let status = timeout(STATUS_TIMEOUT, master.query_status(request)).await.map(rpc);
+            let is_refused = matches!(&status, Ok(Ok(status)) if !status.result);
+            let others = if is_refused { submit::task_names(&mut master).await } else { None };
+            // Asked last, so that it includes a cutover that has just paused or removed the task.
+            let is_current = matches!(status, Ok(Ok(_))) && self.refresh_cutover(&mut master).await.is_ok();
+            for (label, text) in self.cutover.iter().flat_map(|it| news.update(it, &dmctl)) {
+                self.screen.print(label, &text);
+            }
+            let running = self.cutover.as_ref().filter(|it| cutovers::is_running(it));
+            let running = running.filter(|it| is_refused || it.stage() != CutoverStage::Preparing);
+            match (status, others, running) {
+                (_, _, Some(cutover)) if is_current => {
+                    self.screen.status("Cutover", &cutovers::status_text(cutover, &dmctl), &[]);
+                }
+                (Ok(Ok(status)), ..) if is_current && status.result => {
+                    let update = progress.update(&status, began.elapsed());
+                    update.news.iter().for_each(|(label, text)| self.screen.print(label, text));
+                    match update.phase {
+                        Phase::Finished => {
+                            self.screen.print(update.phase.label(), &update.text);
+                            return validated::of_copy(&mut master, &name).await;
+                        }
+                        Phase::Failed if self.migration.copy_only && self.local.is_some() => {
+                            bail!("the copy has failed\nRemove the cause. The same command then resumes the copy.")
+                        }
+                        Phase::Failed if self.migration.copy_only => bail!("the copy is paused {}", update.text),
+                        phase => self.screen.status(phase.label(), &update.text, &update.bars),
+                    }
+                }
+                (_, Some(others), _) if is_current && !others.contains(&name) => {
+                    if others.contains(&reverse_name(&name)) {
+                        name = reverse_name(&name);
+                        self.screen.print("Reversed", &format!("task {name} replicates in the other direction"));
+                        progress = Progress::new(&name, dmctl.clone(), Start::Resume);
+                        continue;
+                    }
+                    if let Some(last_line) = self.show_without_task(&mut master, &name).await? {
+                        return Ok(last_line);
+                    }
+                }
+                _ => {
+                    self.screen.status("Waiting", "for a dm-master", &[]);
+                    master = connect(&self.globals).await.unwrap_or(master);
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns the last line if there is no reason to go on.
+    async fn show_without_task(&mut self, master: &mut Master, name: &str) -> Result<Option<String>> {
+        if self.is_finished() {
+            if self.local.is_none() {
+                return Ok(Some(labelled("Finished", "no task replicates any more")));
+            }
+            self.screen.status("Finished", "The console and `dmctl cutover` work until you press Ctrl-C.", &[]);
+            return Ok(None);
+        }
+        ensure!(!self.migration.copy_only, "task {name} was stopped before the copy was complete");
+        let removed = format!("task {name} was removed by stop-task");
+        let Some(others) = submit::task_names(master).await else { return Ok(None) };
+        if self.local.is_none() || others.is_empty() {
+            return Ok(Some(labelled("Stopped", &removed)));
+        }
+        let others = printable(&Vec::from_iter(others).join(", "));
+        self.screen.status("Running", &format!("for other tasks: {others}; {removed}"), &[]);
+        Ok(None)
+    }
+
+    /// Whether a cutover has ended the migration's task.
+    pub(super) fn is_finished(&self) -> bool {
+        self.cutover
+            .as_ref()
+            .is_some_and(|it| !cutovers::is_running(it) && cutovers::has_ended_task(&self.migration, it))
+    }
+
+    pub(super) async fn refresh_cutover(&mut self, master: &mut Master) -> Result<()> {
+        self.cutover = cutovers::newest(&self.migration, cutover::list(master).await?);
+        Ok(())
+    }
+
+    /// Before the local master stops: aborts a running cutover or lets it finish, so that one side is writable.
+    pub(super) async fn settle_cutover(&mut self) -> Result<()> {
+        let is_active = |it: &&CutoverStatus| cutovers::is_running(it) && !it.needs_decision;
+        let mut master = connect(&self.globals).await?;
+        self.refresh_cutover(&mut master).await?;
+        let Some(CutoverStatus { task, id, .. }) = self.cutover.as_ref().filter(is_active) else { return Ok(()) };
+        self.screen.print("Stopping", "after the running cutover is undone or finished. Another Ctrl-C stops at once.");
+        let op = CutoverOp::AbortCutover.into();
+        let abort = OperateCutoverRequest { task: task.clone(), op, id: *id, ..Default::default() };
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
+        let _refused_after_the_commit_point = timeout(STATUS_TIMEOUT, master.operate_cutover(abort)).await;
+        while self.cutover.as_ref().filter(is_active).is_some() && Instant::now() < deadline {
+            sleep(POLL_INTERVAL).await;
+            self.refresh_cutover(&mut master).await?;
+        }
+        self.cutover.iter().for_each(|it| self.screen.print("Cutover", &printable(&it.summary)));
+        // The dmctl that follows the cutover still fetches its report.
+        sleep(POLL_INTERVAL).await;
+        Ok(())
+    }
+}

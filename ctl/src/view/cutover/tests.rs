@@ -1,0 +1,77 @@
+use dm_proto::pb::{CutoverAdvice, CutoverChecklist, CutoverSource};
+use expect_test::{Expect, expect};
+
+use super::*;
+
+fn check(render: impl Fn(&Page) -> String, expected: &Expect) {
+    let page = Page { dmctl: "dmctl --master-addr dm1:8261".into(), task: "shop".into(), width: 80 };
+    expected.assert_eq(&console::strip_ansi_codes(&render(&page)));
+}
+
+fn item(title: &str, state: &str, summary: &str) -> CutoverItem {
+    let (name, title) = (title.to_lowercase(), title.to_owned());
+    CutoverItem { name, title, state: state.into(), summary: summary.into(), ..Default::default() }
+}
+
+#[test]
+fn a_finding_has_its_fix_and_a_command_that_is_not_wrapped() {
+    let finding = CutoverFinding {
+        severity: "blocks".into(),
+        code: 7,
+        msg: "the account `app\x1b[2J` is locked in the target, so the application cannot log in there".into(),
+        fix: "Unlock it, and run `dmctl cutover shop --dry-run` again.".into(),
+        command: format!("ALTER USER {} ACCOUNT UNLOCK;", ["'app'@'10.0.0.%'"; 4].join(", ")),
+    };
+    let items = vec![
+        item("Data", "ok", "3 tables with 1,200 rows are equal, and replication has caught up."),
+        CutoverItem {
+            findings: vec![finding],
+            acceptable: true,
+            ..item("Accounts", "blocks", "1 account uses the source.")
+        },
+        item("Statistics", "not checked", "No table was examined."),
+    ];
+    let verdict = "Not ready. What remains: Accounts.".into();
+    let checklist = Some(CutoverChecklist { items, verdict, ..Default::default() });
+    let tables = [("shop.orders", TableResult::Equal), ("shop.log", TableResult::NotCompared)]
+        .map(|(table, result)| ComparedTable { table: table.into(), result: result.into(), ..Default::default() });
+    let response = CheckCutoverResponse { checklist, tables: tables.into(), ..Default::default() };
+    check(|page| page.dry_run(&response, &["./shop-accounts.sql".into()]), &expect![[r#""#]]);
+}
+
+#[test]
+fn the_report_shows_the_pause_and_an_outstanding_command() {
+    let step = |title: &str, state: &str, duration_ms, in_outage| CutoverStep {
+        title: title.into(),
+        state: state.into(),
+        duration_ms,
+        in_outage,
+        ..Default::default()
+    };
+    let status = CutoverStatus {
+        stage: CutoverStage::Committed.into(),
+        summary: "The application belongs on the target.".into(),
+        steps: vec![
+            step("Prepare", "done", 12_300, false),
+            step("Block", "done", 41, true),
+            step("Watch", "waiting", 0, false),
+        ],
+        outage_began_at: 1,
+        in_outage: true,
+        downtime_ms: 2_345,
+        max_downtime_ms: 30_000,
+        outstanding_commands: vec!["switch".into()],
+        sources: vec![CutoverSource {
+            source: "s1".into(),
+            address: "db1:3306".into(),
+            restrictions: vec!["app@% is locked".into()],
+            binlog: "bin.000002:4".into(),
+            ..Default::default()
+        }],
+        target: "db2:3306".into(),
+        next_steps: vec![CutoverAdvice { msg: "To go back:".into(), command: "dmctl cutover shop-back".into() }],
+        ..Default::default()
+    };
+    let commands = [TrafficCommand { name: "switch".into(), text: "./traffic switch".into() }];
+    check(|page| page.report(&status, &commands, &[]), &expect![[r#""#]]);
+}
