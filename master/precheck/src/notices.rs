@@ -31,8 +31,7 @@ fn by_kind(mut objects: Vec<(String, TableName)>) -> impl Iterator<Item = Findin
     kinds.into_iter().rev().map(|(kind, names)| {
         let verb = if names.len() == 1 { " is" } else { "s are" };
         Finding::warn(format!("{} {kind}{verb} not replicated: {}", names.len(), names.join(", "))).with_instruction(
-            "The rows that they write are replicated. Create these objects in the target at the cutover; \
-             `dmctl cutover` reports the missing ones.",
+            "The rows that they write are replicated. `dmctl cutover` creates these objects in the target.",
         )
     })
 }
