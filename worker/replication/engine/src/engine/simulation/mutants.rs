@@ -30,9 +30,11 @@ pub(super) enum Broken {
     TransactionsInHalves,
 }
 
-/// The first seed that fails.
+/// The first seed that fails. It must pass when nothing is broken.
 fn caught_at(n_seeds: u64, plan: fn(u64) -> Plan, broken: Option<Broken>) -> Option<(u64, String)> {
-    (0..n_seeds).find_map(|seed| run(&plan(seed), seed, broken).err().map(|what| (seed, what)))
+    let (seed, what) = (0..n_seeds).find_map(|seed| run(&plan(seed), seed, broken).err().map(|what| (seed, what)))?;
+    assert_eq!(mutants::with(None, || run(&plan(seed), seed, None)).err(), None, "seed {seed} fails by itself");
+    Some((seed, what))
 }
 
 fn first_line(what: &str) -> String {
