@@ -130,18 +130,11 @@ impl Page {
         pause.into_iter().chain(wait).collect::<Vec<_>>().join("\n")
     }
 
+    /// The next steps say what to do about them.
     fn outstanding(&self, status: &CutoverStatus, commands: &[TrafficCommand]) -> Vec<String> {
-        let render = |name: &String| {
-            let text = commands.iter().find(|it| it.name == *name).map_or("", |it| it.text.as_str());
-            let runner =
-                if status.master_runs_commands { "the leader" } else { "the dmctl that has started the cutover" };
-            let done = format!("dmctl cutover {} --done {}", shell_word(&self.task), shell_word(name));
-            self.advice(
-                &format!("{name}: unless {runner} runs it, run it yourself and report that"),
-                &format!("{text}\n{done}"),
-            )
-        };
-        status.outstanding_commands.iter().map(render).collect()
+        let runner = if status.master_runs_commands { ", which the leader runs" } else { "" };
+        let text = |name: &str| commands.iter().find(|it| it.name == name).map_or("", |it| it.text.as_str());
+        status.outstanding_commands.iter().map(|name| self.advice(&format!("{name}{runner}"), text(name))).collect()
     }
 
     /// Text from a server, for a column that begins at `indent`. The first line is not indented.

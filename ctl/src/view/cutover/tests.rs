@@ -36,7 +36,27 @@ fn a_finding_has_its_fix_and_a_command_that_is_not_wrapped() {
     let tables = [("shop.orders", TableResult::Equal), ("shop.log", TableResult::NotCompared)]
         .map(|(table, result)| ComparedTable { table: table.into(), result: result.into(), ..Default::default() });
     let response = CheckCutoverResponse { checklist, tables: tables.into(), ..Default::default() };
-    check(|page| page.dry_run(&response, &["./shop-accounts.sql".into()]), &expect![[r#""#]]);
+    check(|page| page.dry_run(&response, &["./shop-accounts.sql".into()]), &expect![[r#"
+        Checklist of task shop
+          Data        ok           3 tables with 1,200 rows are equal, and replication
+                                   has caught up.
+          Accounts    blocks       1 account uses the source.
+            - blocks: the account `app\u{1b}[2J` is locked in the target, so the
+              application cannot log in there (7)
+              Fix: Unlock it, and run
+              `dmctl --master-addr dm1:8261 cutover shop --dry-run` again.
+                ALTER USER 'app'@'10.0.0.%', 'app'@'10.0.0.%', 'app'@'10.0.0.%', 'app'@'10.0.0.%' ACCOUNT UNLOCK;
+            To cut over anyway, add --accept accounts
+
+          Statistics  not checked  No table was examined.
+
+        TABLE     RESULT        ROWS SCANNED  NOTE
+        shop.log  not compared  0
+
+        Files
+          - ./shop-accounts.sql
+
+        Not ready. What remains: Accounts."#]]);
 }
 
 #[test]
@@ -73,5 +93,26 @@ fn the_report_shows_the_pause_and_an_outstanding_command() {
         ..Default::default()
     };
     let commands = [TrafficCommand { name: "switch".into(), text: "./traffic switch".into() }];
-    check(|page| page.report(&status, &commands, &[]), &expect![[r#""#]]);
+    check(|page| page.report(&status, &commands, &[]), &expect![[r#"
+        STEP     STATE    TIME
+        Prepare  done        12 s
+        Block    done       41 ms  writes paused
+        Watch    waiting
+
+        Writes have been paused for 2345 ms (limit: 30 s).
+
+        Servers
+          - source s1: db1:3306 at bin.000002:4
+            app@% is locked
+          - target: db2:3306
+
+        Outstanding commands
+          - switch
+              ./traffic switch
+
+        Next steps
+          - To go back:
+              dmctl --master-addr dm1:8261 cutover shop-back
+
+        The application belongs on the target."#]]);
 }
