@@ -112,6 +112,7 @@ async fn the_way_back_of_mariadb() -> Result<()> {
     let mut pair = Pair::start(ServerKind::MariaDb).await?;
     printed_grants_are_enough(&pair).await?;
     the_task_inherits_rules_and_settings(&pair).await?;
+    a_late_start_is_checked(&pair).await?;
     obstacles_are_named(&pair).await?;
 
     let migration = pair.migration("", "", Reverse::Never)?;
@@ -119,7 +120,6 @@ async fn the_way_back_of_mariadb() -> Result<()> {
         dm_reverse::target_position(&mut migration.connect_target().await?).await.map_err(|it| anyhow!("{it}"))?;
     let point = CommitPoint { target, ..CommitPoint::default() };
     let loss = || dm_reverse::possible_loss(&migration, &point, None);
-    ensure!(loss().await.text.starts_with("Nothing has been written"));
     pair.target.execute(&["INSERT INTO app.t VALUES (2)"]).await?;
     let alive = loss().await;
     ensure!(alive.is_target_alive && alive.text.contains("is lost"), "{alive:?}");
@@ -146,6 +146,24 @@ async fn the_task_inherits_rules_and_settings(pair: &Pair) -> Result<()> {
     {
         ensure!(list.allows_table(&TableName::new(schema, table)) == is_covered, "{schema}.{table}");
     }
+    Ok(())
+}
+
+async fn a_late_start_is_checked(pair: &Pair) -> Result<()> {
+    let migration = pair.migration("", "ignore-checking-items: [all]", Reverse::Never)?;
+    let task = plan(&migration, &[]).await?.task.context("a task")?;
+    let start = migration.connect_target().await?.binlog_end().await?.context("a binlog")?;
+    let codes = || async {
+        let failure = Box::pin(dm_reverse::check_late_start(&migration, &task, &start, None)).await.err();
+        failure.into_iter().flat_map(|it| it.0).map(|it| it.code).collect::<Vec<_>>()
+    };
+    pair.target.execute_as_root(&["REVOKE REPLICATION SLAVE ON *.* FROM mover"]).await?;
+    ensure!(codes().await == [61575]);
+    pair.target.execute_as_root(&["GRANT REPLICATION SLAVE ON *.* TO mover", "FLUSH BINARY LOGS"]).await?;
+    ensure!(codes().await.is_empty());
+    let end = migration.connect_target().await?.binlog_end().await?.context("a binlog")?;
+    pair.target.purge_binlogs_to(&end.position.file).await?;
+    ensure!(codes().await == [61581]);
     Ok(())
 }
 

@@ -75,7 +75,7 @@ pub async fn possible_loss(
     let (is_target_alive, end) = end.await.ok().flatten().map_or((false, None), |end| (true, end));
     let source = match reverse {
         Some((config, status)) => of_reverse_task(config.id.task.as_str(), status),
-        None => without_task(point, end.as_ref()),
+        None => without_task(point),
     };
     let target = match end {
         Some(end) => format!("The target is running, and its binlog ends at {}.", end.position),
@@ -85,11 +85,8 @@ pub async fn possible_loss(
     Loss { text: format!("{source} {target}"), is_target_alive }
 }
 
-fn without_task(point: &CommitPoint, end: Option<&Location>) -> String {
+fn without_task(point: &CommitPoint) -> String {
     match &point.target {
-        Some(start) if end.is_some_and(|end| end.position == start.position) => {
-            "Nothing has been written to the target since the cutover.".to_owned()
-        }
         Some(start) => format!(
             "No reverse task runs, so every write to the target since the cutover is lost: its binlog from {} on.",
             start.position

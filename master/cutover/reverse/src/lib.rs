@@ -13,5 +13,5 @@ mod readiness;
 pub use self::{
     advice::{Loss, advice_without_task, possible_loss, target_position},
     files::task_file,
-    plan::{WayBack, plan},
+    plan::{WayBack, check_late_start, plan},
 };

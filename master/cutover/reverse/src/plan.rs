@@ -10,8 +10,8 @@ use dm_cutover_machine::{
     options::Reverse,
     plan::ReverseTask,
 };
-use dm_inventory::{Inventory, Migration, Result, Source};
-use dm_model::shell_word;
+use dm_inventory::{Failure, Inventory, Migration, Result, Source};
+use dm_model::{Location, shell_word};
 use dm_mysql::inspector::Inspector;
 use dm_rules::{
     block_allow::is_meta_schema,
@@ -19,7 +19,11 @@ use dm_rules::{
     row_omission::{RowOmission, RowRules},
 };
 
-use crate::{files, problem::Problem, readiness};
+use crate::{
+    files,
+    problem::Problem,
+    readiness::{self, Candidate, Privileges},
+};
 
 /// How many names or reasons a sentence lists.
 const MAX_LISTED: usize = 5;
@@ -39,7 +43,7 @@ pub(crate) type Obstacle = (Problem, String);
 /// `key` encrypts the passwords.
 ///
 /// A table that only the target has counts as foreign, so replication should have caught up. Under [`Reverse::Never`]
-/// the task is planned for a later `--reverse`, without a check of privileges and without a precheck.
+/// the task is planned for a later `--reverse`, and [`check_late_start`] checks the privileges and runs the precheck.
 ///
 /// # Errors
 /// A server does not answer.
@@ -70,31 +74,61 @@ pub async fn plan(
         Err(reason) => return refused(reason.into()),
     };
 
-    let mut obstacles = readiness::of_binlog(target.facts());
-    if !irreversible.is_empty() {
-        obstacles.push((Problem::Irreversible { reasons: listed(irreversible, "; ") }, String::new()));
-    }
-    if readiness::is_replica(&mut server).await? {
-        obstacles.push((Problem::Replica, String::new()));
-    }
     let task = match files::reverse_task(config, &inverse, target.facts().has_gtid(), key) {
         Ok(task) => task,
         Err(reason) => return refused(Problem::Precheck { reason }),
     };
+    let mut obstacles = readiness::of_servers(&mut server, target.facts()).await?;
+    if !irreversible.is_empty() {
+        obstacles.push((Problem::Irreversible { reasons: listed(irreversible, "; ") }, String::new()));
+    }
     let mut warnings = Vec::new();
     if migration.options.reverse != Reverse::Never {
-        let privileges =
-            readiness::Privileges::read(migration, config, inventory, &inverse, &mut server, &mut target).await?;
+        let do_dbs = &inverse.coverage.list.do_dbs;
+        let privileges = Privileges::read(migration, config, inventory, do_dbs, &mut server, &mut target).await?;
         obstacles.extend(privileges.for_task);
         warnings.extend(privileges.for_going_back.map(|it| finding(Severity::Warning, it)));
         if obstacles.is_empty() {
-            obstacles = Box::pin(readiness::precheck(&task, key)).await?;
+            obstacles = match Candidate::parse(&task.task_file, &task.source_file, key) {
+                Ok(candidate) => Box::pin(candidate.precheck()).await?,
+                Err(problem) => vec![(problem, String::new())],
+            };
         }
     }
     if !obstacles.is_empty() {
         return Ok(WayBack::refused(migration, obstacles));
     }
     Ok(WayBack { item: Item::new(Topic::WayBack, summary(migration, &inverse), warnings), task: Some(task) })
+}
+
+/// Checks that a reverse task which the cutover did not start can still start at `start`, its commit point. Once the
+/// master has begun to start it, it only retries.
+///
+/// # Errors
+/// The obstacles, each with its fix; or a server does not answer.
+pub async fn check_late_start(
+    migration: &Migration,
+    task: &ReverseTask,
+    start: &Location,
+    key: Option<&SecretKey>,
+) -> Result<()> {
+    let [source] = migration.sources.as_slice() else {
+        return Err(Problem::SeveralSources { n_sources: migration.sources.len() }.into());
+    };
+    let candidate = Candidate::parse(&files::task_file(task, start), &task.source_file, key)?;
+    let (mut server, mut target) = tokio::try_join!(source.connect(), migration.connect_target())?;
+    let mut obstacles = readiness::of_servers(&mut server, target.facts()).await?;
+    let (inventory, do_dbs) = (Box::pin(Inventory::read(migration)).await?, &candidate.subtask.block_allow_list.do_dbs);
+    let privileges = Privileges::read(migration, &source.config, &inventory, do_dbs, &mut server, &mut target).await?;
+    obstacles.extend(privileges.for_task);
+    if obstacles.is_empty() {
+        // The precheck would notice it, too, but the task may have switched that off.
+        if !readiness::has_binlog(&mut target, start).await? {
+            return Err(Problem::Purged { start: start.position.to_string() }.into());
+        }
+        obstacles = Box::pin(candidate.precheck()).await?;
+    }
+    Failure::unless_empty(obstacles.into_iter().map(|it| finding(Severity::Fatal, it)).collect())
 }
 
 impl WayBack {

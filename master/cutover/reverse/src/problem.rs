@@ -34,8 +34,10 @@ pub(crate) enum Problem {
     NameTaken { name: String },
     #[error("the reverse task fails its precheck: {reason}")]
     Precheck { reason: String },
-    #[error("DM's user in the target lacks privileges to block the application's accounts when you go back")]
+    #[error("DM's user in the target lacks privileges for the cutover that goes back")]
     UnprivilegedLater,
+    #[error("the reverse task must start at {start}, and the target has purged that binlog")]
+    Purged { start: String },
 }
 
 fn restricted(provider: Option<Provider>) -> String {
@@ -59,7 +61,8 @@ impl Problem {
             | Self::Replica
             | Self::NameTaken { .. }
             | Self::Precheck { .. }
-            | Self::UnprivilegedLater => false,
+            | Self::UnprivilegedLater
+            | Self::Purged { .. } => false,
         }
     }
 }
@@ -93,6 +96,7 @@ impl Coded for Problem {
             Self::NameTaken { .. } => (61578, "Stop that task, or add `--no-reverse`."),
             Self::Precheck { .. } => (61579, "Remove the cause, or add `--no-reverse`."),
             Self::UnprivilegedLater => (61580, "Grant them in the target before you go back."),
+            Self::Purged { .. } => (61581, "To be able to go back, migrate the target to an empty database."),
         };
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }

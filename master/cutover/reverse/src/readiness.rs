@@ -1,11 +1,10 @@
 //! Whether the two servers can swap their roles: the binlog, the privileges, and the precheck of the reverse task.
 
 use dm_config::{SecretKey, SourceConfig, SubtaskConfig, TaskConfig};
-use dm_cutover::inverse::Inverse;
-use dm_cutover_machine::{options::BlockKind, plan::ReverseTask};
+use dm_cutover_machine::options::BlockKind;
 use dm_inventory::{Inventory, Migration, Result};
 use dm_model::{
-    Flavor, SourceId,
+    Flavor, Location, SourceId,
     dump::Summary,
     error::{Chain, Report},
 };
@@ -16,7 +15,21 @@ use futures::{FutureExt, future::BoxFuture};
 
 use crate::{plan::Obstacle, problem::Problem};
 
-pub(crate) fn of_binlog(target: &ServerFacts) -> Vec<Obstacle> {
+/// What the settings and the replication channels rule out.
+pub(crate) async fn of_servers(source: &mut Inspector, target: &ServerFacts) -> Result<Vec<Obstacle>> {
+    let mut obstacles = of_binlog(target);
+    obstacles.extend(is_replica(source).await?.then(|| (Problem::Replica, String::new())));
+    Ok(obstacles)
+}
+
+/// Whether the file of `start` has not been purged.
+pub(crate) async fn has_binlog(target: &mut Inspector, start: &Location) -> Result<bool> {
+    let (name, mut is_listed) = (Some(start.position.file.as_bytes()), false);
+    target.read_rows("SHOW BINARY LOGS", |row| is_listed |= row.first() == Some(&name)).await?;
+    Ok(is_listed)
+}
+
+fn of_binlog(target: &ServerFacts) -> Vec<Obstacle> {
     if !target.log_bin {
         return vec![(Problem::NoBinlog, String::new())];
     }
@@ -32,7 +45,7 @@ pub(crate) fn of_binlog(target: &ServerFacts) -> Vec<Obstacle> {
 }
 
 /// False if the user may not read the replica status. The item Writers reports that.
-pub(crate) async fn is_replica(server: &mut Inspector) -> Result<bool> {
+async fn is_replica(server: &mut Inspector) -> Result<bool> {
     let sql = match server.facts().flavor {
         Flavor::MariaDb => "SHOW ALL SLAVES STATUS",
         Flavor::MySql if server.facts().version_number >= (8, 0, 22) => "SHOW REPLICA STATUS",
@@ -55,11 +68,12 @@ pub(crate) struct Privileges {
 }
 
 impl Privileges {
+    /// `config` is that of the task, and `do_dbs` that of the reverse task.
     pub(crate) async fn read(
         migration: &Migration,
         config: &SubtaskConfig,
         inventory: &Inventory,
-        inverse: &Inverse,
+        do_dbs: &[String],
         source: &mut Inspector,
         target: &mut Inspector,
     ) -> Result<Self> {
@@ -69,7 +83,6 @@ impl Privileges {
             in_source.add_pattern(pattern);
         }
         // A foreign database that the target's user cannot see would be replicated back.
-        let do_dbs = &inverse.coverage.list.do_dbs;
         in_target.is_all = do_dbs.is_empty() || !do_dbs.iter().all(|pattern| in_target.add_pattern(pattern));
         for table in inventory.tables.values() {
             in_target.names.insert(table.name.schema.clone());
@@ -85,9 +98,10 @@ impl Privileges {
             unprivileged("the source", source.facts(), writer.missing(duties, &in_source)),
             unprivileged("the target", target.facts(), reader.missing(&[Duty::ReadBinlog], &in_target)),
         ];
-        let blocks_itself = migration.options.block != Some(BlockKind::External);
-        let later = obstacle(Problem::UnprivilegedLater, &reader.missing(&[Duty::BlockAccounts], &in_target));
-        Ok(Self { for_task: for_task.into_iter().flatten().collect(), for_going_back: later.filter(|_| blocks_itself) })
+        let mut later = vec![Duty::ReadObjects];
+        later.extend((migration.options.block != Some(BlockKind::External)).then_some(Duty::BlockAccounts));
+        let for_going_back = obstacle(Problem::UnprivilegedLater, &reader.missing(&later, &in_target));
+        Ok(Self { for_task: for_task.into_iter().flatten().collect(), for_going_back })
     }
 }
 
@@ -95,23 +109,31 @@ fn obstacle(problem: Problem, grants: &[String]) -> Option<Obstacle> {
     (!grants.is_empty()).then(|| (problem, grants.join("\n")))
 }
 
-/// The failures of the reverse task's precheck, except for the source's triggers, which the cutover drops.
-pub(crate) async fn precheck(files: &ReverseTask, key: Option<&SecretKey>) -> Result<Vec<Obstacle>> {
-    let failed = |reason: String| (Problem::Precheck { reason }, String::new());
-    let parsed = TaskConfig::parse(&files.task_file).and_then(|(task, _)| {
-        let subtask = SubtaskConfig::resolve(&task, &SourceConfig::parse(&files.source_file)?.0, key)?;
-        Ok((task, [subtask]))
-    });
-    let (task, subtasks) = match parsed {
-        Ok(parsed) => parsed,
-        Err(error) => return Ok(vec![failed(Chain(&error).to_string())]),
-    };
-    let (limits, prechecks) = (FindingLimits::default(), Prechecks::default());
-    let result = dm_precheck::run(&task, &subtasks, &[], limits, Checkpoints::Removed, &prechecks, &NoDump).await;
-    let result = result.map_err(|unreachable| unreachable.error)?;
-    let findings = result.checks().iter().flat_map(|check| &check.findings);
-    let failures = findings.filter(|it| it.severity == CheckState::Fail && !it.short_error.starts_with(HAS_TRIGGERS));
-    Ok(failures.map(|it| failed(it.short_error.clone())).collect())
+/// A reverse task as the master will read it.
+pub(crate) struct Candidate {
+    task: TaskConfig,
+    pub(crate) subtask: SubtaskConfig,
+}
+
+impl Candidate {
+    pub(crate) fn parse(task: &str, source: &str, key: Option<&SecretKey>) -> std::result::Result<Self, Problem> {
+        let parsed = TaskConfig::parse(task).and_then(|(task, _)| {
+            Ok(Self { subtask: SubtaskConfig::resolve(&task, &SourceConfig::parse(source)?.0, key)?, task })
+        });
+        parsed.map_err(|error| Problem::Precheck { reason: Chain(&error).to_string() })
+    }
+
+    /// The failures, except for the source's triggers, which the cutover drops.
+    pub(crate) async fn precheck(&self) -> Result<Vec<Obstacle>> {
+        let (limits, prechecks) = (FindingLimits::default(), Prechecks::default());
+        let (task, subtasks) = (&self.task, std::slice::from_ref(&self.subtask));
+        let result = dm_precheck::run(task, subtasks, &[], limits, Checkpoints::Removed, &prechecks, &NoDump).await;
+        let result = result.map_err(|unreachable| unreachable.error)?;
+        let findings = result.checks().iter().flat_map(|check| &check.findings);
+        let failures =
+            findings.filter(|it| it.severity == CheckState::Fail && !it.short_error.starts_with(HAS_TRIGGERS));
+        Ok(failures.map(|it| (Problem::Precheck { reason: it.short_error.clone() }, String::new())).collect())
+    }
 }
 
 /// A reverse task is incremental, so its precheck reads no dump.
