@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dm_cutover::inverse::grant_pattern;
 use dm_model::{
-    Product,
+    Product, Provider,
     name::{matches_pattern, quote_identifier},
 };
 use dm_mysql::{ServerFacts, inspector::Inspector, privileges::Grants, text::literal};
@@ -77,7 +77,7 @@ type Privilege = &'static [&'static str];
 
 const WRITE: [Privilege; 8] =
     [&["SELECT"], &["INSERT"], &["UPDATE"], &["DELETE"], &["CREATE"], &["DROP"], &["ALTER"], &["INDEX"]];
-/// The first four make the objects visible.
+/// The first three make the objects visible.
 const OBJECTS: [Privilege; 7] =
     [&["SHOW VIEW"], &["TRIGGER"], &["EVENT"], &["EXECUTE"], &["CREATE VIEW"], &["CREATE ROUTINE"], &["ALTER ROUTINE"]];
 const SELECT: Privilege = &["SELECT"];
@@ -154,7 +154,21 @@ impl Account {
             add(&at(Level::Scratch), r"dm\_precheck\_%", "dm_precheck_0");
         }
         add(&at(Level::System), "mysql", "mysql");
+        if duties.contains(&Duty::BlockAccounts) {
+            statements.extend(self.to_end_managed_sessions());
+        }
         statements
+    }
+
+    /// A statement of its own, because the service may refuse it.
+    fn to_end_managed_sessions(&self) -> Option<String> {
+        if Provider::is_amazon(self.facts.provider?) {
+            let may_call = self.grants.has_on_schema("EXECUTE", "mysql")
+                || self.grants.has_on_table("EXECUTE", "PROCEDURE mysql", "rds_kill");
+            return (!may_call).then(|| format!("GRANT EXECUTE ON PROCEDURE mysql.rds_kill TO {};", self.name));
+        }
+        let privilege = self.to_end_sessions().first().filter(|it| **it != SUPER && !self.has_globally(it))?;
+        self.grant(&[privilege], "*")
     }
 
     fn needs(&self, duty: Duty) -> Vec<(Level, Privilege)> {
@@ -195,15 +209,20 @@ impl Account {
             Duty::ReadAccounts => add(Level::System, &[SELECT]),
             Duty::BlockAccounts => {
                 add(Level::System, &[SELECT]);
-                // Any session or event of the server may write to the migrated tables.
-                add(Level::Global, &[PROCESS, &["CREATE USER"], &["SHOW DATABASES", "SELECT"], &["EVENT"]]);
+                add(Level::Global, &[PROCESS, &["CREATE USER"], &["SHOW DATABASES", "SELECT"]]);
+                // Any event of the server may write to the migrated tables. MariaDB lists them all in `mysql.event`.
+                add(if facts.product() == Product::MariaDb { Level::Migrated } else { Level::Global }, &[&["EVENT"]]);
                 add(Level::Global, if is_managed { &[] } else { self.to_end_sessions() });
                 add(Level::Global, if self.is_mariadb((10, 5, 9)) { &[&["SLAVE MONITOR"]] } else { &[] });
             }
             Duty::ReadObjects | Duty::MoveObjects => {
-                add(Level::Migrated, if duty == Duty::MoveObjects { &OBJECTS } else { &OBJECTS[..4] });
-                // Elsewhere the definitions of routines are in `mysql.proc`.
-                add(Level::Global, if self.is_mysql((8, 0, 20)) { &[&["SHOW_ROUTINE", "SELECT"]] } else { &[] });
+                add(Level::Migrated, if duty == Duty::MoveObjects { &OBJECTS } else { &OBJECTS[..3] });
+                if self.is_mysql((8, 0, 20)) {
+                    add(Level::Global, &[&["SHOW_ROUTINE", "SELECT"]]);
+                } else {
+                    // The definitions of routines are in `mysql.proc`.
+                    add(Level::System, &[SELECT]);
+                }
             }
             Duty::SetDefiners | Duty::CreatePrograms if is_managed => {}
             Duty::SetDefiners => add(Level::Global, self.to_set_definers()),

@@ -17,6 +17,10 @@ use crate::{
 };
 
 const GRANT: &str = "Please grant the missing privileges to the user.";
+const NO_VISIBLE_TABLE: &str = "The user sees no table that the block-allow list selects. Check the spelling of its \
+                                patterns. If it is right, grant SELECT on the databases to migrate.";
+/// Each finding repeats its statements, so more databases get one on `*.*`.
+const MAX_GRANTED_SCHEMAS: usize = 20;
 
 fn address(db: &DbConfig) -> String {
     format!("address of db instance - {}:{}", db.host, db.port)
@@ -229,7 +233,7 @@ fn target_privileges(
     let missing =
         needs.into_iter().filter(|(_, needed)| *needed).flat_map(|(need, _)| target.grants.missing(need, schemas));
     let missing: Vec<String> = missing.collect();
-    let fix = grant("target", &missing.join(", "), "*.*", account);
+    let fix = grant_on_schemas("target", &missing, schemas, account);
     let others = missing.iter().filter(|one| !own.contains(one));
     findings.extend(others.map(|one| Finding::warn(lacking(one)).with_instruction(&fix)));
     findings
@@ -299,6 +303,9 @@ fn meta_position(meta: &Meta, binlogs: &[String]) -> Vec<Finding> {
 /// Privileges without which a copy still works. The warning says what each is good for.
 fn dump_privileges(facts: &ServerFacts, grants: &Grants, account: &str, schemas: &[&str]) -> Vec<Finding> {
     let mut findings = privileges(grants, account, PrivilegeNeed::Dump { with_lock: false }, schemas);
+    if schemas.is_empty() {
+        findings = findings.into_iter().map(|finding| finding.with_instruction(NO_VISIBLE_TABLE)).collect();
+    }
     let warning = |missing: &str, without: &str| {
         Finding::warn(format!("lack of privileges: {missing}; without it, {without}"))
             .with_instruction(grant("source", missing, "*.*", account))
@@ -326,11 +333,19 @@ fn privileges(grants: &Grants, account: &str, need: PrivilegeNeed, schemas: &[&s
     if missing.is_empty() {
         return Vec::new();
     }
-    let missing = missing.join(", ");
-    vec![
-        Finding::fail(format!("lack of privileges: {missing}"))
-            .with_instruction(grant("source", &missing, "*.*", account)),
-    ]
+    let fix = grant_on_schemas("source", &missing, schemas, account);
+    vec![Finding::fail(format!("lack of privileges: {}", missing.join(", "))).with_instruction(fix)]
+}
+
+/// Without `schemas`, the privileges are granted globally. PROCESS always is.
+fn grant_on_schemas(server: &str, privileges: &[String], schemas: &[&str], account: &str) -> String {
+    let is_limited = (1..=MAX_GRANTED_SCHEMAS).contains(&schemas.len());
+    let (limited, global): (Vec<&str>, Vec<&str>) =
+        privileges.iter().map(String::as_str).partition(|it| is_limited && *it != "PROCESS");
+    let on_schemas = schemas.iter().map(|name| (&limited, quote_identifier(name)));
+    let levels = on_schemas.chain([(&global, "*".to_owned())]).filter(|(names, _)| !names.is_empty());
+    let statements = levels.map(|(names, level)| format!("GRANT {} ON {level}.* TO {account};", names.join(", ")));
+    format!("On the {server}, run: {}", statements.collect::<Vec<_>>().join(" "))
 }
 
 fn grant(server: &str, privileges: &str, object: &str, account: &str) -> String {
@@ -432,6 +447,16 @@ mod tests {
         assert_eq!(severities(Flavor::MySql, "GRANT RELOAD ON *.* TO `u`@`%`"), [CheckState::Fail, CheckState::Warn]);
         assert_eq!(severities(Flavor::MariaDb, "GRANT SELECT, PROCESS ON *.* TO `u`@`%`"), [CheckState::Warn]);
         assert_eq!(severities(Flavor::MariaDb, "GRANT SELECT, PROCESS, BINLOG ADMIN ON *.* TO `u`@`%`"), []);
+    }
+
+    #[test]
+    fn tables_are_not_granted_globally() {
+        let grants = Grants::parse(&["GRANT SELECT ON `shop`.* TO `u`@`%`"]);
+        assert_eq!(dump_privileges(&facts(), &grants, "u", &[])[0].instruction, NO_VISIBLE_TABLE);
+        assert_eq!(
+            grant_on_schemas("target", &["DROP".to_owned(), "PROCESS".to_owned()], &["a", "b"], "u"),
+            "On the target, run: GRANT DROP ON `a`.* TO u; GRANT DROP ON `b`.* TO u; GRANT PROCESS ON *.* TO u;"
+        );
     }
 
     #[test]
