@@ -5,6 +5,9 @@
 
 use dm_model::TableName;
 
+/// The time until the outage may be this many times as long as that in which a counter's growth was measured.
+const MARGIN_FACTOR: u64 = 10;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Counter {
     /// The next id of the column is `next` or more.
@@ -37,17 +40,22 @@ impl Counter {
         }
     }
 
-    /// The statement after which the target gives out no id that it or a source has used. It never lowers a counter.
-    /// TiDB always needs it, because it also empties the caches of all tidb-servers.
-    pub fn raise(&self, table: &TableName, sources: &[Self], is_tidb: bool) -> Option<String> {
+    /// The statement after which the target gives out no ID below `next`, nor one that it had given out when this counter
+    /// was read. In TiDB it also empties the caches of all tidb-servers.
+    pub fn raise(&self, table: &TableName, next: u64) -> String {
         match self {
-            Self::Increment { column, next } => {
-                let wanted = sources.iter().filter_map(|source| source.next_of(column)).fold(*next, u64::max);
-                (is_tidb || wanted > *next).then(|| format!("ALTER TABLE {table} AUTO_INCREMENT = {wanted}"))
-            }
-            Self::Random => Some(format!("ALTER TABLE {table} AUTO_RANDOM_BASE = 0")),
+            Self::Increment { next: own, .. } => format!("ALTER TABLE {table} AUTO_INCREMENT = {}", next.max(*own)),
+            Self::Random => format!("ALTER TABLE {table} AUTO_RANDOM_BASE = 0"),
         }
     }
+}
+
+/// A value that a counter at `next` will probably not reach before the outage, if it has advanced by `growth` during the
+/// cutover's preparation. The margin is at most a quarter of what is left in any integer type that can hold `next`.
+pub fn with_margin(next: u64, growth: u64) -> u64 {
+    let maxima = [7, 8, 15, 16, 23, 24, 31, 32, 63, 64].map(|n_bits| u64::MAX >> (64 - n_bits));
+    let room = maxima.into_iter().find_map(|max| max.checked_sub(next)).unwrap_or_default();
+    next + growth.saturating_mul(MARGIN_FACTOR).min(room / 4)
 }
 
 #[cfg(test)]
@@ -60,12 +68,18 @@ mod tests {
     }
 
     #[test]
-    fn the_highest_counter_of_all_shards_wins_and_none_is_lowered() {
-        let table = TableName::new("s", "t");
-        let sources = ["AUTO_INCREMENT=70", "AUTO_INCREMENT=9", "COMMENT='x AUTO_INCREMENT=99 y'"].map(counter);
-        let raise = |options, is_tidb| counter(options).raise(&table, &sources, is_tidb);
-        assert_eq!(raise("", false).unwrap(), "ALTER TABLE `s`.`t` AUTO_INCREMENT = 70");
-        assert_eq!(raise("AUTO_INCREMENT=80", false), None);
-        assert_eq!(raise("AUTO_INCREMENT=80", true).unwrap(), "ALTER TABLE `s`.`t` AUTO_INCREMENT = 80");
+    fn a_counter_is_never_lowered() {
+        let raise = |options, next| counter(options).raise(&TableName::new("s", "t"), next);
+        assert_eq!(raise("COMMENT='x AUTO_INCREMENT=99 y'", 70), "ALTER TABLE `s`.`t` AUTO_INCREMENT = 70");
+        assert_eq!(raise("AUTO_INCREMENT=80", 70), "ALTER TABLE `s`.`t` AUTO_INCREMENT = 80");
+    }
+
+    #[test]
+    fn only_a_moving_counter_gets_a_margin_and_it_fits_every_type() {
+        assert_eq!(with_margin(1_000_000, 0), 1_000_000);
+        assert_eq!(with_margin(1_000_000, 30), 1_000_300);
+        assert_eq!(with_margin(119, 30), 121);
+        assert_eq!(with_margin(2_147_483_647, 30), 2_147_483_647);
+        assert_eq!(with_margin(u64::MAX - 4, u64::MAX), u64::MAX - 3);
     }
 }
