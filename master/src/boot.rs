@@ -40,6 +40,7 @@ use crate::{
     authorization::guard::{self, Port},
     cluster::Cluster,
     context::{Context, SESSION_TTL, access::AccessOptions},
+    cutover,
     error::Error,
     grpc, http,
     leader::{self, evict, webhook::Webhook},
@@ -189,6 +190,7 @@ impl RunningMaster {
             options.traffic.clone(),
         );
         let (duties, stop_duties) = (Tasks::new(), CancellationToken::new());
+        duties.spawn("cutovers", cutover::supervise(context.clone(), stop_duties.clone()));
         duties.spawn("leader", leader::supervise(context.clone(), options.webhook.clone(), stop_duties.clone()));
         duties.spawn("audit", grpc::audit::drain_backlog(context.clone(), stop_duties.clone()));
         duties.spawn("evict", evict::run(context.clone(), stop_duties.clone()));
@@ -226,9 +228,8 @@ impl RunningMaster {
     }
 
     async fn stop(self, hand_over: bool) {
-        self.context.cutovers.interrupt.cancel();
-        if timeout(STOP_LIMIT, self.context.cutovers.tasks.finish()).await.is_err() {
-            warn!("a cutover was not undone in time");
+        if hand_over && timeout(STOP_LIMIT, cutover::wind_down(&self.context)).await.is_err() {
+            warn!("a cutover is left to the next leader");
         }
         if hand_over {
             hand_leadership_over(&self.context).await;

@@ -7,6 +7,7 @@ mod action;
 mod cache;
 mod cutover;
 mod drafts;
+mod dry_runs;
 mod failure;
 mod login;
 mod pages;
@@ -39,8 +40,8 @@ pub(crate) fn routes(context: &Context) -> Router {
         .route("/dashboard/cluster", get(pages::cluster))
         .route("/dashboard/history", get(pages::history))
         .route("/dashboard/action", get(action::confirm).post(action::execute))
-        .route("/dashboard/cutover/cancel", post(action::cancel_cutover))
-        .route("/dashboard/cutover/script", get(action::cutover_script))
+        .route("/dashboard/cutover/script", get(cutover::script))
+        .route("/dashboard/cutover/validation", get(cutover::validation))
         .route("/dashboard/login", get(login::form).post(login::log_in))
         .route("/dashboard/logout", post(login::log_out))
         .route("/dashboard/assets/{*name}", get(asset))

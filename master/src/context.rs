@@ -1,6 +1,7 @@
 //! What all request handlers and duties of this process share. Cheap to clone; all clones are the same context.
 
 pub mod access;
+mod cutovers;
 pub mod task_lock;
 
 use std::{
@@ -20,11 +21,11 @@ use dm_runtime::{
 };
 use dm_state::scheduler::Millis;
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
 use self::{
     access::{Access, AccessOptions},
+    cutovers::Cutovers,
     task_lock::Latches,
 };
 use crate::{cluster::Cluster, error::Error, leader_state::LeaderState, metrics::MasterMetrics};
@@ -64,13 +65,6 @@ pub struct Shared {
     pub leading: watch::Sender<Option<Arc<LeaderState>>>,
     dialer: Dialer,
     channels: Mutex<HashMap<String, Channel>>,
-}
-
-/// The running cutovers. They undo their changes before the process ends.
-#[derive(Default)]
-pub(crate) struct Cutovers {
-    pub(crate) tasks: Tasks,
-    pub(crate) interrupt: CancellationToken,
 }
 
 impl Context {

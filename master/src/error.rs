@@ -122,10 +122,10 @@ pub enum Error {
     CopyOnly { task: String },
     #[error("task {task} only writes a dump, so it has no target")]
     NoTarget { task: String },
-    #[error(
-        "the task was cut over, so a repair would destroy the application's writes to the target"
-    )]
+    #[error("the task was cut over, so this would destroy the application's writes to the target")]
     CutOver,
+    #[error("task {task} has had no cutover")]
+    NoCutover { task: String },
     #[error("task {other} also writes to {table}, and this command could delete or overwrite its rows")]
     SharedTable { table: dm_model::TableName, other: TaskName },
     #[error("the task has no difference with ID {id} to which the command applies")]
@@ -296,8 +296,9 @@ impl Coded for Error {
             Self::CutOver => master(
                 60969,
                 Level::High,
-                "If the application uses the target, run `stop-task`. If it uses the source again, run that statement in the target and repeat the repair.",
+                "If the application uses the source again, run `dmctl cutover TASK --abandon` on the cluster that made the cutover. To migrate anew, empty the target, and run `start-task --remove-meta`.",
             ),
+            Self::NoCutover { .. } => master(61606, Level::Medium, "Check the name, or run `dmctl cutover TASK --dry-run`."),
             Self::SharedTable { .. } => master(
                 60943,
                 Level::High,
@@ -319,7 +320,7 @@ impl Coded for Error {
             Self::Circular { .. } => master(
                 60968,
                 Level::Medium,
-                "To change the direction, run `dmctl cutover --reverse` on that task. If it is left over, stop it.",
+                "To change the direction, run `dmctl cutover` on that task. If it is left over, stop it.",
             ),
             Self::NotReplicating { .. } => Code::new(
                 40056,

@@ -4,7 +4,6 @@
 //! master's own state, with a note. When a handler refuses something, the response has DM's text with its code.
 
 pub(crate) mod audit;
-mod cutover;
 mod member_config;
 mod meta;
 mod response;

@@ -10,7 +10,7 @@ pub mod boot;
 pub mod cluster;
 mod console;
 pub mod context;
-pub mod cutover;
+mod cutover;
 pub mod error;
 pub mod flags;
 pub mod forward;

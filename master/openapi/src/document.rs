@@ -74,14 +74,8 @@ fn of_operation(operation: &Operation) -> Value {
 }
 
 fn of_route(route: &Route, schemas: &mut Value) -> Value {
-    let mut input = messages::request(&route.rpc.input(), route.unknown_fields);
-    for &(name, default) in route.defaults() {
-        input["properties"][name]["default"] = default.into();
-    }
-    let mut output = messages::response(&route.rpc.output(), schemas);
-    if route.rpc.is_server_streaming() {
-        output = json!({"type": "array", "items": output});
-    }
+    let input = messages::request(&route.rpc.input(), route.unknown_fields);
+    let output = messages::response(&route.rpc.output(), schemas);
     let parameters = crate::schema::entries(&input["properties"]).filter_map(|(name, schema)| {
         let is_in_path = route.path.contains(&format!("{{{name}}}"));
         (is_in_path || !route.has_body()).then(|| parameter(name, if is_in_path { "path" } else { "query" }, schema))
@@ -136,7 +130,7 @@ mod tests {
     #[test]
     fn the_document_has_all_operations_and_every_reference_resolves() {
         assert_eq!(OPERATIONS.len(), 41);
-        for rpc in ["Cutover", "StartValidation", "OperateTable", "TransferLeader"] {
+        for rpc in ["StartCutover", "StartValidation", "OperateTable", "TransferLeader"] {
             let summary = &DOCUMENT["paths"][format!("/apis/v1alpha1/commands/{rpc}")]["post"]["summary"];
             assert!(summary.as_str().is_some_and(|it| !it.is_empty()), "{rpc}");
         }

@@ -52,18 +52,13 @@ pub(crate) static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| {
         path: format!("/apis/v1alpha1/commands/{}", rpc.name()),
         rpc,
         tag: "commands",
-        // A misspelled `dryRun` must not start a real cutover.
+        // A misspelled `rehearse` must not start a real cutover.
         unknown_fields: UnknownFields::Refuse,
     });
     of_dm.chain(commands).collect()
 });
 
 impl Route {
-    /// dmctl's defaults for fields whose zero value would be unsafe or useless.
-    pub(crate) fn defaults(&self) -> &'static [(&'static str, u64)] {
-        if self.rpc.name() == "Cutover" { &[("quietMs", 5_000), ("timeoutMs", 600_000)] } else { &[] }
-    }
-
     /// Otherwise the fields are query parameters.
     pub(crate) fn has_body(&self) -> bool {
         matches!(self.method, "POST" | "PUT")
@@ -91,11 +86,8 @@ async fn execute(master: &dyn Master, request: Request<'_>) -> Result<String, Rp
         http_status: 400,
         message,
     })?;
-    let mut texts = Vec::new();
-    for bytes in master.call(route.rpc.name(), message.encode_to_vec()).await? {
-        texts.push(json::render(&DynamicMessage::decode(route.rpc.output(), bytes.as_slice())?, "  "));
-    }
-    Ok(if route.rpc.is_server_streaming() { format!("[{}]", texts.join(", ")) } else { texts.concat() })
+    let bytes = master.call(route.rpc.name(), message.encode_to_vec()).await?;
+    Ok(json::render(&DynamicMessage::decode(route.rpc.output(), bytes.as_slice())?, "  "))
 }
 
 fn parse(route: &Route, request: Request<'_>, path: Vec<(String, String)>) -> Result<DynamicMessage, String> {
@@ -114,11 +106,6 @@ fn parse(route: &Route, request: Request<'_>, path: Vec<(String, String)>) -> Re
     }
     for (name, value) in path {
         fields[name] = value.into();
-    }
-    for &(name, default) in route.defaults() {
-        if fields[name].is_null() {
-            fields[name] = default.into();
-        }
     }
     json::parse(&input, &fields, route.unknown_fields)
 }

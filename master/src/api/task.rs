@@ -52,11 +52,7 @@ pub(crate) async fn operate(
     let state = leading.read().await?;
     let ids = select(&state, &task, &request.sources)?;
     match desired_stage {
-        DesiredStage::Running => {
-            let warning = Box::pin(direction::cutover_warning(context, &state, &ids)).await.unwrap_or_default();
-            let done = lifecycle::resume(context, leading, ids, pb::StartTaskRequest::default()).await?;
-            Ok(PerSource { note: warning + &done.note, ..done })
-        }
+        DesiredStage::Running => lifecycle::resume(context, leading, ids, pb::StartTaskRequest::default()).await,
         DesiredStage::Paused => {
             let (started, unstarted) = lifecycle::split(&state, ids);
             let mut elements = pause(context, leading, &started).await?;
@@ -68,7 +64,7 @@ pub(crate) async fn operate(
 }
 
 /// Sets the desired stage of subtasks of one task, which may be none. Returns the revision that workers must reach.
-pub(super) async fn set_stage(
+pub(crate) async fn set_stage(
     leading: &LeaderState,
     ids: &[SubtaskId],
     desired_stage: DesiredStage,
@@ -111,7 +107,8 @@ impl Unfenced {
     }
 }
 
-async fn pause(context: &Context, leading: &Arc<LeaderState>, ids: &[SubtaskId]) -> Result<Vec<SourceOutcome>, Error> {
+/// For a caller that holds the task's latch.
+pub(crate) async fn pause(context: &Context, leading: &Arc<LeaderState>, ids: &[SubtaskId]) -> Result<Vec<SourceOutcome>, Error> {
     let revision = set_stage(leading, ids, DesiredStage::Paused).await?;
     let state = leading.cluster.local();
     // without an owner it cannot run; it is paused as soon as the last epoch is fenced

@@ -2,20 +2,19 @@
 
 use axum::{
     body::Bytes,
-    http::{StatusCode, header::CONTENT_DISPOSITION},
+    http::StatusCode,
     response::{Html, IntoResponse, Response},
 };
 use dm_web::{
     action::{Action, Outcome},
     page,
-    url::{Params, Url},
+    url::Params,
 };
 
 use super::{
     failure::Failure,
     visit::{Visit, redirect},
 };
-use crate::{authorization::Rpc, grpc::audit};
 
 pub(super) async fn confirm(visit: Visit) -> Response {
     visit.respond(explain(&visit).await.map(Html))
@@ -23,30 +22,6 @@ pub(super) async fn confirm(visit: Visit) -> Response {
 
 pub(super) async fn execute(visit: Visit, body: Bytes) -> Response {
     visit.respond(run(&visit, &Params::parse(&body)).await)
-}
-
-pub(super) async fn cancel_cutover(visit: Visit, body: Bytes) -> Response {
-    let form = Params::parse(&body);
-    let (task, allowed) = (form.get("task"), require_cutover(&visit));
-    if allowed.is_ok() && visit.console.cutovers.cancel(task) {
-        audit::record_done(visit.context(), &visit.caller, format!("cancel-cutover {task}"), task).await;
-    }
-    visit.respond(allowed.map(|()| redirect(&Url::task(task, "cutover"))))
-}
-
-pub(super) async fn cutover_script(visit: Visit) -> Response {
-    let (task, name) = (visit.url.params.get("task"), visit.url.params.get("script"));
-    let find = || visit.console.cutovers.get(task)?.scripts.remove(name);
-    let script = require_cutover(&visit).and_then(|()| find().ok_or_else(|| Failure::not_found("this script")));
-    // The accounts script contains password hashes.
-    if script.is_ok() {
-        audit::record_done(visit.context(), &visit.caller, format!("download-script {task} {name}"), task).await;
-    }
-    visit.respond(script.map(|text| ([(CONTENT_DISPOSITION, "attachment")], text)))
-}
-
-fn require_cutover(visit: &Visit) -> Result<(), Failure> {
-    Ok(visit.caller.require(visit.context(), Rpc::Cutover)?)
 }
 
 fn parse(params: &Params) -> Result<Action, Failure> {

@@ -1,78 +1,68 @@
-//! The cutovers that were started in this master's console.
-//!
-//! The API undoes a cutover when its client goes away. The console is that client, so closing the page changes nothing.
+//! The data of the Cutover tab, and its downloads. A cutover is in the Raft log, so every master shows the same one.
 
-use std::collections::HashMap;
+use std::time::Duration;
 
-use dm_proto::pb::{self, master_server::Master};
-use dm_runtime::clock;
-use dm_web::{action::Action, page::task::cutover::Run};
-use futures::{Stream, StreamExt};
-use tokio::sync::{Mutex, watch};
-use tokio_util::sync::CancellationToken;
+use axum::{
+    http::header::CONTENT_DISPOSITION,
+    response::{Html, Response},
+};
+use dm_proto::pb::{self, CutoverResponse, master_server::Master};
+use dm_web::page::task::cutover::{Details, report};
+use tokio::time::timeout;
 
-use super::failure::Failure;
-use crate::grpc::ApiService;
+use super::{failure::Failure, visit::Visit};
+use crate::{authorization::Rpc, grpc::audit};
 
-/// Beyond this number, the oldest finished run is forgotten.
-const MAX_RUNS: usize = 64;
+/// Only the leader has the text of a traffic command for a caller, and a page does not wait long for one.
+const COMMAND_WAIT: Duration = Duration::from_millis(600);
 
-/// The last run of each task.
-#[derive(Default)]
-pub(super) struct Cutovers {
-    runs: watch::Sender<HashMap<String, (Run, CancellationToken)>>,
-    /// Keeps a double click from starting two cutovers.
-    starting: Mutex<()>,
+/// The last cutover of `task`, or of every task if it is empty.
+pub(super) async fn list(visit: &Visit, task: &str) -> Result<Vec<pb::CutoverStatus>, Failure> {
+    let request = visit.caller.request(pb::ListCutoversRequest { task: task.to_owned() });
+    Ok(visit.api().list_cutovers(request).await?.into_inner().cutovers)
 }
 
-impl Cutovers {
-    pub(super) async fn start(
-        &self,
-        api: &ApiService,
-        action: &Action,
-        request: tonic::Request<pb::CutoverRequest>,
-    ) -> Result<(), Failure> {
-        let (task, cancel) = (request.get_ref().task.clone(), CancellationToken::new());
-        let _starting = self.starting.lock().await;
-        if self.get(&task).is_some_and(|run| run.end.is_none()) {
-            return Err(Failure::cutover_running());
-        }
-        let events = api.cutover(request).await?.into_inner().take_until(cancel.clone().cancelled_owned());
-        self.runs.send_modify(|runs| {
-            if runs.len() >= MAX_RUNS {
-                let oldest = runs.values().filter(|(run, _)| run.end.is_some()).map(|(run, _)| run.started_ms).min();
-                runs.retain(|_, (run, _)| run.end.is_none() || Some(run.started_ms) != oldest);
-            }
-            runs.insert(task.clone(), (Run::new(action.clone(), clock::wall().0), cancel));
-        });
-        let runs = self.runs.clone();
-        let update = move |change: &dyn Fn(&mut Run)| {
-            runs.send_modify(|runs| runs.get_mut(&task).into_iter().for_each(|(run, _)| change(run)));
-        };
-        api.context.tasks.spawn("console cutover", follow(events, update));
-        Ok(())
+pub(super) async fn details(visit: &Visit, task: &str, last: Option<&pb::CutoverStatus>) -> Details {
+    let mut details = Details { dry_run: visit.console.dry_runs.get(task), command: String::new() };
+    let outstanding = last.and_then(|it| it.outstanding_commands.first());
+    if let Some(name) = outstanding.filter(|_| visit.caller.may(Rpc::FollowCutover)) {
+        let request = pb::FollowCutoverRequest { task: task.to_owned(), ..Default::default() };
+        let answer = timeout(COMMAND_WAIT, follow(visit, request)).await.ok().and_then(Result::ok);
+        let command = answer.into_iter().flat_map(|it| it.commands).find(|it| it.name == *name);
+        details.command = command.map(|it| it.text).unwrap_or_default();
     }
-
-    pub(super) fn get(&self, task: &str) -> Option<Run> {
-        self.runs.borrow().get(task).map(|(run, _)| run.clone())
-    }
-
-    /// Has the effect of interrupting `dmctl cutover`. Returns whether one was running.
-    pub(super) fn cancel(&self, task: &str) -> bool {
-        let runs = self.runs.borrow();
-        let Some((run, cancel)) = runs.get(task) else { return false };
-        cancel.cancel();
-        run.end.is_none()
-    }
+    details
 }
 
-async fn follow(events: impl Stream<Item = tonic::Result<pb::CutoverEvent>>, update: impl Fn(&dyn Fn(&mut Run))) {
-    let mut events = std::pin::pin!(events);
-    while let Some(Ok(event)) = events.next().await {
-        update(&|run: &mut Run| run.push(event.clone()));
-        if event.report.is_some() {
-            return;
-        }
+/// Scripts contain password hashes, so each download is audited.
+pub(super) async fn script(visit: Visit) -> Response {
+    visit.respond(find_script(&visit).await.map(|text| ([(CONTENT_DISPOSITION, "attachment")], text)))
+}
+
+pub(super) async fn validation(visit: Visit) -> Response {
+    let report = files(&visit).await.and_then(|it| it.validation.ok_or_else(|| Failure::not_found("this report")));
+    visit.respond(report.map(|it| Html(report::validation(&visit.frame(), visit.url.params.get("task"), &it))))
+}
+
+async fn find_script(visit: &Visit) -> Result<String, Failure> {
+    let (task, name) = (visit.url.params.get("task"), visit.url.params.get("script"));
+    let find = |scripts: &[pb::CutoverScript]| scripts.iter().find(|it| it.name == name).map(|it| it.text.clone());
+    let unknown = || Failure::not_found("this script");
+    if !visit.url.params.has("dry-run") {
+        return find(&files(visit).await?.scripts).ok_or_else(unknown);
     }
-    update(&|run: &mut Run| run.end = Some(Err(Failure::cutover_interrupted().text)));
+    visit.caller.require(visit.context(), Rpc::CheckCutover)?;
+    let text = visit.console.dry_runs.get(task).and_then(|it| find(&it.response.scripts)).ok_or_else(unknown)?;
+    audit::record_done(visit.context(), &visit.caller, format!("download-script {task} {name}"), task).await;
+    Ok(text)
+}
+
+async fn files(visit: &Visit) -> Result<CutoverResponse, Failure> {
+    let task = visit.url.params.get("task").to_owned();
+    follow(visit, pb::FollowCutoverRequest { task, with_files: true, ..Default::default() }).await
+}
+
+async fn follow(visit: &Visit, request: pb::FollowCutoverRequest) -> Result<CutoverResponse, Failure> {
+    let response = visit.api().follow_cutover(visit.caller.request(request)).await?.into_inner();
+    if response.result { Ok(response) } else { Err(tonic::Status::not_found(response.msg).into()) }
 }

@@ -17,28 +17,6 @@ impl Failure {
         Self::new(StatusCode::NOT_FOUND, code, format!("{what} does not exist"))
     }
 
-    pub(super) fn cutover_running() -> Self {
-        let code = Code::new(
-            61081,
-            Class::DmMaster,
-            Scope::Internal,
-            Level::Low,
-            "Wait for it on the task's Cutover tab, or cancel it there.",
-        );
-        Self::new(StatusCode::CONFLICT, code, "a cutover of this task is already running".to_owned())
-    }
-
-    pub(super) fn cutover_interrupted() -> Self {
-        let code = Code::new(
-            61082,
-            Class::DmMaster,
-            Scope::Internal,
-            Level::High,
-            "The master undoes an unfinished cutover. Check its result in the history, and `read_only` in the source.",
-        );
-        Self::new(StatusCode::CONFLICT, code, "the cutover was interrupted".to_owned())
-    }
-
     pub(super) fn unknown_draft() -> Self {
         let code = Code::new(
             61100,

@@ -7,11 +7,14 @@ use dm_web::{
     ui::listing::{Listing, PAGE_SIZE},
 };
 
-use super::{failure::Failure, visit::Visit};
+use super::{cutover, failure::Failure, visit::Visit};
 
 pub(super) async fn overview(visit: Visit) -> Response {
-    let status = visit.status("").await;
-    visit.respond(status.map(|status| Html(page::overview::render(&visit.frame_after(&status.msg), &status))))
+    let both = tokio::try_join!(visit.status(""), cutover::list(&visit, ""));
+    let render = |(status, cutovers): (pb::QueryStatusListResponse, Vec<_>)| {
+        Html(page::overview::render(&visit.frame_after(&status.msg), &status, &cutovers))
+    };
+    visit.respond(both.map(render))
 }
 
 pub(super) async fn cluster(visit: Visit) -> Response {

@@ -12,7 +12,7 @@ use dm_proto::pb::{self, master_server::Master};
 use dm_runtime::clock;
 use dm_web::status::LastKnown;
 
-use super::{cache::Cache, cutover::Cutovers, drafts::Drafts, failure::Failure};
+use super::{cache::Cache, drafts::Drafts, dry_runs::DryRuns, failure::Failure};
 use crate::{authorization::Caller, context::Context, grpc::ApiService};
 
 /// The status is also fetched while no page is open, because people open the console after something has broken.
@@ -25,7 +25,7 @@ pub(super) struct Console {
     pub(super) copies: Cache<Vec<pb::CopyProgress>>,
     /// Contains row values.
     pub(super) differences: Cache<pb::GetValidationErrorResponse>,
-    pub(super) cutovers: Cutovers,
+    pub(super) dry_runs: DryRuns,
     pub(super) drafts: Drafts,
     last_known: Mutex<LastKnown>,
     /// When a leader last sent the status of all tasks, or else when this master started.
@@ -39,7 +39,7 @@ impl Console {
             tables: Cache::default(),
             copies: Cache::default(),
             differences: Cache::default(),
-            cutovers: Cutovers::default(),
+            dry_runs: DryRuns::default(),
             drafts: Drafts::default(),
             last_known: Mutex::default(),
             confirmed_ms: AtomicI64::new(clock::wall().0),
@@ -78,6 +78,7 @@ async fn keep_fresh(console: Weak<Console>) {
         let _retried_next_time = console.status(&Caller::master(&console.api.context), "").await;
         console.tables.forget_idle();
         console.drafts.forget_idle();
+        console.dry_runs.forget_old();
         console.copies.forget_idle();
         console.differences.forget_idle();
     }

@@ -10,7 +10,7 @@ use dm_proto::pb::{self, master_server::Master};
 use dm_state::State;
 use dm_web::page::task::{self, Past, Setup, Tab, tables::Tables};
 
-use super::{failure::Failure, visit::Visit};
+use super::{cutover, failure::Failure, visit::Visit};
 use crate::{
     authorization::{Caller, Rpc},
     leader::fence::config_of,
@@ -37,12 +37,16 @@ async fn render(visit: &Visit) -> Result<String, Failure> {
 
 async fn tab(visit: &Visit, task: &TaskName) -> Result<Tab, Failure> {
     let (Visit { console, caller, url }, name, tasks) = (visit, task.as_str(), &visit.context().tasks);
-    Ok(match url.params.get("tab") {
+    // A task that its cutover has stopped has only this tab.
+    let state = visit.context().cluster.local();
+    let is_stopped = state.task(task).is_none() && state.cutover(task).is_some();
+    Ok(match if is_stopped { "cutover" } else { url.params.get("tab") } {
         "" => Tab::Summary(past(visit, name).await?),
         "timeline" => Tab::Timeline(past(visit, name).await?),
         "cutover" => {
             let past = past(visit, name).await?;
-            Tab::Cutover(past, console.cutovers.get(name).filter(|_| caller.may(Rpc::Cutover)).map(Box::new))
+            let details = cutover::details(visit, name, past.cutover.as_deref()).await;
+            Tab::Cutover(past, details)
         }
         "tables" => {
             let (known, copying) = tokio::join!(
@@ -99,11 +103,14 @@ fn dump_directories(task: &TaskConfig) -> String {
 
 async fn past(visit: &Visit, task: &str) -> Result<Past, Failure> {
     let audit = pb::ListAuditRequest { task: task.into(), limit: MAX_COMMANDS, ..Default::default() };
-    let (timeline, audit) = tokio::try_join!(
-        visit.api().get_timeline(visit.caller.request(pb::GetTimelineRequest { task: task.into(), since_ms: 0 })),
+    let timeline = pb::GetTimelineRequest { task: task.into(), since_ms: 0 };
+    let (timeline, audit, cutovers) = tokio::join!(
+        visit.api().get_timeline(visit.caller.request(timeline)),
         visit.api().list_audit(visit.caller.request(audit)),
-    )?;
-    Ok(Past { timeline: timeline.into_inner(), commands: audit.into_inner().records })
+        cutover::list(visit, task),
+    );
+    let cutover = cutovers?.pop().map(Box::new);
+    Ok(Past { timeline: timeline?.into_inner(), commands: audit?.into_inner().records, cutover })
 }
 
 /// The tables of the validation report, and those that only replication knows.

@@ -101,18 +101,20 @@ macro_rules! requests {
         fn rpc_of(request: &Request) -> Rpc {
             match request {
                 $(Request::$variant(_) => Rpc::$rpc,)*
-                Request::Cutover(_) => Rpc::Cutover,
+                Request::CheckCutover(_) => Rpc::CheckCutover,
             }
         }
 
         impl Visit {
-            /// Sends a request of `action` to the API. A cutover continues in the background.
+            /// Sends a request of `action` to the API. The answer to a dry run is kept for the Cutover tab.
             pub(super) async fn send(&self, action: &dm_web::action::Action, request: Request) -> Result<Outcome, Failure> {
                 Ok(match request {
                     $(Request::$variant(it) => self.api().$method(self.caller.request(it)).await?.into_inner().into(),)*
-                    Request::Cutover(it) => {
-                        self.console.cutovers.start(self.api(), action, self.caller.request(it)).await?;
-                        Outcome::default()
+                    Request::CheckCutover(it) => {
+                        let response = self.api().check_cutover(self.caller.request(it)).await?.into_inner();
+                        let outcome = Outcome::new(response.result, response.msg.clone());
+                        self.console.dry_runs.record(action, response);
+                        outcome
                     }
                 })
             }
@@ -131,6 +133,8 @@ requests! {
     StartValidation        StartValidation        start_validation;
     RepairValidation       RepairValidation       repair_validation;
     OperateValidationError OperateValidationError operate_validation_error;
+    StartCutover           StartCutover           start_cutover;
+    OperateCutover         OperateCutover         operate_cutover;
     TransferLeader         TransferLeader         transfer_leader;
     DrainWorker            DrainWorker            drain_worker;
     TransferSource         TransferSource         transfer_source;

@@ -1,164 +1,143 @@
-//! The steps of a cutover that change the servers and the task.
-//!
-//! Triggers are created only while the task is paused, and events only after it is stopped. Stopping it is the last step
-//! whose failure undoes the cutover.
-//!
-//! The steps run once the target is verified, just before the application moves to it. Changes record their inverse in
-//! the `UndoLog`, which runs after a failure.
+//! The steps up to the commit point. They run once, on the leader that began the cutover, and pass their connections and
+//! observations on in memory. Any of them may be dropped at any time; the undo needs only the record.
 
-use dm_cutover::object::{Creation, Kind};
-use dm_model::error::Chain;
+use std::collections::BTreeMap;
+
+use dm_checklist::Fingerprint;
+use dm_cutover_machine::{
+    CommitPoint, Cutover, Event,
+    checklist::{Checklist, Topic},
+    plan::{Program, Role},
+};
+use dm_cutover_proof::{Drain, Effort};
+use dm_inventory::{Inventory, Result};
+use dm_model::{Location, SourceId};
 use dm_mysql::inspector::Inspector;
-use dm_proto::pb::{CutoverEvent, CutoverReport};
-use dm_store::validation::{Setting, ValidationStore};
+use dm_state::record::CutoverRecord;
+use dm_write_block::Watch;
+use futures::future::try_join_all;
 
 use super::{
-    advice,
-    inventory::Inventory,
-    job::{Command, CutoverJob, JobSource, LeaderApi},
-    lag,
-    objects::{Objects, definitions::create_object},
-    obstacle::{Failure, Obstacle, require_none},
-    read_only::{self, Switch},
-    reverse,
-    undo::{self, Undo, UndoLog},
-    watch::Watch,
+    evaluation::{Evaluation, LocalStatus, data, evaluate},
+    problem::Problem,
+    run::{self, PART_BYTES, Run},
+    session,
 };
-use crate::error::Error;
+use crate::{api, context::task_lock::Latch};
 
-/// The state in which the target was found equal to the sources.
-pub(super) struct Verified<'a> {
-    pub(super) inventory: Inventory,
-    pub(super) objects: Objects,
-    pub(super) watch: Watch<'a>,
+/// Every master keeps the programs and scripts of a cutover in memory.
+const MAX_STORED_BYTES: usize = 32 << 20;
+
+/// What the check has seen.
+pub(super) struct Checked {
+    inventory: Inventory,
+    fingerprint: Fingerprint,
 }
 
-/// `schedulers`: the indexes of the sources whose event scheduler the cutover has switched off.
-pub(super) async fn run(
-    job: &CutoverJob,
-    leader: &impl LeaderApi,
-    mut verified: Verified<'_>,
-    schedulers: &[usize],
-    undo: &mut UndoLog<'_>,
-    report: &mut CutoverReport,
-) -> Result<(), Failure> {
-    let (inventory, objects, watch) = (&verified.inventory, &verified.objects, &mut verified.watch);
-    let task = &job.request.task;
-    if job.stops_task() {
-        // `validation report` needs the task.
-        match leader.validation_report(task).await {
-            Ok(found) => job.send(CutoverEvent { validation: Some(found), ..CutoverEvent::default() }).await,
-            Err(reason) => report.warnings.push(format!("there is no validation report: {reason}")),
+/// Everything that the outage needs, ready before it begins.
+pub(super) struct Prepared {
+    checked: Checked,
+    /// Fenced sessions, in the order of the migration's sources.
+    sources: Vec<Inspector>,
+    pub(super) target: Inspector,
+    drain: Drain,
+    watch: Watch,
+    ends: BTreeMap<SourceId, (String, Location)>,
+    /// Nobody may pause, resume or update the task meanwhile.
+    _latch: Latch,
+}
+
+pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
+    let (migration, status) = (&run.migration, status(run));
+    if migration.options.recompares {
+        dm_cutover_proof::request_round(migration).await?;
+    }
+    // The comparison can take hours, so the other items get the chance to block first.
+    let mut evaluation = Box::pin(evaluate(&status, migration, data(&status, migration, Effort::Stored).await?)).await?;
+    if only_data_remains(&evaluation.checklist) {
+        evaluation = Box::pin(evaluate(&status, migration, data(&status, migration, Effort::Compare).await?)).await?;
+    }
+    let Evaluation { checklist, scripts, plan, programs, inventory, fingerprint, tables: _ } = evaluation;
+    let n_bytes = programs.iter().map(Program::size_bytes).chain(scripts.iter().map(|(_, text)| text.len())).sum();
+    if n_bytes > MAX_STORED_BYTES {
+        return Err(Problem::TooLarge { n_bytes, max_bytes: MAX_STORED_BYTES }.into());
+    }
+    for (name, text) in &scripts {
+        run.store(&format!("{name}.sql"), text).await?;
+    }
+    let mut programs = programs.into_iter().filter(|_| checklist.is_ready()).peekable();
+    while programs.peek().is_some() {
+        let mut n_bytes = 0;
+        let has_room = || (n_bytes < PART_BYTES).then(|| programs.next().inspect(|it| n_bytes += it.size_bytes()))?;
+        let part = std::iter::from_fn(has_room).collect();
+        run.propose(Event::Programs(part)).await?;
+    }
+    Ok((Checked { inventory, fingerprint }, Event::Checked { checklist, plan }))
+}
+
+pub(super) async fn prepare(run: &Run<'_>, record: &CutoverRecord, checked: Checked) -> Result<Prepared> {
+    let migration = &run.migration;
+    Box::pin(dm_checklist::analyze(migration, &checked.inventory)).await?;
+    let mut target = session::target(run).await?;
+    create_all(run, &mut target, &record.cutover, Role::Passive).await?;
+    let drain = Box::pin(Drain::prepare(migration, &checked.inventory, &status(run), &mut target)).await?;
+    let latch = run.context.latches.take(&migration.task)?;
+    if run::files_of(run.context, &run.leading.cluster.local(), &migration.task)? != record.subtasks {
+        return Err(Problem::Reconfigured.into());
+    }
+    let sources = try_join_all((0..migration.sources.len()).map(|idx| session::source(run, idx)));
+    let (sources, watch) = tokio::try_join!(sources, Box::pin(Watch::connect(migration)))?;
+    Ok(Prepared { checked, sources, target, drain, watch, ends: BTreeMap::new(), _latch: latch })
+}
+
+impl Prepared {
+    pub(super) async fn block(&mut self, run: &Run<'_>, cutover: &Cutover) -> Result<()> {
+        let migration = &run.migration;
+        let blocks = migration.sources.iter().zip(&mut self.sources).map(|(source, session)| async move {
+            let block = cutover.plan.blocks.iter().find(|block| block.source == *source.id());
+            Box::pin(dm_write_block::impose(migration, source, session, block.ok_or(Problem::Reconfigured)?)).await
+        });
+        try_join_all(blocks).await?;
+        self.ends = Box::pin(self.watch.mark(migration)).await?;
+        Ok(())
+    }
+
+    pub(super) async fn drain(&mut self, run: &Run<'_>) -> Result<()> {
+        let (migration, status, Checked { inventory, fingerprint }) = (&run.migration, status(run), &mut self.checked);
+        let drained = Box::pin(self.drain.run(migration, inventory, &status, &self.ends, &mut self.target));
+        tokio::try_join!(drained, Box::pin(fingerprint.verify(migration))).map(drop)
+    }
+
+    /// The task is paused first: a write that passed the block would fire the new triggers a second time.
+    pub(super) async fn hand_over(&mut self, run: &Run<'_>, cutover: &Cutover) -> Result<CommitPoint> {
+        run.migration.say("the workers to pause the task");
+        let paused = Box::pin(api::task::pause(run.context, run.leading, &run.subtasks(&cutover.plan.running))).await;
+        run::succeeded("pause the task", paused.map_err(Into::into))?;
+        create_all(run, &mut self.target, cutover, Role::Trigger).await?;
+        run.migration.say("the last check for writes");
+        let verified = Box::pin(self.watch.verify(&run.migration, &cutover.plan.blocks));
+        let ((), (target, target_timestamp)) =
+            tokio::try_join!(verified, Box::pin(dm_reverse::target_position(&mut self.target)))?;
+        if cutover.starts_reverse() && target.is_none() {
+            return Err(Problem::Reconfigured.into());
         }
+        Ok(CommitPoint { sources: self.ends.clone(), target, target_timestamp })
     }
-    pause(job, leader, undo).await?;
-    let (events, others): (Vec<&Creation>, Vec<&Creation>) = objects
-        .missing
-        .iter()
-        .filter(|it| job.request.create_objects && it.refusal.is_none())
-        .partition(|it| it.object.kind == Kind::Event);
-    for creation in others {
-        job.require_uninterrupted()?;
-        let drop = format!("DROP {} IF EXISTS {}", creation.object.kind.keyword(), creation.name);
-        let created = undo.change(Undo::Execute(job.target.clone(), drop), Box::pin(create(job, creation))).await;
-        // The reverse task's start drops the source's triggers, so the target must have them.
-        let is_optional = job.request.accept_incomplete && !(job.request.reverse && creation.object.is_active);
-        match note(creation, created, report) {
-            Err(obstacle) if is_optional => report.warnings.push(obstacle.to_string()),
-            outcome => outcome?,
-        }
+}
+
+async fn create_all(run: &Run<'_>, target: &mut Inspector, cutover: &Cutover, role: Role) -> Result<()> {
+    for program in cutover.programs.iter().filter(|it| it.role == role) {
+        session::create(run, target, program).await?;
     }
-    let rollback_plan = if job.request.reverse {
-        require_none(&watch.look().await?)?;
-        let plan = reverse::start(job, leader, inventory, objects, undo).await?;
-        // The events are disabled now, and a rollback needs the scheduler.
-        read_only::switch_schedulers(job, schedulers, Switch::On, undo).await?;
-        plan
-    } else {
-        advice::rollback_plan(job, inventory).await?
-    };
-    Box::pin(record_completion(job, undo)).await?;
-    require_none(&watch.look().await?)?;
-    report.warnings.extend(read_only::clear_in_target(job, undo).await?);
-    job.require_uninterrupted()?;
-    if job.stops_task() {
-        job.say(format!("stopping task {task}"));
-        undo::retry(|| undo::stop(leader, task)).await.map_err(|reason| Obstacle::NotPaused { reason })?;
-        job.send(CutoverEvent { committed: true, ..CutoverEvent::default() }).await;
-        report_late_writes(watch, report).await;
-    }
-    if job.request.create_objects {
-        start_events(job, &events, objects, report).await;
-        report.missing_objects.retain(|title| !report.created_objects.contains(title));
-    }
-    report.next_steps = advice::next_steps(job, report);
-    report.rollback_plan = Some(rollback_plan);
     Ok(())
 }
 
-/// Forbids repairs from now on. The record of an earlier cutover outlasts the undo of this one.
-async fn record_completion(job: &CutoverJob, undo: &mut UndoLog<'_>) -> Result<(), Failure> {
-    let _ = undo;
-    for source in &job.sources {
-        ValidationStore::connect(&source.config).await?.set(Setting::CutOver(true)).await?;
-    }
-    Ok(())
+fn only_data_remains(checklist: &Checklist) -> bool {
+    let mut others = checklist.clone();
+    others.items.iter_mut().filter(|item| item.topic == Topic::Data).for_each(|item| item.findings.clear());
+    others.may_start()
 }
 
-/// The last look, when nothing can be undone any more. It precedes the target's events, whose writes the reverse task
-/// brings to the source.
-async fn report_late_writes(watch: &mut Watch<'_>, report: &mut CutoverReport) {
-    match watch.look().await {
-        Ok(obstacles) => {
-            for obstacle in obstacles {
-                if let Obstacle::Written { id, what } = obstacle {
-                    report.obstacles.push(Obstacle::WrittenLate { id, what }.to_message());
-                } else {
-                    report.warnings.push(obstacle.to_string());
-                }
-            }
-        }
-        Err(error) => report.warnings.push(format!("the last check for writes has failed: {}", Chain(&error))),
-    }
-}
-
-async fn pause(job: &CutoverJob, leader: &impl LeaderApi, undo: &mut UndoLog<'_>) -> Result<(), Obstacle> {
-    if !job.sources.iter().any(JobSource::is_replicated) && !job.request.reverse {
-        return Ok(());
-    }
-    let task = &job.request.task;
-    let status = leader.status(task).await;
-    if !job.sources.iter().all(|source| lag::is_idle(source, &status)) {
-        undo.push(Undo::Resume(task.clone())).await;
-    }
-    job.say("pausing the task");
-    undo::retry(|| leader.execute(Command::Pause(task.clone()))).await.map_err(|reason| Obstacle::NotPaused { reason })
-}
-
-async fn create(job: &CutoverJob, creation: &Creation) -> dm_mysql::Result<()> {
-    create_object(&mut Inspector::connect(&job.target).await?, &creation.name.schema, &creation.definition).await
-}
-
-fn note(creation: &Creation, created: dm_mysql::Result<()>, report: &mut CutoverReport) -> Result<(), Obstacle> {
-    if let Err(error) = created {
-        // The error's own text repeats the definition.
-        let cause = std::error::Error::source(&error).map_or_else(|| error.to_string(), ToString::to_string);
-        return Err(Obstacle::NotCreated { reason: format!("{}: {cause}", creation.title()) });
-    }
-    report.created_objects.push(creation.title());
-    Ok(())
-}
-
-/// An event may write at once, which cannot be undone. So failures are only warnings here.
-async fn start_events(job: &CutoverJob, events: &[&Creation], objects: &Objects, report: &mut CutoverReport) {
-    for event in events {
-        if let Err(obstacle) = note(event, create(job, event).await, report) {
-            report.warnings.push(obstacle.to_string());
-        }
-    }
-    for event in &objects.disabled_events {
-        let enabled =
-            async { Ok::<_, Error>(job.connect_target().await?.execute(&event.alter_event("ENABLE")).await?) };
-        report.warnings.extend(enabled.await.err().map(|error| Chain(&error).to_string()));
-    }
+fn status<'a>(run: &'a Run<'_>) -> LocalStatus<'a> {
+    LocalStatus { context: run.context, leading: run.leading, task: &run.migration.task }
 }

@@ -68,6 +68,7 @@ impl Error {
             | Self::CopyOnly { .. }
             | Self::NoTarget { .. }
             | Self::CutOver
+            | Self::NoCutover { .. }
             | Self::SharedTable { .. }
             | Self::ChangesNotValidated { .. }
             | Self::CopyRules { .. }

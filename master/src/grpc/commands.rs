@@ -11,7 +11,6 @@ use super::{
     ApiService, READ_LIMIT, StateLookup,
     audit::{self, Audit},
     check_size,
-    cutover::{self, CutoverStream},
     is_unreachable, marked, member_config, no_leader,
     response::{DmRequest, respond},
 };
@@ -26,6 +25,7 @@ use crate::{
         validation,
     },
     authorization::{Caller, Role, Rpc},
+    cutover::requests as cutover,
     error::Error,
     forward::{self, ForwardRetries, RequestRoute},
 };
@@ -99,6 +99,13 @@ commands! {
     RepairValidation Operator write repair_validation(RepairValidationRequest) -> RepairValidationResponse = validation::differences::repair;
     ValidationReport Operator query validation_report(ValidationReportRequest) -> ValidationReportResponse = validation::report::create;
 
+    // scripts contain password hashes, so viewers get only the status
+    CheckCutover Admin write check_cutover(CheckCutoverRequest) -> CheckCutoverResponse = cutover::check;
+    StartCutover Admin write start_cutover(StartCutoverRequest) -> CutoverResponse = cutover::start;
+    OperateCutover Admin write operate_cutover(OperateCutoverRequest) -> CutoverResponse = cutover::operate;
+    FollowCutover Admin write follow_cutover(FollowCutoverRequest) -> CutoverResponse = cutover::follow;
+    ListCutovers Viewer read list_cutovers(ListCutoversRequest) -> ListCutoversResponse = cutover::list;
+
     // the HTTP API
     GetObjects Viewer query get_objects(GetObjectsRequest) -> ObjectsResponse = objects::get;
     PutTopology Admin write put_topology(PutTopologyRequest) -> ObjectsResponse = objects::put_topology;
@@ -122,7 +129,6 @@ commands! {
         // a backup contains passwords, and encrypting gives pairs of plain text and cipher text
         Encrypt       Admin;
         Backup        Admin;
-        Cutover       Admin;
         MetaPut       Admin;
         MetaCas       Admin;
         MetaGet       Admin;
@@ -171,14 +177,6 @@ commands! {
                 request.get_mut().name = self.context.name.to_string();
             }
             write!(self, request, Rpc::OperateLeader, operate_leader, leader::operate)
-        }
-
-        type CutoverStream = CutoverStream;
-
-        async fn cutover(&self, request: Request<pb::CutoverRequest>) -> Result<Response<CutoverStream>, Status> {
-            audit::admit(&self.context, &Caller::of(request.extensions()), Rpc::Cutover, "cutover", request.get_ref())?;
-            check_size(request.get_ref())?;
-            cutover::run(self.clone(), request).await
         }
 
         type BackupStream = BackupStream;

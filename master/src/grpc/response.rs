@@ -153,6 +153,9 @@ plain_responses! {
     OperateValidationErrorRequest => OperateValidationErrorResponse,
     RepairValidationRequest => RepairValidationResponse,
     ValidationReportRequest => ValidationReportResponse,
+    CheckCutoverRequest => CheckCutoverResponse,
+    StartCutoverRequest | FollowCutoverRequest | OperateCutoverRequest => CutoverResponse,
+    ListCutoversRequest => ListCutoversResponse,
 }
 
 /// For responses that repeat the request's operation.

@@ -2,7 +2,6 @@
 
 use axum::Router;
 use dm_openapi::{BoxFuture, Master, RpcError};
-use futures::TryStreamExt;
 use prost::bytes::{Buf, BufMut};
 use tonic::{
     Code, Extensions, Request, Status,
@@ -18,18 +17,18 @@ pub(super) struct LocalMaster {
 }
 
 impl Master for LocalMaster {
-    fn call<'a>(&'a self, rpc: &'a str, request: Vec<u8>) -> BoxFuture<'a, Result<Vec<Vec<u8>>, RpcError>> {
+    fn call<'a>(&'a self, rpc: &'a str, request: Vec<u8>) -> BoxFuture<'a, Result<Vec<u8>, RpcError>> {
         Box::pin(async move { self.send(rpc, request).await.map_err(|status| to_error(&status)) })
     }
 }
 
 impl LocalMaster {
-    async fn send(&self, rpc: &str, message: Vec<u8>) -> Result<Vec<Vec<u8>>, Status> {
+    async fn send(&self, rpc: &str, message: Vec<u8>) -> Result<Vec<u8>, Status> {
         let path = format!("/pb.Master/{rpc}").parse().map_err(|_| Status::unimplemented(rpc))?;
         let request = Request::from_parts(MetadataMap::new(), self.caller.clone(), message);
-        // A router is always ready, and a unary response is a stream of one message.
+        // A router is always ready.
         let mut client = Grpc::new(self.service.clone()).max_decoding_message_size(dm_proto::MAX_MESSAGE_BYTES);
-        client.server_streaming(request, path, Verbatim).await?.into_inner().try_collect().await
+        Ok(client.unary(request, path, Verbatim).await?.into_inner())
     }
 }
 

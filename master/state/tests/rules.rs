@@ -1,5 +1,7 @@
 //! What single commands do, and what they refuse.
 
+#[path = "rules/cutovers.rs"]
+mod cutovers;
 #[path = "world/names.rs"]
 mod names;
 #[path = "world/reports.rs"]

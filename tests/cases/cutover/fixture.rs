@@ -8,6 +8,7 @@ use dm_tests::{
     cluster::{Cluster, Options},
     config_text,
 };
+use mysql_async::{Conn, prelude::Queryable};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::process::Command;
@@ -56,19 +57,25 @@ impl Environment {
             instances.join(", ")
         );
         self.with_file(&["start-task"], &text).await?;
-        self.cutover(&format!("{name} --dry-run --skip * --accept-incomplete"), &[]).await.map(drop)
+        self.json(&format!("cutover {name} --dry-run --recompare --timeout 80s")).await.map(drop)
     }
 
-    /// The report, which must have the obstacles with these codes.
-    pub(crate) async fn cutover(&self, arguments: &str, obstacles: &[u64]) -> Result<Value> {
+    /// Starts a cutover or a dry run with fresh results of validation. Exactly the findings with `codes` must block it.
+    pub(crate) async fn cutover(&self, arguments: &str, codes: &[u64]) -> Result<Value> {
         let timeout = if arguments.contains("--timeout") { "" } else { "--timeout 80s" };
         let quiet_time = if arguments.contains("--quiet-time") { "" } else { "--quiet-time 200ms" };
         let line = format!("cutover --recompare {quiet_time} {timeout} {arguments}");
+        let report = self.json(&line).await?;
+        let found: Vec<u64> = blocking(&report).filter_map(|finding| finding["code"].as_u64()).collect();
+        ensure!(found == codes && report["result"] == codes.is_empty(), "{line}: {report}");
+        Ok(report)
+    }
+
+    /// The answer to a command of `cutover`, whose exit code must agree with it.
+    pub(crate) async fn json(&self, line: &str) -> Result<Value> {
         let output = self.cluster.dmctl().run(&line.split_whitespace().collect::<Vec<_>>()).await?;
         let report: Value = serde_json::from_str(&output.stdout).context(output.stderr)?;
-        let codes: Vec<u64> = items(&report["obstacles"]).filter_map(|obstacle| obstacle["code"].as_u64()).collect();
-        ensure!(codes == obstacles, "{line}: {report}\n{}", self.shown("query-status").await?);
-        ensure!(output.code == Some(i32::from(!obstacles.is_empty())));
+        ensure!((output.code == Some(0)) == (report["result"] == true), "{line}: {:?}, {report}", output.code);
         Ok(report)
     }
 
@@ -99,6 +106,18 @@ pub(crate) fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
+/// The checklist of a dry run or of a cutover.
+pub(crate) fn checklist(report: &Value) -> &Value {
+    &report.get("cutover").unwrap_or(report)["checklist"]
+}
+
+/// What blocks the checklist, and then why the cutover has failed.
+fn blocking(report: &Value) -> impl Iterator<Item = &Value> {
+    let blocked = items(&checklist(report)["items"]).filter(|item| item["state"] == "blocks");
+    let findings = blocked.chain([&report["cutover"]]).flat_map(|it| items(&it["findings"]));
+    findings.filter(|finding| finding["severity"] == "blocks")
+}
+
 pub(crate) fn results(report: &Value) -> Vec<&str> {
     items(&report["tables"]).filter_map(|table| table["result"].as_str()).collect()
 }
@@ -121,6 +140,28 @@ const LIBRARY: [&str; 11] = [
 pub(crate) async fn migrate_library(env: &Environment, id: &str, source: &Server) -> Result<()> {
     source.execute(&LIBRARY).await?;
     env.migrate("lib", &[id], "route-rules: [r]", "routes: {r: {schema-pattern: lib, target-schema: moved}}").await
+}
+
+/// Migrates the library from MariaDB, with an account `app` that may write to it on both sides.
+pub(crate) async fn migrate_application(env: &Environment) -> Result<()> {
+    migrate_library(env, "maria", &env.maria).await?;
+    for (server, database) in [(&env.maria, "lib"), (&env.target, "moved")] {
+        let grant = format!("GRANT SELECT, INSERT ON {database}.* TO app");
+        server.execute_as_root(&["CREATE USER app IDENTIFIED BY 'x'", &grant]).await?;
+    }
+    Ok(())
+}
+
+/// Whether the account of [`migrate_application`] can log in and add a book.
+pub(crate) async fn application_writes(server: &Server, database: &str) -> Result<bool> {
+    const READ_ONLY: u16 = 1290;
+    const ACCOUNT_LOCKED: u16 = 4151;
+    let insert = format!("INSERT INTO {database}.book VALUES ({})", rand::random_range(1000..i32::MAX));
+    match async { Conn::new(server.opts_as("app", "x")).await?.query_drop(insert).await }.await {
+        Ok(()) => Ok(true),
+        Err(mysql_async::Error::Server(error)) if matches!(error.code, READ_ONLY | ACCOUNT_LOCKED) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
 }
 
 pub(crate) fn source_text(id: &str, server: &Server) -> String {

@@ -1,110 +1,145 @@
-//! A cutover that fails, or loses dmctl, its master or the leader, after the source has become read-only.
+//! A cutover that reaches its limit, or loses dmctl or its master, before and after the commit point.
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{ServerKind, process::Process, wait};
+use dm_tests::{Server, ServerKind, process::Process, wait};
 use mysql_async::{Conn, prelude::Queryable};
 use nix::sys::signal::Signal;
 
-use crate::fixture::{Environment, SOON, migrate_library};
+use crate::fixture::{Environment, SOON, application_writes, migrate_application};
 
-/// Until the returned connection commits, a cutover cannot raise a counter, and waits with a read-only source.
-async fn start(n_masters: usize) -> Result<(Environment, Conn)> {
-    let env = Environment::start(ServerKind::MariaDb.into(), n_masters).await?;
-    migrate_library(&env, "mysql", &env.mysql).await?;
-    env.mysql.execute(&["BEGIN", "INSERT INTO lib.audit VALUES (900, 0)", "ROLLBACK"]).await?;
-    let mut reader = env.target.session().await?;
+/// While the returned transaction is open, no trigger of `table` can be created or dropped.
+async fn reader(server: &Server, table: &str) -> Result<Conn> {
+    let mut reader = server.root().await?;
     reader.query_drop("BEGIN").await?;
-    reader.query_drop("SELECT * FROM moved.audit").await?;
-    Ok((env, reader))
+    reader.query_drop(format!("SELECT * FROM {table}")).await?;
+    Ok(reader)
 }
 
-/// Returns dmctl when the cutover waits.
-async fn begin(env: &Environment, master: &str) -> Result<Process> {
-    let line = format!(
-        "--master-addr={} cutover lib --set-read-only --create-objects --reverse",
-        env.cluster.master_addr(master)?
-    );
+/// Starts a cutover, and returns dmctl when the cutover waits for the [`reader`] in `server`.
+async fn begin(env: &Environment, server: &Server) -> Result<Process> {
+    let line = format!("--master-addr={} cutover lib --max-downtime 80s", env.cluster.master_addrs().join(","));
     let args: Vec<String> = line.split(' ').map(str::to_owned).collect();
     let dmctl = Process::start(env.folder.path(), &format!("dmctl-{}", rand::random::<u32>()), "dmctl", &args, &[])?;
-    wait::until("the counters", SOON, || async {
-        ensure!(dmctl.log_tail(9).contains("raising counters"), "{}", dmctl.log_tail(99));
+    let waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%metadata lock'";
+    wait::until("the wait for the reader", SOON, || async {
+        ensure!(server.number(waiting).await? > 0, "{}", dmctl.log_tail(99));
         Ok(Some(()))
     })
     .await?;
-    ensure!(env.mysql.number("SELECT @@super_read_only").await? == 1);
+    ensure!(!application_writes(&env.maria, "lib").await?, "the source is not blocked");
     Ok(dmctl)
 }
 
-fn exits(mut dmctl: Process, code: i32, text: &str) -> Result<String> {
+fn exits(mut dmctl: Process, code: i32, text: &str) -> Result<()> {
     let (found, output) = (dmctl.wait_exit(SOON)?, dmctl.log_tail(usize::MAX));
     ensure!(found == Some(code) && output.contains(text), "{output}");
-    Ok(output)
+    Ok(())
 }
 
-async fn becomes_writable(env: &Environment) -> Result<()> {
-    wait::until("read_only = OFF", SOON, || async {
-        Ok((env.mysql.number("SELECT @@read_only").await? == 0).then_some(()))
+/// The application writes to the source even while `reader` lasts. Afterwards the task replicates again.
+async fn is_undone(env: &Environment, mut reader: Conn, cause: &str) -> Result<()> {
+    wait::until("a writable source", SOON, || async { Ok(application_writes(&env.maria, "lib").await?.then_some(())) })
+        .await?;
+    reader.query_drop("COMMIT").await?;
+    wait::until("the end of the undo", SOON, || async {
+        let status = &env.json("cutover lib --status").await?["cutover"];
+        ensure!(status["stage"] == "Undone" && status["cause"] == cause, "{status}");
+        Ok(Some(()))
+    })
+    .await?;
+    let objects = "SELECT (SELECT COUNT(*) FROM information_schema.triggers WHERE trigger_schema = 'moved') + \
+                   (SELECT COUNT(*) FROM information_schema.views WHERE table_schema = 'moved')";
+    ensure!(env.target.number(objects).await? == 0);
+    converges(env).await
+}
+
+/// A trigger on both sides would double the rows of `audit`.
+async fn converges(env: &Environment) -> Result<()> {
+    let rows = |db: &str| format!("SELECT CONCAT(COUNT(*), ' ', (SELECT COUNT(*) FROM {db}.book)) FROM {db}.audit");
+    wait::until("equal tables", SOON, || async {
+        let (source, target) = (env.maria.text(&rows("lib")).await?, env.target.text(&rows("moved")).await?);
+        ensure!(source == target && source.split_once(' ').is_some_and(|(a, b)| a == b), "{source}, {target}");
+        Ok(Some(()))
     })
     .await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn mysql_is_writable_again_after_a_killed_dmctl_and_after_a_late_failure() -> Result<()> {
-    let (env, mut reader) = start(1).await?;
-    let mut dmctl = begin(&env, "master1").await?;
-    env.cutover("lib", &[60966]).await?;
-    dmctl.kill()?;
-    becomes_writable(&env).await?;
-    reader.query_drop("COMMIT").await?;
+async fn start(n_masters: usize) -> Result<Environment> {
+    let env = Environment::start(ServerKind::MariaDb.into(), n_masters).await?;
+    migrate_application(&env).await?;
+    Ok(env)
+}
 
-    // Only the reverse task's precheck notices this, when all objects have moved.
-    env.target.execute(&["SET GLOBAL binlog_row_image = MINIMAL"]).await?;
-    let report = env.cutover("lib --set-read-only --create-objects --reverse", &[60963]).await?;
-    ensure!(report.to_string().contains("binlog_row_image"), "{report}");
-    ensure!(env.target.number("SELECT moved.twice(1)").await.is_err());
-    becomes_writable(&env).await?;
-    env.mysql.execute(&["CALL lib.add_book(2)"]).await?;
-    env.cutover("lib --dry-run", &[]).await?;
-    ensure!(env.target.number("SELECT COUNT(*) FROM moved.audit").await? == 2);
+#[tokio::test(flavor = "multi_thread")]
+async fn the_outage_ends_at_its_limit_and_when_dmctl_or_the_only_master_is_lost() -> Result<()> {
+    let mut env = start(1).await?;
+    let held = reader(&env.target, "moved.book").await?;
+    let limited = async {
+        let report = env.json("cutover lib --max-downtime 5s").await?;
+        let summary = report["msg"].as_str().unwrap_or_default();
+        ensure!(summary.contains("limit of 5 s") && summary.contains("metadata lock") && summary.contains("log_book"), "{report}");
+        Ok(())
+    };
+    let undone = async {
+        wait::until("the undo", SOON, || async {
+            Ok((env.json("cutover lib --status").await?["cutover"]["cause"] == "timed-out").then_some(()))
+        })
+        .await?;
+        is_undone(&env, held, "timed-out").await
+    };
+    tokio::try_join!(limited, undone)?;
+
+    let rehearsal = env.cutover("lib --rehearse", &[]).await?;
+    ensure!(rehearsal["msg"].as_str().is_some_and(|it| it.contains("Writes were paused for")), "{rehearsal}");
+    is_undone(&env, reader(&env.target, "moved.book").await?, "rehearsed").await?;
+
+    let held = reader(&env.target, "moved.book").await?;
+    let dmctl = begin(&env, &env.target).await?;
+    ensure!(env.json("cutover lib").await?.to_string().contains("60966"));
+    dmctl.signal(Signal::SIGINT)?;
+    is_undone(&env, held, "cancelled").await?;
+    exits(dmctl, 1, "cancelled")?;
+
+    let held = reader(&env.target, "moved.book").await?;
+    begin(&env, &env.target).await?.kill()?;
+    is_undone(&env, held, "client-gone").await?;
+
+    for is_killed in [false, true] {
+        let held = reader(&env.target, "moved.book").await?;
+        let _dmctl = begin(&env, &env.target).await?;
+        let master = env.cluster.process("master1")?;
+        if is_killed {
+            master.kill()?;
+        } else {
+            master.terminate(SOON)?;
+        }
+        // A master that shuts down leaves no source blocked.
+        ensure!(application_writes(&env.maria, "lib").await? != is_killed);
+        env.cluster.start_master("master1")?;
+        is_undone(&env, held, "leader-changed").await?;
+    }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_is_writable_again_after_ctrl_c() -> Result<()> {
-    let (env, _reader) = start(1).await?;
-    let dmctl = begin(&env, "master1").await?;
-    dmctl.signal(Signal::SIGINT)?;
-    exits(dmctl, 1, "The dm-master undoes")?;
-    becomes_writable(&env).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_master_that_shuts_down_makes_mysql_writable() -> Result<()> {
-    let (mut env, _reader) = start(1).await?;
-    let dmctl = begin(&env, "master1").await?;
-    env.cluster.process("master1")?.terminate(SOON)?;
-    exits(dmctl, 1, "60965")?;
-    becomes_writable(&env).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn after_a_killed_master_dmctl_prints_what_to_run_in_mysql() -> Result<()> {
-    let (mut env, _reader) = start(1).await?;
-    let dmctl = begin(&env, "master1").await?;
-    env.cluster.process("master1")?.kill()?;
-    let (output, prefix) = (exits(dmctl, 1, "To undo")?, format!("on 127.0.0.1:{}: ", env.mysql.port()));
-    let steps: Vec<&str> = output.lines().filter_map(|line| line.trim().strip_prefix(&prefix)).collect();
-    env.mysql.execute(&steps).await?;
-    becomes_writable(&env).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_cutover_from_mysql_outlasts_the_leader() -> Result<()> {
-    let (mut env, mut reader) = start(3).await?;
+async fn the_next_leader_undoes_a_cutover_before_its_commit_point_and_finishes_it_afterwards() -> Result<()> {
+    let mut env = start(3).await?;
+    let held = reader(&env.target, "moved.book").await?;
+    let dmctl = begin(&env, &env.target).await?;
     let leader = env.cluster.wait_leader(SOON).await?;
-    let follower = env.cluster.master_names().into_iter().find(|it| *it != leader).context("a follower")?;
-    let dmctl = begin(&env, &follower).await?;
     env.cluster.process(&leader)?.kill()?;
-    reader.query_drop("COMMIT").await?;
-    exits(dmctl, 0, "the reverse task is running").map(drop)
+    is_undone(&env, held, "leader-changed").await?;
+    exits(dmctl, 1, "leader-changed")?;
+    env.cluster.start_master(&leader)?;
+
+    // The reverse task starts only when the source's trigger has been dropped.
+    let mut held = reader(&env.maria, "lib.book").await?;
+    let dmctl = begin(&env, &env.maria).await?;
+    ensure!(application_writes(&env.target, "moved").await?);
+    let leader = env.cluster.wait_leader(SOON).await?;
+    env.cluster.process(&leader)?.kill()?;
+    held.query_drop("COMMIT").await.context("end the reader")?;
+    exits(dmctl, 0, "dmctl cutover lib-back")?;
+    ensure!(!application_writes(&env.maria, "lib").await? && application_writes(&env.target, "moved").await?);
+    converges(&env).await
 }

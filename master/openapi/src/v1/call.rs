@@ -89,7 +89,7 @@ impl Call<'_> {
 
     /// Executes a command. `result: false` is a failure.
     pub(super) async fn run<C: Command>(&self, command: C) -> Outcome<C::Response> {
-        let bytes = self.master.call(C::RPC, command.encode_to_vec()).await?.pop().unwrap_or_default();
+        let bytes = self.master.call(C::RPC, command.encode_to_vec()).await?;
         let response = C::Response::decode(bytes.as_slice()).map_err(RpcError::from)?;
         match C::result(&response) {
             (true, _) => Ok(response),

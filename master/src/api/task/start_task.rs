@@ -117,6 +117,7 @@ pub(super) async fn start_latched(
     }
     password::check_target(context, leading, &parsed.task).await?;
     if !request.remove_meta {
+        direction::check_checkpoints(&parsed.subtasks).await?;
         from_dm::forget_passed_meta(&mut parsed.subtasks).await;
     }
     let checkpoints = if request.remove_meta { Checkpoints::Removed } else { Checkpoints::Kept };

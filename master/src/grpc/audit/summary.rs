@@ -22,6 +22,10 @@ const FLAGS: &[&str] = &[
     "budget",
     "settings",
     "skip",
+    "block",
+    "accounts",
+    "accept",
+    "command",
     "startTime",
     "binlogPos",
     "binlogGTID",
@@ -69,6 +73,15 @@ const SPELLINGS: &[(&str, &str)] = &[
     ("launch-task", "start-task"),
     ("put-source", "operate-source update"),
     ("handle-error", "binlog"),
+    ("check-cutover", "cutover --dry-run"),
+    ("start-cutover", "cutover"),
+    ("follow-cutover", "cutover --status"),
+    ("operate-cutover abort-cutover", "cutover --abort"),
+    ("operate-cutover continue-cutover", "cutover --continue"),
+    ("operate-cutover forget-cutover", "cutover --forget"),
+    ("operate-cutover abandon-cutover", "cutover --abandon"),
+    ("operate-cutover add-reverse", "cutover --reverse"),
+    ("operate-cutover ", "cutover --"),
     ("list-configs", "config export"),
 ];
 
@@ -82,11 +95,12 @@ pub(super) fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
     let mut verb = method.replace('_', "-");
     let (mut arguments, mut flags, mut task) = (Vec::new(), Vec::new(), String::new());
     let message = descriptor(method).and_then(|method| DynamicMessage::decode(method.input(), request).ok());
-    for (field, value) in message.iter().flat_map(DynamicMessage::fields) {
+    let options = message.as_ref().and_then(|it| it.get_field_by_name("options")?.as_message().cloned());
+    for (field, value) in message.iter().chain(&options).flat_map(DynamicMessage::fields) {
         let Some(text) = shown(&field, value) else { continue };
         match field.name() {
-            // A dry run of a cutover exports password hashes.
-            "dryRun" if method != "cutover" => return None,
+            "dryRun" => return None,
+            "attended" | "attends" => {}
             "op" => verb = format!("{verb} {text}"),
             name if ARGUMENTS.contains(&name) => {
                 if name.starts_with("task") || (name == "name" && method.ends_with("_task")) {
@@ -99,7 +113,8 @@ pub(super) fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
             name => flags.push(format!("--{} {text}", kebab_case(name)).trim_end().to_owned()),
         }
     }
-    if LISTINGS.contains(&verb.as_str()) {
+    // The files of a cutover contain password hashes.
+    if LISTINGS.contains(&verb.as_str()) || (method == "follow_cutover" && flags.is_empty()) {
         return None;
     }
     let spelled = SPELLINGS.iter().find_map(|(from, to)| Some(format!("{to}{}", verb.strip_prefix(from)?)));
@@ -195,8 +210,8 @@ mod tests {
 
     #[test]
     fn a_task_name_is_not_taken_for_a_file() {
-        let request = pb::CutoverRequest { task: "a{b".into(), ..Default::default() };
-        assert_eq!(command("cutover", request), "cutover a{b [a{b]");
+        let request = pb::StartCutoverRequest { task: "a{b".into(), ..Default::default() };
+        assert_eq!(command("start_cutover", request), "cutover a{b [a{b]");
     }
 
     #[test]

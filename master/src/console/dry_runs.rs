@@ -1,0 +1,48 @@
+//! The last dry run of each task's cutover that was requested in this master's console.
+//!
+//! A dry run queries all servers and is audited, so no page repeats it by itself. A cutover never relies on one: it
+//! evaluates the checklist again.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use dm_proto::pb;
+use dm_runtime::clock;
+use dm_web::{action::Action, page::task::cutover::DryRun};
+
+/// The scripts of one can have megabytes.
+const MAX_TASKS: usize = 16;
+const MAX_AGE_MS: i64 = 7_200_000;
+
+#[derive(Default)]
+pub(super) struct DryRuns(Mutex<HashMap<String, Arc<DryRun>>>);
+
+impl DryRuns {
+    /// A failed dry run removes the earlier one, whose verdict is in doubt.
+    pub(super) fn record(&self, action: &Action, response: pb::CheckCutoverResponse) {
+        let (task, mut runs) = (action.get("task"), self.runs());
+        runs.remove(task);
+        if !response.result {
+            return;
+        }
+        if runs.len() >= MAX_TASKS {
+            let oldest = runs.values().map(|it| it.time_ms).min();
+            runs.retain(|_, it| Some(it.time_ms) != oldest);
+        }
+        runs.insert(task.to_owned(), Arc::new(DryRun { action: action.clone(), time_ms: clock::wall().0, response }));
+    }
+
+    pub(super) fn get(&self, task: &str) -> Option<Arc<DryRun>> {
+        self.runs().get(task).cloned()
+    }
+
+    pub(super) fn forget_old(&self) {
+        self.runs().retain(|_, it| clock::wall().0 - it.time_ms < MAX_AGE_MS);
+    }
+
+    fn runs(&self) -> MutexGuard<'_, HashMap<String, Arc<DryRun>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

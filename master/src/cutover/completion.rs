@@ -1,0 +1,144 @@
+//! The steps after the commit point. Each needs only the record, and is repeated until it succeeds, by any leader.
+
+use std::time::Duration;
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use dm_cutover::rollback_plan::reverse_source_id;
+use dm_cutover_machine::{
+    CommitPoint, Cutover, Event, Step,
+    checklist::{Finding, Severity},
+    plan::Role,
+};
+use dm_inventory::Result;
+use dm_mysql::inspector::Inspector;
+use dm_proto::pb;
+use dm_runtime::clock;
+use dm_state::record::CutoverRecord;
+use dm_write_block::Watch;
+use prost::Message;
+use tokio::time::sleep;
+use tracing::{error, warn};
+
+use super::{problem::Problem, run::Run, session};
+use crate::api;
+
+/// The names of the record's files that are no scripts.
+pub(super) const VALIDATION: &str = "validation";
+pub(super) const WAY_BACK: &str = "way-back";
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// `target`: the fenced session of the handover, if this leader still has it.
+pub(super) async fn open(run: &Run<'_>, cutover: &Cutover, target: Option<Inspector>) -> Result<()> {
+    let lifted = async {
+        let mut target = if let Some(target) = target { target } else { session::target(run).await? };
+        run.migration.say("the target to accept writes");
+        Box::pin(dm_write_block::lift(&mut target, &cutover.plan.target_restrictions)).await
+    };
+    tokio::try_join!(Box::pin(lifted), run.mark_cut_over(true)).map(drop)
+}
+
+pub(super) async fn finish(run: &Run<'_>, record: &CutoverRecord, point: &CommitPoint) -> Result<()> {
+    let (cutover, migration) = (&record.cutover, &run.migration);
+    // Before the events and the reverse task write anything.
+    if !cutover.files.contains_key(VALIDATION) {
+        let request = pb::ValidationReportRequest { task_name: migration.task.to_string() };
+        match Box::pin(api::validation::report::create(run.context, run.leading, request)).await {
+            Ok(report) => {
+                // Row values stay out of the Raft log.
+                let report = pb::ValidationReportResponse { differences: Vec::new(), ..report };
+                run.store(VALIDATION, &BASE64_STANDARD.encode(report.encode_to_vec())).await?;
+            }
+            Err(error) => warn!(task = %migration.task, %error, "the cutover has no validation report"),
+        }
+    }
+    run.store(WAY_BACK, &dm_reverse::advice_without_task(migration, point)).await?;
+    let mut target = session::target(run).await?;
+    for event in cutover.programs.iter().filter(|it| it.role == Role::Event) {
+        if let Err(failure) = session::create(run, &mut target, event).await {
+            // A lost connection is retried, and a refusal is reported.
+            target.execute("DO 1").await?;
+            let refused = Problem::EventRefused { title: event.title.clone(), reason: failure.to_string() };
+            run.propose(Event::Found(vec![Finding::new(Severity::Blocks, &refused)])).await?;
+        }
+    }
+    migration.say("the task to stop");
+    run.stop_task(&migration.task, &reverse_source_id(record.opposite.as_str())).await?;
+    // The former source may be gone already. `Step::Watch` keeps trying, and reports that.
+    if let Ok(mut watch) = Box::pin(Watch::resume(migration, point)).await {
+        report(run, Box::pin(watch.late_writes(migration)).await.unwrap_or_default()).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn reverse(run: &Run<'_>, record: &CutoverRecord) -> Result<()> {
+    let cutover = &record.cutover;
+    let (Some(task), Some(start)) = (&cutover.plan.reverse, cutover.target_position()) else { return Ok(()) };
+    // An earlier start with an unknown outcome is decided first. Starting the task anew would apply its changes twice.
+    run.propose(Event::Found(Vec::new())).await?;
+    if run.leading.cluster.local().task(&record.opposite).is_some() {
+        return Ok(());
+    }
+    let mut source = session::source(run, 0).await?;
+    for block in &cutover.plan.blocks {
+        Box::pin(dm_write_block::admit_reverse(&mut source, block)).await?;
+    }
+    // The target's binlog already has the rows that its own triggers write.
+    for trigger in cutover.programs.iter().filter(|it| it.role == Role::SourceTrigger) {
+        session::remove(run, &mut source, trigger).await?;
+    }
+    run.migration.say(format!("the start of task {}", record.opposite));
+    // An earlier migration of this name may have left the source, with another address.
+    run.stop_task(&record.opposite, task.source_id.as_str()).await?;
+    run.create_source(&task.source_id, &task.source_file).await?;
+    let task = dm_reverse::task_file(task, start);
+    run.start_task(pb::StartTaskRequest { task, remove_meta: true, ..Default::default() }).await
+}
+
+/// Ends after `watch_ms`, or when the way back begins. A new leader reads the binlog from the commit point again.
+pub(super) async fn watch(run: &Run<'_>, record: &CutoverRecord, point: &CommitPoint) -> Result<()> {
+    let (cutover, migration) = (&record.cutover, &run.migration);
+    let began_at = cutover.entered_at(Step::Watch).unwrap_or_default();
+    let is_over = || clock::wall().0.abs_diff(began_at.0) >= cutover.options.watch_ms;
+    let is_going_back = || {
+        run.leading.cluster.local().way_back(record).is_some_and(|back| back.has_entered(Step::Prepare) && back.undo.is_none())
+    };
+    let mut watch = None;
+    loop {
+        let is_last = is_over();
+        let looked = async {
+            let watch = match &mut watch {
+                Some(watch) => watch,
+                None => watch.insert(Box::pin(Watch::resume(migration, point)).await?),
+            };
+            Box::pin(watch.late_writes(migration)).await
+        };
+        let looked = looked.await;
+        if is_going_back() {
+            return Ok(());
+        }
+        migration.say(looked.as_ref().err().map(|failure| format!("the former source: {failure}")).unwrap_or_default());
+        match looked {
+            Ok(findings) => report(run, findings).await?,
+            Err(failure) if is_last => {
+                let unchecked = |it: Finding| Finding {
+                    severity: Severity::NotChecked,
+                    text: format!("the former source could not be watched for writes to the end: {}", it.text),
+                    ..it
+                };
+                run.propose(Event::Found(failure.0.into_iter().map(unchecked).collect())).await?;
+            }
+            Err(_) => {}
+        }
+        if is_last {
+            return Ok(());
+        }
+        sleep(WATCH_INTERVAL).await;
+    }
+}
+
+async fn report(run: &Run<'_>, findings: Vec<Finding>) -> Result<()> {
+    for Finding { code, text, .. } in &findings {
+        error!(task = %run.migration.task, code, finding = text, "the former source has changed after the cutover");
+    }
+    if findings.is_empty() { Ok(()) } else { run.propose(Event::Found(findings)).await }
+}

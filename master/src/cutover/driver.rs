@@ -1,0 +1,248 @@
+//! Executes what the state machine decides for one cutover, and proposes the results.
+//!
+//! A step is dropped as soon as the machine decides otherwise. If a proposal fails, the next decision is made from the
+//! record as it is then, so an entry with an unknown outcome needs no handling.
+
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+use dm_cutover_machine::{
+    Cause, Cutover, Event, Next, Step, View,
+    checklist::{Finding, Severity},
+    options::{Runner, TrafficCommand},
+};
+use dm_inventory::Result;
+use dm_model::error::Chain;
+use dm_runtime::clock;
+use dm_state::record::CutoverRecord;
+use dm_traffic::Endpoints;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{info, warn};
+
+use super::{
+    completion,
+    handover::{self, Checked, Prepared},
+    problem::Problem,
+    run::{self, Run},
+    undo,
+};
+use crate::{context::Context, error::Error, leader_state::LeaderState};
+
+/// How late a limit may be noticed.
+const TICK: Duration = Duration::from_millis(50);
+/// The pause before a failed step or command is repeated.
+const RETRY: Duration = Duration::from_millis(500);
+
+/// What the steps up to the commit point pass on.
+#[derive(Default)]
+enum Memory {
+    #[default]
+    Empty,
+    Checked(Box<Checked>),
+    Prepared(Box<Prepared>),
+}
+
+pub(super) fn has_work(cutover: &Cutover) -> bool {
+    cutover.step.is_some() || (cutover.options.traffic.runner == Runner::Master && !cutover.outstanding.is_empty())
+}
+
+/// Returns when the leader has nothing left to do for the cutover.
+pub(super) async fn drive(context: &Context, leading: &Arc<LeaderState>, record: &CutoverRecord) {
+    let Cutover { task, id, options, .. } = &record.cutover;
+    let progress = context.cutovers.waiting_for(task, *id);
+    let migration = match run::migration(context, task, &record.subtasks, options.clone(), progress.clone()) {
+        Ok(migration) => migration,
+        Err(error) => {
+            progress.send_replace(format!("a master that can read the task's files: {}", Chain(&error)));
+            return sleep(RETRY).await;
+        }
+    };
+    let run = Run { context, leading, id: *id, migration };
+    tokio::select! {
+        biased;
+        () = Box::pin(run_steps(&run)) => {}
+        never = Box::pin(run_commands(&run)) => match never {},
+        never = Box::pin(keep_urgent(&run)) => match never {},
+    }
+}
+
+/// A failed pause undoes the cutover. The other commands stay outstanding, and are repeated.
+pub(super) async fn on_command_failed(
+    context: &Context,
+    leading: &LeaderState,
+    cutover: &Cutover,
+    command: TrafficCommand,
+    reason: String,
+) -> std::result::Result<(), Error> {
+    let finding = Finding::new(Severity::Fatal, &Problem::Command { command: command.as_str(), reason });
+    if command != TrafficCommand::Pause {
+        context.cutovers.waiting_for(&cutover.task, cutover.id).send_replace(format!("a retry, because {}", finding.text));
+    } else if cutover.step == Some(Step::PauseTraffic) {
+        run::propose(leading, cutover, Event::Found(vec![finding])).await?;
+        run::propose(leading, cutover, Event::Undo(Cause::Failed(Step::PauseTraffic))).await?;
+    }
+    Ok(())
+}
+
+async fn run_steps(run: &Run<'_>) {
+    let (mut memory, mut outage_began) = (Memory::Empty, None);
+    while let Some(record) = run.record().filter(|it| has_work(&it.cutover)) {
+        if record.cutover.step.is_some_and(Step::is_timed) {
+            outage_began.get_or_insert_with(Instant::now);
+        }
+        let next = decide(run, &record.cutover, outage_began);
+        let decision_changes = until(run, |cutover| !has_work(cutover) || decide(run, cutover, outage_began) != next);
+        let proposed = match next.clone() {
+            Next::Wait | Next::End => {
+                if record.cutover.step == Some(Step::PauseTraffic) {
+                    run.migration.say("the pause command");
+                }
+                decision_changes.await;
+                Ok(())
+            }
+            Next::Propose(Event::Undo(Cause::TimedOut { step, .. })) => {
+                let waiting_for = run.context.cutovers.waiting_for(&run.migration.task, run.id).borrow().clone();
+                run.propose(Event::Undo(Cause::TimedOut { step, waiting_for })).await
+            }
+            Next::Propose(event) => run.propose(event).await,
+            Next::Run(step) => {
+                let outcome = tokio::select! {
+                    biased;
+                    () = decision_changes => continue,
+                    outcome = Box::pin(execute(run, &record, step, &mut memory)) => outcome,
+                };
+                conclude(run, step, outcome).await
+            }
+        };
+        if let Err(failure) = proposed {
+            warn!(task = %run.migration.task, error = %failure, "the cutover cannot advance yet");
+            run.migration.say(format!("a retry, because: {failure}"));
+            let _unchanged = timeout(RETRY, until(run, |cutover| cutover.step != record.cutover.step)).await;
+        }
+    }
+}
+
+fn decide(run: &Run<'_>, cutover: &Cutover, outage_began: Option<Instant>) -> Next {
+    cutover.next(View {
+        term: run.leading.token.term,
+        now: clock::wall(),
+        downtime_ms: outage_began.map_or(0, |it| u64::try_from(it.elapsed().as_millis()).unwrap_or(u64::MAX)),
+        is_client_gone: run.context.cutovers.is_client_gone(&cutover.task, cutover.id),
+    })
+}
+
+/// The memory is taken, so that a step which fails or is dropped closes its connections.
+async fn execute(run: &Run<'_>, record: &CutoverRecord, step: Step, memory: &mut Memory) -> Result<Event> {
+    let (cutover, point) = (&record.cutover, record.cutover.commit_point.clone().unwrap_or_default());
+    match (step, std::mem::take(memory)) {
+        (Step::Check, _) => {
+            let (checked, event) = Box::pin(handover::check(run)).await?;
+            *memory = Memory::Checked(Box::new(checked));
+            return Ok(event);
+        }
+        (Step::Prepare, Memory::Checked(checked)) => {
+            *memory = Memory::Prepared(Box::new(Box::pin(handover::prepare(run, record, *checked)).await?));
+        }
+        (Step::Block, Memory::Prepared(mut prepared)) => {
+            prepared.block(run, cutover).await?;
+            *memory = Memory::Prepared(prepared);
+        }
+        (Step::Drain, Memory::Prepared(mut prepared)) => {
+            prepared.drain(run).await?;
+            *memory = Memory::Prepared(prepared);
+        }
+        (Step::HandOver, Memory::Prepared(mut prepared)) => {
+            let point = Box::pin(prepared.hand_over(run, cutover)).await?;
+            *memory = Memory::Prepared(prepared);
+            return Ok(Event::Commit(point));
+        }
+        (Step::Prepare | Step::PauseTraffic | Step::Block | Step::Drain | Step::HandOver, _) => {
+            return Ok(Event::Undo(Cause::LeaderChanged));
+        }
+        (Step::Open, Memory::Prepared(prepared)) => completion::open(run, cutover, Some(prepared.target)).await?,
+        (Step::Open, _) => completion::open(run, cutover, None).await?,
+        (Step::Finish, _) => Box::pin(completion::finish(run, record, &point)).await?,
+        (Step::Reverse, _) => Box::pin(completion::reverse(run, record)).await?,
+        (Step::Watch, _) => Box::pin(completion::watch(run, record, &point)).await?,
+        (Step::Restore, _) => Box::pin(undo::restore(run, record)).await?,
+        (Step::Unblock, _) => Box::pin(undo::unblock(run, cutover)).await?,
+        (Step::Revert, _) => Box::pin(undo::revert(run, record)).await?,
+    }
+    Ok(Event::Completed(step))
+}
+
+/// Before the commit point, a result that cannot be recorded is a failure, too.
+async fn conclude(run: &Run<'_>, step: Step, outcome: Result<Event>) -> Result<()> {
+    let task = &run.migration.task;
+    match async { run.propose(outcome?).await }.await {
+        Ok(()) => {
+            info!(%task, step = step.as_str(), "cutover step completed");
+            run.migration.say("");
+            Ok(())
+        }
+        Err(failure) if step.precedes_commit() && run.record().is_some_and(|it| it.cutover.step == Some(step)) => {
+            warn!(%task, step = step.as_str(), error = %failure, "cutover step failed");
+            run.propose(Event::Found(failure.0)).await?;
+            run.propose(Event::Undo(Cause::Failed(step))).await
+        }
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Runs the commands of this master's configuration when they are due.
+async fn run_commands(run: &Run<'_>) -> Infallible {
+    let due = |cutover: &Cutover| cutover.next_command(Runner::Master, run.leading.token.term, clock::wall());
+    while let Some(record) = run.record() {
+        let Some(command) = due(&record.cutover) else {
+            until(run, |cutover| due(cutover).is_some()).await;
+            continue;
+        };
+        let done = async {
+            // A command cannot be fenced, so the leadership is at least confirmed just before it.
+            run.propose(Event::Found(Vec::new())).await.ok()?;
+            let endpoints = Endpoints {
+                task: record.cutover.task.to_string(),
+                source: record.subtasks.first().map(|it| it.address.clone()).unwrap_or_default(),
+                target: record.target_address.clone(),
+            };
+            let outcome = match run.context.traffic.get(&endpoints.task) {
+                Some(commands) => {
+                    tokio::select! {
+                        biased;
+                        outcome = commands.run(command, &endpoints) => outcome,
+                        () = until(run, |cutover| due(cutover) != Some(command)) => return Some(()),
+                    }
+                }
+                None => Err(dm_traffic::Error::Missing { command }),
+            };
+            let Err(error) = outcome else { return run.propose(Event::CommandSucceeded(command)).await.ok() };
+            warn!(task = endpoints.task, error = %Chain(&error), "traffic command failed");
+            // The output may contain secrets of the master's configuration, so only its log has it.
+            let reason = format!("see the log of {}", run.context.name);
+            let _refused = on_command_failed(run.context, run.leading, &record.cutover, command, reason).await;
+            None
+        };
+        if done.await.is_none() {
+            let _unchanged = timeout(RETRY, until(run, |cutover| due(cutover) != Some(command))).await;
+        }
+    }
+    std::future::pending().await
+}
+
+/// Lifts validation's budget until the commit point or the undo.
+async fn keep_urgent(run: &Run<'_>) -> Infallible {
+    tokio::select! {
+        biased;
+        () = until(run, |cutover| !cutover.step.is_some_and(Step::precedes_commit)) => std::future::pending().await,
+        never = dm_cutover_proof::keep_urgent(&run.migration) => never,
+    }
+}
+
+/// Returns when `holds`, which may depend on the clock, or when the record is gone.
+async fn until(run: &Run<'_>, holds: impl Fn(&Cutover) -> bool) {
+    let mut applied = run.leading.cluster.node().revision();
+    while run.record().is_some_and(|record| !holds(&record.cutover)) {
+        if let Ok(Err(_closed)) = timeout(TICK, applied.changed()).await {
+            sleep(TICK).await;
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Evaluates the checklist, for a dry run and for the first step of a cutover. Changes no table, account or setting.
+
+use dm_checklist::Fingerprint;
+use dm_cutover::rollback_plan::reverse_name;
+use dm_cutover_machine::{
+    checklist::{Checklist, Item, Topic},
+    options::Reverse,
+    plan::{Plan, Program, Restriction},
+};
+use dm_cutover_proof::{Data, Effort, TaskStatus};
+use dm_inventory::{Inventory, Migration, Result};
+use dm_model::{TaskName, error::Chain};
+use dm_proto::pb;
+use dm_state::{State, record::DesiredStage};
+
+use crate::{
+    api::{self, StateView},
+    context::Context,
+    leader_state::LeaderState,
+};
+
+pub(super) struct Evaluation {
+    pub(super) checklist: Checklist,
+    pub(super) tables: Vec<pb::ComparedTable>,
+    pub(super) scripts: Vec<(String, String)>,
+    pub(super) plan: Plan,
+    pub(super) programs: Vec<Program>,
+    pub(super) inventory: Inventory,
+    pub(super) fingerprint: Fingerprint,
+}
+
+/// The task's status as the leader has it.
+pub(super) struct LocalStatus<'a> {
+    pub(super) context: &'a Context,
+    pub(super) leading: &'a std::sync::Arc<LeaderState>,
+    pub(super) task: &'a TaskName,
+}
+
+impl TaskStatus for LocalStatus<'_> {
+    async fn status(&self) -> pb::QueryStatusListResponse {
+        let view = StateView::Fresh { state: self.leading.cluster.local(), leading: self.leading.clone() };
+        let request = pb::QueryStatusListRequest { name: self.task.to_string(), sources: Vec::new() };
+        let status = api::status::query(self.context, &view, request);
+        status.unwrap_or_else(|error| pb::QueryStatusListResponse { msg: Chain(&error).to_string(), ..Default::default() })
+    }
+
+    async fn compare_idle(&self, id: &dm_model::SubtaskId) -> Result<()> {
+        let compared = Box::pin(crate::jobs::compare_idle(self.context, id)).await?;
+        compared.map_err(|report| dm_cutover_proof::not_compared(&id.source, report.message))
+    }
+}
+
+/// The item Data. It comes first, because it waits for replication to apply recent DDL.
+pub(super) async fn data(status: &LocalStatus<'_>, migration: &Migration, effort: Effort) -> Result<Data> {
+    migration.say("the list of tables");
+    let inventory = Box::pin(Inventory::read(migration)).await?;
+    Box::pin(dm_cutover_proof::check(migration, &inventory, status, effort)).await
+}
+
+/// The other items, and the plan. It lists the tables again, because hours may have passed.
+pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, data: Data) -> Result<Evaluation> {
+    migration.say("the comparison of schemas, objects, accounts and settings");
+    let inventory = Box::pin(Inventory::read(migration)).await?;
+    let state = status.leading.cluster.local();
+    let (target_restrictions, of_target) = Box::pin(dm_write_block::survey_target(migration, inherited(&state, migration))).await?;
+    let own_locks = target_restrictions.iter().filter_map(|restriction| match restriction {
+        Restriction::LockedAccount(account) => Some(account.clone()),
+        Restriction::ReadOnly | Restriction::SuperReadOnly | Restriction::DisabledEvent { .. } => None,
+    });
+    let review = Box::pin(dm_checklist::review(migration, &inventory, &own_locks.collect::<Vec<_>>())).await?;
+    let key = status.context.secret_key.as_ref();
+    let mut way_back = Box::pin(dm_reverse::plan(migration, &inventory, &review.irreversible, key)).await?;
+    let opposite = TaskName::parse(reverse_name(migration.task.as_str())).ok();
+    if opposite.is_some_and(|task| state.task(&task).is_some()) {
+        way_back = way_back.with_name_taken(migration);
+    }
+    let starts_reverse = way_back.task.is_some() && migration.options.reverse != Reverse::Never;
+    let survey = Box::pin(dm_write_block::survey(migration, &inventory, starts_reverse)).await?;
+    let writers = Item::new(Topic::Writers, survey.item.summary, [survey.item.findings, of_target].concat());
+    let mut items = [vec![data.item, writers, way_back.item], review.items].concat();
+    items.sort_by_key(|item| item.topic);
+    let running = state.subtasks_of_task(&migration.task).filter(|it| it.desired_stage == DesiredStage::Running && !it.finished);
+    Ok(Evaluation {
+        checklist: Checklist { items, accepted: migration.options.accepted.clone() },
+        tables: data.tables,
+        scripts: review.scripts,
+        plan: Plan {
+            blocks: survey.blocks,
+            target_restrictions,
+            running: running.map(|it| it.id.source.clone()).collect(),
+            reverse: way_back.task,
+        },
+        programs: review.programs,
+        inventory,
+        fingerprint: review.fingerprint,
+    })
+}
+
+/// What the cutover in the other direction has imposed on this target. Its migrated events return as programs.
+fn inherited(state: &State, migration: &Migration) -> Vec<Restriction> {
+    let opposite = TaskName::parse(reverse_name(migration.task.as_str())).ok();
+    let Some(record) = opposite.and_then(|task| state.cutover_in_force(&task)) else { return Vec::new() };
+    let target = format!("{}:{}", migration.target.host, migration.target.port);
+    let source = record.subtasks.iter().find(|it| it.address == target).map(|it| &it.source);
+    let blocks = record.cutover.plan.blocks.iter().filter(|block| Some(&block.source) == source);
+    let restrictions = blocks.flat_map(|block| &block.restrictions);
+    restrictions.filter(|it| !matches!(it, Restriction::DisabledEvent { is_migrated: true, .. })).cloned().collect()
+}

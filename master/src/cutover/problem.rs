@@ -1,0 +1,36 @@
+//! The failures of the leader's own part of a cutover.
+
+use dm_model::error::{Class, Code, Coded, Level, Scope};
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Problem {
+    #[error("cannot {action}: {reason}")]
+    Task { action: &'static str, reason: String },
+    #[error("the task or one of its sources was changed or stopped during the cutover")]
+    Reconfigured,
+    #[error("cannot end connection {holder} in {server}, which an earlier step of a cutover has opened")]
+    Unfenced { server: String, holder: u64 },
+    #[error("the views, stored programs and scripts have {n_bytes} bytes, and a cutover stores at most {max_bytes}")]
+    TooLarge { n_bytes: usize, max_bytes: usize },
+    #[error("the {command} command has failed: {reason}")]
+    Command { command: &'static str, reason: String },
+    #[error("{title} does not run in the target: {reason}")]
+    EventRefused { title: String, reason: String },
+    #[error("the task cannot replicate again, because the target {target} does not answer")]
+    DeadTarget { target: String },
+}
+
+impl Coded for Problem {
+    fn code(&self) -> Code {
+        let (number, workaround) = match self {
+            Self::Task { .. } => (60548, "Remove the cause; `dmctl query-status` may show more about it."),
+            Self::Reconfigured => (61602, "Repeat the command."),
+            Self::Unfenced { .. } => (60972, "KILL that connection."),
+            Self::TooLarge { .. } => (61603, "Create the views and routines in the target yourself, and repeat the command."),
+            Self::Command { .. } => (61604, "Correct the command, and try it with `dmctl cutover TASK --rehearse`."),
+            Self::DeadTarget { .. } => (61582, "Run `dmctl cutover TASK --fall-back`, which does not need the target."),
+            Self::EventRefused { .. } => (61605, "Create the event with its part of the objects script."),
+        };
+        Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
+    }
+}

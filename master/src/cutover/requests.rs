@@ -1,0 +1,283 @@
+//! The requests of `dmctl cutover` and of the console. They only read, or propose an event; the driver does the work.
+
+use std::{sync::Arc, time::Duration};
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use dm_cutover::rollback_plan::reverse_name;
+use dm_cutover_machine::{
+    Cause, Event, Options, Refusal,
+    checklist::Topic,
+    options::{BlockKind, Reverse, Runner, Traffic, TrafficCommand},
+};
+use dm_cutover_proof::Effort;
+use dm_inventory::Failure;
+use dm_model::{
+    TaskName,
+    error::{Class, Code, Level, Report, Retry, Scope},
+};
+use dm_proto::pb::{self, CutoverOp};
+use dm_rules::{CaseSensitivity, pattern::Wildcard};
+use dm_runtime::clock;
+use dm_state::{
+    Command, Rejection, State,
+    command::{BeginCutover, ForgetCutover},
+    record::CutoverRecord,
+};
+use prost::Message;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
+
+use super::{
+    completion::VALIDATION,
+    driver,
+    evaluation::{LocalStatus, data, evaluate},
+    run, status, way_back,
+};
+use crate::{
+    api::{ApiError, StateView},
+    context::Context,
+    error::Error,
+    leader_state::LeaderState,
+};
+
+/// How long a dry run waits for the comparison before it answers with its progress.
+const COMPARE_WAIT: Duration = Duration::from_secs(15);
+/// How long `follow` waits for a change, and how often it looks at the progress meanwhile.
+const FOLLOW_WAIT: Duration = Duration::from_secs(1);
+const FOLLOW_TICK: Duration = Duration::from_millis(200);
+
+/// The dry run.
+pub(crate) async fn check(
+    context: &Context,
+    leading: &Arc<LeaderState>,
+    request: pb::CheckCutoverRequest,
+) -> Result<pb::CheckCutoverResponse, ApiError> {
+    let state = leading.read().await?;
+    let task = existing_task(&state, &request.task)?;
+    let (options, progress) = (options(request.options.unwrap_or_default())?, watch::Sender::default());
+    let migration = run::migration(context, &task, &run::files_of(context, &state, &task)?, options, progress.clone())?;
+    let status = LocalStatus { context, leading, task: &task };
+    if migration.options.recompares {
+        dm_cutover_proof::request_round(&migration).await.map_err(failed)?;
+    }
+    let data = if request.compare || migration.options.recompares {
+        tokio::select! {
+            biased;
+            data = Box::pin(data(&status, &migration, Effort::Compare)) => Some(data),
+            () = sleep(COMPARE_WAIT) => None,
+            never = Box::pin(dm_cutover_proof::keep_urgent(&migration)) => match never {},
+        }
+    } else {
+        Some(Box::pin(data(&status, &migration, Effort::Stored)).await)
+    };
+    let Some(data) = data else {
+        let waiting_for = Some(progress.borrow().clone()).filter(|it| !it.is_empty());
+        let waiting_for = waiting_for.unwrap_or_else(|| "the comparison".to_owned());
+        return Ok(pb::CheckCutoverResponse { result: true, waiting_for, ..Default::default() });
+    };
+    let evaluation = Box::pin(evaluate(&status, &migration, data.map_err(failed)?)).await.map_err(failed)?;
+    Ok(pb::CheckCutoverResponse {
+        result: true,
+        checklist: Some(status::checklist(&evaluation.checklist)),
+        tables: evaluation.tables,
+        scripts: evaluation.scripts.into_iter().map(|(name, text)| pb::CutoverScript { name, text }).collect(),
+        ..Default::default()
+    })
+}
+
+pub(crate) async fn start(
+    context: &Context,
+    leading: &LeaderState,
+    request: pb::StartCutoverRequest,
+) -> Result<pb::CutoverResponse, ApiError> {
+    let state = leading.read().await?;
+    let task = existing_task(&state, &request.task)?;
+    let options = Options {
+        is_attended: request.attended,
+        traffic: traffic(context, &request)?,
+        ..options(request.options.unwrap_or_default())?
+    };
+    let opposite = reverse_name(task.as_str());
+    let opposite = TaskName::parse(opposite.clone()).map_err(|_| bad("name of the reverse task", opposite))?;
+    let subtasks = run::files_of(context, &state, &task)?;
+    let target = run::migration(context, &task, &subtasks, options.clone(), watch::Sender::default())?.target;
+    let target_address = format!("{}:{}", target.host, target.port);
+    let begin = BeginCutover { task, opposite, term: leading.token.term, options, subtasks, target_address };
+    leading.propose(Command::BeginCutover(begin)).await?;
+    answer(context, leading, &request.task)
+}
+
+pub(crate) async fn follow(
+    context: &Context,
+    leading: &LeaderState,
+    request: pb::FollowCutoverRequest,
+) -> Result<pb::CutoverResponse, ApiError> {
+    let (mut applied, until) = (leading.cluster.node().revision(), Instant::now() + FOLLOW_WAIT);
+    // A deposed leader must not tell its client to run a command.
+    let mut record = find(&leading.read().await?, &request.task)?;
+    if record.cutover.id.0 == request.attends {
+        context.cutovers.attend(&record.cutover.task, record.cutover.id);
+    }
+    while Instant::now() < until && status::version(context, &record) == request.after_version {
+        let _unchanged = timeout(FOLLOW_TICK, applied.changed()).await;
+        record = find(&leading.cluster.local(), &request.task)?;
+    }
+    let mut response = answer(context, leading, &request.task)?;
+    if request.with_files {
+        let scripts = record.cutover.files.iter().filter_map(|(name, text)| Some((name.strip_suffix(".sql")?, text)));
+        response.scripts = scripts.map(|(name, text)| pb::CutoverScript { name: name.to_owned(), text: text.clone() }).collect();
+        let report = record.cutover.files.get(VALIDATION).and_then(|text| BASE64_STANDARD.decode(text).ok());
+        response.validation = report.and_then(|bytes| pb::ValidationReportResponse::decode(bytes.as_slice()).ok());
+    }
+    Ok(response)
+}
+
+pub(crate) fn list(
+    context: &Context,
+    view: &StateView,
+    request: pb::ListCutoversRequest,
+) -> Result<pb::ListCutoversResponse, ApiError> {
+    let (state, term) = (view.state(), view.leading().map_or(0, |leading| leading.token.term));
+    let records = state.cutovers().filter(|it| request.task.is_empty() || it.cutover.task.as_str() == request.task);
+    let cutovers = records.map(|record| status::of(context, state, record, term)).collect();
+    Ok(pb::ListCutoversResponse { result: true, msg: view.note(), cutovers })
+}
+
+pub(crate) async fn operate(
+    context: &Context,
+    leading: &Arc<LeaderState>,
+    request: pb::OperateCutoverRequest,
+) -> Result<pb::CutoverResponse, ApiError> {
+    let record = find(&leading.read().await?, &request.task)?;
+    let cutover = &record.cutover;
+    let refused = |refusal| ApiError::from(Rejection::CutoverRefuses { task: cutover.task.clone(), refusal });
+    if request.id != 0 && request.id != cutover.id.0 {
+        return Err(refused(Refusal::Outdated));
+    }
+    let command = || TrafficCommand::parse(&request.command).ok_or_else(|| bad("traffic command", request.command.clone()));
+    let event = match request.op() {
+        CutoverOp::InvalidCutoverOp => return Err(bad("operation", request.op.to_string()).into()),
+        CutoverOp::AbortCutover => Event::Undo(Cause::Cancelled),
+        CutoverOp::ContinueCutover => Event::Continue,
+        CutoverOp::AddReverse => {
+            Box::pin(way_back::check_reverse(context, leading, &record)).await.map_err(failed)?;
+            Event::AddReverse
+        }
+        CutoverOp::CommandSucceeded => Event::CommandSucceeded(command()?),
+        CutoverOp::CommandFailed => {
+            driver::on_command_failed(context, leading, cutover, command()?, request.reason.clone()).await?;
+            return answer(context, leading, &request.task);
+        }
+        CutoverOp::ForgetCutover => {
+            if !cutover.is_settled() && !cutover.needs_decision(leading.token.term, clock::wall()) {
+                return Err(refused(Refusal::Unsettled));
+            }
+            let forget = ForgetCutover { task: cutover.task.clone(), revision: record.revision };
+            leading.propose(Command::ForgetCutover(forget)).await?;
+            let msg = format!("The cutover of {} is forgotten. The servers are unchanged.", cutover.task);
+            return Ok(pb::CutoverResponse { result: true, msg, ..Default::default() });
+        }
+        op @ (CutoverOp::AbandonCutover | CutoverOp::FallBack) => {
+            let cause = if op == CutoverOp::FallBack { Cause::FellBack } else { Cause::Abandoned };
+            cutover.check_undo(&cause).map_err(refused)?;
+            if !request.confirmed {
+                let msg = Box::pin(way_back::possible_loss(context, leading, &record, &cause)).await.map_err(failed)?;
+                return Ok(pb::CutoverResponse { msg, ..answer(context, leading, &request.task)? });
+            }
+            Event::Undo(cause)
+        }
+    };
+    run::propose(leading, cutover, event).await?;
+    answer(context, leading, &request.task)
+}
+
+fn answer(context: &Context, leading: &LeaderState, task: &str) -> Result<pb::CutoverResponse, ApiError> {
+    let state = leading.cluster.local();
+    let record = find(&state, task)?;
+    let command = |it: &TrafficCommand| pb::TrafficCommand {
+        name: it.as_str().to_owned(),
+        text: record.cutover.options.traffic.commands.get(it).cloned().unwrap_or_default(),
+    };
+    Ok(pb::CutoverResponse {
+        result: true,
+        cutover: Some(status::of(context, &state, &record, leading.token.term)),
+        commands: record.cutover.outstanding.iter().map(command).collect(),
+        ..Default::default()
+    })
+}
+
+fn find(state: &State, task: &str) -> Result<Arc<CutoverRecord>, ApiError> {
+    let record = TaskName::parse(task).ok().and_then(|task| state.cutover(&task).cloned());
+    Ok(record.ok_or_else(|| Error::NoCutover { task: task.to_owned() })?)
+}
+
+fn existing_task(state: &State, name: &str) -> Result<TaskName, ApiError> {
+    let task = TaskName::parse(name).map_err(|_| ApiError::task_not_found(name))?;
+    if state.cutover_in_force(&task).is_some() {
+        return Err(Rejection::CutOver { task }.into());
+    }
+    state.task(&task).map(|_| task.clone()).ok_or_else(|| ApiError::task_not_found(name))
+}
+
+/// The commands of the master's configuration, or else those that the caller will run.
+fn traffic(context: &Context, request: &pb::StartCutoverRequest) -> Result<Traffic, Error> {
+    match (context.traffic.get(&request.task), request.commands.first()) {
+        (Some(_), Some(_)) => Err(bad("traffic command", "the master's configuration has commands for this task".to_owned())),
+        (None, Some(_)) if !request.attended => Err(bad("traffic command", "only an attending client can run one".to_owned())),
+        // The texts stay in the configuration file.
+        (Some(own), None) => {
+            Ok(Traffic { runner: Runner::Master, commands: own.commands.keys().map(|it| (*it, String::new())).collect() })
+        }
+        (None, _) => {
+            let commands = request.commands.iter().map(|pb::TrafficCommand { name, text }| {
+                Ok((TrafficCommand::parse(name).ok_or_else(|| bad("traffic command", name.clone()))?, text.clone()))
+            });
+            let commands: std::collections::BTreeMap<_, _> = commands.collect::<Result<_, Error>>()?;
+            if commands.contains_key(&TrafficCommand::Pause) && !commands.contains_key(&TrafficCommand::Resume) {
+                return Err(bad("traffic command", "a pause command needs a resume command".to_owned()));
+            }
+            Ok(Traffic { runner: Runner::Client, commands })
+        }
+    }
+}
+
+fn options(given: pb::CutoverOptions) -> Result<Options, Error> {
+    let default = Options::default();
+    let or_default = |ms: u64, default| if ms == 0 { default } else { ms };
+    if let Some(pattern) = given.skip.iter().find(|it| Wildcard::compile(it, CaseSensitivity::Insensitive).is_err()) {
+        return Err(bad("--skip", pattern.clone()));
+    }
+    let block = Some(given.block).filter(|it| !it.is_empty());
+    let accepted = given.accept.into_iter().map(|name| Topic::parse(&name).ok_or_else(|| bad("--accept", name)));
+    Ok(Options {
+        block: block.map(|kind| BlockKind::parse(&kind).ok_or_else(|| bad("--block", kind))).transpose()?,
+        accounts: given.accounts,
+        stops_others: given.stop_others,
+        accepted: accepted.collect::<Result<_, _>>()?,
+        skipped: given.skip,
+        recompares: given.recompare,
+        reverse: given.reverse.map_or(Reverse::IfPossible, |it| if it { Reverse::Required } else { Reverse::Never }),
+        is_rehearsal: given.rehearse,
+        max_downtime_ms: or_default(given.max_downtime_ms, default.max_downtime_ms),
+        quiet_ms: or_default(given.quiet_ms, default.quiet_ms),
+        timeout_ms: or_default(given.timeout_ms, default.timeout_ms),
+        watch_ms: or_default(given.watch_ms, default.watch_ms),
+        ..default
+    })
+}
+
+fn bad(what: &'static str, text: String) -> Error {
+    Error::BadArgument { what, text }
+}
+
+/// In the form of every other error, with the code of the first finding.
+fn failed(failure: Failure) -> ApiError {
+    let (number, fix) = failure.0.first().map(|it| (it.code, it.fix.as_str())).unwrap_or_default();
+    let commands = failure.0.iter().map(|it| it.command.as_str()).filter(|it| !it.is_empty());
+    let workaround = [fix].into_iter().chain(commands).collect::<Vec<_>>().join("\n");
+    let code = Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, "");
+    let report = Report::new(code, Retry::Never, failure.to_string()).with_workaround(workaround);
+    ApiError::PrecheckFailed { report: report.to_string() }
+}

@@ -1,0 +1,154 @@
+//! One cutover under one leader: its record, its servers, and the cluster's commands that its steps need.
+
+use std::sync::Arc;
+
+use dm_config::{SourceConfig, SubtaskConfig, TaskConfig};
+use dm_cutover_machine::{Cutover, Event, Options, Secret};
+use dm_inventory::{Failure, Migration, Result};
+use dm_model::{Revision, SourceId, SubtaskId, TaskName};
+use dm_proto::pb;
+use dm_state::{
+    Command, Rejection, State,
+    command::{AdvanceCutover, DeleteSource},
+    record::{CutoverRecord, SubtaskFiles},
+};
+use dm_store::validation::{Setting, ValidationStore};
+use futures::future::try_join_all;
+use tokio::sync::watch;
+
+use super::problem::Problem;
+use crate::{
+    api::{self, ApiError, SourceOutcome},
+    context::Context,
+    error::Error,
+    leader::fence::config_of,
+    leader_state::LeaderState,
+};
+
+/// Well below the limit of a log entry.
+pub(super) const PART_BYTES: usize = 256 << 10;
+
+pub(super) struct Run<'a> {
+    pub(super) context: &'a Context,
+    pub(super) leading: &'a Arc<LeaderState>,
+    pub(super) id: Revision,
+    pub(super) migration: Migration,
+}
+
+/// Proposes an event under this leadership only.
+pub(super) async fn propose(leading: &LeaderState, cutover: &Cutover, event: Event) -> std::result::Result<(), Error> {
+    let advance = AdvanceCutover { task: cutover.task.clone(), id: cutover.id, event };
+    leading.propose(Command::AdvanceCutover(advance)).await.map(drop)
+}
+
+/// The files of the task's subtasks as they are now.
+pub(super) fn files_of(context: &Context, state: &State, task: &TaskName) -> std::result::Result<Vec<SubtaskFiles>, Error> {
+    let files = state.subtasks_of_task(task).filter_map(|subtask| Some((subtask, state.source(&subtask.id.source)?)));
+    let files = files.map(|(subtask, source)| {
+        let from = config_of(context, state, &subtask.id)?.from;
+        Ok(SubtaskFiles {
+            source: source.id.clone(),
+            address: format!("{}:{}", from.host, from.port),
+            source_file: source.config.clone(),
+            task_file: subtask.config.clone(),
+        })
+    });
+    files.collect()
+}
+
+/// Resolves stored files, which outlive the task.
+pub(super) fn migration(
+    context: &Context,
+    task: &TaskName,
+    files: &[SubtaskFiles],
+    options: Options,
+    progress: watch::Sender<String>,
+) -> std::result::Result<Migration, Error> {
+    let mut subtasks = Vec::new();
+    for SubtaskFiles { source_file, task_file, .. } in files {
+        let (config, source) = (TaskConfig::parse(task_file.as_str())?.0, SourceConfig::parse(source_file.as_str())?.0);
+        if !config.mode.has_target() {
+            return Err(Error::NoTarget { task: task.to_string() });
+        }
+        subtasks.push(SubtaskConfig::resolve(&config, &source, context.secret_key.as_ref())?);
+    }
+    Ok(Migration::new(subtasks, options, progress)?.ok_or(Rejection::TaskUnknown { task: task.clone() })?)
+}
+
+impl Run<'_> {
+    /// `None` once an operator has deleted or replaced it.
+    pub(super) fn record(&self) -> Option<Arc<CutoverRecord>> {
+        self.leading.cluster.local().cutover(&self.migration.task).filter(|it| it.cutover.id == self.id).cloned()
+    }
+
+    pub(super) async fn propose(&self, event: Event) -> Result<()> {
+        let advance = AdvanceCutover { task: self.migration.task.clone(), id: self.id, event };
+        self.leading.propose(Command::AdvanceCutover(advance)).await?;
+        Ok(())
+    }
+
+    /// Stores a file in the record, or replaces it.
+    pub(super) async fn store(&self, name: &str, text: &str) -> Result<()> {
+        let mut offset = 0;
+        while offset < text.len() {
+            let end = (offset + PART_BYTES..text.len()).find(|end| text.is_char_boundary(*end)).unwrap_or(text.len());
+            self.propose(Event::File { name: name.to_owned(), offset, text: Secret(text[offset..end].to_owned()) }).await?;
+            offset = end;
+        }
+        Ok(())
+    }
+
+    /// Those subtasks of the task on `sources` that still exist.
+    pub(super) fn subtasks(&self, sources: &[SourceId]) -> Vec<SubtaskId> {
+        let state = self.leading.cluster.local();
+        let ids = sources.iter().map(|source| SubtaskId::new(self.migration.task.clone(), source.clone()));
+        ids.filter(|id| state.subtask(id).is_some()).collect()
+    }
+
+    /// Sets the mark in the target that forbids repairs and restarts, also to other clusters.
+    pub(super) async fn mark_cut_over(&self, is_cut_over: bool) -> Result<()> {
+        let marks = self.migration.sources.iter().map(|source| async move {
+            Box::pin(ValidationStore::connect(&source.config)).await?.set(Setting::CutOver(is_cut_over)).await
+        });
+        try_join_all(marks).await?;
+        Ok(())
+    }
+
+    /// `stop-task` if the task exists. Also removes `source`, unless a task uses it.
+    pub(super) async fn stop_task(&self, task: &TaskName, source: &str) -> Result<()> {
+        if self.leading.cluster.local().task(task).is_some() {
+            let request = pb::OperateTaskRequest { op: pb::TaskOp::Delete.into(), name: task.to_string(), ..Default::default() };
+            let stopped = Box::pin(api::task::operate(self.context, self.leading, request)).await;
+            succeeded("stop the task", stopped.map(|it| it.sources))?;
+        }
+        let state = self.leading.cluster.local();
+        let unused = state.sources().find(|it| it.id.as_str() == source && state.subtasks_of_source(&it.id).next().is_none());
+        if let Some(source) = unused {
+            self.leading.propose(Command::DeleteSource(DeleteSource { source: source.id.clone() })).await?;
+        }
+        Ok(())
+    }
+
+    /// `operate-source create` unless the source exists.
+    pub(super) async fn create_source(&self, source: &SourceId, file: &str) -> Result<()> {
+        if self.leading.cluster.local().source(source).is_some() {
+            return Ok(());
+        }
+        let config = vec![file.to_owned()];
+        let request = pb::OperateSourceRequest { op: pb::SourceOp::StartSource.into(), config, ..Default::default() };
+        let created = Box::pin(api::source::operate(self.context, self.leading, request)).await;
+        succeeded("create the source", created.map(|_| Vec::new()))
+    }
+
+    /// `start-task`, with its precheck.
+    pub(super) async fn start_task(&self, request: pb::StartTaskRequest) -> Result<()> {
+        let started = Box::pin(api::task::start_task::start(self.context, self.leading, request)).await;
+        succeeded("start the task", started.map(|it| it.subtasks.sources))
+    }
+}
+
+/// Fails if a request, or its part on any source, has failed.
+pub(super) fn succeeded(action: &'static str, outcome: std::result::Result<Vec<SourceOutcome>, ApiError>) -> Result<()> {
+    let outcome = outcome.and_then(api::task::lifecycle::require_success);
+    outcome.map_err(|error| Failure::from(Problem::Task { action, reason: dm_model::error::Chain(&error).to_string() }))
+}

@@ -1,0 +1,77 @@
+//! The fenced session on which a cutover changes a server.
+//!
+//! A deposed leader, or a step that was abandoned, may still have a statement under way. So each session holds a
+//! user-level lock, and a new one kills the holder first. It is used only after a proposal has confirmed the leadership:
+//! whoever leads later kills this session before changing anything. Both directions of a migration share the lock.
+
+use std::time::Duration;
+
+use dm_config::db::DbConfig;
+use dm_cutover::rollback_plan::{reverse_name, reverse_source_id};
+use dm_cutover_machine::{Event, plan::Program};
+use dm_inventory::Result;
+use dm_mysql::{inspector::Inspector, text::literal};
+use tokio::time::{Instant, sleep};
+
+use super::{problem::Problem, run::Run};
+
+/// How long a killed statement may take to end.
+const KILL_LIMIT: Duration = Duration::from_secs(10);
+const KILL_POLL: Duration = Duration::from_millis(10);
+/// How Galera refuses `GET_LOCK`: in MariaDB, and in Percona's strict mode.
+const NOT_SUPPORTED: u16 = 1235;
+const PROHIBITED: u16 = 1105;
+
+pub(super) async fn source(run: &Run<'_>, source_idx: usize) -> Result<Inspector> {
+    let side = format!("{}/{source_idx}", run.migration.task);
+    open(run, &run.migration.sources[source_idx].config.from, &side).await
+}
+
+/// The target is the first source of the other direction.
+pub(super) async fn target(run: &Run<'_>) -> Result<Inspector> {
+    let side = format!("{}/0", reverse_name(run.migration.task.as_str()));
+    open(run, &run.migration.target, &side).await
+}
+
+/// Creates a program, and restores the settings of the session that this changes.
+pub(super) async fn create(run: &Run<'_>, session: &mut Inspector, program: &Program) -> Result<()> {
+    run.migration.say(format!("the metadata lock to create {}, which an open transaction holds", program.title));
+    session.execute("SET @dm_sql_mode = @@sql_mode, @dm_time_zone = @@time_zone").await?;
+    let created = dm_checklist::create(session, program).await;
+    let restored = session.execute("SET NAMES utf8mb4, sql_mode = @dm_sql_mode, time_zone = @dm_time_zone").await;
+    created?;
+    Ok(restored?)
+}
+
+pub(super) async fn remove(run: &Run<'_>, session: &mut Inspector, program: &Program) -> Result<()> {
+    run.migration.say(format!("the metadata lock to remove {}, which an open transaction holds", program.title));
+    dm_checklist::remove(session, program).await
+}
+
+async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector> {
+    let address = format!("{}:{}", server.host, server.port);
+    run.migration.say(format!("a connection to {address}"));
+    let mut session = Box::pin(Inspector::connect(server)).await?;
+    let cluster = run.leading.cluster.local().cluster_id().map(ToString::to_string).unwrap_or_default();
+    let lock = format!("dm-{}", reverse_source_id(&format!("{cluster}/{side}")));
+    let began = Instant::now();
+    loop {
+        // TiDB does not reveal a lock's holder. It has no triggers and no way back, so no late statement harms it.
+        let is_held = session.facts().is_tidb
+            || match session.user_lock(&lock, Duration::ZERO).await {
+                Err(error) if matches!(error.number(), Some(NOT_SUPPORTED | PROHIBITED)) => true,
+                is_held => is_held?,
+            };
+        let holder: Option<u64> =
+            if is_held { None } else { session.query(&format!("SELECT IS_USED_LOCK({})", literal(&lock))).await?.pop().flatten() };
+        // Before the kill, too: a deposed leader must not end the session of its successor.
+        run.propose(Event::Found(Vec::new())).await?;
+        match holder {
+            None if is_held => return Ok(session),
+            None => {}
+            Some(holder) if began.elapsed() > KILL_LIMIT => return Err(Problem::Unfenced { server: address, holder }.into()),
+            Some(holder) => drop(session.try_execute(&format!("KILL {holder}"), "end a connection").await?),
+        }
+        sleep(KILL_POLL).await;
+    }
+}

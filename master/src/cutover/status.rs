@@ -1,0 +1,277 @@
+//! A cutover as dmctl and the console show it, with what the operator can do next. It contains no secret.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use dm_cutover_machine::{
+    Cause, Cutover, Stage, Step,
+    checklist::{Checklist, Finding, Item, Severity},
+    options::{Runner, TrafficCommand},
+};
+use dm_model::{UnixMillis, shell_word};
+use dm_proto::pb::{self, CutoverOp};
+use dm_runtime::clock;
+use dm_state::{State, record::CutoverRecord};
+
+use super::completion::WAY_BACK;
+use crate::context::Context;
+
+/// Changes whenever the status does, apart from its clocks.
+pub(super) fn version(context: &Context, record: &CutoverRecord) -> String {
+    let mut hasher = DefaultHasher::new();
+    waiting_for(context, &record.cutover).hash(&mut hasher);
+    format!("{}-{:x}", record.revision, hasher.finish())
+}
+
+/// `term`: that of the leader who answers.
+pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term: u64) -> pb::CutoverStatus {
+    let (cutover, now) = (&record.cutover, clock::wall());
+    let began_at = cutover.outage_began_at();
+    let is_reversing = cutover.is_committed() && cutover.has_entered(Step::Reverse) && state.task(&record.opposite).is_some();
+    let point = cutover.commit_point.as_ref();
+    let timestamp = point.and_then(|it| it.target_timestamp).map(|it| format!("TSO {it}"));
+    let mut status = pb::CutoverStatus {
+        task: cutover.task.to_string(),
+        id: cutover.id.0,
+        version: version(context, record),
+        stage: stage(cutover.stage()).into(),
+        needs_decision: cutover.needs_decision(term, now),
+        rehearsal: cutover.options.is_rehearsal,
+        cause: cutover.undo.as_ref().map(cause_name).unwrap_or_default().to_owned(),
+        superseded: cutover.is_committed() && state.cutover_in_force(&cutover.task).is_none(),
+        steps: steps(cutover, now),
+        waiting_for: if cutover.step.is_none() && cutover.is_settled() { String::new() } else { waiting_for(context, cutover) },
+        outage_began_at: began_at.map_or(0, |it| it.0),
+        downtime_ms: began_at.map_or(0, |it| elapsed_ms(it, cutover.outage_ended_at.unwrap_or(now))),
+        in_outage: began_at.is_some() && cutover.outage_ended_at.is_none(),
+        max_downtime_ms: cutover.options.max_downtime_ms,
+        outstanding_commands: cutover.outstanding.iter().map(|it| it.as_str().to_owned()).collect(),
+        master_runs_commands: cutover.options.traffic.runner == Runner::Master,
+        checklist: (!cutover.checklist.items.is_empty()).then(|| checklist(&cutover.checklist)),
+        findings: cutover.findings.iter().map(finding).collect(),
+        sources: sources(record),
+        target: record.target_address.clone(),
+        target_position: cutover.target_position().map(ToString::to_string).or(timestamp).unwrap_or_default(),
+        reverse_task: if is_reversing { record.opposite.to_string() } else { String::new() },
+        scripts: cutover.files.keys().filter_map(|name| name.strip_suffix(".sql")).map(str::to_owned).collect(),
+        ..Default::default()
+    };
+    status.summary = summary(cutover, &status);
+    status.operations = operations(cutover, &status).into_iter().map(Into::into).collect();
+    status.next_steps = next_steps(record, &status);
+    status
+}
+
+pub(super) fn checklist(checklist: &Checklist) -> pb::CutoverChecklist {
+    let item = |item: &Item| {
+        let has = |severity| item.findings.iter().any(|it| it.severity == severity);
+        let is_acceptable = has(Severity::Blocks) && !has(Severity::Fatal);
+        let is_accepted = is_acceptable && !has(Severity::Pending) && checklist.accepted.contains(&item.topic);
+        pb::CutoverItem {
+            name: item.topic.name(),
+            title: item.topic.title().to_owned(),
+            state: if is_accepted { "accepted" } else { item.severity().map_or("ok", Severity::as_str) }.to_owned(),
+            summary: item.summary.clone(),
+            findings: item.findings.iter().map(finding).collect(),
+            omitted_findings: item.n_omitted as u64,
+            acceptable: is_acceptable,
+        }
+    };
+    pb::CutoverChecklist {
+        ready: checklist.is_ready(),
+        may_start: checklist.may_start(),
+        verdict: checklist.verdict(),
+        items: checklist.items.iter().map(item).collect(),
+    }
+}
+
+fn finding(finding: &Finding) -> pb::CutoverFinding {
+    let Finding { severity, code, text, fix, command } = finding.clone();
+    pb::CutoverFinding { severity: severity.as_str().to_owned(), code, msg: text, fix, command }
+}
+
+fn waiting_for(context: &Context, cutover: &Cutover) -> String {
+    context.cutovers.waiting_for(&cutover.task, cutover.id).borrow().clone()
+}
+
+fn stage(stage: Stage) -> pb::CutoverStage {
+    match stage {
+        Stage::Preparing => pb::CutoverStage::Preparing,
+        Stage::Blocking => pb::CutoverStage::Blocking,
+        Stage::Committed => pb::CutoverStage::Committed,
+        Stage::Done => pb::CutoverStage::Done,
+        Stage::Undoing => pb::CutoverStage::Undoing,
+        Stage::Undone => pb::CutoverStage::Undone,
+    }
+}
+
+fn cause_name(cause: &Cause) -> &'static str {
+    match cause {
+        Cause::NotReady => "not-ready",
+        Cause::Failed(_) => "failed",
+        Cause::TimedOut { .. } => "timed-out",
+        Cause::Cancelled => "cancelled",
+        Cause::ClientGone => "client-gone",
+        Cause::LeaderChanged => "leader-changed",
+        Cause::Rehearsed => "rehearsed",
+        Cause::Abandoned => "abandoned",
+        Cause::FellBack => "fell-back",
+    }
+}
+
+/// The steps that were entered, and those that follow if nothing fails.
+fn steps(cutover: &Cutover, now: UnixMillis) -> Vec<pb::CutoverStep> {
+    let shown = |step: Step, state: &str| pb::CutoverStep {
+        name: step.as_str().to_owned(),
+        title: step.title().to_owned(),
+        state: state.to_owned(),
+        in_outage: step.is_timed() || matches!(step, Step::Open | Step::Unblock),
+        ..Default::default()
+    };
+    let has_failed = cutover.commit_point.is_none() && cutover.undo.as_ref().is_some_and(|it| *it != Cause::Rehearsed);
+    let failed = cutover.history.iter().map(|(step, _)| *step).rfind(|step| has_failed && step.precedes_commit());
+    let mut steps = Vec::new();
+    for (idx, &(step, began_at)) in cutover.history.iter().enumerate() {
+        let next = cutover.history.get(idx + 1).map(|(_, at)| *at);
+        let (state, ended_at) = match next.or(cutover.step.is_none().then_some(cutover.advanced_at)) {
+            Some(ended_at) => (if failed == Some(step) { "failed" } else { "done" }, ended_at),
+            None => ("running", now),
+        };
+        steps.push(pb::CutoverStep { began_at: began_at.0, duration_ms: elapsed_ms(began_at, ended_at), ..shown(step, state) });
+    }
+    steps.extend(cutover.expected_steps().into_iter().map(|step| shown(step, "waiting")));
+    steps
+}
+
+fn sources(record: &CutoverRecord) -> Vec<pb::CutoverSource> {
+    let cutover = &record.cutover;
+    let sources = record.subtasks.iter().map(|files| {
+        let block = cutover.plan.blocks.iter().find(|block| block.source == files.source);
+        let end = cutover.commit_point.as_ref().and_then(|point| point.sources.get(&files.source)).map(|(_, end)| end);
+        pb::CutoverSource {
+            source: files.source.to_string(),
+            address: files.address.clone(),
+            block: block.map(|it| it.kind.as_str()).unwrap_or_default().to_owned(),
+            restrictions: block.iter().flat_map(|it| &it.restrictions).map(dm_write_block::describe).collect(),
+            binlog: end.map(|it| it.position.to_string()).unwrap_or_default(),
+            binlog_gtid: end.and_then(|it| it.gtid.as_ref()).map(ToString::to_string).unwrap_or_default(),
+        }
+    });
+    sources.collect()
+}
+
+fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
+    let (target, pause) = (&status.target, seconds(status.downtime_ms));
+    let has_lost_writes = cutover.findings.iter().any(|it| it.severity == Severity::Fatal);
+    let state = match (&cutover.undo, cutover.stage()) {
+        (None, _) if status.superseded => "The application was moved to the target, and has moved back since.".to_owned(),
+        (None, Stage::Blocking) => "Writes are blocked, and the outcome is open. Do not move the application yet.".to_owned(),
+        (None, Stage::Committed | Stage::Done) if has_lost_writes => {
+            format!("The application belongs on the target {target}, but the former source has changed since the cutover.")
+        }
+        (None, Stage::Committed) => format!("The cutover is committed: the application belongs on the target {target}."),
+        (None, Stage::Done) => {
+            format!("The cutover is complete: the application belongs on the target {target}. Writes were paused for {pause}.")
+        }
+        (None, Stage::Preparing | Stage::Undoing | Stage::Undone) => "The application still writes to the source.".to_owned(),
+        (Some(cause), stage) => {
+            let reason = match cause {
+                Cause::NotReady => "The checklist blocks the cutover.".to_owned(),
+                Cause::Failed(step) => format!("The cutover has failed in the step \"{}\".", step.title()),
+                Cause::TimedOut { step, waiting_for } => format!(
+                    "The outage reached its limit of {} in the step \"{}\", which waited for {}.",
+                    seconds(status.max_downtime_ms),
+                    step.title(),
+                    if waiting_for.is_empty() { "a server's answer" } else { waiting_for },
+                ),
+                Cause::Cancelled => "The cutover was cancelled.".to_owned(),
+                Cause::ClientGone => "The dmctl that started the cutover has disappeared.".to_owned(),
+                Cause::LeaderChanged => "The leader that ran the cutover was lost before the commit point.".to_owned(),
+                Cause::Rehearsed => format!("The rehearsal has succeeded. Writes were paused for {pause}."),
+                Cause::Abandoned => "The cutover was abandoned.".to_owned(),
+                Cause::FellBack => "An operator has fallen back to the source.".to_owned(),
+            };
+            let side = match stage {
+                Stage::Undone if !cutover.has_entered(Step::Prepare) => "Nothing was changed",
+                Stage::Undone => "The source is writable",
+                Stage::Preparing | Stage::Blocking | Stage::Committed | Stage::Done | Stage::Undoing => "It is being undone",
+            };
+            format!("{reason} {side}, and the application belongs on the source.")
+        }
+    };
+    if !status.needs_decision {
+        return state;
+    }
+    let plan = if cutover.is_committed() { "finish" } else { "undo" };
+    format!(
+        "A decision is needed: the cutover has not advanced for more than ten minutes, and somebody may have changed the \
+         servers by hand. The leader would {plan} it. Its last state: {state}"
+    )
+}
+
+fn operations(cutover: &Cutover, status: &pb::CutoverStatus) -> Vec<CutoverOp> {
+    let accepts = |cause| !status.superseded && cutover.check_undo(&cause).is_ok();
+    let operations = [
+        (CutoverOp::AbortCutover, accepts(Cause::Cancelled) && !status.needs_decision),
+        (CutoverOp::ContinueCutover, status.needs_decision),
+        (CutoverOp::ForgetCutover, status.needs_decision || cutover.is_settled()),
+        (CutoverOp::AbandonCutover, accepts(Cause::Abandoned)),
+        (CutoverOp::FallBack, accepts(Cause::FellBack)),
+        (CutoverOp::AddReverse, !status.superseded && cutover.check_reverse().is_ok()),
+        (CutoverOp::CommandSucceeded, !cutover.outstanding.is_empty()),
+    ];
+    operations.into_iter().filter_map(|(op, applies)| applies.then_some(op)).collect()
+}
+
+fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::CutoverAdvice> {
+    let (cutover, mut steps) = (&record.cutover, Vec::new());
+    let (task, back) = (shell_word(cutover.task.as_str()), shell_word(record.opposite.as_str()));
+    let mut advise = |msg: &str, command: String| steps.push(pb::CutoverAdvice { msg: msg.to_owned(), command });
+    let own = |flag: &str| format!("dmctl cutover {task}{flag}");
+    let offers = |op| status.operations().any(|it| it == op);
+    if status.needs_decision {
+        let plan = if cutover.is_committed() { "finish" } else { "undo" };
+        advise(&format!("If nobody has changed the servers, let the leader {plan} the cutover:"), own(" --continue"));
+        advise("If you have finished or undone it by hand, delete its record:", own(" --forget"));
+        return steps;
+    }
+    if let Some(command) = cutover.outstanding.first().map(|it| it.as_str()).filter(|_| !status.master_runs_commands) {
+        let msg = format!("The {command} command is outstanding. If its dmctl is gone, run it yourself, and report that:");
+        advise(&msg, own(&format!(" --done {command}")));
+    }
+    match (&cutover.undo, cutover.stage()) {
+        (None, Stage::Committed | Stage::Done) if !status.superseded => {
+            if !cutover.options.traffic.commands.contains_key(&TrafficCommand::Switch) {
+                advise(&format!("Point the application to the target, {}.", status.target), String::new());
+            }
+            if status.scripts.iter().any(|name| name == "object-grants") {
+                advise("Run the object-grants script in the target.", String::new());
+            }
+            if !status.reverse_task.is_empty() {
+                advise("To go back:", format!("dmctl cutover {back}"));
+                advise("To go back if the target is dead:", own(" --fall-back"));
+                advise("To retire the former source:", format!("dmctl stop-task {back}"));
+            } else if offers(CutoverOp::AddReverse) {
+                advise("To keep the former source current, for as long as the target has its binlog:", own(" --reverse"));
+            } else if let Some(advice) = cutover.files.get(WAY_BACK).filter(|_| cutover.plan.reverse.is_none()) {
+                advise(advice, String::new());
+            }
+            if offers(CutoverOp::AbandonCutover) && cutover.is_settled() {
+                advise("To return to the source, and discard what was written to the target:", own(" --abandon"));
+            }
+        }
+        (Some(Cause::Abandoned | Cause::FellBack), Stage::Undone) => advise("Point the application to the source.", String::new()),
+        (Some(Cause::TimedOut { .. }), Stage::Undone) => {
+            advise("Remove the cause or raise --max-downtime, and measure the pause:", own(" --rehearse"));
+        }
+        (None | Some(_), _) => {}
+    }
+    steps
+}
+
+fn elapsed_ms(from: UnixMillis, to: UnixMillis) -> u64 {
+    u64::try_from(to.0.saturating_sub(from.0)).unwrap_or(0)
+}
+
+fn seconds(ms: u64) -> String {
+    if ms < 1000 { format!("{ms} ms") } else { format!("{} s", (ms / 100) as f64 / 10.0) }
+}

@@ -1,0 +1,99 @@
+//! The rules that keep the cutovers of a task and of its reverse task apart.
+
+use dm_cutover_machine::{
+    Cause, CommitPoint, Event, Options, Refusal, Step,
+    checklist::{Checklist, Item, Topic},
+    plan::Plan,
+};
+use dm_state::apply::member::RestoredTasks;
+
+use super::*;
+
+/// Tasks 1 and 2 are each other's reverse task.
+fn begin(t: usize) -> Command {
+    let (options, subtasks, target_address) = (Options::default(), vec![], String::new());
+    Command::BeginCutover(BeginCutover { task: task(t), opposite: task(3 - t), term: 1, options, subtasks, target_address })
+}
+
+impl World {
+    fn with_both_directions() -> Self {
+        let mut world = Self::new();
+        world.ok(Command::SetClusterVersion(SetClusterVersion { version: 5 }));
+        for t in 1..=2 {
+            world.ok(create(t, &[t], DesiredStage::Running));
+        }
+        world
+    }
+
+    fn advance(&self, t: usize, event: Event) -> Command {
+        let id = self.state.cutover(&task(t)).unwrap().cutover.id;
+        Command::AdvanceCutover(AdvanceCutover { task: task(t), id, event })
+    }
+
+    /// Lets every remaining step succeed.
+    fn finish(&mut self, t: usize) {
+        while let Some(step) = self.state.cutover(&task(t)).unwrap().cutover.step {
+            let items = Topic::ALL.map(|topic| Item::new(topic, "", vec![])).into();
+            let event = if step == Step::Check {
+                Event::Checked { checklist: Checklist { items, ..Checklist::default() }, plan: Plan::default() }
+            } else if step == Step::HandOver {
+                Event::Commit(CommitPoint::default())
+            } else {
+                Event::Completed(step)
+            };
+            self.ok(self.advance(t, event));
+        }
+    }
+
+    fn in_force(&self) -> [bool; 2] {
+        [1, 2].map(|t| self.state.cutover_in_force(&task(t)).is_some())
+    }
+}
+
+#[test]
+fn only_one_direction_changes_the_servers() {
+    let mut world = World::with_both_directions();
+    world.ok(begin(1));
+    for t in 1..=2 {
+        assert_eq!(world.refused(begin(t)), Rejection::CutoverRunning { task: task(1) });
+    }
+    world.finish(1);
+    assert_eq!(world.refused(begin(1)), Rejection::CutOver { task: task(1) });
+
+    world.ok(begin(2));
+    let fall_back = world.advance(1, Event::Undo(Cause::FellBack));
+    assert_eq!(world.refused(fall_back.clone()), Rejection::CutoverRunning { task: task(2) });
+    assert_eq!(world.in_force(), [true, false]);
+    world.finish(2);
+    assert_eq!(world.in_force(), [false, true]);
+    assert_eq!(world.refused(fall_back), Rejection::CutoverRefuses { task: task(1), refusal: Refusal::NotCommitted });
+
+    // The superseded cutover does not come into force again.
+    let revision = world.state.cutover(&task(2)).unwrap().revision;
+    world.ok(Command::ForgetCutover(ForgetCutover { task: task(2), revision }));
+    assert_eq!(world.in_force(), [false, false]);
+}
+
+#[test]
+fn an_event_of_an_earlier_attempt_is_refused() {
+    let mut world = World::with_both_directions();
+    world.ok(begin(1));
+    let abort = world.advance(1, Event::Undo(Cause::Cancelled));
+    world.ok(abort.clone());
+    world.ok(begin(1));
+    assert_eq!(world.refused(abort), Rejection::CutoverRefuses { task: task(1), refusal: Refusal::Outdated });
+}
+
+#[test]
+fn a_cutover_from_a_backup_needs_a_decision() {
+    let mut world = World::with_both_directions();
+    world.ok(begin(1));
+    let items = Topic::ALL.map(|topic| Item::new(topic, "", vec![])).into();
+    let checklist = Checklist { items, ..Checklist::default() };
+    world.ok(world.advance(1, Event::Checked { checklist, plan: Plan::default() }));
+    let needs_decision =
+        |world: &World| world.state.cutover(&task(1)).unwrap().cutover.needs_decision(1, UnixMillis(1 << 40));
+    assert!(!needs_decision(&world));
+    world.ok(Command::BumpIncarnation(BumpIncarnation { tasks: RestoredTasks::Keep }));
+    assert!(needs_decision(&world));
+}
