@@ -1,4 +1,4 @@
-// Updates a live page in place, searches while typing, and copies commands. Every page also works without this file.
+// Updates a live page in place, runs the downtime clock, searches while typing, and copies commands. Every page also works without this file.
 "use strict";
 
 const POLL_MS = 800;
@@ -6,6 +6,9 @@ const TIMEOUT_MS = 8000;
 const TYPING_MS = 150;
 const FEEDBACK_MS = 1500;
 const TOAST_MS = 5000;
+const CLOCK_MS = 100;
+// The browser sets these, not the master.
+const OWN_ATTRIBUTES = ["open", "aria-busy"];
 
 const keyOf = (node) => node.nodeName + (node.getAttribute?.("id") ?? node.getAttribute?.("data-key") ?? "");
 
@@ -18,7 +21,7 @@ function morph(node, fresh) {
   }
   if (node.matches("[data-copy]") && fresh.matches("[data-copy]")) return;
   for (const name of node.getAttributeNames()) {
-    if (!fresh.hasAttribute(name) && name !== "open") node.removeAttribute(name);
+    if (!fresh.hasAttribute(name) && !OWN_ATTRIBUTES.includes(name)) node.removeAttribute(name);
   }
   for (const { name, value } of fresh.attributes) {
     if (node.getAttribute(name) !== value) node.setAttribute(name, value);
@@ -71,6 +74,14 @@ async function poll() {
   setTimeout(poll, POLL_MS);
 }
 
+// Advances the downtime between two updates. From a minute on, the updates suffice.
+function tick() {
+  const clock = document.querySelector("[data-clock]");
+  if (!clock || !document.getElementById("offline").hidden) return;
+  const ms = Number(clock.dataset.clock) + Date.now() - updatedAt;
+  if (ms < 60000) clock.textContent = ms < 1000 ? `${ms} ms` : `${(Math.floor(ms / 100) / 10).toFixed(1)} s`;
+}
+
 // Changes the address without loading it. An empty value removes a parameter.
 function setParameters(values) {
   const url = new URL(location.href);
@@ -110,7 +121,7 @@ document.addEventListener("click", ({ target }) => {
 
 // A double click must not send a command twice.
 document.addEventListener("submit", (event) => {
-  if (event.target.method !== "post") return;
+  if ((event.submitter?.formMethod || event.target.method) !== "post") return;
   if (event.target.ariaBusy) event.preventDefault();
   event.target.ariaBusy = "true";
 });
@@ -123,4 +134,7 @@ if (toast) {
 }
 const tab = document.querySelector(".tabs [aria-current]");
 tab?.parentElement.scrollTo(tab.offsetLeft - innerWidth / 3, 0);
-if ("live" in document.body.dataset) setTimeout(poll, POLL_MS);
+if ("live" in document.body.dataset) {
+  setTimeout(poll, POLL_MS);
+  setInterval(tick, CLOCK_MS);
+}

@@ -27,7 +27,7 @@ fn main() -> ExitCode {
     for query in ["", "q=99", "sort=lag&page=20"] {
         slowest = slowest.max(measure("1,000 tasks", query, |frame| {
             last_known.record(all.clone(), 0);
-            overview::render(frame, &all)
+            overview::render(frame, &all, &[])
         }));
     }
     for query in ["", "q=99", "sort=rows&page=200"] {

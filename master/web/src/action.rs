@@ -7,6 +7,7 @@ use dm_model::shell_word;
 use dm_proto::pb;
 
 pub use self::outcome::Outcome;
+use self::verbs::cutover;
 use crate::url::{Params, Url};
 
 /// A dmctl command that the console can execute.
@@ -46,7 +47,9 @@ pub enum Request {
     StartValidation(pb::StartValidationRequest),
     RepairValidation(pb::RepairValidationRequest),
     OperateValidationError(pb::OperateValidationErrorRequest),
-    Cutover(pb::CutoverRequest),
+    CheckCutover(pb::CheckCutoverRequest),
+    StartCutover(pb::StartCutoverRequest),
+    OperateCutover(pb::OperateCutoverRequest),
     TransferLeader(pb::TransferLeaderRequest),
     DrainWorker(pb::DrainWorkerRequest),
     TransferSource(pb::TransferSourceRequest),
@@ -70,6 +73,14 @@ impl Verb {
     pub fn named(name: &str) -> Option<&'static Self> {
         verbs::ALL.iter().copied().find(|verb| verb.name == name)
     }
+
+    /// The words of a command without those of the name, whose flags may stand anywhere. `None` for another verb.
+    fn strip_name(&self, mut words: Vec<String>) -> Option<Vec<String>> {
+        for part in self.name.split(' ') {
+            words.remove(words.iter().position(|it| it == part).filter(|idx| *idx == 0 || part.starts_with('-'))?);
+        }
+        Some(words)
+    }
 }
 
 impl Action {
@@ -87,16 +98,19 @@ impl Action {
     pub fn from_params(params: &Params) -> Option<Self> {
         let verb = Verb::named(params.get("do"))?;
         let names = verb.arguments.iter().chain(verb.options).chain(verb.switches.iter().map(|(name, _)| name));
-        Some(names.chain(&["task"]).fold(Self::new(verb), |action, name| action.with(name, params.get(name))))
+        // Each checkbox of the checklist submits one item.
+        let accepted = params.iter().filter(|(name, _)| *name == "accept").map(|(_, item)| item);
+        let accepted = accepted.collect::<Vec<_>>().join(",");
+        let value = |name: &str| if name == "accept" { accepted.as_str() } else { params.get(name) };
+        let names = names.chain(&["task", cutover::CUTOVER_ID]);
+        Some(names.fold(Self::new(verb), |action, name| action.with(name, value(name))))
     }
 
     /// Parses a command that the API suggests. Returns `None` unless every word is understood.
     pub fn parse(command_line: &str) -> Option<Self> {
-        let line = command_line.strip_prefix("dmctl ")?;
-        let (verb, rest) =
-            verbs::ALL.iter().find_map(|it| Some((*it, line.strip_prefix(it.name)?.strip_prefix(' ')?)))?;
-        let (mut action, mut arguments) = (Self::new(verb), verb.arguments.iter());
-        let mut words = shlex::split(rest)?.into_iter();
+        let words = shlex::split(command_line.strip_prefix("dmctl ")?)?;
+        let (verb, rest) = verbs::ALL.iter().find_map(|it| Some((*it, it.strip_name(words.clone())?)))?;
+        let (mut action, mut arguments, mut words) = (Self::new(verb), verb.arguments.iter(), rest.into_iter());
         while let Some(word) = words.next() {
             let is_named = |name: &str| word == format!("--{name}") || word == format!("-{}", &name[..1]);
             action = if word.starts_with('<') && word.ends_with('>') {
@@ -118,6 +132,11 @@ impl Action {
         self
     }
 
+    /// Another verb with the same arguments and options.
+    pub fn with_verb(&self, verb: &'static Verb) -> Self {
+        Self { verb, values: self.values.clone() }
+    }
+
     /// The value of an argument or option; empty if it is not set.
     pub fn get(&self, name: &str) -> &str {
         self.values.get(name)
@@ -128,10 +147,16 @@ impl Action {
         self.values.has(name)
     }
 
-    /// Whether all positional arguments are set, and one of the verb's inputs if it has any.
+    /// The positional arguments that are not set, and the options that are malformed.
+    pub fn missing(&self) -> impl Iterator<Item = &'static str> {
+        let malformed = cutover::max_downtime_ms(self).is_none().then_some("max-downtime");
+        self.verb.arguments.iter().copied().filter(|name| !self.has(name)).chain(malformed)
+    }
+
+    /// Whether nothing is [`missing`](Self::missing), and one of the verb's inputs is set if it has any.
     pub fn is_complete(&self) -> bool {
         let has_input = self.verb.inputs().next().is_none() || self.verb.inputs().any(|name| self.has(name));
-        has_input && self.verb.arguments.iter().all(|name| self.has(name))
+        has_input && self.missing().next().is_none()
     }
 
     /// The page that explains the action and asks for confirmation.
@@ -146,7 +171,7 @@ impl Action {
 
     /// The page to show after success.
     pub fn destination(&self) -> Url {
-        if self.verb.name == verbs::STOP.name { Url::default() } else { self.origin() }
+        if [verbs::STOP.name, cutover::FORGET.name].contains(&self.verb.name) { Url::default() } else { self.origin() }
     }
 
     /// The equivalent command, quoted for a POSIX shell. A missing argument appears as `<name>`.
@@ -160,10 +185,15 @@ impl Action {
             value => format!("--{option} {}", shell_word(value)),
         });
         let flags = options.chain(switches.iter().filter(|(it, _)| self.has(it)).map(|(it, _)| format!("--{it}")));
+        // The manual writes the mode of a cutover after its task, and before the mode's value.
+        let (name, mode) = name.strip_prefix("cutover ").map_or((*name, None), |mode| ("cutover", Some(mode)));
+        let mut positional: Vec<String> = positional.collect();
+        let value = positional.split_off(if mode.is_some() { 1 } else { positional.len() });
+        let flags = mode.map(str::to_owned).into_iter().chain(value).chain(flags);
         let words: Vec<String> = if arguments.iter().any(|it| self.get(it).starts_with('-')) {
             flags.chain(["--".to_owned()]).chain(positional).collect()
         } else {
-            positional.chain(flags).collect()
+            positional.into_iter().chain(flags).collect()
         };
         format!("dmctl {name} {}", words.join(" "))
     }
@@ -181,6 +211,7 @@ impl Action {
             | Request::Throttle(pb::ThrottleRequest { dry_run, .. })
             | Request::UnlockDdlLock(pb::UnlockDdlLockRequest { dry_run, .. })
             | Request::RepairValidation(pb::RepairValidationRequest { dry_run, .. }) => *dry_run = true,
+            Request::OperateCutover(pb::OperateCutoverRequest { confirmed, .. }) if *confirmed => *confirmed = false,
             _ => return None,
         }
         Some(request)

@@ -45,6 +45,24 @@ pub fn duration(seconds: i64) -> String {
     if small == 0 { format!("{large}{}", units.0) } else { format!("{large}{} {small}{}", units.0, units.1) }
 }
 
+/// For example `240 ms`, `1.5 s` or `2m 5s`. The downtime clock in console.js has the same form.
+pub fn millis(time_ms: u64) -> String {
+    match time_ms {
+        0..1000 => format!("{time_ms} ms"),
+        1000..60_000 if time_ms.is_multiple_of(1000) => format!("{} s", time_ms / 1000),
+        1000..60_000 => format!("{}.{} s", time_ms / 1000, time_ms % 1000 / 100),
+        _ => duration((time_ms / 1000).cast_signed()),
+    }
+}
+
+/// For example `db1:3306 and 3 more`.
+pub fn some_of<'a>(mut names: impl Iterator<Item = &'a str>) -> String {
+    match (names.next().unwrap_or(UNKNOWN), names.count()) {
+        (first, 0) => first.to_owned(),
+        (first, n_more) => format!("{first} and {n_more} more"),
+    }
+}
+
 /// A Unix timestamp in UTC, with a `strftime` pattern.
 pub fn time(time_ms: i64, pattern: &str) -> String {
     Timestamp::from_millisecond(time_ms).unwrap_or_default().strftime(pattern).to_string()

@@ -1,5 +1,6 @@
 //! `query-status` regrouped by task, with the states that the master has decided.
 
+pub(crate) mod cutover;
 mod last_known;
 pub(crate) mod problem;
 

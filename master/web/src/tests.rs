@@ -1,3 +1,5 @@
+mod cutover;
+
 use dm_proto::pb::{self, sub_task_status::Status};
 
 use crate::{
@@ -54,7 +56,7 @@ fn a_thousand_tasks_are_searched_sorted_and_paged_with_errors_first() {
         ("sort=lag", "t999", 50),
         ("show=Attention", "t700", 1),
     ] {
-        let html = overview::render(&frame(query), &status);
+        let html = overview::render(&frame(query), &status, &[]);
         let names: Vec<&str> = html.split("data-task=\"").skip(1).map(|rest| &rest[..4]).collect();
         assert_eq!((names[0], names.len()), (first, n_rows), "{query}");
     }
@@ -70,7 +72,7 @@ fn hostile_names_survive_the_link_and_the_shell() {
         assert_eq!(linked.request(), action.request());
         assert_eq!(Action::parse(&action.command_line()).unwrap().request(), action.request());
     }
-    assert!(!overview::render(&frame("q=<b>"), &response(vec![running(&name, 1)])).contains("<b>"));
+    assert!(!overview::render(&frame("q=<b>"), &response(vec![running(&name, 1)]), &[]).contains("<b>"));
     assert!(Action::parse("dmctl pause-task shop --unknown").is_none());
 }
 

@@ -55,6 +55,7 @@ outcomes! {
     StartValidationResponse.with_sources(sources);
     UnlockDdlLockResponse.with_details(changes);
     OperateValidationErrorResponse;
+    CutoverResponse;
     TransferLeaderResponse;
     DrainWorkerResponse;
     TransferSourceResponse;

@@ -1,5 +1,7 @@
 //! The dmctl commands that have a button, with what the confirmation page says about each.
 
+pub mod cutover;
+
 use dm_proto::pb;
 
 use super::{Action, Request, Verb};
@@ -23,26 +25,21 @@ pub static ALL: &[&Verb] = &[
     &REPAIR_ALL,
     &REPAIR,
     &IGNORE,
-    &REHEARSE,
-    &CUTOVER,
+    &cutover::DRY_RUN,
+    &cutover::REHEARSE,
+    &cutover::ABORT,
+    &cutover::CONTINUE,
+    &cutover::FORGET,
+    &cutover::ABANDON,
+    &cutover::FALL_BACK,
+    &cutover::ADD_REVERSE,
+    &cutover::COMMAND_DONE,
+    &cutover::CUTOVER,
     &LEAD,
     &UNDRAIN,
     &DRAIN,
     &MOVE,
     &REMOVE_WORKER,
-];
-
-// The defaults of `dmctl cutover`.
-const QUIET_MS: u64 = 5_000;
-const CUTOVER_TIMEOUT_MS: u64 = 600_000;
-const DRY_RUN_TIMEOUT_MS: u64 = 2_000;
-
-const CUTOVER_SWITCHES: &[(&str, &str)] = &[
-    ("set-read-only", "Make the sources read-only: the application's writes fail until it uses the target."),
-    ("create-objects", "Create views, routines, triggers and events in the target, and stop the task."),
-    ("reverse", "Replicate back to the source afterwards. This drops its triggers and disables its events."),
-    ("recompare", "Compare all rows again first."),
-    ("accept-incomplete", "Continue although some tables were not compared or some objects cannot be created."),
 ];
 
 pub static PAUSE: Verb = Verb {
@@ -327,37 +324,6 @@ pub static IGNORE: Verb = Verb {
     },
 };
 
-pub static REHEARSE: Verb = Verb {
-    name: "cutover --dry-run",
-    label: "Dry run",
-    arguments: &["task"],
-    options: &[],
-    switches: CUTOVER_SWITCHES,
-    effect: "Checks whether the task is ready for a cutover, and prepares the scripts for accounts and stored \
-        programs. The application may keep writing.",
-    risk: "",
-    done: "Dry run started.",
-    tab: "cutover",
-    request: |it| {
-        let timeout_ms = if it.has("recompare") { CUTOVER_TIMEOUT_MS } else { DRY_RUN_TIMEOUT_MS };
-        Request::Cutover(pb::CutoverRequest { dry_run: true, timeout_ms, ..cutover(it) })
-    },
-};
-
-pub static CUTOVER: Verb = Verb {
-    name: "cutover",
-    label: "Cut over",
-    arguments: &["task"],
-    options: &[],
-    switches: CUTOVER_SWITCHES,
-    effect: "Waits for the writes to end, validates the last changes, raises the target's AUTO_INCREMENT counters \
-        and pauses the task. It continues if you close this page.",
-    risk: "Replication ends. Later writes to the source do not reach the target.",
-    done: "Cutover started.",
-    tab: "cutover",
-    request: |it| Request::Cutover(cutover(it)),
-};
-
 pub static LEAD: Verb = Verb {
     name: "transfer-leader",
     label: "Make leader",
@@ -496,18 +462,4 @@ fn repair(action: &Action, ids: Vec<u64>) -> Request {
         ids,
         ..Default::default()
     })
-}
-
-fn cutover(action: &Action) -> pb::CutoverRequest {
-    pb::CutoverRequest {
-        task: action.get("task").into(),
-        quiet_ms: QUIET_MS,
-        timeout_ms: CUTOVER_TIMEOUT_MS,
-        set_read_only: action.has("set-read-only"),
-        create_objects: action.has("create-objects"),
-        reverse: action.has("reverse"),
-        recompare: action.has("recompare"),
-        accept_incomplete: action.has("accept-incomplete"),
-        ..Default::default()
-    }
 }

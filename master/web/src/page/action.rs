@@ -27,8 +27,8 @@ pub fn failed_statement(action: &Action, status: &pb::QueryStatusListResponse) -
 
 /// Asks for missing arguments and for options, and leads to [`confirm`]. `workers` are the choices for a worker.
 pub fn edit(frame: &Frame, action: &Action, statement: Option<&str>, workers: &[String]) -> String {
-    let asked: Vec<&str> =
-        action.verb.arguments.iter().copied().filter(|it| !action.has(it) || *it == "statements").collect();
+    let statements = action.has("statements").then_some("statements");
+    let asked: Vec<&str> = action.missing().chain(statements).collect();
     let is_kept = |name: &str| {
         !asked.contains(&name) && choices(action).map(|(it, _)| it).chain(action.verb.inputs()).all(|it| it != name)
     };
@@ -116,6 +116,7 @@ fn subject(action: &Action, statement: Option<&str>) -> Markup {
         "binlog-pos" => "Position".to_owned(),
         "id" => "Difference".to_owned(),
         "statements" => "Your DDL".to_owned(),
+        "max-downtime" => "Limit".to_owned(),
         _ => format::sentence(name),
     };
     html! {
@@ -139,9 +140,10 @@ fn input(name: &str, value: &str, workers: &[String]) -> Markup {
             "As the source names it, with its database unless that is given above.",
             html! { input name=(name) required; },
         ),
+        "max-downtime" => ("Such as 500ms, 30s or 2m.", html! { input name=(name) value=(value) required; }),
         _ => ("", html! { input name=(name) required; }),
     };
-    form::field(&format::sentence(name), hint, control)
+    form::field(&format::sentence(&name.replace('-', " ")), hint, control)
 }
 
 fn limit_input(name: &str, value: &str) -> Markup {

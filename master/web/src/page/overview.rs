@@ -1,5 +1,7 @@
 //! All tasks, those that need a person first.
 
+mod cutovers;
+
 use std::cmp::Reverse;
 
 use dm_proto::{error_text::Parts, pb};
@@ -26,22 +28,25 @@ const FILTERS: [(&str, Filter); 4] = [
     ("Paused", |task| task.is_paused() || task.state() == State::Stopped),
 ];
 
-/// `status` is the answer for all tasks.
-pub fn render(frame: &Frame, status: &pb::QueryStatusListResponse) -> String {
+/// `status` and `cutovers` are the answers for all tasks.
+pub fn render(frame: &Frame, status: &pb::QueryStatusListResponse, cutovers: &[pb::CutoverStatus]) -> String {
     let tasks = Task::all(status);
     let urgent = &tasks[..tasks.partition_point(|task| task.state().needs_attention())];
+    let cutovers = cutovers::select(cutovers, &tasks);
+    let n_urgent = urgent.len() + cutovers.iter().filter(|it| it.needs_attention()).count();
     let subtitle = format!("{} on {}", plural(tasks.len(), "task"), plural(status.sources.len(), "source"));
     let body = html! {
         (layout::heading("Tasks", subtitle, new_migration(frame)))
         @if tasks.is_empty() {
-            div.card { (first_steps(frame)) }
+            @if cutovers.is_empty() { div.card { (first_steps(frame)) } } @else { (cutovers::render(frame, &cutovers)) }
         } @else {
             (totals(&tasks, urgent.len()))
             @if !urgent.is_empty() { (attention(frame, urgent)) }
+            (cutovers::render(frame, &cutovers))
             (list(frame, &tasks))
         }
     };
-    let title = if urgent.is_empty() { "Tasks".to_owned() } else { format!("({}) Tasks", urgent.len()) };
+    let title = if n_urgent == 0 { "Tasks".to_owned() } else { format!("({n_urgent}) Tasks") };
     layout::document(frame, Kind::Live, &title, body)
 }
 

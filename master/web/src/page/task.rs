@@ -47,15 +47,8 @@ pub struct Past {
     pub timeline: pb::GetTimelineResponse,
     /// The newest first.
     pub commands: Vec<pb::AuditRecord>,
-}
-
-impl Past {
-    /// Whether a cutover has succeeded, and the task has not been started or resumed since.
-    fn is_cut_over(&self) -> bool {
-        let done = self.commands.iter().filter(|it| it.outcome == "done" && !it.command.contains("--dry-run"));
-        let mut verbs = done.filter_map(|it| it.command.split(' ').next());
-        verbs.find(|verb| ["cutover", "resume-task", "start-task"].contains(verb)) == Some("cutover")
-    }
+    /// The last one.
+    pub cutover: Option<Box<pb::CutoverStatus>>,
 }
 
 /// A tab with its data.
@@ -67,19 +60,16 @@ pub enum Tab {
     Differences(Option<Fetched<pb::GetValidationErrorResponse>>),
     Shards(Vec<pb::DdlLock>, Vec<pb::ShardGrid>),
     Timeline(Past),
-    Cutover(Past, Option<Box<cutover::Run>>),
+    Cutover(Past, cutover::Details),
     /// The task file without its passwords.
     Config(String),
 }
 
-/// `status` is the answer for this task. Returns `None` if the task does not exist.
+/// `status` is the answer for this task. Returns `None` if neither the task nor its cutover exists.
 pub fn render(frame: &Frame, status: &pb::QueryStatusListResponse, setup: &Setup, tab: &Tab) -> Option<String> {
     let Some(task) = Task::all(status).pop() else {
-        // A cutover may stop its task.
-        let Tab::Cutover(_, Some(run)) = tab else { return None };
-        let name = frame.param("name");
-        let body = html! { (layout::heading(name, "The task is stopped.", "")) (run.render(frame)) };
-        return Some(layout::document(frame, Kind::Live, name, body));
+        let Tab::Cutover(past, details) = tab else { return None };
+        return Some(cutover::render_stopped(frame, past.cutover.as_deref()?, details));
     };
     let (current, content) = match tab {
         Tab::Summary(past) => ("", summary::render(frame, &task, setup, past)),
@@ -87,7 +77,7 @@ pub fn render(frame: &Frame, status: &pb::QueryStatusListResponse, setup: &Setup
         Tab::Differences(rows) => ("differences", differences::render(frame, &task, setup, rows.as_ref())),
         Tab::Shards(locks, grids) => ("shards", shards::render(frame, locks, grids)),
         Tab::Timeline(past) => ("timeline", timeline::render(frame, past)),
-        Tab::Cutover(past, run) => ("cutover", cutover::render(frame, &task, past, run.as_deref())),
+        Tab::Cutover(past, details) => ("cutover", cutover::render(frame, task.name, past, details)),
         Tab::Config(text) => {
             let command = ui::command(&format!("dmctl config task {}", shell_word(task.name)));
             ("config", ui::card("config", "Task file", command, html! { div.pad { (ui::code(text)) } }))

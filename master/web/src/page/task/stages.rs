@@ -6,7 +6,7 @@ use maud::Markup;
 use super::{Past, Setup};
 use crate::{
     format::{count, duration, plural},
-    status::{Look, State, Task},
+    status::{Look, State, Task, cutover::Cutover},
     ui::{self, Step, Tone},
 };
 
@@ -14,7 +14,8 @@ pub(super) fn render(task: &Task, setup: &Setup, past: &Past) -> Markup {
     let current = Step::Current(task.state().look().0);
     let is_copied = !setup.copies
         || task.subtasks.iter().all(|it| it.status.unit() == UnitType::Sync || it.status.stage() == Stage::Finished);
-    let is_cut_over = task.is_paused() && past.is_cut_over();
+    let active = past.cutover.as_deref().map(Cutover).filter(|it| !it.is_over());
+    let is_cut_over = active.is_some_and(Cutover::is_in_force);
     let keeps_up = task.subtasks.iter().all(|it| it.status.is_caught_up());
     let copy = match (setup.copies, is_copied) {
         (false, _) => (Step::Done, "Not needed".into()),
@@ -44,10 +45,12 @@ pub(super) fn render(task: &Task, setup: &Setup, past: &Past) -> Markup {
         0 => (Step::Current(Tone::Busy), compared_tables(task)),
         n_open => (Step::Current(Tone::Bad), plural(n_open, "difference")),
     };
-    let cutover = if is_cut_over || setup.is_reverse {
+    let cutover = if let Some((tone, state)) = active.map(Cutover::look) {
+        (Step::Current(tone), state.into())
+    } else if setup.is_reverse {
         (Step::Done, "Complete".into())
     } else if keeps_up && past.timeline.result && past.timeline.missing_for_cutover.is_empty() {
-        (Step::Current(Tone::Good), "Ready".into())
+        (Step::Current(Tone::Good), "Run the checklist".into())
     } else {
         (Step::Pending, "Not ready".into())
     };

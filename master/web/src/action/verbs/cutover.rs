@@ -1,0 +1,194 @@
+//! The forms of `dmctl cutover`. None of them has a traffic command, so no input of a browser reaches a shell.
+
+use dm_proto::pb::{self, CutoverOp};
+
+use crate::action::{Action, Request, Verb};
+
+/// The parameter with the ID of the cutover that a page has shown. With it, an outdated page cannot affect a later one.
+pub const CUTOVER_ID: &str = "cutover-id";
+
+const OPTIONS: &[&str] = &["block", "accounts", "accept", "skip", "max-downtime"];
+const SWITCHES: &[(&str, &str)] = &[
+    ("stop-others", "Allow a write block that also stops clients outside the migration."),
+    ("no-reverse", "Start no reverse task."),
+    ("recompare", "Compare all rows again first."),
+];
+
+pub static DRY_RUN: Verb = Verb {
+    name: "cutover --dry-run",
+    label: "Run the checklist",
+    arguments: &["task"],
+    options: OPTIONS,
+    switches: SWITCHES,
+    effect: "Checks whether the application can run on the target, and prepares the scripts. The application keeps \
+        writing.",
+    risk: "",
+    done: "Checklist evaluated.",
+    tab: "cutover",
+    request: |it| {
+        let (task, options) = (it.get("task").into(), Some(options(it)));
+        Request::CheckCutover(pb::CheckCutoverRequest { task, options, compare: false })
+    },
+};
+
+pub static REHEARSE: Verb = Verb {
+    name: "cutover --rehearse",
+    label: "Rehearse",
+    arguments: &["task"],
+    options: OPTIONS,
+    switches: SWITCHES,
+    effect: "Blocks writes to the source, applies and validates the last changes, and measures that pause. Then the \
+        source is writable again, and the task continues.",
+    risk: "The application cannot write during the pause, and its sessions may be ended.",
+    done: "Rehearsal started.",
+    tab: "cutover",
+    request: |it| start(it, pb::CutoverOptions { rehearse: true, ..options(it) }),
+};
+
+pub static CUTOVER: Verb = Verb {
+    name: "cutover",
+    label: "Cut over",
+    arguments: &["task"],
+    options: OPTIONS,
+    switches: SWITCHES,
+    effect: "Evaluates the checklist again, blocks writes to the source, applies and validates the last changes, and \
+        opens the target. If that exceeds the downtime limit, it undoes itself. It continues if you close this page.",
+    risk: "The source stays blocked, and the task is stopped. Unless the masters' configuration has a switch command, \
+        you must point the application to the target yourself.",
+    done: "Cutover started.",
+    tab: "cutover",
+    request: |it| start(it, options(it)),
+};
+
+pub static ABORT: Verb = Verb {
+    name: "cutover --abort",
+    label: "Abort",
+    arguments: &["task"],
+    options: &[],
+    switches: &[],
+    effect: "Undoes the cutover, unless it has passed its commit point. The application stays on the source.",
+    risk: "",
+    done: "Undo started.",
+    tab: "cutover",
+    request: |it| Request::OperateCutover(operation(it, CutoverOp::AbortCutover)),
+};
+
+pub static CONTINUE: Verb = Verb {
+    name: "cutover --continue",
+    label: "Continue",
+    arguments: &["task"],
+    options: &[],
+    switches: &[],
+    effect: "The leader finishes the cutover if it has passed its commit point, and undoes it otherwise.",
+    risk: "If somebody has done the opposite by hand, both sides become writable.",
+    done: "The leader continues.",
+    tab: "cutover",
+    request: |it| Request::OperateCutover(operation(it, CutoverOp::ContinueCutover)),
+};
+
+pub static FORGET: Verb = Verb {
+    name: "cutover --forget",
+    label: "Forget",
+    arguments: &["task"],
+    options: &[],
+    switches: &[],
+    effect: "Deletes the record of the cutover. The servers stay as they are.",
+    risk: "Its report and scripts are lost, and DM can no longer lift its write block.",
+    done: "Cutover forgotten.",
+    tab: "cutover",
+    request: |it| Request::OperateCutover(operation(it, CutoverOp::ForgetCutover)),
+};
+
+pub static ABANDON: Verb = Verb {
+    name: "cutover --abandon",
+    label: "Abandon",
+    arguments: &["task"],
+    options: &[],
+    switches: &[],
+    effect: "Makes the source writable, and lets the task replicate again.",
+    risk: "What the application has written to the target does not reach the source.",
+    done: "Undo started.",
+    tab: "cutover",
+    request: |it| Request::OperateCutover(confirmed(it, CutoverOp::AbandonCutover)),
+};
+
+pub static FALL_BACK: Verb = Verb {
+    name: "cutover --fall-back",
+    label: "Fall back",
+    arguments: &["task"],
+    options: &[],
+    switches: &[],
+    effect: "Makes the former source writable without the target, which has failed.",
+    risk: "Writes to the target that have not reached the former source are lost.",
+    done: "Fallback started.",
+    tab: "cutover",
+    request: |it| Request::OperateCutover(confirmed(it, CutoverOp::FallBack)),
+};
+
+pub static ADD_REVERSE: Verb = Verb {
+    name: "cutover --reverse",
+    label: "Start reverse task",
+    arguments: &["task"],
+    options: &[],
+    switches: &[],
+    effect: "Replicates from the target to the former source, beginning at the commit point. The former source's \
+        triggers are dropped until the application moves back.",
+    risk: "",
+    done: "Reverse task requested.",
+    tab: "cutover",
+    request: |it| Request::OperateCutover(operation(it, CutoverOp::AddReverse)),
+};
+
+pub static COMMAND_DONE: Verb = Verb {
+    name: "cutover --done",
+    label: "Report as done",
+    arguments: &["task", "command"],
+    options: &[],
+    switches: &[],
+    effect: "Reports that you have run the command by hand. DM does not run it.",
+    risk: "The cutover continues as if the command had succeeded.",
+    done: "Command reported.",
+    tab: "cutover",
+    request: |it| {
+        let command = it.get("command").into();
+        Request::OperateCutover(pb::OperateCutoverRequest { command, ..operation(it, CutoverOp::CommandSucceeded) })
+    },
+};
+
+/// `--max-downtime` as a whole number of `ms`, `s` or `m`; 0 stands for the default. `None` if it is malformed.
+pub(in crate::action) fn max_downtime_ms(action: &Action) -> Option<u64> {
+    let text = action.get("max-downtime");
+    let in_unit = |(unit, unit_ms)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(unit_ms);
+    let given = [("ms", 1), ("s", 1_000), ("m", 60_000)].into_iter().find_map(in_unit);
+    given.filter(|ms| *ms > 0).or(text.is_empty().then_some(0))
+}
+
+fn options(action: &Action) -> pb::CutoverOptions {
+    let list = |name| action.get(name).split(',').map(str::trim).filter(|it| !it.is_empty()).map(Into::into).collect();
+    pb::CutoverOptions {
+        block: action.get("block").into(),
+        accounts: list("accounts"),
+        stop_others: action.has("stop-others"),
+        accept: list("accept"),
+        skip: list("skip"),
+        recompare: action.has("recompare"),
+        reverse: action.has("no-reverse").then_some(false),
+        max_downtime_ms: max_downtime_ms(action).unwrap_or_default(),
+        ..Default::default()
+    }
+}
+
+fn start(action: &Action, options: pb::CutoverOptions) -> Request {
+    let (task, options) = (action.get("task").into(), Some(options));
+    Request::StartCutover(pb::StartCutoverRequest { task, options, attended: false, commands: Vec::new() })
+}
+
+/// No cutover has the largest ID, so the master rejects a malformed one.
+fn operation(action: &Action, op: CutoverOp) -> pb::OperateCutoverRequest {
+    let id = if action.has(CUTOVER_ID) { action.get(CUTOVER_ID).parse().unwrap_or(u64::MAX) } else { 0 };
+    pb::OperateCutoverRequest { task: action.get("task").into(), op: op.into(), id, ..Default::default() }
+}
+
+fn confirmed(action: &Action, op: CutoverOp) -> pb::OperateCutoverRequest {
+    pb::OperateCutoverRequest { confirmed: true, ..operation(action, op) }
+}

@@ -1,0 +1,52 @@
+//! The cutovers in the overview: those that need a person, those that run, and finished migrations.
+
+use std::cmp::Reverse;
+
+use dm_proto::pb;
+use maud::{Markup, html};
+
+use crate::{
+    format::{UNKNOWN, millis, plural},
+    frame::Frame,
+    status::{Task, cutover::Cutover},
+    ui,
+    url::Url,
+};
+
+/// Further cutovers are folded, so that the tasks stay on the screen.
+const N_OPEN: usize = 5;
+
+/// The most urgent first, then the newest. One that is over is left to the page of its task, if that exists.
+pub(super) fn select<'a>(all: &'a [pb::CutoverStatus], tasks: &[Task]) -> Vec<Cutover<'a>> {
+    let is_listed = |it: &Cutover| !it.is_over() || tasks.iter().all(|task| task.name != it.0.task);
+    let mut listed: Vec<_> = all.iter().map(Cutover).filter(is_listed).collect();
+    listed.sort_by_key(|it| Reverse((it.needs_attention(), it.is_running(), it.0.id)));
+    listed
+}
+
+pub(super) fn render(frame: &Frame, cutovers: &[Cutover]) -> Markup {
+    let (open, folded) = cutovers.split_at(cutovers.len().min(N_OPEN));
+    let body = html! {
+        (table(frame, open))
+        @if !folded.is_empty() { details { summary.pad { (plural(folded.len(), "more cutover")) } (table(frame, folded)) } }
+    };
+    html! { @if !cutovers.is_empty() { (ui::card("cutovers", "Cutovers", "", body)) } }
+}
+
+fn table(frame: &Frame, cutovers: &[Cutover]) -> Markup {
+    html! {
+        table.cutovers {
+            thead { tr { th { "Task" } th.state { "State" } th { "Outcome" } th.num { "Downtime" } th.num { "Began" } } }
+            tbody { @for cutover in cutovers {
+                @let (status, (tone, state)) = (cutover.0, cutover.look());
+                tr data-key=(status.task) data-migration=(status.task) data-cutover=(state) {
+                    th scope="row" { a.name href=(Url::task(&status.task, "cutover")) { (status.task) } }
+                    td data-label="State" { (ui::badge(tone, state)) }
+                    td.wide { (ui::prose(&status.summary)) }
+                    td.num data-label="Downtime" { @if status.outage_began_at == 0 { (UNKNOWN) } @else { (millis(status.downtime_ms)) } }
+                    td.num data-label="Began" { (frame.age(cutover.began_at_ms())) " ago" }
+                }
+            } }
+        }
+    }
+}

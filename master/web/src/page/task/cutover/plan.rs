@@ -1,0 +1,145 @@
+//! Before a cutover: the verdict, the main button, the checklist and the options, as one form.
+
+use dm_proto::pb;
+use maud::{Markup, html};
+
+use super::{DryRun, Past, checklist, report};
+use crate::{
+    action::{
+        Action, Verb,
+        verbs::cutover::{CUTOVER, DRY_RUN, REHEARSE},
+    },
+    frame::Frame,
+    status::cutover::Cutover,
+    ui::{self, Tone, form},
+    url::Url,
+};
+
+const BLOCKS: [(&str, &str); 4] = [
+    ("", "As the checklist recommends"),
+    ("accounts", "Lock the application's accounts"),
+    ("server", "Make the whole server read-only"),
+    ("external", "I stop the application myself"),
+];
+
+pub(super) struct Plan<'a> {
+    past: &'a Past,
+    dry_run: Option<&'a DryRun>,
+    /// With the time of its evaluation.
+    checklist: Option<(&'a pb::CutoverChecklist, i64)>,
+    /// The cutover with the options of the dry run.
+    action: Action,
+    /// Whether a checklist for these options lets it start.
+    may_start: bool,
+}
+
+impl<'a> Plan<'a> {
+    /// `attempt`: an undone cutover that is newer than `dry_run`.
+    pub(super) fn new(task: &str, past: &'a Past, dry_run: Option<&'a DryRun>, attempt: Option<Cutover<'a>>) -> Self {
+        let checked = dry_run.and_then(|it| Some((it.response.checklist.as_ref()?, it.time_ms)));
+        let refused = attempt.and_then(|it| Some((it.0.checklist.as_ref().filter(|it| !it.ready)?, it.began_at_ms())));
+        let action = dry_run.map_or_else(|| Action::on_task(&CUTOVER, task), |it| it.action.with_verb(&CUTOVER));
+        Self {
+            past,
+            dry_run,
+            checklist: refused.or(checked),
+            action: action.with("recompare", ""),
+            may_start: refused.is_none() && checked.is_some_and(|(list, _)| list.may_start),
+        }
+    }
+
+    pub(super) fn render(&self, frame: &Frame) -> Markup {
+        let (task, is_allowed) = (self.action.get("task"), frame.offers(&self.action));
+        let scripts = self.dry_run.iter().flat_map(|it| &it.response.scripts).map(|it| it.name.as_str());
+        html! {
+            form.sections id="plan" method="post" action=(Url::new("action")) {
+                (form::hidden([("task", task)]))
+                (self.verdict(is_allowed))
+                @if let Some((list, time_ms)) = self.checklist {
+                    @let tools = html! {
+                        span.muted { "Evaluated " (frame.age(time_ms)) " ago" }
+                        (report::scripts(frame, &Url::new("cutover/script").with("dry-run", "on"), task, scripts))
+                    };
+                    (ui::card("checklist", "Checklist", tools, checklist::items(frame, task, list, is_allowed.then_some(&self.action))))
+                }
+                @if is_allowed { (self.options()) }
+            }
+        }
+    }
+
+    fn verdict(&self, is_allowed: bool) -> Markup {
+        let waiting_for = self.dry_run.map_or("", |it| it.response.waiting_for.as_str());
+        let (tone, state, title, text) = match self.checklist.map(|(list, _)| list) {
+            Some(list) if self.may_start && list.ready => {
+                (Tone::Good, "Ready", "The application can move to the target", list.verdict.clone())
+            }
+            Some(list) if self.may_start => {
+                let text = format!("{} The cutover waits for that before it blocks writes.", list.verdict);
+                (Tone::Busy, "Almost ready", "The cutover can start", text)
+            }
+            Some(list) => (Tone::Bad, "Not ready", "Fix what blocks, and check again", list.verdict.clone()),
+            None if waiting_for.is_empty() => (
+                Tone::Neutral,
+                "Not checked",
+                "Can the application run on the target?",
+                "The checklist compares data, schema, objects, accounts and settings, and finds out who writes. It \
+                 changes nothing."
+                    .to_owned(),
+            ),
+            None => (Tone::Busy, "Comparing", "Check again later", format!("DM waits for {waiting_for}.")),
+        };
+        let check = if self.dry_run.is_some() || self.checklist.is_some() { "Check again" } else { DRY_RUN.label };
+        let behind = self.past.timeline.missing_for_cutover.iter().filter(|_| self.checklist.is_none());
+        html! {
+            section.card.hero.(tone) id="readiness" data-readiness=(state) aria-labelledby="verdict" {
+                div.pad.lead {
+                    div.stack {
+                        div { (ui::badge(tone, state)) }
+                        h2 id="verdict" { (title) }
+                        p.muted { (text.strip_prefix("Ready.").or(text.strip_prefix("Not ready.")).unwrap_or(&text).trim()) }
+                        ul.lines.muted { @for line in behind { li { (ui::prose(line)) } } }
+                    }
+                    div.buttons { @if is_allowed {
+                        button.button.primary[!self.may_start] name="do" value=(DRY_RUN.name) data-action=(DRY_RUN.name) { (check) }
+                        @if self.may_start { (review_button(&REHEARSE, "")) (review_button(&CUTOVER, "primary")) }
+                    } }
+                }
+                div.pad.terminal { span.muted { "The cutover in a terminal" } (ui::command(&self.action.command_line())) }
+            }
+        }
+    }
+
+    fn options(&self) -> Markup {
+        let action = &self.action;
+        let text = |name: &str, example: &str| html! { input name=(name) value=(action.get(name)) placeholder=(example) spellcheck="false"; };
+        let blocks = html! {
+            select name="block" { @for (kind, text) in BLOCKS { option value=(kind) selected[action.get("block") == kind] { (text) } } }
+        };
+        let downtime = html! {
+            input name="max-downtime" value=(action.get("max-downtime")) placeholder="30s" pattern="[1-9][0-9]*(ms|s|m)" title="Such as 500ms, 30s or 2m";
+        };
+        // The item Writers asks for this consent if it needs it.
+        let asks_consent = self.checklist.is_some_and(|(list, _)| list.items.iter().any(checklist::needs_consent));
+        let switches = CUTOVER.switches.iter().filter(|(name, _)| !(asks_consent && *name == "stop-others"));
+        let body = html! {
+            div.pad.stack {
+                div.fields {
+                    (form::field("Write block", "--block", blocks))
+                    (form::field("The application's accounts", "--accounts", text("accounts", "DM determines them")))
+                    (form::field("Downtime limit", "--max-downtime", downtime))
+                    (form::field("Tables that are not compared", "--skip", text("skip", "None")))
+                }
+                div.fields { @for (name, label) in switches {
+                    (form::checkbox(name, action.has(name), html! { (label) small { "--" (name) } }))
+                } }
+            }
+        };
+        let apply = html! { button.button name="do" value=(DRY_RUN.name) { "Check with these options" } };
+        ui::card("options", "Options", apply, body)
+    }
+}
+
+/// Leads to the confirmation, with the options that the form has now.
+fn review_button(verb: &Verb, class: &str) -> Markup {
+    html! { button.button.(class) formmethod="get" name="do" value=(verb.name) data-action=(verb.name) { (verb.label) } }
+}

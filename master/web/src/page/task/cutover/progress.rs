@@ -1,0 +1,194 @@
+//! A cutover that has begun: its state with the downtime clock, what it needs from a person, and its steps.
+
+use dm_proto::pb::{self, CutoverOp, CutoverStage};
+use maud::{Markup, html};
+
+use super::checklist;
+use crate::{
+    format::{self, UNKNOWN, millis},
+    frame::Frame,
+    status::cutover::Cutover,
+    ui::{self, Tone, form},
+    url::Url,
+};
+
+/// The head of the page. `command`: the text of the outstanding traffic command, if it may be shown.
+pub(super) fn state(frame: &Frame, cutover: Cutover, command: &str) -> Markup {
+    let (status, (tone, state)) = (cutover.0, cutover.look());
+    // The console has its own buttons for the advice with a command.
+    let advice = status.next_steps.iter().filter(|it| it.command.is_empty());
+    html! {
+        section.card.hero.(tone) id="cutover" data-cutover=(state) aria-labelledby="outcome" {
+            div.pad.lead {
+                div.stack {
+                    div.tools { (ui::badge(tone, state)) (began(frame, cutover)) }
+                    h2 id="outcome" { (title(cutover)) }
+                    p.muted { (ui::prose(&status.summary)) }
+                    ul.lines { @for it in advice { li { (ui::prose(&it.msg)) } } }
+                }
+                div.buttons { (abort_button(frame, cutover)) }
+            }
+            dl.stats { (figures(frame, cutover)) }
+        }
+        div.stack id="problems" {
+            @if status.needs_decision { (decision(frame, cutover)) } @else { (outstanding(frame, cutover, command)) }
+            @for it in &status.findings {
+                div.card.pad.problem.(checklist::tone(&it.severity)) data-finding=(it.code) { (finding(frame, it)) }
+            }
+        }
+    }
+}
+
+/// A cutover that is over, as one card.
+pub(super) fn outcome(frame: &Frame, cutover: Cutover) -> Markup {
+    let (status, (tone, state)) = (cutover.0, cutover.look());
+    let body = html! {
+        div.pad.stack data-cutover=(state) {
+            p.message { (ui::prose(&status.summary)) }
+            @for it in status.next_steps.iter().filter(|it| it.command.is_empty()) { p { (ui::prose(&it.msg)) } }
+            @for it in &status.findings { (finding(frame, it)) }
+            details { summary { "Steps" } (step_list(status)) }
+        }
+    };
+    let title = if status.rehearsal { "Last rehearsal" } else { "Last cutover" };
+    ui::card("last", title, html! { (began(frame, cutover)) (ui::badge(tone, state)) }, body)
+}
+
+pub(super) fn steps(cutover: Cutover) -> Markup {
+    ui::card("steps", "Steps", "", html! { div.pad { (step_list(cutover.0)) } })
+}
+
+fn title(cutover: Cutover) -> &'static str {
+    match cutover.0.stage() {
+        _ if cutover.0.needs_decision => "The leader waits for your decision",
+        _ if cutover.0.superseded => "The application has moved back",
+        CutoverStage::Preparing | CutoverStage::Blocking if cutover.0.rehearsal => "The rehearsal is running",
+        CutoverStage::Preparing | CutoverStage::Blocking => "The cutover is running",
+        CutoverStage::Committed | CutoverStage::Done => "The application belongs on the target",
+        CutoverStage::Undoing | CutoverStage::Undone => "The application belongs on the source",
+    }
+}
+
+fn began(frame: &Frame, cutover: Cutover) -> Markup {
+    let time_ms = cutover.began_at_ms();
+    html! { span.muted title=(format::time(time_ms, "%F %T UTC")) { "Began " (frame.age(time_ms)) " ago" } }
+}
+
+/// It has no confirmation, because every second of an outage counts, and an abort loses nothing.
+fn abort_button(frame: &Frame, cutover: Cutover) -> Markup {
+    html! {
+        @if let Some(action) = cutover.offered(CutoverOp::AbortCutover).filter(|it| frame.offers(it)) {
+            form method="post" action=(Url::new("action")) {
+                (form::hidden(action.url().params.iter()))
+                button.button.primary.danger data-action=(action.verb.name) title=(action.command_line()) { (action.verb.label) }
+            }
+        }
+    }
+}
+
+fn figures(frame: &Frame, cutover: Cutover) -> Markup {
+    let status = cutover.0;
+    let (side, address) = match status.stage() {
+        _ if cutover.is_in_force() => ("Target", status.target.clone()),
+        CutoverStage::Blocking => ("Neither side", "until the outcome is decided".to_owned()),
+        _ => ("Source", format::some_of(status.sources.iter().map(|it| it.address.as_str()))),
+    };
+    let is_ticking = status.in_outage && frame.leaderless_since_ms.is_none();
+    let clock = html! {
+        @if status.outage_began_at == 0 { "None yet" } @else {
+            span data-clock=[is_ticking.then_some(status.downtime_ms)] { (millis(status.downtime_ms)) }
+        }
+    };
+    let limit = html! {
+        @if status.stage() == CutoverStage::Blocking {
+            span.meter {
+                progress max=(status.max_downtime_ms) value=(status.downtime_ms) aria-label="Share of the limit" {}
+                span { "of " (millis(status.max_downtime_ms)) }
+            }
+        } @else { "the limit is " (millis(status.max_downtime_ms)) }
+    };
+    let (block, means) = match status.sources.first().map_or("", |it| it.block.as_str()) {
+        "" => (UNKNOWN, "not planned yet"),
+        _ if status.sources.windows(2).any(|pair| pair[0].block != pair[1].block) => ("Mixed", "differs by source"),
+        "accounts" => ("Accounts", "locks the application's accounts"),
+        "server" => ("Server", "makes the source read-only"),
+        _ => ("External", "you stop the application"),
+    };
+    let watch = status.steps.iter().rfind(|step| step.name == "watch").map_or("", |step| step.state.as_str());
+    let (late, note) = match watch {
+        _ if cutover.has_late_writes() => ("Found", "on the former source"),
+        "running" => ("None so far", "DM watches the former source"),
+        "done" => ("None seen", "the watch has ended"),
+        _ => (UNKNOWN, "watched after the commit point"),
+    };
+    html! {
+        (ui::stat("Downtime", clock, limit))
+        (ui::stat("Writes belong on", side, address))
+        (ui::stat("Write block", block, means))
+        (ui::stat("Late writes", late, note))
+    }
+}
+
+fn decision(frame: &Frame, cutover: Cutover) -> Markup {
+    let plan = if cutover.is_in_force() { "finish" } else { "undo" };
+    let body = html! {
+        p { "If nobody has changed the servers, let the leader " (plan) " the cutover." }
+        (ui::fixes(frame, cutover.offered(CutoverOp::ContinueCutover).as_slice()))
+        p { "If you have finished or undone it by hand, delete its record." }
+        (ui::fixes(frame, cutover.offered(CutoverOp::ForgetCutover).as_slice()))
+    };
+    html! { div.card.problem.bad data-decision { header { h2 { "Check both servers first" } } div.pad.stack { (body) } } }
+}
+
+fn outstanding(frame: &Frame, cutover: Cutover, text: &str) -> Markup {
+    let Some(name) = cutover.0.outstanding_commands.first() else { return html! {} };
+    html! {
+        div.card.problem.warn data-outstanding=(name) {
+            header { h2 { "The " (name) " command is outstanding" } }
+            div.pad.stack {
+                @if cutover.0.master_runs_commands {
+                    p { "The leader runs it from its configuration. If it cannot succeed, do its work yourself, and report that." }
+                } @else {
+                    p { "The dmctl that started the cutover runs it. If that dmctl is gone, run the command yourself, and report that." }
+                }
+                @if !text.is_empty() { (ui::code(text)) }
+                (ui::fixes(frame, cutover.offered(CutoverOp::CommandSucceeded).as_slice()))
+            }
+        }
+    }
+}
+
+fn finding(frame: &Frame, finding: &pb::CutoverFinding) -> Markup {
+    html! { div.found.(checklist::tone(&finding.severity)) { (checklist::finding(frame, finding)) } }
+}
+
+/// Consecutive steps of the outage form one group.
+fn step_list(status: &pb::CutoverStatus) -> Markup {
+    html! {
+        div.phases { @for phase in status.steps.chunk_by(|a, b| a.in_outage == b.in_outage) {
+            @let is_outage = phase.iter().any(|step| step.in_outage);
+            div.outage[is_outage] {
+                @if is_outage { small { "Outage" } }
+                ol { @for step in phase { (step_row(status, step)) } }
+            }
+        } }
+    }
+}
+
+fn step_row(status: &pb::CutoverStatus, step: &pb::CutoverStep) -> Markup {
+    let tone = match step.state.as_str() {
+        "done" => Tone::Good,
+        "running" => Tone::Busy,
+        "failed" => Tone::Bad,
+        _ => Tone::Neutral,
+    };
+    html! {
+        li.(tone) data-step=(step.name) data-state=(step.state) {
+            div {
+                (step.title) span.unseen { ", " (step.state) }
+                @if step.state == "running" && !status.waiting_for.is_empty() { small data-waiting { "Waits for " (status.waiting_for) } }
+            }
+            span.num.muted { @if step.state != "waiting" { (millis(step.duration_ms)) } }
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! The evidence that a cutover leaves: its write blocks, its commit point, its scripts and its validation report.
+
+use dm_proto::pb::{self, CutoverOp};
+use maud::{Markup, html};
+
+use crate::{
+    action::{Action, verbs::cutover::DRY_RUN},
+    format::{self, count, plural},
+    frame::Frame,
+    layout::{self, Kind},
+    status::cutover::Cutover,
+    ui::{self, Tone, listing::Listing},
+    url::Url,
+};
+
+/// The page with the result of each table at the commit point.
+pub fn validation(frame: &Frame, task: &str, report: &pb::ValidationReportResponse) -> String {
+    let listing = Listing::new(&frame.url);
+    let tone = |state: &str| match state {
+        "valid" | "equal" => Tone::Good,
+        "different" => Tone::Bad,
+        _ => Tone::Warn,
+    };
+    let tables = html! {
+        table {
+            thead { tr { th { "Source table" } th { "Result" } th.num { "Rows" } } }
+            tbody { @for table in listing.page(&report.tables) {
+                tr data-table=(table.src_table) {
+                    th scope="row" { (format::table(&table.src_table)) small { (table.source) } }
+                    td data-label="Result" {
+                        (ui::badge(tone(&table.state), &format::sentence(&table.state)))
+                        @for note in &table.notes { small { (ui::prose(note)) } }
+                    }
+                    td.num data-label="Rows" { (count(table.rows)) }
+                }
+            } }
+        }
+        (listing.pager(report.tables.len()))
+    };
+    let body = html! {
+        (layout::heading(
+            html! { "Validation report " (ui::badge(tone(&report.verdict), &format::sentence(&report.verdict))) },
+            html! { bdi { (task) } " at its commit point, " (report.created_at) },
+            html! { a.button href=(Url::task(task, "cutover")) { "Back" } },
+        ))
+        (ui::card("results", &plural(report.tables.len(), "table"), "", tables))
+        @if !report.caveats.is_empty() {
+            (ui::card("caveats", "What the verdict does not cover", "", html! {
+                div.pad { ul.lines { @for it in &report.caveats { li { (ui::prose(it)) } } } }
+            }))
+        }
+    };
+    layout::document(frame, Kind::Form, "Validation report", body)
+}
+
+pub(super) fn card(frame: &Frame, cutover: Cutover) -> Markup {
+    let (status, task) = (cutover.0, cutover.0.task.as_str());
+    let is_committed = status.sources.iter().any(|it| !it.binlog.is_empty());
+    let forget = cutover.offered(CutoverOp::ForgetCutover).filter(|_| !status.needs_decision);
+    let body = html! {
+        div.pad.stack {
+            dl.facts {
+                @for source in &status.sources {
+                    dt { "Source" }
+                    dd {
+                        (source.source) " at " (source.address)
+                        @if !source.binlog.is_empty() { small.mono { (source.binlog) " " (source.binlog_gtid) } }
+                        @if !source.restrictions.is_empty() { small { "Write block: " (source.restrictions.join("; ")) } }
+                    }
+                }
+                dt { "Target" }
+                dd { (status.target) @if !status.target_position.is_empty() { small.mono { (status.target_position) } } }
+            }
+            div.buttons {
+                @if is_committed && may_download(frame) {
+                    a.button href=(Url::new("cutover/validation").with("task", task)) data-report { "Validation report" }
+                }
+                (scripts(frame, &Url::new("cutover/script"), task, status.scripts.iter().map(String::as_str)))
+            }
+        }
+    };
+    ui::card("report", "Report", html! { @if let Some(action) = forget { (ui::button(frame, &action)) } }, body)
+}
+
+/// Download links, with the file names that the fixes use.
+pub(super) fn scripts<'a>(frame: &Frame, url: &Url, task: &str, names: impl Iterator<Item = &'a str>) -> Markup {
+    html! {
+        @for name in names.filter(|_| may_download(frame)) {
+            a.button href=(url.with("task", task).with("script", name)) download={ (task) "-" (name) ".sql" } data-script=(name) {
+                "↓ " (name) ".sql"
+            }
+        }
+    }
+}
+
+/// Scripts contain password hashes, so they need the role of a dry run, which returns them.
+fn may_download(frame: &Frame) -> bool {
+    frame.offers(&Action::new(&DRY_RUN))
+}

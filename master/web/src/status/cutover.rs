@@ -1,0 +1,89 @@
+//! What the record of a cutover means to a person.
+
+use dm_proto::pb::{CutoverOp, CutoverStage, CutoverStatus};
+
+use crate::{
+    action::{
+        Action, Verb,
+        verbs::cutover::{self as verbs, CUTOVER_ID},
+    },
+    ui::Tone,
+};
+
+/// The last cutover of a task.
+#[derive(Clone, Copy)]
+pub(crate) struct Cutover<'a>(pub(crate) &'a CutoverStatus);
+
+impl Cutover<'_> {
+    pub(crate) fn look(self) -> (Tone, &'static str) {
+        let status = self.0;
+        match (status.stage(), status.cause.as_str()) {
+            _ if status.needs_decision => (Tone::Bad, "Needs a decision"),
+            _ if status.superseded => (Tone::Neutral, "Moved back"),
+            _ if self.has_late_writes() => (Tone::Bad, "Late writes"),
+            _ if !status.outstanding_commands.is_empty() => (Tone::Warn, "Waits for a command"),
+            (CutoverStage::Preparing, _) => (Tone::Busy, "Preparing"),
+            (CutoverStage::Blocking, _) => (Tone::Warn, "Writes blocked"),
+            (CutoverStage::Committed, _) => (Tone::Busy, "Committed"),
+            (CutoverStage::Done, _) => (Tone::Good, "Cut over"),
+            (CutoverStage::Undoing, _) => (Tone::Busy, "Undoing"),
+            (CutoverStage::Undone, "rehearsed") => (Tone::Good, "Rehearsed"),
+            (CutoverStage::Undone, "cancelled") => (Tone::Neutral, "Aborted"),
+            (CutoverStage::Undone, "abandoned") => (Tone::Neutral, "Abandoned"),
+            (CutoverStage::Undone, "fell-back") => (Tone::Warn, "Fell back"),
+            (CutoverStage::Undone, "not-ready") => (Tone::Warn, "Refused"),
+            (CutoverStage::Undone, _) => (Tone::Bad, "Undone"),
+        }
+    }
+
+    /// Whether the application belongs on the target.
+    pub(crate) fn is_in_force(self) -> bool {
+        matches!(self.0.stage(), CutoverStage::Committed | CutoverStage::Done) && !self.0.superseded
+    }
+
+    /// Whether it no longer affects the servers, so that another one can begin.
+    pub(crate) fn is_over(self) -> bool {
+        self.0.stage() == CutoverStage::Undone || self.0.superseded
+    }
+
+    pub(crate) fn is_running(self) -> bool {
+        !matches!(self.0.stage(), CutoverStage::Done | CutoverStage::Undone)
+    }
+
+    pub(crate) fn needs_attention(self) -> bool {
+        self.0.needs_decision || self.has_late_writes() || !self.0.outstanding_commands.is_empty()
+    }
+
+    pub(crate) fn began_at_ms(self) -> i64 {
+        self.0.steps.first().map_or(0, |step| step.began_at)
+    }
+
+    /// An action on this cutover and no later one.
+    pub(crate) fn action(self, verb: &'static Verb) -> Action {
+        Action::on_task(verb, &self.0.task).with(CUTOVER_ID, &self.0.id.to_string())
+    }
+
+    /// The action for an operation, if the cutover accepts it now.
+    pub(crate) fn offered(self, op: CutoverOp) -> Option<Action> {
+        let action = match op {
+            CutoverOp::AbortCutover => self.action(&verbs::ABORT),
+            CutoverOp::ContinueCutover => self.action(&verbs::CONTINUE),
+            CutoverOp::ForgetCutover => self.action(&verbs::FORGET),
+            CutoverOp::AbandonCutover => self.action(&verbs::ABANDON),
+            CutoverOp::FallBack => self.action(&verbs::FALL_BACK),
+            CutoverOp::AddReverse => self.action(&verbs::ADD_REVERSE),
+            CutoverOp::CommandSucceeded => {
+                self.action(&verbs::COMMAND_DONE).with("command", self.0.outstanding_commands.first()?)
+            }
+            CutoverOp::InvalidCutoverOp | CutoverOp::CommandFailed => return None,
+        };
+        self.0.operations().any(|it| it == op).then_some(action)
+    }
+
+    pub(crate) fn has_late_writes(self) -> bool {
+        self.is_in_force() && self.0.findings.iter().any(|it| it.code == LATE_WRITE)
+    }
+}
+
+/// The error code of a write to the former source after the commit point.
+const LATE_WRITE: u32 = 60970;

@@ -1,0 +1,96 @@
+//! The Cutover tab in the states that the tests on real servers do not reach, and the requests of its buttons.
+
+use dm_proto::pb::{self, CutoverOp, CutoverStage};
+
+use super::{frame, response, running};
+use crate::{
+    action::{Action, Request},
+    frame::Frame,
+    page::{
+        overview,
+        task::{
+            self, Past, Setup, Tab,
+            cutover::{Details, DryRun},
+        },
+    },
+    url::Params,
+};
+
+fn action(query: &str) -> Action {
+    Action::from_params(&Params::parse(query.as_bytes())).unwrap()
+}
+
+fn cutover(stage: CutoverStage, operations: &[CutoverOp]) -> pb::CutoverStatus {
+    pb::CutoverStatus {
+        task: "t".into(),
+        id: 7,
+        stage: stage.into(),
+        steps: vec![pb::CutoverStep { began_at: 2_000, ..Default::default() }],
+        operations: operations.iter().map(|it| *it as i32).collect(),
+        scripts: vec!["accounts".into()],
+        ..Default::default()
+    }
+}
+
+fn tab(frame: &Frame, cutover: pb::CutoverStatus, dry_run: Option<DryRun>) -> String {
+    let past = Past { cutover: Some(Box::new(cutover)), ..Past::default() };
+    let tab = Tab::Cutover(past, Details { dry_run: dry_run.map(Into::into), ..Details::default() });
+    task::render(frame, &response(vec![running("t", 0)]), &Setup::default(), &tab).unwrap()
+}
+
+fn buttons(html: &str) -> Vec<&str> {
+    html.split("data-action=\"cutover").skip(1).filter_map(|rest| rest.split('"').next()).map(str::trim).collect()
+}
+
+#[test]
+fn a_form_chooses_options_but_no_traffic_command() {
+    let start = action("do=cutover&task=t&accept=schema&accept=settings&max-downtime=2m&pause-command=id&commands=id");
+    assert_eq!(start.command_line(), "dmctl cutover t --accept 'schema,settings' --max-downtime 2m");
+    let accept = vec!["schema".into(), "settings".into()];
+    let options = Some(pb::CutoverOptions { accept, max_downtime_ms: 120_000, ..Default::default() });
+    let request = pb::StartCutoverRequest { task: "t".into(), options, attended: false, commands: Vec::new() };
+    assert_eq!(start.request(), Request::StartCutover(request));
+    for limit in ["0s", "5", "-1s", "1h", "999999999999999999m"] {
+        assert!(!start.clone().with("max-downtime", limit).is_complete(), "{limit}");
+    }
+}
+
+#[test]
+fn the_preview_of_a_fallback_is_unconfirmed_and_names_its_cutover() {
+    let fall_back = action("do=cutover+--fall-back&task=t&cutover-id=7");
+    assert_eq!(fall_back.command_line(), "dmctl cutover t --fall-back");
+    let op = CutoverOp::FallBack.into();
+    let request = pb::OperateCutoverRequest { task: "t".into(), op, id: 7, ..Default::default() };
+    assert_eq!(fall_back.preview(), Some(Request::OperateCutover(request.clone())));
+    assert_eq!(fall_back.request(), Request::OperateCutover(pb::OperateCutoverRequest { confirmed: true, ..request }));
+}
+
+#[test]
+fn a_needed_decision_leads_the_overview_and_has_two_buttons() {
+    let operations = [CutoverOp::ContinueCutover, CutoverOp::ForgetCutover, CutoverOp::FallBack];
+    let stuck = pb::CutoverStatus { needs_decision: true, ..cutover(CutoverStage::Committed, &operations) };
+    let html = tab(&frame(""), stuck.clone(), None);
+    assert_eq!(buttons(&html), ["--continue", "--forget"]);
+    assert!(html.contains("let the leader finish") && html.contains("cutover-id=7") && html.contains("data-script"));
+
+    let viewer = tab(&Frame { allows: Box::new(|_| false), ..frame("") }, stuck.clone(), None);
+    assert!(buttons(&viewer).is_empty() && !viewer.contains("data-script"));
+
+    let newer = pb::CutoverStatus { task: "u".into(), id: 8, ..cutover(CutoverStage::Done, &[]) };
+    let html = overview::render(&frame(""), &response(Vec::new()), &[newer, stuck]);
+    let listed: Vec<&str> = html.split("data-migration=\"").skip(1).map(|rest| &rest[..1]).collect();
+    assert!(listed == ["t", "u"] && html.contains("<title>(1) Tasks"), "{html}");
+}
+
+#[test]
+fn only_the_newest_checklist_offers_the_cutover() {
+    let ready = pb::CutoverChecklist { ready: true, may_start: true, ..Default::default() };
+    let response = pb::CheckCutoverResponse { checklist: Some(ready), ..Default::default() };
+    let at = |time_ms| DryRun { action: action("do=cutover&task=t"), time_ms, response: response.clone() };
+    let refused = pb::CutoverStatus { checklist: Some(Default::default()), ..cutover(CutoverStage::Undone, &[]) };
+    let moved_back = pb::CutoverStatus { superseded: true, ..cutover(CutoverStage::Done, &[]) };
+    for last in [refused, moved_back] {
+        assert_eq!(buttons(&tab(&frame(""), last.clone(), Some(at(1_000)))), ["--dry-run"]);
+        assert_eq!(buttons(&tab(&frame(""), last, Some(at(3_000)))), ["--dry-run", "--rehearse", ""]);
+    }
+}
