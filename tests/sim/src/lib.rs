@@ -1,11 +1,14 @@
 //! Simulation of the control plane: Raft, the state machine, the scheduler and the session protocol in one thread, with
 //! simulated time, network, disks, workers and target. One seed determines everything.
 //!
+//! [`cutover`] is a second, smaller simulation on the same executor.
+//!
 //! docs/proofs.md describes which parts are production code, which are reimplemented, and how to replay a seed.
 
 pub mod campaign;
 pub mod checkers;
 pub mod client;
+pub mod cutover;
 pub mod disk;
 pub mod history;
 pub mod leader;

@@ -1,0 +1,52 @@
+//! Cutovers keep their invariants under every fault at every step, and each broken rule of the driver is detected.
+//!
+//! `DM_SIM_SEEDS` sets the number of seeds in tens, because these runs are short, and `DM_SEED` the first.
+
+use dm_sim::cutover::{Coverage, Fault, Invariant, Mutant, run};
+
+/// Every mutant must be caught by this many seeds, and that many must cover every fault at every step.
+const N_SEEDS: u64 = 600;
+
+fn variable(name: &str) -> Option<u64> {
+    std::env::var(name).ok()?.parse().ok()
+}
+
+#[test]
+fn no_seed_breaks_an_invariant_of_the_cutover() {
+    let first = variable("DM_SEED").unwrap_or(0);
+    let n_seeds = variable("DM_SIM_SEEDS").map_or(N_SEEDS, |n| N_SEEDS.max(10 * n));
+    let mut coverage = Coverage::default();
+    for seed in first..first + n_seeds {
+        run(seed, None, &mut coverage).unwrap_or_else(|violation| panic!("{violation}"));
+    }
+    let hits = std::mem::take(&mut coverage.hits);
+    println!("{n_seeds} seeds: {coverage:?}");
+    for pair in Fault::ALL.into_iter().flat_map(|fault| Fault::AIMS.map(|step| (fault, step))) {
+        assert!(hits.contains(&pair), "no seed has {pair:?}");
+    }
+    let Coverage { n_commits_back, n_commits_merged, n_undos, n_late_statements, .. } = coverage;
+    assert!(![n_commits_back, n_commits_merged, n_undos, n_late_statements].contains(&0));
+}
+
+#[test]
+fn every_mutant_of_the_cutover_breaks_its_invariant() {
+    use Invariant::*;
+    for (mutant, invariant) in [
+        (Mutant::OpenBeforeCommit, OneWritableSide),
+        (Mutant::UndoAfterCommit, OneWritableSide),
+        (Mutant::UnblockBeforeUndo, OneWritableSide),
+        (Mutant::NoDeadline, OneWritableSide),
+        (Mutant::NoConfirmation, OneWritableSide),
+        (Mutant::NoKill, BoundedOutage),
+        (Mutant::NoLimit, BoundedOutage),
+        (Mutant::DrainsFirstSource, ExactlyOnce),
+        (Mutant::ResumeBeforeDrop, ExactlyOnce),
+        (Mutant::ReverseFromNow, ExactlyOnce),
+        (Mutant::StaleTaskList, ExactlyOnce),
+    ] {
+        let breaks =
+            |seed: &u64| run(*seed, Some(mutant), &mut Coverage::default()).is_err_and(|it| it.invariant == invariant);
+        let seed = (0..N_SEEDS).find(breaks).unwrap_or_else(|| panic!("{mutant:?} does not break {invariant:?}"));
+        println!("{mutant:?} breaks {invariant:?} with seed {seed}");
+    }
+}
