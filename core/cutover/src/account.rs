@@ -38,6 +38,8 @@ pub struct Destination {
     pub is_foreign: bool,
     /// The authentication plugins with which a client can log in.
     pub plugins: BTreeSet<String>,
+    /// With it, MySQL takes the name of a database in a GRANT literally, even its backslashes.
+    pub has_partial_revokes: bool,
 }
 
 /// How an account's privileges reach the migrated databases.
@@ -61,7 +63,10 @@ pub enum Fault {
     /// Its password cannot be carried over, was left out, or has expired.
     NeedsPassword(String),
     /// No client can log in with the plugin that it has in the target.
-    UnusablePlugin { name: String, plugin: String },
+    UnusablePlugin {
+        name: String,
+        plugin: String,
+    },
     OtherPassword(String),
 }
 
@@ -101,14 +106,22 @@ impl Account {
     }
 
     /// Whether the target has the account with its privileges. `all` and `in_target` are the accounts of the servers.
-    pub fn access_fault(&self, all: &[Self], routes: &Routes, in_target: &[Self]) -> Option<Fault> {
+    pub fn access_fault(
+        &self,
+        all: &[Self],
+        routes: &Routes,
+        in_target: &[Self],
+        destination: &Destination,
+    ) -> Option<Fault> {
         let Some(other) = self.counterpart(in_target) else { return Some(Fault::Missing) };
         let needed = self.narrowed_with_roles(all, routes);
-        let needed: Vec<Line> = needed.iter().filter_map(|it| Some(Line::parse(&route(it, routes).ok()?.sql))).collect();
+        let needed: Vec<Line> =
+            needed.iter().filter_map(|it| Some(Line::parse(&route(it, routes).ok()?.sql))).collect();
         // An application that had no need for SET ROLE in the source will not run it in the target.
         let uses_roles = other.has_default_role() || !self.has_default_role();
         let holders = other.with_roles(if uses_roles { in_target } else { &[] });
-        let held: Vec<Line> = holders.iter().flat_map(|it| &it.grants).map(|it| Line::parse(it)).collect();
+        let mut held: Vec<Line> = holders.iter().flat_map(|it| &it.grants).map(|it| Line::parse(it)).collect();
+        held.retain(|it| !(destination.has_partial_revokes && it.has_pattern()));
         let missing = Vec::from_iter(access::missing(&needed, &held)).join("; ");
         (!missing.is_empty()).then_some(Fault::LacksPrivileges(missing))
     }
@@ -169,6 +182,16 @@ impl Destination {
             Product::MySql | Product::TiDb => "WITH mysql_native_password ",
         };
         format!("ALTER USER {name} IDENTIFIED {plugin}BY <password> ACCOUNT UNLOCK")
+    }
+
+    /// Takes the escapes out of a routed GRANT or REVOKE, if the target would not understand them.
+    fn spell(&self, mut routed: Routed, routes: &Routes) -> Routed {
+        for name in routes.databases.values().filter(|_| self.has_partial_revokes && routed.names_database) {
+            let [escaped, plain] = [&name.replace('_', "\\_").replace('%', "\\%"), name]
+                .map(|it| format!(" ON {}.* ", quote_identifier(it)));
+            routed.sql = routed.sql.replacen(&escaped, &plain, 1);
+        }
+        routed
     }
 
     fn keeps_password(&self, login: &Login<'_>) -> bool {

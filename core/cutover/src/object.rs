@@ -118,10 +118,17 @@ impl Creation {
     /// print differently. False if either is unreadable.
     pub fn differs_from(&self, existing: Definition, dialects: Dialects) -> bool {
         let existing = Self::new(self.object.clone(), existing, &Routes::default());
-        let [own, other] = [self, &existing].map(|it| {
-            let tokens = Tokens::in_context(&it.definition.sql, &it.definition.context());
+        let tokens = [self, &existing].map(|it| Tokens::in_context(&it.definition.sql, &it.definition.context()));
+        // MariaDB prints a view's column list as aliases, in place of the original ones.
+        let has_column_list = tokens.iter().any(|it| view_name_idx(it).is_some_and(|idx| it.is(idx + 1, &["("])));
+        let [own, other] = tokens.map(|tokens| {
             // A server stores the body of a program as it was written, but prints that of a view itself.
             let mut words = match (self.object.kind, dialects) {
+                (Kind::View, Dialects::Different) if has_column_list => {
+                    let body_idx = tokens.find(0, &["AS"]).unwrap_or(0);
+                    let counts = |idx: usize| idx > body_idx && !tokens.is(idx - 1, &["AS"]);
+                    Vec::from_iter(tokens.operands_where(counts))
+                }
                 (Kind::View, Dialects::Different) => Vec::from_iter(tokens.operands()),
                 _ => without_spellings(&tokens.words()),
             };
@@ -140,6 +147,11 @@ impl Creation {
     /// The statement that removes it from the target. It can be repeated.
     pub fn drop_sql(&self) -> String {
         format!("DROP {} IF EXISTS {}", self.object.kind.keyword(), self.name)
+    }
+
+    /// Whether it uses this object of the target.
+    pub fn needs(&self, name: &TableName) -> bool {
+        self.references.contains(name)
     }
 
     /// Whether it uses one of these objects of the target.
@@ -183,23 +195,37 @@ pub fn in_dependency_order(mut waiting: Vec<Creation>) -> Vec<Creation> {
     ordered
 }
 
+/// The index of the last token of the name in CREATE VIEW.
+fn view_name_idx(tokens: &Tokens<'_>) -> Option<usize> {
+    let idx = tokens.find(0, &["VIEW"])? + 1;
+    Some(if tokens.is(idx + 1, &["."]) { idx + 2 } else { idx })
+}
+
 /// Leaves out qualifying dots, an event's status, and the display widths and charsets that servers add to a RETURNS.
 fn without_spellings(mut words: &[String]) -> Vec<String> {
     let mut kept: Vec<String> = Vec::new();
     while let [word, rest @ ..] = words {
-        let is_return_type = kept.iter().rev().take(8).any(|it| it == "returns");
         let previous = kept.last().map_or("", String::as_str);
+        let follows_type = kept.iter().rev().nth(1).is_some_and(|it| it == "returns");
         let n_skipped = match word.as_str() {
             "." => 1,
             "enable" | "disable" if previous == "preserve" => 1,
-            "charset" | "collate" if is_return_type => 2,
-            "(" if is_return_type && (previous.ends_with("int") || previous == "year") => 3,
+            "charset" | "collate" if ends_with_return_type(&kept) => 2,
+            "(" if follows_type && (previous.ends_with("int") || previous == "year") => 3,
             _ => 0,
         };
-        kept.extend((n_skipped == 0).then(|| word.clone()));
+        // In MariaDB, JSON is an alias.
+        let word = if previous == "returns" && word == "json" { "longtext" } else { word };
+        kept.extend((n_skipped == 0).then(|| word.to_owned()));
         words = words.get(n_skipped..).filter(|_| n_skipped > 0).unwrap_or(rest);
     }
     kept
+}
+
+/// Whether only a type's name and its parentheses follow the first RETURNS.
+fn ends_with_return_type(words: &[String]) -> bool {
+    let rest = words.iter().position(|it| it == "returns").and_then(|idx| words.get(idx + 2..));
+    rest.is_some_and(|it| it.is_empty() || (it[0] == "(" && it.iter().position(|it| it == ")") == Some(it.len() - 1)))
 }
 
 #[cfg(test)]
@@ -214,6 +240,28 @@ mod tests {
         let creation = Creation::new(object, definition, &Routes::default());
         assert_eq!(creation.in_source().refusal, creation.refusal);
         creation.refusal.is_some()
+    }
+
+    #[test]
+    fn what_servers_print_differently_is_no_other_definition() {
+        let differs = |kind, one: &str, other: &str| {
+            let object =
+                Object { kind, name: TableName::new("s", "o"), table: None, definer: String::new(), is_active: false };
+            let [one, other] =
+                [one, other].map(|it| Definition { sql: format!("CREATE {it}"), ..Definition::default() });
+            Creation::new(object, one, &Routes::default()).differs_from(other, Dialects::Different)
+        };
+        let function = |one, other| {
+            differs(Kind::Function, &format!("FUNCTION o() RETURNS {one}"), &format!("FUNCTION o() RETURNS {other}"))
+        };
+        assert!(!function("int RETURN 1", "int(11) RETURN 1"));
+        assert!(!function("json RETURN 1", "longtext CHARSET utf8mb4 COLLATE utf8mb4_bin RETURN 1"));
+        assert!(!function("enum('a','b','c','d') RETURN 1", "enum('a','b','c','d') CHARSET latin1 RETURN 1"));
+        assert!(function("text RETURN a COLLATE x", "text RETURN a COLLATE y"));
+        let listed = "VIEW `s`.`o` (`x`) AS select `a` AS `b` from `t`";
+        assert!(!differs(Kind::View, listed, "VIEW `o` AS select `a` AS `x` from `t`"));
+        assert!(differs(Kind::View, listed, "VIEW `o` AS select `c` AS `x` from `t`"));
+        assert!(differs(Kind::View, "VIEW `o` AS select `a` AS `x`", "VIEW `o` AS select `a` AS `y`"));
     }
 
     #[test]

@@ -44,7 +44,8 @@ pub fn differences(shards: &[Shard], target: &ShownTable) -> Vec<Difference> {
     }
     for shard in shards {
         let order = if shards.len() == 1 { columns::Order::Kept } else { columns::Order::Free };
-        for loss in [columns::losses(shard, target, order), keys::losses(shard, target), options(shard, target)].concat()
+        for loss in
+            [columns::losses(shard, target, order), keys::losses(shard, target), options(shard, target)].concat()
         {
             if !found.contains(&loss) {
                 found.push(loss);
@@ -73,5 +74,8 @@ fn options(shard: &Shard, target: &ShownTable) -> Vec<Difference> {
         ("is not partitioned", shard.table.is_partitioned() && !target.is_partitioned()),
         ("has no system versioning", shard.table.def.is_system_versioned() && !target.def.is_system_versioned()),
     ];
-    lost.into_iter().filter(|it| it.1).map(|(text, _)| Difference { text: text.to_owned(), repair: Vec::new() }).collect()
+    lost.into_iter()
+        .filter(|it| it.1)
+        .map(|(text, _)| Difference { text: text.to_owned(), repair: Vec::new() })
+        .collect()
 }

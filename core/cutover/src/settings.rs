@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_ddl::table::{of_collation, print::quote_text, standard_name};
+use dm_ddl::table::{print::quote_text, standard_name};
 use dm_model::Product;
 
 /// Variables that change results, and must be equal.
@@ -40,7 +40,8 @@ const TIME_LIMITS: [&str; 2] = ["max_execution_time", "max_statement_time"];
 const STATIC: [&str; 2] = ["ft_min_word_len", "innodb_ft_min_token_size"];
 
 /// Modes that only refuse statements. The target may lack them.
-const REFUSING_MODES: [&str; 4] = ["ONLY_FULL_GROUP_BY", "NO_ZERO_DATE", "NO_ZERO_IN_DATE", "ERROR_FOR_DIVISION_BY_ZERO"];
+const REFUSING_MODES: [&str; 4] =
+    ["ONLY_FULL_GROUP_BY", "NO_ZERO_DATE", "NO_ZERO_IN_DATE", "ERROR_FOR_DIVISION_BY_ZERO"];
 /// Modes that change the meaning of statements, and exist in every product.
 const COMMON_MODES: [&str; 11] = [
     "STRICT_TRANS_TABLES",
@@ -83,15 +84,36 @@ pub struct Difference {
     pub assignment: Option<String>,
 }
 
+/// What the migration shows about the settings on which the application depends.
+#[derive(Debug, Clone, Default)]
+pub struct Usage {
+    /// The collation of each text column: in the source, and in the target.
+    pub collations: BTreeSet<(String, String)>,
+    /// The name of a migrated table or database has a capital letter.
+    pub has_capitals: bool,
+    /// There are several sources, which may use `auto_increment_*` to keep their keys apart.
+    pub is_merged: bool,
+    /// The application has run on the target before, and thus within its limits.
+    pub is_way_back: bool,
+}
+
+impl Usage {
+    /// Another collation of the columns that had `own`, if a session with `other` would not match them. Comparing such
+    /// a column with a user variable or a CAST then fails with error 1267.
+    fn unmatched(&self, own: &str, other: &str) -> Option<&str> {
+        self.collations.iter().find(|(from, to)| from == own && to != other).map(|(_, to)| to.as_str())
+    }
+}
+
 impl Settings {
-    /// How `target` differs from this source. `collations` are those of the target. `has_capitals`: whether the name
-    /// of a migrated table or database has a capital letter.
-    pub fn differences(&self, target: &Self, collations: &BTreeSet<String>, has_capitals: bool) -> Vec<Difference> {
+    /// How `target` differs from this source.
+    pub fn differences(&self, target: &Self, usage: &Usage) -> Vec<Difference> {
         let mut found = Vec::from_iter(self.time_zone(target));
         found.extend(self.sql_mode(target));
-        found.extend(self.connection_collation(target, collations));
-        found.extend(self.server_collation(target, collations));
-        let variables = EQUAL.iter().chain(&LIMITS).chain(&TIME_LIMITS);
+        found.extend(self.connection_collation(target, usage));
+        found.extend(self.server_collation(target, usage));
+        let equal = EQUAL.iter().filter(|name| !(usage.is_merged && name.starts_with("auto_increment")));
+        let variables = equal.chain(LIMITS.iter().chain(&TIME_LIMITS).filter(|_| !usage.is_way_back));
         // Some versions have both names of the isolation level.
         let is_alias = |name: &str| name == "tx_isolation" && target.variables.contains_key("transaction_isolation");
         found.extend(variables.filter(|name| !is_alias(name)).filter_map(|name| self.variable(target, name)));
@@ -104,7 +126,7 @@ impl Settings {
         }
         // With 1, the source does not even show how the application spells its names.
         let case = [self, target].map(|it| it.value("lower_case_table_names").unwrap_or("0"));
-        if matches!(case, ["1" | "2", "0"]) || (has_capitals && case == ["0", "1"]) {
+        if matches!(case, ["1" | "2", "0"]) || (usage.has_capitals && case == ["0", "1"]) {
             let text = format!("`lower_case_table_names` is {} instead of {}", case[1], case[0]);
             found.push(Difference { text, assignment: None });
         }
@@ -138,7 +160,12 @@ impl Settings {
 
     fn time_zone(&self, target: &Self) -> Option<Difference> {
         let offset = |seconds: &i64| {
-            format!("{}{:02}:{:02}", if *seconds < 0 { '-' } else { '+' }, seconds.abs() / 3600, seconds.abs() / 60 % 60)
+            format!(
+                "{}{:02}:{:02}",
+                if *seconds < 0 { '-' } else { '+' },
+                seconds.abs() / 3600,
+                seconds.abs() / 60 % 60
+            )
         };
         let offsets = |it: &Self| Vec::from_iter(it.offsets_seconds.iter().map(offset).collect::<BTreeSet<_>>());
         let describe = |it: &Self| format!("{} ({})", it.value("time_zone").unwrap_or("?"), offsets(it).join(", "));
@@ -176,28 +203,31 @@ impl Settings {
         modes.map(|it| if it == "STRICT_ALL_TABLES" { "STRICT_TRANS_TABLES" } else { it }).collect()
     }
 
-    fn connection_collation(&self, target: &Self, collations: &BTreeSet<String>) -> Option<Difference> {
+    fn connection_collation(&self, target: &Self, usage: &Usage) -> Option<Difference> {
         let (own, other) = (&self.connection_collation, &target.connection_collation);
-        let has = |name| target.variables.contains_key(name) && collations.contains(own);
-        let assignment = match own.as_str() {
+        // The connection's collation also decides how literals and the results of functions compare.
+        let changes_case = own.ends_with("_ci") != other.ends_with("_ci");
+        let wanted = usage.unmatched(own, other).filter(|_| own != other).or(changes_case.then_some(own))?;
+        let has = |name| target.variables.contains_key(name);
+        let assignment = match wanted {
             // It accepts only these.
             "utf8mb4_general_ci" | "utf8mb4_0900_ai_ci" if has("default_collation_for_utf8mb4") => {
-                Some(format!("default_collation_for_utf8mb4 = '{own}'"))
+                Some(format!("default_collation_for_utf8mb4 = '{wanted}'"))
             }
-            _ if has("character_set_collations") => Some(format!("character_set_collations = 'utf8mb4={own}'")),
+            _ if has("character_set_collations") => Some(format!("character_set_collations = 'utf8mb4={wanted}'")),
             _ => None,
         };
-        let text = format!("a utf8mb4 connection gets the collation {other} instead of {own}");
-        (own != other).then_some(Difference { text, assignment })
+        let text = format!("a utf8mb4 connection gets the collation {other} instead of {wanted}");
+        Some(Difference { text, assignment })
     }
 
-    /// Some drivers adopt it. They lose nothing if it moves from another charset to utf8mb4.
-    fn server_collation(&self, target: &Self, collations: &BTreeSet<String>) -> Option<Difference> {
+    /// Some drivers adopt it for their connections, with its charset.
+    fn server_collation(&self, target: &Self, usage: &Usage) -> Option<Difference> {
         let [own, other] = [self, target].map(|it| standard_name(it.value("collation_server").unwrap_or_default()));
-        let widens = of_collation(&own) != Some("utf8mb4") && of_collation(&other) == Some("utf8mb4");
-        (own != other && !widens && collations.contains(&own)).then(|| Difference {
-            text: format!("`collation_server` is {other} instead of {own}"),
-            assignment: Some(format!("collation_server = '{}'", own.replace("utf8mb3", "utf8"))),
+        let wanted = usage.unmatched(&own, &other).filter(|_| own != other)?;
+        Some(Difference {
+            text: format!("`collation_server` is {other} instead of {wanted}"),
+            assignment: Some(format!("collation_server = {}", quote_text(&wanted.replace("utf8mb3", "utf8")))),
         })
     }
 }
@@ -219,7 +249,11 @@ mod tests {
 
     /// `-` stands for a difference without an assignment.
     fn fixes(source: &Settings, target: &Settings) -> String {
-        let found = source.differences(target, &["utf8mb4_general_ci".to_owned()].into(), false);
+        fixes_for(source, target, &Usage::default())
+    }
+
+    fn fixes_for(source: &Settings, target: &Settings, usage: &Usage) -> String {
+        let found = source.differences(target, usage);
         found.iter().map(|it| it.assignment.as_deref().unwrap_or("-")).collect::<Vec<_>>().join("; ")
     }
 
@@ -230,8 +264,16 @@ mod tests {
             ("sql_mode=ANSI_QUOTES", "sql_mode=NO_ZERO_DATE,STRICT_ALL_TABLES,TRADITIONAL", "sql_mode = 'ANSI_QUOTES'"),
             ("sql_mode=ORACLE", "sql_mode=", "-"),
             ("wait_timeout=10 max_execution_time=5", "wait_timeout=20 max_execution_time=0", ""),
-            ("wait_timeout=20 max_execution_time=0", "wait_timeout=9 max_execution_time=5", "wait_timeout = 20; max_execution_time = 0"),
-            ("tx_isolation=READ-COMMITTED", "tx_isolation=X transaction_isolation=X", "transaction_isolation = 'READ-COMMITTED'"),
+            (
+                "wait_timeout=20 max_execution_time=0",
+                "wait_timeout=9 max_execution_time=5",
+                "wait_timeout = 20; max_execution_time = 0",
+            ),
+            (
+                "tx_isolation=READ-COMMITTED",
+                "tx_isolation=X transaction_isolation=X",
+                "transaction_isolation = 'READ-COMMITTED'",
+            ),
             ("max_connections=500", "max_connections=151", ""),
             ("max_connections=500", "max_connections=99", "max_connections = 500"),
             ("lower_case_table_names=0", "lower_case_table_names=1", ""),
@@ -239,6 +281,38 @@ mod tests {
         ] {
             assert_eq!(fixes(&server(source), &server(target)), expected, "{source}");
         }
+    }
+
+    #[test]
+    fn a_collation_counts_if_it_no_longer_matches_the_columns() {
+        let source = server("collation_server=utf8mb4_general_ci");
+        let target = |name: &str| Settings {
+            connection_collation: name.to_owned(),
+            ..server(&format!("collation_server={name} default_collation_for_utf8mb4={name}"))
+        };
+        let columns =
+            |name: &str| Usage { collations: [(name.to_owned(), name.to_owned())].into(), ..Usage::default() };
+        let connection = "default_collation_for_utf8mb4 = 'utf8mb4_general_ci'";
+        assert_eq!(
+            fixes_for(&source, &target("utf8mb4_0900_ai_ci"), &columns("utf8mb4_general_ci")),
+            format!("{connection}; collation_server = 'utf8mb4_general_ci'")
+        );
+        assert_eq!(fixes_for(&source, &target("utf8mb4_0900_ai_ci"), &columns("utf8mb4_unicode_ci")), "");
+        assert_eq!(fixes_for(&source, &target("utf8mb4_bin"), &columns("utf8mb4_unicode_ci")), connection);
+    }
+
+    #[test]
+    fn a_merge_and_the_way_back_excuse_their_differences() {
+        let source = server("auto_increment_offset=2 max_allowed_packet=64");
+        let target = server("auto_increment_offset=1 max_allowed_packet=16");
+        assert_eq!(
+            fixes_for(&source, &target, &Usage { is_merged: true, ..Usage::default() }),
+            "max_allowed_packet = 64"
+        );
+        assert_eq!(
+            fixes_for(&source, &target, &Usage { is_way_back: true, ..Usage::default() }),
+            "auto_increment_offset = 2"
+        );
     }
 
     #[test]

@@ -105,6 +105,11 @@ impl<'a> Tokens<'a> {
     /// The quoted names and the literals, which is all that survives when another server prints an expression: servers
     /// rename functions, add parentheses, turn `NOT a` into `0 = a`, and garble strings that are not plain ASCII.
     pub(crate) fn operands(&self) -> BTreeSet<String> {
+        self.operands_where(|_| true)
+    }
+
+    /// The [`operands`](Self::operands) among the tokens whose index `counts`.
+    pub(crate) fn operands_where(&self, counts: impl Fn(usize) -> bool) -> BTreeSet<String> {
         let is_plain = |text: &str| text.chars().all(|c| c.is_ascii() && !"\\'?".contains(c));
         let operand = |idx| match self.kind(idx)? {
             // Only some servers quote the name of a function.
@@ -113,7 +118,7 @@ impl<'a> Tokens<'a> {
             TokenKind::Number => Some(self.text(idx).to_owned()).filter(|it| it.parse().is_ok_and(|n: u64| n > 1)),
             TokenKind::QuotedName | TokenKind::Word | TokenKind::Symbol(_) => None,
         };
-        (0..self.len()).filter_map(operand).collect()
+        (0..self.len()).filter(|idx| counts(*idx)).filter_map(operand).collect()
     }
 }
 

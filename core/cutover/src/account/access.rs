@@ -18,7 +18,12 @@ const ALL: &str = "ALL PRIVILEGES";
 /// A line of SHOW GRANTS, or a statement of the accounts script.
 pub(super) enum Line {
     /// GRANT, or MySQL's partial REVOKE.
-    Privileges { is_revoked: bool, privileges: Vec<Privilege>, level: Level, has_grant_option: bool },
+    Privileges {
+        is_revoked: bool,
+        privileges: Vec<Privilege>,
+        level: Level,
+        has_grant_option: bool,
+    },
     /// The names of granted roles, as [`Account::name`](super::Account::name) spells them.
     Roles(Vec<String>),
     /// MariaDB's SET DEFAULT ROLE.
@@ -38,7 +43,10 @@ pub(super) enum Level {
     /// A pattern.
     Database(String),
     /// `kind` is `PROCEDURE` or the like, and empty for a table or view.
-    Object { kind: String, name: TableName },
+    Object {
+        kind: String,
+        name: TableName,
+    },
 }
 
 impl Line {
@@ -89,6 +97,11 @@ impl Line {
         (!list.is_empty()).then(|| format!("{verb} {list} ON {level} {to} {account}{option}"))
     }
 
+    /// Whether it needs a server that reads the name of its database as a pattern.
+    pub(super) fn has_pattern(&self) -> bool {
+        matches!(self, Self::Privileges { level: Level::Database(name), .. } if name.contains(['\\', '%']))
+    }
+
     /// Whether it is a line of this kind that includes the privilege.
     fn includes(&self, revokes: bool, needed: &Privilege, on: &Level) -> bool {
         let Self::Privileges { is_revoked, privileges, level, .. } = self else { return false };
@@ -133,14 +146,15 @@ impl Privilege {
 }
 
 impl Level {
-    /// `other` names one database at most.
+    /// `other` names one database at most. Case is ignored, as by a target with `lower_case_table_names`.
     fn includes(&self, other: &Self) -> bool {
+        let covers = |pattern: &str, name: &str| matches_pattern(&pattern.to_lowercase(), &name.to_lowercase());
         match (self, other) {
             (Self::Global, _) => true,
             (Self::Database(pattern), Self::Database(name)) => {
-                matches_pattern(pattern, &name.replace("\\_", "_").replace("\\%", "%"))
+                covers(pattern, &name.replace("\\_", "_").replace("\\%", "%"))
             }
-            (Self::Database(pattern), Self::Object { name, .. }) => matches_pattern(pattern, &name.schema),
+            (Self::Database(pattern), Self::Object { name, .. }) => covers(pattern, &name.schema),
             // MariaDB shows the names of routines in lower case.
             (Self::Object { kind, name }, Self::Object { kind: same, name: other }) => {
                 kind == same && name.to_string().eq_ignore_ascii_case(&other.to_string())

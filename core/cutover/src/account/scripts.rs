@@ -55,8 +55,9 @@ impl Scripts {
             let default_roles = Some(Login::parse(&account.create_sql).default_roles);
             // CREATE USER IF NOT EXISTS does not set them for an account that exists.
             let default_roles = default_roles.filter(|it| !it.is_empty() && !destination.is_foreign);
-            for sql in statements.into_iter().chain(default_roles.map(|it| format!("SET DEFAULT ROLE {it} TO {name}"))) {
-                let routed = route(&sql, routes);
+            for sql in statements.into_iter().chain(default_roles.map(|it| format!("SET DEFAULT ROLE {it} TO {name}")))
+            {
+                let routed = route(&sql, routes).map(|it| destination.spell(it, routes));
                 is_needed |= routed.is_ok();
                 let is_late = routed.as_ref().is_ok_and(|it| !it.references.is_disjoint(missing));
                 let script = if is_late { &mut self.object_grants } else { &mut grants };

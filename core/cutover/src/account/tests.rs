@@ -19,7 +19,7 @@ fn routes() -> Routes {
 }
 
 fn destination(product: Product, is_foreign: bool, plugin: &str) -> Destination {
-    Destination { product, is_foreign, plugins: [plugin.to_owned()].into() }
+    Destination { product, is_foreign, plugins: [plugin.to_owned()].into(), has_partial_revokes: false }
 }
 
 fn statements(accounts: &[Account], destination: &Destination) -> Vec<String> {
@@ -37,7 +37,9 @@ fn a_mariadb_account_keeps_its_hash_tls_and_the_privileges_of_its_roles() {
     assert_eq!(
         statements(&accounts, &destination(Product::MySql, true, "mysql_native_password")),
         [
-            &format!("CREATE USER IF NOT EXISTS `app`@`%` IDENTIFIED WITH mysql_native_password AS {HASH} REQUIRE SSL;"),
+            &format!(
+                "CREATE USER IF NOT EXISTS `app`@`%` IDENTIFIED WITH mysql_native_password AS {HASH} REQUIRE SSL;"
+            ),
             "GRANT UPDATE (`a`), UPDATE (`b`) ON `my_shop`.`t` TO `app`@`%`;",
             r"GRANT SELECT ON `my\_shop`.* TO `app`@`%`;",
         ]
@@ -48,7 +50,8 @@ fn a_mariadb_account_keeps_its_hash_tls_and_the_privileges_of_its_roles() {
 
 #[test]
 fn a_tidb_without_tls_cannot_serve_caching_sha2_password() {
-    let (account, tidb) = (app(SHA2, &["SELECT ON `shop`.*"]), destination(Product::TiDb, false, "mysql_native_password"));
+    let (account, tidb) =
+        (app(SHA2, &["SELECT ON `shop`.*"]), destination(Product::TiDb, false, "mysql_native_password"));
     let (name, plugin) = (account.name(), "caching_sha2_password".to_owned());
     assert_eq!(account.login_fault(None, &tidb), Some(Fault::NeedsPassword(name.clone())));
     assert_eq!(account.login_fault(Some(&account), &tidb), Some(Fault::UnusablePlugin { name, plugin }));
@@ -72,10 +75,16 @@ fn privileges_are_compared_by_what_they_allow() {
         ("SELECT, PROCESS ON *.*", "SELECT ON `my%`.*", None),
         ("UPDATE (`a`) ON `shop`.`t`", "SELECT,UPDATE ON my_shop.t", None),
         ("SELECT ON `other`.*", "USAGE ON *.*", None),
+        ("SELECT ON `shop`.*", "SELECT ON `My_Shop`.*", None),
         ("SELECT, INSERT ON `shop`.*", "SELECT ON `my_shop`.*", Some(r"INSERT ON `my\_shop`.*")),
         ("UPDATE ON `shop`.`t`", "UPDATE (`a`) ON `my_shop`.`t`", Some("UPDATE ON `my_shop`.`t`")),
     ] {
-        let fault = app("", &[source]).access_fault(&[], &routes(), &[app("", &[target])]);
+        let fault = app("", &[source]).access_fault(
+            &[],
+            &routes(),
+            &[app("", &[target])],
+            &destination(Product::MySql, false, ""),
+        );
         assert_eq!(fault, missing.map(|it| Fault::LacksPrivileges(it.to_owned())), "{source}");
     }
 }
@@ -88,4 +97,14 @@ fn global_privileges_do_not_show_that_an_account_uses_the_databases() {
     assert_eq!(reach("SELECT ON `shop`.`t`"), Reach::Granted);
     assert_eq!(reach("REPLICATION SLAVE ON *.*"), Reach::None);
     assert_eq!(reach("SELECT ON `other`.*"), Reach::None);
+}
+
+#[test]
+fn partial_revokes_switch_patterns_off() {
+    let mysql =
+        Destination { has_partial_revokes: true, ..destination(Product::MySql, false, "caching_sha2_password") };
+    let account = app(SHA2, &["SELECT ON `shop`.*"]);
+    let fault = |grant| account.access_fault(&[], &routes(), &[app("", &[grant])], &mysql);
+    assert!(fault(r"SELECT ON `my\_shop`.*").is_some() && fault("SELECT ON `my_shop`.*").is_none());
+    assert_eq!(statements(&[account], &mysql)[1], "GRANT SELECT ON `my_shop`.* TO `app`@`%`;");
 }

@@ -17,15 +17,16 @@ pub(super) enum Order {
 pub(super) fn losses(shard: &Shard, target: &ShownTable, order: Order) -> Vec<Difference> {
     let source = &shard.table.def;
     // The target's order of the source's columns, after the repairs so far.
-    let mut positions: Vec<usize> = target.def.columns.iter().filter_map(|it| Some(source.column(&it.name)?.0)).collect();
+    let mut positions: Vec<usize> =
+        target.def.columns.iter().filter_map(|it| Some(source.column(&it.name)?.0)).collect();
     let mut found = Vec::new();
     for (idx, column) in source.columns.iter().enumerate() {
         let (name, mut faults) = (quote_identifier(&column.name), faults(shard, column, target));
         // A repair helps unless the translation has all the same faults.
         let helps = |it: &&ShownTable| {
- let left = self::faults(shard, column, it);
- left != faults || left.is_some_and(|left| left.is_empty())
- };
+            let left = self::faults(shard, column, it);
+            left != faults || left.is_some_and(|left| left.is_empty())
+        };
         let sql = shard.translation.as_ref().filter(helps).and_then(|it| it.column_sql(&column.name));
         let mut position = String::new();
         if order == Order::Kept && positions.get(idx) != Some(&idx) {
@@ -47,7 +48,8 @@ pub(super) fn losses(shard: &Shard, target: &ShownTable, order: Order) -> Vec<Di
 
 /// The target's own columns for which an INSERT must give a value.
 pub(super) fn additions(shard: &Shard, target: &ShownTable) -> Vec<Difference> {
-    let is_required = |it: &&Column| !it.nullable && it.default.is_none() && it.generated.is_none() && !target.numbers(it);
+    let is_required =
+        |it: &&Column| !it.nullable && it.default.is_none() && it.generated.is_none() && !target.numbers(it);
     let added = target.def.columns.iter().filter(|it| shard.table.def.column(&it.name).is_none());
     let difference = |column: &Column| {
         let is_in_key = target.def.primary_key().is_some_and(|key| super::keys::uses(key, &column.name));
@@ -112,7 +114,9 @@ fn holds(own: &Column, other: &Column) -> bool {
     }
     let is_wider = match (&own.data_type, &other.data_type) {
         (Json, LongText) | (LongText, Json) => true,
-        (Decimal { precision, scale }, Decimal { precision: wider, scale: same }) => precision <= wider && scale == same,
+        (Decimal { precision, scale }, Decimal { precision: wider, scale: same }) => {
+            precision <= wider && scale == same
+        }
         (Enum { members }, Enum { members: more }) | (Set { members }, Set { members: more }) => {
             more.starts_with(members)
         }
@@ -152,7 +156,8 @@ fn has_default_of(own: &Column, other: &Column, dialects: Dialects) -> bool {
 fn is_same_constant(one: &str, other: &str) -> bool {
     // SHOW CREATE TABLE prints what utf8mb3 cannot express in hexadecimal, or as `?`.
     let is_garbled = |it: &str| it.starts_with("0x") || it.starts_with("x'") || it.contains('?');
-    let [one, other] = [one, other].map(|it| if it.starts_with('_') { it.trim_start_matches(|c| c != '\'') } else { it });
+    let [one, other] =
+        [one, other].map(|it| if it.starts_with('_') { it.trim_start_matches(|c| c != '\'') } else { it });
     // Servers differ in the padding of BINARY, and in the notation of floating-point numbers.
     let [text, other_text] = [one, other].map(|it| it.trim_matches('\'').trim_end_matches('\0'));
     let is_same_number = text.parse::<f64>().is_ok_and(|it| other_text.parse() == Ok(it));

@@ -50,7 +50,8 @@ pub(super) fn additions(shard: &Shard, target: &ShownTable) -> Vec<Difference> {
     let checks = target.checks.iter().filter(|check| find_check(shard, check, source).is_none()).map(|check| {
         (format!("CHECK ({})", check.condition), check.name.as_ref().map(|it| format!("DROP CONSTRAINT {it}")))
     });
-    let difference = |(sql, drop)| Difference { text: format!("has an additional {sql}"), repair: Vec::from_iter(drop) };
+    let difference =
+        |(sql, drop)| Difference { text: format!("has an additional {sql}"), repair: Vec::from_iter(drop) };
     unique.chain(foreign).chain(checks).map(difference).collect()
 }
 

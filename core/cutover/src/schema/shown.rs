@@ -16,6 +16,8 @@ pub struct ShownTable {
     pub(super) checks: Vec<Check>,
     /// The columns in order, and then the keys and constraints.
     elements: Vec<String>,
+    /// The column with `AUTO_RANDOM`.
+    random_idx: Option<usize>,
 }
 
 /// An enforced CHECK constraint.
@@ -51,15 +53,24 @@ impl ShownTable {
         }
         let text = dm_ddl::lexer::without_comments(sql, &dm_ddl::ParseContext::default())?;
         let tokens = Tokens::new(&text);
-        let runs = tokens.list(tokens.find(0, &["("]).map_or(0, |idx| idx + 1)..tokens.len());
-        let elements: Vec<String> = runs.into_iter().map(|run| tokens.slice(run).to_owned()).collect();
+        let elements: Vec<String> = element_runs(&tokens).into_iter().map(|run| tokens.slice(run).to_owned()).collect();
         let checks = elements.iter().filter(|it| it.contains("CHECK")).filter_map(|it| Check::parse(it)).collect();
-        Ok(Self { def, checks, elements })
+        // TiDB prints it in a comment of its own, which `text` lacks.
+        let shown = Tokens::new(if sql.contains("AUTO_RANDOM") { sql } else { "" });
+        let random_idx =
+            element_runs(&shown).into_iter().position(|mut run| run.any(|idx| shown.is(idx, &["AUTO_RANDOM"])));
+        Ok(Self { def, checks, elements, random_idx })
     }
 
     /// The parents of its foreign keys.
     pub fn parents(&self) -> impl Iterator<Item = TableName> {
         self.def.foreign_keys.iter().map(|key| key.parent(&TableName::new("", "")))
+    }
+
+    /// The collation of each text column that `target` has, too: here and there.
+    pub fn collations<'a>(&'a self, target: &'a Self) -> impl Iterator<Item = (String, String)> + 'a {
+        let pair = |own: &Column| own.collation.clone().zip(target.def.column(&own.name)?.1.collation.clone());
+        self.def.columns.iter().filter_map(pair)
     }
 
     /// The column as in ADD or MODIFY. It names the collation, because the target's table may have another default.
@@ -87,14 +98,17 @@ impl ShownTable {
 
     /// Whether the server numbers new rows in this column, by AUTO_INCREMENT or TiDB's AUTO_RANDOM.
     pub(super) fn numbers(&self, column: &Column) -> bool {
-        let sql = self.def.column(&column.name).and_then(|(idx, _)| self.elements.get(idx));
-        let is_random = |sql: &String| sql.contains("AUTO_RANDOM") && Tokens::new(sql).find(1, &["AUTO_RANDOM"]).is_some();
-        column.auto_increment || sql.is_some_and(is_random)
+        column.auto_increment || self.def.column(&column.name).is_some_and(|(idx, _)| Some(idx) == self.random_idx)
     }
 
     pub(super) fn is_partitioned(&self) -> bool {
         Tokens::new(&self.def.tail).find(0, &["PARTITION", "BY"]).is_some()
     }
+}
+
+/// The tokens of each column, key and constraint.
+fn element_runs(tokens: &Tokens<'_>) -> Vec<std::ops::Range<usize>> {
+    tokens.list(tokens.find(0, &["("]).map_or(0, |idx| idx + 1)..tokens.len())
 }
 
 impl Check {

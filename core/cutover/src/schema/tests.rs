@@ -67,7 +67,12 @@ fn a_difference_is_repaired_with_the_translated_definition() {
             "DROP INDEX `u`, ADD UNIQUE KEY `u` (`a`)",
         ),
         ("`a` int", "`a` int, UNIQUE KEY `u` (`a`)", "has an additional UNIQUE KEY `u` (`a`)", "DROP INDEX `u`"),
-        ("`a` int", "`a` int, `b` int NOT NULL", "has a column `b` that is NOT NULL and has no default", "MODIFY `b` int NULL"),
+        (
+            "`a` int",
+            "`a` int, `b` int NOT NULL",
+            "has a column `b` that is NOT NULL and has no default",
+            "MODIFY `b` int NULL",
+        ),
         (
             "`a` int CHECK (`a` > 5)",
             "`a` int, CONSTRAINT `c` CHECK ((`a` > 7))",

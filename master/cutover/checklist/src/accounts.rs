@@ -13,12 +13,12 @@ use dm_cutover_machine::{
     plan,
 };
 use dm_inventory::{Migration, Result};
-use dm_model::{Product, error::Chain};
+use dm_model::Product;
 use dm_mysql::{ServerFacts, inspector::Inspector};
 
 use crate::{
     objects::{Needs, Objects, current_user},
-    problem::{Problem, counted, listed},
+    problem::{Problem, counted, listed, reason},
     script_command,
 };
 
@@ -28,19 +28,28 @@ pub(crate) async fn review(
     own_locks: &[plan::Account],
 ) -> Result<(Item, Scripts)> {
     let (mut findings, mut scripts, mut faults) = (Vec::new(), Scripts::default(), Vec::new());
-    let (mut checked, mut unchecked) = (BTreeSet::new(), BTreeSet::new());
+    let (mut checked, mut unchecked, mut has_application) = (BTreeSet::new(), BTreeSet::new(), false);
     let mut target = migration.connect_target().await?;
     let plugins = catalog::plugins(&mut target).await?;
-    let mut destination = Destination { product: target.facts().product(), is_foreign: false, plugins };
+    let has_partial_revokes = target.is_on("partial_revokes").await?;
+    let mut destination =
+        Destination { product: target.facts().product(), is_foreign: false, plugins, has_partial_revokes };
     let in_target = read(&mut target, "the target".to_owned(), &mut findings).await?;
     for (source, routes) in migration.sources.iter().zip(&objects.routes) {
         let mut server = source.connect().await?;
-        let Some(mut all) = read(&mut server, format!("source {}", source.id()), &mut findings).await? else { continue };
+        let Some(mut all) = read(&mut server, format!("source {}", source.id()), &mut findings).await? else {
+            continue;
+        };
         destination.is_foreign = is_foreign(server.facts(), target.facts());
-        let sessions: Vec<(String, Option<String>)> = server.query("SELECT user, db FROM information_schema.processlist").await?;
+        let sessions: Vec<(String, Option<String>)> =
+            server.query("SELECT user, db FROM information_schema.processlist").await?;
         let own = current_user(&mut server).await?;
         let is_named = |it: &Account| {
-            migration.options.accounts.iter().any(|name| *name == it.user || *name == format!("{}@{}", it.user, it.host))
+            migration
+                .options
+                .accounts
+                .iter()
+                .any(|name| *name == it.user || *name == format!("{}@{}", it.user, it.host))
         };
         let is_definer = |it: &Account| objects.definers.contains(&it.name());
         all.retain(|it| is_named(it) || is_definer(it) || (it.user != "root" && it.name() != own));
@@ -51,7 +60,8 @@ pub(crate) async fn review(
             let is_candidate = account.can_log_in() && account.user != "root" && account.name() != own;
             let reach = if is_candidate { account.reach(&all, routes) } else { Reach::None };
             let logs_in = match reach {
-                _ if is_named(account) => account.can_log_in(),
+                // The operator may have locked it to stop the application.
+                _ if is_named(account) => !account.host.is_empty(),
                 Reach::Granted => true,
                 Reach::Global => sessions.iter().any(has_session),
                 Reach::None => false,
@@ -62,25 +72,38 @@ pub(crate) async fn review(
                 continue;
             };
             checked.insert(account.name());
+            has_application |= logs_in;
             let other = account.counterpart(in_target);
-            let is_own_lock = other.is_some_and(|it| own_locks.iter().any(|own| own.user == it.user && own.host == it.host));
+            let is_own_lock =
+                other.is_some_and(|it| own_locks.iter().any(|own| own.user == it.user && own.host == it.host));
             let login = account.login_fault(other, &destination);
             let login = login.filter(|it| logs_in && !(is_own_lock && matches!(it, Fault::Locked(_))));
-            for fault in account.access_fault(&all, routes, in_target).into_iter().chain(login) {
+            for fault in account.access_fault(&all, routes, in_target, &destination).into_iter().chain(login) {
                 let fault = (account.name(), fault);
                 faults.extend((!faults.contains(&fault)).then_some(fault));
             }
         }
-        // The target's own root must not get grants that it has anyway.
-        let is_in_target = |it: &Account| in_target.iter().flatten().any(|other| other.name() == it.name());
+        // A second root with fewer privileges would take the connections of the target's own.
+        let is_in_target = |it: &Account| in_target.as_ref().is_none_or(|all| it.counterpart(all).is_some());
         all.retain(|it| it.user != "root" || !is_in_target(it));
         scripts.add(&all, &destination, routes, &objects.missing_names(), &objects.definers);
     }
     findings.extend(describe(migration, faults, &destination, &scripts));
-    let mut summary = format!("Checked {} with access to the migrated databases.", counted(checked.len(), "account"));
+    let mut summary = match checked.len() {
+        _ if findings.iter().any(|it| it.severity == Severity::NotChecked) => {
+            "Not all accounts can be read.".to_owned()
+        }
+        0 => "No account but root and DM's own is known to use the migrated databases.".to_owned(),
+        n_accounts => format!("Checked {} with access to the migrated databases.", counted(n_accounts, "account")),
+    };
     if !unchecked.is_empty() {
-        let names = listed(unchecked, ", ");
-        summary += &format!(" The target lacks {names}, which had only global privileges and no session in them.");
+        let accounts = listed(unchecked, ", ");
+        match has_application {
+            true => {
+                summary += &format!(" The target lacks {accounts}, with only global privileges and no session in them.")
+            }
+            false => findings.push(Problem::UnknownApplication { accounts }.finding(Severity::NotChecked, [])),
+        }
     }
     Ok((Item::new(Topic::Accounts, summary, findings), scripts))
 }
@@ -91,7 +114,7 @@ async fn read(server: &mut Inspector, name: String, findings: &mut Vec<Finding>)
         Err(error) if error.number().is_some() => {
             let mut needs = Needs::default();
             needs.on_schema("SELECT", "mysql");
-            let problem = Problem::HiddenAccounts { server: name, reason: Chain(&error).to_string() };
+            let problem = Problem::HiddenAccounts { server: name, reason: reason(&error) };
             findings.push(problem.finding(Severity::NotChecked, needs.statements(server).await?));
             Ok(None)
         }
@@ -106,7 +129,12 @@ fn is_foreign(source: &ServerFacts, target: &ServerFacts) -> bool {
 }
 
 /// One finding for each kind of fault, in the order in which their commands must run.
-fn describe(migration: &Migration, faults: Vec<(String, Fault)>, destination: &Destination, scripts: &Scripts) -> Vec<Finding> {
+fn describe(
+    migration: &Migration,
+    faults: Vec<(String, Fault)>,
+    destination: &Destination,
+    scripts: &Scripts,
+) -> Vec<Finding> {
     let [mut missing, mut locked, mut passwords, mut changed] = [const { Vec::new() }; 4];
     let mut plugins = Vec::new();
     for (account, fault) in faults {
@@ -122,9 +150,9 @@ fn describe(migration: &Migration, faults: Vec<(String, Fault)>, destination: &D
     let set_password = |name: &String| format!("{};", destination.set_password(name));
     let mut findings = Vec::new();
     if !missing.is_empty() {
-        let names = ["accounts"].into_iter().chain((!scripts.object_grants.is_empty()).then_some("object-grants"));
-        let commands = names.map(|name| script_command(migration, name));
-        findings.push(Problem::MissingAccess { what: listed(missing, "; ") }.blocks(commands));
+        let names = if scripts.object_grants.is_empty() { &["accounts"][..] } else { &["accounts", "object-grants"] };
+        findings
+            .push(Problem::MissingAccess { what: listed(missing, "; ") }.blocks([script_command(migration, names)]));
     }
     if !passwords.is_empty() {
         let problem = Problem::NeedsPassword { accounts: listed(&passwords, ", ") };

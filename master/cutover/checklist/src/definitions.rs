@@ -42,7 +42,7 @@ type Listed = (String, String, Option<String>, Option<String>, bool);
 ///
 /// # Errors
 /// The server does not answer.
-pub async fn stored_objects(server: &mut Inspector) -> Result<Vec<Object>> {
+pub(crate) async fn stored_objects(server: &mut Inspector) -> Result<Vec<Object>> {
     let mut objects = Vec::new();
     for (kind, list) in LISTS {
         for (schema, name, definer, table, is_active) in server.query::<Listed>(&format!("SELECT {list}")).await? {
@@ -58,7 +58,7 @@ pub async fn stored_objects(server: &mut Inspector) -> Result<Vec<Object>> {
 ///
 /// # Errors
 /// The object was dropped, or the server does not answer.
-pub async fn definition(server: &mut Inspector, object: &Object) -> Result<Definition> {
+pub(crate) async fn definition(server: &mut Inspector, object: &Object) -> Result<Definition> {
     let sql = format!("SHOW CREATE {} {}", object.kind.keyword(), object.name);
     let Some(row) = unless_denied(server.query::<Row>(&sql).await)?.unwrap_or_default().pop() else {
         return Ok(Definition::default());
@@ -96,15 +96,8 @@ pub async fn definition(server: &mut Inspector, object: &Object) -> Result<Defin
     Ok(definition)
 }
 
-/// Creates an object as exactly one statement. Changes the session's database, `sql_mode`, collation and time zone.
-///
-/// # Errors
-/// The server refuses the definition, or finds a second statement in it.
-pub async fn create_object(server: &mut Inspector, database: &str, definition: &Definition) -> Result<()> {
-    execute_definition(server, &definition.statements(database)).await
-}
-
-/// Executes the statements of [`Definition::statements`], of which the last one is untrusted.
+/// Executes the statements of [`Definition::statements`]. The last one is untrusted, and runs only if it is exactly one
+/// statement. Changes the session's database, `sql_mode`, collation and time zone.
 pub(crate) async fn execute_definition(server: &mut Inspector, statements: &[String]) -> Result<()> {
     let Some((sql, setup)) = statements.split_last() else { return Ok(()) };
     for statement in setup {
@@ -124,7 +117,7 @@ pub(crate) async fn execute_definition(server: &mut Inspector, statements: &[Str
 }
 
 /// Prepares a definition without executing it, and returns the number and message of the server's objection, such
-/// as unknown syntax or a second statement. Changes the session as [`create_object`] does.
+/// as unknown syntax or a second statement. Changes the session's database, `sql_mode`, collation and time zone.
 ///
 /// # Errors
 /// The server does not answer.

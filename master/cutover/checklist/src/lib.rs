@@ -4,7 +4,7 @@
 //! [`review`] only reads. The rules are in `dm-cutover`; this crate asks the servers, and words the findings.
 
 mod accounts;
-pub mod definitions;
+mod definitions;
 mod fingerprint;
 mod objects;
 mod problem;
@@ -15,6 +15,7 @@ mod statistics;
 
 use dm_cutover::{
     Dialects,
+    rollback_plan::{reverse_name, reverse_source_id},
     script::{self, Section},
 };
 use dm_cutover_machine::{
@@ -26,12 +27,12 @@ use dm_model::shell_word;
 use dm_mysql::ServerFacts;
 
 pub use self::{
+    definitions::check_object,
     fingerprint::Fingerprint,
-    objects::Restoration,
     program::{create, remove},
     statistics::analyze,
 };
-use self::{objects::Objects, schema::Catalogs};
+use self::{objects::Objects, schema::Schema};
 
 /// The result of [`review`].
 pub struct Review {
@@ -62,12 +63,14 @@ pub async fn review(migration: &Migration, inventory: &Inventory, own_locks: &[A
         Result::Ok((fingerprint, objects, accounts))
     };
     let of_tables = async {
-        let catalogs = Catalogs::read(migration).await?;
-        let schema = schema::review(migration, inventory, &catalogs).await?;
-        Result::Ok((schema, settings::review(migration, inventory, &catalogs.target).await?))
+        let Schema { item, repairs, collations } = schema::review(migration, inventory).await?;
+        Result::Ok((item, repairs, settings::review(migration, inventory, collations).await?))
     };
-    let ((fingerprint, objects, (accounts, account_scripts)), ((schema, repairs), settings), statistics) =
-        tokio::try_join!(Box::pin(of_objects), Box::pin(of_tables), Box::pin(statistics::review(migration, inventory)))?;
+    let ((fingerprint, objects, (accounts, account_scripts)), (schema, repairs, settings), statistics) = tokio::try_join!(
+        Box::pin(of_objects),
+        Box::pin(of_tables),
+        Box::pin(statistics::review(migration, inventory))
+    )?;
     let scripts: [(&str, Vec<Section>); 5] = [
         ("schema", repairs),
         ("objects", objects.script()),
@@ -85,11 +88,25 @@ pub async fn review(migration: &Migration, inventory: &Inventory, own_locks: &[A
     })
 }
 
-/// The shell command that runs one of the scripts in the target, from the folder in which dmctl saves them.
-fn script_command(migration: &Migration, script: &str) -> String {
-    let (host, port) = (shell_word(&migration.target.host), migration.target.port);
-    let file = shell_word(&format!("{}-{script}.sql", migration.task));
-    format!("mysql --binary-mode -h {host} -P {port} -u root -p < {file}")
+/// The shell command that runs scripts in the target, from the folder in which dmctl saves them.
+fn script_command(migration: &Migration, scripts: &[&str]) -> String {
+    let client = format!(
+        "mysql --binary-mode -h {} -P {} -u root -p",
+        shell_word(&migration.target.host),
+        migration.target.port
+    );
+    let files: Vec<String> =
+        scripts.iter().map(|it| shell_word(&format!("{}-{it}.sql", migration.task)).to_string()).collect();
+    match files.as_slice() {
+        [file] => format!("{client} < {file}"),
+        files => format!("cat {} | {client}", files.join(" ")),
+    }
+}
+
+/// Whether the task is a reverse task, whose target is the application's former server.
+fn is_way_back(migration: &Migration) -> bool {
+    let id = reverse_source_id(&reverse_name(migration.task.as_str()));
+    migration.sources.iter().all(|source| source.id().as_str() == id)
 }
 
 fn dialects(source: &ServerFacts, target: &ServerFacts) -> Dialects {

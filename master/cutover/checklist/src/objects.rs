@@ -27,8 +27,7 @@ use dm_model::TableName;
 use dm_mysql::inspector::Inspector;
 
 pub(crate) use self::privileges::{Needs, current_user};
-pub use self::restoration::Restoration;
-use self::source::SourceObjects;
+use self::{restoration::Restoration, source::SourceObjects};
 use crate::{
     definitions, dialects,
     problem::{Problem, counted, listed},
@@ -55,6 +54,8 @@ pub(crate) struct Objects {
     /// Empty if there are several sources, because they have no reverse task.
     restorations: Vec<Restoration>,
     findings: Vec<Finding>,
+    /// DM's user may not read all objects of a source.
+    has_hidden: bool,
     round_trip: Duration,
 }
 
@@ -88,6 +89,7 @@ impl Objects {
                 existing.push(Existing { creation, found: found.clone(), differs });
             }
             objects.routes.push(read.routes);
+            objects.has_hidden |= read.hidden.is_some();
             objects.findings.extend(read.hidden);
             objects.irreversible.extend(read.irreversible);
             if migration.sources.len() == 1 {
@@ -95,10 +97,15 @@ impl Objects {
             }
         }
         objects.missing = target::with_refusals(&mut target, inventory, std::mem::take(&mut objects.missing)).await?;
-        let (creatable, findings) = Box::pin(target::creatable(migration, &objects.missing)).await?;
+        // The finding about the source's privileges has the fix for these.
+        let is_hidden =
+            |it: &&Creation| objects.has_hidden && it.original.sql.is_empty() && !it.original.is_inconvertible;
+        let readable: Vec<&Creation> = objects.missing.iter().filter(|it| !is_hidden(it)).collect();
+        let (creatable, findings) = Box::pin(target::creatable(migration, &readable)).await?;
         objects.findings.extend(findings);
         if !inventory.unscripted_objects.is_empty() {
-            let (names, reason) = (&inventory.unscripted_objects, "DM does not create sequences and packages".to_owned());
+            let (names, reason) =
+                (&inventory.unscripted_objects, "DM does not create sequences and packages".to_owned());
             objects.findings.push(Problem::Refused { objects: listed(names, ", "), reason }.blocks([]));
         }
         let is_created = |it: &Creation| creatable.iter().any(|other| other.title() == it.title());
@@ -129,9 +136,10 @@ impl Objects {
         let kinds = kinds.into_iter().filter(|kind| count(*kind) > 0);
         let kinds: Vec<String> = kinds.map(|kind| counted(count(kind), &kind.keyword().to_lowercase())).collect();
         let mut summary = match self.creatable.len() {
+            0 if self.has_hidden => "Not all objects can be read.".to_owned(),
             0 if self.missing.is_empty() => "The target lacks no view, routine, trigger or event.".to_owned(),
             0 => format!("The target lacks {}.", counted(self.missing.len(), "object")),
-            n_objects => format!("The cutover creates {n_objects}: {}.", kinds.join(", ")),
+            _ => format!("The cutover creates {}.", kinds.join(", ")),
         };
         if !self.disabled_events.is_empty() {
             summary += &format!(" It enables {}.", counted(self.disabled_events.len(), "event"));
@@ -161,8 +169,7 @@ impl Objects {
             create: vec![it.alter_event("ENABLE")],
             drop: it.alter_event("DISABLE"),
         });
-        let restored = self.restorations.iter().map(Restoration::creation);
-        let restored = restored.filter(|it| it.object.kind == Kind::Trigger && it.refusal.is_none());
+        let restored = self.restorations.iter().filter_map(Restoration::trigger);
         created.chain(enabled).chain(restored.map(|it| program(Role::SourceTrigger, it))).collect()
     }
 
@@ -172,7 +179,9 @@ impl Objects {
     }
 
     pub(crate) fn script(&self) -> Vec<Section> {
-        self.missing.iter().map(Creation::to_section).collect()
+        let title = "The cutover creates what is not marked as skipped. Create triggers and events only after it.";
+        let head = (!self.missing.is_empty()).then(|| Section { title: title.to_owned(), ..Section::default() });
+        head.into_iter().chain(self.missing.iter().map(Creation::to_section)).collect()
     }
 
     pub(crate) fn restore_script(&self) -> Vec<Section> {
@@ -188,6 +197,11 @@ impl Objects {
             section
         });
         let mut sections: Vec<Section> = replaced.collect();
+        if !sections.is_empty() {
+            let title =
+                "Without NO_AUTO_CREATE_USER, a GRANT would create a missing account with no password.".to_owned();
+            sections.push(Section { title, statements: vec!["SET sql_mode = DEFAULT".to_owned()], refusal: None });
+        }
         let refused: Vec<&Creation> = self.missing.iter().filter(|it| is_passive(it) && it.refusal.is_some()).collect();
         for mut grant in grants {
             let object = refused.iter().find(|it| grant.statements.concat().contains(&it.name.to_string()));

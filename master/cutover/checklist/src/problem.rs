@@ -53,6 +53,10 @@ pub(crate) enum Problem {
     OtherPassword { accounts: String },
     #[error("cannot read the accounts of {server}: {reason}")]
     HiddenAccounts { server: String, reason: String },
+    #[error(
+        "cannot determine the application's account, and the target lacks these with global privileges: {accounts}"
+    )]
+    UnknownApplication { accounts: String },
     #[error("in the target, {difference}")]
     Setting { difference: String },
     #[error("in the target, {difference}")]
@@ -79,7 +83,9 @@ impl Problem {
 impl Coded for Problem {
     fn code(&self) -> Code {
         let (number, workaround) = match self {
-            Self::Schema { .. } => (61540, "Alter the target's tables. If they differ on purpose, add `--accept schema`."),
+            Self::Schema { .. } => {
+                (61540, "Alter the target's tables. If they differ on purpose, add `--accept schema`.")
+            }
             Self::SchemaBeyondRepair { .. } => (
                 61541,
                 "DM has no statement that fixes this in the target. Change the table or the application, and add `--accept schema` for what remains.",
@@ -89,7 +95,9 @@ impl Coded for Problem {
                 61543,
                 "Adapt the definitions in the objects script and create them yourself, triggers and events only after the cutover. Add `--accept objects` for those that the target still lacks.",
             ),
-            Self::MissingDefiner { .. } => (61544, "Create these accounts in the target; the accounts script does that."),
+            Self::MissingDefiner { .. } => {
+                (61544, "Create these accounts in the target; the accounts script does that.")
+            }
             Self::Unprivileged { .. } => (61545, "Grant the privileges in the target."),
             Self::Restricted { .. } => (
                 61546,
@@ -125,7 +133,10 @@ impl Coded for Problem {
                 "Set the passwords with another plugin. Or enable the plugin in the target: TiDB needs TLS for `caching_sha2_password`, and MySQL 8.4 needs `--mysql-native-password=ON`.",
             ),
             Self::OtherPassword { .. } => (61559, "Give the application the new passwords when it switches."),
-            Self::HiddenAccounts { .. } => (61560, "Grant the privilege on that server, or check the accounts yourself."),
+            Self::HiddenAccounts { .. } => {
+                (61560, "Grant the privilege on that server, or check the accounts yourself.")
+            }
+            Self::UnknownApplication { .. } => (61565, "Name the application's accounts with `--accounts`."),
             Self::Setting { .. } => (
                 61561,
                 "Change the setting in the target; after SET GLOBAL, also in its configuration file. If the application sets it in its sessions, add `--accept settings`.",
@@ -149,6 +160,12 @@ pub(crate) fn listed<T: ToString>(entries: impl IntoIterator<Item = T>, separato
         0 => first,
         n_more => format!("{first} and {n_more} more"),
     }
+}
+
+/// The innermost cause. The error's own text repeats the statement, and with it a definition.
+pub(crate) fn reason(error: &dm_mysql::Error) -> String {
+    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |it| it.source());
+    causes.last().map(ToString::to_string).unwrap_or_default()
 }
 
 /// As in "1 table" and "2 tables".

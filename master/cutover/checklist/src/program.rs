@@ -4,7 +4,10 @@ use dm_cutover_machine::plan::Program;
 use dm_inventory::Result;
 use dm_mysql::inspector::Inspector;
 
-use crate::{definitions::execute_definition, problem::Problem};
+use crate::{
+    definitions::execute_definition,
+    problem::{Problem, reason},
+};
 
 /// The errors for a view, routine, trigger or event that exists already.
 const EXISTS: [u16; 4] = [1050, 1304, 1359, 1537];
@@ -25,9 +28,7 @@ pub async fn create(session: &mut Inspector, program: &Program) -> Result<()> {
     }
     match outcome {
         Err(error) if !error.number().is_some_and(|number| EXISTS.contains(&number)) => {
-            // The error's own text repeats the definition.
-            let reason = std::error::Error::source(&error).map_or_else(|| error.to_string(), ToString::to_string);
-            Err(Problem::NotCreated { title: program.title.clone(), reason }.into())
+            Err(Problem::NotCreated { title: program.title.clone(), reason: reason(&error) }.into())
         }
         Ok(()) | Err(_) => Ok(()),
     }

@@ -1,38 +1,54 @@
 //! The item Settings: reads what each server gives a new session, and words the differences.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::{
+    collections::BTreeSet,
+    time::{SystemTime, UNIX_EPOCH},
+};
 
-use dm_cutover::settings::{Difference, Settings};
-use dm_cutover_machine::checklist::{Item, Topic};
-use dm_ddl::Capabilities;
+use dm_cutover::settings::{Difference, Settings, Usage};
+use dm_cutover_machine::checklist::{Item, Severity, Topic};
 use dm_inventory::{Inventory, Migration, Result};
 use dm_model::Product;
 use dm_mysql::{ServerFacts, inspector::Inspector};
 
-use crate::problem::Problem;
+use crate::{is_way_back, problem::Problem};
 
 /// Offsets are compared weekly for a year, because zones begin their daylight saving time in different weeks.
 const N_WEEKS: u64 = 53;
 const WEEK_SECONDS: u64 = 7 * 24 * 3600;
 
-pub(crate) async fn review(migration: &Migration, inventory: &Inventory, catalog: &Capabilities) -> Result<Item> {
+/// `collations`: as in [`Usage`].
+pub(crate) async fn review(
+    migration: &Migration,
+    inventory: &Inventory,
+    collations: BTreeSet<(String, String)>,
+) -> Result<Item> {
     let now_seconds = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let mut server = migration.connect_target().await?;
     let target = read(&mut server, now_seconds).await?;
-    let shards = inventory.tables.values().flat_map(|table| &table.shards);
-    let has_capitals = shards.into_iter().any(|it| it.name.to_string().contains(char::is_uppercase));
+    let mut shards = inventory.tables.values().flat_map(|table| &table.shards);
+    let usage = Usage {
+        collations,
+        has_capitals: shards.any(|it| it.name.to_string().contains(char::is_uppercase)),
+        is_merged: migration.sources.len() > 1,
+        is_way_back: is_way_back(migration),
+    };
     let mut differences: Vec<Difference> = Vec::new();
     for source in &migration.sources {
         let settings = read(&mut source.connect().await?, now_seconds).await?;
-        for difference in settings.differences(&target, &catalog.collations, has_capitals) {
+        for difference in settings.differences(&target, &usage) {
             if !differences.contains(&difference) {
                 differences.push(difference);
             }
         }
     }
+    // A difference that was accepted for the cutover must not stand in the way of going back.
+    let severity = if usage.is_way_back { Severity::Warning } else { Severity::Blocks };
     let finding = |Difference { text: difference, assignment }| match assignment {
-        Some(assignment) => Problem::Setting { difference }.blocks([set_globally(server.facts(), &assignment)]),
-        None => Problem::SettingBeyondReach { difference }.blocks([]),
+        Some(assignment) => {
+            Problem::Setting { difference }.finding(severity, [set_globally(server.facts(), &assignment)])
+        }
+        None => Problem::SettingBeyondReach { difference }.finding(severity, []),
     };
     let summary = "Compared the time zone, `sql_mode`, collations, isolation level and limits of new sessions.";
     Ok(Item::new(Topic::Settings, summary, differences.into_iter().map(finding).collect()))

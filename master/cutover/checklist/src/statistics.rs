@@ -18,7 +18,7 @@ use dm_mysql::{
 use crate::{
     definitions::unless_denied,
     objects::Needs,
-    problem::{Problem, counted, listed},
+    problem::{self, Problem, counted, listed},
 };
 
 /// The share of changed rows at which InnoDB, too, considers its statistics stale.
@@ -56,11 +56,12 @@ pub async fn analyze(migration: &Migration, inventory: &Inventory) -> Result<()>
     for table in stale_tables(&mut target, inventory).await?.0 {
         migration.say(format!("the analysis of {table}"));
         let sql = format!("ANALYZE {modifier}TABLE {table}");
-        let reason = match tokio::time::timeout_at(deadline, target.query::<(String, String, String, String)>(&sql)).await {
-            Ok(Ok(rows)) => rows.into_iter().find(|row| row.2.eq_ignore_ascii_case("error")).map(|row| row.3),
-            Ok(Err(error)) => Some(dm_model::error::Chain(&error).to_string()),
-            Err(_) => Some("`--timeout` has passed".to_owned()),
-        };
+        let reason =
+            match tokio::time::timeout_at(deadline, target.query::<(String, String, String, String)>(&sql)).await {
+                Ok(Ok(rows)) => rows.into_iter().find(|row| row.2.eq_ignore_ascii_case("error")).map(|row| row.3),
+                Ok(Err(error)) => Some(problem::reason(&error)),
+                Err(_) => Some("`--timeout` has passed".to_owned()),
+            };
         match reason {
             None => {}
             Some(_) if migration.options.accepted.contains(&Topic::Statistics) => break,
@@ -72,7 +73,11 @@ pub async fn analyze(migration: &Migration, inventory: &Inventory) -> Result<()>
 
 /// Those that DM's user may analyse, and the others.
 async fn stale_tables(target: &mut Inspector, inventory: &Inventory) -> Result<(Vec<TableName>, Vec<TableName>)> {
-    let current = if target.facts().is_tidb { current_in_tidb(target).await? } else { current_in_innodb(target, inventory).await? };
+    let current = if target.facts().is_tidb {
+        current_in_tidb(target).await?
+    } else {
+        current_in_innodb(target, inventory).await?
+    };
     let current: BTreeSet<TableName> = current.iter().map(|it| inventory.key(it)).collect();
     let grants = target.grants().await?;
     let stale = inventory.tables.iter().filter(|(key, table)| table.create_sql.is_some() && !current.contains(key));
@@ -82,9 +87,12 @@ async fn stale_tables(target: &mut Inspector, inventory: &Inventory) -> Result<(
 
 /// InnoDB counts inserts and deletes in the estimate that it keeps in memory, and stores it only when it analyses.
 async fn current_in_innodb(target: &mut Inspector, inventory: &Inventory) -> Result<Vec<TableName>> {
-    let schemas: BTreeSet<String> = inventory.tables.keys().map(|it| literal(&it.schema)).chain(["''".into()]).collect();
+    let schemas: BTreeSet<String> =
+        inventory.tables.keys().map(|it| literal(&it.schema)).chain(["''".into()]).collect();
     let schemas = Vec::from_iter(schemas).join(", ");
-    let sql = format!("SELECT database_name, table_name, n_rows FROM mysql.innodb_table_stats WHERE database_name IN ({schemas})");
+    let sql = format!(
+        "SELECT database_name, table_name, n_rows FROM mysql.innodb_table_stats WHERE database_name IN ({schemas})"
+    );
     let Some(stored) = unless_denied(target.query::<(String, String, u64)>(&sql).await)? else { return Ok(Vec::new()) };
     let mut analysed: BTreeMap<TableName, u64> = BTreeMap::new();
     for (schema, part, n_rows) in stored {
@@ -95,7 +103,9 @@ async fn current_in_innodb(target: &mut Inspector, inventory: &Inventory) -> Res
     if target.facts().flavor == Flavor::MySql && target.facts().is_at_least(8, 0) {
         target.execute("SET information_schema_stats_expiry = 0").await?;
     }
-    let sql = format!("SELECT table_schema, table_name, table_rows FROM information_schema.tables WHERE table_schema IN ({schemas})");
+    let sql = format!(
+        "SELECT table_schema, table_name, table_rows FROM information_schema.tables WHERE table_schema IN ({schemas})"
+    );
     let is_current = |(schema, table, n_rows): (String, String, Option<u64>)| {
         let name = TableName::new(schema, table);
         let n_analysed = *analysed.get(&name)?;

@@ -68,7 +68,7 @@ impl Inventory {
         for entry in target.tables().await? {
             let key = inventory.key(&entry.name);
             match inventory.tables.get_mut(&key) {
-                Some(table) => table.create_sql = target.create_table(&entry.name).await?,
+                Some(table) => table.create_sql = Some(target.create_table(&entry.name).await?.unwrap_or_default()),
                 None if entry.is_table() && schemas.contains(&key.schema) => inventory.foreign_tables.push(entry.name),
                 None => {}
             }

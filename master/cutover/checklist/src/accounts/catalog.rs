@@ -8,6 +8,11 @@ use dm_mysql::{Result, inspector::Inspector};
 
 use crate::definitions::unless_denied;
 
+/// The errors for a row of `mysql.user` that the server ignores, as it does a host name under `skip_name_resolve`.
+const UNKNOWN_ACCOUNT: [u16; 3] = [1133, 1141, 1396];
+/// Users that belong to the server, its package or its provider.
+const INTERNAL: [&str; 5] = ["", "PUBLIC", "mariadb.sys", "debian-sys-maint", "rdsadmin"];
+
 /// User and host of every account. `None`: DM's user may not read them.
 pub(crate) async fn names(server: &mut Inspector) -> Result<Option<Vec<(String, String)>>> {
     unless_denied(server.query("SELECT user, host FROM mysql.user ORDER BY user, host").await)
@@ -20,26 +25,36 @@ pub(super) async fn accounts(server: &mut Inspector) -> Result<Vec<Account>> {
         server.execute("SET print_identified_with_as_hex = ON").await?;
     }
     let mut accounts = Vec::new();
-    for (user, host) in server.query::<(String, String)>("SELECT user, host FROM mysql.user ORDER BY user, host").await? {
-        if ["", "PUBLIC", "mariadb.sys"].contains(&user.as_str()) || user.starts_with("mysql.") {
+    for (user, host) in
+        server.query::<(String, String)>("SELECT user, host FROM mysql.user ORDER BY user, host").await?
+    {
+        if INTERNAL.contains(&user.as_str()) || user.starts_with("mysql.") || (user == "mysql" && host == "localhost") {
             continue;
         }
         let is_role = product == Product::MariaDb && host.is_empty();
         // Elsewhere an empty host means any.
         let host = if host.is_empty() && !is_role { "%".to_owned() } else { host };
         let mut account = Account { user, host, create_sql: String::new(), grants: Vec::new() };
-        let name = account.name();
-        account.create_sql = match is_role {
-            true => format!("CREATE ROLE IF NOT EXISTS {name}"),
-            false => server.query::<String>(&format!("SHOW CREATE USER {name}")).await?.concat(),
-        };
-        if product == Product::TiDb {
-            account.create_sql = without_salted_hash(&account.create_sql);
+        match complete(server, &mut account).await {
+            Err(error) if error.number().is_some_and(|number| UNKNOWN_ACCOUNT.contains(&number)) => {}
+            outcome => accounts.push(outcome.map(|()| account)?),
         }
-        account.grants = server.query(&format!("SHOW GRANTS FOR {name}")).await?;
-        accounts.push(account);
     }
     Ok(accounts)
+}
+
+/// Reads the statements of an account. A role of MariaDB has no host.
+async fn complete(server: &mut Inspector, account: &mut Account) -> Result<()> {
+    let name = account.name();
+    account.create_sql = match account.host.is_empty() {
+        true => format!("CREATE ROLE IF NOT EXISTS {name}"),
+        false => server.query::<String>(&format!("SHOW CREATE USER {name}")).await?.concat(),
+    };
+    if server.facts().is_tidb {
+        account.create_sql = without_salted_hash(&account.create_sql);
+    }
+    account.grants = server.query(&format!("SHOW GRANTS FOR {name}")).await?;
+    Ok(())
 }
 
 /// The plugins with which a client can log in over TCP.

@@ -5,8 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_cutover::object::{Creation, Kind};
-use dm_model::{Product, name::quote_identifier};
+use dm_model::{Product, TableName, name::quote_identifier};
 use dm_mysql::{Result, ServerFacts, inspector::Inspector, privileges::Grants};
+
+use crate::definitions::unless_denied;
 
 /// Missing privileges by their level, such as `*.*`.
 #[derive(Default)]
@@ -17,6 +19,8 @@ pub(super) struct User {
     facts: ServerFacts,
     name: String,
     grants: Grants,
+    /// The accounts with `SYSTEM_USER`, as `user@host`. `None`: the user may not read them.
+    system_users: Option<Vec<String>>,
     /// The server has a binlog, and `log_bin_trust_function_creators` is off.
     pub(super) distrusts_programs: bool,
 }
@@ -63,7 +67,13 @@ impl User {
     pub(super) async fn read(server: &mut Inspector) -> Result<Self> {
         let facts = server.facts().clone();
         let distrusts_programs = facts.log_bin && !server.is_on("log_bin_trust_function_creators").await?;
-        Ok(Self { facts, name: current_user(server).await?, grants: server.grants().await?, distrusts_programs })
+        let sql = "SELECT CONCAT(user, '@', host) FROM mysql.global_grants WHERE priv = 'SYSTEM_USER'";
+        let system_users = match facts.product() == Product::MySql && facts.version_number >= (8, 0, 16) {
+            true => unless_denied(server.query(sql).await)?,
+            false => Some(Vec::new()),
+        };
+        let (name, grants) = (current_user(server).await?, server.grants().await?);
+        Ok(Self { facts, name, grants, system_users, distrusts_programs })
     }
 
     /// What the user lacks to list and read all objects of this kind in a database.
@@ -89,6 +99,15 @@ impl User {
         needs
     }
 
+    /// What the user lacks to create a view that calls this function.
+    pub(super) fn to_call(&self, function: &TableName) -> Needs {
+        let mut needs = Needs::default();
+        if !self.grants.has_on_schema("EXECUTE", &function.schema) {
+            needs.on_schema("EXECUTE", &function.schema);
+        }
+        needs
+    }
+
     /// What the user lacks to create the object with its DEFINER, and to drop it again.
     pub(super) fn to_create(&self, Creation { object, name, .. }: &Creation) -> Needs {
         let mut needs = Needs::default();
@@ -108,7 +127,9 @@ impl User {
             Product::MariaDb | Product::MySql | Product::TiDb => "SUPER",
         };
         let is_own = object.quoted_definer() == self.name;
-        let is_system_user = product == Product::MySql && version >= (8, 0, 16) && object.definer.starts_with("root@");
+        let system_users = self.system_users.as_ref();
+        let is_system_user =
+            system_users.map_or(object.definer.starts_with("root@"), |it| it.contains(&object.definer));
         let global = [
             ("SUPER", self.distrusts_programs && matches!(object.kind, Kind::Function | Kind::Trigger)),
             (for_definers, !is_own && !self.grants.has_globally("SUPER")),

@@ -42,7 +42,10 @@ impl SourceObjects {
         for schema in routes.databases.keys() {
             // Views are listed for anybody who may select from them.
             let has_views = listed.iter().any(|it| it.kind == Kind::View && it.name.schema == *schema);
-            for kind in [Kind::Function, Kind::Procedure, Kind::Trigger, Kind::Event].into_iter().chain(has_views.then_some(Kind::View)) {
+            for kind in [Kind::Function, Kind::Procedure, Kind::Trigger, Kind::Event]
+                .into_iter()
+                .chain(has_views.then_some(Kind::View))
+            {
                 let lacking = user.to_read(kind, schema);
                 kinds.extend((!lacking.is_empty()).then_some(kind));
                 needs.extend(lacking);
@@ -63,17 +66,21 @@ impl SourceObjects {
         }
         // A trigger is dropped only by a user who can create it again.
         let mut needs = Needs::default();
-        creations.iter().filter(|it| it.object.kind == Kind::Trigger).for_each(|it| needs.extend(user.to_create(&it.in_source())));
+        creations
+            .iter()
+            .filter(|it| it.object.kind == Kind::Trigger)
+            .for_each(|it| needs.extend(user.to_create(&it.in_source())));
         if !needs.is_empty() {
             let grants = needs.statements(&mut server).await?.join(" ");
-            irreversible.push(format!("DM's user could not restore the triggers of source {} without: {grants}", source.id()));
+            irreversible
+                .push(format!("DM's user could not restore the triggers of source {} without: {grants}", source.id()));
         }
         // Last, because it changes the session's `sql_mode`.
         let mut restorations = Vec::new();
         for creation in creations.iter().filter(|it| it.object.is_active) {
             restorations.push(Restoration::check(&mut server, creation).await?);
         }
-        irreversible.extend(restorations.iter().filter_map(|it| it.suspension().err()));
+        irreversible.extend(restorations.iter().filter_map(Restoration::obstacle));
         Ok(Self { facts: server.facts().clone(), creations, routes, restorations, hidden, irreversible, runs_events })
     }
 }

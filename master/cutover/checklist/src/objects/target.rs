@@ -33,7 +33,8 @@ pub(super) async fn with_refusals(
     let names = names(&objects);
     for creation in objects.iter_mut().filter(|it| it.refusal.is_none()) {
         let key = inventory.key(&creation.name);
-        let is_table = inventory.tables.contains_key(&key) || inventory.foreign_tables.iter().any(|it| inventory.key(it) == key);
+        let is_table =
+            inventory.tables.contains_key(&key) || inventory.foreign_tables.iter().any(|it| inventory.key(it) == key);
         creation.refusal = if creation.object.kind == Kind::View && is_table {
             Some("the target has a table of that name".to_owned())
         } else if creation.object.kind != Kind::View && target.facts().is_tidb {
@@ -55,22 +56,26 @@ pub(super) fn names(objects: &[Creation]) -> BTreeSet<TableName> {
 }
 
 /// Those of the `missing` objects that the cutover can create now, and findings for the others.
-pub(super) async fn creatable(migration: &Migration, missing: &[Creation]) -> Result<(Vec<Creation>, Vec<Finding>)> {
+pub(super) async fn creatable(migration: &Migration, missing: &[&Creation]) -> Result<(Vec<Creation>, Vec<Finding>)> {
     let mut target = migration.connect_target().await?;
     let user = User::read(&mut target).await?;
     let accounts = catalog::names(&mut target).await?;
-    let accounts: Option<BTreeSet<String>> = accounts.map(|all| all.iter().map(|(user, host)| format!("{user}@{host}")).collect());
+    let functions: Vec<&TableName> =
+        missing.iter().filter(|it| it.object.kind == Kind::Function).map(|it| &it.name).collect();
     let mut refused: BTreeMap<&String, Vec<&Creation>> = BTreeMap::new();
     let [mut orphaned, mut denied, mut untrusted] = [const { Vec::new() }; 3];
     let (mut creatable, mut withheld, mut needs) = (Vec::new(), BTreeSet::new(), Needs::default());
-    for creation in missing {
+    for &creation in missing {
         if let Some(reason) = &creation.refusal {
             refused.entry(reason).or_default().push(creation);
             continue;
         }
-        let (definer, lacking) = (&creation.object.definer, user.to_create(creation));
+        let (definer, mut lacking) = (&creation.object.definer, user.to_create(creation));
+        if creation.object.kind == Kind::View {
+            functions.iter().filter(|it| creation.needs(it)).for_each(|it| lacking.extend(user.to_call(it)));
+        }
         let obstacles = [
-            (&mut orphaned, !definer.is_empty() && accounts.as_ref().is_some_and(|it| !it.contains(definer))),
+            (&mut orphaned, !definer.is_empty() && accounts.as_deref().is_some_and(|all| !has_definer(all, definer))),
             (&mut denied, !lacking.is_empty()),
             (&mut untrusted, user.distrusts_programs && creation.needs_trust()),
         ];
@@ -86,12 +91,15 @@ pub(super) async fn creatable(migration: &Migration, missing: &[Creation]) -> Re
             creatable.push(creation.clone());
         }
     }
-    let refusal = |(reason, objects): (&String, Vec<&Creation>)| Problem::Refused { objects: titles(objects), reason: reason.clone() };
+    let refusal = |(reason, objects): (&String, Vec<&Creation>)| Problem::Refused {
+        objects: titles(objects),
+        reason: reason.clone(),
+    };
     let mut findings: Vec<Finding> = refused.into_iter().map(|it| refusal(it).blocks([])).collect();
     if !orphaned.is_empty() {
         let definers = listed(orphaned.iter().map(|it| it.object.quoted_definer()).collect::<BTreeSet<_>>(), ", ");
         let problem = Problem::MissingDefiner { definers, objects: titles(orphaned) };
-        findings.push(problem.blocks([script_command(migration, "accounts")]));
+        findings.push(problem.blocks([script_command(migration, &["accounts"])]));
     }
     if !denied.is_empty() {
         findings.push(match target.facts().provider.filter(|_| needs.is_administrative()) {
@@ -104,4 +112,10 @@ pub(super) async fn creatable(migration: &Migration, missing: &[Creation]) -> Re
         findings.push(Problem::Untrusted { objects: titles(untrusted) }.blocks([command]));
     }
     Ok((creatable, findings))
+}
+
+/// A server looks a definer up like a client, so an account for any host will do.
+fn has_definer(accounts: &[(String, String)], definer: &str) -> bool {
+    let (user, host) = definer.rsplit_once('@').unwrap_or((definer, "%"));
+    accounts.iter().any(|it| it.0 == user && (it.1 == "%" || it.1.eq_ignore_ascii_case(host)))
 }

@@ -1,0 +1,78 @@
+//! The checklist of a cutover (`dm-checklist`) on real servers, without a master. Each story runs the commands of its
+//! findings, and ends with an item that is `ok`.
+
+#[path = "cutover_checklist/accounts.rs"]
+mod accounts;
+#[path = "cutover_checklist/fixture.rs"]
+mod fixture;
+#[path = "cutover_checklist/hostile.rs"]
+mod hostile;
+#[path = "cutover_checklist/objects.rs"]
+mod objects;
+#[path = "cutover_checklist/tables.rs"]
+mod tables;
+
+use anyhow::{Context, Result};
+use dm_tests::{MariaDb, MySql, Server, ServerOptions, Version};
+
+use crate::fixture::Shop;
+
+/// Tells each story on a new copy of the shop.
+macro_rules! tell {
+    ($source:expr, $target:expr, $($story:path),*) => {$(
+        let shop = Shop::copy(&$source, &$target).await?;
+        Box::pin($story(&shop)).await.context(stringify!($story))?;
+    )*};
+}
+
+async fn tell_all(source: Server, target: Server) -> Result<()> {
+    tell!(
+        source,
+        target,
+        tables::what_a_table_has_lost_is_repaired,
+        tables::settings_are_aligned,
+        tables::loaded_tables_are_analysed,
+        objects::the_printed_grants_are_enough_to_create_everything,
+        objects::what_the_target_has_already_is_examined,
+        objects::ddl_after_the_review_is_noticed,
+        accounts::an_account_is_followed_until_it_can_log_in,
+        accounts::global_privileges_count_with_a_session
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn from_mariadb_to_mysql_8_4() -> Result<()> {
+    let (source, target) = tokio::try_join!(MariaDb::start(), MySql::start())?;
+    tell!(source, target, tables::the_way_back_expects_the_original_tables);
+    tell_all(source, target).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn from_mysql_to_mariadb() -> Result<()> {
+    let (source, target) = tokio::try_join!(MySql::start(), MariaDb::start())?;
+    tell_all(source, target).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn from_mariadb_to_mysql_8_0() -> Result<()> {
+    let (source, target) =
+        tokio::try_join!(MariaDb::start(), Server::start(Version::MYSQL_8_0, ServerOptions::default()))?;
+    tell!(source, target, accounts::a_native_hash_is_carried_over);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs TiDB"]
+async fn from_mysql_to_tidb() -> Result<()> {
+    let (source, target) = tokio::try_join!(MySql::start(), Server::start(Version::TIDB, ServerOptions::default()))?;
+    tell!(
+        source,
+        target,
+        tables::settings_are_aligned,
+        objects::tidb_takes_only_views,
+        accounts::an_account_is_followed_until_it_can_log_in,
+        accounts::tidb_without_tls_needs_another_plugin
+    );
+    Ok(())
+}
