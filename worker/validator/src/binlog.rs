@@ -56,8 +56,17 @@ impl Binlog {
         facts: &ServerFacts,
         from: BinlogPosition,
     ) -> Result<Self> {
-        Ok(Self {
-            events: Box::pin(Connection::open(subtask, source_idx, facts, &from)).await?,
+        Ok(Self::new(Box::pin(Connection::open(subtask, source_idx, facts, &from)).await?, facts, from))
+    }
+
+    /// As [`open`](Self::open), for the target's binlog.
+    pub(crate) async fn of_target(subtask: &Subtask, facts: &ServerFacts, from: BinlogPosition) -> Result<Self> {
+        Ok(Self::new(Box::pin(Connection::to_server(&subtask.config.target, facts, &from)).await?, facts, from))
+    }
+
+    fn new(events: Connection, facts: &ServerFacts, from: BinlogPosition) -> Self {
+        Self {
+            events,
             decoder: Decoder::new(facts.flavor),
             tables: Tables::new(),
             syntax: ParseContext {
@@ -68,7 +77,7 @@ impl Binlog {
             payload: None,
             position: from.clone(),
             boundary: from,
-        })
+        }
     }
 
     pub(crate) fn boundary(&self) -> &BinlogPosition {
@@ -77,6 +86,15 @@ impl Binlog {
 
     /// `None` once everything before `end` is read. The binlog must have ended there at some time.
     pub(crate) async fn next(&mut self, end: &BinlogPosition) -> Result<Option<Item>> {
+        self.next_if(end, |_| true).await
+    }
+
+    /// As [`next`](Self::next), but shows every event to `observe`, and skips the statements for which that returns false.
+    pub(crate) async fn next_if(
+        &mut self,
+        end: &BinlogPosition,
+        mut observe: impl FnMut(&Body<'_>) -> bool,
+    ) -> Result<Option<Item>> {
         loop {
             tokio::task::coop::consume_budget().await;
             let (raw, payload) = if let Some((header, inner)) = &mut self.payload
@@ -90,7 +108,7 @@ impl Binlog {
                 self.payload = None;
                 (self.events.receive().await?, None)
             };
-            if let Some(item) = self.handle(raw, payload)? {
+            if let Some(item) = self.handle(raw, payload, &mut observe)? {
                 return Ok(Some(item));
             }
         }
@@ -125,8 +143,14 @@ impl Binlog {
 
     /// Advances the position past an event, and returns its rows or DDL. `payload` is the header of the compressed
     /// transaction that contains the event, if any.
-    fn handle(&mut self, raw: Vec<u8>, payload: Option<Header>) -> Result<Option<Item>> {
+    fn handle(
+        &mut self,
+        raw: Vec<u8>,
+        payload: Option<Header>,
+        observe: impl FnOnce(&Body<'_>) -> bool,
+    ) -> Result<Option<Item>> {
         let Event { header, body } = self.decode(&raw, payload)?;
+        let is_wanted = observe(&body);
         if !matches!(body, Body::Heartbeat(_)) {
             self.position.offset = self.position.offset.max(header.end_offset(self.position.offset));
         }
@@ -136,7 +160,7 @@ impl Binlog {
                 self.position.offset = self.position.offset.max(beat.position);
             }
             Body::Xid(_) if header.log_pos != 0 => self.boundary.clone_from(&self.position),
-            Body::Query(query) => return Ok(Ddl::of(query, &self.syntax).map(Item::Ddl)),
+            Body::Query(query) if is_wanted => return Ok(Ddl::of(query, &self.syntax).map(Item::Ddl)),
             Body::TableMap(map) => {
                 // Replication stops at such a table unless the task ignores it.
                 let _unreadable = self.tables.learn(map);

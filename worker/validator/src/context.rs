@@ -19,7 +19,7 @@ use tokio::{
 use crate::{
     catalog::Catalog,
     error::{Error, Result},
-    handle::Progress,
+    handle::{Inbox, Progress},
     pace::{Pace, Turn},
     servers::{IDLE_LIMIT, Servers, Sources},
     subtask::{OWN, Subtask},
@@ -30,10 +30,13 @@ const MAX_LAG: Duration = Duration::from_secs(2);
 /// A peer may be paused, so other tables get their turn after this time.
 const PEER_LIMIT: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(200);
+/// The pause between two passes of a job while a cutover waits. It adds to the outage.
+const URGENT_PAUSE: Duration = Duration::from_millis(10);
 
 pub(crate) struct Context {
     pub(crate) subtask: Arc<Subtask>,
     pub(crate) progress: watch::Receiver<Progress>,
+    is_urgent: watch::Receiver<bool>,
     pub(crate) scan_pace: Pace,
     pub(crate) change_pace: Pace,
     uuids: Arc<[OnceLock<String>]>,
@@ -62,9 +65,10 @@ pub(crate) struct Lane<'a> {
 }
 
 impl Context {
-    pub(crate) fn new(subtask: Arc<Subtask>, progress: watch::Receiver<Progress>) -> Self {
+    pub(crate) fn new(subtask: Arc<Subtask>, inbox: &Inbox) -> Self {
         Self {
-            progress,
+            progress: inbox.progress.clone(),
+            is_urgent: inbox.is_urgent.subscribe(),
             scan_pace: Pace::new(),
             change_pace: Pace::new(),
             uuids: vec![OnceLock::new(); subtask.peers.len() + 1].into(),
@@ -101,6 +105,14 @@ impl Context {
         self.lane(&self.change_pace, None).await
     }
 
+    /// Pauses for `usual`, but only briefly once a cutover waits.
+    pub(crate) async fn rest(&self, usual: Duration) {
+        let mut is_urgent = self.is_urgent.clone();
+        if let Ok(true) = timeout(usual, async { is_urgent.wait_for(|it| *it).await.is_ok() }).await {
+            sleep(URGENT_PAUSE).await;
+        }
+    }
+
     pub(crate) fn close_idle_connections(&self) {
         self.shared().idle.retain(|(since, _)| since.elapsed() < IDLE_LIMIT);
     }
@@ -118,6 +130,13 @@ impl Context {
             None => Servers::connect(self.new_sources()).await?,
         };
         Ok(Lane { context: self, servers, turn, _permit: permit })
+    }
+
+    /// Whether replication reaches the position of `end` within `POLL`. That of a peer is not looked at meanwhile.
+    async fn reaches_position_soon(&self, source_idx: usize, end: &Location) -> bool {
+        let mut progress = self.progress.clone();
+        let has_reached = |it: &Progress| source_idx == OWN && it.applied.location.position.has_reached(&end.position);
+        timeout(POLL, async { progress.wait_for(has_reached).await.is_ok() }).await.unwrap_or(false)
     }
 
     /// Waits until replication's location has reached `end`, and returns that location.
@@ -178,8 +197,9 @@ impl Lane<'_> {
             let end = source.binlog_end().await?;
             // The GTIDs may lack the last transactions before the position. Replication need not reach the position
             // itself if only a rotation precedes it, so later GTIDs are awaited instead.
-            if !context.reach(source_idx, &end).await?.position.has_reached(&end.position) {
-                sleep(POLL).await;
+            if !context.reach(source_idx, &end).await?.position.has_reached(&end.position)
+                && !context.reaches_position_soon(source_idx, &end).await
+            {
                 context.reach(source_idx, &source.binlog_end().await?).await?;
             }
             Ok(end)

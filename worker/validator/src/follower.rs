@@ -7,6 +7,8 @@
 //! replication and accounts for concurrent changes, so it can prove a difference. A table whose changes cannot be
 //! compared is *skipped*, and left to a scan.
 
+mod sweep;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -21,10 +23,7 @@ use dm_validation::{
     rule::{Outcome, Unlogged},
     table_plan::Scope,
 };
-use tokio::{
-    sync::oneshot,
-    time::{Instant, sleep},
-};
+use tokio::{sync::oneshot, time::Instant};
 
 use crate::{
     binlog::{Binlog, Ddl, ImageReader, Item, RowsEvent},
@@ -33,6 +32,7 @@ use crate::{
     context::Lane,
     error::{Error, Result},
     job::{Event, Job},
+    servers::Servers,
     subtask::OWN,
 };
 
@@ -43,9 +43,9 @@ const PASS_TIME: Duration = Duration::from_secs(1);
 const ROW_BYTES: u64 = 256;
 /// The memory of a pending key besides its bytes.
 const KEY_OVERHEAD: usize = 96;
-/// With a budget, so many ticks lie between two passes. Without one, a single tick.
-const TICKS_PER_PAUSE: usize = 10;
-const TICK: Duration = Duration::from_millis(100);
+/// The pause between two passes, with a budget and without one.
+const LONG_PAUSE: Duration = Duration::from_secs(1);
+const SHORT_PAUSE: Duration = Duration::from_millis(100);
 /// How often the rule is applied to rows that keep changing, and the source's identity is verified.
 const THOROUGH_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -108,12 +108,7 @@ pub(crate) async fn run(job: Job, from: Location) -> Result<()> {
             unreached = Some(end);
             continue;
         }
-        for _ in 0..TICKS_PER_PAUSE {
-            sleep(TICK).await;
-            if context.change_pace.is_unlimited() {
-                break;
-            }
-        }
+        context.rest(if context.change_pace.is_unlimited() { SHORT_PAUSE } else { LONG_PAUSE }).await;
     }
 }
 
@@ -219,6 +214,15 @@ impl Follower {
     }
 
     async fn compare(&mut self, lane: &mut Lane<'_>, is_thorough: bool) -> Result<()> {
+        let excluded = self.tables.iter().filter(|(name, it)| !it.pending.is_empty() && self.is_excluded(name));
+        for name in excluded.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            self.skip(name);
+        }
+        match Box::pin(sweep::run(lane, &mut self.tables)).await {
+            // The loop finds out which table it was.
+            Err(error) if concerns_table(&error) => lane.servers = Servers::connect(lane.context.new_sources()).await?,
+            swept => swept?,
+        }
         let names: Vec<TableName> =
             self.tables.iter().filter(|(_, it)| !it.pending.is_empty()).map(|(name, _)| name.clone()).collect();
         for name in names {

@@ -24,6 +24,8 @@ pub struct Applied {
     pub location: Location,
     /// Source tables that are behind the main stream or are being copied. An empty table name stands for a database.
     pub detached: BTreeSet<TableName>,
+    /// Some of the XA transactions that are prepared, but not committed or rolled back.
+    pub prepared: Vec<String>,
 }
 
 /// Replication's end of the interface.
@@ -32,6 +34,7 @@ pub struct Handle {
     progress: watch::Sender<Progress>,
     requests: mpsc::UnboundedSender<Request>,
     status: watch::Receiver<Status>,
+    is_urgent: watch::Receiver<bool>,
 }
 
 /// The validator's end of the interface.
@@ -45,6 +48,8 @@ pub struct Inbox {
     pub(crate) waiting: BTreeMap<TableName, Vec<oneshot::Sender<Option<TableState>>>>,
     pub(crate) requests: mpsc::UnboundedReceiver<Request>,
     pub(crate) status: watch::Sender<Status>,
+    /// A cutover waits for the validator.
+    pub(crate) is_urgent: watch::Sender<bool>,
 }
 
 #[derive(Debug, Default)]
@@ -77,6 +82,7 @@ impl Handle {
         let (progress_tx, progress) = watch::channel(Progress::default());
         let (requests_tx, requests) = mpsc::unbounded_channel();
         let (status, status_rx) = watch::channel(Status::default());
+        let (is_urgent, is_urgent_rx) = watch::channel(false);
         let inbox = Inbox {
             progress,
             seen_detachments: BTreeMap::new(),
@@ -84,8 +90,9 @@ impl Handle {
             waiting: BTreeMap::new(),
             requests,
             status,
+            is_urgent,
         };
-        (Self { progress: progress_tx, requests: requests_tx, status: status_rx }, inbox)
+        (Self { progress: progress_tx, requests: requests_tx, status: status_rx, is_urgent: is_urgent_rx }, inbox)
     }
 
     /// A table must be reported as detached before the location passes one of its changes, and before it is copied.
@@ -119,6 +126,11 @@ impl Handle {
     /// Requested repairs wait until this has been called.
     pub fn offer_repairs(&self, target: RepairTarget) {
         self.progress.send_modify(|progress| progress.repair_target = Some(target));
+    }
+
+    /// Whether a cutover waits, so that [`set_applied`](Self::set_applied) should follow each commit within milliseconds.
+    pub fn is_urgent(&self) -> bool {
+        *self.is_urgent.borrow()
     }
 
     pub fn status(&self) -> Status {

@@ -3,11 +3,11 @@
 //! A scan sends `Scanned` after each key range and then `Finished`. The follower sends `Skipped`, `Altered` and
 //! `Followed`. Both send the rows that differ as `Differences`.
 
-use std::{panic::AssertUnwindSafe, sync::Arc};
+use std::{collections::BTreeSet, panic::AssertUnwindSafe, sync::Arc};
 
 use dm_model::{Location, TableName};
 use dm_runtime::Tasks;
-use dm_validation::record::{ChangeCounts, Difference, RowKey, TableState};
+use dm_validation::record::{ChangeCounts, Difference, RowKey, TableState, TargetPosition};
 use futures::FutureExt;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
@@ -53,6 +53,11 @@ pub(crate) enum Event {
         validated: Location,
         processed: ChangeCounts,
         pending: ChangeCounts,
+    },
+    /// The target's binlog is read up to `until`. Other writers have made these changes since the last such event.
+    Watched {
+        until: TargetPosition,
+        changes: BTreeSet<Ddl>,
     },
     Ended(Result<()>),
 }

@@ -4,7 +4,7 @@
 //! connections and binlog stream, and writes only its meta tables. No failure here reaches replication.
 //!
 //! A `session` owns the results and starts jobs: a `scan` per table, and the `follower` of changed rows. Both pass keys
-//! to `compare`. A `repair` has replication write its rows during a `hold`.
+//! to `compare`. A `repair` has replication write its rows during a `hold`. The `target_watch` notices other writers.
 //!
 //! A mismatch counts as a difference only if neither replication lag nor a concurrent change explains it.
 
@@ -23,6 +23,7 @@ mod scan;
 mod servers;
 mod session;
 mod subtask;
+mod target_watch;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -75,7 +76,7 @@ pub async fn finish_round(subtask: Subtask) -> Result<(), Report> {
 }
 
 /// Compares all rows of a paused or finished subtask, without a budget, and stores the results. Its source must
-/// take no writes. `peers` are the task's other subtasks.
+/// take no writes. An unfinished round is completed instead, so an interrupted call loses no work. `peers` are the task's other subtasks.
 ///
 /// # Errors
 /// The subtask has never run, or a server has failed repeatedly.
@@ -83,7 +84,10 @@ pub async fn compare_idle(config: SubtaskConfig, peers: Vec<SubtaskConfig>) -> R
     let prepare = async {
         let mut store = ValidationStore::connect(&config).await?;
         let epoch = store.owner().await?.ok_or(Error::NeverRun)?;
-        store.request_round().await?;
+        let status = store.status().await?;
+        if status.finished_round >= status.round {
+            store.request_round().await?;
+        }
         Ok::<_, Error>(epoch)
     };
     let epoch = Box::pin(prepare).await.map_err(|error| error.to_report())?;

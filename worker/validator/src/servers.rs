@@ -10,7 +10,7 @@ use std::{
 };
 
 use dm_config::db::DbConfig;
-use dm_model::{Location, TableName};
+use dm_model::{BinlogPosition, Flavor, Location, TableName};
 use dm_mysql::{
     ServerFacts,
     inspector::{Inspector, Scanner},
@@ -19,7 +19,7 @@ use dm_mysql::{
 use dm_throttle::Limiter;
 use dm_validation::{
     reader::{Chunk, Reader},
-    row::{Key, Row},
+    row::{Found, Key, Row},
 };
 use tokio::time::Instant;
 
@@ -58,6 +58,13 @@ pub(crate) struct Connection {
     limiter: Limiter,
 }
 
+/// A few distinct keys of one table.
+#[derive(Clone, Copy)]
+pub(crate) struct Lookup<'a> {
+    pub(crate) reader: &'a Reader,
+    pub(crate) keys: &'a [Key],
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Isolation {
     Committed,
@@ -75,7 +82,7 @@ impl Isolation {
 
 impl Servers {
     pub(crate) async fn connect(sources: Sources) -> Result<Self> {
-        let target = Connection::open(&sources.subtask, &sources.subtask.config.target, "target".to_owned()).await?;
+        let target = Connection::to_target(&sources.subtask).await?;
         Ok(Self { sources, target })
     }
 }
@@ -105,6 +112,10 @@ impl Sources {
 }
 
 impl Connection {
+    pub(crate) async fn to_target(subtask: &Subtask) -> Result<Self> {
+        Self::open(subtask, &subtask.config.target, "target".to_owned()).await
+    }
+
     async fn open(subtask: &Subtask, db: &DbConfig, name: String) -> Result<Self> {
         let inspector = Box::pin(Inspector::connect(db)).await.map_err(|error| Error::of_server(&name, error))?;
         let mut connection = Self {
@@ -141,6 +152,29 @@ impl Connection {
         let first = self.inspector.binlog_end().await.map_err(|error| self.error(error))?;
         let second = self.inspector.binlog_end().await.map_err(|error| self.error(error))?;
         first.zip(second).map(|(first, second)| Location::new(second.position, first.gtid)).ok_or(Error::BinlogLost)
+    }
+
+    /// Where the binlog ends, without GTIDs.
+    pub(crate) async fn binlog_position(&mut self) -> Result<BinlogPosition> {
+        self.unfiltered_binlog_position().await?.ok_or(Error::BinlogLost)
+    }
+
+    /// `None` if the server writes no binlog, or leaves databases out of it.
+    pub(crate) async fn unfiltered_binlog_position(&mut self) -> Result<Option<BinlogPosition>> {
+        let (facts, mut end) = (self.facts(), None);
+        if facts.is_tidb || !facts.log_bin {
+            return Ok(None);
+        }
+        let has_new_syntax = facts.flavor == Flavor::MySql && facts.is_at_least(8, 2);
+        let sql = if has_new_syntax { "SHOW BINARY LOG STATUS" } else { "SHOW MASTER STATUS" };
+        let take = |row: &[Option<&[u8]>]| {
+            // File, Position, Binlog_Do_DB, Binlog_Ignore_DB.
+            if let [Some(file), Some(offset), None | Some([]), None | Some([]), ..] = row {
+                let offset = String::from_utf8_lossy(offset).parse().ok();
+                end = offset.map(|offset| BinlogPosition::new(String::from_utf8_lossy(file), offset));
+            }
+        };
+        self.query(sql, take).await.map(|()| end)
     }
 
     pub(crate) async fn query(&mut self, sql: &str, take: impl FnMut(&[Option<&[u8]>])) -> Result<()> {
@@ -199,6 +233,30 @@ impl Connection {
             .await?;
         }
         Ok(())
+    }
+
+    /// The rows of each lookup by key, in one round trip. `None` if a warning makes them doubtful, or there is no query.
+    pub(crate) async fn look_up_all(&mut self, lookups: &[Lookup<'_>]) -> Result<Vec<Option<BTreeMap<Key, Found>>>> {
+        let queries = lookups.iter().enumerate().filter_map(|(idx, it)| Some((idx, it.reader.lookup_query(it.keys)?)));
+        let (idxs, queries): (Vec<usize>, Vec<String>) = queries.unzip();
+        let (mut found, mut row) = (vec![BTreeMap::<Key, Found>::new(); idxs.len()], Row::default());
+        let mut results = vec![None; lookups.len()];
+        if queries.is_empty() {
+            return Ok(results);
+        }
+        let take = |query_idx: usize, values: &[Option<&[u8]>]| {
+            let Lookup { reader, keys } = lookups[idxs[query_idx]];
+            charge(&self.limiter, values);
+            reader.read(values, &mut row);
+            if keys.iter().any(|key| key == row.key()) {
+                found[query_idx].entry(row.key().to_vec()).or_default().add(&row);
+            }
+        };
+        let are_exact = self.inspector.read_results(&queries.join(";"), queries.len(), take).await;
+        for ((idx, found), is_exact) in idxs.into_iter().zip(found).zip(are_exact.map_err(|error| self.error(error))?) {
+            results[idx] = is_exact.then_some(found);
+        }
+        Ok(results)
     }
 
     async fn execute(&mut self, sql: &str) -> Result<()> {

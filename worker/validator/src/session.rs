@@ -7,6 +7,7 @@
 
 mod events;
 mod jobs;
+mod other_writers;
 mod schedule;
 
 use std::{
@@ -19,24 +20,29 @@ use dm_model::{Location, TableName};
 use dm_store::validation::{ValidationStore, configured_mode};
 use dm_validation::{
     ledger::Ledger,
-    record::{Budget, Mode, Settings, Status, TableState},
+    record::{Budget, Mode, Replicated, Settings, Status, TableState, TargetWatch},
 };
 use tokio::{
     sync::oneshot,
     time::{Instant, sleep_until},
 };
 
-use self::jobs::{JobKind, Jobs};
+use self::{
+    jobs::{JobKind, Jobs},
+    other_writers::WatchFailures,
+};
 use crate::{
     context::Context,
     error::Result,
-    handle::{Inbox, Request},
+    handle::{Applied, Inbox, Request},
     subtask::{Replication, Subtask},
 };
 
 /// How often settings are read and results saved, normally and while somebody waits for them.
 const STEP: Duration = Duration::from_millis(500);
 const URGENT_STEP: Duration = Duration::from_millis(100);
+/// While a cutover waits only for changed rows, progress is saved after this time. It adds to the outage.
+const PROMPT_STEP: Duration = Duration::from_millis(10);
 
 pub(crate) struct Session<'a> {
     subtask: Arc<Subtask>,
@@ -68,6 +74,7 @@ pub(crate) struct Session<'a> {
     round_ended_at: Instant,
     /// When open differences were last compared again, and the last ID among them.
     rechecked: (Instant, u64),
+    watch_failures: WatchFailures,
 }
 
 impl<'a> Session<'a> {
@@ -76,7 +83,7 @@ impl<'a> Session<'a> {
         let status = store.status().await?;
         let mut ledger = Ledger::new(store.tables().await?);
         inbox.waiting.keys().for_each(|table| ledger.reset(table));
-        let context = Arc::new(Context::new(Arc::clone(&subtask), inbox.progress.clone()));
+        let context = Arc::new(Context::new(Arc::clone(&subtask), inbox));
         Ok(Self {
             subtask,
             jobs: Jobs::new(Arc::clone(&context)),
@@ -95,6 +102,7 @@ impl<'a> Session<'a> {
             round_start: None,
             round_ended_at: Instant::now(),
             rechecked: (Instant::now(), 0),
+            watch_failures: WatchFailures::default(),
         })
     }
 
@@ -115,15 +123,20 @@ impl<'a> Session<'a> {
             if !is_replicating && is_done() {
                 return Ok(());
             }
-            let next_step = Instant::now() + if self.is_urgent || !is_replicating { URGENT_STEP } else { STEP };
             // The result of the last scan is saved at once.
-            let was_scanning = self.jobs.n_scans() > 0;
+            let (stepped_at, was_scanning) = (Instant::now(), self.jobs.n_scans() > 0);
+            let mut next_step = stepped_at + if self.is_urgent || !is_replicating { URGENT_STEP } else { STEP };
             while !was_scanning || self.jobs.n_scans() > 0 {
                 tokio::select! {
                     biased;
                     () = sleep_until(next_step) => break,
                     Some(request) = self.inbox.requests.recv() => self.on_request(request),
                     Some((id, event)) = self.jobs.next_event() => self.on_event(id, event).await?,
+                }
+                let has_advanced =
+                    || self.status.validated != self.saved.validated || self.status.watched != self.saved.watched;
+                if self.is_urgent && !was_scanning && has_advanced() {
+                    next_step = stepped_at + PROMPT_STEP;
                 }
             }
         }
@@ -156,6 +169,10 @@ impl<'a> Session<'a> {
     fn apply(&mut self, settings: &Settings) {
         let config = &self.subtask.config;
         self.is_urgent = settings.is_urgent || self.subtask.replication == Replication::Idle;
+        let is_urgent = self.is_urgent;
+        if self.inbox.is_urgent.send_if_modified(|it| std::mem::replace(it, is_urgent) != is_urgent) {
+            self.watch_failures = WatchFailures::default();
+        }
         self.subtask.limiter.set_lifted(self.is_urgent);
         let (mut mode, budget) = if self.is_urgent {
             (Mode::Full, Budget::UNLIMITED)
@@ -182,13 +199,18 @@ impl<'a> Session<'a> {
             self.status.min_round = settings.min_round;
             self.reset(|_| true);
         }
-        let (follows, runs_rounds) = (self.follows(), self.runs_rounds());
+        let (follows, runs_rounds, watches) = (self.follows(), self.runs_rounds(), self.watches());
+        if !watches {
+            self.status.target_watch = TargetWatch::Off;
+        }
         self.jobs.retain(|kind| match kind {
             JobKind::Follower => follows,
+            JobKind::TargetWatch => watches,
             JobKind::Scan { table, .. } if self.inbox.waiting.contains_key(table) => true,
             JobKind::Scan { table, .. } => {
-                // A cutover needs scans only of tables without a result; the follower keeps the other results current.
-                runs_rounds && (!(self.is_urgent && follows) || self.ledger.is_pending(table))
+                // A cutover needs scans only of tables without a current result; the follower keeps the others current.
+                let is_needed = self.ledger.is_pending(table) || self.ledger.is_outdated(table);
+                runs_rounds && (!(self.is_urgent && follows) || is_needed)
             }
             JobKind::Recheck | JobKind::Repair => true,
         });
@@ -249,10 +271,14 @@ impl<'a> Session<'a> {
             self.ledger.tables().filter(|it| has_given_up(&it.state)).map(|it| it.source.clone()).collect();
         status.busy_ms += context.scan_pace.take_busy_ms() + context.change_pace.take_busy_ms();
         (self.status.waiting, self.status.error) = (self.obstacle(), None);
+        self.status.replicated = self.follows().then(|| {
+            let Applied { location, detached, prepared } = self.inbox.progress.borrow().applied.clone();
+            Replicated { location, n_detached: detached.len(), prepared }
+        });
         // This counter alone is not worth a write.
         self.saved.busy_ms = self.status.busy_ms;
         let tables = self.ledger.take_unsaved();
-        if self.status != self.saved || !tables.is_empty() {
+        if self.is_worth_saving() || !tables.is_empty() {
             self.claim().await?;
             self.store.save_tables(self.subtask.epoch, &tables).await?;
             self.store.save_status(self.subtask.epoch, &self.status).await?;
@@ -260,6 +286,12 @@ impl<'a> Session<'a> {
         }
         self.inbox.status.send_replace(self.status.clone());
         Ok(())
+    }
+
+    /// Each write moves the end of the target's binlog, and thereby `watched`. So only a cutover gets that promptly.
+    fn is_worth_saving(&self) -> bool {
+        let unwatched = || Status { watched: self.saved.watched.clone(), ..self.status.clone() };
+        self.status != self.saved && (self.is_urgent || unwatched() != self.saved)
     }
 
     /// What validation is waiting for, as shown in its status.

@@ -39,7 +39,7 @@ use dm_subtask::{
 };
 use tokio::{
     sync::{mpsc, oneshot},
-    time::{MissedTickBehavior, interval},
+    time::{Interval, MissedTickBehavior, interval},
 };
 
 pub(super) use self::handle::{Handle, StreamEnd, StreamEvent, TargetWaits};
@@ -58,6 +58,8 @@ use crate::{
 };
 
 const TICK: Duration = Duration::from_millis(250);
+/// How often the status is reported while a cutover waits for the validator. It adds to the outage.
+const URGENT_REPORT: Duration = Duration::from_millis(5);
 
 /// What the loop has received.
 enum DriverEvent {
@@ -67,6 +69,7 @@ enum DriverEvent {
     Answer(Answer),
     Request(Request),
     Tick,
+    ReportDue,
     Binlog(ConnectionEvent),
 }
 
@@ -182,11 +185,11 @@ impl Driver {
     }
 
     async fn turn_until_end(&mut self, stop: &Stop) -> Result<UnitEnd, EarlyEnd> {
-        let mut ticks = interval(TICK);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut timers = [TICK, URGENT_REPORT].map(interval);
+        timers.iter_mut().for_each(|timer| timer.set_missed_tick_behavior(MissedTickBehavior::Delay));
         self.execute()?;
         loop {
-            let turn = self.next(stop, &mut ticks).await;
+            let turn = self.next(stop, &mut timers).await;
             match turn {
                 DriverEvent::Kill => return Ok(UnitEnd::Drained),
                 DriverEvent::Drain => {
@@ -210,6 +213,7 @@ impl Driver {
                     self.show(Some(Box::new(probe)));
                     self.mark_probed(Some(clock::wall()));
                 }
+                DriverEvent::ReportDue => self.show(None),
                 DriverEvent::Binlog(ConnectionEvent::OpenDue) => {
                     self.binlog.open(self.engine.stream_location().clone(), &self.tasks);
                 }
@@ -236,7 +240,8 @@ impl Driver {
         }
     }
 
-    async fn next(&mut self, stop: &Stop, ticks: &mut tokio::time::Interval) -> DriverEvent {
+    async fn next(&mut self, stop: &Stop, [ticks, reports]: &mut [Interval; 2]) -> DriverEvent {
+        let is_urgent = self.stream == StreamId::MAIN && self.ownership.validator.is_urgent();
         let wants_binlog = if self.binlog.is_open() { self.engine.wants_events() } else { !self.ending };
         let binlog = async {
             self.rate_limit.limiter.ready().await;
@@ -251,6 +256,7 @@ impl Driver {
             Some(answer) = self.lookups.next() => DriverEvent::Answer(answer),
             request = self.requests.recv() => request.map_or(DriverEvent::Kill, DriverEvent::Request),
             _ = ticks.tick() => DriverEvent::Tick,
+            _ = reports.tick(), if is_urgent => DriverEvent::ReportDue,
             event = binlog, if wants_binlog => DriverEvent::Binlog(event),
         }
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dm_config::db::DbConfig;
 use dm_feed::direct::{Dump, DumpStart, Events};
 use dm_model::{BinlogPosition, error::Retry};
 use dm_mysql::{Connector, Purpose, ServerFacts};
@@ -30,7 +31,11 @@ impl Connection {
         {
             return Ok(Self::Relay(Box::new(reader)));
         }
-        let connector = Connector::new(&subtask.source(source_idx).from, Purpose::Replication);
+        Self::to_server(&subtask.source(source_idx).from, facts, from).await
+    }
+
+    pub(super) async fn to_server(db: &DbConfig, facts: &ServerFacts, from: &BinlogPosition) -> Result<Self> {
+        let connector = Connector::new(db, Purpose::Replication);
         let start = DumpStart::Position { file: from.file.clone(), offset: from.offset };
         let opened = Dump::new(&connector, facts, SILENCE_LIMIT).open(&start).await;
         opened

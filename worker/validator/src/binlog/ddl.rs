@@ -12,6 +12,7 @@ use dm_model::TableName;
 use crate::catalog::{Catalog, fold};
 
 /// A statement that changes tables without row events. Names are in lower case.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Ddl {
     /// No table has changed, but there may be a new one.
     CreateIfMissing,

@@ -90,6 +90,7 @@ impl Session<'_> {
                 (self.status.validated, self.status.pending) = (Some(validated), pending);
                 self.status.processed += processed;
             }
+            Event::Watched { until, changes } => self.on_watched(until, &changes),
             Event::Ended(result) => {
                 self.jobs.retain(|running| *running != kind);
                 result.or_else(|error| self.on_failure(kind, error))?;
@@ -151,6 +152,7 @@ impl Session<'_> {
             // A source closes a stream that is not read for a while. The next step opens it again.
             (JobKind::Follower, _, Error::StreamClosed) | (JobKind::Recheck, Some(_), _) => {}
             (JobKind::Recheck, _, Error::Stale) => self.is_listed = false,
+            (JobKind::TargetWatch, _, error) => self.on_watch_failure(&error),
             (_, _, error) => return Err(error),
         }
         Ok(())

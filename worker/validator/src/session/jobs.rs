@@ -2,7 +2,7 @@
 //!
 //! A job is a Tokio task that reports to the session. `Follower` compares the rows that the binlog changes. `Scan`
 //! compares a whole table, as part of a round. `Recheck` compares rows that differed earlier, and `Repair` rewrites
-//! them in the target.
+//! them in the target. `TargetWatch` reads the target's binlog.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -25,6 +25,7 @@ pub(super) enum JobKind {
     Scan { table: TableName, round: u64 },
     Recheck,
     Repair,
+    TargetWatch,
 }
 
 pub(super) struct Jobs {
@@ -70,7 +71,7 @@ impl Jobs {
     pub(super) fn round_of_scan(&self, name: &TableName) -> Option<u64> {
         self.running.values().find_map(|(kind, _)| match kind {
             JobKind::Scan { table, round } => (table == name).then_some(*round),
-            JobKind::Follower | JobKind::Recheck | JobKind::Repair => None,
+            JobKind::Follower | JobKind::Recheck | JobKind::Repair | JobKind::TargetWatch => None,
         })
     }
 

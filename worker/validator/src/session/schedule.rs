@@ -4,7 +4,7 @@
 //!
 //! `Mode::Full` follows changes and repeats rounds. `Mode::Fast` only follows, except for a `recovery_round` after
 //! changes were missed. An operator requests a round by raising `min_round`. While a cutover waits (`is_urgent`),
-//! rounds are not repeated.
+//! rounds are not repeated, but tables that another writer has outdated are scanned again.
 
 use std::{sync::Arc, time::Duration};
 
@@ -31,6 +31,7 @@ impl Session<'_> {
         self.start_follower().await?;
         self.turn_round().await?;
         self.list().await?;
+        self.start_watch().await?;
         self.fill_queue();
         self.start_scans().await?;
         self.start_repair().await?;
@@ -177,6 +178,9 @@ impl Session<'_> {
             // `due` yields the tables without a result and, given a round, also those whose result is older.
             let round = Some(self.status.round).filter(|_| !self.is_urgent || !self.subtask.is_replicating());
             self.queue.extend(self.ledger.due(round).cloned());
+            if self.is_urgent {
+                self.queue.extend(self.ledger.outdated().cloned());
+            }
         }
     }
 

@@ -39,7 +39,8 @@ impl Streams {
     pub(super) fn tell_validator(&self) {
         let location = self.running.main().map(|main| main.status.committed().clone()).unwrap_or_default();
         let detached = self.core.rows().filter(|row| row.is_detached()).map(|row| row.table.clone()).collect();
-        self.ownership.validator.set_applied(dm_validator::Applied { location, detached });
+        let prepared = self.running.main().map(|main| main.status.prepared.clone()).unwrap_or_default();
+        self.ownership.validator.set_applied(dm_validator::Applied { location, detached, prepared });
     }
 
     /// Updates the status that users and the leader see.

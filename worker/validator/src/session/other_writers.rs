@@ -1,0 +1,97 @@
+//! Starts the watch of the target's binlog in mode `Full`, and notes in the ledger what it finds.
+//!
+//! The watch is optional: if it keeps failing, the status says so, and validation goes on without it.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use dm_model::{TableName, error::Chain};
+use dm_validation::record::{Mode, OtherWriter, TargetPosition, TargetWatch};
+use tokio::time::Instant;
+use tracing::{debug, info};
+
+use super::{JobKind, Session};
+use crate::{
+    binlog::Ddl,
+    error::{Error, Result},
+    servers::Connection,
+    target_watch,
+};
+
+/// After so many failures without progress, or one refusal, the binlog counts as unreadable.
+const MAX_FAILURES: u32 = 3;
+/// How long it then takes to notice a new privilege, unless a cutover begins.
+const RETRY_PAUSE: Duration = Duration::from_secs(60);
+
+/// The failures since the watch has last made progress.
+#[derive(Default)]
+pub(super) struct WatchFailures {
+    count: u32,
+    retry_at: Option<Instant>,
+}
+
+impl Session<'_> {
+    pub(super) fn watches(&self) -> bool {
+        self.status.mode == Mode::Full && !self.status.is_stopped
+    }
+
+    /// Must precede the scans: one only counts if the binlog is read from its start on.
+    pub(super) async fn start_watch(&mut self) -> Result<()> {
+        let must_wait = self.watch_failures.retry_at.is_some_and(|at| Instant::now() < at);
+        if !self.watches() || must_wait || self.jobs.has(&JobKind::TargetWatch) {
+            return Ok(());
+        }
+        let mut target = Connection::to_target(&self.subtask).await?;
+        let end = match target.unfiltered_binlog_position().await {
+            Ok(Some(end)) => end,
+            Err(error) if error.refusal().is_none() => return Err(error),
+            unavailable => {
+                self.give_watch_up(if unavailable.is_ok() { TargetWatch::NoBinlog } else { TargetWatch::Denied });
+                return Ok(());
+            }
+        };
+        let server_uuid = target.facts().server_uuid.clone();
+        let from = self.status.watched.clone().filter(|it| it.server_uuid == server_uuid).unwrap_or_else(|| {
+            self.note_other_writer(OtherWriter::Possible, |_| true);
+            TargetPosition { server_uuid, position: end }
+        });
+        self.status.watched = Some(from.clone());
+        self.jobs.spawn(JobKind::TargetWatch, |job| target_watch::run(job, target, from));
+        Ok(())
+    }
+
+    /// `changes`: those of other writers, in the binlog before `until`.
+    pub(super) fn on_watched(&mut self, until: TargetPosition, changes: &BTreeSet<Ddl>) {
+        if !changes.is_empty() {
+            self.note_other_writer(OtherWriter::Seen, |target| changes.iter().any(|it| it.may_change(target)));
+        }
+        (self.status.watched, self.status.target_watch) = (Some(until), TargetWatch::On);
+        self.watch_failures = WatchFailures::default();
+    }
+
+    /// Unless the watch is given up, the next step starts it again.
+    pub(super) fn on_watch_failure(&mut self, error: &Error) {
+        debug!(error = %Chain(error), "cannot read the target's binlog");
+        if matches!(error, Error::BinlogLost | Error::Decode(_)) {
+            self.status.watched = None;
+        }
+        self.watch_failures.count += 1;
+        if error.refusal().is_some() || self.watch_failures.count >= MAX_FAILURES {
+            self.give_watch_up(TargetWatch::Denied);
+        }
+    }
+
+    fn give_watch_up(&mut self, reason: TargetWatch) {
+        if self.status.target_watch != reason {
+            info!(?reason, "the target's binlog is not read, so only scans notice other writers");
+        }
+        self.status.target_watch = reason;
+        self.watch_failures.retry_at = Some(Instant::now() + RETRY_PAUSE);
+    }
+
+    fn note_other_writer(&mut self, writer: OtherWriter, is_target_affected: impl Fn(&TableName) -> bool) {
+        let affected = self.ledger.tables().filter(|it| is_target_affected(&it.target));
+        for name in affected.map(|it| it.source.clone()).collect::<Vec<_>>() {
+            self.ledger.note_other_writer(&name, writer);
+        }
+    }
+}
