@@ -10,6 +10,7 @@ use dm_tests::{
     process::free_port,
 };
 
+use rand::{RngCore, SeedableRng, rngs::StdRng};
 use serde_json::Value;
 
 use super::fixture::{Bench, SOON, execute, has_code, refused, rows, source_text};
@@ -407,12 +408,8 @@ async fn garbage_on_every_port() -> Result<()> {
     let worker = bench.cluster.worker_names().remove(0);
     let addrs =
         [bench.cluster.master_addr(&master)?, bench.cluster.peer_addr(&master)?, bench.cluster.worker_addr(&worker)?];
-    let mut noise = Vec::new();
-    let mut seed = 7_u32;
-    for _ in 0..100_000 {
-        seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-        noise.push((seed >> 24) as u8);
-    }
+    let mut noise = vec![0; 100_000];
+    StdRng::seed_from_u64(7).fill_bytes(&mut noise);
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
     let frame = |kind: u8, length: [u8; 3], stream: u32| {
         let mut bytes = preface.clone();
