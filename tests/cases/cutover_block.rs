@@ -1,5 +1,7 @@
 //! The write block of a cutover (`dm-write-block`) on real servers, without a master.
 
+#[path = "cutover_block/events.rs"]
+mod events;
 #[path = "cutover_block/fixture.rs"]
 mod fixture;
 #[path = "cutover_block/stories.rs"]
@@ -8,11 +10,15 @@ mod stories;
 mod watching;
 
 use anyhow::{Context, Result};
-use dm_tests::{MariaDb, MySql, Server};
+use dm_tests::{Server, ServerKind, ServerOptions, Version};
 
 use crate::fixture::Shop;
 
-async fn tell_all(source: &Server, target: &Server) -> Result<()> {
+async fn tell_all(version: impl Into<Version>) -> Result<()> {
+    let (source, target) = &tokio::try_join!(
+        Server::start(version, ServerOptions::default()),
+        Server::start(ServerKind::MariaDb, ServerOptions::default().with_server_id(2))
+    )?;
     macro_rules! tell {
         ($($story:path),*) => {$(
             let shop = Shop::reset(source, target).await?;
@@ -25,7 +31,9 @@ async fn tell_all(source: &Server, target: &Server) -> Result<()> {
         stories::a_shared_server_keeps_its_other_applications,
         stories::neither_dm_nor_an_administrator_is_locked_unasked,
         stories::the_printed_grants_are_enough,
-        stories::events_are_stopped_and_run_again,
+        events::events_are_stopped_and_run_again,
+        events::an_event_that_is_due_during_the_block_runs_again,
+        events::an_event_that_dm_cannot_read_is_not_ready,
         watching::verification_needs_evidence,
         watching::only_foreign_writes_are_late,
         watching::a_replica_is_no_place_for_a_block
@@ -35,12 +43,20 @@ async fn tell_all(source: &Server, target: &Server) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_to_mariadb_are_blocked() -> Result<()> {
-    let (source, target) = tokio::try_join!(MariaDb::start(), MariaDb::start())?;
-    tell_all(&source, &target).await
+    tell_all(ServerKind::MariaDb).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_to_mysql_are_blocked() -> Result<()> {
-    let (source, target) = tokio::try_join!(MySql::start(), MariaDb::start())?;
-    tell_all(&source, &target).await
+    tell_all(ServerKind::MySql).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_to_mysql_5_7_are_blocked() -> Result<()> {
+    tell_all(Version::MYSQL_5_7).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_to_mariadb_11_8_are_blocked() -> Result<()> {
+    tell_all(Version::MARIADB_11_8).await
 }

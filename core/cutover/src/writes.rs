@@ -73,7 +73,7 @@ impl Scan {
 }
 
 /// What the event changes in the scope, for a message. `None`: nothing.
-pub fn written(event_type: &str, info: &str, flavor: Flavor, scope: &impl Scope) -> Option<String> {
+fn written(event_type: &str, info: &str, flavor: Flavor, scope: &impl Scope) -> Option<String> {
     match event_type {
         "Table_map" => rows(info, scope),
         "Query" | "Query_compressed" | "Execute_load_query" => statement(info, flavor, scope),

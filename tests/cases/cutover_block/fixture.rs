@@ -5,7 +5,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use anyhow::{Context, Result, anyhow, ensure};
@@ -70,6 +70,22 @@ impl<'a> Shop<'a> {
         self.run(&[&["CREATE DATABASE crm", "CREATE TABLE crm.t (n INT)"][..], &account].concat()).await
     }
 
+    /// An account for DM with the privileges of replication, and none for a block.
+    pub(crate) async fn add_lean(&self) -> Result<()> {
+        self.run(&[
+            "DROP USER IF EXISTS lean",
+            "CREATE USER lean IDENTIFIED BY 'dm'",
+            "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO lean",
+            "GRANT SELECT, EVENT ON shop.* TO lean",
+        ])
+        .await
+    }
+
+    /// Waits until `sql` returns at least `least`.
+    pub(crate) async fn has(&self, what: &str, sql: &str, least: u64) -> Result<()> {
+        wait::until(what, SOON, || async { Ok((self.source.number(sql).await? >= least).then_some(())) }).await
+    }
+
     /// A session whose default database is `schema`.
     pub(crate) async fn login(&self, user: &str, schema: Option<&str>) -> Result<Conn> {
         Ok(Conn::new(OptsBuilder::from_opts(self.source.opts_as(user, "dm")).db_name(schema)).await?)
@@ -96,6 +112,8 @@ impl<'a> Shop<'a> {
         let mut application = Application { sessions: JoinSet::new(), n_commits: Arc::default() };
         for _ in 0..4 {
             let opts = OptsBuilder::from_opts(self.source.opts_as(user, "dm")).db_name(Some("shop"));
+            // A killed thread of MySQL 5.7 can keep its row lock for this long.
+            let opts = opts.init(vec!["SET wait_timeout = 3"]);
             application.sessions.spawn(write_for_ever(opts, n_updates, application.n_commits.clone()));
         }
         application.await_commits().await?;
@@ -106,6 +124,11 @@ impl<'a> Shop<'a> {
 impl Attempt {
     pub(crate) fn block(&self) -> &WriteBlock {
         &self.survey.blocks[0]
+    }
+
+    /// The statements that the findings print.
+    pub(crate) fn commands(&self) -> Vec<&str> {
+        self.survey.item.findings.iter().flat_map(|it| it.command.lines()).collect()
     }
 
     /// Fails unless the findings have these codes.
@@ -132,14 +155,12 @@ impl Attempt {
     pub(crate) async fn impose(&self) -> Result<(Watch, CommitPoint)> {
         let (migration, mut session) = (&self.migration, self.session().await?);
         let mut watch = ok(sendable(Watch::connect(migration)).await)?;
-        let start = Instant::now();
         let outage = sendable(async {
             dm_write_block::impose(migration, &migration.sources[0], &mut session, self.block()).await?;
             let sources = watch.mark(migration).await?;
             watch.verify(migration, &self.survey.blocks).await.map(|()| sources)
         });
         let sources = tokio::time::timeout(SOON, outage).await.with_context(|| self.progress.borrow().clone())?;
-        eprintln!("{:?} on {}: {:?}", self.block().kind, session.facts().version, start.elapsed());
         Ok((watch, CommitPoint { sources: ok(sources)?, ..CommitPoint::default() }))
     }
 

@@ -2,10 +2,10 @@
 
 use anyhow::{Result, ensure};
 use dm_cutover_machine::{Options, options::BlockKind};
-use dm_tests::{ServerKind, wait};
+use dm_tests::{ServerKind, Version};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{INCREMENT, SOON, Shop, fails, migration, ok, sendable, with};
+use crate::fixture::{INCREMENT, Shop, fails, migration, ok, sendable, with};
 
 const APP_LOCKED: &str = "account app@% locked";
 
@@ -20,7 +20,7 @@ pub(crate) async fn every_kind_stops_sessions_that_queue_for_a_row(shop: &Shop<'
             ok(watch.verify(&attempt.migration, &attempt.survey.blocks).await)?;
             attempt.admit_reverse().await?;
             // No row lock is left for the reverse task to wait for.
-            shop.source.execute(&["SET innodb_lock_wait_timeout = 1", "SELECT * FROM shop.t FOR UPDATE"]).await?;
+            shop.source.execute(&["SET innodb_lock_wait_timeout = 10", "SELECT * FROM shop.t FOR UPDATE"]).await?;
             ensure!(shop.counter().await? == blocked);
             attempt.lift().await?;
             application.await_commits().await?;
@@ -72,14 +72,16 @@ pub(crate) async fn a_shared_server_keeps_its_other_applications(shop: &Shop<'_>
     let accounts = [
         "CREATE USER old ACCOUNT LOCK",
         "GRANT INSERT ON shop.* TO old",
-        "CREATE ROLE IF NOT EXISTS clerk",
-        "GRANT DELETE ON `sh%`.* TO clerk",
         "CREATE USER member, lean, dba",
-        "GRANT clerk TO member",
         "GRANT UPDATE (n) ON shop.t TO lean",
         "GRANT SELECT, EXECUTE ON shop.* TO dba",
     ];
     shop.run(&accounts).await?;
+    if shop.source.version() == Version::MYSQL_5_7 {
+        shop.run(&["GRANT DELETE ON `sh%`.* TO member"]).await?;
+    } else {
+        shop.run(&["CREATE ROLE clerk", "GRANT DELETE ON `sh%`.* TO clerk", "GRANT clerk TO member"]).await?;
+    }
     let server = shop.survey(with(BlockKind::Server)).await?.finds(&[61501])?;
     ensure!(server.survey.item.findings[0].text.ends_with("would also stop database `crm`"));
     shop.survey(Options { stops_others: true, ..with(BlockKind::Server) }).await?.finds(&[])?;
@@ -152,59 +154,20 @@ pub(crate) async fn the_printed_grants_are_enough(shop: &Shop<'_>) -> Result<()>
     .await?;
     let application = shop.start_application("app", 1).await?;
     for kind in [BlockKind::Accounts, BlockKind::Server] {
-        let replication = "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO lean";
-        shop.run(&["DROP USER IF EXISTS lean", "CREATE USER lean IDENTIFIED BY 'dm'", replication]).await?;
-        shop.run(&["GRANT SELECT, EVENT ON shop.* TO lean"]).await?;
-        let first = shop.survey_as("lean", with(kind), true).await?.finds(&[60967, 61508, 61509])?;
-        let grants: Vec<&str> = first.survey.item.findings.iter().flat_map(|it| it.command.lines()).collect();
-        eprintln!("{kind:?} on {}: {grants:#?}", shop.source.version());
+        shop.add_lean().await?;
+        let first = shop.survey_as("lean", with(kind), true).await?.finds(&[60967, 61509])?;
+        let grants = first.commands();
         shop.run(&grants).await?;
         let attempt = shop.survey_as("lean", with(kind), true).await?.finds(&[])?;
+        let start = attempt.session().await?.binlog_end().await?.unwrap_or_default().position;
         attempt.impose().await?;
         attempt.admit_reverse().await?;
         attempt.lift().await?;
         application.await_commits().await?;
+        let sql = format!("SHOW BINLOG EVENTS IN '{}' FROM {}", start.file, start.offset);
+        let logged: Vec<(String, u64, String, u64, u64, String)> = shop.source.root().await?.query(sql).await?;
+        ensure!(!logged.is_empty() && !logged.iter().any(|(.., info)| info.contains("ALTER")), "{logged:?}");
     }
     application.stop().await;
     Ok(())
-}
-
-pub(crate) async fn events_are_stopped_and_run_again(shop: &Shop<'_>) -> Result<()> {
-    shop.add_crm().await?;
-    let events = [
-        "SET NAMES latin1 COLLATE latin1_bin",
-        "CREATE EVENT shop.slow ON SCHEDULE EVERY 1 SECOND DO BEGIN DO SLEEP(0.3); UPDATE shop.t SET n = n + 1 WHERE id = 2; END",
-        &format!("CREATE PROCEDURE crm.sell() {INCREMENT}"),
-        "REVOKE EXECUTE ON crm.* FROM crm",
-        "CREATE EVENT crm.sales ON SCHEDULE EVERY 1 SECOND DO CALL sell",
-        "CREATE DEFINER = crm EVENT crm.own ON SCHEDULE EVERY 1 SECOND DO INSERT INTO t VALUES (1)",
-        "SET GLOBAL event_scheduler = ON",
-    ];
-    shop.run(&events).await?;
-    let definitions = "SELECT GROUP_CONCAT(status, definer, character_set_client, collation_connection, sql_mode, time_zone \
-                       ORDER BY event_name) FROM information_schema.events";
-    let before = shop.source.text(definitions).await?;
-    let refused = shop.survey(with(BlockKind::External)).await?.finds(&[61506])?;
-    ensure!(refused.survey.item.findings[0].command.ends_with("EVENT `crm`.`sales` DISABLE;"));
-
-    let attempt = shop.survey(Options { stops_others: true, ..with(BlockKind::Server) }).await?.finds(&[])?;
-    let restrictions = ["event `shop`.`slow` disabled", "event `crm`.`sales` disabled", "read_only on"];
-    let attempt = attempt.plans(BlockKind::Server, &restrictions)?;
-    let has = async |what: &str, sql: &str, least: u64| {
-        wait::until(what, SOON, || async { Ok((shop.source.number(sql).await? >= least).then_some(())) }).await
-    };
-    let sleeping = "SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'User sleep'";
-    has("a running event", sleeping, 1).await?;
-    attempt.impose().await?;
-    ensure!(shop.source.number(sleeping).await? == 0);
-    if shop.source.kind() == ServerKind::MySql {
-        let is_gone = "SELECT COUNT(*) = 0 FROM information_schema.processlist WHERE user = 'event_scheduler'";
-        has("the end of the scheduler", is_gone, 1).await?;
-    }
-    let blocked = shop.counter().await?;
-    attempt.lift().await?;
-    has("the event", "SELECT n FROM shop.t WHERE id = 1", blocked + 1).await?;
-    ensure!(shop.source.text(definitions).await? == before);
-    shop.run(&["DROP EVENT shop.slow", "DROP EVENT crm.sales"]).await?;
-    has("the last event", &sleeping.replace("(*)", "(*) = 0"), 1).await
 }

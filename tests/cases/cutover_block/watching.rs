@@ -2,7 +2,8 @@
 
 use anyhow::{Result, ensure};
 use dm_cutover_machine::{Options, options::BlockKind};
-use dm_tests::ServerKind;
+use dm_mysql::inspector::Inspector;
+use dm_tests::{ServerKind, Version};
 use dm_write_block::Watch;
 use mysql_async::prelude::Queryable;
 
@@ -35,7 +36,8 @@ pub(crate) async fn only_foreign_writes_are_late(shop: &Shop<'_>) -> Result<()> 
     let fenced = format!("BEGIN; UPDATE dm_meta.dm_progress SET n = n + 1; {INCREMENT}; COMMIT;").repeat(150);
     let reverse_task = [
         "CREATE DATABASE dm_meta",
-        "CREATE TABLE dm_meta.dm_progress SELECT 0 AS n",
+        "CREATE TABLE dm_meta.dm_progress (n INT)",
+        "INSERT INTO dm_meta.dm_progress VALUES (0)",
         "CREATE TABLE dm_meta.dm_ddl_intent (n INT)",
         "DROP TRIGGER IF EXISTS shop.none",
         "ALTER USER IF EXISTS `app`@`%` ACCOUNT LOCK",
@@ -64,14 +66,42 @@ pub(crate) async fn only_foreign_writes_are_late(shop: &Shop<'_>) -> Result<()> 
     Ok(())
 }
 
+/// Only MariaDB can replicate from the other server, which stands in for the primary.
 pub(crate) async fn a_replica_is_no_place_for_a_block(shop: &Shop<'_>) -> Result<()> {
-    let follow = match shop.source.kind() {
-        ServerKind::MariaDb => "CHANGE MASTER TO MASTER_HOST = '127.0.0.1'",
-        ServerKind::MySql => "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1'",
+    let (primary, is_mariadb) = (shop.target, shop.source.kind() == ServerKind::MariaDb);
+    let follow = if is_mariadb || shop.source.version() == Version::MYSQL_5_7 {
+        format!("CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {}", primary.port())
+    } else {
+        "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1'".to_owned()
     };
-    shop.run(&[follow, "SET GLOBAL read_only = ON"]).await?;
-    for options in [Options::default(), with(BlockKind::Accounts), with(BlockKind::Server)] {
+    shop.run(&[&follow, "SET GLOBAL read_only = ON"]).await?;
+    let blocks = || [Options::default(), with(BlockKind::Accounts), with(BlockKind::Server)];
+    for options in blocks() {
         shop.survey(options).await?.finds(&[61500, 60822])?;
     }
-    fails(shop.survey(with(BlockKind::External)).await?.finds(&[60822])?.impose().await, 60822)
+    fails(shop.survey(with(BlockKind::External)).await?.finds(&[60822])?.impose().await, 60822)?;
+    if !is_mariadb {
+        return Ok(());
+    }
+
+    // The replica has numbered transactions of its own in the default domain.
+    primary.execute(&["SET GLOBAL gtid_domain_id = 2"]).await?;
+    primary.execute(&["CREATE DATABASE shop", "CREATE TABLE shop.t SELECT 1 AS id, 0 AS n"]).await?;
+    let start = Inspector::connect(&primary.config()).await?.binlog_end().await?.unwrap_or_default().position;
+    let follow = format!(
+        "{follow}, MASTER_USER = 'dm', MASTER_PASSWORD = 'dm', MASTER_SSL = 0, \
+         MASTER_LOG_FILE = '{}', MASTER_LOG_POS = {}",
+        start.file, start.offset
+    );
+    shop.run(&[&follow, "START SLAVE"]).await?;
+    primary.execute(&[INCREMENT]).await?;
+    shop.has("replication", "SELECT n FROM shop.t WHERE id = 1", 1).await?;
+    for options in blocks() {
+        shop.survey(options).await?.finds(&[61500])?;
+    }
+    let external = shop.survey(with(BlockKind::External)).await?.finds(&[])?;
+    let (mut watch, _) = external.impose().await?;
+    primary.execute(&[INCREMENT]).await?;
+    shop.has("replication", "SELECT n FROM shop.t WHERE id = 1", 2).await?;
+    fails(ok(watch.verify(&external.migration, &external.survey.blocks).await), 60540)
 }

@@ -17,6 +17,7 @@ pub struct Session {
     /// The default database; may be empty.
     pub schema: String,
     pub command: String,
+    pub state: String,
     pub statement: String,
 }
 
@@ -37,9 +38,16 @@ impl Session {
         self.user == "unauthenticated user"
     }
 
-    /// False for the server's own threads, for events, for replicas, and during the login.
+    /// Whether it was killed and runs no statement, so that it can only roll back. That can take long, and in MySQL 5.7 the
+    /// thread can miss the KILL and sleep until `wait_timeout`, although its client is disconnected.
+    pub fn is_ending(&self) -> bool {
+        self.command == "Killed" && self.statement.is_empty()
+    }
+
+    /// False for the server's own threads, for events, for replicas, during the login, and while it is ending.
     pub fn is_client(&self) -> bool {
-        !matches!(self.user.as_str(), "system user" | "event_scheduler" | "unauthenticated user")
+        !self.is_ending()
+            && !matches!(self.user.as_str(), "system user" | "event_scheduler" | "unauthenticated user")
             && !matches!(self.command.as_str(), "Connect" | "Daemon" | "Binlog Dump" | "Binlog Dump GTID")
     }
 
@@ -48,6 +56,12 @@ impl Session {
     pub fn runs_event_of(&self, definer: &str) -> bool {
         let user = definer.rsplit_once('@').map_or(definer, |(user, _)| user);
         self.command == "Connect" && (self.user == "event_scheduler" || (self.user == user && !self.schema.is_empty()))
+    }
+
+    /// Whether it is the event scheduler, and is starting an event.
+    pub fn is_busy_scheduler(&self) -> bool {
+        (self.user.as_str(), self.command.as_str()) == ("event_scheduler", "Daemon")
+            && !matches!(self.state.as_str(), "Waiting for next activation" | "Waiting on empty queue")
     }
 
     /// Whether its default database is migrated, or its statement writes to a migrated table.

@@ -20,8 +20,8 @@ pub(crate) const PATIENCE: Duration = Duration::from_millis(500);
 /// All sessions but this one. Without PROCESS, only those of the same user.
 pub(crate) async fn sessions(server: &mut Inspector) -> dm_mysql::Result<Vec<Session>> {
     let own_id = server.facts().connection_id;
-    let session = |[id, user, host, schema, command, _, _, statement]: [String; 8]| {
-        Some(Session { id: id.parse().ok().filter(|id| *id != own_id)?, user, host, schema, command, statement })
+    let session = |[id, user, host, schema, command, _, state, statement]: [String; 8]| {
+        Some(Session { id: id.parse().ok().filter(|id| *id != own_id)?, user, host, schema, command, state, statement })
     };
     Ok(rows(server, "SHOW PROCESSLIST").await?.into_iter().filter_map(session).collect())
 }
@@ -77,6 +77,17 @@ pub(crate) async fn await_end(
         open = transactions(server).await?.into_iter().filter(|now| open.iter().any(|it| it.id == now.id)).collect();
     }
     Ok(None)
+}
+
+/// Waits until the event scheduler has started the event that it is busy with, but at most for [`PATIENCE`].
+pub(crate) async fn await_idle_scheduler(server: &mut Inspector) -> dm_mysql::Result<()> {
+    let start = Instant::now();
+    // It shows its former state for a moment after it wakes.
+    sleep(POLL).await;
+    while start.elapsed() < PATIENCE && sessions(server).await?.iter().any(Session::is_busy_scheduler) {
+        sleep(POLL).await;
+    }
+    Ok(())
 }
 
 /// Whether it applies transactions that clients commit on another server. False if the user may not read the replica

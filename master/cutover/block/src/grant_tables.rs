@@ -3,7 +3,7 @@
 use dm_cutover::writers::{GrantTables, Level, Privilege};
 use dm_cutover_machine::plan::Account;
 use dm_model::Flavor;
-use dm_mysql::{Result, inspector::Inspector};
+use dm_mysql::{Result, ServerFacts, inspector::Inspector};
 
 use crate::query::{rows, rows_if_allowed};
 
@@ -18,6 +18,8 @@ const LEVELS: [&str; 4] = [
     "SELECT user, host, db, routine_name, 0, FIND_IN_SET('Execute', proc_priv) > 0, 0 FROM mysql.procs_priv",
 ];
 const ADMINISTRATORS: &str = "SELECT user, host FROM mysql.user WHERE create_user_priv = 'Y' AND grant_priv = 'Y'";
+const MYSQL_ROLES: &str = "SELECT to_user, to_host, from_user, from_host FROM mysql.role_edges";
+const MARIADB_ROLES: &str = "SELECT user, host, role, '' FROM mysql.roles_mapping";
 const PROXIES: &str = "SELECT user, host, proxied_user, proxied_host FROM mysql.proxies_priv WHERE proxied_user <> ''";
 
 const MYSQL_HOLDERS: [(Privilege, &str); 4] = [
@@ -52,10 +54,10 @@ pub(crate) async fn read(server: &mut Inspector) -> Result<Option<GrantTables>> 
         }
     }
     let (holders, roles) = match server.facts().flavor {
-        Flavor::MySql => {
-            (MYSQL_HOLDERS.to_vec(), "SELECT to_user, to_host, from_user, from_host FROM mysql.role_edges")
-        }
-        Flavor::MariaDb => (MARIADB_HOLDERS.to_vec(), "SELECT user, host, role, '' FROM mysql.roles_mapping"),
+        Flavor::MySql => (&MYSQL_HOLDERS[..], MYSQL_ROLES),
+        Flavor::MariaDb if has_account_locks(server.facts()) => (&MARIADB_HOLDERS[..], MARIADB_ROLES),
+        // `mysql.global_priv` is as new as the locks.
+        Flavor::MariaDb => (&MYSQL_HOLDERS[..], MARIADB_ROLES),
     };
     // MySQL 5.7 has neither dynamic privileges nor roles.
     for (privilege, sql) in holders {
@@ -74,6 +76,9 @@ pub(crate) async fn read(server: &mut Inspector) -> Result<Option<GrantTables>> 
 /// Every account, with whether it is locked. `None`: the user may not read them.
 pub(crate) async fn accounts(server: &mut Inspector) -> Result<Option<Vec<(Account, bool)>>> {
     let sql = match server.facts().flavor {
+        Flavor::MySql | Flavor::MariaDb if !has_account_locks(server.facts()) => {
+            "SELECT user, host, 'N' FROM mysql.user"
+        }
         Flavor::MySql => "SELECT user, host, account_locked FROM mysql.user",
         // A role has no host.
         Flavor::MariaDb => {
@@ -83,6 +88,14 @@ pub(crate) async fn accounts(server: &mut Inspector) -> Result<Option<Vec<(Accou
     };
     let account = |[user, host, locked]: [String; 3]| (Account { user, host }, locked == "Y" || locked == "true");
     Ok(rows_if_allowed(server, sql).await?.map(|found| found.into_iter().map(account).collect()))
+}
+
+/// Whether the server has `ALTER USER IF EXISTS … ACCOUNT LOCK`.
+pub(crate) fn has_account_locks(facts: &ServerFacts) -> bool {
+    match facts.flavor {
+        Flavor::MySql => facts.version_number >= (5, 7, 8),
+        Flavor::MariaDb => facts.version_number >= (10, 4, 2),
+    }
 }
 
 async fn public_roles(server: &mut Inspector) -> Result<Vec<Account>> {

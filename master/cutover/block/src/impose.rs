@@ -78,7 +78,7 @@ impl Imposition<'_> {
             return Ok(());
         }
         self.migration.say(format!("ALTER EVENT in source {id}"));
-        self.state.switch_events(session, restrictions, Change::Impose).await?;
+        self.state.disable_events(session, restrictions).await?;
         let mut running = activity::sessions(session).await?;
         loop {
             running.retain(|it| definers.iter().any(|definer| it.runs_event_of(definer)));
@@ -137,7 +137,7 @@ impl Imposition<'_> {
             let remaining: BTreeSet<u64> = remaining.iter().map(|it| it.id).collect();
             sleep(POLL).await;
             sessions = activity::sessions(server).await?;
-            sessions.retain(|it| remaining.contains(&it.id));
+            sessions.retain(|it| remaining.contains(&it.id) && !it.is_ending());
         }
     }
 

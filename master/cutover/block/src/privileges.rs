@@ -22,6 +22,7 @@ pub(crate) enum Need<'a> {
     ListDatabases,
     ListSessions,
     ListEvents,
+    ReadRoutines,
     Kill,
     Lock,
     /// Changing an account with `SYSTEM_USER`, its events or its sessions.
@@ -114,7 +115,13 @@ impl User {
             Need::ReadAccounts => on_schema("SELECT", "mysql"),
             Need::ListDatabases => global(&["SHOW DATABASES", "SELECT"]),
             Need::ListSessions => global(&["PROCESS"]),
+            Need::ListEvents if facts.flavor == Flavor::MariaDb => on_schema("SELECT", "mysql"),
             Need::ListEvents => global(&["EVENT"]),
+            Need::ReadRoutines if facts.flavor == Flavor::MariaDb || version < (8, 0, 0) => {
+                on_schema("SELECT", "mysql")
+            }
+            Need::ReadRoutines if version < (8, 0, 20) => global(&["SELECT"]),
+            Need::ReadRoutines => global(&["SHOW_ROUTINE", "SELECT"]),
             Need::Kill if facts.provider.is_some_and(Provider::is_amazon) => {
                 let may_call = grants.has_on_schema("EXECUTE", "mysql")
                     || grants.has_on_table("EXECUTE", "PROCEDURE mysql", "rds_kill");

@@ -42,7 +42,7 @@ pub(crate) enum Problem {
     ForeignEvents { id: SourceId, events: String },
     #[error("events of source {id} use dynamic SQL or procedures that DM cannot read: {events}")]
     OpaqueEvents { id: SourceId, events: String },
-    #[error("DM's user in source {id} may not list {what}")]
+    #[error("DM's user in source {id} may not read {what}")]
     Hidden { id: SourceId, what: &'static str },
     #[error("the replicas of source {id} will get the block's ALTER USER and ALTER EVENT statements")]
     Logged { id: SourceId },
@@ -54,6 +54,8 @@ pub(crate) enum Problem {
     IsTarget { id: SourceId },
     #[error("the reverse task needs `super_read_only` off, and only that stops {accounts}")]
     Readmitted { accounts: String },
+    #[error("source {id} is too old for ACCOUNT LOCK, which the block needs to stop {accounts}")]
+    NoLocks { id: SourceId, accounts: String },
     #[error("cannot {action}")]
     Refused {
         action: &'static str,
@@ -123,9 +125,12 @@ impl Coded for Problem {
             ),
             Self::OpaqueEvents { .. } => (
                 61507,
-                "Check that they write to no migrated table. DM reads procedures with SHOW_ROUTINE (MySQL) or SELECT on `mysql`.* (MariaDB).",
+                "Disable these events, or check that they write to no migrated table and add `--accept writers`.",
             ),
-            Self::Hidden { .. } => (61508, "Grant the privilege, or check yourself that nothing else writes."),
+            Self::Hidden { .. } => (
+                61508,
+                "Grant the privileges, or make sure yourself that nothing else writes, and add `--block external --accept writers`.",
+            ),
             Self::Logged { .. } => (61509, "Grant the privilege, so that DM runs them with `sql_log_bin` off."),
             Self::Omitted { .. } => (61510, "Add them to `--accounts`, or make sure that no client uses them."),
             Self::Lifted { .. } => (61511, "Pause the tool that manages the server, and repeat the cutover."),
@@ -133,6 +138,10 @@ impl Coded for Problem {
             Self::Readmitted { .. } => (
                 61513,
                 "Make sure that the application no longer connects to the former source, run SET GLOBAL super_read_only = OFF there, and repeat the command.",
+            ),
+            Self::NoLocks { .. } => (
+                61514,
+                "Use `--block server` if these accounts lack SUPER. Otherwise stop the application yourself and add `--block external`.",
             ),
             Self::Refused { .. } => (60961, "Remove the cause that the server reports, and repeat the command."),
             Self::Unprivileged { .. } => (

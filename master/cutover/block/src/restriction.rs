@@ -50,12 +50,17 @@ pub async fn lift(session: &mut Inspector, restrictions: &[Restriction]) -> Resu
     if restrictions.is_empty() {
         return Ok(());
     }
-    let state = State::read(session, restrictions, &[]).await?;
+    let mut state = State::read(session, restrictions, &[]).await?;
     // The variables first: `super_read_only` forbids the other changes, and an event would fail under `read_only`.
     state.switch_variables(session, restrictions, Change::Lift).await?;
+    // Switching `read_only` off does the same to `super_read_only`.
+    let was_super_read_only = state.is_super_read_only();
+    if restrictions.iter().any(|it| matches!(it, Restriction::ReadOnly | Restriction::SuperReadOnly)) {
+        state.super_read_only = None;
+    }
     state.switch_accounts(session, restrictions, Change::Lift).await?;
     state.switch_events(session, restrictions, Change::Lift).await?;
-    if restrictions.contains(&Restriction::SuperReadOnly) {
+    if restrictions.contains(&Restriction::SuperReadOnly) || (was_super_read_only && !state.is_super_read_only()) {
         restart_scheduler(session).await?;
     }
     Ok(())
@@ -67,7 +72,7 @@ pub async fn lift(session: &mut Inspector, restrictions: &[Restriction]) -> Resu
 /// The server refuses a change, or does not answer.
 pub async fn reimpose(session: &mut Inspector, restrictions: &[Restriction]) -> Result<()> {
     let state = State::read(session, restrictions, &[]).await?;
-    state.switch_events(session, restrictions, Change::Impose).await?;
+    state.disable_events(session, restrictions).await?;
     state.switch_accounts(session, restrictions, Change::Impose).await?;
     state.switch_variables(session, restrictions, Change::Impose).await
 }
@@ -93,7 +98,7 @@ pub async fn admit_reverse(session: &mut Inspector, block: &WriteBlock) -> Resul
         restart_scheduler(session).await?;
     }
     // If `super_read_only` was on before the block, these changes were not possible until now.
-    state.switch_events(session, &block.restrictions, Change::Impose).await?;
+    state.disable_events(session, &block.restrictions).await?;
     state.switch_accounts(session, &block.restrictions, Change::Impose).await?;
     let locked: Vec<&Account> = locked_accounts(&block.restrictions).collect();
     if !locked.is_empty() {
@@ -161,6 +166,10 @@ impl State {
             {
                 None
             }
+            // The status ENABLED does not prove that the event is scheduled: see `disable_events`.
+            Restriction::DisabledEvent { name, .. } if change == Change::Lift && !self.is_super_read_only() => {
+                self.events.get(name).map(|_| true)
+            }
             Restriction::LockedAccount(account) => self.accounts.iter().find(|it| it.0 == *account).map(|it| it.1),
             Restriction::DisabledEvent { name, .. } => self.events.get(name).map(|it| !it.is_enabled),
         };
@@ -205,12 +214,21 @@ impl State {
         Ok(execute_unlogged(session, &[sql]).await.map_err(Problem::refused("change the lock of an account"))?)
     }
 
-    pub(crate) async fn switch_events(
-        &self,
-        session: &mut Inspector,
-        restrictions: &[Restriction],
-        change: Change,
-    ) -> Result<()> {
+    /// The scheduler takes a due event from its queue, and then stores the status that it had there
+    /// (`Event_queue::get_top_for_execution_if_time` in MySQL and MariaDB). An event that is disabled in between shows as
+    /// ENABLED, but is never scheduled again. So the status is read again when the scheduler is idle.
+    pub(crate) async fn disable_events(&self, session: &mut Inspector, restrictions: &[Restriction]) -> Result<()> {
+        let is_event = |it: &&Restriction| matches!(it, Restriction::DisabledEvent { .. });
+        let events: Vec<_> = restrictions.iter().filter(is_event).cloned().collect();
+        if !events.iter().any(|it| self.needs(Change::Impose, it)) {
+            return Ok(());
+        }
+        self.switch_events(session, &events, Change::Impose).await?;
+        activity::await_idle_scheduler(session).await?;
+        Self::read(session, &events, &[]).await?.switch_events(session, &events, Change::Impose).await
+    }
+
+    async fn switch_events(&self, session: &mut Inspector, restrictions: &[Restriction], change: Change) -> Result<()> {
         let verb = if change == Change::Impose { "DISABLE" } else { "ENABLE" };
         let mut statements = Vec::new();
         for restriction in restrictions.iter().filter(|it| self.needs(change, it)) {
@@ -221,8 +239,8 @@ impl State {
                 // ALTER EVENT stores the session's charset and collation in the event. Only ASCII reads the same in all.
                 let charset = literal(if sql.is_ascii() { &event.charset } else { "utf8mb4" });
                 let collation = literal(&event.collation);
-                statements
-                    .extend([format!("SET character_set_client = {charset}, collation_connection = {collation}"), sql]);
+                statements.push(format!("SET character_set_client = {charset}, collation_connection = {collation}"));
+                statements.push(sql);
             }
         }
         if statements.is_empty() {
@@ -256,7 +274,7 @@ async fn execute_unlogged(session: &mut Inspector, statements: &[String]) -> dm_
     if is_unlogged { outcome.and(session.execute("SET sql_log_bin = @dm_log_bin").await) } else { outcome }
 }
 
-/// Under `super_read_only`, MySQL's scheduler thread exits when an event is due, while `event_scheduler` stays ON. The
+/// Under `super_read_only`, MySQL 8's scheduler thread exits when an event is due, while `event_scheduler` stays ON. The
 /// server starts another when `super_read_only` is switched off, but not before 8.0.26, and not if the old thread is
 /// still exiting. OFF waits for that thread; one statement, so that a lost connection cannot leave the variable OFF.
 async fn restart_scheduler(session: &mut Inspector) -> Result<()> {

@@ -43,6 +43,7 @@ struct Site<'a> {
     state: State,
     events: Events,
     has_other_primary: bool,
+    has_account_locks: bool,
 }
 
 /// Finds out who writes to each source, and plans the block that the options ask for, or else the best one.
@@ -75,7 +76,9 @@ pub async fn survey(migration: &Migration, inventory: &Inventory, starts_reverse
         };
         let events = Events::plan(migration, source, server, census, &user).await?;
         let has_other_primary = activity::has_other_primary(server).await?;
-        let site = Site { migration, source, census, situation, user, state, events, has_other_primary };
+        let has_account_locks = grant_tables::has_account_locks(server.facts());
+        let site =
+            Site { migration, source, census, situation, user, state, events, has_other_primary, has_account_locks };
         let option = match migration.options.block {
             Some(kind) => BlockOption::plan(&site, kind),
             None => {
@@ -108,9 +111,9 @@ pub async fn survey_target(
     let state = State::read(&mut target, &inherited, &[]).await?;
     inherited.retain(|it| !matches!(it, Restriction::ReadOnly | Restriction::SuperReadOnly));
     inherited.extend([Restriction::ReadOnly, Restriction::SuperReadOnly]);
-    // An event that is hidden from DM's user stays, so that the privilege is asked for.
+    // An event may be hidden from DM's user, or not be scheduled in spite of its status.
     inherited.retain(|it| match it {
-        Restriction::DisabledEvent { .. } => !state.needs(Change::Impose, it),
+        Restriction::DisabledEvent { .. } => true,
         Restriction::LockedAccount(_) | Restriction::ReadOnly | Restriction::SuperReadOnly => {
             state.needs(Change::Lift, it)
         }

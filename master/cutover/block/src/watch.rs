@@ -137,6 +137,7 @@ impl Post {
         let mut open = activity::transactions(&mut server).await?;
         let sessions = activity::sessions(&mut server).await?;
         open.retain(|transaction| match sessions.iter().find(|it| Some(it.id) == transaction.session) {
+            Some(session) if session.is_ending() => transaction.is_prepared,
             Some(session) => transaction.has_changes && may_write(census, session),
             None => transaction.is_prepared || (transaction.has_changes && transaction.session.is_some()),
         });
@@ -218,7 +219,7 @@ async fn require_no_intruder(
         }
         sleep(POLL).await;
         let now = activity::sessions(server).await?;
-        sessions.retain(|it| now.iter().any(|now| now.id == it.id));
+        sessions.retain(|it| now.iter().any(|now| now.id == it.id && now.is_client()));
     }
     Ok(())
 }

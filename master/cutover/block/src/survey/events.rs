@@ -18,6 +18,8 @@ use crate::{
 pub(super) struct Events {
     pub(super) restrictions: Vec<Restriction>,
     pub(super) findings: Vec<Finding>,
+    /// What DM needs to determine whether other events write to migrated tables.
+    pub(super) needs: Vec<Need<'static>>,
 }
 
 impl Events {
@@ -38,8 +40,8 @@ impl Events {
             definer: event.definer.clone(),
             is_migrated,
         };
-        let mut this =
-            Self { restrictions: migrated.iter().map(|it| disable(it, true)).collect(), findings: Vec::new() };
+        let restrictions = migrated.iter().map(|it| disable(it, true)).collect();
+        let mut this = Self { restrictions, findings: Vec::new(), needs: Vec::new() };
         if !server.is_on("event_scheduler").await? {
             this.restrictions.retain(|it| user.missing(user.needs(it, census.logins())).is_empty());
             return Ok(this);
@@ -60,14 +62,11 @@ impl Events {
             let command = writing.iter().map(statement).collect::<Vec<_>>().join("\n");
             this.findings.push(problem.to_finding(Severity::Fatal).with_command(command));
         }
+        this.needs.extend((!are_all).then_some(Need::ListEvents));
+        this.needs.extend((!are_all || !foreign.is_empty()).then_some(Need::ReadRoutines));
         if !opaque.is_empty() {
             let problem = Problem::OpaqueEvents { id: id(), events: list(opaque.iter().map(|it| &it.name)) };
-            this.findings.push(problem.to_finding(Severity::NotChecked));
-        }
-        if !are_all {
-            let finding =
-                Problem::Hidden { id: id(), what: "the events of all databases" }.to_finding(Severity::NotChecked);
-            this.findings.push(finding.with_command(user.grant(&user.missing([Need::ListEvents]))));
+            this.findings.push(problem.to_finding(Severity::Blocks));
         }
         Ok(this)
     }

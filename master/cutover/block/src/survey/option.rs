@@ -97,6 +97,10 @@ impl<'a> BlockOption<'a> {
         if site.census.is_target && self.block.kind == BlockKind::Server {
             add(Problem::IsTarget { id: id() }, String::new());
         }
+        if !site.has_account_locks && !self.proposal.locks.is_empty() {
+            let accounts = list(self.proposal.locks.iter().map(|it| &it.account));
+            add(Problem::NoLocks { id: id(), accounts }, String::new());
+        }
         let named = passing.iter().filter(|it| site.situation.is_named(it));
         let shared = intruders.iter().map(|(_, it)| it).chain(named).find(|it| it.class == Class::Own);
         if let Some(login) = shared {
@@ -137,24 +141,31 @@ impl<'a> BlockOption<'a> {
         needs.extend((alters && site.state.is_read_only).then_some(Need::PassReadOnly));
         let mut optional = Vec::new();
         if *kind == BlockKind::External {
-            optional.push((
-                Need::ListSessions,
-                Severity::NotChecked,
-                Problem::Hidden { id: source.clone(), what: "open transactions" },
-            ));
+            let hidden = |what| Problem::Hidden { id: source.clone(), what };
+            optional.push((vec![Need::ListSessions], Severity::NotChecked, hidden("open transactions")));
+            optional.push((site.events.needs.clone(), Severity::Blocks, hidden("all events and routines")));
         } else {
+            needs.extend(&site.events.needs);
             needs.extend([Need::ReadAccounts, Need::ListDatabases, Need::ListSessions, Need::Kill]);
             // So that one GRANT is enough, although the accounts are not known yet.
             needs.extend(census.logins.is_none().then_some(Need::Lock));
             needs.extend(self.proposal.writers.iter().any(|it| it.is_protected).then_some(Need::TouchProtected));
         }
         if alters || (census.logins.is_none() && *kind != BlockKind::External) {
-            optional.push((Need::SkipBinlog, Severity::Warning, Problem::Logged { id: source.clone() }));
+            optional.push((vec![Need::SkipBinlog], Severity::Warning, Problem::Logged { id: source.clone() }));
         }
         let purpose = format!("impose the block `{}`", kind.as_str());
-        self.findings.extend(user.finding(&user.missing(needs), format!("source {source}"), purpose));
-        for (need, severity, problem) in optional {
-            let missing = user.missing([need]);
+        match user.finding(&user.missing(needs), format!("source {source}"), purpose) {
+            Some(finding) => self.findings.push(finding),
+            // As under a partial revoke. Such a block would stop nobody.
+            None if census.logins.is_none() && *kind != BlockKind::External => {
+                let problem = Problem::Hidden { id: source.clone(), what: "the grant tables" };
+                self.findings.push(problem.to_finding(Severity::Fatal));
+            }
+            None => {}
+        }
+        for (needs, severity, problem) in optional {
+            let missing = user.missing(needs);
             self.findings
                 .extend((!missing.is_empty()).then(|| problem.to_finding(severity).with_command(user.grant(&missing))));
         }
