@@ -1,11 +1,12 @@
-//! One round of the printed GRANT statements is enough for the copy, replication, the cutover and the way back.
+//! One round of the printed GRANT statements is enough for the copy, replication, the cutover and the way back,
+//! which covers exactly what the task covered.
 
 use anyhow::{Result, ensure};
-use dm_tests::{ServerKind, ServerOptions, Version};
+use dm_tests::{Server, ServerKind, ServerOptions, Version, contents, wait};
+use mysql_async::{Conn, prelude::Queryable};
+use nix::sys::signal::Signal;
 
-use crate::fixture::Shop;
-
-const LINE: &str = "mysql://mover@SRC/shop mysql://mover@DST";
+use crate::fixture::{LIMIT, Run, Shop};
 
 /// Runs the statements of the output, each on the server whose heading precedes it.
 async fn run_printed(shop: &Shop, output: &str) -> Result<()> {
@@ -16,41 +17,106 @@ async fn run_printed(shop: &Shop, output: &str) -> Result<()> {
     Ok(())
 }
 
-async fn one_round_is_enough(version: Version) -> Result<()> {
+/// Migrates with a user who has only the printed privileges.
+async fn migrate(version: Version, line: &str) -> Result<(Shop, Run)> {
     let shop = Shop::start_with(version, version, ServerOptions::default().with_gtid(false)).await?;
     for server in [&shop.source, &shop.target] {
-        server.execute_as_root(&["CREATE USER mover"]).await?;
+        let setup = [
+            "CREATE USER mover, app",
+            "GRANT SELECT, INSERT ON shop.* TO app",
+            // The test's own account becomes an administrator, which the cutover does not lock.
+            "GRANT USAGE ON *.* TO dm WITH GRANT OPTION",
+            "SET GLOBAL event_scheduler = ON",
+        ];
+        server.execute_as_root(&setup).await?;
     }
     shop.source
         .execute_as_root(&[
-            "CREATE VIEW shop.names AS SELECT name FROM shop.users",
+            "CREATE TABLE shop.history SELECT 1 AS n",
             "CREATE FUNCTION shop.twice(n INT) RETURNS INT DETERMINISTIC RETURN 2 * n",
+            "CREATE VIEW shop.names AS SELECT name, shop.twice(id) AS n FROM shop.users",
             "CREATE TRIGGER shop.noted AFTER INSERT ON shop.users FOR EACH ROW INSERT INTO shop.log VALUES (NEW.id)",
             "CREATE EVENT shop.nightly ON SCHEDULE EVERY 1 DAY DO DO 1",
             "SET GLOBAL binlog_format = MIXED",
         ])
         .await?;
-    run_printed(&shop, &shop.refuses(LINE, "MIXED, not ROW")?).await?;
+    run_printed(&shop, &shop.refuses(line, "MIXED, not ROW")?).await?;
 
-    let output = shop.refuses(LINE, "no database that 'mover'@'%' can see")?;
+    let output = shop.refuses(line, "no database that 'mover'@'%' can see")?;
     let is_too_wide = |line: &str| line.contains("ON *.*") && (line.contains("SELECT") || line.contains("INSERT"));
     ensure!(!output.lines().any(is_too_wide), "{output}");
     run_printed(&shop, &output).await?;
 
-    let run = shop.migrate(LINE)?.prints("In sync").await?;
+    let run = shop.migrate(line)?.prints("In sync").await?;
     ensure!(!run.output().contains("GRANT") && !run.output().contains("privilege"), "{}", run.output());
-    shop.refuses(LINE, "another dmctl migrate is running")?;
-    shop.replicates().await
+    shop.refuses(line, "another dmctl migrate is running")?;
+    shop.replicates().await?;
+    Ok((shop, run))
+}
+
+/// Moves the application, and lets it add the user `id`, which must reach the other server once.
+async fn cut_over(shop: &Shop, task: &str, id: u32) -> Result<()> {
+    let (from, to) = if task == "shop" { (&shop.source, &shop.target) } else { (&shop.target, &shop.source) };
+    let report = shop.dmctl().ok(&["cutover", task]).await?;
+    let text = report.to_string();
+    ensure!(!text.contains("GRANT") && !text.contains("not checked"), "{text}");
+    let log_in = |server: &Server| Conn::new(server.opts_as("app", ""));
+    ensure!(log_in(from).await.is_err(), "{text}");
+    log_in(to).await?.query_drop(format!("INSERT INTO shop.users VALUES ({id}, 'Edsger')")).await?;
+    ensure!(to.number(&format!("SELECT COUNT(*) FROM shop.log WHERE n = {id}")).await? == 1);
+    ensure!(to.number("SELECT MAX(n) FROM shop.names").await? == u64::from(2 * id));
+    ensure!(to.number("SELECT COUNT(*) FROM information_schema.events WHERE status = 'ENABLED'").await? == 1);
+    shop.same("log").await
 }
 
 #[tokio::test]
-async fn one_round_is_enough_for_mariadb() -> Result<()> {
-    one_round_is_enough(Version::MARIADB_10_11).await
+async fn one_round_is_enough_for_mariadb_and_a_pattern() -> Result<()> {
+    let line = "mysql://mover@SRC/shop* mysql://mover@DST --exclude history";
+    let (shop, run) = migrate(Version::MARIADB_10_11, line).await?;
+    cut_over(&shop, "shop", 3).await?;
+    // What `mysqldump --no-data shop history | mysql target` runs, and a database that the pattern matches.
+    shop.target
+        .execute_as_root(&[
+            "DROP TABLE IF EXISTS shop.history",
+            "CREATE TABLE shop.history (n INT)",
+            "CREATE DATABASE other",
+            "CREATE DATABASE shop_new",
+            "CREATE TABLE shop_new.t (id INT PRIMARY KEY) SELECT 1 AS id",
+        ])
+        .await?;
+
+    // Only the target tells another cluster of the cutover.
+    run.stop(Signal::SIGINT).await?;
+    shop.refuses(&format!("{line} --take-over --state-dir=other"), "the task was cut over")?;
+    let _run = shop.migrate(line)?.prints("shop-back").await?;
+
+    cut_over(&shop, "shop-back", 4).await?;
+    contents::same((&shop.target, "shop_new"), (&shop.source, "shop_new")).await?;
+    ensure!(shop.source.number("SELECT COUNT(*) FROM shop.history").await? == 1);
+    ensure!(
+        shop.source.number("SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name = 'other'").await? == 0
+    );
+    Ok(())
 }
 
 #[tokio::test]
 async fn one_round_is_enough_for_mysql() -> Result<()> {
-    one_round_is_enough(Version::MYSQL_8_4).await
+    let (shop, _run) =
+        migrate(Version::MYSQL_8_4, "mysql://mover@SRC/shop mysql://mover@DST --exclude history").await?;
+    cut_over(&shop, "shop", 3).await?;
+    cut_over(&shop, "shop-back", 4).await?;
+    cut_over(&shop, "shop", 5).await?;
+
+    // It would drop the only copy of `history`.
+    shop.target.execute_as_root(&["DROP DATABASE shop"]).await?;
+    wait::until("the reverse task to pause", LIMIT, || async {
+        let status = shop.dmctl().json(&["query-status", "shop-back"]).await?.to_string();
+        ensure!(status.contains("Paused") && status.contains("DROP DATABASE"), "{status}");
+        Ok(Some(()))
+    })
+    .await?;
+    ensure!(shop.source.number("SELECT COUNT(*) FROM shop.history").await? == 1);
+    Ok(())
 }
 
 #[tokio::test]
