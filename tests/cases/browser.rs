@@ -2,6 +2,8 @@
 
 #[path = "browser/chromium.rs"]
 mod chromium;
+#[path = "browser/cutover.rs"]
+mod cutover;
 #[path = "browser/fixture.rs"]
 mod fixture;
 #[path = "browser/operations.rs"]

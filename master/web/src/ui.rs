@@ -147,7 +147,7 @@ pub fn prose(text: &str) -> Markup {
     }
     // Plain and backticked parts alternate. A backticked statement can contain backticked names.
     let (mut parts, mut part, mut depth) = (Vec::new(), String::new(), 0);
-    for character in text.replace("`.`", ".").chars() {
+    for character in text.replace("`.`", ".").replace("`@`", "@").chars() {
         if character != '`' {
             part.push(character);
             continue;

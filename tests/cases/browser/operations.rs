@@ -1,4 +1,4 @@
-//! An operator's work, from a shard DDL to the cutover. Each screen is compared with dmctl, each effect with the servers.
+//! An operator's work, from a shard DDL to a new leader. Each screen is compared with dmctl, each effect with the servers.
 
 use anyhow::{Result, ensure};
 
@@ -32,7 +32,7 @@ async fn a_shard_ddl_waits_until_all_shards_have_run_it() -> Result<()> {
 }
 
 #[tokio::test]
-async fn an_error_is_fixed_a_row_is_repaired_and_a_new_leader_cuts_over() -> Result<()> {
+async fn an_error_is_fixed_a_row_is_repaired_and_the_leader_changes() -> Result<()> {
     let mut it = Box::pin(Fixture::start(2)).await?;
     create_table(&it.sources[0], "billing", "invoices", 1, 100).await?;
     it.create_sources().await?;
@@ -41,7 +41,6 @@ async fn an_error_is_fixed_a_row_is_repaired_and_a_new_leader_cuts_over() -> Res
     Box::pin(skip_ddl(&it)).await?;
     Box::pin(repair(&it)).await?;
     Box::pin(transfer_leader(&mut it)).await?;
-    Box::pin(cut_over(&it)).await?;
 
     it.page.follow("nav [href$=history]").await?;
     assert_eq!(
@@ -94,21 +93,7 @@ async fn transfer_leader(it: &mut Fixture) -> Result<()> {
     page.text(&format!("[data-master={new}][data-state=Leader]")).await.map(drop)
 }
 
-async fn cut_over(it: &Fixture) -> Result<()> {
-    let page = &it.page;
-    page.open("task?name=billing&tab=cutover").await?;
-    page.follow("[data-readiness=Ready] [data-action=cutover]").await?;
-    page.click("[name=set-read-only]").await?;
-    page.audit("cutover-options").await?;
-    page.follow("[data-review]").await?;
-    confirm(page, "cutover").await?;
-    page.text("[data-cutover=Succeeded]").await?;
-    assert_eq!(it.subtask("billing").await?["stage"], "Paused");
-    assert_eq!(it.sources[0].number("SELECT @@read_only").await?, 1);
-    page.audit("cutover-done").await
-}
-
-async fn confirm(page: &Page, name: &str) -> Result<()> {
+pub(crate) async fn confirm(page: &Page, name: &str) -> Result<()> {
     page.text("[data-effect]").await?;
     page.audit(&format!("confirm-{name}")).await?;
     page.follow("[data-confirm]").await

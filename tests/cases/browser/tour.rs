@@ -20,7 +20,7 @@ const SCREENS: [(&str, &str, &str); 10] = [
     ("shards", "task?name=shop&tab=shards", "[data-cell=waiting]"),
     ("differences", "task?name=crm&tab=differences", "[data-difference]"),
     ("timeline", "task?name=billing&tab=timeline", "[data-event]"),
-    ("cutover", "task?name=crm&tab=cutover", "[data-readiness='Not ready']"),
+    ("cutover", "task?name=crm&tab=cutover", "[data-readiness='Not checked']"),
     ("config", "task?name=shop&tab=config", "[data-code]"),
     ("cluster", "cluster", "[data-worker]"),
 ];

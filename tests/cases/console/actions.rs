@@ -2,7 +2,10 @@
 
 use anyhow::{Result, ensure};
 
-use crate::{client::LIMIT, fixture::*};
+use crate::{
+    client::{LIMIT, encode},
+    fixture::*,
+};
 
 #[tokio::test]
 async fn a_task_is_paused_resumed_and_stopped() -> Result<()> {
@@ -79,10 +82,13 @@ async fn the_grid_shows_a_waiting_shard_and_unlocks_it() -> Result<()> {
 #[tokio::test]
 async fn a_difference_prevents_the_cutover_until_it_is_repaired() -> Result<()> {
     let it = Box::pin(Fixture::start(1)).await?;
-    let (client, cutover) = (&it.client, tab("cutover"));
+    let client = &it.client;
     it.damage_row().await?;
-    client.execute(&cutover, "cutover --dry-run").await?;
-    client.until(&cutover, "data-cutover=\"Failed\"").await?;
+    // The fixture has no application whose writes DM could block.
+    let dry_run = [("do", "cutover --dry-run"), ("task", TASK), ("block", "external")];
+    let blocked = client.post("/dashboard/action", &dry_run).await?;
+    blocked.expect(&["data-readiness=\"Not ready\"", "data-item=\"data\" data-state=\"blocks\""])?;
+    blocked.expect_none(&["data-action=\"cutover\"", "private"])?;
 
     let repair = client.click(&client.get(&tab("differences")).await?, "validation repair").await?;
     repair.expect(&["UPDATE app.", "data-risk"])?;
@@ -90,11 +96,18 @@ async fn a_difference_prevents_the_cutover_until_it_is_repaired() -> Result<()> 
     client.until(&tab("differences"), "data-state=\"repaired\"").await?;
     ensure!(it.target.text("SELECT v FROM app.`<xss>` WHERE id = 1").await? == "<xss>private");
 
-    let options = client.click(&client.until(&cutover, "data-readiness=\"Ready\"").await?, "cutover").await?;
-    client.confirm(&client.submit(&options, "data-review", &[("set-read-only", "on")]).await?).await?;
-    client.until(&cutover, "data-cutover=\"Succeeded\"").await?;
-    ensure!(it.source.number("SELECT @@read_only").await? == 1 && it.stage().await? == "Paused");
-    client.until(&tab(""), "data-step=\"Cutover\" data-state=\"done\"").await.map(drop)
+    client.post("/dashboard/action", &dry_run).await?.expect(&["data-action=\"cutover\""])?;
+    let review = format!("/dashboard/action?{}", encode([("do", "cutover"), dry_run[1], dry_run[2]]));
+    client.confirm(&client.get(&review).await?).await?;
+    let overview = client.until(OVERVIEW, "data-cutover=\"Cut over\"").await?;
+    overview.expect_none(&["data-task"])?;
+    let finished = client.until(&tab(""), "The task is stopped").await?;
+    finished.expect(&["data-item=\"data\"", "data-action=\"cutover --abandon\""])?;
+    client.get(&finished.link("data-report")?).await?.expect(&["app.shard_1"])?;
+
+    client.execute(&tab("cutover"), "cutover --abandon").await?;
+    client.until(&tab("cutover"), "data-cutover=\"Abandoned\"").await?;
+    client.until(OVERVIEW, REPLICATING).await.map(drop)
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 
-use crate::fixture::*;
+use crate::{client::encode, fixture::*};
 
 #[tokio::test]
 async fn a_viewer_logs_in_and_gets_neither_buttons_nor_cached_row_values() -> Result<()> {
@@ -25,10 +25,13 @@ async fn a_viewer_logs_in_and_gets_neither_buttons_nor_cached_row_values() -> Re
         page.expect(&["data-logout"])?;
         page.expect_none(&["data-action", "private", "password: dm"])?;
     }
-    for path in ["/dashboard/action", "/dashboard/cutover/cancel"] {
-        ensure!(client.post(path, &[("do", "pause-task"), ("task", TASK)]).await?.status == 403);
+    for verb in ["pause-task", "cutover", "cutover --dry-run", "cutover --abort"] {
+        ensure!(client.post("/dashboard/action", &[("do", verb), ("task", TASK)]).await?.status == 403, "{verb}");
     }
-    ensure!(client.get("/dashboard/cutover/script").await?.status == 403);
+    for file in ["script?", "script?dry-run=on&", "validation?"] {
+        let path = format!("/dashboard/cutover/{file}{}", encode([("task", TASK), ("script", "accounts")]));
+        ensure!(client.get(&path).await?.status == 403, "{path}");
+    }
 
     let overview = client.post("/dashboard/login", &[token, ("next", "//example.org/dashboard/")]).await?;
     client.submit(&overview, "data-logout", &[]).await?;

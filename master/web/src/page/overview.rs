@@ -33,14 +33,15 @@ pub fn render(frame: &Frame, status: &pb::QueryStatusListResponse, cutovers: &[p
     let tasks = Task::all(status);
     let urgent = &tasks[..tasks.partition_point(|task| task.state().needs_attention())];
     let cutovers = cutovers::select(cutovers, &tasks);
-    let n_urgent = urgent.len() + cutovers.iter().filter(|it| it.needs_attention()).count();
+    let n_urgent_cutovers = cutovers.iter().filter(|it| it.needs_attention()).count();
+    let n_urgent = urgent.len() + n_urgent_cutovers;
     let subtitle = format!("{} on {}", plural(tasks.len(), "task"), plural(status.sources.len(), "source"));
     let body = html! {
         (layout::heading("Tasks", subtitle, new_migration(frame)))
         @if tasks.is_empty() {
             @if cutovers.is_empty() { div.card { (first_steps(frame)) } } @else { (cutovers::render(frame, &cutovers)) }
         } @else {
-            (totals(&tasks, urgent.len()))
+            (totals(&tasks, urgent.len(), n_urgent_cutovers))
             @if !urgent.is_empty() { (attention(frame, urgent)) }
             (cutovers::render(frame, &cutovers))
             (list(frame, &tasks))
@@ -67,7 +68,11 @@ fn first_steps(frame: &Frame) -> Markup {
     ui::empty("No tasks yet", hint)
 }
 
-fn totals(tasks: &[Task], n_urgent: usize) -> Markup {
+fn totals(tasks: &[Task], n_urgent: usize, n_urgent_cutovers: usize) -> Markup {
+    let urgent_note = match n_urgent_cutovers {
+        0 => format!("of {}", plural(tasks.len(), "task")),
+        _ => format!("including {}", plural(n_urgent_cutovers, "cutover")),
+    };
     let (lag, slowest) = tasks.iter().map(|task| (task.lag(), task.name)).max().unwrap_or((-1, ""));
     let lag_note = match tasks[..n_urgent].iter().filter(|task| task.lag() < 0 && !task.is_copying()).count() {
         0 if lag > 0 => format!("in {slowest}"),
@@ -79,7 +84,7 @@ fn totals(tasks: &[Task], n_urgent: usize) -> Markup {
     let n_copying = tasks.iter().filter(|task| task.is_copying()).count();
     html! {
         dl.stats id="totals" {
-            (ui::stat("Need attention", count(n_urgent), format!("of {}", plural(tasks.len(), "task"))))
+            (ui::stat("Need attention", count(n_urgent + n_urgent_cutovers), urgent_note))
             (ui::stat("Highest lag", duration(lag), lag_note))
             (ui::stat("Replication", count(rate), "rows per second"))
             (ui::stat("Full copies", count(n_copying), if n_copying > 0 { format!("at {copy_rate}/s") } else { "under way".into() }))

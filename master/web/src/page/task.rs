@@ -20,7 +20,7 @@ use crate::{
     format::{count, duration, plural},
     frame::{Fetched, Frame},
     layout::{self, Kind},
-    status::{Look, Subtask, Task},
+    status::{Look, Subtask, Task, cutover::Cutover},
     ui,
     url::Url,
 };
@@ -83,12 +83,19 @@ pub fn render(frame: &Frame, status: &pb::QueryStatusListResponse, setup: &Setup
             ("config", ui::card("config", "Task file", command, html! { div.pad { (ui::code(text)) } }))
         }
     };
-    let body = html! { (heading(frame, &task, setup)) (tabs(&task, setup, current)) (content) };
+    let is_cutting_over =
+        matches!(tab, Tab::Cutover(past, _) if past.cutover.as_deref().map(Cutover).is_some_and(Cutover::is_running));
+    // Beside a running cutover, they would compete with Abort.
+    let buttons = if is_cutting_over {
+        html! {}
+    } else {
+        buttons(frame, &task)
+    };
+    let body = html! { (heading(&task, setup, buttons)) (tabs(&task, setup, current)) (content) };
     Some(layout::document(frame, Kind::Live, task.name, body))
 }
 
-fn heading(frame: &Frame, task: &Task, setup: &Setup) -> Markup {
-    let button = |verb| ui::button(frame, &Action::on_task(verb, task.name));
+fn heading(task: &Task, setup: &Setup, buttons: Markup) -> Markup {
     layout::heading(
         html! { bdi data-task=(task.name) data-state=(task.state().look().1) { (task.name) } " " (task.state().badge()) },
         html! {
@@ -96,13 +103,18 @@ fn heading(frame: &Frame, task: &Task, setup: &Setup) -> Markup {
             " → " (setup.target)
             @if let Some(seconds) = task.staleness() { " · " strong data-stale { "Reported " (duration(seconds)) " ago" } }
         },
-        html! {
-            @if task.subtasks.iter().any(Subtask::is_paused) { (button(&verbs::RESUME)) }
-            @if task.subtasks.iter().any(|it| !it.is_paused() && it.status.stage() != pb::Stage::Finished) { (button(&verbs::PAUSE)) }
-            @if task.subtasks.iter().any(|it| it.status.stage() != pb::Stage::Finished) { (button(&verbs::THROTTLE)) }
-            (button(&verbs::STOP))
-        },
+        buttons,
     )
+}
+
+fn buttons(frame: &Frame, task: &Task) -> Markup {
+    let button = |verb| ui::button(frame, &Action::on_task(verb, task.name));
+    html! {
+        @if task.subtasks.iter().any(Subtask::is_paused) { (button(&verbs::RESUME)) }
+        @if task.subtasks.iter().any(|it| !it.is_paused() && it.status.stage() != pb::Stage::Finished) { (button(&verbs::PAUSE)) }
+        @if task.subtasks.iter().any(|it| it.status.stage() != pb::Stage::Finished) { (button(&verbs::THROTTLE)) }
+        (button(&verbs::STOP))
+    }
 }
 
 fn tabs(task: &Task, setup: &Setup, current: &str) -> Markup {

@@ -3,7 +3,7 @@
 use dm_proto::pb::{self, CutoverOp, CutoverStage};
 use maud::{Markup, html};
 
-use super::checklist;
+use super::{checklist, report};
 use crate::{
     format::{self, UNKNOWN, millis},
     frame::Frame,
@@ -24,7 +24,7 @@ pub(super) fn state(frame: &Frame, cutover: Cutover, command: &str) -> Markup {
                     div.tools { (ui::badge(tone, state)) (began(frame, cutover)) }
                     h2 id="outcome" { (title(cutover)) }
                     p.muted { (ui::prose(&status.summary)) }
-                    ul.lines { @for it in advice { li { (ui::prose(&it.msg)) } } }
+                    @for it in advice { p.message { (ui::prose(&it.msg)) } }
                 }
                 div.buttons { (abort_button(frame, cutover)) }
             }
@@ -47,7 +47,7 @@ pub(super) fn outcome(frame: &Frame, cutover: Cutover) -> Markup {
             p.message { (ui::prose(&status.summary)) }
             @for it in status.next_steps.iter().filter(|it| it.command.is_empty()) { p { (ui::prose(&it.msg)) } }
             @for it in &status.findings { (finding(frame, it)) }
-            details { summary { "Steps" } (step_list(status)) }
+            details { summary { "Steps and report" } div.columns { (step_list(status)) (report::evidence(frame, cutover)) } }
         }
     };
     let title = if status.rehearsal { "Last rehearsal" } else { "Last cutover" };
@@ -62,10 +62,13 @@ fn title(cutover: Cutover) -> &'static str {
     match cutover.0.stage() {
         _ if cutover.0.needs_decision => "The leader waits for your decision",
         _ if cutover.0.superseded => "The application has moved back",
+        _ if cutover.has_late_writes() => "Somebody has written to the former source",
         CutoverStage::Preparing | CutoverStage::Blocking if cutover.0.rehearsal => "The rehearsal is running",
         CutoverStage::Preparing | CutoverStage::Blocking => "The cutover is running",
-        CutoverStage::Committed | CutoverStage::Done => "The application belongs on the target",
-        CutoverStage::Undoing | CutoverStage::Undone => "The application belongs on the source",
+        CutoverStage::Committed => "The cutover is finishing",
+        CutoverStage::Done => "The target is open for writes",
+        CutoverStage::Undoing => "Returning to the source",
+        CutoverStage::Undone => "The source is open for writes",
     }
 }
 
@@ -109,6 +112,7 @@ fn figures(frame: &Frame, cutover: Cutover) -> Markup {
     };
     let (block, means) = match status.sources.first().map_or("", |it| it.block.as_str()) {
         "" => (UNKNOWN, "not planned yet"),
+        _ if cutover.is_over() => ("Lifted", "the source is writable"),
         _ if status.sources.windows(2).any(|pair| pair[0].block != pair[1].block) => ("Mixed", "differs by source"),
         "accounts" => ("Accounts", "locks the application's accounts"),
         "server" => ("Server", "makes the source read-only"),
@@ -148,6 +152,8 @@ fn outstanding(frame: &Frame, cutover: Cutover, text: &str) -> Markup {
             div.pad.stack {
                 @if cutover.0.master_runs_commands {
                     p { "The leader runs it from its configuration. If it cannot succeed, do its work yourself, and report that." }
+                } @else if name == "pause" {
+                    p { "The dmctl that started the cutover runs it. If that dmctl is gone, the cutover undoes itself." }
                 } @else {
                     p { "The dmctl that started the cutover runs it. If that dmctl is gone, run the command yourself, and report that." }
                 }

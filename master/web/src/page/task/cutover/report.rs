@@ -54,11 +54,17 @@ pub fn validation(frame: &Frame, task: &str, report: &pb::ValidationReportRespon
 }
 
 pub(super) fn card(frame: &Frame, cutover: Cutover) -> Markup {
+    let forget = cutover.offered(CutoverOp::ForgetCutover).filter(|_| !cutover.0.needs_decision);
+    let tools = html! { @if let Some(action) = forget { (ui::button(frame, &action)) } };
+    ui::card("report", "Report", tools, html! { div.pad { (evidence(frame, cutover)) } })
+}
+
+/// The servers with their positions at the commit point, and the downloads.
+pub(super) fn evidence(frame: &Frame, cutover: Cutover) -> Markup {
     let (status, task) = (cutover.0, cutover.0.task.as_str());
     let is_committed = status.sources.iter().any(|it| !it.binlog.is_empty());
-    let forget = cutover.offered(CutoverOp::ForgetCutover).filter(|_| !status.needs_decision);
-    let body = html! {
-        div.pad.stack {
+    html! {
+        div.stack {
             dl.facts {
                 @for source in &status.sources {
                     dt { "Source" }
@@ -78,8 +84,7 @@ pub(super) fn card(frame: &Frame, cutover: Cutover) -> Markup {
                 (scripts(frame, &Url::new("cutover/script"), task, status.scripts.iter().map(String::as_str)))
             }
         }
-    };
-    ui::card("report", "Report", html! { @if let Some(action) = forget { (ui::button(frame, &action)) } }, body)
+    }
 }
 
 /// Download links, with the file names that the fixes use.

@@ -1,0 +1,135 @@
+//! A cutover there and back through a follower's pages. Each effect is compared with the servers.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use dm_tests::{Server, config_text};
+
+use crate::{fixture::*, operations::confirm, page::Page};
+
+const TAB: &str = "task?name=billing&tab=cutover";
+const APPLICATION: [&str; 2] =
+    ["CREATE USER app@'%' IDENTIFIED BY 's3cret'", "GRANT SELECT, INSERT, UPDATE, DELETE ON billing.* TO app@'%'"];
+
+#[tokio::test]
+async fn an_application_moves_to_the_target_and_back() -> Result<()> {
+    let it = Box::pin(Fixture::start(2)).await?;
+    Box::pin(replicate(&it)).await?;
+    Box::pin(work_through_the_checklist(&it)).await?;
+    Box::pin(abort_a_stuck_cutover(&it)).await?;
+    Box::pin(cut_over(&it)).await?;
+    Box::pin(go_back(&it)).await?;
+    it.page.finish().await
+}
+
+async fn replicate(it: &Fixture) -> Result<()> {
+    let source = &it.sources[0];
+    for (table, n_rows) in [("invoices", 100), ("payments", 40)] {
+        create_table(source, "billing", table, 1, n_rows).await?;
+    }
+    source.execute_as_root(&APPLICATION).await?;
+    source.execute(&["CREATE INDEX by_amount ON billing.invoices (amount)"]).await?;
+    it.create_sources().await?;
+    let file = config_text::task_head("billing", "all", &config_text::database(it.target.port()))
+        + "mysql-instances: [{source-id: db-eu, block-allow-list: b, validator-config-name: v}]\n\
+           block-allow-list: {b: {do-dbs: [billing]}}\nvalidators: {v: {mode: full, budget: 100%}}\n";
+    fs::write(it.cluster.folder().join("task.yaml"), file)?;
+    it.dmctl("start-task task.yaml").await?;
+    it.page.open("").await?;
+    it.until_state("billing", "Replicating").await
+}
+
+/// The target lacks the application's account, which is fixed, and an index, which is accepted.
+async fn work_through_the_checklist(it: &Fixture) -> Result<()> {
+    let page = &it.page;
+    it.target.execute(&["DROP INDEX by_amount ON billing.invoices"]).await?;
+    page.open(TAB).await?;
+    assert_eq!(page.text("#readiness [data-command]").await?, "dmctl cutover billing");
+    check(page).await?;
+    let blocking = page.all("[data-item][data-state=blocks]", "dataset.item").await?;
+    ensure!(["schema", "accounts"].iter().all(|item| blocking.iter().any(|it| it == item)), "{blocking:?}");
+    ensure!(page.text("[data-item=schema] .found").await?.contains("by_amount"));
+    ensure!(page.all("[data-action=cutover]", "value").await?.is_empty());
+    page.audit("cutover-checklist").await?;
+
+    let script = page.evaluate("fetch(document.querySelector('[data-script=accounts]')).then(it => it.text())").await?;
+    ensure!(script.as_str().is_some_and(|it| it.contains("CREATE USER")), "{script}");
+    it.target.execute_as_root(&APPLICATION).await?;
+    page.click("[name=accept][value=schema]").await?;
+    check(page).await?;
+    page.text("[data-item=schema][data-state=accepted]").await.map(drop)
+}
+
+/// The pause command of a dmctl does not end.
+async fn abort_a_stuck_cutover(it: &Fixture) -> Result<()> {
+    let (page, dmctl) = (&it.page, it.cluster.dmctl());
+    let flags = "cutover billing --accept schema --max-downtime 2m --command-timeout 2m --resume-command true";
+    let words: Vec<&str> = flags.split(' ').chain(["--pause-command", "sleep 120"]).collect();
+    let abort = async {
+        assert_eq!(page.text("[data-outstanding=pause] [data-code]").await?, "sleep 120");
+        let before = page.text("[data-clock]").await?;
+        page.audit("cutover-running").await?;
+        assert_ne!(page.text("[data-clock]").await?, before);
+        page.follow("[data-action='cutover --abort']").await?;
+        page.text("[data-cutover=Aborted]").await
+    };
+    tokio::try_join!(dmctl.run(&words), abort).map(drop)
+}
+
+async fn cut_over(it: &Fixture) -> Result<()> {
+    let page = &it.page;
+    page.follow("[data-action='cutover --rehearse']").await?;
+    page.follow("[data-confirm]").await?;
+    page.text("[data-cutover=Rehearsed]").await?;
+    ensure!(!is_blocked(&it.sources[0]).await?);
+    page.click("#last summary").await?;
+    page.audit("cutover-rehearsed").await?;
+
+    page.follow("[data-action=cutover]").await?;
+    assert_eq!(page.text("[data-command]").await?, "dmctl cutover billing --accept schema");
+    confirm(page, "cutover").await?;
+    page.text("[data-cutover='Cut over']").await?;
+    ensure!(is_blocked(&it.sources[0]).await? && !is_blocked(&it.target).await?);
+    page.audit("cutover-done").await?;
+    page.follow("[data-report]").await?;
+    assert_eq!(page.all("[data-table] .badge", "textContent").await?, ["Equal", "Equal"]);
+    page.audit("cutover-report").await?;
+
+    page.open(TAB).await?;
+    page.follow("[data-action='cutover --fall-back']").await?;
+    page.text("[data-details] li").await?;
+    ensure!(is_blocked(&it.sources[0]).await?);
+    page.open("").await?;
+    it.until_state("billing-back", "Replicating").await?;
+    page.audit("overview-cut-over").await
+}
+
+async fn go_back(it: &Fixture) -> Result<()> {
+    let (page, source) = (&it.page, &it.sources[0]);
+    it.target.execute_as_root(&["INSERT INTO billing.invoices VALUES (101, 1, 'new')"]).await?;
+    page.follow("[data-migration=billing] a").await?;
+    page.follow("[data-way-back]").await?;
+    check(page).await?;
+    page.follow("[data-action=cutover]").await?;
+    page.follow("[data-confirm]").await?;
+    page.text("[data-cutover='Cut over']").await?;
+    ensure!(!is_blocked(source).await? && is_blocked(&it.target).await?);
+    assert_eq!(source.number("SELECT COUNT(*) FROM billing.invoices").await?, 101);
+
+    it.target.execute_as_root(&["DELETE FROM billing.payments WHERE id = 1"]).await?;
+    page.text("[data-cutover='Late writes']").await?;
+    ensure!(page.text("[data-finding]").await?.contains("payments"));
+    page.audit("cutover-late-writes").await
+}
+
+async fn check(page: &Page) -> Result<()> {
+    page.follow("[data-action='cutover --dry-run']").await?;
+    page.text("[data-item=data]").await.map(drop)
+}
+
+/// Whether either kind of write block is in force.
+async fn is_blocked(server: &Server) -> Result<bool> {
+    let sql = "SELECT @@read_only + COUNT(*) FROM mysql.global_priv \
+        WHERE User = 'app' AND JSON_EXTRACT(Priv, '$.account_locked') = true";
+    Ok(server.number(sql).await? > 0)
+}
