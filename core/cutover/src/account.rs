@@ -9,7 +9,7 @@ mod tests;
 use std::collections::BTreeSet;
 
 use dm_ddl::ParseContext;
-use dm_model::{Product, name::quote_identifier};
+use dm_model::{Product, TableName, name::quote_identifier};
 
 pub use self::scripts::Scripts;
 use self::{
@@ -40,6 +40,8 @@ pub struct Destination {
     pub plugins: BTreeSet<String>,
     /// With it, MySQL takes the name of a database in a GRANT literally, even its backslashes.
     pub has_partial_revokes: bool,
+    /// The views and routines that it cannot take. No account needs a privilege on them.
+    pub refused: BTreeSet<TableName>,
 }
 
 /// How an account's privileges reach the migrated databases.
@@ -58,6 +60,8 @@ pub enum Fault {
     Missing,
     /// As in ``SELECT ON `shop`.*``.
     LacksPrivileges(String),
+    /// TiDB accepts a GRANT on columns, but may ignore it. The text is as for `LacksPrivileges`.
+    OnlyOnColumns(String),
     /// With the account's name in the target, like the following.
     Locked(String),
     /// Its password cannot be carried over, was left out, or has expired.
@@ -115,15 +119,20 @@ impl Account {
     ) -> Option<Fault> {
         let Some(other) = self.counterpart(in_target) else { return Some(Fault::Missing) };
         let needed = self.narrowed_with_roles(all, routes);
-        let needed: Vec<Line> =
-            needed.iter().filter_map(|it| Some(Line::parse(&route(it, routes).ok()?.sql))).collect();
+        let needed = needed.iter().filter_map(|it| route(it, routes).ok());
+        let needed = needed.filter(|it| it.references.is_disjoint(&destination.refused));
+        let needed: Vec<Line> = needed.map(|it| Line::parse(&it.sql)).collect();
         // An application that had no need for SET ROLE in the source will not run it in the target.
         let uses_roles = other.has_default_role() || !self.has_default_role();
         let holders = other.with_roles(if uses_roles { in_target } else { &[] });
         let mut held: Vec<Line> = holders.iter().flat_map(|it| &it.grants).map(|it| Line::parse(it)).collect();
         held.retain(|it| !(destination.has_partial_revokes && it.has_pattern()));
-        let missing = Vec::from_iter(access::missing(&needed, &held)).join("; ");
-        (!missing.is_empty()).then_some(Fault::LacksPrivileges(missing))
+        let missing =
+            |held: &[Line]| Some(Vec::from_iter(access::missing(&needed, held)).join("; ")).filter(|it| !it.is_empty());
+        missing(&held).map(Fault::LacksPrivileges).or_else(|| {
+            held.iter_mut().for_each(Line::remove_columns);
+            missing(&held).filter(|_| destination.product == Product::TiDb).map(Fault::OnlyOnColumns)
+        })
     }
 
     /// Whether its clients can log in to the target, as `other` or, without that, as the script creates the account.
@@ -217,7 +226,7 @@ fn narrowed_grants(name: &str, grants: &[String], routes: &Routes) -> Vec<String
 }
 
 fn route(sql: &str, routes: &Routes) -> Result<Routed, &'static str> {
-    let routed = routes.apply(sql, &ParseContext::default(), "", "")?;
+    let routed = routes.apply(&with_routine_case(sql, routes), &ParseContext::default(), "", "")?;
     // Old servers do not escape account names in SHOW GRANTS, so quotes prove nothing.
     if routed.sql.contains(';') {
         return Err("it contains a semicolon");
@@ -229,4 +238,14 @@ fn route(sql: &str, routes: &Routes) -> Result<Routed, &'static str> {
         return Err("its database is not migrated");
     }
     Ok(routed)
+}
+
+/// SHOW GRANTS prints the name of a routine in lower case.
+fn with_routine_case(sql: &str, routes: &Routes) -> String {
+    let Line::Privileges { level: Level::Object { kind, name }, .. } = Line::parse(sql) else { return sql.to_owned() };
+    let is_meant = |it: &&TableName| it.schema == name.schema && it.table.to_lowercase() == name.table;
+    match routes.objects.keys().find(is_meant).filter(|_| !kind.is_empty()) {
+        Some(routine) => sql.replacen(&format!(" {kind} {name} "), &format!(" {kind} {routine} "), 1),
+        None => sql.to_owned(),
+    }
 }

@@ -119,14 +119,19 @@ impl Creation {
     pub fn differs_from(&self, existing: Definition, dialects: Dialects) -> bool {
         let existing = Self::new(self.object.clone(), existing, &Routes::default());
         let tokens = [self, &existing].map(|it| Tokens::in_context(&it.definition.sql, &it.definition.context()));
-        // MariaDB prints a view's column list as aliases, in place of the original ones.
+        // MariaDB prints a view's column list as aliases, in place of the original ones. TiDB always prints one.
         let has_column_list = tokens.iter().any(|it| view_name_idx(it).is_some_and(|idx| it.is(idx + 1, &["("])));
         let [own, other] = tokens.map(|tokens| {
             // A server stores the body of a program as it was written, but prints that of a view itself.
             let mut words = match (self.object.kind, dialects) {
                 (Kind::View, Dialects::Different) if has_column_list => {
                     let body_idx = tokens.find(0, &["AS"]).unwrap_or(0);
-                    let counts = |idx: usize| idx > body_idx && !tokens.is(idx - 1, &["AS"]);
+                    // Only some servers put AS before the alias of a table, or a length into a CAST.
+                    let is_alias =
+                        |idx: usize| tokens.is(idx - 1, &["AS"]) || tokens.text(idx - 1).ends_with([')', '`']);
+                    let counts = |idx: usize| {
+                        idx > body_idx && !is_alias(idx) && !tokens.is(idx.saturating_sub(2), &["CHAR", "("])
+                    };
                     Vec::from_iter(tokens.operands_where(counts))
                 }
                 (Kind::View, Dialects::Different) => Vec::from_iter(tokens.operands()),
@@ -260,6 +265,8 @@ mod tests {
         assert!(function("text RETURN a COLLATE x", "text RETURN a COLLATE y"));
         let listed = "VIEW `s`.`o` (`x`) AS select `a` AS `b` from `t`";
         assert!(!differs(Kind::View, listed, "VIEW `o` AS select `a` AS `x` from `t`"));
+        let in_tidb = "VIEW `o` (`x`) AS SELECT CAST(`a` AS CHAR(10)) AS `x` FROM `t` AS `u`";
+        assert!(!differs(Kind::View, in_tidb, "VIEW `o` AS select cast(`a` as char) AS `x` from `t` `u`"));
         assert!(differs(Kind::View, listed, "VIEW `o` AS select `c` AS `x` from `t`"));
         assert!(differs(Kind::View, "VIEW `o` AS select `a` AS `x`", "VIEW `o` AS select `a` AS `y`"));
     }

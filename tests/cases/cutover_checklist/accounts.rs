@@ -3,9 +3,10 @@
 use anyhow::{Result, ensure};
 use dm_cutover_machine::{checklist::Topic, plan::Account};
 use dm_inventory::Inventory;
+use dm_tests::Version;
 use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 
-use crate::fixture::{Shop, expect, obey, ok};
+use crate::fixture::{Shop, expect, item, obey, ok};
 
 const APP: &str = "CREATE USER app IDENTIFIED BY 'old'";
 
@@ -16,23 +17,28 @@ pub(crate) async fn an_account_is_followed_until_it_can_log_in(shop: &Shop<'_>) 
         "CREATE USER owner ACCOUNT LOCK",
         "GRANT SELECT ON shop.* TO owner",
         "CREATE DEFINER = owner VIEW shop.sales AS SELECT COUNT(*) AS n FROM shop.orders",
-        "GRANT INSERT ON shop.* TO app",
+        "CREATE PROCEDURE shop.addOrder() INSERT INTO orders () VALUES ()",
+        "GRANT EXECUTE ON PROCEDURE shop.addOrder TO app",
+        "GRANT SELECT ON shop.customer TO app",
         "GRANT SELECT ON shop.sales TO app",
     ];
     shop.source.execute_as_root(&accounts).await?;
-    shop.expect(Topic::Objects, &[61544]).await?;
+    let lacks_definer =
+        async || anyhow::Ok(item(&shop.review().await?, Topic::Objects).findings.iter().any(|it| it.code == 61544));
+    ensure!(lacks_definer().await?);
     shop.fix(Topic::Accounts, &[61555, 61557]).await?;
-    shop.expect(Topic::Objects, &[]).await?;
+    ensure!(!lacks_definer().await?);
     ensure!(shop.log_in("").await.is_err());
     let mut app = shop.log_in("new").await?;
-    app.query_drop("INSERT INTO orders () VALUES ()").await?;
-    ensure!(app.query_first("SELECT n FROM sales").await? == Some(1));
+    let is_tidb = shop.target.version() == Version::TIDB;
+    ensure!(is_tidb == app.query_drop("CALL addOrder()").await.is_err());
+    ensure!(app.query_first("SELECT n FROM sales").await? == Some(u8::from(!is_tidb)));
 
     shop.target.execute_as_root(&["ALTER USER app ACCOUNT LOCK"]).await?;
     let (migration, own_locks) = (shop.migration("dm")?, [Account { user: "app".into(), host: "%".into() }]);
     let inventory = ok(Inventory::read(&migration).await)?;
     expect(&ok(Box::pin(dm_checklist::review(&migration, &inventory, &own_locks)).await)?, Topic::Accounts, &[])?;
-    shop.source.execute_as_root(&["GRANT UPDATE (note) ON shop.orders TO app"]).await?;
+    shop.source.execute_as_root(&["GRANT SELECT, UPDATE ON shop.orders TO app"]).await?;
     shop.fix(Topic::Accounts, &[61555, 61556]).await?;
     Ok(shop.log_in("new").await?.query_drop("UPDATE orders SET note = 'a'").await?)
 }
@@ -63,10 +69,19 @@ pub(crate) async fn a_native_hash_is_carried_over(shop: &Shop<'_>) -> Result<()>
 }
 
 pub(crate) async fn tidb_without_tls_needs_another_plugin(shop: &Shop<'_>) -> Result<()> {
-    shop.source.execute_as_root(&[APP, "GRANT SELECT ON shop.* TO app"]).await?;
-    let by_hand = ["CREATE USER app IDENTIFIED WITH caching_sha2_password BY 'old'", "GRANT SELECT ON moved.* TO app"];
-    shop.target.execute_as_root(&by_hand).await?;
-    obey(&shop.expect(Topic::Accounts, &[61558]).await?, Topic::Accounts, shop.target).await?;
-    shop.log_in("new").await?;
-    shop.expect(Topic::Accounts, &[]).await.map(drop)
+    let role = [
+        "CREATE ROLE clerk",
+        "GRANT SELECT ON shop.orders TO clerk",
+        "GRANT clerk TO app",
+        "SET DEFAULT ROLE clerk TO app",
+    ];
+    shop.source.execute_as_root(&[&[APP][..], &role].concat()).await?;
+    shop.target.execute_as_root(&["CREATE USER app IDENTIFIED WITH caching_sha2_password BY 'old'"]).await?;
+    shop.fix(Topic::Accounts, &[61555, 61558]).await?;
+    let mut app = shop.log_in("new").await?;
+    app.query_drop("SELECT * FROM orders").await?;
+
+    shop.source.execute_as_root(&["GRANT SELECT (name) ON shop.customer TO app"]).await?;
+    obey(&shop.expect(Topic::Accounts, &[61555]).await?, Topic::Accounts, shop.target).await?;
+    shop.expect(Topic::Accounts, &[61566]).await.map(drop)
 }

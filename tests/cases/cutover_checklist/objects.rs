@@ -118,8 +118,8 @@ pub(crate) async fn ddl_after_the_review_is_noticed(shop: &Shop<'_>) -> Result<(
 
 pub(crate) async fn tidb_takes_only_views(shop: &Shop<'_>) -> Result<()> {
     add_objects(shop).await?;
-    let found = shop.expect(Topic::Objects, &[61543, 61543]).await?;
+    let found = shop.expect(Topic::Objects, &[61543]).await?;
     shop.create_programs("dm", &found).await?;
     ensure!(shop.target.number("SELECT COUNT(*) FROM moved.z_notes").await? == 0);
-    shop.expect(Topic::Objects, &[61543, 61543]).await.map(drop)
+    shop.expect(Topic::Objects, &[61543]).await.map(drop)
 }

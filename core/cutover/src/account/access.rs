@@ -97,6 +97,12 @@ impl Line {
         (!list.is_empty()).then(|| format!("{verb} {list} ON {level} {to} {account}{option}"))
     }
 
+    pub(super) fn remove_columns(&mut self) {
+        if let Self::Privileges { privileges, .. } = self {
+            privileges.retain(|it| it.column.is_none());
+        }
+    }
+
     /// Whether it needs a server that reads the name of its database as a pattern.
     pub(super) fn has_pattern(&self) -> bool {
         matches!(self, Self::Privileges { level: Level::Database(name), .. } if name.contains(['\\', '%']))

@@ -15,11 +15,18 @@ fn app(options: &str, grants: &[&str]) -> Account {
 
 fn routes() -> Routes {
     let table = (TableName::new("shop", "t"), TableName::new("my_shop", "t"));
-    Routes { databases: [("shop".into(), "my_shop".into())].into(), objects: [table].into() }
+    let routine = (TableName::new("shop", "Buy"), TableName::new("my_shop", "Buy"));
+    Routes { databases: [("shop".into(), "my_shop".into())].into(), objects: [table, routine].into() }
 }
 
 fn destination(product: Product, is_foreign: bool, plugin: &str) -> Destination {
-    Destination { product, is_foreign, plugins: [plugin.to_owned()].into(), has_partial_revokes: false }
+    Destination {
+        product,
+        is_foreign,
+        plugins: [plugin.to_owned()].into(),
+        has_partial_revokes: false,
+        refused: BTreeSet::new(),
+    }
 }
 
 fn statements(accounts: &[Account], destination: &Destination) -> Vec<String> {
@@ -107,4 +114,14 @@ fn partial_revokes_switch_patterns_off() {
     let fault = |grant| account.access_fault(&[], &routes(), &[app("", &[grant])], &mysql);
     assert!(fault(r"SELECT ON `my\_shop`.*").is_some() && fault("SELECT ON `my_shop`.*").is_none());
     assert_eq!(statements(&[account], &mysql)[1], "GRANT SELECT ON `my_shop`.* TO `app`@`%`;");
+}
+
+#[test]
+fn a_routine_needs_its_grant_unless_the_target_cannot_take_it() {
+    let account = app("", &["EXECUTE ON PROCEDURE `shop`.`buy`"]);
+    let fault = |target: &Destination| account.access_fault(&[], &routes(), &[app("", &[])], target);
+    let mut target = destination(Product::MySql, false, "");
+    assert_eq!(fault(&target), Some(Fault::LacksPrivileges("EXECUTE ON PROCEDURE `my_shop`.`Buy`".to_owned())));
+    target.refused.insert(TableName::new("my_shop", "Buy"));
+    assert_eq!(fault(&target), None);
 }

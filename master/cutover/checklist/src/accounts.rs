@@ -32,8 +32,13 @@ pub(crate) async fn review(
     let mut target = migration.connect_target().await?;
     let plugins = catalog::plugins(&mut target).await?;
     let has_partial_revokes = target.is_on("partial_revokes").await?;
-    let mut destination =
-        Destination { product: target.facts().product(), is_foreign: false, plugins, has_partial_revokes };
+    let mut destination = Destination {
+        product: target.facts().product(),
+        is_foreign: false,
+        plugins,
+        has_partial_revokes,
+        refused: objects.refused_names(),
+    };
     let in_target = read(&mut target, "the target".to_owned(), &mut findings).await?;
     for (source, routes) in migration.sources.iter().zip(&objects.routes) {
         let mut server = source.connect().await?;
@@ -135,12 +140,13 @@ fn describe(
     destination: &Destination,
     scripts: &Scripts,
 ) -> Vec<Finding> {
-    let [mut missing, mut locked, mut passwords, mut changed] = [const { Vec::new() }; 4];
+    let [mut missing, mut locked, mut passwords, mut changed, mut on_columns] = [const { Vec::new() }; 5];
     let mut plugins = Vec::new();
     for (account, fault) in faults {
         match fault {
             Fault::Missing => missing.push(format!("the account {account}")),
             Fault::LacksPrivileges(privileges) => missing.push(format!("{privileges} for {account}")),
+            Fault::OnlyOnColumns(privileges) => on_columns.push(format!("{privileges} for {account}")),
             Fault::Locked(name) => locked.push(name),
             Fault::NeedsPassword(name) => passwords.push(name),
             Fault::UnusablePlugin { name, plugin } => plugins.push((name, plugin)),
@@ -153,6 +159,9 @@ fn describe(
         let names = if scripts.object_grants.is_empty() { &["accounts"][..] } else { &["accounts", "object-grants"] };
         findings
             .push(Problem::MissingAccess { what: listed(missing, "; ") }.blocks([script_command(migration, names)]));
+    }
+    if !on_columns.is_empty() {
+        findings.push(Problem::ColumnPrivileges { privileges: listed(on_columns, "; ") }.blocks([]));
     }
     if !passwords.is_empty() {
         let problem = Problem::NeedsPassword { accounts: listed(&passwords, ", ") };

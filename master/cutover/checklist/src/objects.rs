@@ -104,9 +104,7 @@ impl Objects {
         let (creatable, findings) = Box::pin(target::creatable(migration, &readable)).await?;
         objects.findings.extend(findings);
         if !inventory.unscripted_objects.is_empty() {
-            let (names, reason) =
-                (&inventory.unscripted_objects, "DM does not create sequences and packages".to_owned());
-            objects.findings.push(Problem::Refused { objects: listed(names, ", "), reason }.blocks([]));
+            objects.findings.push(Problem::Refused { objects: listed(&inventory.unscripted_objects, ", ") }.blocks([]));
         }
         let is_created = |it: &Creation| creatable.iter().any(|other| other.title() == it.title());
         let lost: Vec<&Creation> = objects.missing.iter().filter(|it| it.object.is_active && !is_created(it)).collect();
@@ -176,6 +174,11 @@ impl Objects {
     /// The views and routines that the target lacks.
     pub(crate) fn missing_names(&self) -> BTreeSet<TableName> {
         target::names(&self.missing)
+    }
+
+    /// Those of them that it cannot take.
+    pub(crate) fn refused_names(&self) -> BTreeSet<TableName> {
+        self.missing.iter().filter(|it| is_passive(it) && it.refusal.is_some()).map(|it| it.name.clone()).collect()
     }
 
     pub(crate) fn script(&self) -> Vec<Section> {

@@ -17,8 +17,8 @@ pub(crate) enum Problem {
     SchemaBeyondRepair { differences: String },
     #[error("cannot compare the definitions of {tables}")]
     UnparsedTables { tables: String },
-    #[error("the cutover cannot create {objects}: {reason}")]
-    Refused { objects: String, reason: String },
+    #[error("the cutover cannot create {objects}")]
+    Refused { objects: String },
     #[error("the target lacks the DEFINER {definers} of {objects}")]
     MissingDefiner { definers: String, objects: String },
     #[error("DM's user in the target may not create {objects}")]
@@ -43,6 +43,8 @@ pub(crate) enum Problem {
     Changed { id: SourceId, objects: String },
     #[error("the target lacks {what}")]
     MissingAccess { what: String },
+    #[error("TiDB may ignore privileges on columns: {privileges}")]
+    ColumnPrivileges { privileges: String },
     #[error("in the target, these accounts are locked: {accounts}")]
     Locked { accounts: String },
     #[error("in the target, these accounts need their password set: {accounts}")]
@@ -88,12 +90,12 @@ impl Coded for Problem {
             }
             Self::SchemaBeyondRepair { .. } => (
                 61541,
-                "DM has no statement that fixes this in the target. Change the table or the application, and add `--accept schema` for what remains.",
+                "DM has no statement that fixes this. The schema script lists every such table. Adapt the application, and add `--accept schema`.",
             ),
             Self::UnparsedTables { .. } => (61542, "Compare SHOW CREATE TABLE in both servers yourself."),
             Self::Refused { .. } => (
                 61543,
-                "Adapt the definitions in the objects script and create them yourself, triggers and events only after the cutover. Add `--accept objects` for those that the target still lacks.",
+                "Adapt their definitions from the objects script, and create them yourself; triggers and events only after the cutover.",
             ),
             Self::MissingDefiner { .. } => {
                 (61544, "Create these accounts in the target; the accounts script does that.")
@@ -123,6 +125,9 @@ impl Coded for Problem {
                 61555,
                 "Review the accounts script and run it in the target. It limits all privileges to the migrated databases.",
             ),
+            Self::ColumnPrivileges { .. } => {
+                (61566, "Grant them on the whole tables. If your TiDB enforces them, add `--accept accounts`.")
+            }
             Self::Locked { .. } => (61556, "Unlock them in the target."),
             Self::NeedsPassword { .. } => (
                 61557,

@@ -29,7 +29,7 @@ const NO_SUCH_TABLE: [u16; 2] = [1049, 1146];
 /// The outcome of the comparison.
 pub(crate) struct Schema {
     pub(crate) item: Item,
-    /// The script with all repairs.
+    /// The script with all repairs, and a comment for each table that has none.
     pub(crate) repairs: Vec<Section>,
     /// The collation of each text column: in its source, and in the target.
     pub(crate) collations: BTreeSet<(String, String)>,
@@ -92,7 +92,10 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
         let differences = listed(repairs.iter().map(|it| &it.title), "; ");
         findings = vec![Problem::Schema { differences }.blocks([script_command(migration, &["schema"])])];
     }
-    findings.extend(others.into_iter().map(|differences| Problem::SchemaBeyondRepair { differences }.blocks([])));
+    if !others.is_empty() {
+        findings.push(Problem::SchemaBeyondRepair { differences: listed(&others, "; ") }.blocks([]));
+    }
+    repairs.extend(others.into_iter().map(|it| Section { title: format!("No repair: {it}"), ..Section::default() }));
     if !unparsed.is_empty() {
         findings.push(Problem::UnparsedTables { tables: listed(unparsed, ", ") }.finding(Severity::NotChecked, []));
     }

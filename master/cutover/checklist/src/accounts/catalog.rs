@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use dm_cutover::account::Account;
-use dm_model::Product;
-use dm_mysql::{Result, inspector::Inspector};
+use dm_model::{Product, name::quote_identifier};
+use dm_mysql::{Result, inspector::Inspector, text::literal};
 
 use crate::definitions::unless_denied;
 
@@ -54,6 +54,13 @@ async fn complete(server: &mut Inspector, account: &mut Account) -> Result<()> {
         account.create_sql = without_salted_hash(&account.create_sql);
     }
     account.grants = server.query(&format!("SHOW GRANTS FOR {name}")).await?;
+    if server.facts().is_tidb {
+        // Neither statement shows them. MariaDB has this line among the grants.
+        let (user, host) = (literal(&account.user), literal(&account.host));
+        let sql = format!("SELECT default_role_user FROM mysql.default_roles WHERE user = {user} AND host = {host}");
+        let roles = server.query::<String>(&sql).await?;
+        account.grants.extend(roles.iter().map(|it| format!("SET DEFAULT ROLE {} FOR {name}", quote_identifier(it))));
+    }
     Ok(())
 }
 

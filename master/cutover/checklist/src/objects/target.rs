@@ -91,11 +91,12 @@ pub(super) async fn creatable(migration: &Migration, missing: &[&Creation]) -> R
             creatable.push(creation.clone());
         }
     }
-    let refusal = |(reason, objects): (&String, Vec<&Creation>)| Problem::Refused {
-        objects: titles(objects),
-        reason: reason.clone(),
-    };
-    let mut findings: Vec<Finding> = refused.into_iter().map(|it| refusal(it).blocks([])).collect();
+    let mut findings = Vec::new();
+    if !refused.is_empty() {
+        let objects =
+            listed(refused.into_iter().map(|(reason, objects)| format!("{} ({reason})", titles(objects))), "; ");
+        findings.push(Problem::Refused { objects }.blocks([]));
+    }
     if !orphaned.is_empty() {
         let definers = listed(orphaned.iter().map(|it| it.object.quoted_definer()).collect::<BTreeSet<_>>(), ", ");
         let problem = Problem::MissingDefiner { definers, objects: titles(orphaned) };
