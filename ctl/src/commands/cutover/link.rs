@@ -60,12 +60,14 @@ pub(super) struct Link<'a> {
     master: Option<Master>,
     /// Rotates the addresses, because a master that is cut off from the leader still accepts connections.
     n_failures: usize,
+    /// Whether a master has accepted the token.
+    is_authenticated: bool,
 }
 
 impl<'a> Link<'a> {
     /// Fails at once if no master answers: nothing has begun yet.
     pub(super) async fn connect(globals: &'a Globals, task: String) -> Result<Self> {
-        Ok(Self { task, globals, master: Some(connect(globals).await?), n_failures: 0 })
+        Ok(Self { task, globals, master: Some(connect(globals).await?), n_failures: 0, is_authenticated: false })
     }
 
     /// The command line of `cutover` with `flags`, for this task and cluster.
@@ -197,14 +199,15 @@ impl<'a> Link<'a> {
             Err(status) => bail!("{}", status.message()),
         };
         self.master = Some(master);
+        self.is_authenticated |= outcome.is_ok();
         Ok(outcome?)
     }
 
     fn is_refusal(&self, status: &Status) -> bool {
         use tonic::Code::{InvalidArgument, NotFound, PermissionDenied, Unauthenticated, Unimplemented};
-        // A restarted `dmctl migrate` publishes its new token shortly after its master has opened the port.
+        // A restarted `dmctl migrate` has a new token, which a new connection reads.
         matches!(status.code(), InvalidArgument | NotFound | PermissionDenied | Unimplemented)
-            || (status.code() == Unauthenticated && self.n_failures == 0)
+            || (status.code() == Unauthenticated && !self.is_authenticated)
     }
 
     async fn reconnect(&mut self) -> Result<Master> {
