@@ -10,5 +10,7 @@ mod proof;
 mod reverse;
 #[path = "cutover/safeguards.rs"]
 mod safeguards;
+#[path = "cutover/traffic.rs"]
+mod traffic;
 #[path = "cutover/undo.rs"]
 mod undo;

@@ -1,5 +1,7 @@
 //! `dmctl migrate`, `make install` and the cluster without flags, with real servers and processes.
 
+#[path = "migrate/cutover.rs"]
+mod cutover;
 #[path = "migrate/fixture.rs"]
 mod fixture;
 #[path = "migrate/grants.rs"]

@@ -48,6 +48,12 @@ impl Shop {
         Ok(Self { source, target, port: two_free_ports()?, folder: tempfile::tempdir()? })
     }
 
+    /// Creates in both servers an account whose writes a cutover can block.
+    pub(crate) async fn add_application(&self) -> Result<()> {
+        let account = ["CREATE USER shop_app", "GRANT SELECT, INSERT ON shop.* TO shop_app"];
+        tokio::try_join!(self.source.execute_as_root(&account), self.target.execute_as_root(&account)).map(drop)
+    }
+
     pub(crate) fn folder(&self) -> &Path {
         self.folder.path()
     }

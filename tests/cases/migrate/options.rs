@@ -7,6 +7,7 @@ use dm_tests::{
     cluster::{Cluster, Options},
     contents, wait,
 };
+use nix::sys::signal::Signal;
 
 use crate::fixture::{LIMIT, Shop};
 
@@ -20,6 +21,7 @@ async fn from_urls_to_cutover(target: impl Into<Version>) -> Result<()> {
         "INSERT INTO orders VALUES (1, 1), (2, 2)",
     ];
     shop.source.execute(&objects).await?;
+    shop.add_application().await?;
     let run = shop.migrate("SRC/shop DST")?.prints("In sync").await?.prints("Replicating  lag 0 s").await?;
     let run = run.prints("Validated    3 of 3 tables, no differences").await?;
     ensure!(
@@ -31,13 +33,14 @@ async fn from_urls_to_cutover(target: impl Into<Version>) -> Result<()> {
     for table in ["users", "orders", "log"] {
         shop.same(table).await?;
     }
-    let cutover = shop.dmctl().run(&["cutover", "shop", "--quiet-time", "1s"]).await?;
-    ensure!(cutover.code == Some(0), "{cutover:?}");
+    let cutover = shop.dmctl().run(&["cutover", "shop", "--no-reverse", "--accept=settings", "--output=table"]).await?;
+    ensure!(cutover.code == Some(0), "{}", cutover.stdout);
+    ensure!(shop.target.number("SELECT COUNT(*) FROM shop.user_names").await? == 1);
     // A restart after the cutover must not replicate over what the application writes to the target.
-    run.prints("Paused").await?.stop(nix::sys::signal::Signal::SIGTERM).await?;
-    let run = shop.migrate("SRC/shop DST")?.prints("Paused").await?;
-    shop.dmctl().ok(&["stop-task", "shop"]).await?;
-    run.exits(0, "Stopped").map(drop)
+    run.prints("The cutover is complete").await?.prints("Finished").await?.stop(Signal::SIGTERM).await?;
+    let _run = shop.migrate("SRC/shop DST")?.prints("The cutover is complete").await?.prints("Finished").await?;
+    ensure!(shop.dmctl().json(&["query-status", "shop"]).await?["result"] == false);
+    Ok(())
 }
 
 #[tokio::test]
@@ -99,7 +102,9 @@ async fn printed_files_run_in_a_cluster() -> Result<()> {
     let import = cluster.dmctl().run(&["config", "import", "-p", "files"]).await?;
     ensure!(import.code == Some(0), "{import:?}");
     shop.replicates().await?;
-    shop.migrate(&format!("{urls} --master-addr {}", cluster.master_addrs()[0]))?.prints("In sync").await.map(drop)
+    let run = shop.migrate(&format!("{urls} --master-addr {}", cluster.master_addrs()[0]))?.prints("In sync").await?;
+    cluster.dmctl().ok(&["stop-task", "shop"]).await?;
+    run.exits(0, "Stopped").map(drop)
 }
 
 #[tokio::test]
@@ -131,7 +136,10 @@ async fn the_cutover_needs_no_replication_privilege_in_the_target() -> Result<()
                  ON *.* TO writer";
     shop.target.execute_as_root(&["CREATE USER writer", grant]).await?;
     let _run = shop.migrate("SRC/shop mysql://writer@DST")?.prints("In sync").await?;
-    let cutover = shop.dmctl().run(&["cutover", "shop", "--quiet-time", "1s"]).await?;
-    ensure!(cutover.code == Some(0) && cutover.stdout.contains("grant REPLICATION CLIENT"), "{cutover:?}");
+    let cutover = shop
+        .dmctl()
+        .run(&["cutover", "shop", "--block=external", "--no-reverse", "--quiet-time=200ms", "--output=table"])
+        .await?;
+    ensure!(cutover.code == Some(0) && cutover.stdout.contains("REPLICATION CLIENT"), "{}", cutover.stdout);
     Ok(())
 }

@@ -1,0 +1,92 @@
+//! The cutover of a migration whose only master belongs to `dmctl migrate`.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use dm_tests::{process::Process, wait};
+use mysql_async::prelude::Queryable;
+use nix::sys::signal::Signal;
+
+use crate::fixture::{LIMIT, Shop};
+
+const LINE: &str = "SRC/shop DST";
+
+/// Starts `dmctl cutover`, and returns when it is at `step`. `obstruct` runs just before the write block.
+async fn stalls_at(shop: &Shop, step: &str, obstruct: impl AsyncFnOnce() -> Result<()>) -> Result<Process> {
+    let held = shop.folder().join("held");
+    let line =
+        format!("--master-addr=:{} cutover shop --block=server --max-downtime=2m --command-timeout=1m", shop.port);
+    let commands = ["--pause-command=touch held; while [ -e held ]; do sleep 0.05; done", "--resume-command=true"];
+    let arguments: Vec<String> = line.split(' ').chain(commands).map(str::to_owned).collect();
+    let env = [("XDG_STATE_HOME".to_owned(), shop.folder().display().to_string())];
+    let dmctl =
+        Process::start(shop.folder(), &format!("cutover-{}", rand::random::<u32>()), "dmctl", &arguments, &env)?;
+    let until = async |holds: &dyn Fn(&str) -> bool| {
+        let look = || async {
+            let output = dmctl.log_tail(usize::MAX);
+            wait::always(!output.contains("\"result\""), || format!("the cutover has ended:\n{output}"))?;
+            ensure!(holds(&output), "{output}");
+            Ok(Some(()))
+        };
+        wait::until(step, LIMIT, look).await
+    };
+    until(&|_| held.exists()).await?;
+    obstruct().await?;
+    fs::remove_file(&held)?;
+    until(&|output| output.contains(step)).await?;
+    Ok(dmctl)
+}
+
+async fn is_blocked(shop: &Shop) -> Result<bool> {
+    Ok(shop.source.number("SELECT @@read_only").await? == 1)
+}
+
+#[tokio::test]
+async fn a_restart_undoes_or_finishes_the_cutover() -> Result<()> {
+    let shop = Shop::start().await?;
+    let trigger =
+        "CREATE TRIGGER shop.noted AFTER INSERT ON shop.users FOR EACH ROW INSERT INTO shop.log VALUES (NEW.id)";
+    shop.source.execute(&[trigger]).await?;
+    shop.add_application().await?;
+    let run = shop.migrate(LINE)?.prints("In sync").await?;
+
+    // Before the commit point: the last change waits for a lock in the target.
+    let mut locker = shop.target.root().await?;
+    let mut cutover = stalls_at(&shop, "Apply and validate", async || {
+        locker.query_drop("BEGIN; SELECT * FROM shop.users FOR UPDATE").await?;
+        shop.source.execute(&["UPDATE shop.users SET name = 'Lovelace' WHERE id = 1"]).await
+    })
+    .await?;
+    run.stop(Signal::SIGKILL).await?;
+    ensure!(is_blocked(&shop).await?);
+    locker.query_drop("ROLLBACK").await?;
+    let run = shop.migrate(LINE)?.prints("was lost before the commit point. The source is writable").await?;
+    ensure!(cutover.wait_exit(LIMIT)? == Some(1) && !is_blocked(&shop).await?, "{}", cutover.log_tail(usize::MAX));
+    shop.replicates().await?;
+
+    // After it: dropping the former source's trigger waits for a reader.
+    let mut reader = shop.source.root().await?;
+    let read = async || Ok(reader.query_drop("BEGIN; SELECT * FROM shop.users").await?);
+    let mut cutover = stalls_at(&shop, "Start the reverse task", read).await?;
+    run.stop(Signal::SIGKILL).await?;
+    reader.query_drop("ROLLBACK").await?;
+    let run = shop.migrate(LINE)?.prints("The cutover is complete").await?.prints("cutover shop-back").await?;
+    ensure!(cutover.wait_exit(LIMIT)? == Some(0) && is_blocked(&shop).await?, "{}", cutover.log_tail(usize::MAX));
+    shop.target.execute(&["INSERT INTO shop.users VALUES (3, 'Edsger')"]).await?;
+    shop.same("log").await?;
+
+    // The migration stays visible without any task.
+    shop.dmctl().ok(&["stop-task", "shop-back"]).await?;
+    let run = run.prints("Finished").await?;
+    let status = shop.dmctl().run(&["query-status", "shop", "--output=table"]).await?;
+    ensure!(status.stdout.contains("cutover shop --status"), "{status:?}");
+    let report = shop.dmctl().run(&["cutover", "shop", "--status", "--script-dir=later", "--output=table"]).await?;
+    ensure!(
+        ["Checklist of task shop", "Writes were paused for"].iter().all(|it| report.stdout.contains(it)),
+        "{report:?}"
+    );
+    ensure!(fs::read_to_string(shop.folder().join("later/shop-objects.sql"))?.contains("noted"));
+    ensure!(shop.folder().join("later/shop-validation.html").exists());
+    run.stop(Signal::SIGINT).await?;
+    shop.refuses(&format!("{LINE} --take-over"), "has been cut over").map(drop)
+}
