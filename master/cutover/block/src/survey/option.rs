@@ -80,7 +80,7 @@ impl<'a> BlockOption<'a> {
                 if effects.is_empty() { "in force".into() } else { list(effects) },
             ),
             ("also stopped", list(&proposal.stopped_others)),
-            ("not stopped", list(proposal.passing.iter().map(|it| &it.account.user).collect::<BTreeSet<_>>())),
+            ("can still write", list(proposal.passing.iter().map(|it| &it.account.user).collect::<BTreeSet<_>>())),
         ];
         let parts = parts.iter().filter(|(_, text)| !text.is_empty()).map(|(label, text)| format!("{label}: {text}"));
         format!("Source {}, {}.", block.source, parts.collect::<Vec<_>>().join("; "))
