@@ -5,8 +5,11 @@
 //! interruptions are measured). For each shard mode it has a schema such as `optimistic_k` with four shards, which are
 //! merged into `optimistic.items`. It does no I/O.
 
-use dm_tests::config_text;
+pub mod shop;
+
 use std::{net::Ipv4Addr, path::Path};
+
+use dm_tests::config_text;
 
 pub const TASK: &str = "drill";
 /// The name and the `shard-mode` of each task. The first one also has the bank.

@@ -166,14 +166,14 @@ impl Environment {
         self.status_of(data::TASK).await
     }
 
-    async fn status_of(&self, task: &str) -> Result<Value> {
+    pub(crate) async fn status_of(&self, task: &str) -> Result<Value> {
         let dmctl = self.dmctl();
         let asked =
             tokio::time::timeout(Duration::from_secs(10), async move { dmctl.json(&["query-status", task]).await });
         asked.await.context("wait for query-status")?
     }
 
-    fn write(&self, name: &str, text: &str) -> Result<String> {
+    pub(crate) fn write(&self, name: &str, text: &str) -> Result<String> {
         let file = self.folder.path().join(name);
         fs::write(&file, text).with_context(|| format!("write {name}"))?;
         Ok(file.display().to_string())

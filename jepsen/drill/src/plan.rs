@@ -45,9 +45,12 @@ pub struct Plan {
     /// Whether the first source has a relay log.
     #[serde(default)]
     pub has_relay: bool,
-    /// After the steps, each of these faults hits a cutover of its own.
+    /// After the steps, each of these faults hits a cutover of the task that merges shards.
     #[serde(default)]
     pub cutover_faults: Vec<Fault>,
+    /// At the end, each of these hits a cutover of the task that moves to the target and back.
+    #[serde(default)]
+    pub round_trips: Vec<Strike>,
     /// The duration of a soak. No master or worker is restarted in its second half, where memory is checked.
     #[serde(default)]
     pub soak_ms: Option<u64>,
@@ -116,6 +119,33 @@ pub struct Step {
     /// The step is left out if it would begin later than this after the first one. A soak plans more steps than fit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline_ms: Option<u64>,
+}
+
+/// A fault that is aimed at a cutover.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Strike {
+    pub fault: Fault,
+    pub moment: Moment,
+}
+
+/// Where a cutover is when a fault begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Moment {
+    /// Writes are blocked, the task is paused, and CREATE TRIGGER is under way in the target.
+    BeforeCommit,
+    /// The application writes to the target, and the reverse task does not exist yet.
+    AfterCommit,
+}
+
+impl fmt::Display for Strike {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let moment = match self.moment {
+            Moment::BeforeCommit => "before",
+            Moment::AfterCommit => "after",
+        };
+        write!(f, "{} {moment} the commit point", self.fault)
+    }
 }
 
 /// The groups of steps. Each group has at most one active fault, so a majority is lost only if the plan says so.

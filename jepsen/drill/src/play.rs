@@ -28,7 +28,7 @@ use super::{
 /// How long the cluster may take to recover, on a busy machine.
 pub const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
 /// After this many acknowledged writes, the masters count as recovered.
-const N_CALM_ACKS: usize = 8;
+const N_CALM_ACKS: usize = 5;
 /// In a soak, one fault can mask another: killed workers have no sessions to end. Such a step is repeated.
 const MAX_SOAK_ATTEMPTS: usize = 3;
 

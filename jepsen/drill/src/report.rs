@@ -41,7 +41,7 @@ impl Outcome {
         !self.findings.is_empty() && self.findings.iter().all(Finding::passed)
     }
 
-    /// A line for each checker.
+    /// A line for each checker. Those that did not pass come last, so that the end of a log has them.
     pub fn verdicts(&self) -> String {
         let line = |finding: &Finding| {
             let mut text = format!("  {:<8} {:<48} {}", finding.verdict.as_str(), finding.checker, finding.looked_at);
@@ -50,7 +50,8 @@ impl Outcome {
             }
             text
         };
-        self.findings.iter().map(line).collect::<Vec<_>>().join("\n")
+        let (passed, others): (Vec<_>, Vec<_>) = self.findings.iter().partition(|finding| finding.passed());
+        passed.into_iter().chain(others).map(line).collect::<Vec<_>>().join("\n")
     }
 }
 

@@ -1,4 +1,5 @@
-//! One run from start to verdict: start, write, cause faults, cut over, wait until everything is replicated, check.
+//! One run from start to verdict: start, write, cause faults, cut over, wait until everything is replicated, check, and
+//! finally move a second application to the target and back.
 //!
 //! Differences, interruptions and faults without an effect are part of the outcome, and so is an incomplete run: what
 //! was recorded until then is kept and checked.
@@ -6,6 +7,7 @@
 mod cutover;
 mod damage;
 mod merged;
+mod round_trips;
 
 use std::{
     collections::BTreeMap,
@@ -121,7 +123,7 @@ async fn drill(plan: &Plan, env: &Arc<Environment>, out: &Path, say: &(dyn Fn(&s
     });
 
     let history = writing.operations();
-    let seen = samples.with(|seen| seen.clone());
+    let (seen, end_ms) = (samples.with(|seen| seen.clone()), env.now_ms());
     if played.is_ok() {
         findings.push(merged::check(env).await);
     }
@@ -144,6 +146,9 @@ async fn drill(plan: &Plan, env: &Arc<Environment>, out: &Path, say: &(dyn Fn(&s
         findings.push(damage::check(env, &samples).await);
     }
     findings.push(samples.with(|seen| validation::check_silence(&seen.validation)));
+    if played.is_ok() && !plan.round_trips.is_empty() {
+        findings.extend(round_trips::run(env, plan, say).await);
+    }
     findings.extend(plan.has_relay.then(|| relay::check(&seen.relay)));
     findings.push(control::check(&seen.masters, &seen.epochs));
     let logs = env.nodes().logs();
@@ -152,10 +157,10 @@ async fn drill(plan: &Plan, env: &Arc<Environment>, out: &Path, say: &(dyn Fn(&s
     Ok(Outcome {
         plan: plan.clone(),
         seconds: 0.0,
-        end_ms: env.now_ms(),
+        end_ms,
         findings,
         happened,
-        series: series(&gauges, &seen, env.now_ms()),
+        series: series(&gauges, &seen, end_ms),
         history,
     })
 }

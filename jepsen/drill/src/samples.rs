@@ -30,13 +30,14 @@ use super::{
     workload::Record,
 };
 
-const TICK_PACE: Duration = Duration::from_millis(40);
-const MASTER_PACE: Duration = Duration::from_millis(200);
+const TICK_PACE: Duration = Duration::from_millis(100);
+/// An unoptimised master renders all its metrics for each sample.
+const MASTER_PACE: Duration = Duration::from_millis(500);
 /// For samples that start dmctl.
-const STATUS_PACE: Duration = Duration::from_secs(3);
+const STATUS_PACE: Duration = Duration::from_secs(5);
 const MEMORY_PACE: Duration = Duration::from_secs(4);
-/// Totals and counters are read only at every tenth tick.
-const SELDOM: u64 = 10;
+/// Totals and counters are read only at every fifth tick.
+const SELDOM: u64 = 5;
 const LIMIT: Duration = Duration::from_secs(2);
 
 /// All samples, each kind in the order of time.

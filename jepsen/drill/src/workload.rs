@@ -9,6 +9,7 @@ pub mod backlog;
 pub mod prober;
 pub mod register;
 pub mod shards;
+pub mod shop;
 pub mod source;
 pub mod source_moves;
 

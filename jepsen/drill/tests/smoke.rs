@@ -46,10 +46,17 @@ fn the_smoke_profile_passes() {
     }
     drop(lines);
     let mut deadline = begun + LIMIT;
-    let mut is_late = false;
+    let (mut is_late, mut failures) = (false, Vec::new());
     loop {
         match said.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
-            Ok(line) => println!("{:>4} s  {line}", begun.elapsed().as_secs()),
+            Ok(line) => {
+                println!("{:>4} s  {line}", begun.elapsed().as_secs());
+                if !failures.is_empty()
+                    || ["  FAIL ", "  UNKNOWN ", "dm-jepsen: "].iter().any(|it| line.starts_with(it))
+                {
+                    failures.push(line);
+                }
+            }
             Err(RecvTimeoutError::Timeout) if !is_late => {
                 is_late = true;
                 deadline = Instant::now() + END_LIMIT;
@@ -66,6 +73,6 @@ fn the_smoke_profile_passes() {
     let status = run.wait().expect("wait for dm-jepsen");
     println!("the smoke profile took {:.0} s", begun.elapsed().as_secs_f64());
     assert!(!is_late, "not over after {LIMIT:?}; what it said until then is above");
-    assert!(status.success(), "the run is not a pass; plan, history, logs and page are in {}", out.display());
+    assert!(status.success(), "the run is not a pass; its files are in {}:\n{}", out.display(), failures.join("\n"));
     std::fs::remove_dir_all(&out).expect("remove the run's folder");
 }

@@ -1,57 +1,171 @@
-//! Checker 14: a cutover under a fault either succeeds with equal rows and read-only sources, or leaves the sources
-//! writable and the task replicating. Without a fault it must succeed.
+//! Checker 14: cutovers under faults are complete or undone, and keep every acknowledged write.
+//!
+//! [`check_merged`] judges the cutovers of the task that merges shards. [`check_round_trips`] and [`check_writes`] judge
+//! those of the task that moves to the target and back.
 
-use super::Finding;
-use crate::{data::N_SOURCES, plan::Fault};
+use std::collections::BTreeMap;
 
-/// The name of the finding.
-pub const NAME: &str = "14 cutover: complete or undone";
+use super::{Finding, append};
+use crate::{
+    data::N_SOURCES,
+    history::{Asked, Completion, Operation},
+    plan::{Fault, Moment, Strike},
+};
 
-/// One `dmctl cutover --set-read-only`.
+/// The names of the findings.
+pub const MERGED: &str = "14 cutover of shards: complete or undone";
+pub const ROUND_TRIPS: &str = "14 cutover and back: complete or undone";
+pub const WRITES: &str = "14 cutover and back: each write exactly once";
+pub const CONTROL: &str = "14 cutover and back: finds a lifted block";
+
+/// Over and back twice. The second time, both tasks are reverse tasks.
+pub const MIN_COMMITS: usize = 4;
+const BOTH_WRITABLE: &str = "both sides accepted writes";
+
+/// What dmctl reported.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum End {
+    Committed,
+    /// `cause` is that of the status.
+    Undone {
+        cause: String,
+    },
+    /// The cutover was refused, has not ended, or has found a write to the former source.
+    Failed {
+        output: String,
+    },
+}
+
+impl End {
+    /// On a busy machine, an election or a starved dmctl undoes a cutover without a planned fault.
+    fn is_acceptable(&self, was_hit: bool) -> bool {
+        match self {
+            Self::Committed => true,
+            Self::Undone { cause } => was_hit || ["leader-changed", "client-gone"].contains(&cause.as_str()),
+            Self::Failed { .. } => false,
+        }
+    }
+}
+
+/// One cutover of the merged task.
 #[derive(Debug, Clone)]
 pub struct Attempt {
     pub fault: Option<Fault>,
     /// The fault took effect, and began while the cutover ran with a read-only source.
     pub was_hit: bool,
+    pub end: End,
     /// The number of read-only sources afterwards.
     pub n_read_only: u64,
-    pub end: End,
-    /// Whether new rows reached the target again, after the steps that the manual gives.
+    /// Whether sources and target had the same rows after a commit.
+    pub is_equal: bool,
+    /// Whether new rows reached the target again. After a commit, that takes `--abandon`.
     pub has_recovered: bool,
 }
 
-/// What dmctl reported, and what the test found then.
+/// One cutover of the task with a way back.
 #[derive(Debug, Clone)]
-pub enum End {
-    Succeeded { is_equal: bool, is_paused: bool },
-    Failed { output: String },
+pub struct Move {
+    pub strike: Option<Strike>,
+    /// The fault took effect at its moment.
+    pub was_hit: bool,
+    pub end: End,
+    /// Whether the side that dmctl named accepted a write afterwards.
+    pub is_writable: bool,
 }
 
-/// Passes only if at least one of the planned faults hit its cutover.
-pub fn check(attempts: &[Attempt]) -> Finding {
+/// The rows of one table of one server, and its name.
+pub type Table = (String, Vec<append::Row>);
+
+/// Passes only if one cutover was committed, and one of the planned faults hit its cutover.
+pub fn check_merged(attempts: &[Attempt]) -> Finding {
+    let violation = |it: &Attempt| match it.end {
+        _ if !it.end.is_acceptable(it.was_hit) => Some("it has failed"),
+        End::Committed if !it.is_equal => Some("the rows differ"),
+        End::Committed if it.n_read_only < N_SOURCES => Some("a source is writable"),
+        End::Undone { .. } if it.n_read_only > 0 => Some("a source stays read-only"),
+        End::Committed | End::Undone { .. } | End::Failed { .. } => {
+            (!it.has_recovered).then_some("replication did not resume")
+        }
+    };
     let violations = attempts.iter().filter_map(|it| Some(format!("{}: {it:?}", violation(it)?))).collect();
-    let is_covered = attempts.iter().any(|it| it.was_hit) || attempts.iter().all(|it| it.fault.is_none());
-    let looked_at = attempts.iter().map(describe).collect::<Vec<_>>().join("; ");
-    Finding::new(NAME, if is_covered { attempts.len() } else { 0 }, looked_at, violations)
+    let is_covered = (attempts.iter().any(|it| it.was_hit) || attempts.iter().all(|it| it.fault.is_none()))
+        && attempts.iter().any(|it| it.end == End::Committed);
+    let looked_at: Vec<_> = attempts.iter().map(|it| describe(it.fault.as_ref(), it.was_hit, &it.end)).collect();
+    Finding::new(MERGED, if is_covered { attempts.len() } else { 0 }, looked_at.join("; "), violations)
+}
+
+/// Passes only if every planned fault hit a cutover, and [`MIN_COMMITS`] were committed.
+pub fn check_round_trips(planned: &[Strike], moves: &[Move]) -> Finding {
+    let violation = |it: &Move| {
+        let moment = it.strike.as_ref().filter(|_| it.was_hit).map(|strike| strike.moment);
+        if !it.end.is_acceptable(it.was_hit) {
+            Some("it has failed")
+        } else if moment == Some(Moment::AfterCommit) && it.end != End::Committed {
+            Some("it was undone after its commit point")
+        } else {
+            (!it.is_writable).then_some("the application cannot write")
+        }
+    };
+    let violations = moves.iter().filter_map(|it| Some(format!("{}: {it:?}", violation(it)?))).collect();
+    let has_hit = |strike| moves.iter().any(|it| it.was_hit && it.strike.as_ref() == Some(strike));
+    let is_covered = planned.iter().all(has_hit) && n_commits(moves) >= MIN_COMMITS;
+    let looked_at: Vec<_> = moves.iter().map(|it| describe(it.strike.as_ref(), it.was_hit, &it.end)).collect();
+    Finding::new(ROUND_TRIPS, if is_covered { moves.len() } else { 0 }, looked_at.join("; "), violations)
+}
+
+/// Every table must have each acknowledged write once, and no refused one. A writer tries both sides in turn, so the side
+/// that acknowledges changes exactly once for each commit, unless both are writable. The side is the `source` of a write.
+pub fn check_writes(history: &[Operation], n_commits: usize, tables: &[Table]) -> Finding {
+    let mut sides: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
+    for operation in history {
+        if let (Asked::Append { source, writer, .. }, Completion::Ok { .. }) = (&operation.asked, &operation.completion)
+        {
+            sides.entry(*writer).or_default().push(*source);
+        }
+    }
+    let mut violations = Vec::new();
+    for (writer, sides) in &sides {
+        let n_changes = sides.windows(2).filter(|pair| pair[0] != pair[1]).count();
+        if n_changes > n_commits {
+            violations.push(format!("{BOTH_WRITABLE}: writer {writer} changed sides {n_changes} times"));
+        }
+    }
+    for (name, rows) in tables {
+        let found = append::check(history, rows.iter().copied()).violations;
+        violations.extend(found.into_iter().map(|violation| format!("{name}: {violation}")));
+    }
+    let n_acknowledged = sides.values().map(Vec::len).sum();
+    let looked_at = format!(
+        "{n_acknowledged} of {} writes acknowledged, {n_commits} commits, {} tables",
+        history.len(),
+        tables.len()
+    );
+    Finding::new(WRITES, if tables.is_empty() { 0 } else { n_acknowledged }, looked_at, violations)
+}
+
+/// The negative control. `found` is the result of [`check_writes`] after the test itself has lifted the write block.
+pub fn check_control(found: &Finding) -> Finding {
+    let expected = [BOTH_WRITABLE, "is there 0 times"];
+    let missed = expected.iter().filter(|text| !found.violations.iter().any(|it| it.contains(*text)));
+    let violations = missed.map(|text| format!("not reported: {text}")).collect();
+    Finding::new(CONTROL, 1, "a second writable side, and the writes that it loses".to_owned(), violations)
+}
+
+/// How often the application has changed sides.
+pub fn n_commits(moves: &[Move]) -> usize {
+    moves.iter().filter(|it| it.end == End::Committed).count()
 }
 
 /// The fault and the outcome in a few words.
-pub fn describe(attempt: &Attempt) -> String {
-    let end = if matches!(attempt.end, End::Succeeded { .. }) { "succeeded" } else { "failed" };
-    match &attempt.fault {
-        Some(fault) => format!("{fault}{}: {end}", if attempt.was_hit { "" } else { " (missed)" }),
+pub fn describe(fault: Option<&impl std::fmt::Display>, was_hit: bool, end: &End) -> String {
+    let end = match end {
+        End::Committed => "committed".to_owned(),
+        End::Undone { cause } => format!("undone ({cause})"),
+        End::Failed { .. } => "FAILED".to_owned(),
+    };
+    match fault {
+        Some(fault) => format!("{fault}{}: {end}", if was_hit { "" } else { " (missed)" }),
         None => format!("no fault: {end}"),
-    }
-}
-
-fn violation(attempt: &Attempt) -> Option<&'static str> {
-    match attempt.end {
-        End::Succeeded { is_equal: false, .. } => Some("the rows differ"),
-        End::Succeeded { is_paused: false, .. } => Some("the task is not paused"),
-        End::Succeeded { .. } if attempt.n_read_only < N_SOURCES => Some("a source is writable"),
-        End::Failed { .. } if attempt.n_read_only > 0 => Some("a source stays read-only"),
-        End::Failed { .. } if attempt.fault.is_none() => Some("it failed without a fault"),
-        End::Succeeded { .. } | End::Failed { .. } => (!attempt.has_recovered).then_some("replication did not resume"),
     }
 }
 
@@ -59,27 +173,69 @@ fn violation(attempt: &Attempt) -> Option<&'static str> {
 mod tests {
     use super::{super::CheckOutcome, *};
 
+    fn undone(cause: &str) -> End {
+        End::Undone { cause: cause.to_owned() }
+    }
+
     #[test]
-    fn each_broken_rule_is_found() {
+    fn each_broken_rule_of_a_merged_cutover_is_found() {
         let done = || Attempt {
             fault: Some(Fault::KillSessions),
             was_hit: true,
+            end: End::Committed,
             n_read_only: N_SOURCES,
-            end: End::Succeeded { is_equal: true, is_paused: true },
+            is_equal: true,
             has_recovered: true,
         };
-        let undone = || Attempt { n_read_only: 0, end: End::Failed { output: String::new() }, ..done() };
-        assert!(check(&[done(), undone()]).passed());
-        assert_eq!(check(&[Attempt { was_hit: false, ..done() }]).verdict, CheckOutcome::Unknown);
+        let taken_back = || Attempt { n_read_only: 0, end: undone("failed"), ..done() };
+        assert!(check_merged(&[done(), taken_back()]).passed());
+        assert_eq!(check_merged(&[Attempt { was_hit: false, ..done() }]).verdict, CheckOutcome::Unknown);
+        assert_eq!(check_merged(&[taken_back()]).verdict, CheckOutcome::Unknown);
         for broken in [
-            Attempt { end: End::Succeeded { is_equal: false, is_paused: true }, ..done() },
-            Attempt { end: End::Succeeded { is_equal: true, is_paused: false }, ..done() },
+            Attempt { is_equal: false, ..done() },
             Attempt { n_read_only: 1, ..done() },
-            Attempt { n_read_only: 1, ..undone() },
-            Attempt { fault: None, ..undone() },
-            Attempt { has_recovered: false, ..undone() },
+            Attempt { end: End::Failed { output: String::new() }, ..done() },
+            Attempt { n_read_only: 1, ..taken_back() },
+            Attempt { was_hit: false, ..taken_back() },
+            Attempt { has_recovered: false, ..taken_back() },
         ] {
-            assert_eq!(check(&[done(), broken]).verdict, CheckOutcome::Fail);
+            assert_eq!(check_merged(&[done(), broken]).verdict, CheckOutcome::Fail);
         }
+    }
+
+    #[test]
+    fn each_broken_rule_of_a_round_trip_is_found() {
+        let planned = [Strike { fault: Fault::KillSessions, moment: Moment::AfterCommit }];
+        let done = Move { strike: Some(planned[0].clone()), was_hit: true, end: End::Committed, is_writable: true };
+        let missed = Move { was_hit: false, ..done.clone() };
+        let verdict = |moves: Vec<Move>| check_round_trips(&planned, &moves).verdict;
+        let with = |last: Move| verdict([vec![done.clone(); MIN_COMMITS], vec![last]].concat());
+        assert_eq!(with(Move { end: undone("leader-changed"), ..missed.clone() }), CheckOutcome::Pass);
+        assert_eq!(with(Move { end: undone("timed-out"), ..missed.clone() }), CheckOutcome::Fail);
+        assert_eq!(with(Move { end: undone("leader-changed"), ..done.clone() }), CheckOutcome::Fail);
+        assert_eq!(with(Move { is_writable: false, ..done.clone() }), CheckOutcome::Fail);
+        assert_eq!(verdict(vec![done.clone(); MIN_COMMITS - 1]), CheckOutcome::Unknown);
+        assert_eq!(verdict(vec![missed; MIN_COMMITS]), CheckOutcome::Unknown);
+    }
+
+    #[test]
+    fn lost_and_doubled_writes_and_a_second_writable_side_are_found() {
+        let rows = [(0, 0, 1), (1, 0, 2), (0, 0, 3)];
+        let write = |(source, writer, n)| Operation {
+            process: 0,
+            asked: Asked::Append { source, writer, n },
+            invoked: n,
+            completion: Completion::Ok { read: None, revision: None },
+            completed: n,
+        };
+        let check = |n_commits, copy: &[append::Row]| {
+            check_writes(&rows.map(write), n_commits, &[("a".to_owned(), rows.into()), ("b".to_owned(), copy.into())])
+        };
+        assert!(check(2, &rows).passed());
+        for broken in [check(1, &rows), check(2, &rows[1..]), check(2, &[&rows[..], &rows[..1]].concat())] {
+            assert_eq!(broken.verdict, CheckOutcome::Fail);
+            assert!(!check_control(&broken).passed());
+        }
+        assert!(check_control(&check(1, &rows[1..])).passed());
     }
 }

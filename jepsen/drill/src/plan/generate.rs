@@ -71,6 +71,10 @@ pub fn generate(profile: Profile, n: u64, seed: u64, setup: Setup) -> Plan {
         // Faults hit only the first source, so one profile has to read it directly.
         has_relay: profile != Profile::Ci,
         cutover_faults: profile.cutover_faults(n).into_iter().filter(is_possible).collect(),
+        // TiDB has no binlog for a reverse task.
+        round_trips: (profile.round_trips(n).into_iter())
+            .filter(|strike| setup.target != Target::TiDb && is_possible(&strike.fault))
+            .collect(),
         soak_ms: is_soak.then_some(setup.soak_ms),
     }
 }

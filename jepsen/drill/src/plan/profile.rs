@@ -3,7 +3,7 @@
 //! These are only tables. The profile says which faults a run must have. The seed decides their order, their duration
 //! and the details.
 
-use super::{Cut, Database, Fault, LostPart, Role};
+use super::{Cut, Database, Fault, LostPart, Moment, Role, Strike};
 
 /// A kind of run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl Profile {
         }
     }
 
-    /// The faults that hit the cutovers of run number `n`.
+    /// The faults that hit the cutovers of the merged task in run number `n`.
     pub fn cutover_faults(self, n: u64) -> Vec<Fault> {
         let all = [
             Fault::Kill { who: Role::AllWorkers },
@@ -62,6 +62,28 @@ impl Profile {
             Fault::KillDatabase { which: Database::Target },
         ];
         (0..).zip(all).filter(|(idx, _)| self == Self::Soak || *idx == n % 4).map(|(_, fault)| fault).collect()
+    }
+
+    /// The faults that hit the cutovers of the task with a way back in run number `n`.
+    pub fn round_trips(self, n: u64) -> Vec<Strike> {
+        use Moment::{AfterCommit, BeforeCommit};
+        let kill = |who| Fault::Kill { who };
+        let kills = [
+            (kill(Role::Leader), AfterCommit),
+            (kill(Role::AllMasters), BeforeCommit),
+            (kill(Role::AllWorkers), BeforeCommit),
+            (kill(Role::AllMasters), AfterCommit),
+            (kill(Role::AllWorkers), AfterCommit),
+        ];
+        let others = [
+            kill(Role::Leader),
+            Fault::Pause { who: Role::Leader },
+            partition(Cut::LeaderFromMasters),
+            Fault::KillSessions,
+        ];
+        let others = (0..).zip(others).filter(|(idx, _)| self == Self::Soak || (self == Self::Ci && *idx == n % 4));
+        let others = others.flat_map(|(_, fault)| [(fault.clone(), BeforeCommit), (fault, AfterCommit)]);
+        kills.into_iter().chain(others).map(|(fault, moment)| Strike { fault, moment }).collect()
     }
 }
 

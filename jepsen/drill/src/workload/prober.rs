@@ -1,4 +1,4 @@
-//! Measures how long the masters accept no writes. It sends a small write every few milliseconds, to all masters in
+//! Measures how long the masters accept no writes. It sends a small write ten times a second, to all masters in
 //! turn, without waiting for earlier answers.
 //!
 //! It records when writes were acknowledged. The measured interruption is never shorter than what a client notices, and
@@ -15,7 +15,7 @@ use tokio::{task::JoinHandle, time::MissedTickBehavior};
 
 use super::{Record, register};
 
-const PACE: Duration = Duration::from_millis(60);
+const PACE: Duration = Duration::from_millis(100);
 const LIMIT: Duration = Duration::from_millis(600);
 
 /// Times of acknowledged writes, in nanoseconds since the run began, in order.

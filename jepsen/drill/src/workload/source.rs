@@ -26,7 +26,7 @@ use crate::{
 
 /// After this time, a statement counts as unanswered.
 const LIMIT: Duration = Duration::from_secs(4);
-const TICK: Duration = Duration::from_millis(25);
+const TICK: Duration = Duration::from_millis(50);
 /// Bounds the only table that grows, so that the data cannot explain a growth of memory.
 const N_SOAK_ENTRIES: u64 = 5000;
 

@@ -1,0 +1,176 @@
+//! Moves the shop to the target and back, again and again, while its clients write and faults hit the cutovers.
+//!
+//! The outage is too short to be hit by chance. So an open transaction holds up the trigger's DDL until the fault has
+//! begun: its creation precedes the commit point, and its removal from the former source follows it.
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::{Context, Result, ensure};
+use dm_tests::wait;
+use fastrand::Rng;
+use futures::future::join_all;
+use mysql_async::{Opts, prelude::Queryable};
+
+use super::cutover::{HOLD, MAX_TRIES, end_of, start};
+use crate::{
+    check::{
+        Finding,
+        cutover::{self, End, MIN_COMMITS, Move, Table},
+    },
+    data::{TASKS, shop},
+    environment::{Environment, connect},
+    history::Effect,
+    nemesis,
+    plan::{Fault, Moment, Plan, Role, Strike},
+    play::RECOVERY_LIMIT,
+    random,
+    workload::{Record, shop as clients},
+};
+
+/// Between two looks at the servers' rows.
+const PACE: Duration = Duration::from_millis(200);
+/// For a fault whose effect does not depend on its duration.
+const SHORT_HOLD: Duration = Duration::from_millis(300);
+
+/// The source and the target, in the order of [`shop::TASKS`], which start at them.
+type Sides = [Opts; 2];
+
+/// Stops the other tasks first, so it must follow their checks.
+pub(super) async fn run(env: &Arc<Environment>, plan: &Plan, say: &(dyn Fn(&str) + Sync)) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let record = Record::new(env.begun(), 1);
+    if let Err(error) = Box::pin(travel(env, plan, &record, &mut findings, say)).await {
+        findings.push(super::unknown(cutover::WRITES, &error));
+    }
+    record.stop();
+    findings
+}
+
+async fn travel(
+    env: &Arc<Environment>,
+    plan: &Plan,
+    record: &Record,
+    findings: &mut Vec<Finding>,
+    say: &(dyn Fn(&str) + Sync),
+) -> Result<()> {
+    let sides = [env.source_opts(1)?, env.target_opts()];
+    set_up(env, &sides).await.context("start the shop's task")?;
+    let writers = clients::start(record, &sides);
+    let (mut random, mut moves) = (random::stream(plan.seed, "round trips"), Vec::<Move>::new());
+    for strike in plan.round_trips.iter().map(Some).chain([None; MIN_COMMITS]) {
+        for _ in 0..MAX_TRIES {
+            let is_stuck = moves.last().is_some_and(|it| !it.is_writable || matches!(it.end, End::Failed { .. }));
+            if is_stuck || (strike.is_none() && cutover::n_commits(&moves) >= MIN_COMMITS) {
+                break;
+            }
+            let from = cutover::n_commits(&moves) % 2;
+            let (was_hit, end) = Box::pin(cut_over(env, &sides, from, strike, &mut random, say)).await?;
+            say(&format!("cutover of {}, {}", shop::TASKS[from], cutover::describe(strike, was_hit, &end)));
+            let is_writable = await_write(record, if end == End::Committed { 1 - from } else { from }).await.is_ok();
+            moves.push(Move { strike: strike.cloned(), was_hit, end, is_writable });
+            if was_hit || strike.is_none() {
+                break;
+            }
+        }
+    }
+    record.stop();
+    join_all(writers).await;
+    findings.push(cutover::check_round_trips(&plan.round_trips, &moves));
+
+    let (mut history, n_commits) = (record.operations(), cutover::n_commits(&moves));
+    let _checked_below = wait::until_every(PACE, "the last writes", RECOVERY_LIMIT, || async {
+        Ok(cutover::check_writes(&history, n_commits, &tables(&sides).await?).passed().then_some(()))
+    })
+    .await;
+    findings.push(cutover::check_writes(&history, n_commits, &tables(&sides).await?));
+
+    // The negative control: no task carries the writes of the side that should be blocked.
+    execute(&sides[1 - n_commits % 2], &shop::lift_block()).await?;
+    history.extend(clients::write_to_both(env, &sides, n_commits).await);
+    findings.push(cutover::check_control(&cutover::check_writes(&history, n_commits, &tables(&sides).await?)));
+    Ok(())
+}
+
+async fn set_up(env: &Environment, [source, target]: &Sides) -> Result<()> {
+    for (task, _) in TASKS {
+        env.dmctl().ok(&["stop-task", task]).await?;
+    }
+    execute(source, &[shop::account(), shop::schema()].concat()).await?;
+    execute(target, &[shop::account(), vec!["SET GLOBAL read_only = ON".to_owned()]].concat()).await?;
+    let file = env.write("shop.yaml", &shop::task_yaml(*env.target_at.ip(), env.target_at.port()))?;
+    env.dmctl().ok(&["start-task", &file]).await?;
+    wait::until_every(PACE, "the end of the copy", RECOVERY_LIMIT, || async {
+        let status = env.status_of(shop::TASKS[0]).await?;
+        Ok((status["sources"][0]["subTaskStatus"][0]["unit"] == "Sync").then_some(()))
+    })
+    .await
+}
+
+/// Returns whether the fault has hit the cutover, and its outcome.
+async fn cut_over(
+    env: &Arc<Environment>,
+    sides: &Sides,
+    from: usize,
+    strike: Option<&Strike>,
+    random: &mut Rng,
+    say: &(dyn Fn(&str) + Sync),
+) -> Result<(bool, End)> {
+    await_replication(env, shop::TASKS[from]).await?;
+    let args = ["cutover", shop::TASKS[from], "--reverse", "--block=accounts", "--accounts", shop::USER];
+    let Some(Strike { fault, moment }) = strike else { return Ok((false, end_of(&start(env, &args).await??, say))) };
+    let held = &sides[if *moment == Moment::BeforeCommit { 1 - from } else { from }];
+    let mut reader = connect(held.clone()).await?;
+    reader.query_drop("BEGIN; SELECT 1 FROM shop.orders LIMIT 1").await?;
+    let (command, mut observer, mut was_hit) = (start(env, &args), connect(held.clone()).await?, false);
+    let waiting =
+        "SELECT 1 FROM information_schema.processlist WHERE state LIKE '%metadata lock' AND info LIKE '%TRIGGER%'";
+    while !command.is_finished() && observer.query_first::<u8, _>(waiting).await?.is_none() {
+        tokio::time::sleep(wait::PAUSE).await;
+    }
+    if !command.is_finished() {
+        let struck = nemesis::install(env, fault, random).await?;
+        // A server that was killed has ended the transaction already.
+        let _gone = reader.query_drop("ROLLBACK").await;
+        let is_total = matches!(fault, Fault::Kill { who: Role::AllMasters | Role::AllWorkers });
+        tokio::time::sleep(if is_total { SHORT_HOLD } else { HOLD }).await;
+        was_hit = matches!(nemesis::heal(env, struck).await?, Effect::Proven(_));
+    }
+    Ok((was_hit, end_of(&command.await??, say)))
+}
+
+/// A cutover refuses a task whose worker has not returned from the last fault.
+async fn await_replication(env: &Environment, task: &str) -> Result<()> {
+    wait::until_every(PACE, "a running task", RECOVERY_LIMIT, || async {
+        let status = env.status_of(task).await?;
+        ensure!(status["sources"][0]["subTaskStatus"][0]["stage"] == "Running", "{status}");
+        Ok(Some(()))
+    })
+    .await
+}
+
+async fn await_write(record: &Record, side: usize) -> Result<()> {
+    let since = record.now();
+    let is_written = || async { Ok(clients::has_written(record, side, since).then_some(())) };
+    wait::until("an acknowledged write", RECOVERY_LIMIT, is_written).await
+}
+
+async fn tables(sides: &Sides) -> Result<Vec<Table>> {
+    let mut tables = Vec::new();
+    for (name, side) in ["source", "target"].into_iter().zip(sides) {
+        let mut conn = connect(side.clone()).await?;
+        for table in ["orders", "audit"] {
+            let rows = conn.query(format!("SELECT side, writer, n FROM shop.{table}")).await?;
+            tables.push((format!("shop.{table} in the {name}"), rows));
+        }
+        conn.disconnect().await?;
+    }
+    Ok(tables)
+}
+
+async fn execute(server: &Opts, statements: &[String]) -> Result<()> {
+    let mut conn = connect(server.clone()).await?;
+    for sql in statements {
+        conn.query_drop(sql).await.with_context(|| sql.clone())?;
+    }
+    Ok(conn.disconnect().await?)
+}
