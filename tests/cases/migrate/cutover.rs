@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 use dm_tests::{process::Process, wait};
-use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, prelude::Queryable};
 use nix::sys::signal::Signal;
 
 use crate::fixture::{LIMIT, Shop};
@@ -37,6 +37,16 @@ async fn stalls_at(shop: &Shop, step: &str, obstruct: impl AsyncFnOnce() -> Resu
     Ok(dmctl)
 }
 
+/// The last change waits for a lock of the returned connection to the target.
+async fn stalls_in_the_outage(shop: &Shop) -> Result<(Process, Conn)> {
+    let mut locker = shop.target.root().await?;
+    let lock = async || {
+        locker.query_drop("BEGIN; SELECT * FROM shop.users FOR UPDATE").await?;
+        shop.source.execute(&["UPDATE shop.users SET name = CONCAT(name, '!') WHERE id = 1"]).await
+    };
+    Ok((stalls_at(shop, "Apply and validate", lock).await?, locker))
+}
+
 async fn is_blocked(shop: &Shop) -> Result<bool> {
     Ok(shop.source.number("SELECT @@read_only").await? == 1)
 }
@@ -50,16 +60,19 @@ async fn a_restart_undoes_or_finishes_the_cutover() -> Result<()> {
     shop.add_application().await?;
     let run = shop.migrate(LINE)?.prints("In sync").await?;
 
-    // Before the commit point: the last change waits for a lock in the target.
-    let mut locker = shop.target.root().await?;
-    let mut cutover = stalls_at(&shop, "Apply and validate", async || {
-        locker.query_drop("BEGIN; SELECT * FROM shop.users FOR UPDATE").await?;
-        shop.source.execute(&["UPDATE shop.users SET name = 'Lovelace' WHERE id = 1"]).await
-    })
-    .await?;
+    // Ctrl-C aborts the cutover before the master stops.
+    let (mut cutover, locker) = stalls_in_the_outage(&shop).await?;
+    run.0.signal(Signal::SIGINT)?;
+    ensure!(cutover.wait_exit(LIMIT)? == Some(1) && !is_blocked(&shop).await?, "{}", cutover.log_tail(usize::MAX));
+    locker.disconnect().await?;
+    run.exits(0, "The cutover was cancelled")?;
+    let run = shop.migrate(LINE)?.prints("In sync").await?;
+
+    // A kill before the commit point.
+    let (mut cutover, locker) = stalls_in_the_outage(&shop).await?;
     run.stop(Signal::SIGKILL).await?;
     ensure!(is_blocked(&shop).await?);
-    locker.query_drop("ROLLBACK").await?;
+    locker.disconnect().await?;
     let run = shop.migrate(LINE)?.prints("was lost before the commit point. The source is writable").await?;
     ensure!(cutover.wait_exit(LIMIT)? == Some(1) && !is_blocked(&shop).await?, "{}", cutover.log_tail(usize::MAX));
     shop.replicates().await?;
@@ -74,6 +87,7 @@ async fn a_restart_undoes_or_finishes_the_cutover() -> Result<()> {
     ensure!(cutover.wait_exit(LIMIT)? == Some(0) && is_blocked(&shop).await?, "{}", cutover.log_tail(usize::MAX));
     shop.target.execute(&["INSERT INTO shop.users VALUES (3, 'Edsger')"]).await?;
     shop.same("log").await?;
+    let run = run.prints("the former source has the target's changes").await?;
 
     // The migration stays visible without any task.
     shop.dmctl().ok(&["stop-task", "shop-back"]).await?;

@@ -61,6 +61,8 @@ pub(super) struct Progress {
     problems: Vec<Line>,
     is_copying: bool,
     was_in_sync: bool,
+    /// The application has moved, and the task keeps the former source current.
+    is_way_back: bool,
     validated: Validated,
 }
 
@@ -95,6 +97,11 @@ impl Progress {
     pub(super) fn new(task: &str, dmctl: String, start: Start) -> Self {
         let is_copying = matches!(start, Start::Copy | Start::CopyAgain);
         Self { task: task.to_owned(), dmctl, is_copying, ..Self::default() }
+    }
+
+    /// For the reverse task, whose cutover must not look like the next step.
+    pub(super) fn of_way_back(task: &str, dmctl: String) -> Self {
+        Self { is_way_back: true, ..Self::new(task, dmctl, Start::Resume) }
     }
 
     /// `elapsed` counts from the start or resumption of the task.
@@ -153,8 +160,15 @@ impl Progress {
         let mut lines = Vec::from_iter(std::mem::take(&mut self.is_copying).then(|| ("Copied", copied(elapsed))));
         if !self.was_in_sync && self.problems.is_empty() && syncs.iter().all(|it| it.is_caught_up()) {
             self.was_in_sync = true;
-            let next = "In a second terminal, read the checklist, and then move the application:";
-            lines.push(("In sync", format!("{next}\n{0} --dry-run\n{0}", self.command("cutover"))));
+            let cutover = self.command("cutover");
+            let text = if self.is_way_back {
+                "the former source has the target's changes".to_owned()
+            } else {
+                format!(
+                    "In a second terminal, read the checklist, and then move the application:\n{cutover} --dry-run\n{cutover}"
+                )
+            };
+            lines.push(("In sync", text));
         }
         lines
     }

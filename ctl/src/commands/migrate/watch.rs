@@ -70,7 +70,11 @@ impl Session {
                     if others.contains(&reverse_name(&name)) {
                         name = reverse_name(&name);
                         self.screen.print("Reversed", &format!("task {name} replicates in the other direction"));
-                        progress = Progress::new(&name, dmctl.clone(), Start::Resume);
+                        progress = if name == self.migration.name {
+                            Progress::new(&name, dmctl.clone(), Start::Resume)
+                        } else {
+                            Progress::of_way_back(&name, dmctl.clone())
+                        };
                         continue;
                     }
                     if let Some(last_line) = self.show_without_task(&mut master, &name).await? {

@@ -36,7 +36,9 @@ fn a_finding_has_its_fix_and_a_command_that_is_not_wrapped() {
     let tables = [("shop.orders", TableResult::Equal), ("shop.log", TableResult::NotCompared)]
         .map(|(table, result)| ComparedTable { table: table.into(), result: result.into(), ..Default::default() });
     let response = CheckCutoverResponse { checklist, tables: tables.into(), ..Default::default() };
-    check(|page| page.dry_run(&response, &["./shop-accounts.sql".into()]), &expect![[r#"
+    check(
+        |page| page.dry_run(&response, &["./shop-accounts.sql".into()]),
+        &expect![[r#"
         Checklist of task shop
           Data        ok           3 tables with 1,200 rows are equal, and replication
                                    has caught up.
@@ -56,7 +58,8 @@ fn a_finding_has_its_fix_and_a_command_that_is_not_wrapped() {
         Files
           - ./shop-accounts.sql
 
-        Not ready. What remains: Accounts."#]]);
+        Not ready. What remains: Accounts."#]],
+    );
 }
 
 #[test]
@@ -93,7 +96,9 @@ fn the_report_shows_the_pause_and_an_outstanding_command() {
         ..Default::default()
     };
     let commands = [TrafficCommand { name: "switch".into(), text: "./traffic switch".into() }];
-    check(|page| page.report(&status, &commands, &[]), &expect![[r#"
+    check(
+        |page| page.report(&status, &commands, &[]),
+        &expect![[r#"
         STEP     STATE    TIME
         Prepare  done        12 s
         Block    done       41 ms  writes paused
@@ -114,5 +119,6 @@ fn the_report_shows_the_pause_and_an_outstanding_command() {
           - To go back:
               dmctl --master-addr dm1:8261 cutover shop-back
 
-        The application belongs on the target."#]]);
+        The application belongs on the target."#]],
+    );
 }
