@@ -1,11 +1,14 @@
-//! What keeps a cutover from saying "ready": differences, writes and lag.
+//! What keeps a cutover from saying "ready": differences, other writers and lag; and the counters that it raises.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use dm_tests::{Server, ServerKind, Version, config_text, wait};
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
-use crate::fixture::{Environment, SOON, UTF8, items, results, source_text};
+use crate::fixture::{Environment, SOON, UTF8, checklist, items, results};
+
+/// For an application that is not running, between servers of different kinds.
+const STOPPED: &str = "--block external --no-reverse --accept schema,accounts,settings --watch 1ms";
 
 /// The type in the source, the type in the target, a value, and a value that is nearly the same.
 const VALUES: [(&str, &str, &str, &str); 19] = [
@@ -30,6 +33,19 @@ const VALUES: [(&str, &str, &str, &str); 19] = [
     ("JSON", "JSON", r#"'{"bb":1.50,"c":["<ä",1e21]}'"#, r#"'{"bb":"1.5","c":["<ä",1e21]}'"#),
 ];
 
+/// The codes of the item Data's findings with this severity.
+fn data_codes(report: &Value, severity: &str) -> Vec<u64> {
+    let findings = items(&checklist(report)["items"][0]["findings"]).filter(|it| it["severity"] == severity);
+    findings.filter_map(|it| it["code"].as_u64()).collect()
+}
+
+/// A dry run that compares all rows again. Exactly the findings with `codes` must block the item Data.
+async fn recompare(env: &Environment, arguments: &str, codes: &[u64]) -> Result<Value> {
+    let report = env.json(&format!("cutover --dry-run --recompare --timeout 80s {arguments}")).await?;
+    ensure!(checklist(&report)["items"][0]["name"] == "data" && data_codes(&report, "blocks") == codes, "{report}");
+    Ok(report)
+}
+
 async fn the_smallest_difference_of_each_type_is_found(env: &Environment) -> Result<()> {
     for server in [&env.maria, &env.mysql, &env.target] {
         server.execute(&[&format!("CREATE DATABASE types {UTF8}")]).await?;
@@ -43,15 +59,15 @@ async fn the_smallest_difference_of_each_type_is_found(env: &Environment) -> Res
         damage.push(format!("UPDATE types.t{at} SET v = {other} WHERE id = 1"));
     }
     env.migrate("types", &["maria", "mysql"], "", "").await?;
-    ensure!(results(&env.cutover("types --dry-run", &[]).await?) == ["Equal"; VALUES.len()]);
+    ensure!(results(&recompare(env, "types", &[]).await?) == ["Equal"; VALUES.len()]);
     env.target.execute(&damage.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-    let report = env.cutover("types --accept-incomplete", &[60544]).await?;
+    let report = recompare(env, "types --accept data", &[60544]).await?;
     ensure!(results(&report) == ["Different"; VALUES.len()], "{report}");
 
     // cp1251 has no character for this byte
     env.maria.execute(&["SET sql_log_bin = 0", "UPDATE types.t11 SET v = x'98' WHERE id = 1"]).await?;
     env.target.execute(&["UPDATE types.t11 SET v = '?' WHERE id = 1"]).await?;
-    ensure!(results(&env.cutover("types", &[60544]).await?) == ["Different"; VALUES.len()]);
+    ensure!(results(&recompare(env, "types", &[60544]).await?) == ["Different"; VALUES.len()]);
     env.stop("types").await
 }
 
@@ -89,8 +105,8 @@ async fn shards_chunks_and_filters(env: &Environment) -> Result<()> {
     ensure!(findings.starts_with("Warnings") && findings.contains("keyless"), "{findings}");
 
     env.maria.execute(&["DELETE FROM shop.log WHERE id = 1"]).await?;
-    env.cutover("shop --skip shop.log", &[60545]).await?;
-    let report = env.cutover("shop --dry-run", &[]).await?;
+    recompare(env, "shop --skip shop.log", &[60545]).await?;
+    let report = recompare(env, "shop", &[]).await?;
     ensure!(report["tables"][1]["notes"].to_string().contains("only the target has"), "{report}");
     ensure!(results(&report) == ["Equal"; 4], "{report}");
     ensure!(report["tables"][2]["sourceRows"] == "10504" && report["tables"][3]["sourceRows"] == "10500", "{report}");
@@ -98,11 +114,11 @@ async fn shards_chunks_and_filters(env: &Environment) -> Result<()> {
     let damage =
         ["UPDATE shop.keyless SET v = 0", "UPDATE shop.orders SET shard = 2 WHERE id = 10000", "DROP TABLE shop.words"];
     env.target.execute(&damage).await?;
-    let report = env.cutover("shop", &[60544]).await?;
+    let report = recompare(env, "shop", &[60544]).await?;
     ensure!(results(&report) == ["Different", "Equal", "Different", "Different"], "{report}");
     ensure!(report["tables"][2]["msg"].to_string().contains("validation show-error"), "{report}");
-    let report = env.cutover("shop --skip shop.* --accept-incomplete", &[]).await?;
-    ensure!(report["rollbackPlan"]["taskFile"] == "", "{report}");
+    let report = recompare(env, "shop --skip shop.* --accept data", &[60545]).await?;
+    ensure!(checklist(&report)["items"][0]["state"] == "accepted", "{report}");
     env.stop("shop").await
 }
 
@@ -120,7 +136,7 @@ async fn under_writes(source: &Server, sql: &str, cutover: impl Future<Output = 
     Ok(tokio::try_join!(async { cutover.await.inspect(|_| is_done.set(true)) }, writer)?.0)
 }
 
-async fn writes_and_lag_are_obstacles(env: &Environment, id: &str, source: &Server) -> Result<()> {
+async fn lag_counters_and_a_late_write(env: &Environment, id: &str, source: &Server) -> Result<()> {
     let task = format!("live_{id}");
     for schema in [task.as_str(), "heartbeat"] {
         let create = format!("CREATE DATABASE {schema} {UTF8}");
@@ -135,52 +151,55 @@ async fn writes_and_lag_are_obstacles(env: &Environment, id: &str, source: &Serv
     }
     env.migrate(&task, &[id], "", "").await?;
     let write = format!("UPDATE {task}.t SET v = v + 1");
-    under_writes(source, &write, env.cutover(&format!("{task} --dry-run"), &[])).await?;
-    let report =
-        under_writes(source, &write, env.cutover(&format!("{task} --quiet-time 2s --timeout 10s"), &[60540])).await?;
-    ensure!(report["obstacles"].to_string().contains(&format!("rows of `{task}`.`t`")), "{report}");
-
-    let mut open = source.session().await?;
-    open.query_drop("BEGIN").await?;
-    open.query_drop(&write).await?;
-    env.cutover(&format!("{task} --timeout 10s"), &[60541]).await?;
+    under_writes(source, &write, recompare(env, &task, &[])).await?;
     env.cluster.dmctl().ok(&["pause-task", &task]).await?;
-    open.query_drop("COMMIT").await?;
-    env.cutover(&task, &[60543]).await?;
+    source.execute(&[&write]).await?;
+    ensure!(data_codes(&env.json(&format!("cutover {task} --dry-run")).await?, "blocks").contains(&60543));
     env.cluster.dmctl().ok(&["resume-task", &task]).await?;
 
-    // The lock holds up the raising of a counter, which is the last step before the final check for writes. The write
-    // comes in a later file, behind many other events, and changes nothing in the end.
-    source
-        .execute(&[
-            &format!("CREATE TABLE {task}.ids (id INT AUTO_INCREMENT PRIMARY KEY)"),
-            "BEGIN",
-            &format!("INSERT INTO {task}.ids VALUES (900)"),
-            "ROLLBACK",
-        ])
-        .await?;
-    env.cutover(&format!("{task} --dry-run"), &[]).await?;
-    let mut reader = env.target.session().await?;
-    reader.query_drop("BEGIN").await?;
-    reader.query_drop(format!("SELECT * FROM {task}.ids")).await?;
+    // Readers hold up the raising of one counter before the outage, and of another one in it. The late write comes in a
+    // later file, behind many other events, and changes nothing in the end.
+    let create = |table| format!("CREATE TABLE {task}.{table} (id INT AUTO_INCREMENT PRIMARY KEY)");
+    let spend_id =
+        async |table| source.execute(&["BEGIN", &format!("INSERT INTO {task}.{table} VALUES (900)"), "ROLLBACK"]).await;
+    source.execute(&[&create("early"), &create("late")]).await?;
+    spend_id("early").await?;
+    recompare(env, &task, &[]).await?;
+    let (mut early_reader, mut late_reader) = (env.target.session().await?, env.target.session().await?);
+    early_reader.query_drop(format!("BEGIN; SELECT * FROM {task}.early")).await?;
+    let held_up = |table| {
+        let sql = format!(
+            "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE '/* dm:cutover */ ALTER TABLE%`{table}`%'"
+        );
+        async move {
+            wait::until("the counter", SOON, || async { Ok((env.target.number(&sql).await? > 0).then_some(())) }).await
+        }
+    };
     let late_write = async {
-        let waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE 'ALTER TABLE%'";
-        wait::until("the counter", SOON, || async { Ok((env.target.number(waiting).await? > 0).then_some(())) })
-            .await?;
+        held_up("early").await?;
+        spend_id("late").await?;
+        late_reader.query_drop(format!("BEGIN; SELECT * FROM {task}.late")).await?;
+        early_reader.query_drop("COMMIT").await?;
+        held_up("late").await?;
         let compress = "/*!80020 SET binlog_transaction_compression = ON */";
         let others =
             [&["FLUSH BINARY LOGS", compress, "BEGIN"][..], &["UPDATE heartbeat.t SET v = v + 1"; 400], &["COMMIT"]];
         source.execute_as_root(&others.concat()).await?;
         source.execute_as_root(&[compress, &write, &write.replace('+', "-")]).await?;
-        Ok(reader.query_drop("COMMIT").await?)
+        Ok(late_reader.query_drop("COMMIT").await?)
     };
-    tokio::try_join!(env.cutover(&task, &[60540]), late_write)?;
+    let arguments = format!("{task} {STOPPED}");
+    tokio::try_join!(env.cutover(&arguments, &[60540]), late_write)?;
 
-    under_writes(source, "UPDATE heartbeat.t SET v = v + 1", env.cutover(&task, &[])).await?;
-    env.stop(&task).await
+    under_writes(source, "UPDATE heartbeat.t SET v = v + 1", env.cutover(&arguments, &[])).await?;
+    for table in ["early", "late"] {
+        env.target.execute(&[&format!("INSERT INTO {task}.{table} VALUES ()")]).await?;
+        ensure!(env.target.number(&format!("SELECT id FROM {task}.{table}")).await? > 900);
+    }
+    Ok(())
 }
 
-async fn the_application_moves_and_goes_back(env: &Environment) -> Result<()> {
+async fn the_target_gives_out_no_id_twice(env: &Environment) -> Result<()> {
     let is_tidb = env.target.version() == Version::TIDB;
     let table = |name| format!("CREATE TABLE {name} (id BIGINT AUTO_INCREMENT PRIMARY KEY)");
     let in_source: [&str; 7] = [
@@ -208,69 +227,74 @@ async fn the_application_moves_and_goes_back(env: &Environment) -> Result<()> {
     ];
     env.maria.execute(&unseen).await?;
 
-    let report = env.cutover("app --dry-run", &[]).await?;
-    ensure!(
-        report["counters"].to_string().contains("900001") && items(&report["missingObjects"]).count() == 2,
-        "{report}"
-    );
+    recompare(env, "app", &[]).await?;
     ensure!(env.target.number("SELECT NEXTVAL(moved.s)").await? == 1);
     ensure!(env.shown("query-status app").await?.contains("Running"));
     ensure!(env.shown("query-status apps").await?.contains("Did you mean `app`?"));
     ensure!(env.shown("list-member").await?.matches("alive").count() == env.cluster.master_names().len());
 
-    let text = env.shown("cutover app --quiet-time 200ms").await?;
-    ensure!(
-        text.contains("ready for the application") && env.shown("query-status app").await?.contains("Paused"),
-        "{text}"
-    );
-    // It can be repeated, and any master can do it.
-    for master in env.cluster.master_addrs() {
-        let report = env.cluster.dmctl().at(master).json(&["cutover", "app", "--quiet-time", "200ms"]).await?;
-        ensure!(report["result"] == true, "{report}");
-    }
-    env.cluster.dmctl().ok(&["resume-task", "app"]).await?;
-    env.maria.execute(&["INSERT INTO app.t VALUES (3)"]).await?;
-    let rollback_plan = env.cutover("app", &[]).await?["rollbackPlan"].take();
-    env.stop("app").await?;
+    env.cutover(&format!("app {STOPPED} --accept objects"), &[]).await?;
     env.target.execute(&["INSERT INTO moved.things VALUES ()", "INSERT INTO moved.u VALUES ()"]).await?;
     ensure!(env.target.number("SELECT MAX(id) FROM moved.things").await? > 900_000);
     ensure!(env.target.number("SELECT NEXTVAL(moved.s)").await? >= 5000);
-    if is_tidb {
-        ensure!(
-            rollback_plan["steps"].to_string().contains("--start-ts=") && rollback_plan["targetPosition"] != "TSO 0",
-            "{rollback_plan}"
-        );
-        return Ok(());
-    }
-    env.with_file(&["operate-source", "create"], &source_text("back", &env.target)).await?;
-    let file = rollback_plan["taskFile"].as_str().context("a task file")?;
-    env.with_file(
-        &["start-task"],
-        &file.replace("<user>", "dm").replace("<password>", "dm").replace("<source-id>", "back"),
-    )
-    .await?;
-    env.cutover("app-back", &[]).await?;
-    ensure!(env.maria.number("SELECT COUNT(*) FROM app.t").await? == 4);
     Ok(())
 }
 
+/// No round follows the first, so only the target's binlog can reveal the damage.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dry_run_lists_everything_that_mysql_lacks() -> Result<()> {
+async fn other_writers_to_the_target_are_noticed() -> Result<()> {
     let env = &Environment::start(ServerKind::MariaDb.into(), 1).await?;
-    env.mysql.execute(&[&format!("CREATE DATABASE app {UTF8}"), "CREATE TABLE app.t (id INT PRIMARY KEY)"]).await?;
-    env.migrate("app", &["mysql"], "", "").await?;
-    env.mysql.execute_as_root(&["REVOKE SUPER, SYSTEM_VARIABLES_ADMIN, TRIGGER ON *.* FROM dm"]).await?;
-    let says = |flags: &'static str, parts: &'static [&str]| {
-        wait::until("the dry run", SOON, move || async move {
-            let text = env.shown(&format!("cutover app --dry-run{flags}")).await?;
-            ensure!(parts.iter().all(|part| text.contains(part)), "{text}");
-            Ok(Some(()))
-        })
-    };
-    says(" --set-read-only --reverse", &["lacks SYSTEM_VARIABLES_ADMIN", "(60963)", "not running in mode `full`"])
+    let dry_run = async |task: &str| env.json(&format!("cutover {task} --dry-run")).await;
+    for (task, format) in [("by_statement", "MIXED"), ("by_row", "ROW")] {
+        env.target.execute_as_root(&[&format!("SET GLOBAL binlog_format = {format}")]).await?;
+        let table = "CREATE TABLE t (id INT PRIMARY KEY, v INT) SELECT seq AS id, 0 AS v FROM seq_1_to_100";
+        let database = [format!("CREATE DATABASE {task} {UTF8}"), format!("USE {task}")];
+        env.maria.execute(&[&database[0], &database[1], table, "CREATE TABLE u (id INT PRIMARY KEY)"]).await?;
+        env.migrate(
+            task,
+            &["maria"],
+            "validator-config-name: v",
+            "validators: {v: {mode: full, validate-interval: 1h}}",
+        )
         .await?;
-    env.cluster.dmctl().ok(&["validation", "start", "app", "--mode", "full"]).await?;
-    says("", &["is ready for a cutover", "cannot list without TRIGGER"]).await
+        // Tables are scanned again after anybody's writes but DM's.
+        let scanned_at = format!(
+            "SELECT JSON_VALUE(status, '$.compared_at') FROM dm_meta.dm_validation_table WHERE task = '{task}' AND src_table = 't'"
+        );
+        let first_scan = env.target.text(&scanned_at).await?;
+        env.maria.execute(&[&database[1], "UPDATE t SET v = 1", "ALTER TABLE u ADD v INT"]).await?;
+        let rehearsal = format!("cutover {task} --rehearse --quiet-time 200ms {STOPPED}");
+        let report = env.json(&rehearsal).await?;
+        ensure!(report["result"] == true && checklist(&report)["items"][0]["state"] == "ok", "{report}");
+        ensure!(env.target.text(&scanned_at).await? == first_scan);
+
+        env.target.execute(&[&format!("DELETE FROM {task}.t WHERE id > 50")]).await?;
+        let report = env.json(&rehearsal).await?;
+        ensure!(report["result"] == false && data_codes(&report, "blocks") == [60544], "{report}");
+        env.cluster.dmctl().ok(&["validation", "repair", task, "--all"]).await?;
+        wait::until("the repair", SOON, || async {
+            Ok(data_codes(&dry_run(task).await?, "blocks").is_empty().then_some(()))
+        })
+        .await?;
+    }
+
+    // The rows stay equal, but nobody can tell without another scan.
+    env.target.execute(&["ALTER TABLE by_row.t ADD own INT DEFAULT 0"]).await?;
+    let refused = wait::until("a scan that is outdated three times", SOON, || async {
+        let report = env.json("cutover by_row --dry-run --recompare").await?;
+        Ok(data_codes(&report, "blocks").contains(&61520).then_some(report))
+    });
+    under_writes(&env.target, "UPDATE by_row.t SET own = own + 1 WHERE id = 1", refused).await?;
+
+    env.target.execute_as_root(&["REVOKE REPLICATION SLAVE ON *.* FROM dm"]).await?;
+    for command in ["pause-task", "resume-task"] {
+        env.cluster.dmctl().ok(&[command, "by_row"]).await?;
+    }
+    let report = recompare(env, "by_row", &[]).await?;
+    ensure!(data_codes(&report, "not checked") == [61521] && report.to_string().contains("scan began"), "{report}");
+    env.target.execute(&["DELETE FROM by_row.t"]).await?;
+    ensure!(data_codes(&dry_run("by_row").await?, "blocks") == [60971]);
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -289,13 +313,18 @@ async fn a_worker_compares_the_shards_of_a_finished_copy() -> Result<()> {
         Ok(items(&status["sources"]).all(|it| it["subTaskStatus"][0]["stage"] == "Finished").then_some(()))
     })
     .await?;
-    ensure!(results(&env.cutover("app", &[]).await?) == ["Equal"]);
+    ensure!(results(&recompare(&env, "app", &[]).await?) == ["Equal"]);
+    // Nobody watches the target of an idle subtask, so a cutover does not rely on those results.
     env.target.execute(&["DELETE FROM app.t WHERE id = 2"]).await?;
-    ensure!(results(&env.cutover("app", &[60544]).await?) == ["Different"]);
+    let report = env.json(&format!("cutover app {STOPPED}")).await?;
+    ensure!(report["cutover"]["findings"][0]["code"] == 60544, "{report}");
+    ensure!(results(&recompare(&env, "app", &[60544]).await?) == ["Different"]);
 
     let worker = env.cluster.worker_names().remove(0);
     env.cluster.process(&worker)?.kill()?;
-    env.cutover("app", &[60322]).await.map(drop)
+    let output = env.cluster.dmctl().run(&["cutover", "app", "--dry-run", "--recompare"]).await?;
+    ensure!(output.code != Some(0) && (output.stdout + &output.stderr).contains("60322"));
+    Ok(())
 }
 
 /// MyISAM puts the row 9 where the deleted one was, so it gets the number 1 only in the source.
@@ -317,7 +346,7 @@ async fn new_numbers_end_equal() -> Result<()> {
     })
     .await?;
     env.cluster.dmctl().ok(&["table", "resume", "numbers", "numbers.own"]).await?;
-    let report = env.cutover("numbers --dry-run --skip numbers.own --accept-incomplete", &[]).await?;
+    let report = recompare(env, "numbers --skip numbers.own", &[60545]).await?;
     ensure!(results(&report)[1] == "Equal", "{report}");
     ensure!(env.target.number("SELECT id FROM numbers.own WHERE a = 9").await? == 2);
     env.cluster.dmctl().ok(&["table", "copy", "numbers", "numbers.own"]).await?;
@@ -325,7 +354,7 @@ async fn new_numbers_end_equal() -> Result<()> {
         Ok((env.target.number("SELECT COUNT(*) FROM numbers.own WHERE a = 9 AND id = 1").await? == 1).then_some(()))
     })
     .await?;
-    env.cutover("numbers --dry-run", &[]).await?;
+    recompare(env, "numbers", &[]).await?;
     env.stop("numbers").await
 }
 
@@ -354,7 +383,7 @@ macro_rules! on_targets {
 on_targets! { env:
     types => the_smallest_difference_of_each_type_is_found(env),
     shards => shards_chunks_and_filters(env),
-    writes_in_mariadb => writes_and_lag_are_obstacles(env, "maria", &env.maria),
-    writes_in_mysql => writes_and_lag_are_obstacles(env, "mysql", &env.mysql),
-    there_and_back => the_application_moves_and_goes_back(env),
+    writes_in_mariadb => lag_counters_and_a_late_write(env, "maria", &env.maria),
+    writes_in_mysql => lag_counters_and_a_late_write(env, "mysql", &env.mysql),
+    counters => the_target_gives_out_no_id_twice(env),
 }

@@ -22,8 +22,8 @@ use crate::{
 /// The pause between two passes unless a cutover waits. A pass over a backlog reports after the same time.
 const PERIOD: Duration = Duration::from_millis(500);
 const DDL_MARK: &[u8] = b"/* dm:";
-/// DM's statements name their meta table within this many bytes.
-const HEAD_BYTES: usize = 300;
+/// A row change in statement format is assumed to name its tables within this many bytes.
+const HEAD_BYTES: usize = 2 << 10;
 
 /// Attributes the changes in a binlog, which it gets in order.
 #[derive(Default)]
@@ -31,6 +31,8 @@ struct Attribution {
     /// What the current transaction has changed, and whether it is DM's.
     current: BTreeSet<Ddl>,
     is_own: bool,
+    /// Statements are row changes, not DDL.
+    is_open: bool,
     /// The changes of other writers' complete transactions.
     foreign: BTreeSet<Ddl>,
 }
@@ -76,20 +78,31 @@ impl Attribution {
         Ok(())
     }
 
-    /// Follows the transactions' boundaries. Returns whether the event may be another writer's statement, which is worth
-    /// parsing. In `binlog_format` MIXED, DM's row changes are statements, too.
+    /// Follows the transactions' boundaries, and the row changes in statement format, which DM's are too under
+    /// `binlog_format` MIXED. Returns whether the event may be another writer's DDL.
     fn observe(&mut self, body: &Body<'_>) -> bool {
         match body {
-            Body::Xid(_) | Body::XaPrepare(_) | Body::Gtid(_) | Body::MariaDbGtid(_) => self.end_transaction(),
-            Body::Query(query) if query.is_begin() => self.end_transaction(),
+            Body::Xid(_) | Body::XaPrepare(_) | Body::Gtid(_) => self.end_transaction(),
+            Body::MariaDbGtid(gtid) => {
+                self.end_transaction();
+                self.is_open = gtid.opens_transaction();
+            }
+            Body::Query(query) if query.is_begin() || query.sql.starts_with(b"XA START") => {
+                self.end_transaction();
+                self.is_open = true;
+            }
             // Only a group of non-transactional changes ends like this.
             Body::Query(query) if query.is_commit() || query.is_rollback() => {
-                (self.current, self.is_own) = Default::default();
+                self.current.clear();
+                self.end_transaction();
             }
-            Body::Query(query) if !self.is_own && !query.sql.starts_with(DDL_MARK) => {
+            Body::Query(query) | Body::ExecuteLoadQuery(query) if !self.is_own && !query.sql.starts_with(DDL_MARK) => {
+                if !self.is_open {
+                    return true;
+                }
                 let head = String::from_utf8_lossy(query.sql.get(..HEAD_BYTES).unwrap_or(&query.sql));
                 self.is_own = tables::ALL.iter().any(|table| head.contains(&format!("`.`{table}`")));
-                return !self.is_own;
+                self.current.insert(Ddl::Dml(format!("{} {head}", query.schema).to_lowercase()));
             }
             _ => {}
         }
@@ -98,6 +111,7 @@ impl Attribution {
 
     fn end_transaction(&mut self) {
         let changes = std::mem::take(&mut self.current);
+        self.is_open = false;
         if !std::mem::take(&mut self.is_own) {
             self.foreign.extend(changes);
         }

@@ -21,6 +21,8 @@ pub(crate) enum Ddl {
     Tables(Vec<TableName>),
     Database(String),
     Unparsed(String),
+    /// The beginning of a row change in statement format, after its default database. Only the target's watch has these.
+    Dml(String),
 }
 
 impl Ddl {
@@ -61,7 +63,9 @@ impl Ddl {
             Self::CreateIfMissing => Vec::new(),
             Self::Redefined(table) => catalog.spellings(table).iter().collect(),
             Self::Tables(tables) => tables.iter().flat_map(|table| catalog.spellings(table)).collect(),
-            Self::Database(_) | Self::Unparsed(_) => catalog.tables.keys().filter(|it| self.may_change(it)).collect(),
+            Self::Database(_) | Self::Unparsed(_) | Self::Dml(_) => {
+                catalog.tables.keys().filter(|it| self.may_change(it)).collect()
+            }
         }
     }
 
@@ -77,6 +81,15 @@ impl Ddl {
             }
             Self::Database(name) => is(name, &table.schema),
             Self::Unparsed(sql) => sql.contains(&table.table.to_lowercase()),
+            Self::Dml(sql) => has_word(sql, &table.schema) && has_word(sql, &table.table),
         }
     }
+}
+
+fn has_word(lower: &str, name: &str) -> bool {
+    let is_in_word = |it: char| it.is_alphanumeric() || it == '_';
+    let word = name.to_lowercase().replace('`', "``");
+    lower
+        .match_indices(&word)
+        .any(|(at, it)| !lower[..at].ends_with(is_in_word) && !lower[at + it.len()..].starts_with(is_in_word))
 }
