@@ -24,7 +24,7 @@ use tokio::time::sleep;
 
 pub(super) use self::link::list;
 use self::{
-    follow::{Interrupts, Role},
+    follow::Interrupts,
     link::{Link, Refused},
     progress::say,
 };
@@ -38,6 +38,14 @@ use crate::{
 
 /// Between the requests of a dry run that compares the tables. The master waits, too.
 const COMPARE_PAUSE: Duration = Duration::from_millis(200);
+
+/// This process's part in the cutover.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Role {
+    /// It has started the cutover, which is undone if it disappears or is interrupted.
+    Attendant,
+    Observer,
+}
 
 pub(super) async fn run(globals: &Globals, args: &CutoverArgs) -> Result<CommandOutput> {
     ensure!(globals.sources.is_empty(), "cutover takes no -s: all sources of a task move together");
@@ -79,7 +87,7 @@ impl Invocation<'_> {
         match (operations.into_iter().find_map(|(is_given, op)| is_given.then_some(op)), last) {
             (None, last) if !args.status => self.start(last.map_or(0, |it| it.id)).await,
             (_, None) => bail!(Refused(format!("task {} has no cutover", self.link.task))),
-            (None, Some(last)) => self.report(last, |_| true).await,
+            (None, Some(last)) => self.report(last, |it| !has_lasting_finding(it)).await,
             (Some(op), Some(last)) => self.operate(op, last).await,
         }
     }
@@ -100,6 +108,7 @@ impl Invocation<'_> {
             sleep(COMPARE_PAUSE).await;
         };
         let paths = scripts::write(&self.args.script_dir, &task, &mut response.scripts, None)?;
+        scripts::locate(&self.args.script_dir, &task, response.checklist.as_mut());
         let checklist = response.checklist.clone().unwrap_or_default();
         (response.result, response.msg) = (checklist.ready, checklist.verdict);
         let json = CommandOutput::json(&response, "pb.CheckCutoverResponse", response.result)?;
@@ -175,7 +184,8 @@ impl Invocation<'_> {
                 CutoverResponse::default()
             }
         };
-        let status = response.cutover.take().unwrap_or(status);
+        let mut status = response.cutover.take().unwrap_or(status);
+        scripts::locate(&self.args.script_dir, &status.task, status.checklist.as_mut());
         let (directory, validation) = (&self.args.script_dir, response.validation.as_ref());
         let paths =
             scripts::write(directory, &status.task, &mut response.scripts, validation).unwrap_or_else(|error| {
@@ -216,8 +226,13 @@ fn has_succeeded(status: &CutoverStatus) -> bool {
     if status.rehearsal {
         status.stage() == CutoverStage::Undone && status.cause == "rehearsed"
     } else {
-        is_finished(status) && !status.findings.iter().any(|finding| finding.severity == "blocks")
+        (is_finished(status) || follow::is_open(status)) && !has_lasting_finding(status)
     }
+}
+
+/// Whether something has gone wrong after the commit point, such as a write to the former source.
+fn has_lasting_finding(status: &CutoverStatus) -> bool {
+    status.cause.is_empty() && status.findings.iter().any(|finding| finding.severity == "blocks")
 }
 
 fn confirm(has_yes: bool) -> Result<()> {

@@ -3,7 +3,7 @@
 //! Polling, the user's commands and the reaction to Ctrl-C run side by side, so that none delays another: the leader
 //! undoes a cutover whose client stops polling.
 
-use std::{convert::Infallible, io};
+use std::{convert::Infallible, io, time::{Duration, Instant}};
 
 use anyhow::Result;
 use dm_proto::pb::{CutoverOp, CutoverStage, CutoverStatus, FollowCutoverRequest, OperateCutoverRequest};
@@ -14,37 +14,34 @@ use tokio::{
 };
 
 use super::{
+    Role,
     link::Link,
     progress::{Progress, say},
     traffic::Traffic,
 };
 
-/// This process's part in the cutover.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
-    /// It has started the cutover, which is undone if it disappears or is interrupted.
-    Attendant,
-    Observer,
-}
-
-/// SIGINT and SIGTERM.
-pub(super) struct Interrupts([Signal; 2]);
+/// SIGINT, SIGTERM, and the SIGHUP of a lost terminal.
+pub(super) struct Interrupts([Signal; 3]);
 
 impl Interrupts {
     pub(super) fn listen() -> io::Result<Self> {
-        Ok(Self([signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?]))
+        Ok(Self([signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?]))
     }
 
-    async fn next(&mut self) {
-        let [interrupt, terminate] = &mut self.0;
+    /// A shell and its terminal each send a SIGHUP, so only the first signal may be one.
+    async fn next(&mut self, is_first: bool) {
+        let [interrupt, terminate, hangup] = &mut self.0;
         tokio::select! {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
+            _ = hangup.recv(), if is_first => {}
         }
     }
 }
 
 /// Returns the last status: the cutover is done or undone, needs a decision, or waits for a command that dmctl cannot run.
+/// A script may switch the application only after dmctl has exited, so the attendant also stops waiting for the steps that
+/// follow the outage when `--max-downtime` has passed.
 ///
 /// # Errors
 /// The outcome is unknown: no leader has answered for a long time, or the user has left.
@@ -73,13 +70,25 @@ pub(super) async fn run(
     outcome.map(|()| status)
 }
 
+/// Whether the target accepts the application's writes, although steps remain.
+pub(super) fn is_open(status: &CutoverStatus) -> bool {
+    status.stage() == CutoverStage::Committed && !status.in_outage && !status.needs_decision
+}
+
 async fn poll(mut link: Link<'_>, tx: &watch::Sender<CutoverStatus>, role: Role) -> Result<()> {
     let (mut progress, mut status) = (Progress::default(), tx.borrow().clone());
-    let id = status.id;
+    let (id, mut outage_began) = (status.id, None);
     loop {
         progress.update(&status).iter().for_each(|line| say(line));
         if status.needs_decision || matches!(status.stage(), CutoverStage::Done | CutoverStage::Undone) {
             return Ok(());
+        }
+        if role == Role::Attendant && status.outage_began_at != 0 {
+            let elapsed = outage_began.get_or_insert_with(Instant::now).elapsed();
+            if is_open(&status) && elapsed >= Duration::from_millis(status.max_downtime_ms) {
+                say("The leader continues with the remaining steps; `--status` shows them.");
+                return Ok(());
+            }
         }
         let attends = if role == Role::Attendant { id } else { 0 };
         let request =
@@ -94,12 +103,12 @@ async fn poll(mut link: Link<'_>, tx: &watch::Sender<CutoverStatus>, role: Role)
 
 /// The attendant's first Ctrl-C aborts the cutover, and its second one leaves.
 async fn until_left(link: Link<'_>, status: &watch::Receiver<CutoverStatus>, role: Role, mut interrupts: Interrupts) {
-    interrupts.next().await;
+    interrupts.next(true).await;
     if role == Role::Attendant {
         let (id, stage) = (status.borrow().id, status.borrow().stage());
         tokio::select! {
             biased;
-            () = interrupts.next() => {}
+            () = interrupts.next(false) => {}
             _ = abort(link, id, stage) => {}
         }
     }

@@ -12,7 +12,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{follow::Role, link::Link, progress::say};
+use super::{Role, link::Link, progress::say};
 
 /// The application is waiting, so a failed switch or resume is repeated soon.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -72,13 +72,13 @@ impl Traffic<'_> {
             let reason = Chain(&error).to_string();
             if command == TrafficCommand::Pause {
                 say(&format!("Aborting: {reason}"));
-                return self.report(CutoverOp::CommandFailed, command, reason).await.map(|()| false);
+                return self.report(CutoverOp::CommandFailed, command, error.outcome()).await.map(|()| false);
             }
             if Instant::now() > deadline {
                 say(&format!("Giving up: {reason}"));
                 // Only for the status: the command stays outstanding.
                 let _unreported =
-                    self.link.clone().operate(self.request(CutoverOp::CommandFailed, command, reason)).await;
+                    self.link.clone().operate(self.request(CutoverOp::CommandFailed, command, error.outcome())).await;
                 return Err(Stuck);
             }
             if reason != shown {

@@ -3,7 +3,7 @@
 //! An account *uses* the migrated databases if it was granted privileges on them, if it is the DEFINER of a migrated
 //! object, or if `--accounts` names it. With only global privileges it must have a session in one of them.
 
-pub(crate) mod catalog;
+mod catalog;
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use dm_cutover_machine::{
     checklist::{Finding, Item, Severity, Topic},
     plan,
 };
-use dm_inventory::{Migration, Result};
+use dm_inventory::{Address, Migration, Result};
 use dm_model::Product;
 use dm_mysql::{ServerFacts, inspector::Inspector};
 
@@ -39,10 +39,12 @@ pub(crate) async fn review(
         has_partial_revokes,
         refused: objects.refused_names(),
     };
-    let in_target = read(&mut target, "the target".to_owned(), &mut findings).await?;
+    let in_target = read(&mut target, &migration.target_address(), "the target".to_owned(), &mut findings).await?;
     for (source, routes) in migration.sources.iter().zip(&objects.routes) {
         let mut server = source.connect().await?;
-        let Some(mut all) = read(&mut server, format!("source {}", source.id()), &mut findings).await? else {
+        let Some(mut all) =
+            read(&mut server, &source.address(), format!("source {}", source.id()), &mut findings).await?
+        else {
             continue;
         };
         destination.is_foreign = is_foreign(server.facts(), target.facts());
@@ -107,20 +109,25 @@ pub(crate) async fn review(
             true => {
                 summary += &format!(" The target lacks {accounts}, with only global privileges and no session in them.")
             }
-            false => findings.push(Problem::UnknownApplication { accounts }.finding(Severity::NotChecked, [])),
+            false => findings.push(Problem::UnknownApplication { accounts }.finding(Severity::NotChecked)),
         }
     }
     Ok((Item::new(Topic::Accounts, summary, findings), scripts))
 }
 
 /// `None`, with a finding, if the server refuses.
-async fn read(server: &mut Inspector, name: String, findings: &mut Vec<Finding>) -> Result<Option<Vec<Account>>> {
+async fn read(
+    server: &mut Inspector,
+    address: &Address,
+    name: String,
+    findings: &mut Vec<Finding>,
+) -> Result<Option<Vec<Account>>> {
     match catalog::accounts(server).await {
         Err(error) if error.number().is_some() => {
             let mut needs = Needs::default();
             needs.on_schema("SELECT", "mysql");
             let problem = Problem::HiddenAccounts { server: name, reason: reason(&error) };
-            findings.push(problem.finding(Severity::NotChecked, needs.statements(server).await?));
+            findings.push(problem.with_sql(Severity::NotChecked, address, needs.statements(server).await?));
             Ok(None)
         }
         accounts => Ok(Some(accounts?)),
@@ -154,7 +161,7 @@ fn describe(
         }
     }
     let set_password = |name: &String| format!("{};", destination.set_password(name));
-    let mut findings = Vec::new();
+    let (target, mut findings) = (migration.target_address(), Vec::new());
     if !missing.is_empty() {
         let names = if scripts.object_grants.is_empty() { &["accounts"][..] } else { &["accounts", "object-grants"] };
         findings
@@ -165,18 +172,21 @@ fn describe(
     }
     if !passwords.is_empty() {
         let problem = Problem::NeedsPassword { accounts: listed(&passwords, ", ") };
-        findings.push(problem.blocks(passwords.iter().map(set_password)));
+        findings.push(problem.blocks_until(&target, passwords.iter().map(set_password)));
     }
     if !plugins.is_empty() {
         let accounts = listed(plugins.iter().map(|(name, plugin)| format!("{name} ({plugin})")), ", ");
-        findings.push(Problem::UnusablePlugin { accounts }.blocks(plugins.iter().map(|(name, _)| set_password(name))));
+        findings.push(
+            Problem::UnusablePlugin { accounts }
+                .blocks_until(&target, plugins.iter().map(|(name, _)| set_password(name))),
+        );
     }
     if !locked.is_empty() {
         let commands = locked.iter().map(|name| format!("ALTER USER {name} ACCOUNT UNLOCK;"));
-        findings.push(Problem::Locked { accounts: listed(&locked, ", ") }.blocks(commands));
+        findings.push(Problem::Locked { accounts: listed(&locked, ", ") }.blocks_until(&target, commands));
     }
     if !changed.is_empty() {
-        findings.push(Problem::OtherPassword { accounts: listed(changed, ", ") }.finding(Severity::Warning, []));
+        findings.push(Problem::OtherPassword { accounts: listed(changed, ", ") }.finding(Severity::Warning));
     }
     findings
 }

@@ -38,6 +38,11 @@ const LISTS: [(Kind, &str); 5] = [
 
 type Listed = (String, String, Option<String>, Option<String>, bool);
 
+/// User and host of every account. `None`: DM's user may not read them.
+pub(crate) async fn account_names(server: &mut Inspector) -> Result<Option<Vec<(String, String)>>> {
+    unless_denied(server.query("SELECT user, host FROM mysql.user ORDER BY user, host").await)
+}
+
 /// The views and stored programs that the user may see. Triggers are in firing order.
 ///
 /// # Errors

@@ -21,7 +21,7 @@ use dm_rules::{
 
 use crate::{
     files,
-    problem::Problem,
+    problem::{Obstacle, Problem},
     readiness::{self, Candidate, Privileges},
 };
 
@@ -35,9 +35,6 @@ pub struct WayBack {
     /// `None` if a finding rules it out, even an accepted one.
     pub task: Option<ReverseTask>,
 }
-
-/// A problem, and the commands that fix it.
-pub(crate) type Obstacle = (Problem, String);
 
 /// Plans the reverse task, and runs its precheck. `irreversible` says why triggers or events cannot leave the source;
 /// `key` encrypts the passwords.
@@ -78,14 +75,14 @@ pub async fn plan(
         Ok(task) => task,
         Err(reason) => return refused(Problem::Precheck { reason }),
     };
-    let mut obstacles = readiness::of_servers(&mut server, target.facts()).await?;
+    let mut obstacles = readiness::of_servers(migration, &mut server, target.facts()).await?;
     if !irreversible.is_empty() {
         obstacles.push((Problem::Irreversible { reasons: listed(irreversible, "; ") }, String::new()));
     }
     let mut warnings = Vec::new();
     if migration.options.reverse != Reverse::Never {
         let do_dbs = &inverse.coverage.list.do_dbs;
-        let privileges = Privileges::read(migration, config, inventory, do_dbs, &mut server, &mut target).await?;
+        let privileges = Privileges::read(migration, source, inventory, do_dbs, &mut server, &mut target).await?;
         obstacles.extend(privileges.for_task);
         warnings.extend(privileges.for_going_back.map(|it| finding(Severity::Warning, it)));
         if obstacles.is_empty() {
@@ -117,9 +114,9 @@ pub async fn check_late_start(
     };
     let candidate = Candidate::parse(&files::task_file(task, start), &task.source_file, key)?;
     let (mut server, mut target) = tokio::try_join!(source.connect(), migration.connect_target())?;
-    let mut obstacles = readiness::of_servers(&mut server, target.facts()).await?;
+    let mut obstacles = readiness::of_servers(migration, &mut server, target.facts()).await?;
     let (inventory, do_dbs) = (Box::pin(Inventory::read(migration)).await?, &candidate.subtask.block_allow_list.do_dbs);
-    let privileges = Privileges::read(migration, &source.config, &inventory, do_dbs, &mut server, &mut target).await?;
+    let privileges = Privileges::read(migration, source, &inventory, do_dbs, &mut server, &mut target).await?;
     obstacles.extend(privileges.for_task);
     if obstacles.is_empty() {
         // The precheck would notice it, too, but the task may have switched that off.

@@ -6,6 +6,9 @@ use dm_model::{
     error::{Class, Code, Coded, Level, Scope},
 };
 
+/// A problem, and the commands that fix it.
+pub(crate) type Obstacle = (Problem, String);
+
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Problem {
     #[error("there is no reverse task, because DM cannot read changes from TiDB")]

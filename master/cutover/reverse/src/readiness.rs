@@ -2,7 +2,7 @@
 
 use dm_config::{SecretKey, SourceConfig, SubtaskConfig, TaskConfig};
 use dm_cutover_machine::options::BlockKind;
-use dm_inventory::{Inventory, Migration, Result};
+use dm_inventory::{Address, Inventory, Migration, Result, Source};
 use dm_model::{
     Flavor, Location, SourceId,
     dump::Summary,
@@ -13,11 +13,15 @@ use dm_precheck::{CheckState, Checkpoints, DumpReader, FindingLimits, progress::
 use dm_preflight::grants::{Account, Databases, Duty};
 use futures::{FutureExt, future::BoxFuture};
 
-use crate::{plan::Obstacle, problem::Problem};
+use crate::problem::{Obstacle, Problem};
 
 /// What the settings and the replication channels rule out.
-pub(crate) async fn of_servers(source: &mut Inspector, target: &ServerFacts) -> Result<Vec<Obstacle>> {
-    let mut obstacles = of_binlog(target);
+pub(crate) async fn of_servers(
+    migration: &Migration,
+    source: &mut Inspector,
+    target: &ServerFacts,
+) -> Result<Vec<Obstacle>> {
+    let mut obstacles = of_binlog(target, &migration.target_address());
     obstacles.extend(is_replica(source).await?.then(|| (Problem::Replica, String::new())));
     Ok(obstacles)
 }
@@ -29,7 +33,7 @@ pub(crate) async fn has_binlog(target: &mut Inspector, start: &Location) -> Resu
     Ok(is_listed)
 }
 
-fn of_binlog(target: &ServerFacts) -> Vec<Obstacle> {
+fn of_binlog(target: &ServerFacts, address: &Address) -> Vec<Obstacle> {
     if !target.log_bin {
         return vec![(Problem::NoBinlog, String::new())];
     }
@@ -39,7 +43,7 @@ fn of_binlog(target: &ServerFacts) -> Vec<Obstacle> {
     let obstacle = |(name, value, needed): (&'static str, &String, &'static str)| {
         // A managed service has its own way to set variables.
         let command = target.provider.is_none().then(|| format!("SET GLOBAL {name} = '{needed}';"));
-        (Problem::Setting { name, value: value.clone(), needed }, command.unwrap_or_default())
+        (Problem::Setting { name, value: value.clone(), needed }, address.script(command))
     };
     wrong.map(obstacle).collect()
 }
@@ -68,15 +72,16 @@ pub(crate) struct Privileges {
 }
 
 impl Privileges {
-    /// `config` is that of the task, and `do_dbs` that of the reverse task.
+    /// `source` is connected to `subtask`'s source. `do_dbs` is that of the reverse task.
     pub(crate) async fn read(
         migration: &Migration,
-        config: &SubtaskConfig,
+        subtask: &Source,
         inventory: &Inventory,
         do_dbs: &[String],
         source: &mut Inspector,
         target: &mut Inspector,
     ) -> Result<Self> {
+        let (config, target_address) = (&subtask.config, migration.target_address());
         let mut in_source = Databases::new(&config.meta_schema);
         let mut in_target = in_source.clone();
         for pattern in &config.block_allow_list.do_dbs {
@@ -91,22 +96,27 @@ impl Privileges {
         let is_read_only = source.facts().read_only || migration.options.block == Some(BlockKind::Server);
         let duties: &[Duty] = if is_read_only { &[Duty::Apply, Duty::OverrideReadOnly] } else { &[Duty::Apply] };
         let (writer, reader) = (Account::read(source).await?, Account::read(target).await?);
-        let unprivileged = |server: &str, facts: &ServerFacts, grants: Vec<String>| {
-            obstacle(Problem::Unprivileged { server: server.to_owned(), provider: facts.provider }, &grants)
+        let unprivileged = |server: &str, address: &Address, facts: &ServerFacts, grants: Vec<String>| {
+            obstacle(Problem::Unprivileged { server: server.to_owned(), provider: facts.provider }, address, grants)
         };
         let for_task = [
-            unprivileged("the source", source.facts(), writer.missing(duties, &in_source)),
-            unprivileged("the target", target.facts(), reader.missing(&[Duty::ReadBinlog], &in_target)),
+            unprivileged("the source", &subtask.address(), source.facts(), writer.missing(duties, &in_source)),
+            unprivileged(
+                "the target",
+                &target_address,
+                target.facts(),
+                reader.missing(&[Duty::ReadBinlog], &in_target),
+            ),
         ];
         let mut later = vec![Duty::ReadObjects];
         later.extend((migration.options.block != Some(BlockKind::External)).then_some(Duty::BlockAccounts));
-        let for_going_back = obstacle(Problem::UnprivilegedLater, &reader.missing(&later, &in_target));
+        let for_going_back = obstacle(Problem::UnprivilegedLater, &target_address, reader.missing(&later, &in_target));
         Ok(Self { for_task: for_task.into_iter().flatten().collect(), for_going_back })
     }
 }
 
-fn obstacle(problem: Problem, grants: &[String]) -> Option<Obstacle> {
-    (!grants.is_empty()).then(|| (problem, grants.join("\n")))
+fn obstacle(problem: Problem, server: &Address, grants: Vec<String>) -> Option<Obstacle> {
+    (!grants.is_empty()).then(|| (problem, server.script(grants)))
 }
 
 /// A reverse task as the master will read it.

@@ -6,17 +6,10 @@ use dm_cutover::account::Account;
 use dm_model::{Product, name::quote_identifier};
 use dm_mysql::{Result, inspector::Inspector, text::literal};
 
-use crate::definitions::unless_denied;
-
 /// The errors for a row of `mysql.user` that the server ignores, as it does a host name under `skip_name_resolve`.
 const UNKNOWN_ACCOUNT: [u16; 3] = [1133, 1141, 1396];
 /// Users that belong to the server, its package or its provider.
 const INTERNAL: [&str; 5] = ["", "PUBLIC", "mariadb.sys", "debian-sys-maint", "rdsadmin"];
-
-/// User and host of every account. `None`: DM's user may not read them.
-pub(crate) async fn names(server: &mut Inspector) -> Result<Option<Vec<(String, String)>>> {
-    unless_denied(server.query("SELECT user, host FROM mysql.user ORDER BY user, host").await)
-}
 
 /// All accounts and roles, except the server's internal ones. It needs SELECT on the `mysql` database.
 pub(super) async fn accounts(server: &mut Inspector) -> Result<Vec<Account>> {

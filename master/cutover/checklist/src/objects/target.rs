@@ -14,7 +14,6 @@ use super::{
     titles,
 };
 use crate::{
-    accounts::catalog,
     definitions,
     problem::{Problem, listed},
     script_command,
@@ -59,7 +58,7 @@ pub(super) fn names(objects: &[Creation]) -> BTreeSet<TableName> {
 pub(super) async fn creatable(migration: &Migration, missing: &[&Creation]) -> Result<(Vec<Creation>, Vec<Finding>)> {
     let mut target = migration.connect_target().await?;
     let user = User::read(&mut target).await?;
-    let accounts = catalog::names(&mut target).await?;
+    let accounts = definitions::account_names(&mut target).await?;
     let functions: Vec<&TableName> =
         missing.iter().filter(|it| it.object.kind == Kind::Function).map(|it| &it.name).collect();
     let mut refused: BTreeMap<&String, Vec<&Creation>> = BTreeMap::new();
@@ -105,12 +104,15 @@ pub(super) async fn creatable(migration: &Migration, missing: &[&Creation]) -> R
     if !denied.is_empty() {
         findings.push(match target.facts().provider.filter(|_| needs.is_administrative()) {
             Some(provider) => Problem::Restricted { objects: titles(denied), provider }.blocks([]),
-            None => Problem::Unprivileged { objects: titles(denied) }.blocks(needs.statements(&mut target).await?),
+            None => Problem::Unprivileged { objects: titles(denied) }
+                .blocks_until(&migration.target_address(), needs.statements(&mut target).await?),
         });
     }
     if !untrusted.is_empty() {
         let command = set_globally(target.facts(), "log_bin_trust_function_creators = ON");
-        findings.push(Problem::Untrusted { objects: titles(untrusted) }.blocks([command]));
+        findings.push(
+            Problem::Untrusted { objects: titles(untrusted) }.blocks_until(&migration.target_address(), [command]),
+        );
     }
     Ok((creatable, findings))
 }
