@@ -139,7 +139,8 @@ impl Page {
 
     /// Text from a server, for a column that begins at `indent`. The first line is not indented.
     fn prose(&self, indent: usize, text: &str) -> String {
-        let text = one_line(text).replace("`dmctl ", &format!("`{} ", self.dmctl));
+        let text = one_line(text).replace("cutover TASK", &format!("cutover {}", self.task));
+        let text = text.replace("`dmctl ", &format!("`{} ", self.dmctl));
         wrap(&text, self.width.saturating_sub(indent)).join(&format!("\n{:indent$}", ""))
     }
 

@@ -19,7 +19,7 @@ use prost::Message;
 use tokio::time::sleep;
 use tracing::{error, warn};
 
-use super::{problem::Problem, run::Run, session};
+use super::{run::Run, session};
 use crate::api;
 
 /// The names of the record's files that are no scripts.
@@ -54,12 +54,7 @@ pub(super) async fn finish(run: &Run<'_>, record: &CutoverRecord, point: &Commit
     run.store(WAY_BACK, &dm_reverse::advice_without_task(migration, point)).await?;
     let mut target = session::target(run).await?;
     for event in cutover.programs.iter().filter(|it| it.role == Role::Event) {
-        if let Err(failure) = session::create(run, &mut target, event).await {
-            // A lost connection is retried, and a refusal is reported.
-            target.execute("DO 1").await?;
-            let refused = Problem::EventRefused { title: event.title.clone(), reason: failure.to_string() };
-            run.propose(Event::Found(vec![Finding::new(Severity::Blocks, &refused)])).await?;
-        }
+        session::create_or_report(run, &mut target, event).await?;
     }
     migration.say("the task to stop");
     run.stop_task(&migration.task, &reverse_source_id(record.opposite.as_str())).await?;

@@ -217,7 +217,7 @@ async fn run_commands(run: &Run<'_>) -> Infallible {
             let Err(error) = outcome else { return run.propose(Event::CommandSucceeded(command)).await.ok() };
             warn!(task = endpoints.task, error = %Chain(&error), "traffic command failed");
             // The output may contain secrets of the master's configuration, so only its log has it.
-            let reason = format!("see the log of {}", run.context.name);
+            let reason = format!("{}; see the log of {}", error.outcome(), run.context.name);
             let _refused = on_command_failed(run.context, run.leading, &record.cutover, command, reason).await;
             None
         };

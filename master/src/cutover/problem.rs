@@ -12,10 +12,10 @@ pub(super) enum Problem {
     Unfenced { server: String, holder: u64 },
     #[error("the views, stored programs and scripts have {n_bytes} bytes, and a cutover stores at most {max_bytes}")]
     TooLarge { n_bytes: usize, max_bytes: usize },
-    #[error("the {command} command has failed: {reason}")]
+    #[error("the {command} command has failed ({reason})")]
     Command { command: &'static str, reason: String },
-    #[error("{title} does not run in the target: {reason}")]
-    EventRefused { title: String, reason: String },
+    #[error("{reason}; the cutover has continued without it")]
+    Refused { reason: String },
     #[error("the task cannot replicate again, because the target {target} does not answer")]
     DeadTarget { target: String },
 }
@@ -29,7 +29,7 @@ impl Coded for Problem {
             Self::TooLarge { .. } => (61603, "Create the views and routines in the target yourself, and repeat the command."),
             Self::Command { .. } => (61604, "Correct the command, and try it with `dmctl cutover TASK --rehearse`."),
             Self::DeadTarget { .. } => (61582, "Run `dmctl cutover TASK --fall-back`, which does not need the target."),
-            Self::EventRefused { .. } => (61605, "Create the event with its part of the objects script."),
+            Self::Refused { .. } => (61605, "If the application needs it, adapt its part of the objects or restore-source script, and run that."),
         };
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }

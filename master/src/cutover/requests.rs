@@ -174,6 +174,9 @@ pub(crate) async fn operate(
             if !cutover.is_settled() && !cutover.needs_decision(leading.token.term, clock::wall()) {
                 return Err(refused(Refusal::Unsettled));
             }
+            if cutover.is_settled() && status::is_reversing(&leading.cluster.local(), &record) {
+                return Err(refused(Refusal::WayBackExists));
+            }
             let forget = ForgetCutover { task: cutover.task.clone(), revision: record.revision };
             leading.propose(Command::ForgetCutover(forget)).await?;
             let msg = format!("The cutover of {} is forgotten. The servers are unchanged.", cutover.task);

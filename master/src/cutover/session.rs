@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use dm_config::db::DbConfig;
 use dm_cutover::rollback_plan::{reverse_name, reverse_source_id};
-use dm_cutover_machine::{Event, plan::Program};
+use dm_cutover_machine::{Event, checklist::{Finding, Severity}, plan::Program};
 use dm_inventory::Result;
 use dm_mysql::{inspector::Inspector, text::literal};
 use tokio::time::{Instant, sleep};
@@ -33,14 +33,17 @@ pub(super) async fn target(run: &Run<'_>) -> Result<Inspector> {
     open(run, &run.migration.target, &side).await
 }
 
-/// Creates a program, and restores the settings of the session that this changes.
 pub(super) async fn create(run: &Run<'_>, session: &mut Inspector, program: &Program) -> Result<()> {
     run.migration.say(format!("the metadata lock to create {}, which an open transaction holds", program.title));
-    session.execute("SET @dm_sql_mode = @@sql_mode, @dm_time_zone = @@time_zone").await?;
-    let created = dm_checklist::create(session, program).await;
-    let restored = session.execute("SET NAMES utf8mb4, sql_mode = @dm_sql_mode, time_zone = @dm_time_zone").await;
-    created?;
-    Ok(restored?)
+    dm_checklist::create(session, program).await
+}
+
+/// For the steps that must end: a refusal becomes a finding, and only a lost connection is a failure.
+pub(super) async fn create_or_report(run: &Run<'_>, session: &mut Inspector, program: &Program) -> Result<()> {
+    let Err(failure) = create(run, session, program).await else { return Ok(()) };
+    session.execute("DO 1").await?;
+    let refused = Problem::Refused { reason: failure.0.into_iter().map(|it| it.text).collect() };
+    run.propose(Event::Found(vec![Finding::new(Severity::Blocks, &refused)])).await
 }
 
 pub(super) async fn remove(run: &Run<'_>, session: &mut Inspector, program: &Program) -> Result<()> {

@@ -4,8 +4,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use dm_cutover_machine::{
     Cause, Cutover, Stage, Step,
-    checklist::{Checklist, Finding, Item, Severity},
+    checklist::{Checklist, Finding, Item, Severity, Topic},
     options::{Runner, TrafficCommand},
+    plan::Restriction,
 };
 use dm_model::{UnixMillis, shell_word};
 use dm_proto::pb::{self, CutoverOp};
@@ -26,7 +27,6 @@ pub(super) fn version(context: &Context, record: &CutoverRecord) -> String {
 pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term: u64) -> pb::CutoverStatus {
     let (cutover, now) = (&record.cutover, clock::wall());
     let began_at = cutover.outage_began_at();
-    let is_reversing = cutover.is_committed() && cutover.has_entered(Step::Reverse) && state.task(&record.opposite).is_some();
     let point = cutover.commit_point.as_ref();
     let timestamp = point.and_then(|it| it.target_timestamp).map(|it| format!("TSO {it}"));
     let mut status = pb::CutoverStatus {
@@ -51,7 +51,7 @@ pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term:
         sources: sources(record),
         target: record.target_address.clone(),
         target_position: cutover.target_position().map(ToString::to_string).or(timestamp).unwrap_or_default(),
-        reverse_task: if is_reversing { record.opposite.to_string() } else { String::new() },
+        reverse_task: if is_reversing(state, record) { record.opposite.to_string() } else { String::new() },
         scripts: cutover.files.keys().filter_map(|name| name.strip_suffix(".sql")).map(str::to_owned).collect(),
         ..Default::default()
     };
@@ -59,6 +59,11 @@ pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term:
     status.operations = operations(cutover, &status).into_iter().map(Into::into).collect();
     status.next_steps = next_steps(record, &status);
     status
+}
+
+/// Whether the reverse task that this cutover has started still exists.
+pub(super) fn is_reversing(state: &State, record: &CutoverRecord) -> bool {
+    record.cutover.is_committed() && record.cutover.has_entered(Step::Reverse) && state.task(&record.opposite).is_some()
 }
 
 pub(super) fn checklist(checklist: &Checklist) -> pb::CutoverChecklist {
@@ -144,6 +149,7 @@ fn steps(cutover: &Cutover, now: UnixMillis) -> Vec<pb::CutoverStep> {
 
 fn sources(record: &CutoverRecord) -> Vec<pb::CutoverSource> {
     let cutover = &record.cutover;
+    let lasts = |it: &&Restriction| cutover.has_entered(Step::Block) && (**it != Restriction::SuperReadOnly || !cutover.has_entered(Step::Reverse));
     let sources = record.subtasks.iter().map(|files| {
         let block = cutover.plan.blocks.iter().find(|block| block.source == files.source);
         let end = cutover.commit_point.as_ref().and_then(|point| point.sources.get(&files.source)).map(|(_, end)| end);
@@ -151,7 +157,7 @@ fn sources(record: &CutoverRecord) -> Vec<pb::CutoverSource> {
             source: files.source.to_string(),
             address: files.address.clone(),
             block: block.map(|it| it.kind.as_str()).unwrap_or_default().to_owned(),
-            restrictions: block.iter().flat_map(|it| &it.restrictions).map(dm_write_block::describe).collect(),
+            restrictions: block.iter().flat_map(|it| &it.restrictions).filter(lasts).map(dm_write_block::describe).collect(),
             binlog: end.map(|it| it.position.to_string()).unwrap_or_default(),
             binlog_gtid: end.and_then(|it| it.gtid.as_ref()).map(ToString::to_string).unwrap_or_default(),
         }
@@ -172,7 +178,7 @@ fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
         (None, Stage::Done) => {
             format!("The cutover is complete: the application belongs on the target {target}. Writes were paused for {pause}.")
         }
-        (None, Stage::Preparing | Stage::Undoing | Stage::Undone) => "The application still writes to the source.".to_owned(),
+        (None, Stage::Preparing | Stage::Undoing | Stage::Undone) => format!("The application still writes to the source {}.", source_addresses(status)),
         (Some(cause), stage) => {
             let reason = match cause {
                 Cause::NotReady => "The checklist blocks the cutover.".to_owned(),
@@ -195,7 +201,7 @@ fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
                 Stage::Undone => "The source is writable",
                 Stage::Preparing | Stage::Blocking | Stage::Committed | Stage::Done | Stage::Undoing => "It is being undone",
             };
-            format!("{reason} {side}, and the application belongs on the source.")
+            format!("{reason} {side}, and the application belongs on the source {}.", source_addresses(status))
         }
     };
     if !status.needs_decision {
@@ -208,12 +214,17 @@ fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
     )
 }
 
+/// Source and target swap on the way back, so a sentence that directs the application names the server.
+fn source_addresses(status: &pb::CutoverStatus) -> String {
+    status.sources.iter().map(|it| it.address.as_str()).collect::<Vec<_>>().join(", ")
+}
+
 fn operations(cutover: &Cutover, status: &pb::CutoverStatus) -> Vec<CutoverOp> {
     let accepts = |cause| !status.superseded && cutover.check_undo(&cause).is_ok();
     let operations = [
         (CutoverOp::AbortCutover, accepts(Cause::Cancelled) && !status.needs_decision),
         (CutoverOp::ContinueCutover, status.needs_decision),
-        (CutoverOp::ForgetCutover, status.needs_decision || cutover.is_settled()),
+        (CutoverOp::ForgetCutover, status.needs_decision || (cutover.is_settled() && status.reverse_task.is_empty())),
         (CutoverOp::AbandonCutover, accepts(Cause::Abandoned)),
         (CutoverOp::FallBack, accepts(Cause::FellBack)),
         (CutoverOp::AddReverse, !status.superseded && cutover.check_reverse().is_ok()),
@@ -243,7 +254,7 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
             if !cutover.options.traffic.commands.contains_key(&TrafficCommand::Switch) {
                 advise(&format!("Point the application to the target, {}.", status.target), String::new());
             }
-            if status.scripts.iter().any(|name| name == "object-grants") {
+            if status.scripts.iter().any(|name| name == "object-grants") && cutover.checklist.accepted.contains(&Topic::Accounts) {
                 advise("Run the object-grants script in the target.", String::new());
             }
             if !status.reverse_task.is_empty() {
@@ -259,7 +270,9 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
                 advise("To return to the source, and discard what was written to the target:", own(" --abandon"));
             }
         }
-        (Some(Cause::Abandoned | Cause::FellBack), Stage::Undone) => advise("Point the application to the source.", String::new()),
+        (Some(Cause::Abandoned | Cause::FellBack), Stage::Undone) => {
+ advise(&format!("Point the application to the source, {}.", source_addresses(status)), String::new());
+},
         (Some(Cause::TimedOut { .. }), Stage::Undone) => {
             advise("Remove the cause or raise --max-downtime, and measure the pause:", own(" --rehearse"));
         }

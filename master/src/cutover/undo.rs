@@ -11,13 +11,14 @@ use futures::future::join_all;
 use super::{run::Run, session};
 use crate::api;
 
-/// The triggers return before the application may write, and after the reverse task has ended.
+/// The triggers return before the application may write, and after the reverse task has ended. DDL that it has replicated
+/// may have made one invalid, which must not keep the source blocked.
 pub(super) async fn restore(run: &Run<'_>, record: &CutoverRecord) -> Result<()> {
     run.migration.say(format!("task {} to stop", record.opposite));
     run.stop_task(&record.opposite, &reverse_source_id(run.migration.task.as_str())).await?;
     let mut source = session::source(run, 0).await?;
     for trigger in record.cutover.programs.iter().filter(|it| it.role == Role::SourceTrigger) {
-        session::create(run, &mut source, trigger).await?;
+        session::create_or_report(run, &mut source, trigger).await?;
     }
     Ok(())
 }

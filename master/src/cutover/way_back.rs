@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use dm_cutover_machine::Cause;
+use dm_cutover_machine::{Cause, Step, plan::Role};
 use dm_cutover_proof::TaskStatus;
 use dm_inventory::{Migration, Result};
 use dm_model::{SubtaskId, shell_word};
@@ -44,6 +44,9 @@ pub(super) async fn possible_loss(
 
     let (task, back) = (shell_word(cutover.task.as_str()), shell_word(record.opposite.as_str()));
     let mut lines = vec![loss.text];
+    if cutover.has_entered(Step::Reverse) && cutover.programs.iter().any(|it| it.role == Role::SourceTrigger) {
+        lines.push("The source gets the triggers that it had at the cutover.".to_owned());
+    }
     if !loss.is_target_alive {
         if *cause == Cause::Abandoned {
             return Err(Problem::DeadTarget { target: record.target_address.clone() }.into());

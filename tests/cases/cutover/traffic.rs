@@ -137,7 +137,9 @@ async fn every_abort_resumes_the_traffic() -> Result<()> {
     let mut shop = Shop::start(Options::default()).await?;
     shop.touch("fail-pause")?;
     let failed = shop.cutover(&["shop"], &RECORDED, 1).await?;
-    ensure!(failed["cutover"]["findings"].to_string().contains("no route to the proxy"), "{failed}");
+    // Viewers can read the findings, and a command's output may contain secrets.
+    let findings = failed["cutover"]["findings"].to_string();
+    ensure!(findings.contains("exit status") && !findings.contains("no route to the proxy"), "{failed}");
     shop.has_run(&["pause", "resume"])?;
 
     shop.touch("hold-pause")?;

@@ -96,7 +96,7 @@ async fn the_outage_ends_at_its_limit_and_when_dmctl_or_the_only_master_is_lost(
     let held = reader(&env.target, "moved.book").await?;
     let dmctl = begin(&env, &env.target).await?;
     ensure!(env.json("cutover lib").await?.to_string().contains("60966"));
-    dmctl.signal(Signal::SIGINT)?;
+    dmctl.signal(Signal::SIGHUP)?;
     is_undone(&env, held, "cancelled").await?;
     exits(dmctl, 1, "cancelled")?;
 
@@ -118,6 +118,11 @@ async fn the_outage_ends_at_its_limit_and_when_dmctl_or_the_only_master_is_lost(
         env.cluster.start_master("master1")?;
         is_undone(&env, held, "leader-changed").await?;
     }
+
+    // A script that switches the application after dmctl must not wait for a reader of the former source.
+    let _held = reader(&env.maria, "lib.book").await?;
+    let report = env.cutover("lib --max-downtime 10s", &[]).await?;
+    ensure!(report["cutover"]["stage"] == "Committed" && application_writes(&env.target, "moved").await?, "{report}");
     Ok(())
 }
 
@@ -141,5 +146,16 @@ async fn the_next_leader_undoes_a_cutover_before_its_commit_point_and_finishes_i
     held.query_drop("COMMIT").await.context("end the reader")?;
     exits(dmctl, 0, "dmctl cutover lib-back")?;
     ensure!(!application_writes(&env.maria, "lib").await? && application_writes(&env.target, "moved").await?);
-    converges(&env).await
+    converges(&env).await?;
+    ensure!(env.json("cutover lib --forget").await?["msg"].as_str().is_some_and(|it| it.contains("stop that task first")));
+
+    // The trigger of the cutover's time no longer fits the source, which must become writable nevertheless.
+    env.target.execute(&["DROP TRIGGER moved.log_book", "RENAME TABLE moved.book TO moved.volume"]).await?;
+    wait::until("the RENAME", SOON, || async { env.maria.number("SELECT COUNT(*) FROM lib.volume").await.map(Some) }).await?;
+    env.target.kill();
+    let report = env.json("cutover lib --fall-back --yes").await?;
+    ensure!(report["result"] == true && report["cutover"]["findings"][0]["code"] == 61605, "{report}");
+    env.maria.execute(&["RENAME TABLE lib.volume TO lib.book"]).await?;
+    ensure!(application_writes(&env.maria, "lib").await?);
+    Ok(())
 }

@@ -9,7 +9,8 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use dm_proto::pb::{CutoverScript, ValidationReportResponse};
+use dm_model::shell_word;
+use dm_proto::pb::{CutoverChecklist, CutoverScript, ValidationReportResponse};
 
 use super::progress::printable;
 use crate::view;
@@ -41,6 +42,17 @@ pub(super) fn write(
         write_private(path, text).with_context(|| format!("write {} (see --script-dir)", path.display()))?;
     }
     Ok(files.iter().map(|(path, _)| path.display().to_string()).collect())
+}
+
+/// Makes the fixes that run a script work from the current directory. The master names only the file.
+pub(super) fn locate(directory: &Path, task: &str, checklist: Option<&mut CutoverChecklist>) {
+    let findings = checklist.into_iter().flat_map(|it| &mut it.items).flat_map(|it| &mut it.findings);
+    let runs_script = |line: &str| line.contains("mysql --binary-mode") && line.contains(&format!("{task}-"));
+    for finding in findings.filter(|_| directory != Path::new(".")) {
+        let located = |line: &str| format!("(cd {} && {line})", shell_word(&directory.to_string_lossy()));
+        let lines = finding.command.lines().map(|line| if runs_script(line) { located(line) } else { line.to_owned() });
+        finding.command = lines.collect::<Vec<_>>().join("\n");
+    }
 }
 
 /// An existing file is replaced, so neither its mode nor a symbolic link applies.

@@ -100,7 +100,7 @@ impl Session {
             return Ok(None);
         }
         ensure!(!self.migration.copy_only, "task {name} was stopped before the copy was complete");
-        let removed = format!("task {name} was removed by stop-task");
+        let removed = format!("task {name} was removed");
         let Some(others) = submit::task_names(master).await else { return Ok(None) };
         if self.local.is_none() || others.is_empty() {
             return Ok(Some(labelled("Stopped", &removed)));

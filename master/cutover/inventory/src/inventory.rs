@@ -76,11 +76,6 @@ impl Inventory {
         Ok(inventory)
     }
 
-    /// Whether routes can lead every target table back to its source table.
-    pub fn is_one_to_one(&self) -> bool {
-        self.tables.values().all(|table| matches!(table.shards.as_slice(), [shard] if shard.extracted.is_empty()))
-    }
-
     async fn add_tables(&mut self, source_idx: usize, source: &Source, server: &mut Inspector) -> Result<()> {
         for entry in server.tables().await? {
             if !entry.is_table() || !source.rules.block_allow.allows_table(&entry.name) {

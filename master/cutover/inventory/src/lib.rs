@@ -1,11 +1,13 @@
 //! What every part of a cutover works with: the task's servers ([`Migration`]), their tables ([`Inventory`]), and the
 //! [`Failure`] that ends a step.
 
+mod address;
 mod failure;
 mod inventory;
 mod migration;
 
 pub use self::{
+    address::Address,
     failure::{Failure, Result},
     inventory::{Inventory, InventoryTable, Sequence, TargetTable},
     migration::{Migration, Source},

@@ -12,6 +12,8 @@ use dm_rules::{
 };
 use tokio::sync::watch;
 
+use crate::Address;
+
 /// The reverse task creates this database in the source, which is no write by the application.
 const REVERSE_META_SCHEMA: &str = "dm_meta";
 
@@ -62,6 +64,10 @@ impl Migration {
         patterns.any(|pattern| pattern.is_ok_and(|it| it.matches(&format!("{}.{}", table.schema, table.table))))
     }
 
+    pub fn target_address(&self) -> Address {
+        Address::of(&self.target)
+    }
+
     /// # Errors
     /// The target cannot be reached.
     pub async fn connect_target(&self) -> dm_mysql::Result<Inspector> {
@@ -79,6 +85,10 @@ impl Source {
 
     pub fn id(&self) -> &SourceId {
         &self.config.id.source
+    }
+
+    pub fn address(&self) -> Address {
+        Address::of(&self.config.from)
     }
 
     /// False for a task that only copies.

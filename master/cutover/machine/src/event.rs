@@ -9,7 +9,7 @@ use dm_model::UnixMillis;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    CommitPoint, Cutover, Step,
+    Cause, CommitPoint, Cutover, Step,
     checklist::{Checklist, Finding},
     options::{Reverse, TrafficCommand},
     plan::{Plan, Program},
@@ -53,25 +53,6 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// Why a cutover is undone.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Cause {
-    /// The checklist blocks.
-    NotReady,
-    /// A step or the pause command has failed; the findings say why.
-    Failed(Step),
-    /// `--max-downtime` has passed.
-    TimedOut { step: Step, waiting_for: String },
-    Cancelled,
-    ClientGone,
-    LeaderChanged,
-    Rehearsed,
-    /// After the commit point, an operator discards what was written to the target, and lets the task replicate again.
-    Abandoned,
-    /// After the commit point, an operator returns to the source without the target.
-    FellBack,
-}
-
 /// Why an event does not fit the cutover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum Refusal {
@@ -87,6 +68,8 @@ pub enum Refusal {
     Reversed,
     #[error("its checklist found no way back")]
     Irreversible,
+    #[error("its reverse task exists, and going back needs this record; stop that task first")]
+    WayBackExists,
 }
 
 impl Cutover {

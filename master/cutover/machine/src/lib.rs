@@ -15,6 +15,7 @@
 //! assert_eq!(cutover.next(View { term: 2, ..view }), Next::Propose(Event::Undo(Cause::LeaderChanged)));
 //! ```
 
+mod cause;
 pub mod checklist;
 mod cutover;
 mod decide;
@@ -26,9 +27,10 @@ mod step;
 mod tests;
 
 pub use self::{
+    cause::Cause,
     cutover::{CommitPoint, Cutover, Stage},
     decide::{GRACE_MS, Next, View},
-    event::{Cause, Event, Refusal, Secret},
+    event::{Event, Refusal, Secret},
     options::Options,
     step::Step,
 };

@@ -64,6 +64,18 @@ pub enum Error {
     TimedOut { command: TrafficCommand, timeout: Duration, output: String },
 }
 
+impl Error {
+    /// What happened, without the output, which may contain secrets.
+    pub fn outcome(&self) -> String {
+        match self {
+            Self::Missing { .. } => "not configured".to_owned(),
+            Self::Spawn { source, .. } => source.to_string(),
+            Self::Failed { status, .. } => status.to_string(),
+            Self::TimedOut { timeout, .. } => format!("killed after {}", GoDuration(*timeout)),
+        }
+    }
+}
+
 impl Commands {
     /// Runs `command` once with `sh -c`, in a process group of its own and without standard input. It has succeeded
     /// when the shell exits with 0; a process that it leaves in the background keeps running.

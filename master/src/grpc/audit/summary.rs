@@ -34,6 +34,8 @@ const FLAGS: &[&str] = &[
     "filename",
     "subDir",
 ];
+/// Operations that only read unless they are confirmed.
+const NEED_CONFIRMATION: &[&str] = &["operate-cutover abandon-cutover", "operate-cutover fall-back"];
 /// Operations that only read.
 const LISTINGS: &[&str] = &["handle-error list", "operate-schema get-schema"];
 /// dmctl's spelling of a method and its operation. The first matching prefix is replaced.
@@ -113,8 +115,9 @@ pub(super) fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
             name => flags.push(format!("--{} {text}", kebab_case(name)).trim_end().to_owned()),
         }
     }
+    let is_preview = NEED_CONFIRMATION.contains(&verb.as_str()) && flags.extract_if(.., |it| it == "--confirmed").count() == 0;
     // The files of a cutover contain password hashes.
-    if LISTINGS.contains(&verb.as_str()) || (method == "follow_cutover" && flags.is_empty()) {
+    if LISTINGS.contains(&verb.as_str()) || is_preview || (method == "follow_cutover" && flags.is_empty()) {
         return None;
     }
     let spelled = SPELLINGS.iter().find_map(|(from, to)| Some(format!("{to}{}", verb.strip_prefix(from)?)));

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use dm_cutover_machine::{Cutover, Event, Options, Refusal};
+use dm_cutover_machine::{Cause, Cutover, Event, Options, Refusal, Step};
 use dm_model::{Revision, TaskName};
 use serde::{Deserialize, Serialize};
 
@@ -97,16 +97,26 @@ impl Transition for AdvanceCutover {
         let refused = |refusal| Rejection::CutoverRefuses { task: task.clone(), refusal };
         let record = change.state.cutover(&task).filter(|it| it.cutover.id == id).ok_or(refused(Refusal::Outdated))?;
         // Only one direction may change the servers.
+        let mut displaced = None;
         if let Some(back) = change.state.way_back(record).filter(|_| matches!(event, Event::Undo(_) | Event::AddReverse)) {
             if back.is_committed() {
                 return Err(refused(Refusal::NotCommitted));
             }
             if !back.is_settled() {
-                return Err(Rejection::CutoverRunning { task: back.task.clone() });
+                // Its undo waits for the dead target, which shall stay blocked if it returns.
+                let awaits_target = back.step == Some(Step::Unblock) && back.commit_point.is_none();
+                if !(awaits_target && event == Event::Undo(Cause::FellBack)) {
+                    return Err(Rejection::CutoverRunning { task: back.task.clone() });
+                }
+                displaced = Some(back.task.clone());
             }
         }
         let mut record = CutoverRecord { revision: change.index(), ..CutoverRecord::clone(record) };
         record.cutover.apply(event, change.metadata.time).map_err(refused)?;
+        if let Some(back) = displaced {
+            Arc::make_mut(&mut change.state.cutovers).remove(&back);
+            change.touched.cutovers.insert(back);
+        }
         change.put_cutover(record);
         Ok(Reply::Done)
     }

@@ -32,7 +32,11 @@ impl World {
 
     /// Lets every remaining step succeed.
     fn finish(&mut self, t: usize) {
-        while let Some(step) = self.state.cutover(&task(t)).unwrap().cutover.step {
+        self.run_until(t, None);
+    }
+
+    fn run_until(&mut self, t: usize, end: Option<Step>) {
+        while let Some(step) = self.state.cutover(&task(t)).unwrap().cutover.step.filter(|it| Some(*it) != end) {
             let items = Topic::ALL.map(|topic| Item::new(topic, "", vec![])).into();
             let event = if step == Step::Check {
                 Event::Checked { checklist: Checklist { items, ..Checklist::default() }, plan: Plan::default() }
@@ -75,6 +79,20 @@ fn only_one_direction_changes_the_servers() {
 }
 
 #[test]
+fn falling_back_ends_a_way_back_whose_undo_waits_for_the_dead_target() {
+    let mut world = World::with_both_directions();
+    world.ok(begin(1));
+    world.finish(1);
+    world.ok(begin(2));
+    world.run_until(2, Some(Step::Drain));
+    world.ok(world.advance(2, Event::Undo(Cause::Failed(Step::Drain))));
+    let abandon = world.advance(1, Event::Undo(Cause::Abandoned));
+    assert_eq!(world.refused(abandon), Rejection::CutoverRunning { task: task(2) });
+    world.ok(world.advance(1, Event::Undo(Cause::FellBack)));
+    assert!(world.state.cutover(&task(2)).is_none());
+}
+
+#[test]
 fn an_event_of_an_earlier_attempt_is_refused() {
     let mut world = World::with_both_directions();
     world.ok(begin(1));
@@ -88,9 +106,7 @@ fn an_event_of_an_earlier_attempt_is_refused() {
 fn a_cutover_from_a_backup_needs_a_decision() {
     let mut world = World::with_both_directions();
     world.ok(begin(1));
-    let items = Topic::ALL.map(|topic| Item::new(topic, "", vec![])).into();
-    let checklist = Checklist { items, ..Checklist::default() };
-    world.ok(world.advance(1, Event::Checked { checklist, plan: Plan::default() }));
+    world.run_until(1, Some(Step::Prepare));
     let needs_decision =
         |world: &World| world.state.cutover(&task(1)).unwrap().cutover.needs_decision(1, UnixMillis(1 << 40));
     assert!(!needs_decision(&world));

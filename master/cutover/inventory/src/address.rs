@@ -1,0 +1,28 @@
+//! Says on which server a fix must run. "Source" and "target" are not enough, because they swap on the way back.
+
+use std::fmt;
+
+use dm_config::db::DbConfig;
+
+/// The `host:port` by which DM reaches a server.
+#[derive(Debug, Clone)]
+pub struct Address(String);
+
+impl Address {
+    pub(crate) fn of(DbConfig { host, port, .. }: &DbConfig) -> Self {
+        let host = host.replace(char::is_control, " ");
+        Self(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
+    }
+
+    /// A finding's command: the comment `-- on HOST:PORT`, and one statement a line. Empty without statements.
+    pub fn script(&self, statements: impl IntoIterator<Item = String>) -> String {
+        let lines: String = statements.into_iter().map(|sql| format!("\n{sql}")).collect();
+        if lines.is_empty() { lines } else { format!("-- on {self}{lines}") }
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
