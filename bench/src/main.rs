@@ -42,6 +42,9 @@ struct Flags {
     /// rows of the smaller table of the part `validation` (a million); the larger has ten times as many
     #[arg(long, value_parser = clap::value_parser!(u64).range(100..=10_000_000))]
     validation_rows: Option<u64>,
+    /// transactions per second of the part `cutover` (1,000)
+    #[arg(long, value_parser = clap::value_parser!(u32).range(10..=100_000))]
+    cutover_rate: Option<u32>,
     #[command(subcommand)]
     inner: Option<Inner>,
 }
@@ -89,6 +92,7 @@ fn main() -> ExitCode {
                     replica: flags.replica,
                     prepare: flags.prepare,
                     n_validation_rows: flags.validation_rows,
+                    cutover_rate: flags.cutover_rate,
                 };
                 ratios::run(&options, &mut std::io::stdout()).await
             }

@@ -5,6 +5,7 @@
 //! when a contender fails or ends with other rows than the source.
 
 pub mod cascades;
+pub mod cutover;
 pub mod data;
 pub mod decode;
 pub mod decode_file;
@@ -69,8 +70,10 @@ pub enum Part {
     BackOff,
     /// Rows to SQL.
     Statements,
-    /// The cost of validation, and the downtime of a cutover.
+    /// The cost of validation.
     Validation,
+    /// The pause of a cutover with 10 and with 1,000 tables, there and back.
+    Cutover,
     /// The cost per table with 1,000 and with 10,000 tables.
     Tables,
     /// 300 tables of one row, to a near target and to one that is 30 ms away.
@@ -90,6 +93,7 @@ pub struct Options {
     pub replica: Option<String>,
     pub prepare: bool,
     pub n_validation_rows: Option<u64>,
+    pub cutover_rate: Option<u32>,
 }
 
 impl Options {
@@ -159,6 +163,7 @@ pub async fn run(options: &Options, out: &mut dyn Write) -> Result<()> {
             Part::Cascades => cascades::run(options, out, &mut verdicts).await?,
             Part::Snapshot => snapshot::run(options, &data, out, &mut verdicts).await?,
             Part::Validation => Box::pin(validation::run(options, out, &mut verdicts)).await?,
+            Part::Cutover => Box::pin(cutover::run(options, out, &mut verdicts)).await?,
             Part::Tables => Box::pin(tables::growth(options, out, &mut verdicts)).await?,
             Part::TablesFar => Box::pin(tables::distance(options, out, &mut verdicts)).await?,
             Part::Limits => Box::pin(throttle::limits::run(out, &mut verdicts)).await?,

@@ -1,6 +1,5 @@
-//! What validation costs and how long a cutover takes, with real processes, at two sizes of one narrow table.
+//! What validation costs, with real processes, at two sizes of one narrow table.
 
-mod cutover;
 mod throughput;
 
 use std::{io::Write, time::Instant};
@@ -25,7 +24,6 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
         let mut task = Box::pin(ValidatedTask::prepare(&pair, 1)).await?;
         peaks.push(copy_and_compare(&mut task, n_rows, out, verdicts).await?);
         task.dmctl("validation update t --budget 10%").await?;
-        Box::pin(cutover::run(&pair, &task, (n_rounds, n_rows), out, verdicts)).await?;
         // At this size a round outlasts the measurement, so the validator always has work.
         if n_rows > n_small {
             Box::pin(throughput::run(&pair, &task, (n_rounds, n_rows), out, verdicts)).await?;
@@ -51,8 +49,6 @@ async fn filled_pair(n_rows: u64) -> Result<Pair> {
         "CREATE DATABASE app",
         "CREATE TABLE app.t (id INT PRIMARY KEY, n INT NOT NULL, name VARCHAR(16))",
         "SET sql_log_bin = 0, unique_checks = 0, foreign_key_checks = 0",
-        // Unlike `dm`, this user is subject to read_only.
-        "GRANT SELECT, UPDATE ON app.* TO app@'127.0.0.1' IDENTIFIED BY 'app'",
         fill.as_str(),
         "ANALYZE TABLE app.t",
     ];
