@@ -95,7 +95,7 @@ async fn a_viewer_sees_no_secret(shop: &Shop) -> Result<()> {
     let records = [
         "admin token admin done operate-source create shop-1",
         "admin token admin done start-task shop",
-        "admin token admin failed cutover shop --dry-run",
+        "admin token admin done cutover --dry-run shop",
         "vi viewer denied stop-task shop",
     ];
     audited(&viewer, &records).await
