@@ -96,10 +96,13 @@ fn without_task(point: &CommitPoint) -> String {
 }
 
 fn of_reverse_task(name: &str, status: &pb::SubTaskStatus) -> String {
-    let Some(pb::sub_task_status::Status::Sync(sync)) = &status.status else {
-        return format!(
-            "Task {name} has reported no position, so any write to the target since the cutover may be lost."
-        );
+    let sync = match &status.status {
+        Some(pb::sub_task_status::Status::Sync(sync)) if !sync.syncer_binlog.is_empty() => sync,
+        _ => {
+            return format!(
+                "Task {name} has reported no position, so any write to the target since the cutover may be lost."
+            );
+        }
     };
     let mut text = format!("Task {name} has applied the target's binlog up to {}", sync.syncer_binlog);
     if !sync.syncer_binlog_gtid.is_empty() {
