@@ -6,6 +6,8 @@ mod events;
 mod fixture;
 #[path = "cutover_block/stories.rs"]
 mod stories;
+#[path = "cutover_block/unseen.rs"]
+mod unseen;
 #[path = "cutover_block/watching.rs"]
 mod watching;
 
@@ -31,6 +33,9 @@ async fn tell_all(version: impl Into<Version>) -> Result<()> {
         stories::a_shared_server_keeps_its_other_applications,
         stories::neither_dm_nor_an_administrator_is_locked_unasked,
         stories::the_printed_grants_are_enough,
+        unseen::the_operator_decides_whether_an_administrator_is_the_application,
+        unseen::root_is_suspected_of_writes_that_no_session_explains,
+        unseen::the_session_of_a_dropped_account_is_an_intruder,
         events::events_are_stopped_and_run_again,
         events::an_event_that_is_due_during_the_block_runs_again,
         events::an_event_that_dm_cannot_read_is_not_ready,

@@ -59,6 +59,8 @@ impl Pair {
     async fn fix(&self, way: &WayBack, source_idx: Option<usize>) -> Result<()> {
         for (idx, finding) in way.item.findings.iter().enumerate() {
             let server = if Some(idx) == source_idx { &self.source } else { &self.target };
+            let label = format!("-- on 127.0.0.1:{}\n", server.port());
+            ensure!(finding.command.is_empty() || finding.command.starts_with(&label), "{finding:?}");
             server.execute_as_root(&finding.command.lines().collect::<Vec<_>>()).await?;
         }
         Ok(())

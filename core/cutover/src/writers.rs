@@ -2,7 +2,8 @@
 //!
 //! Grant tables show who *can* write, and the process list who is *seen* using the tables. A block stops the
 //! application's accounts whether or not they are seen. Accounts that DM does not lock (administrators, and its own)
-//! *pass* the block; that prevents a cutover only if they are seen, or if nobody else can be the application.
+//! *pass* the block; that prevents a cutover if they are seen, if nobody else can be the application, or until
+//! `--accounts` says whether an administrator is the application.
 
 mod access;
 mod footprint;

@@ -9,6 +9,10 @@ use crate::fixture::{INCREMENT, Shop, fails, migration, ok, sendable, with};
 
 const APP_LOCKED: &str = "account app@% locked";
 
+fn only(name: &str) -> Options {
+    Options { accounts: vec![name.to_owned()], ..Options::default() }
+}
+
 pub(crate) async fn every_kind_stops_sessions_that_queue_for_a_row(shop: &Shop<'_>) -> Result<()> {
     for n_updates in [1, 2] {
         let (before, application) = (shop.counter().await?, shop.start_application("app", n_updates).await?);
@@ -89,7 +93,8 @@ pub(crate) async fn a_shared_server_keeps_its_other_applications(shop: &Shop<'_>
     let mut other = shop.login("crm", Some("crm")).await?;
     other.query_drop("BEGIN; INSERT INTO t VALUES (1)").await?;
     let locks = [APP_LOCKED, "account lean@% locked", "account member@% locked"];
-    let attempt = shop.survey(Options::default()).await?.finds(&[])?.plans(BlockKind::Accounts, &locks)?;
+    let options = Options { quiet_ms: 100, ..Options::default() };
+    let attempt = shop.survey(options).await?.finds(&[])?.plans(BlockKind::Accounts, &locks)?;
     let end = attempt.session().await?.binlog_end().await?;
     let (mut watch, _) = attempt.impose().await?;
     ensure!(attempt.session().await?.binlog_end().await? == end, "the locks have reached the binlog");
@@ -105,7 +110,6 @@ pub(crate) async fn a_shared_server_keeps_its_other_applications(shop: &Shop<'_>
     let both = shop.survey(Options::default()).await?.finds(&[61501])?;
     ensure!(both.survey.item.findings[0].text.contains("account crm@%"));
     other.disconnect().await?;
-    let only = |name: &str| Options { accounts: vec![name.to_owned()], ..Options::default() };
     shop.survey(only("app@%")).await?.finds(&[61510])?.plans(BlockKind::Accounts, &[APP_LOCKED])?;
     ensure!(shop.survey(only("ap")).await?.survey.item.findings.iter().any(|it| it.code == 61505));
     Ok(())
@@ -114,7 +118,7 @@ pub(crate) async fn a_shared_server_keeps_its_other_applications(shop: &Shop<'_>
 pub(crate) async fn neither_dm_nor_an_administrator_is_locked_unasked(shop: &Shop<'_>) -> Result<()> {
     shop.run(&["CREATE USER dba IDENTIFIED BY 'dm'", "GRANT ALL ON *.* TO dba WITH GRANT OPTION"]).await?;
     let mut dba = shop.login("dba", None).await?;
-    let attempt = shop.survey(Options::default()).await?.finds(&[])?.plans(BlockKind::Accounts, &[APP_LOCKED])?;
+    let attempt = shop.survey(only("app")).await?.finds(&[])?.plans(BlockKind::Accounts, &[APP_LOCKED])?;
     attempt.impose().await?;
     attempt.lift().await?;
     dba.query_drop("USE shop").await?;
@@ -155,10 +159,12 @@ pub(crate) async fn the_printed_grants_are_enough(shop: &Shop<'_>) -> Result<()>
     let application = shop.start_application("app", 1).await?;
     for kind in [BlockKind::Accounts, BlockKind::Server] {
         shop.add_lean().await?;
-        let first = shop.survey_as("lean", with(kind), true).await?.finds(&[60967, 61509])?;
+        let options = || Options { block: Some(kind), ..only("app") };
+        let first = shop.survey_as("lean", options(), true).await?.finds(&[60967, 61509])?;
         let grants = first.commands();
+        ensure!(grants[0] == format!("-- on 127.0.0.1:{}", shop.source.port()), "{grants:?}");
         shop.run(&grants).await?;
-        let attempt = shop.survey_as("lean", with(kind), true).await?.finds(&[])?;
+        let attempt = shop.survey_as("lean", options(), true).await?.finds(&[])?;
         let start = attempt.session().await?.binlog_end().await?.unwrap_or_default().position;
         attempt.impose().await?;
         attempt.admit_reverse().await?;

@@ -61,6 +61,7 @@ pub(crate) async fn only_foreign_writes_are_late(shop: &Shop<'_>) -> Result<()> 
         let findings = ok(watch.late_writes(migration).await)?;
         let expected = format!("rows of `shop`.`t` at {position}");
         ensure!(matches!(&findings[..], [it] if it.code == 60970 && it.text.ends_with(&expected)), "{findings:?}");
+        ensure!(findings[0].fix.contains("before any `validation repair`"));
         ensure!(ok(watch.late_writes(migration).await)?.is_empty());
     }
     Ok(())

@@ -113,14 +113,16 @@ pub(crate) fn expect(review: &Review, topic: Topic, codes: &[u32]) -> Result<()>
     Ok(())
 }
 
-/// Runs the commands of an item as root. A new password is `new`.
+/// Runs an item's shell commands, and as root the statements that are for `server`. A new password is `new`.
 pub(crate) async fn obey(review: &Review, topic: Topic, server: &Server) -> Result<()> {
-    for line in item(review, topic).findings.iter().flat_map(|it| it.command.lines()) {
-        match line.contains("mysql --binary-mode") {
-            true => run_in_shell(review, line).await?,
-            false => {
-                server.root().await?.query_drop(line.replace("<password>", "'new'")).await.context(line.to_owned())?
-            }
+    for command in item(review, topic).findings.iter().map(|it| &it.command).filter(|it| !it.is_empty()) {
+        let Some((address, statements)) = command.strip_prefix("-- on ").and_then(|it| it.split_once('\n')) else {
+            ensure!(command.contains("mysql --binary-mode"), "it names no server: {command}");
+            run_in_shell(review, command).await?;
+            continue;
+        };
+        for line in statements.lines().filter(|_| address == format!("127.0.0.1:{}", server.port())) {
+            server.root().await?.query_drop(line.replace("<password>", "'new'")).await.context(line.to_owned())?;
         }
     }
     Ok(())

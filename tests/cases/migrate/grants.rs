@@ -24,7 +24,7 @@ async fn migrate(version: Version, line: &str) -> Result<(Shop, Run)> {
         let setup = [
             "CREATE USER mover, app",
             "GRANT SELECT, INSERT ON shop.* TO app",
-            // The test's own account becomes an administrator, which the cutover does not lock.
+            // The test's own account becomes an administrator, which the cutover does not lock unless it is named.
             "GRANT USAGE ON *.* TO dm WITH GRANT OPTION",
             "SET GLOBAL event_scheduler = ON",
         ];
@@ -57,7 +57,7 @@ async fn migrate(version: Version, line: &str) -> Result<(Shop, Run)> {
 /// Moves the application, and lets it add the user `id`, which must reach the other server once.
 async fn cut_over(shop: &Shop, task: &str, id: u32) -> Result<()> {
     let (from, to) = if task == "shop" { (&shop.source, &shop.target) } else { (&shop.target, &shop.source) };
-    let report = shop.dmctl().ok(&["cutover", task]).await?;
+    let report = shop.dmctl().ok(&["cutover", task, "--accounts", "app"]).await?;
     let text = report.to_string();
     ensure!(!text.contains("GRANT") && !text.contains("not checked"), "{text}");
     let log_in = |server: &Server| Conn::new(server.opts_as("app", ""));

@@ -125,6 +125,12 @@ impl Login {
     pub fn has_name(&self, name: &str) -> bool {
         name == self.account.user || name == self.account.to_string()
     }
+
+    /// Whether every installation has it, so that its existence says nothing about the application. MariaDB creates
+    /// `mysql@localhost` for the owner of its data directory.
+    pub fn is_built_in(&self) -> bool {
+        self.account.user == "root" || self.has_name("mysql@localhost")
+    }
 }
 
 impl Privilege {

@@ -31,10 +31,27 @@ pub struct Proposal<'a> {
     pub passing: Vec<&'a Login>,
     /// The sessions that use migrated tables and can still write to them, each with its account.
     pub intruders: Vec<(&'a Session, &'a Login)>,
+    /// The sessions of dropped accounts that use migrated tables and may still write to them.
+    pub orphans: Vec<&'a Session>,
+    /// The administrators among `passing`, unless `--accounts` has said who the application is.
+    pub undecided: Vec<&'a Login>,
+    /// `undecided` has a built-in account, and none of `writers` is connected. A write then points to that account.
+    pub may_be_root: bool,
     /// Whichever account the application uses, it passes.
     pub stops_nobody: bool,
     /// The databases and accounts outside the migration that are stopped, too.
     pub stopped_others: Vec<String>,
+}
+
+impl Proposal<'_> {
+    /// Whether one of `sessions` belongs to [`writers`](Self::writers).
+    pub fn ends_any(&self, sessions: &[Session], logins: &[Login]) -> bool {
+        sessions
+            .iter()
+            .filter(|it| it.is_client())
+            .flat_map(|it| it.writers(logins))
+            .any(|it| self.writers.contains(&it))
+    }
 }
 
 impl<'a> Situation<'a> {
@@ -66,14 +83,27 @@ impl<'a> Situation<'a> {
         };
         let locks: Vec<&Login> = self.logins.iter().filter(|it| needs_lock(it) && !it.is_locked).collect();
         let writers = self.logins.iter().filter(|it| is_selected(it) || (is_stopped(it) && is_suspected(it)));
-        Proposal {
+        let is_undecided = |it: &&Login| self.named.is_empty() && it.class == Class::Administrator && !is_stopped(it);
+        // The privileges of a dropped account are unknown, so it may pass `read_only`.
+        let stops_all = is_read_only && self.keeps_super_read_only;
+        let mut proposal = Proposal {
             stopped_others: if is_read_only { self.other_databases() } else { self.shared_accounts(&locks) },
             locks,
             writers: writers.collect(),
             passing: active().filter(|it| !is_stopped(it)).collect(),
             intruders: seen.iter().copied().filter(|(_, it)| !is_stopped(it)).collect(),
             stops_nobody: !has_application && active().next().is_some() && !active().any(is_stopped),
-        }
+            orphans: self
+                .sessions
+                .iter()
+                .filter(|it| !stops_all && it.is_orphan(self.logins, self.footprint))
+                .collect(),
+            undecided: active().filter(is_undecided).collect(),
+            may_be_root: false,
+        };
+        proposal.may_be_root =
+            proposal.undecided.iter().any(|it| it.is_built_in()) && !proposal.ends_any(self.sessions, self.logins);
+        proposal
     }
 
     /// Whether `--accounts` has the account's `user` or `user@host`.
@@ -107,6 +137,71 @@ mod tests {
     use dm_model::TableName;
 
     use super::*;
+
+    fn login(name: &str, class: Class) -> Login {
+        let (user, host) = name.split_once('@').unwrap();
+        let (account, passes_read_only) =
+            (Account { user: user.into(), host: host.into() }, class != Class::Application);
+        Login {
+            account,
+            class,
+            is_locked: false,
+            writes: true,
+            uses_others: false,
+            passes_read_only,
+            is_protected: false,
+        }
+    }
+
+    fn session(user: &str, schema: &str) -> Session {
+        let (user, schema) = (user.to_owned(), schema.to_owned());
+        Session { user, schema, host: "localhost".into(), command: "Sleep".into(), ..Session::default() }
+    }
+
+    fn situation<'a>(footprint: &'a Footprint, logins: &'a [Login], sessions: &'a [Session]) -> Situation<'a> {
+        Situation { footprint, logins, sessions, others: &[], named: &[], keeps_super_read_only: false }
+    }
+
+    #[test]
+    fn administrators_are_undecided_beside_an_idle_application_until_accounts_are_named() {
+        let footprint = Footprint::new(&[TableName::new("shop", "t")], &[]);
+        let mut logins = ["admin@%", "root@%", "mysql@localhost"].map(|it| login(it, Class::Administrator)).to_vec();
+        logins.extend([
+            login("app@%", Class::Application),
+            login("dm@%", Class::Own),
+            login("rdsadmin@%", Class::System),
+        ]);
+        let (own, pooled, named) = ([session("dm", "")], [session("app", "")], ["app".to_owned()]);
+        let idle = situation(&footprint, &logins, &own);
+        let check = |situation: Situation<'_>, kind| {
+            let Proposal { undecided, may_be_root, .. } = situation.propose(kind);
+            (undecided.iter().filter(|it| !it.is_built_in()).map(|it| it.account.to_string()).collect(), may_be_root)
+        };
+        let (admin, nobody) = (|| "admin@%".to_owned(), String::new);
+        for kind in [BlockKind::Accounts, BlockKind::Server] {
+            assert_eq!(check(idle, kind), (admin(), true));
+            assert_eq!(check(Situation { sessions: &pooled, ..idle }, kind), (admin(), false));
+            assert_eq!(check(Situation { named: &named, ..idle }, kind), (nobody(), false));
+        }
+        assert_eq!(check(Situation { keeps_super_read_only: true, ..idle }, BlockKind::Server), (nobody(), false));
+    }
+
+    #[test]
+    fn only_super_read_only_stops_the_session_of_a_dropped_account() {
+        let footprint = Footprint::new(&[TableName::new("shop", "t")], &[]);
+        let reader = |name| Login { writes: false, ..login(name, Class::Application) };
+        let logins = [login("app@%", Class::Application), reader("report@%"), reader("@%")];
+        let sessions = [("old", "shop"), ("gone", "crm"), ("app", "shop"), ("report", "shop"), ("system user", "shop")]
+            .map(|(user, schema)| session(user, schema));
+        let orphans = |logins: &[Login], keeps_super_read_only, kind| {
+            let found = Situation { keeps_super_read_only, ..situation(&footprint, logins, &sessions) }.propose(kind);
+            found.orphans.iter().map(|it| it.user.as_str()).collect::<String>()
+        };
+        assert_eq!(orphans(&logins[..2], true, BlockKind::Accounts), "old");
+        assert_eq!(orphans(&logins, false, BlockKind::Server), "old");
+        assert_eq!(orphans(&logins, true, BlockKind::Server), "");
+        assert_eq!(orphans(&[], false, BlockKind::Accounts), "");
+    }
 
     /// One account with one session, in every combination.
     #[test]

@@ -87,6 +87,17 @@ impl Session {
         let candidates = self.candidates(logins, |it| &it.account).into_iter();
         candidates.filter(|it| it.writes && it.class != Class::System).collect()
     }
+
+    /// Whether it is a client that uses migrated tables, although its account was dropped or renamed. It keeps its
+    /// privileges until it disconnects. `logins` is empty if DM may not read them.
+    pub fn is_orphan(&self, logins: &[Login], footprint: &Footprint) -> bool {
+        // An anonymous account matches every user, also a dropped one.
+        let explains = |it: &&Login| it.account.user == self.user || it.writes;
+        !logins.is_empty()
+            && self.is_client()
+            && self.uses(footprint)
+            && !self.candidates(logins, |it| &it.account).iter().any(explains)
+    }
 }
 
 impl fmt::Display for Session {

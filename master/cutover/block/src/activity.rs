@@ -14,6 +14,8 @@ use crate::{
 };
 
 pub(crate) const POLL: Duration = Duration::from_millis(5);
+/// The pause between two looks during the quiet time, which lasts seconds.
+pub(crate) const QUIET_POLL: Duration = Duration::from_millis(50);
 /// A transaction that DM does not kill gets this long to end by itself, before it is reported.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(500);
 

@@ -14,7 +14,7 @@ use dm_mysql::inspector::Inspector;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
-    activity::{self, POLL},
+    activity::{self, POLL, QUIET_POLL},
     binlog::{Cursor, Write},
     kill,
     problem::Problem,
@@ -25,8 +25,6 @@ use crate::{
 const GRACE: Duration = Duration::from_millis(30);
 /// How long a login that began before the lock is waited for. A port scanner never completes it.
 const LOGIN_LIMIT: Duration = Duration::from_millis(100);
-/// The pause between two looks during the quiet time, which lasts seconds.
-const QUIET_POLL: Duration = Duration::from_millis(50);
 
 struct Imposition<'a> {
     migration: &'a Migration,

@@ -1,20 +1,23 @@
 //! Kills connections, many in one round trip.
 
-use dm_inventory::Result;
+use dm_cutover::writers::Session;
+use dm_cutover_machine::checklist::{Finding, Severity};
+use dm_inventory::{Result, Source};
 use dm_model::Provider;
-use dm_mysql::inspector::Inspector;
+use dm_mysql::{ServerFacts, inspector::Inspector};
 
-use crate::{activity, problem::Problem};
+use crate::{
+    activity,
+    problem::{Problem, list},
+};
 
 const UNKNOWN_THREAD: u16 = 1094;
 
 /// Does not wait until they are gone. One that has ended already is skipped.
 pub(crate) async fn connections(server: &mut Inspector, ids: &[u64]) -> Result<()> {
-    let is_amazon = server.facts().provider.is_some_and(Provider::is_amazon);
-    let statement = |id| if is_amazon { format!("CALL mysql.rds_kill({id})") } else { format!("KILL {id}") };
     let mut ids = ids.to_vec();
     while !ids.is_empty() {
-        let sql = ids.iter().copied().map(statement).collect::<Vec<_>>().join(";");
+        let sql = ids.iter().map(|id| statement(server.facts(), *id)).collect::<Vec<_>>().join(";");
         let Err(error) = server.execute(&sql).await else { break };
         if error.number() != Some(UNKNOWN_THREAD) {
             return Err(Problem::refused("end the application's sessions")(error).into());
@@ -28,4 +31,20 @@ pub(crate) async fn connections(server: &mut Inspector, ids: &[u64]) -> Result<(
         }
     }
     Ok(())
+}
+
+/// Reports sessions that pass the block, with the statements that end them.
+pub(crate) fn intruders(source: &Source, server: &ServerFacts, sessions: &[&Session]) -> Finding {
+    let command = source.address().script(sessions.iter().map(|it| statement(server, it.id) + ";"));
+    Problem::Intruders { id: source.id().clone(), sessions: list(sessions) }
+        .to_finding(Severity::Fatal)
+        .with_command(command)
+}
+
+fn statement(server: &ServerFacts, id: u64) -> String {
+    if server.provider.is_some_and(Provider::is_amazon) {
+        format!("CALL mysql.rds_kill({id})")
+    } else {
+        format!("KILL {id}")
+    }
 }

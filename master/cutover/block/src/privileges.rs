@@ -7,6 +7,7 @@ use dm_cutover_machine::{
     checklist::{Finding, Severity},
     plan::{Account, Restriction},
 };
+use dm_inventory::Address;
 use dm_model::{Flavor, Provider, name::quote_identifier};
 use dm_mysql::{ServerFacts, inspector::Inspector, privileges::Grants};
 
@@ -38,7 +39,8 @@ pub(crate) enum Need<'a> {
 /// DM's user in one server.
 pub(crate) struct User {
     account: Account,
-    facts: ServerFacts,
+    address: Address,
+    pub(crate) facts: ServerFacts,
     grants: Grants,
 }
 
@@ -47,9 +49,9 @@ pub(crate) struct User {
 pub(crate) struct Missing(BTreeMap<String, BTreeSet<&'static str>>);
 
 impl User {
-    pub(crate) async fn read(server: &mut Inspector, grants: Grants) -> dm_mysql::Result<Self> {
+    pub(crate) async fn read(server: &mut Inspector, address: Address, grants: Grants) -> dm_mysql::Result<Self> {
         let account = parse_account(&rows::<1>(server, "SELECT CURRENT_USER()").await?.concat().concat());
-        Ok(Self { account, facts: server.facts().clone(), grants })
+        Ok(Self { account, address, facts: server.facts().clone(), grants })
     }
 
     /// What imposing or lifting `restriction` needs. `logins` may be empty.
@@ -79,7 +81,7 @@ impl User {
     /// The statements that grant `missing`.
     pub(crate) fn grant(&self, missing: &Missing) -> String {
         let account = quote_account(&self.account);
-        missing.clauses().map(|clause| format!("GRANT {clause} TO {account};")).collect::<Vec<_>>().join("\n")
+        self.address.script(missing.clauses().map(|clause| format!("GRANT {clause} TO {account};")))
     }
 
     /// `None` if nothing is missing. `purpose`: a verb and its object.

@@ -36,6 +36,14 @@ pub(crate) enum Problem {
     SharedAccount { id: SourceId, account: String },
     #[error("the block would stop nobody in source {id}: only DM and administrators can write ({accounts})")]
     StopsNobody { id: SourceId, accounts: String },
+    #[error(
+        "the block does not stop these administrators of source {id}, and the application may use them: {accounts}"
+    )]
+    Administrators { id: SourceId, accounts: String },
+    #[error(
+        "source {id} is being written to ({what}) while no account that the block stops is connected, so the application may use {accounts}"
+    )]
+    Unexplained { id: SourceId, what: String, accounts: String },
     #[error("no source has an account that DM may lock for {names}")]
     UnknownAccounts { names: String },
     #[error("events outside the migration may write to migrated tables of source {id}: {events}")]
@@ -86,7 +94,7 @@ impl Coded for Problem {
             }
             Self::WrittenLate { .. } => (
                 60970,
-                "Move that client to the target. Read the former source's binlog from the reported position, and apply what the target lacks.",
+                "Move that client to the target. Read the former source's binlog from the reported position, and copy what the target lacks to it. Do that before any `validation repair` of the reverse task, which would delete or overwrite these rows in the former source.",
             ),
             Self::Uncommitted { .. } => (60541, "Commit the transaction or roll it back, or KILL its connection."),
             Self::Prepared { .. } => (60541, "Find it with XA RECOVER, and run XA COMMIT or XA ROLLBACK."),
@@ -108,7 +116,7 @@ impl Coded for Problem {
             }
             Self::Intruders { .. } => (
                 61502,
-                "If they are the application's, name all its accounts in `--accounts`, and DM locks them. Otherwise end these sessions.",
+                "If they are the application's, name all its accounts in `--accounts`, and DM locks them. Otherwise, or if their account was dropped, end these sessions.",
             ),
             Self::SharedAccount { .. } => (
                 61503,
@@ -117,6 +125,14 @@ impl Coded for Problem {
             Self::StopsNobody { .. } => (
                 61504,
                 "Name the application's account in `--accounts`. If DM uses it, too, stop the application yourself and add `--block external`.",
+            ),
+            Self::Administrators { .. } => (
+                61515,
+                "Name all accounts of the application in `--accounts`. DM locks these, and no other administrator.",
+            ),
+            Self::Unexplained { .. } => (
+                61516,
+                "Name all accounts of the application in `--accounts`, and DM locks them. If it uses DM's account, stop it yourself and add `--block external`.",
             ),
             Self::UnknownAccounts { .. } => (61505, "Give `--accounts` as `user` or `user@host`, as in `mysql.user`."),
             Self::ForeignEvents { .. } => (

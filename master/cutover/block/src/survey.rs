@@ -3,6 +3,7 @@
 
 mod events;
 mod option;
+mod suspects;
 
 use dm_cutover::writers::{Class, Footprint, Session, Situation};
 use dm_cutover_machine::{
@@ -14,7 +15,7 @@ use dm_inventory::{Inventory, Migration, Result, Source};
 use dm_mysql::{inspector::Inspector, replica_status::ReplicaLag};
 use tokio::time::sleep;
 
-use self::{events::Events, option::BlockOption};
+use self::{events::Events, option::BlockOption, suspects::Suspects};
 use crate::{
     activity,
     census::{Census, connect_all},
@@ -57,6 +58,7 @@ pub async fn survey(migration: &Migration, inventory: &Inventory, starts_reverse
     let mut servers = connect_all(migration).await?;
     let censuses = Census::take(migration, &mut servers, &tables).await?;
     let (mut blocks, mut summaries, mut findings) = (Vec::<WriteBlock>::new(), Vec::new(), Vec::new());
+    let mut suspects = Vec::new();
     for ((source, server), census) in migration.sources.iter().zip(&mut servers).zip(&censuses) {
         // The first source on a server carries the block of all.
         if let Some(first) = census.source_idxs.first().and_then(|idx| blocks.get(*idx)) {
@@ -65,7 +67,7 @@ pub async fn survey(migration: &Migration, inventory: &Inventory, starts_reverse
             continue;
         }
         let (sessions, state) = (sessions(server, census).await?, State::read(server, &[], &[]).await?);
-        let user = User::read(server, census.grants.clone()).await?;
+        let user = User::read(server, source.address(), census.grants.clone()).await?;
         let situation = Situation {
             footprint: &census.footprint,
             logins: census.logins(),
@@ -86,10 +88,12 @@ pub async fn survey(migration: &Migration, inventory: &Inventory, starts_reverse
             }
         };
         summaries.push(option.summary(&site));
+        suspects.extend(Box::pin(Suspects::find(&site, &option, server)).await?);
         findings.extend(option.findings.into_iter().chain(site.events.findings));
         findings.extend(lasting_problems(migration, source, server).await?);
         blocks.push(option.block);
     }
+    findings.extend(Suspects::findings(suspects, migration, &censuses));
     let is_unknown = |name: &&String| censuses.iter().all(|it| it.logins.is_some() && !has_account(it, name));
     if migration.options.block != Some(BlockKind::External) {
         let names = crate::problem::list(migration.options.accounts.iter().filter(is_unknown));
@@ -123,7 +127,7 @@ pub async fn survey_target(
         logins = grant_tables::read(&mut target).await?.unwrap_or_default().logins(&Footprint::default(), &[], &[]);
     }
     let grants = target.grants().await?;
-    let user = User::read(&mut target, grants).await?;
+    let user = User::read(&mut target, migration.target_address(), grants).await?;
     let needs: Vec<Need<'_>> = inherited.iter().flat_map(|it| user.needs(it, &logins)).collect();
     let finding = user.finding(&user.missing(needs), "the target".to_owned(), "let the application write".to_owned());
     Ok((inherited, Vec::from_iter(finding)))

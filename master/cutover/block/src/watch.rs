@@ -12,7 +12,7 @@ use dm_cutover_machine::{
     options::BlockKind,
     plan::WriteBlock,
 };
-use dm_inventory::{Migration, Result, Source};
+use dm_inventory::{Failure, Migration, Result, Source};
 use dm_model::{Location, SourceId};
 use dm_mysql::inspector::Inspector;
 use futures::future::{join_all, try_join_all};
@@ -22,7 +22,8 @@ use crate::{
     activity::{self, POLL},
     binlog::{Cursor, Write},
     census::{Census, connect_all},
-    problem::{Problem, list},
+    kill,
+    problem::Problem,
     restriction::{Change, State, describe},
 };
 
@@ -198,6 +199,9 @@ fn may_write(census: &Census, session: &Session) -> bool {
 fn passes(census: &Census, block: &WriteBlock, state: &State, session: &Session) -> bool {
     let is_stopped = |it: &Login| state.is_super_read_only() || (state.is_read_only && !it.passes_read_only);
     let is_suspect = |it: &Login| block.writers.contains(&it.account) || session.uses(&census.footprint);
+    if session.is_orphan(census.logins(), &census.footprint) {
+        return !state.is_super_read_only();
+    }
     session.is_client()
         && session
             .writers(census.logins())
@@ -215,7 +219,7 @@ async fn require_no_intruder(
     sessions.retain(is_intruder);
     while !sessions.is_empty() {
         if start.elapsed() >= LINGER {
-            return Err(Problem::Intruders { id: source.id().clone(), sessions: list(&sessions) }.into());
+            return Err(Failure(vec![kill::intruders(source, server.facts(), &Vec::from_iter(&sessions))]));
         }
         sleep(POLL).await;
         let now = activity::sessions(server).await?;

@@ -22,7 +22,7 @@ use dm_cutover_machine::{
     checklist::{Finding, Item, Topic},
     plan::{Program, Role},
 };
-use dm_inventory::{Inventory, Migration, Result};
+use dm_inventory::{Address, Inventory, Migration, Result};
 use dm_model::TableName;
 use dm_mysql::inspector::Inspector;
 
@@ -68,7 +68,7 @@ struct Existing {
 
 impl Objects {
     pub(crate) async fn read(migration: &Migration, inventory: &Inventory) -> Result<Self> {
-        let mut target = migration.connect_target().await?;
+        let (mut target, address) = (migration.connect_target().await?, migration.target_address());
         let in_target = definitions::stored_objects(&mut target).await?;
         let in_target: BTreeMap<_, _> = in_target.iter().map(|it| ((it.kind, inventory.key(&it.name)), it)).collect();
         let runs_events = target.is_on("event_scheduler").await?;
@@ -116,15 +116,15 @@ impl Objects {
             let disable = events.iter().map(|it| format!("{};", it.object.alter_event("DISABLE")));
             let start = set_globally(target.facts(), "event_scheduler = ON");
             objects.findings.push(match runs_events {
-                true => Problem::SchedulerOn { events: titles(&events) }.blocks(disable),
-                false => Problem::SchedulerOff { events: titles(&events) }.blocks([start]),
+                true => Problem::SchedulerOn { events: titles(&events) }.blocks_until(&address, disable),
+                false => Problem::SchedulerOff { events: titles(&events) }.blocks_until(&address, [start]),
             });
         }
         let is_replicated = migration.sources.iter().any(|it| it.is_replicated());
         let runs = |it: &Object| it.is_active && if it.kind == Kind::Event { runs_events } else { is_replicated };
         let (running, idle) = existing.into_iter().partition(|it| runs(&it.found));
-        objects.report_running(running);
-        objects.compare_idle(&mut target, inventory, idle).await?;
+        objects.report_running(&address, running);
+        objects.compare_idle(&mut target, &address, inventory, idle).await?;
         Ok(objects)
     }
 
@@ -223,7 +223,7 @@ impl Objects {
         }
     }
 
-    fn report_running(&mut self, running: Vec<Existing>) {
+    fn report_running(&mut self, address: &Address, running: Vec<Existing>) {
         let stop = |it: &Existing| match it.found.kind {
             Kind::Event => Some(it.found.alter_event("DISABLE")),
             // The operator's own version of a trigger would be lost.
@@ -232,12 +232,18 @@ impl Objects {
         if !running.is_empty() {
             let commands: BTreeSet<String> = running.iter().filter_map(stop).map(|sql| sql + ";").collect();
             let objects = titles(running.iter().map(|it| &it.creation));
-            self.findings.push(Problem::RunsTwice { objects }.blocks(commands));
+            self.findings.push(Problem::RunsTwice { objects }.blocks_until(address, commands));
         }
     }
 
     /// Another definition is the operator's adaptation if the target cannot take the source's, and stale otherwise.
-    async fn compare_idle(&mut self, target: &mut Inspector, inventory: &Inventory, idle: Vec<Existing>) -> Result<()> {
+    async fn compare_idle(
+        &mut self,
+        target: &mut Inspector,
+        address: &Address,
+        inventory: &Inventory,
+        idle: Vec<Existing>,
+    ) -> Result<()> {
         let differing = idle.iter().filter(|it| it.differs).map(|it| it.creation.clone()).collect();
         let mut stale = target::with_refusals(target, inventory, differing).await?;
         stale.retain(|it| it.refusal.is_none());
@@ -250,7 +256,7 @@ impl Objects {
         }
         if !stale.is_empty() {
             let commands: BTreeSet<String> = stale.iter().map(|it| it.drop_sql() + ";").collect();
-            self.findings.push(Problem::OtherDefinition { objects: titles(&stale) }.blocks(commands));
+            self.findings.push(Problem::OtherDefinition { objects: titles(&stale) }.blocks_until(address, commands));
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! What the checklist can find, each with its code and what to do.
 
 use dm_cutover_machine::checklist::{Finding, Severity};
+use dm_inventory::Address;
 use dm_model::{
     Provider, SourceId, TableName,
     error::{Class, Code, Coded, Level, Scope},
@@ -70,16 +71,33 @@ pub(crate) enum Problem {
 }
 
 impl Problem {
-    /// A finding that blocks until it is fixed or accepted. Each command gets one line.
+    /// A finding that blocks until it is fixed or accepted. `commands` are for a shell.
     pub(crate) fn blocks(self, commands: impl IntoIterator<Item = String>) -> Finding {
-        self.finding(Severity::Blocks, commands)
+        Finding::new(Severity::Blocks, &self).with_command(printable(commands).collect::<Vec<_>>().join("\n"))
     }
 
-    pub(crate) fn finding(self, severity: Severity, commands: impl IntoIterator<Item = String>) -> Finding {
-        // A name with a line break or a backslash before its quote could end its statement in the `mysql` client.
-        let commands = commands.into_iter().filter(|it| !it.contains(char::is_control) && !it.contains("\\`"));
-        Finding::new(severity, &self).with_command(commands.collect::<Vec<_>>().join("\n"))
+    /// The same, if `statements` in `server` are the fix.
+    pub(crate) fn blocks_until(self, server: &Address, statements: impl IntoIterator<Item = String>) -> Finding {
+        self.with_sql(Severity::Blocks, server, statements)
     }
+
+    pub(crate) fn with_sql(
+        self,
+        severity: Severity,
+        server: &Address,
+        statements: impl IntoIterator<Item = String>,
+    ) -> Finding {
+        self.finding(severity).with_command(server.script(printable(statements)))
+    }
+
+    pub(crate) fn finding(self, severity: Severity) -> Finding {
+        Finding::new(severity, &self)
+    }
+}
+
+/// A name with a line break or a backslash before its quote could end its statement in the `mysql` client.
+fn printable(commands: impl IntoIterator<Item = String>) -> impl Iterator<Item = String> {
+    commands.into_iter().filter(|it| !it.contains(char::is_control) && !it.contains("\\`"))
 }
 
 impl Coded for Problem {

@@ -85,7 +85,8 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
     }
     let mut findings = Vec::new();
     let separate = |it: &Section| {
-        Problem::Schema { differences: it.title.clone() }.blocks([format!("{};", it.statements.concat())])
+        Problem::Schema { differences: it.title.clone() }
+            .blocks_until(&migration.target_address(), [format!("{};", it.statements.concat())])
     };
     findings.extend(repairs.iter().take(MAX_SEPARATE_TABLES + 1).map(separate));
     if findings.len() > MAX_SEPARATE_TABLES || findings.iter().any(|it| it.command.is_empty()) {
@@ -97,7 +98,7 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
     }
     repairs.extend(others.into_iter().map(|it| Section { title: format!("No repair: {it}"), ..Section::default() }));
     if !unparsed.is_empty() {
-        findings.push(Problem::UnparsedTables { tables: listed(unparsed, ", ") }.finding(Severity::NotChecked, []));
+        findings.push(Problem::UnparsedTables { tables: listed(unparsed, ", ") }.finding(Severity::NotChecked));
     }
     let summary =
         format!("Compared the columns, keys and constraints of {}.", counted(inventory.tables.len(), "table"));

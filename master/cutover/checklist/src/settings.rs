@@ -45,10 +45,12 @@ pub(crate) async fn review(
     // A difference that was accepted for the cutover must not stand in the way of going back.
     let severity = if usage.is_way_back { Severity::Warning } else { Severity::Blocks };
     let finding = |Difference { text: difference, assignment }| match assignment {
-        Some(assignment) => {
-            Problem::Setting { difference }.finding(severity, [set_globally(server.facts(), &assignment)])
-        }
-        None => Problem::SettingBeyondReach { difference }.finding(severity, []),
+        Some(assignment) => Problem::Setting { difference }.with_sql(
+            severity,
+            &migration.target_address(),
+            [set_globally(server.facts(), &assignment)],
+        ),
+        None => Problem::SettingBeyondReach { difference }.finding(severity),
     };
     let summary = "Compared the time zone, `sql_mode`, collations, isolation level and limits of new sessions.";
     Ok(Item::new(Topic::Settings, summary, differences.into_iter().map(finding).collect()))

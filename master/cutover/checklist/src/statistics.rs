@@ -34,7 +34,9 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
         let mut needs = Needs::default();
         denied.iter().for_each(|table| PRIVILEGES.iter().for_each(|it| needs.on_schema(it, &table.schema)));
         let grants = needs.statements(&mut target).await?;
-        findings.push(Problem::MayNotAnalyze { tables: listed(&denied, ", ") }.blocks(grants));
+        findings.push(
+            Problem::MayNotAnalyze { tables: listed(&denied, ", ") }.blocks_until(&migration.target_address(), grants),
+        );
     }
     let summary = match (allowed.len(), denied.len()) {
         (0, 0) => "The statistics of all tables are current.".to_owned(),

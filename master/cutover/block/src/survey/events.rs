@@ -20,6 +20,8 @@ pub(super) struct Events {
     pub(super) findings: Vec<Finding>,
     /// What DM needs to determine whether other events write to migrated tables.
     pub(super) needs: Vec<Need<'static>>,
+    /// The scheduler is on, and an enabled event may write to a migrated table.
+    pub(super) may_write: bool,
 }
 
 impl Events {
@@ -41,7 +43,7 @@ impl Events {
             is_migrated,
         };
         let restrictions = migrated.iter().map(|it| disable(it, true)).collect();
-        let mut this = Self { restrictions, findings: Vec::new(), needs: Vec::new() };
+        let mut this = Self { restrictions, findings: Vec::new(), needs: Vec::new(), may_write: false };
         if !server.is_on("event_scheduler").await? {
             this.restrictions.retain(|it| user.missing(user.needs(it, census.logins())).is_empty());
             return Ok(this);
@@ -52,6 +54,7 @@ impl Events {
             found.copied().collect::<Vec<_>>()
         };
         let (writing, opaque) = (with(Effect::MayWrite), with(Effect::Unknown));
+        this.may_write = !(migrated.is_empty() && writing.is_empty() && opaque.is_empty());
         if migration.options.stops_others {
             this.restrictions.extend(writing.iter().map(|it| disable(it, false)));
         } else if !writing.is_empty() {
@@ -59,7 +62,7 @@ impl Events {
                 format!("ALTER DEFINER = {} EVENT {} DISABLE;", quote_account(&parse_account(&it.definer)), it.name)
             };
             let problem = Problem::ForeignEvents { id: id(), events: list(writing.iter().map(|it| &it.name)) };
-            let command = writing.iter().map(statement).collect::<Vec<_>>().join("\n");
+            let command = source.address().script(writing.iter().map(statement));
             this.findings.push(problem.to_finding(Severity::Fatal).with_command(command));
         }
         this.needs.extend((!are_all).then_some(Need::ListEvents));

@@ -11,6 +11,7 @@ use dm_cutover_machine::{
 
 use super::Site;
 use crate::{
+    kill,
     privileges::Need,
     problem::{Problem, list},
     restriction::{Change, describe, locked_accounts},
@@ -19,9 +20,9 @@ use crate::{
 pub(super) struct BlockOption<'a> {
     pub(super) block: WriteBlock,
     pub(super) findings: Vec<Finding>,
-    proposal: Proposal<'a>,
+    pub(super) proposal: Proposal<'a>,
     /// Neither consent nor a GRANT would make it work.
-    is_unfit: bool,
+    pub(super) is_unfit: bool,
 }
 
 impl<'a> BlockOption<'a> {
@@ -87,33 +88,32 @@ impl<'a> BlockOption<'a> {
     }
 
     fn check_fitness(&mut self, site: &Site<'_>) {
-        let (id, Proposal { intruders, passing, stops_nobody, .. }) = (|| site.source.id().clone(), &self.proposal);
-        let mut add = |problem: Problem, command: String| {
-            self.findings.push(problem.to_finding(Severity::Fatal).with_command(command));
-        };
+        let (id, Proposal { intruders, orphans, passing, stops_nobody, .. }) =
+            (|| site.source.id().clone(), &self.proposal);
+        let mut add = |problem: Problem| self.findings.push(problem.to_finding(Severity::Fatal));
         if site.has_other_primary {
-            return add(Problem::Replica { id: id() }, String::new());
+            return add(Problem::Replica { id: id() });
         }
         if site.census.is_target && self.block.kind == BlockKind::Server {
-            add(Problem::IsTarget { id: id() }, String::new());
+            add(Problem::IsTarget { id: id() });
         }
         if !site.has_account_locks && !self.proposal.locks.is_empty() {
             let accounts = list(self.proposal.locks.iter().map(|it| &it.account));
-            add(Problem::NoLocks { id: id(), accounts }, String::new());
+            add(Problem::NoLocks { id: id(), accounts });
         }
         let named = passing.iter().filter(|it| site.situation.is_named(it));
         let shared = intruders.iter().map(|(_, it)| it).chain(named).find(|it| it.class == Class::Own);
         if let Some(login) = shared {
-            add(Problem::SharedAccount { id: id(), account: login.account.to_string() }, String::new());
+            add(Problem::SharedAccount { id: id(), account: login.account.to_string() });
         }
         let mut sessions: Vec<_> =
-            intruders.iter().filter(|(_, it)| it.class != Class::Own).map(|(it, _)| it).collect();
+            intruders.iter().filter(|(_, it)| it.class != Class::Own).map(|(it, _)| *it).collect();
+        sessions.extend(orphans);
         sessions.dedup_by_key(|it| it.id);
         if !sessions.is_empty() {
-            let command = sessions.iter().map(|it| format!("KILL {};", it.id)).collect::<Vec<_>>().join("\n");
-            add(Problem::Intruders { id: id(), sessions: list(sessions) }, command);
+            self.findings.push(kill::intruders(site.source, &site.user.facts, &sessions));
         } else if *stops_nobody && shared.is_none() {
-            add(Problem::StopsNobody { id: id(), accounts: list(passing.iter().map(|it| &it.account)) }, String::new());
+            add(Problem::StopsNobody { id: id(), accounts: list(passing.iter().map(|it| &it.account)) });
         }
     }
 

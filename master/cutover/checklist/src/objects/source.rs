@@ -56,7 +56,7 @@ impl SourceObjects {
             let names: Vec<String> = kinds.iter().map(|it| format!("{}s", it.keyword().to_lowercase())).collect();
             let problem = Problem::Hidden { id: source.id().clone(), kinds: names.join(", ") };
             irreversible.extend(kinds.contains(&Kind::Trigger).then(|| problem.to_string()));
-            hidden = Some(problem.blocks(needs.statements(&mut server).await?));
+            hidden = Some(problem.blocks_until(&source.address(), needs.statements(&mut server).await?));
         }
         let runs_events = server.is_on("event_scheduler").await?;
         let mut creations = Vec::new();
@@ -72,8 +72,11 @@ impl SourceObjects {
             .for_each(|it| needs.extend(user.to_create(&it.in_source())));
         if !needs.is_empty() {
             let grants = needs.statements(&mut server).await?.join(" ");
-            irreversible
-                .push(format!("DM's user could not restore the triggers of source {} without: {grants}", source.id()));
+            irreversible.push(format!(
+                "DM's user could not restore the triggers of source {} without this on {}: {grants}",
+                source.id(),
+                source.address()
+            ));
         }
         // Last, because it changes the session's `sql_mode`.
         let mut restorations = Vec::new();
