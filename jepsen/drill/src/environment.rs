@@ -130,14 +130,30 @@ impl Environment {
         .await??;
         for k in 1..=N_SOURCES {
             let file = self.write(&format!("source-{k}.yaml"), &self.source_yaml(k)?)?;
-            dmctl.ok(&["operate-source", "create", &file]).await.context("add a source")?;
+            self.insist(&["operate-source", "create", &file], Some("exists already")).await?;
         }
         for (task, mode) in data::TASKS {
-            let file = self.write(&format!("{mode}.yaml"), &self.task_yaml(task, mode))?;
-            dmctl.ok(&["start-task", &file]).await.context("start a task")?;
+            self.start_task(mode, &self.task_yaml(task, mode)).await?;
         }
         wait::until("all subtasks to replicate", START_LIMIT, || async { Ok(self.replicates().await?.then_some(())) })
             .await
+    }
+
+    /// Creates a task from `NAME.yaml`. On a busy machine its subtasks may start later than dmctl waits for them.
+    pub(crate) async fn start_task(&self, name: &str, text: &str) -> Result<()> {
+        self.insist(&["start-task", &self.write(&format!("{name}.yaml"), text)?], Some("already exist")).await
+    }
+
+    /// Repeats a command of dmctl until the leader accepts it, because a busy machine has unplanned elections. A
+    /// refusal that contains `if_done` means that an earlier attempt has succeeded.
+    pub(crate) async fn insist(&self, args: &[&str], if_done: Option<&str>) -> Result<()> {
+        wait::until(&args.join(" "), START_LIMIT, || async {
+            let answer = self.dmctl().json(args).await?;
+            let is_done = answer["msg"].as_str().zip(if_done).is_some_and(|(msg, text)| msg.contains(text));
+            anyhow::ensure!(answer["result"] == true || is_done, "{answer}");
+            Ok(Some(()))
+        })
+        .await
     }
 
     /// Whether all subtasks run and replicate.
@@ -173,7 +189,7 @@ impl Environment {
         asked.await.context("wait for query-status")?
     }
 
-    pub(crate) fn write(&self, name: &str, text: &str) -> Result<String> {
+    fn write(&self, name: &str, text: &str) -> Result<String> {
         let file = self.folder.path().join(name);
         fs::write(&file, text).with_context(|| format!("write {name}"))?;
         Ok(file.display().to_string())

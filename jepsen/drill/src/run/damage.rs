@@ -38,7 +38,7 @@ pub(super) async fn check(env: &Environment, samples: &Samples) -> Finding {
 /// Returns the differences that were reported afterwards.
 async fn plant(env: &Environment, samples: &Samples) -> Result<Vec<String>> {
     for (task, _) in TASKS {
-        env.dmctl().ok(&["validation", "update", task, "--budget", "100%"]).await?;
+        env.insist(&["validation", "update", task, "--budget", "100%"], None).await?;
     }
     let is_valid = || async { Ok(validation::sample(env, samples).await?.then_some(())) };
     wait::until_every(PACE, "the verdict `valid`", LIMIT, is_valid).await?;
@@ -49,7 +49,7 @@ async fn plant(env: &Environment, samples: &Samples) -> Result<Vec<String>> {
     }
     let is_complete = || async { Ok((reported(env).await?.len() >= PLANTED.len()).then_some(())) };
     let _checked_by_the_caller = wait::until_every(PACE, "the differences", LIMIT, is_complete).await;
-    reported(env).await
+    wait::until_every(PACE, "the list of differences", LIMIT, || async { reported(env).await.map(Some) }).await
 }
 
 async fn reported(env: &Environment) -> Result<Vec<String>> {

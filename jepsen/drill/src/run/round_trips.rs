@@ -93,12 +93,11 @@ async fn travel(
 
 async fn set_up(env: &Environment, [source, target]: &Sides) -> Result<()> {
     for (task, _) in TASKS {
-        env.dmctl().ok(&["stop-task", task]).await?;
+        env.insist(&["stop-task", task], Some("not exist")).await?;
     }
     execute(source, &[shop::account(), shop::schema()].concat()).await?;
     execute(target, &[shop::account(), vec!["SET GLOBAL read_only = ON".to_owned()]].concat()).await?;
-    let file = env.write("shop.yaml", &shop::task_yaml(*env.target_at.ip(), env.target_at.port()))?;
-    env.dmctl().ok(&["start-task", &file]).await?;
+    env.start_task("shop", &shop::task_yaml(*env.target_at.ip(), env.target_at.port())).await?;
     wait::until_every(PACE, "the end of the copy", RECOVERY_LIMIT, || async {
         let status = env.status_of(shop::TASKS[0]).await?;
         Ok((status["sources"][0]["subTaskStatus"][0]["unit"] == "Sync").then_some(()))
