@@ -46,7 +46,8 @@ async fn check(bench: &Bench, more: &str) -> Result<Value> {
 }
 
 async fn cutover(bench: &Bench, timeout: &str) -> Result<Value> {
-    bench.dmctl().json(&["cutover", "app", "--quiet-time", "200ms", "--timeout", timeout]).await
+    let line = format!("cutover app --block external --no-reverse --accept settings --quiet-time 200ms --timeout {timeout}");
+    bench.dmctl().json(&line.split(' ').collect::<Vec<_>>()).await
 }
 
 const HIDE_STATUS: &str = "REVOKE SUPER, SLAVE MONITOR, REPLICATION SLAVE ADMIN ON *.* FROM dm";
@@ -70,7 +71,7 @@ async fn a_replica_that_does_not_log_is_refused_and_stops_the_task() -> Result<(
     source.execute_as_root(&[&wait, "STOP REPLICA", "RESET REPLICA ALL", "GRANT SLAVE MONITOR ON *.* TO dm"]).await?;
     bench.dmctl().ok(&["resume-task", "app"]).await?;
     bench.dmctl().ok(&["table", "copy", "app", "app.t"]).await?;
-    says(&cutover(&bench, "60s").await?, &["the target is ready"])?;
+    says(&cutover(&bench, "60s").await?, &["The cutover is complete"])?;
     ensure!(bench.count_at_target("app").await? == 1);
     Ok(())
 }
@@ -95,7 +96,7 @@ async fn cutover_waits_for_the_replica(kind: ServerKind) -> Result<()> {
     change_primary(&source, "MASTER_DELAY=3600").await?;
     says(&cutover(&bench, "3s").await?, &["60822", "behind its primary"])?;
     change_primary(&source, "MASTER_DELAY=0").await?;
-    says(&cutover(&bench, "60s").await?, &["the target is ready"])?;
+    says(&cutover(&bench, "60s").await?, &["The cutover is complete"])?;
     ensure!(bench.count_at_target("app").await? == 1);
     Ok(())
 }

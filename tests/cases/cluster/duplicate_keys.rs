@@ -38,7 +38,8 @@ async fn start_task(bench: &Bench, db: &str, on_duplicate: &str) -> Result<Value
 }
 
 async fn cutover(bench: &Bench, task: &str) -> Result<Value> {
-    bench.dmctl().json(&["cutover", task, "--quiet-time", "200ms"]).await
+    // The workaround for a collision changes a key of the target.
+    bench.dmctl().json(&["cutover", task, "--block=external", "--quiet-time=200ms", "--accept=schema,settings"]).await
 }
 
 async fn collisions_stop_or_are_counted(bench: Bench) -> Result<()> {
@@ -72,7 +73,7 @@ async fn collisions_stop_or_are_counted(bench: Bench) -> Result<()> {
         start_task(&bench, db, setting).await?;
         let (status, table) = (bench.wait_stage(db, "Running", "Sync").await?, format!("`{db}`.`s2`"));
         ensure!(status["duplicateRows"] == json!([{"table": table, "rows": "2"}]), "{status}");
-        says(&cutover(&bench, db).await?["warnings"], &[&format!("full copy of {table}: 2")])?;
+        says(&cutover(&bench, db).await?, &[&format!("duplicate keys: 2 of {table}")])?;
         ensure!(bench.target.number(&format!("SELECT id FROM {db}.t WHERE number = 'A-2'")).await? == kept);
     }
     Ok(())
@@ -106,7 +107,7 @@ async fn older_rows_are_replaced_but_not_those_of_another_shard() -> Result<()> 
         start_task(&bench, db, "").await?;
     }
     says(&bench.wait_error("shared").await?, &["60823", "`shared`.`s1`", "key (`number`)"])?;
-    says(&cutover(&bench, "apart").await?, &["the target is ready", "full copy of `apart`.`s2`: 1"])
+    says(&cutover(&bench, "apart").await?, &["The cutover is complete", "duplicate keys: 1 of `apart`.`s2`"])
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -119,7 +120,7 @@ async fn the_workaround_for_a_collision_in_replication_keeps_both_rows() -> Resu
     says(&bench.wait_error("app").await?["Workaround"], &["another shard's and must stay", "extend it"])?;
     bench.at_target(&["ALTER TABLE app.t DROP KEY by_number, ADD UNIQUE (number, id)"]).await?;
     bench.dmctl().ok(&["resume-task", "app"]).await?;
-    says(&cutover(&bench, "app").await?, &["the target is ready"])
+    says(&cutover(&bench, "app").await?, &["The cutover is complete"])
 }
 
 #[tokio::test(flavor = "multi_thread")]

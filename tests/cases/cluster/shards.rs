@@ -129,7 +129,7 @@ async fn one_table_is_suspended_and_resumed() -> Result<()> {
     merge.target_has("SELECT MAX(v) FROM m.alone", &["50".to_owned()]).await?;
     ensure!(rows(&merge.0.target, "SELECT MAX(v) FROM m.single").await? == ["2"]);
     let report = merge.dmctl("cutover merge --dry-run --quiet-time 200ms --timeout 200ms").await?;
-    says(&report["obstacles"], &["tables are detached", "`s1`.`single`"])?;
+    says(&report["checklist"], &["tables are detached", "`s1`.`single`"])?;
     merge.ok("pause-task merge").await?;
     says(&merge.dmctl("binlog-schema update merge s1 single --from-source -s s1").await?, &["is detached"])?;
     let rerouted = std::fs::read_to_string(merge.task_file(&[])?)?.replace("target-schema: m", "target-schema: n");

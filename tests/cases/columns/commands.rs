@@ -113,8 +113,8 @@ async fn validation_repair_table_copy_and_cutover() -> Result<()> {
     shows(&task, "\"synced\":true").await?;
     task.round().await?;
 
-    refused(&task, "cutover t --reverse", "reverse").await?;
-    let report = task.dmctl("cutover t").await?.to_string();
+    refused(&task, "cutover t --block external --reverse", "reverse").await?;
+    let report = task.dmctl("cutover t --block external --quiet-time 200ms").await?.to_string();
     ensure!(report.contains("`app`.`users`.`ssn`") && !report.contains("lacks unique keys"), "{report}");
     it.same("users", "id, name, a").await
 }

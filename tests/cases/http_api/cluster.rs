@@ -37,7 +37,7 @@ async fn a_follower_serves_the_api_over_tls_until_the_leader_is_lost() -> Result
     api.fails(0, "GET cluster/masters", NO_BODY).await?;
     api.fails(38003, "GET tasks", NO_BODY).await?;
     assert_eq!(api.get("dm.json").await?["openapi"], "3.0.3");
-    assert!(api.curl("GET docs", &[]).await?.1.contains("/apis/v1alpha1/commands/Cutover"));
+    assert!(api.curl("GET docs", &[]).await?.1.contains("/apis/v1alpha1/commands/StartCutover"));
     Ok(())
 }
 

@@ -1,6 +1,6 @@
 //! `/apis/v1alpha1`.
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use serde_json::{Value, json};
 
 use super::fixture::{Api, NO_BODY};
@@ -45,11 +45,22 @@ async fn our_commands_validate_and_cut_over() -> Result<()> {
     let (api, _databases) = Api::with_task().await?;
     assert_eq!(call(&api, "POST commands/StartValidation", &json!({"taskName": "shop"})).await?["result"], true);
     assert!(call(&api, "POST commands/ListConfigs", NO_BODY).await?["tasks"]["shop"].is_string());
-    api.expect(400, "POST /apis/v1alpha1/commands/Cutover", &json!({"task": "shop", "dry_run": true})).await?;
-    api.expect(400, "POST /apis/v1alpha1/commands/Cutover?dryRun=true", &json!({"task": "shop"})).await?;
+    let start = "POST /apis/v1alpha1/commands/StartCutover";
+    api.expect(400, start, &json!({"task": "shop", "options": {"rehearsal": true}})).await?;
+    api.expect(400, &format!("{start}?rehearse=true"), &json!({"task": "shop"})).await?;
+    // No caller can make a master run a command.
+    let switch = json!({"task": "shop", "commands": [{"name": "switch", "text": "false"}]});
+    let refused = call(&api, "POST commands/StartCutover", &switch).await?;
+    assert!(refused["msg"].as_str().is_some_and(|it| it.contains("only an attending client")), "{refused}");
 
-    let events = call(&api, "POST commands/Cutover", &json!({"task": "shop", "quietMs": 100})).await?;
-    let last = events.as_array().and_then(|all| all.last()).context("find the report")?;
-    assert_eq!(last["report"]["result"], true, "{last}");
+    let options = json!({"block": "external", "quietMs": 100});
+    let started = call(&api, "POST commands/StartCutover", &json!({"task": "shop", "options": options})).await?;
+    assert_eq!(started["result"], true, "{started}");
+    dm_tests::wait::until("the end of the cutover", std::time::Duration::from_secs(90), || async {
+        let answer = call(&api, "POST commands/FollowCutover", &json!({"task": "shop"})).await?;
+        anyhow::ensure!(answer["cutover"]["stage"] == "Done", "{answer}");
+        Ok(Some(()))
+    })
+    .await?;
     Ok(())
 }

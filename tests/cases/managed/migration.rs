@@ -95,10 +95,10 @@ async fn follow_precheck(shop: &Shop, source: &Server) -> Result<()> {
 
 async fn cut_over(shop: &Shop, source: &Server) -> Result<()> {
     let heartbeats = repeat(source, HEARTBEATS).await?;
-    shop.advises("cutover shop --set-read-only", &["61380", "Amazon RDS"]).await?;
+    shop.advises("cutover shop --block server", &["61380", "Amazon RDS"]).await?;
     // What a parameter group does.
     source.execute_as_root(&["SET GLOBAL read_only = ON"]).await?;
-    let output = shop.cluster.dmctl().run(&["cutover", "shop"]).await?;
+    let output = shop.cluster.dmctl().run(&["cutover", "shop", "--block", "external", "--no-reverse"]).await?;
     ensure!(output.code == Some(0), "{}{}", output.stdout, output.stderr);
     heartbeats.stop().await.map(drop)
 }

@@ -110,6 +110,6 @@ fn a_cutover_from_a_backup_needs_a_decision() {
     let needs_decision =
         |world: &World| world.state.cutover(&task(1)).unwrap().cutover.needs_decision(1, UnixMillis(1 << 40));
     assert!(!needs_decision(&world));
-    world.ok(Command::BumpIncarnation(BumpIncarnation { tasks: RestoredTasks::Keep }));
+    world.ok(Command::BumpIncarnation(BumpIncarnation { tasks: RestoredTasks::Pause }));
     assert!(needs_decision(&world));
 }
