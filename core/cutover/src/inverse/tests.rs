@@ -127,7 +127,7 @@ fn a_name_is_covered_if_and_only_if_its_preimage_is() {
             );
             let expected: BTreeMap<_, _> = kept().map(|(from, to)| (from.clone(), to.clone())).collect();
             assert_eq!(
-                images(&again.expect(&format!("{task:?}\n{inverse:?}")).coverage),
+                images(&again.unwrap_or_else(|_| panic!("{task:?}\n{inverse:?}")).coverage),
                 expected,
                 "{task:?}\n{inverse:?}"
             );
