@@ -55,12 +55,17 @@ pub async fn run(
         copy = TrailingCopy::begin(&ownership, begin.copied.timeline.clone()) => copy?,
     };
     info!(location = %begin.resume.location, low = %begin.resume.low_watermark, "sync begins");
+    let validator = ownership.validator.clone();
     let streams = tokio::select! {
         biased;
         () = stop.requested() => return Ok(UnitEnd::Drained),
         streams = Box::pin(Streams::new(ownership, begin, snapshots, stop)) => streams?,
     };
     let ended = Box::pin(streams.run(&copy)).await;
-    copy.end(&ended, stop).await;
+    // A cutover pauses the task in its outage, and the last write takes time for each table. Without it the copy trails
+    // as after a crash.
+    if !validator.is_urgent() {
+        copy.end(&ended, stop).await;
+    }
     ended
 }
