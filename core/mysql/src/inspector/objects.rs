@@ -22,9 +22,4 @@ impl Inspector {
         }
         Ok(objects)
     }
-
-    /// The first value of a MariaDB sequence that was certainly not given out.
-    pub async fn sequence_value(&mut self, sequence: &TableName) -> Result<Option<i128>> {
-        Ok(self.query(&format!("SELECT next_not_cached_value FROM {sequence}")).await?.pop())
-    }
 }
