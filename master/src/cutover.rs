@@ -45,7 +45,9 @@ pub(crate) async fn supervise(context: Context, stop: CancellationToken) {
 pub(crate) async fn wind_down(context: &Context) {
     let Some(leading) = context.leading.borrow().clone() else { return };
     for record in leading.cluster.local().cutovers() {
-        if record.cutover.step.is_some_and(Step::precedes_commit) && !record.cutover.needs_decision(leading.token.term, clock::wall()) {
+        if record.cutover.step.is_some_and(Step::precedes_commit)
+            && !record.cutover.needs_decision(leading.token.term, clock::wall())
+        {
             let _refused = run::propose(&leading, &record.cutover, Event::Undo(Cause::LeaderChanged)).await;
         }
     }

@@ -298,7 +298,9 @@ impl Coded for Error {
                 Level::High,
                 "If the application uses the source again, run `dmctl cutover TASK --abandon` on the cluster that made the cutover. To migrate anew, empty the target, and run `start-task --remove-meta`.",
             ),
-            Self::NoCutover { .. } => master(61606, Level::Medium, "Check the name, or run `dmctl cutover TASK --dry-run`."),
+            Self::NoCutover { .. } => {
+                master(61606, Level::Medium, "Check the name, or run `dmctl cutover TASK --dry-run`.")
+            }
             Self::SharedTable { .. } => master(
                 60943,
                 Level::High,

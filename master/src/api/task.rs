@@ -108,7 +108,11 @@ impl Unfenced {
 }
 
 /// For a caller that holds the task's latch.
-pub(crate) async fn pause(context: &Context, leading: &Arc<LeaderState>, ids: &[SubtaskId]) -> Result<Vec<SourceOutcome>, Error> {
+pub(crate) async fn pause(
+    context: &Context,
+    leading: &Arc<LeaderState>,
+    ids: &[SubtaskId],
+) -> Result<Vec<SourceOutcome>, Error> {
     let revision = set_stage(leading, ids, DesiredStage::Paused).await?;
     let state = leading.cluster.local();
     // without an owner it cannot run; it is paused as soon as the last epoch is fenced

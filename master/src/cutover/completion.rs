@@ -95,7 +95,11 @@ pub(super) async fn watch(run: &Run<'_>, record: &CutoverRecord, point: &CommitP
     let began_at = cutover.entered_at(Step::Watch).unwrap_or_default();
     let is_over = || clock::wall().0.abs_diff(began_at.0) >= cutover.options.watch_ms;
     let is_going_back = || {
-        run.leading.cluster.local().way_back(record).is_some_and(|back| back.has_entered(Step::Prepare) && back.undo.is_none())
+        run.leading
+            .cluster
+            .local()
+            .way_back(record)
+            .is_some_and(|back| back.has_entered(Step::Prepare) && back.undo.is_none())
     };
     let mut watch = None;
     loop {

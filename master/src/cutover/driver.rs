@@ -75,7 +75,10 @@ pub(super) async fn on_command_failed(
 ) -> std::result::Result<(), Error> {
     let finding = Finding::new(Severity::Fatal, &Problem::Command { command: command.as_str(), reason });
     if command != TrafficCommand::Pause {
-        context.cutovers.waiting_for(&cutover.task, cutover.id).send_replace(format!("a retry, because {}", finding.text));
+        context
+            .cutovers
+            .waiting_for(&cutover.task, cutover.id)
+            .send_replace(format!("a retry, because {}", finding.text));
     } else if cutover.step == Some(Step::PauseTraffic) {
         run::propose(leading, cutover, Event::Found(vec![finding])).await?;
         run::propose(leading, cutover, Event::Undo(Cause::Failed(Step::PauseTraffic))).await?;

@@ -41,7 +41,10 @@ impl TaskStatus for LocalStatus<'_> {
         let view = StateView::Fresh { state: self.leading.cluster.local(), leading: self.leading.clone() };
         let request = pb::QueryStatusListRequest { name: self.task.to_string(), sources: Vec::new() };
         let status = api::status::query(self.context, &view, request);
-        status.unwrap_or_else(|error| pb::QueryStatusListResponse { msg: Chain(&error).to_string(), ..Default::default() })
+        status.unwrap_or_else(|error| pb::QueryStatusListResponse {
+            msg: Chain(&error).to_string(),
+            ..Default::default()
+        })
     }
 
     async fn compare_idle(&self, id: &dm_model::SubtaskId) -> Result<()> {
@@ -62,7 +65,8 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     migration.say("the comparison of schemas, objects, accounts and settings");
     let inventory = Box::pin(Inventory::read(migration)).await?;
     let state = status.leading.cluster.local();
-    let (target_restrictions, of_target) = Box::pin(dm_write_block::survey_target(migration, inherited(&state, migration))).await?;
+    let (target_restrictions, of_target) =
+        Box::pin(dm_write_block::survey_target(migration, inherited(&state, migration))).await?;
     let own_locks = target_restrictions.iter().filter_map(|restriction| match restriction {
         Restriction::LockedAccount(account) => Some(account.clone()),
         Restriction::ReadOnly | Restriction::SuperReadOnly | Restriction::DisabledEvent { .. } => None,
@@ -79,7 +83,8 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     let writers = Item::new(Topic::Writers, survey.item.summary, [survey.item.findings, of_target].concat());
     let mut items = [vec![data.item, writers, way_back.item], review.items].concat();
     items.sort_by_key(|item| item.topic);
-    let running = state.subtasks_of_task(&migration.task).filter(|it| it.desired_stage == DesiredStage::Running && !it.finished);
+    let running =
+        state.subtasks_of_task(&migration.task).filter(|it| it.desired_stage == DesiredStage::Running && !it.finished);
     Ok(Evaluation {
         checklist: Checklist { items, accepted: migration.options.accepted.clone() },
         tables: data.tables,

@@ -53,7 +53,8 @@ pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
         dm_cutover_proof::request_round(migration).await?;
     }
     // The comparison can take hours, so the other items get the chance to block first.
-    let mut evaluation = Box::pin(evaluate(&status, migration, data(&status, migration, Effort::Stored).await?)).await?;
+    let mut evaluation =
+        Box::pin(evaluate(&status, migration, data(&status, migration, Effort::Stored).await?)).await?;
     if only_data_remains(&evaluation.checklist) {
         evaluation = Box::pin(evaluate(&status, migration, data(&status, migration, Effort::Compare).await?)).await?;
     }

@@ -26,10 +26,15 @@ impl Coded for Problem {
             Self::Task { .. } => (60548, "Remove the cause; `dmctl query-status` may show more about it."),
             Self::Reconfigured => (61602, "Repeat the command."),
             Self::Unfenced { .. } => (60972, "KILL that connection."),
-            Self::TooLarge { .. } => (61603, "Create the views and routines in the target yourself, and repeat the command."),
+            Self::TooLarge { .. } => {
+                (61603, "Create the views and routines in the target yourself, and repeat the command.")
+            }
             Self::Command { .. } => (61604, "Correct the command, and try it with `dmctl cutover TASK --rehearse`."),
             Self::DeadTarget { .. } => (61582, "Run `dmctl cutover TASK --fall-back`, which does not need the target."),
-            Self::Refused { .. } => (61605, "If the application needs it, adapt its part of the objects or restore-source script, and run that."),
+            Self::Refused { .. } => (
+                61605,
+                "If the application needs it, adapt its part of the objects or restore-source script, and run that.",
+            ),
         };
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
     }

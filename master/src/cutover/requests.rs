@@ -127,7 +127,8 @@ pub(crate) async fn follow(
     let mut response = answer(context, leading, &request.task)?;
     if request.with_files {
         let scripts = record.cutover.files.iter().filter_map(|(name, text)| Some((name.strip_suffix(".sql")?, text)));
-        response.scripts = scripts.map(|(name, text)| pb::CutoverScript { name: name.to_owned(), text: text.clone() }).collect();
+        response.scripts =
+            scripts.map(|(name, text)| pb::CutoverScript { name: name.to_owned(), text: text.clone() }).collect();
         let report = record.cutover.files.get(VALIDATION).and_then(|text| BASE64_STANDARD.decode(text).ok());
         response.validation = report.and_then(|bytes| pb::ValidationReportResponse::decode(bytes.as_slice()).ok());
     }
@@ -156,7 +157,8 @@ pub(crate) async fn operate(
     if request.id != 0 && request.id != cutover.id.0 {
         return Err(refused(Refusal::Outdated));
     }
-    let command = || TrafficCommand::parse(&request.command).ok_or_else(|| bad("traffic command", request.command.clone()));
+    let command =
+        || TrafficCommand::parse(&request.command).ok_or_else(|| bad("traffic command", request.command.clone()));
     let event = match request.op() {
         CutoverOp::InvalidCutoverOp => return Err(bad("operation", request.op.to_string()).into()),
         CutoverOp::AbortCutover => Event::Undo(Cause::Cancelled),
@@ -227,12 +229,17 @@ fn existing_task(state: &State, name: &str) -> Result<TaskName, ApiError> {
 /// The commands of the master's configuration, or else those that the caller will run.
 fn traffic(context: &Context, request: &pb::StartCutoverRequest) -> Result<Traffic, Error> {
     match (context.traffic.get(&request.task), request.commands.first()) {
-        (Some(_), Some(_)) => Err(bad("traffic command", "the master's configuration has commands for this task".to_owned())),
-        (None, Some(_)) if !request.attended => Err(bad("traffic command", "only an attending client can run one".to_owned())),
-        // The texts stay in the configuration file.
-        (Some(own), None) => {
-            Ok(Traffic { runner: Runner::Master, commands: own.commands.keys().map(|it| (*it, String::new())).collect() })
+        (Some(_), Some(_)) => {
+            Err(bad("traffic command", "the master's configuration has commands for this task".to_owned()))
         }
+        (None, Some(_)) if !request.attended => {
+            Err(bad("traffic command", "only an attending client can run one".to_owned()))
+        }
+        // The texts stay in the configuration file.
+        (Some(own), None) => Ok(Traffic {
+            runner: Runner::Master,
+            commands: own.commands.keys().map(|it| (*it, String::new())).collect(),
+        }),
         (None, _) => {
             let commands = request.commands.iter().map(|pb::TrafficCommand { name, text }| {
                 Ok((TrafficCommand::parse(name).ok_or_else(|| bad("traffic command", name.clone()))?, text.clone()))

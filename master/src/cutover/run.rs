@@ -42,7 +42,11 @@ pub(super) async fn propose(leading: &LeaderState, cutover: &Cutover, event: Eve
 }
 
 /// The files of the task's subtasks as they are now.
-pub(super) fn files_of(context: &Context, state: &State, task: &TaskName) -> std::result::Result<Vec<SubtaskFiles>, Error> {
+pub(super) fn files_of(
+    context: &Context,
+    state: &State,
+    task: &TaskName,
+) -> std::result::Result<Vec<SubtaskFiles>, Error> {
     let files = state.subtasks_of_task(task).filter_map(|subtask| Some((subtask, state.source(&subtask.id.source)?)));
     let files = files.map(|(subtask, source)| {
         let from = config_of(context, state, &subtask.id)?.from;
@@ -92,7 +96,8 @@ impl Run<'_> {
         let mut offset = 0;
         while offset < text.len() {
             let end = (offset + PART_BYTES..text.len()).find(|end| text.is_char_boundary(*end)).unwrap_or(text.len());
-            self.propose(Event::File { name: name.to_owned(), offset, text: Secret(text[offset..end].to_owned()) }).await?;
+            self.propose(Event::File { name: name.to_owned(), offset, text: Secret(text[offset..end].to_owned()) })
+                .await?;
             offset = end;
         }
         Ok(())
@@ -117,12 +122,14 @@ impl Run<'_> {
     /// `stop-task` if the task exists. Also removes `source`, unless a task uses it.
     pub(super) async fn stop_task(&self, task: &TaskName, source: &str) -> Result<()> {
         if self.leading.cluster.local().task(task).is_some() {
-            let request = pb::OperateTaskRequest { op: pb::TaskOp::Delete.into(), name: task.to_string(), ..Default::default() };
+            let request =
+                pb::OperateTaskRequest { op: pb::TaskOp::Delete.into(), name: task.to_string(), ..Default::default() };
             let stopped = Box::pin(api::task::operate(self.context, self.leading, request)).await;
             succeeded("stop the task", stopped.map(|it| it.sources))?;
         }
         let state = self.leading.cluster.local();
-        let unused = state.sources().find(|it| it.id.as_str() == source && state.subtasks_of_source(&it.id).next().is_none());
+        let unused =
+            state.sources().find(|it| it.id.as_str() == source && state.subtasks_of_source(&it.id).next().is_none());
         if let Some(source) = unused {
             self.leading.propose(Command::DeleteSource(DeleteSource { source: source.id.clone() })).await?;
         }
@@ -148,7 +155,10 @@ impl Run<'_> {
 }
 
 /// Fails if a request, or its part on any source, has failed.
-pub(super) fn succeeded(action: &'static str, outcome: std::result::Result<Vec<SourceOutcome>, ApiError>) -> Result<()> {
+pub(super) fn succeeded(
+    action: &'static str,
+    outcome: std::result::Result<Vec<SourceOutcome>, ApiError>,
+) -> Result<()> {
     let outcome = outcome.and_then(api::task::lifecycle::require_success);
     outcome.map_err(|error| Failure::from(Problem::Task { action, reason: dm_model::error::Chain(&error).to_string() }))
 }

@@ -8,7 +8,11 @@ use std::time::Duration;
 
 use dm_config::db::DbConfig;
 use dm_cutover::rollback_plan::{reverse_name, reverse_source_id};
-use dm_cutover_machine::{Event, checklist::{Finding, Severity}, plan::Program};
+use dm_cutover_machine::{
+    Event,
+    checklist::{Finding, Severity},
+    plan::Program,
+};
 use dm_inventory::Result;
 use dm_mysql::{inspector::Inspector, text::literal};
 use tokio::time::{Instant, sleep};
@@ -65,14 +69,19 @@ async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector>
                 Err(error) if matches!(error.number(), Some(NOT_SUPPORTED | PROHIBITED)) => true,
                 is_held => is_held?,
             };
-        let holder: Option<u64> =
-            if is_held { None } else { session.query(&format!("SELECT IS_USED_LOCK({})", literal(&lock))).await?.pop().flatten() };
+        let holder: Option<u64> = if is_held {
+            None
+        } else {
+            session.query(&format!("SELECT IS_USED_LOCK({})", literal(&lock))).await?.pop().flatten()
+        };
         // Before the kill, too: a deposed leader must not end the session of its successor.
         run.propose(Event::Found(Vec::new())).await?;
         match holder {
             None if is_held => return Ok(session),
             None => {}
-            Some(holder) if began.elapsed() > KILL_LIMIT => return Err(Problem::Unfenced { server: address, holder }.into()),
+            Some(holder) if began.elapsed() > KILL_LIMIT => {
+                return Err(Problem::Unfenced { server: address, holder }.into());
+            }
             Some(holder) => drop(session.try_execute(&format!("KILL {holder}"), "end a connection").await?),
         }
         sleep(KILL_POLL).await;

@@ -39,7 +39,11 @@ pub(super) fn of(context: &Context, state: &State, record: &CutoverRecord, term:
         cause: cutover.undo.as_ref().map(cause_name).unwrap_or_default().to_owned(),
         superseded: cutover.is_committed() && state.cutover_in_force(&cutover.task).is_none(),
         steps: steps(cutover, now),
-        waiting_for: if cutover.step.is_none() && cutover.is_settled() { String::new() } else { waiting_for(context, cutover) },
+        waiting_for: if cutover.step.is_none() && cutover.is_settled() {
+            String::new()
+        } else {
+            waiting_for(context, cutover)
+        },
         outage_began_at: began_at.map_or(0, |it| it.0),
         downtime_ms: began_at.map_or(0, |it| elapsed_ms(it, cutover.outage_ended_at.unwrap_or(now))),
         in_outage: began_at.is_some() && cutover.outage_ended_at.is_none(),
@@ -141,7 +145,11 @@ fn steps(cutover: &Cutover, now: UnixMillis) -> Vec<pb::CutoverStep> {
             Some(ended_at) => (if failed == Some(step) { "failed" } else { "done" }, ended_at),
             None => ("running", now),
         };
-        steps.push(pb::CutoverStep { began_at: began_at.0, duration_ms: elapsed_ms(began_at, ended_at), ..shown(step, state) });
+        steps.push(pb::CutoverStep {
+            began_at: began_at.0,
+            duration_ms: elapsed_ms(began_at, ended_at),
+            ..shown(step, state)
+        });
     }
     steps.extend(cutover.expected_steps().into_iter().map(|step| shown(step, "waiting")));
     steps
@@ -149,7 +157,9 @@ fn steps(cutover: &Cutover, now: UnixMillis) -> Vec<pb::CutoverStep> {
 
 fn sources(record: &CutoverRecord) -> Vec<pb::CutoverSource> {
     let cutover = &record.cutover;
-    let lasts = |it: &&Restriction| cutover.has_entered(Step::Block) && (**it != Restriction::SuperReadOnly || !cutover.has_entered(Step::Reverse));
+    let lasts = |it: &&Restriction| {
+        cutover.has_entered(Step::Block) && (**it != Restriction::SuperReadOnly || !cutover.has_entered(Step::Reverse))
+    };
     let sources = record.subtasks.iter().map(|files| {
         let block = cutover.plan.blocks.iter().find(|block| block.source == files.source);
         let end = cutover.commit_point.as_ref().and_then(|point| point.sources.get(&files.source)).map(|(_, end)| end);
@@ -157,7 +167,12 @@ fn sources(record: &CutoverRecord) -> Vec<pb::CutoverSource> {
             source: files.source.to_string(),
             address: files.address.clone(),
             block: block.map(|it| it.kind.as_str()).unwrap_or_default().to_owned(),
-            restrictions: block.iter().flat_map(|it| &it.restrictions).filter(lasts).map(dm_write_block::describe).collect(),
+            restrictions: block
+                .iter()
+                .flat_map(|it| &it.restrictions)
+                .filter(lasts)
+                .map(dm_write_block::describe)
+                .collect(),
             binlog: end.map(|it| it.position.to_string()).unwrap_or_default(),
             binlog_gtid: end.and_then(|it| it.gtid.as_ref()).map(ToString::to_string).unwrap_or_default(),
         }
@@ -169,16 +184,28 @@ fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
     let (target, pause) = (&status.target, seconds(status.downtime_ms));
     let has_lost_writes = cutover.findings.iter().any(|it| it.severity == Severity::Fatal);
     let state = match (&cutover.undo, cutover.stage()) {
-        (None, _) if status.superseded => "The application was moved to the target, and has moved back since.".to_owned(),
-        (None, Stage::Blocking) => "Writes are blocked, and the outcome is open. Do not move the application yet.".to_owned(),
+        (None, _) if status.superseded => {
+            "The application was moved to the target, and has moved back since.".to_owned()
+        }
+        (None, Stage::Blocking) => {
+            "Writes are blocked, and the outcome is open. Do not move the application yet.".to_owned()
+        }
         (None, Stage::Committed | Stage::Done) if has_lost_writes => {
-            format!("The application belongs on the target {target}, but the former source has changed since the cutover.")
+            format!(
+                "The application belongs on the target {target}, but the former source has changed since the cutover."
+            )
         }
-        (None, Stage::Committed) => format!("The cutover is committed: the application belongs on the target {target}."),
+        (None, Stage::Committed) => {
+            format!("The cutover is committed: the application belongs on the target {target}.")
+        }
         (None, Stage::Done) => {
-            format!("The cutover is complete: the application belongs on the target {target}. Writes were paused for {pause}.")
+            format!(
+                "The cutover is complete: the application belongs on the target {target}. Writes were paused for {pause}."
+            )
         }
-        (None, Stage::Preparing | Stage::Undoing | Stage::Undone) => format!("The application still writes to the source {}.", source_addresses(status)),
+        (None, Stage::Preparing | Stage::Undoing | Stage::Undone) => {
+            format!("The application still writes to the source {}.", source_addresses(status))
+        }
         (Some(cause), stage) => {
             let reason = match cause {
                 Cause::NotReady => "The checklist blocks the cutover.".to_owned(),
@@ -199,7 +226,9 @@ fn summary(cutover: &Cutover, status: &pb::CutoverStatus) -> String {
             let side = match stage {
                 Stage::Undone if !cutover.has_entered(Step::Prepare) => "Nothing was changed",
                 Stage::Undone => "The source is writable",
-                Stage::Preparing | Stage::Blocking | Stage::Committed | Stage::Done | Stage::Undoing => "It is being undone",
+                Stage::Preparing | Stage::Blocking | Stage::Committed | Stage::Done | Stage::Undoing => {
+                    "It is being undone"
+                }
             };
             format!("{reason} {side}, and the application belongs on the source {}.", source_addresses(status))
         }
@@ -246,7 +275,8 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
         return steps;
     }
     if let Some(command) = cutover.outstanding.first().map(|it| it.as_str()).filter(|_| !status.master_runs_commands) {
-        let msg = format!("The {command} command is outstanding. If its dmctl is gone, run it yourself, and report that:");
+        let msg =
+            format!("The {command} command is outstanding. If its dmctl is gone, run it yourself, and report that:");
         advise(&msg, own(&format!(" --done {command}")));
     }
     match (&cutover.undo, cutover.stage()) {
@@ -254,7 +284,9 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
             if !cutover.options.traffic.commands.contains_key(&TrafficCommand::Switch) {
                 advise(&format!("Point the application to the target, {}.", status.target), String::new());
             }
-            if status.scripts.iter().any(|name| name == "object-grants") && cutover.checklist.accepted.contains(&Topic::Accounts) {
+            if status.scripts.iter().any(|name| name == "object-grants")
+                && cutover.checklist.accepted.contains(&Topic::Accounts)
+            {
                 advise("Run the object-grants script in the target.", String::new());
             }
             if !status.reverse_task.is_empty() {
@@ -262,7 +294,10 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
                 advise("To go back if the target is dead:", own(" --fall-back"));
                 advise("To retire the former source:", format!("dmctl stop-task {back}"));
             } else if offers(CutoverOp::AddReverse) {
-                advise("To keep the former source current, for as long as the target has its binlog:", own(" --reverse"));
+                advise(
+                    "To keep the former source current, for as long as the target has its binlog:",
+                    own(" --reverse"),
+                );
             } else if let Some(advice) = cutover.files.get(WAY_BACK).filter(|_| cutover.plan.reverse.is_none()) {
                 advise(advice, String::new());
             }
@@ -271,8 +306,8 @@ fn next_steps(record: &CutoverRecord, status: &pb::CutoverStatus) -> Vec<pb::Cut
             }
         }
         (Some(Cause::Abandoned | Cause::FellBack), Stage::Undone) => {
- advise(&format!("Point the application to the source, {}.", source_addresses(status)), String::new());
-},
+            advise(&format!("Point the application to the source, {}.", source_addresses(status)), String::new());
+        }
         (Some(Cause::TimedOut { .. }), Stage::Undone) => {
             advise("Remove the cause or raise --max-downtime, and measure the pause:", own(" --rehearse"));
         }

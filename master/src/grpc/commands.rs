@@ -10,8 +10,7 @@ use tonic::{Request, Response, Status};
 use super::{
     ApiService, READ_LIMIT, StateLookup,
     audit::{self, Audit},
-    check_size,
-    is_unreachable, marked, member_config, no_leader,
+    check_size, is_unreachable, marked, member_config, no_leader,
     response::{DmRequest, respond},
 };
 use crate::{

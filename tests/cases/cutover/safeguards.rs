@@ -29,7 +29,8 @@ async fn a_write_of_root_undoes_the_cutover_before_its_commit_point_and_is_repor
     reader.query_drop("SELECT * FROM moved.book").await?;
     let late_write = async {
         let waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%metadata lock'";
-        wait::until("the trigger", SOON, || async { Ok((env.target.number(waiting).await? > 0).then_some(())) }).await?;
+        wait::until("the trigger", SOON, || async { Ok((env.target.number(waiting).await? > 0).then_some(())) })
+            .await?;
         env.maria.execute_as_root(&["INSERT INTO lib.audit VALUES (100, 0)"]).await?;
         anyhow::Ok(reader.query_drop("COMMIT").await?)
     };

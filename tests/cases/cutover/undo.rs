@@ -77,7 +77,10 @@ async fn the_outage_ends_at_its_limit_and_when_dmctl_or_the_only_master_is_lost(
     let limited = async {
         let report = env.json("cutover lib --max-downtime 5s").await?;
         let summary = report["msg"].as_str().unwrap_or_default();
-        ensure!(summary.contains("limit of 5 s") && summary.contains("metadata lock") && summary.contains("log_book"), "{report}");
+        ensure!(
+            summary.contains("limit of 5 s") && summary.contains("metadata lock") && summary.contains("log_book"),
+            "{report}"
+        );
         Ok(())
     };
     let undone = async {
@@ -147,11 +150,14 @@ async fn the_next_leader_undoes_a_cutover_before_its_commit_point_and_finishes_i
     exits(dmctl, 0, "dmctl cutover lib-back")?;
     ensure!(!application_writes(&env.maria, "lib").await? && application_writes(&env.target, "moved").await?);
     converges(&env).await?;
-    ensure!(env.json("cutover lib --forget").await?["msg"].as_str().is_some_and(|it| it.contains("stop that task first")));
+    ensure!(
+        env.json("cutover lib --forget").await?["msg"].as_str().is_some_and(|it| it.contains("stop that task first"))
+    );
 
     // The trigger of the cutover's time no longer fits the source, which must become writable nevertheless.
     env.target.execute(&["DROP TRIGGER moved.log_book", "RENAME TABLE moved.book TO moved.volume"]).await?;
-    wait::until("the RENAME", SOON, || async { env.maria.number("SELECT COUNT(*) FROM lib.volume").await.map(Some) }).await?;
+    wait::until("the RENAME", SOON, || async { env.maria.number("SELECT COUNT(*) FROM lib.volume").await.map(Some) })
+        .await?;
     env.target.kill();
     let report = env.json("cutover lib --fall-back --yes").await?;
     ensure!(report["result"] == true && report["cutover"]["findings"][0]["code"] == 61605, "{report}");

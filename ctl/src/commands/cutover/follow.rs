@@ -3,7 +3,11 @@
 //! Polling, the user's commands and the reaction to Ctrl-C run side by side, so that none delays another: the leader
 //! undoes a cutover whose client stops polling.
 
-use std::{convert::Infallible, io, time::{Duration, Instant}};
+use std::{
+    convert::Infallible,
+    io,
+    time::{Duration, Instant},
+};
 
 use anyhow::Result;
 use dm_proto::pb::{CutoverOp, CutoverStage, CutoverStatus, FollowCutoverRequest, OperateCutoverRequest};

@@ -12,7 +12,10 @@ pub enum Cause {
     /// A step or the pause command has failed; the findings say why.
     Failed(Step),
     /// `--max-downtime` has passed.
-    TimedOut { step: Step, waiting_for: String },
+    TimedOut {
+        step: Step,
+        waiting_for: String,
+    },
     Cancelled,
     ClientGone,
     LeaderChanged,

@@ -24,9 +24,16 @@ pub enum Event {
     /// Appends to the programs of the plan. All of them may not fit into one log entry.
     Programs(Vec<Program>),
     /// Stores a part of a file. Offset 0 replaces the file.
-    File { name: String, offset: usize, text: Secret },
+    File {
+        name: String,
+        offset: usize,
+        text: Secret,
+    },
     /// The result of [`Step::Check`]. The cutover continues only if the checklist is ready.
-    Checked { checklist: Checklist, plan: Plan },
+    Checked {
+        checklist: Checklist,
+        plan: Plan,
+    },
     /// The result of [`Step::HandOver`]: the commit point. It undoes a rehearsal.
     Commit(CommitPoint),
     /// The result of any other step.
@@ -94,7 +101,11 @@ impl Cutover {
             Event::Checked { checklist, plan } => {
                 at(Step::Check)?;
                 (self.checklist, self.plan) = (checklist, Arc::new(plan));
-                if self.checklist.is_ready() { self.complete(Step::Check, now) } else { self.undo(Cause::NotReady, now) }
+                if self.checklist.is_ready() {
+                    self.complete(Step::Check, now)
+                } else {
+                    self.undo(Cause::NotReady, now)
+                }
             }
             Event::Commit(point) => {
                 at(Step::HandOver)?;

@@ -33,7 +33,9 @@ fn success(step: Step) -> Event {
     let (source_id, file) = (SourceId::parse("back").unwrap(), String::new());
     let reverse = Some(ReverseTask { source_id, source_file: file.clone(), task_file: file });
     match step {
-        Step::Check => Event::Checked { checklist: checklist(Topic::Data, &[]), plan: Plan { reverse, ..Plan::default() } },
+        Step::Check => {
+            Event::Checked { checklist: checklist(Topic::Data, &[]), plan: Plan { reverse, ..Plan::default() } }
+        }
         Step::PauseTraffic => Event::CommandSucceeded(TrafficCommand::Pause),
         Step::HandOver => Event::Commit(CommitPoint { target: Some(Location::default()), ..CommitPoint::default() }),
         step => Event::Completed(step),
@@ -54,7 +56,8 @@ fn steps(cutover: &Cutover) -> String {
 #[test]
 fn no_sequence_of_events_makes_both_sides_writable_or_strands_the_traffic() {
     use Step::*;
-    let all = [Check, Prepare, PauseTraffic, Block, Drain, HandOver, Open, Finish, Reverse, Watch, Restore, Unblock, Revert];
+    let all =
+        [Check, Prepare, PauseTraffic, Block, Drain, HandOver, Open, Finish, Reverse, Watch, Restore, Unblock, Revert];
     let mut events: Vec<Event> = all.into_iter().flat_map(|step| [success(step), Event::Completed(step)]).collect();
     events.extend(TrafficCommand::ALL.map(Event::CommandSucceeded));
     events.extend([Cause::Cancelled, Cause::Abandoned, Cause::FellBack].map(Event::Undo));

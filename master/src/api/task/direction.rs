@@ -24,7 +24,9 @@ pub(super) fn check_start(state: &State, task: &TaskName, file: &str) -> Result<
 pub(super) fn check_resume(state: &State, task: &TaskName) -> Result<(), Error> {
     check_start(state, task, state.task(task).map_or("", |it| it.config.as_str()))?;
     // The target may have the triggers.
-    if state.cutover(task).is_some_and(|it| it.cutover.has_entered(Step::HandOver) && it.cutover.step.is_some_and(|step| step != Step::Watch)) {
+    if state.cutover(task).is_some_and(|it| {
+        it.cutover.has_entered(Step::HandOver) && it.cutover.step.is_some_and(|step| step != Step::Watch)
+    }) {
         return Err(Rejection::CutoverRunning { task: task.clone() }.into());
     }
     Ok(())

@@ -115,7 +115,8 @@ pub(super) fn of_request(method: &str, request: &[u8]) -> Option<Summary> {
             name => flags.push(format!("--{} {text}", kebab_case(name)).trim_end().to_owned()),
         }
     }
-    let is_preview = NEED_CONFIRMATION.contains(&verb.as_str()) && flags.extract_if(.., |it| it == "--confirmed").count() == 0;
+    let is_preview =
+        NEED_CONFIRMATION.contains(&verb.as_str()) && flags.extract_if(.., |it| it == "--confirmed").count() == 0;
     // The files of a cutover contain password hashes.
     if LISTINGS.contains(&verb.as_str()) || is_preview || (method == "follow_cutover" && flags.is_empty()) {
         return None;

@@ -58,7 +58,8 @@ impl State {
 
     /// The cutover that has moved the application to the task's target, unless the application has moved back since.
     pub fn cutover_in_force(&self, task: &TaskName) -> Option<&Arc<CutoverRecord>> {
-        self.cutover(task).filter(|it| it.cutover.is_committed() && !self.way_back(it).is_some_and(Cutover::is_committed))
+        self.cutover(task)
+            .filter(|it| it.cutover.is_committed() && !self.way_back(it).is_some_and(Cutover::is_committed))
     }
 }
 
@@ -98,7 +99,9 @@ impl Transition for AdvanceCutover {
         let record = change.state.cutover(&task).filter(|it| it.cutover.id == id).ok_or(refused(Refusal::Outdated))?;
         // Only one direction may change the servers.
         let mut displaced = None;
-        if let Some(back) = change.state.way_back(record).filter(|_| matches!(event, Event::Undo(_) | Event::AddReverse)) {
+        if let Some(back) =
+            change.state.way_back(record).filter(|_| matches!(event, Event::Undo(_) | Event::AddReverse))
+        {
             if back.is_committed() {
                 return Err(refused(Refusal::NotCommitted));
             }

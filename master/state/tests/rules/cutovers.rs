@@ -12,7 +12,14 @@ use super::*;
 /// Tasks 1 and 2 are each other's reverse task.
 fn begin(t: usize) -> Command {
     let (options, subtasks, target_address) = (Options::default(), vec![], String::new());
-    Command::BeginCutover(BeginCutover { task: task(t), opposite: task(3 - t), term: 1, options, subtasks, target_address })
+    Command::BeginCutover(BeginCutover {
+        task: task(t),
+        opposite: task(3 - t),
+        term: 1,
+        options,
+        subtasks,
+        target_address,
+    })
 }
 
 impl World {

@@ -31,7 +31,8 @@ pub(super) fn examples(fill: &Fill) -> Vec<Command> {
         target_address: text(),
     };
     let finding = Finding { severity: Severity::Blocks, code: 7, text: text(), fix: text(), command: text() };
-    let checklist = Checklist { items: vec![Item::new(Topic::Data, text(), vec![finding])], accepted: [Topic::Data].into() };
+    let checklist =
+        Checklist { items: vec![Item::new(Topic::Data, text(), vec![finding])], accepted: [Topic::Data].into() };
     let account = Account { user: text(), host: text() };
     let restrictions = vec![Restriction::ReadOnly, Restriction::LockedAccount(account.clone())];
     let block = WriteBlock { source: source(1), kind: BlockKind::Server, restrictions, writers: vec![account] };
