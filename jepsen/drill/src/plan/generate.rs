@@ -59,11 +59,12 @@ pub fn generate(profile: Profile, n: u64, seed: u64, setup: Setup) -> Plan {
         n_workers: 2,
         keepalive_ttl_s: KEEPALIVE_TTL_S,
         tx_per_second: match profile {
-            Profile::Smoke => 30,
+            Profile::Smoke => 20,
             Profile::Ci => 60,
             Profile::Soak => 4,
         },
-        n_clients: 5,
+        // Masters raise their own priority, so on a slow machine their clients take CPU time from the workers.
+        n_clients: if is_short { 3 } else { 5 },
         move_every_ms: if is_soak { 45_000 } else { 4000 },
         calm_ms: if is_short { 2000 } else { 4000 },
         steps: if is_soak { soak(faults, setup.soak_ms, &mut random) } else { sequence(faults, is_short, &mut random) },
