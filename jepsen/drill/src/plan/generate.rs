@@ -63,7 +63,7 @@ pub fn generate(profile: Profile, n: u64, seed: u64, setup: Setup) -> Plan {
             Profile::Ci => 60,
             Profile::Soak => 4,
         },
-        // Masters raise their own priority, so on a slow machine their clients take CPU time from the workers.
+        // The masters run at a higher priority, so on a slow machine their clients take CPU time from the workers.
         n_clients: if is_short { 3 } else { 5 },
         move_every_ms: if is_soak { 45_000 } else { 4000 },
         calm_ms: if is_short { 2000 } else { 4000 },
