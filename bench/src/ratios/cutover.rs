@@ -81,7 +81,10 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
 }
 
 async fn start_servers(n_tables: u32) -> Result<[Server; 2]> {
-    let start = |id| Server::start(ServerKind::MySql, ServerOptions::default().with_server_id(id).with_flush(1));
+    // MySQL's default redo log instead of the test kit's, and caches that hold the tables.
+    let options = ServerOptions::default().with_flush(1).with("--innodb-redo-log-capacity=100M");
+    let options = options.with("--innodb-buffer-pool-size=256M").with("--table-open-cache=16000");
+    let start = |id| Server::start(ServerKind::MySql, options.clone().with_server_id(id));
     let (source, target) = tokio::try_join!(start(1), start(2))?;
     for server in [&source, &target] {
         let account = ["CREATE USER app IDENTIFIED BY 'app'", "GRANT SELECT, INSERT ON app.* TO app"];

@@ -24,6 +24,8 @@ use crate::{
 
 /// The target is close behind if it takes no longer than this to validate what the sources have at one moment.
 const CLOSE_BEHIND: Duration = Duration::from_millis(100);
+/// After so many attempts that came no closer, the outage begins anyway. A single one is often just a burst of writes.
+const MAX_SETBACKS: u32 = 10;
 
 /// The connections and counters that the outage needs.
 pub struct Drain {
@@ -56,14 +58,12 @@ impl Drain {
         counters.read_sources().await?;
         catch_up(&mut proof, migration, cluster).await?;
         counters.raise_in_advance(migration, target).await?;
-        let mut last = Duration::MAX;
-        loop {
+        let (mut shortest, mut n_setbacks) = (Duration::MAX, 0);
+        while shortest > CLOSE_BEHIND && n_setbacks < MAX_SETBACKS {
             let began = Instant::now();
             catch_up(&mut proof, migration, cluster).await?;
-            let took = began.elapsed();
-            if took <= CLOSE_BEHIND || took >= std::mem::replace(&mut last, took) {
-                break;
-            }
+            n_setbacks += u32::from(began.elapsed() >= shortest);
+            shortest = shortest.min(began.elapsed());
         }
         require_equal(&mut proof, migration, inventory).await?;
         Ok(Self { proof, counters })
