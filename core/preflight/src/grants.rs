@@ -198,7 +198,7 @@ impl Account {
                 add(Level::Global, &[PROCESS]);
             }
             Duty::CreateTables => {
-                add(Level::Scratch, &[&["CREATE"], &["DROP"]]);
+                add(Level::Scratch, &[&["CREATE"], &["DROP"], &["REFERENCES"]]);
                 add(Level::Global, if facts.generates_primary_keys { &[SESSION_VARIABLES] } else { &[] });
                 // The tables of DDL jobs.
                 add(Level::System, if facts.is_tidb { &[SELECT] } else { &[] });

@@ -8,6 +8,7 @@ mod reports;
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_access::{Change, Digest, Role, audit::Record};
+use dm_cutover_machine::{Cause, Event, Options};
 use dm_model::{
     BinlogPosition, ClusterId, Epoch, Incarnation, Location, MasterName, Revision, SessionId, Stage, SubtaskId,
     UnitKind, UnixMillis,
@@ -31,7 +32,7 @@ type Seed = (u8, usize, usize, usize, Option<(u8, u64)>);
 
 fn seeds() -> impl Strategy<Value = Vec<Seed>> {
     let client = prop::option::weighted(0.2, (0..3u8, 1..40u64));
-    prop::collection::vec((0..49u8, 0..4usize, 0..4usize, 0..4usize, client), 1..120)
+    prop::collection::vec((0..52u8, 0..4usize, 0..4usize, 0..4usize, client), 1..120)
 }
 
 fn entry(seed: &Seed, state: &State, time: i64) -> Entry {
@@ -179,6 +180,7 @@ fn command(kind: u8, a: usize, b: usize, c: usize, state: &State) -> Command {
             subtask: id,
         }),
         38 => Command::PutMeta(PutMeta { key: a.to_string(), value: vec![b as u8] }),
+        49.. => cutover_command(a, b, state),
         47.. => access_command(a, b, state),
         40.. => shard_command(kind, a, b, state),
         _ if c == 0 => Command::DeleteMeta(DeleteMeta { key: a.to_string() }),
@@ -194,6 +196,22 @@ fn access_command(a: usize, b: usize, state: &State) -> Command {
         _ => Change::Grant { name: a.to_string(), role: Role::Admin, token: None },
     };
     Command::ChangeAccess(ChangeAccess { changes: vec![change], key: Digest::default() })
+}
+
+fn cutover_command(a: usize, b: usize, state: &State) -> Command {
+    if state.cluster().version < 5 {
+        return Command::SetClusterVersion(SetClusterVersion { version: 5 });
+    }
+    let Some(record) = state.cutovers().next().filter(|_| b > 0) else {
+        let (options, subtasks, target_address) = (Options::default(), Vec::new(), String::new());
+        let (task, opposite) = (task(a), task(a ^ 1));
+        return Command::BeginCutover(BeginCutover { task, opposite, term: 1, options, subtasks, target_address });
+    };
+    let (task, id) = (record.cutover.task.clone(), record.cutover.id);
+    match b {
+        1 => Command::ForgetCutover(ForgetCutover { task, revision: record.revision }),
+        _ => Command::AdvanceCutover(AdvanceCutover { task, id, event: Event::Undo(Cause::Cancelled) }),
+    }
 }
 
 fn shard_command(kind: u8, a: usize, b: usize, state: &State) -> Command {
@@ -409,7 +427,7 @@ fn digests_of_different_states_differ() {
 #[test]
 fn a_digest_is_the_same_on_every_machine_and_in_every_version_of_its_format() {
     let (_, state) = run(&[(15, 0, 2, 0, None), (23, 1, 1, 0, Some((1, 1)))], |_, _, _, _| {});
-    expect_test::expect!["format 3: 14365934785079675296"]
+    expect_test::expect!["format 4: 14365934785079675296"]
         .assert_eq(&format!("format {DIGEST_FORMAT}: {}", state.digest()));
 }
 

@@ -33,6 +33,7 @@ async fn migrate(version: Version, line: &str) -> Result<(Shop, Run)> {
     shop.source
         .execute_as_root(&[
             "CREATE TABLE shop.history SELECT 1 AS n",
+            "CREATE TABLE shop.tree (id INT PRIMARY KEY, parent INT, FOREIGN KEY (parent) REFERENCES shop.tree (id))",
             "CREATE FUNCTION shop.twice(n INT) RETURNS INT DETERMINISTIC RETURN 2 * n",
             "CREATE VIEW shop.names AS SELECT name, shop.twice(id) AS n FROM shop.users",
             "CREATE TRIGGER shop.noted AFTER INSERT ON shop.users FOR EACH ROW INSERT INTO shop.log VALUES (NEW.id)",

@@ -39,7 +39,7 @@ pub struct Finding {
     /// 0 if it has none.
     pub code: i32,
     pub text: String,
-    /// Advice. Any lines after the first are SQL.
+    /// Advice. Any lines after the first are SQL, except those that end with a colon and introduce another server's.
     pub fix: String,
 }
 
@@ -53,15 +53,18 @@ impl Finding {
 
     fn render(&self) -> Markup {
         let (tone, severity) = if self.is_error { (Tone::Bad, "Error") } else { (Tone::Warn, "Warning") };
-        let (advice, sql) = self.fix.split_once('\n').unwrap_or((self.fix.as_str(), ""));
-        let sql: Vec<&str> = sql.lines().map(str::trim).collect();
+        let lines: Vec<&str> = self.fix.lines().map(str::trim).collect();
+        let parts =
+            lines.chunk_by(|_, next| next.starts_with("--") || !next.ends_with(':')).filter_map(<[_]>::split_first);
         html! {
             div.pad.finding data-finding=(severity) {
                 div { (ui::badge(tone, severity)) }
                 div.stack {
                     p.message { (ui::prose(&self.text)) @if self.code != 0 { " " span.tag data-error=(self.code) { "Error " (self.code) } } }
-                    p.muted { (ui::prose(advice)) }
-                    @if !sql.is_empty() { (ui::code(&sql.join("\n"))) }
+                    @for (advice, sql) in parts {
+                        p.muted { (ui::prose(advice)) }
+                        @if !sql.is_empty() { (ui::code(&sql.join("\n"))) }
+                    }
                 }
             }
         }
