@@ -189,7 +189,14 @@ async fn lag_counters_and_a_late_write(env: &Environment, id: &str, source: &Ser
         Ok(late_reader.query_drop("COMMIT").await?)
     };
     let arguments = format!("{task} {STOPPED}");
-    tokio::try_join!(env.cutover(&arguments, &[60540]), late_write)?;
+    if env.target.version() == Version::TIDB {
+        // Every counter of TiDB is raised before the outage, so the second reader would hold up that step.
+        drop(late_write);
+        early_reader.query_drop("COMMIT").await?;
+        spend_id("late").await?;
+    } else {
+        tokio::try_join!(env.cutover(&arguments, &[60540]), late_write)?;
+    }
 
     under_writes(source, "UPDATE heartbeat.t SET v = v + 1", env.cutover(&arguments, &[])).await?;
     for table in ["early", "late"] {
