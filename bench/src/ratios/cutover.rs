@@ -83,12 +83,14 @@ pub async fn run(options: &Options, out: &mut dyn Write, verdicts: &mut Verdicts
 async fn start_servers(n_tables: u32) -> Result<[Server; 2]> {
     // MySQL's default redo log instead of the test kit's, and caches that hold the tables.
     let options = ServerOptions::default().with_flush(1).with("--innodb-redo-log-capacity=100M");
-    let options = options.with("--innodb-buffer-pool-size=256M").with("--table-open-cache=16000");
+    let options = options.with("--innodb-buffer-pool-size=256M");
     let start = |id| Server::start(ServerKind::MySql, options.clone().with_server_id(id));
     let (source, target) = tokio::try_join!(start(1), start(2))?;
     for server in [&source, &target] {
         let account = ["CREATE USER app IDENTIFIED BY 'app'", "GRANT SELECT, INSERT ON app.* TO app"];
         server.execute_as_root(&account).await?;
+        // Each of the cache's 16 instances opens every table. At startup, the limit of open files would cap this.
+        server.execute_as_root(&["SET GLOBAL table_open_cache = 16000"]).await?;
     }
     // So the first cutover, too, decides when the target accepts writes.
     target.execute_as_root(&["SET GLOBAL read_only = ON"]).await?;
