@@ -28,7 +28,7 @@ pub(super) fn state(frame: &Frame, cutover: Cutover, command: &str) -> Markup {
                 }
                 div.buttons { (abort_button(frame, cutover)) }
             }
-            dl.stats { (figures(frame, cutover)) }
+            dl.stats { (measurements(frame, cutover)) }
         }
         div.stack id="problems" {
             @if status.needs_decision { (decision(frame, cutover)) } @else { (outstanding(frame, cutover, command)) }
@@ -89,7 +89,7 @@ fn abort_button(frame: &Frame, cutover: Cutover) -> Markup {
     }
 }
 
-fn figures(frame: &Frame, cutover: Cutover) -> Markup {
+fn measurements(frame: &Frame, cutover: Cutover) -> Markup {
     let status = cutover.0;
     let (side, address) = match status.stage() {
         _ if cutover.is_in_force() => ("Target", status.target.clone()),
