@@ -7,9 +7,6 @@ use dm_model::{
 };
 use dm_mysql::replica_status::ReplicaLag;
 
-/// The names that a message shows of a longer list.
-const N_SHOWN: usize = 5;
-
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Problem {
     #[error("somebody still writes to source {id}: {what} at {position}")]
@@ -174,10 +171,5 @@ impl Coded for Problem {
 
 /// The first of `items`, separated by commas, and the number of the rest.
 pub(crate) fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
-    let mut items = items.into_iter();
-    let shown = items.by_ref().take(N_SHOWN).map(|it| it.to_string()).collect::<Vec<_>>().join(", ");
-    match items.count() {
-        0 => shown,
-        n_more => format!("{shown} and {n_more} more"),
-    }
+    dm_inventory::listed(items, ", ")
 }

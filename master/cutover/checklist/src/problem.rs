@@ -2,13 +2,11 @@
 
 use dm_cutover_machine::checklist::{Finding, Severity};
 use dm_inventory::Address;
+pub(crate) use dm_inventory::listed;
 use dm_model::{
     Provider, SourceId, TableName,
     error::{Class, Code, Coded, Level, Scope},
 };
-
-/// So many entries of a list are shown.
-const MAX_NAMED: usize = 5;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Problem {
@@ -172,16 +170,6 @@ impl Coded for Problem {
             Self::NotAnalyzed { .. } => (61564, "Run ANALYZE TABLE yourself, or add `--accept statistics`."),
         };
         Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, workaround)
-    }
-}
-
-/// The first entries of a list, and how many follow.
-pub(crate) fn listed<T: ToString>(entries: impl IntoIterator<Item = T>, separator: &str) -> String {
-    let mut entries = entries.into_iter();
-    let first = entries.by_ref().take(MAX_NAMED).map(|it| it.to_string()).collect::<Vec<_>>().join(separator);
-    match entries.count() {
-        0 => first,
-        n_more => format!("{first} and {n_more} more"),
     }
 }
 

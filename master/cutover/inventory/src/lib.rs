@@ -4,11 +4,13 @@
 mod address;
 mod failure;
 mod inventory;
+mod list;
 mod migration;
 
 pub use self::{
     address::Address,
     failure::{Failure, Result},
     inventory::{Inventory, InventoryTable, Sequence, TargetTable},
+    list::listed,
     migration::{Migration, Source},
 };

@@ -7,9 +7,6 @@ use dm_model::{
 };
 use jiff::SignedDuration;
 
-/// The names that a message shows of a longer list.
-const N_SHOWN: usize = 5;
-
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Problem {
     #[error("the target does not have everything from source {id}: {missing}")]
@@ -86,10 +83,5 @@ impl Coded for Problem {
 
 /// The first of `items` and the number of the rest; `None` if there are none.
 pub(crate) fn list(items: impl IntoIterator<Item = impl ToString>) -> Option<String> {
-    let mut items = items.into_iter();
-    let shown = items.by_ref().take(N_SHOWN).map(|it| it.to_string()).reduce(|all, one| format!("{all}, {one}"))?;
-    Some(match items.count() {
-        0 => shown,
-        n_more => format!("{shown} and {n_more} more"),
-    })
+    Some(dm_inventory::listed(items, ", ")).filter(|it| !it.is_empty())
 }

@@ -10,7 +10,7 @@ use dm_cutover_machine::{
     options::Reverse,
     plan::ReverseTask,
 };
-use dm_inventory::{Failure, Inventory, Migration, Result, Source};
+use dm_inventory::{Failure, Inventory, Migration, Result, Source, listed};
 use dm_model::{Location, shell_word};
 use dm_mysql::inspector::Inspector;
 use dm_rules::{
@@ -24,9 +24,6 @@ use crate::{
     problem::{Obstacle, Problem},
     readiness::{self, Candidate, Privileges},
 };
-
-/// How many names or reasons a sentence lists.
-const MAX_LISTED: usize = 5;
 
 /// The result of [`plan`].
 #[derive(Debug)]
@@ -172,13 +169,6 @@ fn summary(migration: &Migration, inverse: &Inverse) -> String {
         text += &format!(" It leaves out what did not come from the source: {}.", listed(&inverse.foreign, ", "));
     }
     text
-}
-
-fn listed(items: &[String], separator: &str) -> String {
-    match items.split_at_checked(MAX_LISTED) {
-        Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", first.join(separator), rest.len()),
-        Some(_) | None => items.join(separator),
-    }
 }
 
 /// Why the target does not have all data of the migrated tables. A reverse task would apply its changes to other rows
