@@ -69,7 +69,7 @@ pub(super) async fn reverse(run: &Run<'_>, record: &CutoverRecord) -> Result<()>
     let cutover = &record.cutover;
     let (Some(task), Some(start)) = (&cutover.plan.reverse, cutover.target_position()) else { return Ok(()) };
     // An earlier start with an unknown outcome is decided first. Starting the task anew would apply its changes twice.
-    run.propose(Event::Found(Vec::new())).await?;
+    run.confirm_leadership().await?;
     if run.leading.cluster.local().task(&record.opposite).is_some() {
         return Ok(());
     }

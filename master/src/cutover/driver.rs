@@ -201,7 +201,7 @@ async fn run_commands(run: &Run<'_>) -> Infallible {
         };
         let done = async {
             // A command cannot be fenced, so the leadership is at least confirmed just before it.
-            run.propose(Event::Found(Vec::new())).await.ok()?;
+            run.confirm_leadership().await.ok()?;
             let endpoints = Endpoints {
                 task: record.cutover.task.to_string(),
                 source: record.subtasks.first().map(|it| it.address.clone()).unwrap_or_default(),

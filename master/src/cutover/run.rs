@@ -91,6 +91,11 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Commits an entry that changes nothing. Afterwards every earlier proposal is decided, and this master still led.
+    pub(super) async fn confirm_leadership(&self) -> Result<()> {
+        self.propose(Event::Found(Vec::new())).await
+    }
+
     /// Stores a file in the record, or replaces it.
     pub(super) async fn store(&self, name: &str, text: &str) -> Result<()> {
         let mut offset = 0;

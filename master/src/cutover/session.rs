@@ -75,7 +75,7 @@ async fn open(run: &Run<'_>, server: &DbConfig, side: &str) -> Result<Inspector>
             session.query(&format!("SELECT IS_USED_LOCK({})", literal(&lock))).await?.pop().flatten()
         };
         // Before the kill, too: a deposed leader must not end the session of its successor.
-        run.propose(Event::Found(Vec::new())).await?;
+        run.confirm_leadership().await?;
         match holder {
             None if is_held => return Ok(session),
             None => {}

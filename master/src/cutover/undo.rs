@@ -45,16 +45,8 @@ pub(super) async fn unblock(run: &Run<'_>, cutover: &Cutover) -> Result<()> {
 pub(super) async fn revert(run: &Run<'_>, record: &CutoverRecord) -> Result<()> {
     let cutover = &record.cutover;
     let mut target = session::target(run).await?;
-    for program in cutover.programs.iter().rev() {
-        let step = match program.role {
-            Role::Passive => Step::Prepare,
-            Role::Trigger => Step::HandOver,
-            Role::Event => Step::Finish,
-            Role::SourceTrigger => continue,
-        };
-        if cutover.has_entered(step) {
-            session::remove(run, &mut target, program).await?;
-        }
+    for program in cutover.programs.iter().rev().filter(|it| cutover.may_have_created(it.role)) {
+        session::remove(run, &mut target, program).await?;
     }
     if cutover.commit_point.is_some() {
         Box::pin(dm_write_block::reimpose(&mut target, &cutover.plan.target_restrictions)).await?;

@@ -9,7 +9,7 @@ use crate::{
     Cause, Options, Step,
     checklist::{Checklist, Finding},
     options::TrafficCommand,
-    plan::{Plan, Program},
+    plan::{Plan, Program, Role},
 };
 
 /// One attempt to move an application. Only [`Cutover::apply`] changes it. Times are those of the proposing leader.
@@ -124,6 +124,16 @@ impl Cutover {
     /// Whether any part of `step` may have run.
     pub fn has_entered(&self, step: Step) -> bool {
         self.entered_at(step).is_some()
+    }
+
+    /// Whether the target may have programs of `role` from this cutover.
+    pub fn may_have_created(&self, role: Role) -> bool {
+        match role {
+            Role::Passive => self.has_entered(Step::Prepare),
+            Role::Trigger => self.has_entered(Step::HandOver),
+            Role::Event => self.has_entered(Step::Finish),
+            Role::SourceTrigger => false,
+        }
     }
 
     /// When the application was first kept from writing.

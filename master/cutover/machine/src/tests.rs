@@ -8,7 +8,7 @@ use crate::{
     Cause, CommitPoint, Cutover, Event, GRACE_MS, Next, Options, Refusal, Stage, Step, View,
     checklist::{Checklist, Finding, Item, Severity, Topic},
     options::{Reverse, Runner, Traffic, TrafficCommand},
-    plan::{Plan, ReverseTask},
+    plan::{Plan, ReverseTask, Role},
 };
 
 const NOW: UnixMillis = UnixMillis(0);
@@ -174,4 +174,17 @@ fn only_a_blocking_finding_can_be_accepted() {
         assert_eq!(list.is_ready(), verdict.starts_with("Ready"));
     }
     assert!(!Checklist::default().is_ready());
+}
+
+#[test]
+fn an_undo_removes_the_programs_of_every_step_that_was_entered() {
+    use Step::*;
+    let roles = [Role::Passive, Role::Trigger, Role::Event, Role::SourceTrigger];
+    let mut cutover = begin(Options::default());
+    let steps = [(Check, 0), (Prepare, 1), (Block, 1), (Drain, 1), (HandOver, 2), (Open, 2), (Finish, 3), (Reverse, 3)];
+    for (step, n_roles) in steps {
+        run_until(&mut cutover, Some(step));
+        let created: Vec<Role> = roles.into_iter().filter(|role| cutover.may_have_created(*role)).collect();
+        assert_eq!(created, roles[..n_roles], "{step:?}");
+    }
 }
