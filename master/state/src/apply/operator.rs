@@ -111,7 +111,7 @@ impl Selection {
     fn takes(&self, place: &OperatorAt) -> bool {
         match (self, place) {
             (Self::At(at), place) => at == place,
-            (Self::From(from), OperatorAt::Position(position)) => position >= from,
+            (Self::From(from), OperatorAt::Position(position)) => position.has_reached(from),
             (Self::From(_), OperatorAt::CurrentError) => false,
             (Self::All, _) => true,
         }
@@ -130,5 +130,18 @@ impl StateUpdate<'_> {
                 subtask.table_commands.remove(id);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_range_does_not_extend_to_files_with_another_base_name() {
+        let from = Selection::From(BinlogPosition::new("another.000001", 4));
+        let takes = |file| from.takes(&OperatorAt::Position(BinlogPosition::new(file, 4)));
+        assert!(takes("another.000002"));
+        assert!(!takes("bin.000003"));
     }
 }
