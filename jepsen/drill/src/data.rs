@@ -3,7 +3,8 @@
 //! Source `k` has the schema `bank_k` with these tables: `accounts` (merged into `bank.accounts` in the target),
 //! `entries` (without a key), `tokens` (counters that small transactions increase), and `ticks` (with which lag and
 //! interruptions are measured). For each shard mode it has a schema such as `optimistic_k` with four shards, which are
-//! merged into `optimistic.items`. It does no I/O.
+//! merged into `optimistic.items`, and the table `totals`. That one is never altered: a validator leaves the changes
+//! of altered and detached tables to a scan, so shards alone may give it no change to compare. It does no I/O.
 
 pub mod shop;
 
@@ -87,6 +88,8 @@ pub fn statements(k: u64) -> Vec<String> {
     ];
     for (_, mode) in TASKS {
         statements.push(format!("CREATE DATABASE {mode}_{k} CHARACTER SET utf8mb4"));
+        statements.push(format!("CREATE TABLE {mode}_{k}.totals (id BIGINT PRIMARY KEY, n BIGINT NOT NULL)"));
+        statements.push(format!("INSERT INTO {mode}_{k}.totals VALUES ({k}, 0)"));
         for shard in Shard::all(mode).iter().filter(|shard| shard.k == k) {
             let (name, id) = (shard.name(), shard.first_id);
             statements.push(format!("CREATE TABLE {name} (id BIGINT PRIMARY KEY, n BIGINT NOT NULL, a INT, b INT)"));

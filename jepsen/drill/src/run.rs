@@ -273,6 +273,10 @@ async fn compare(env: &Environment) -> Result<Differences> {
         for table in ["tokens", "ticks"] {
             found.add(read::keyed(&[source(table)], &target(&schema, table), "id").await?);
         }
+        for schema in TASKS.map(|(_, mode)| format!("{mode}_{k}")) {
+            let totals = TableAt::new(opts.clone(), schema.as_str(), "totals");
+            found.add(read::keyed(&[totals], &target(&schema, "totals"), "id").await?);
+        }
         found.add(read::keyless(&[source("entries")], &target(&schema, "entries")).await?);
     }
     found.add(read::keyed(&accounts, &target("bank", "accounts"), "id").await?);

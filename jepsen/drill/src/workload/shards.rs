@@ -103,7 +103,8 @@ impl Client {
         let k = self.shards[at].k;
         let other = self.pick(|shard, _| shard.k == k).unwrap_or(at);
         let count = format!("UPDATE {} SET n = n + 1 WHERE id = {}", self.shards[at].name(), self.shards[at].first_id);
-        let statements = ["BEGIN".to_owned(), count, self.change(at), self.change(other), "COMMIT".to_owned()];
+        let total = format!("UPDATE {}.totals SET n = n + 1", self.shards[at].schema);
+        let statements = ["BEGIN".to_owned(), count, total, self.change(at), self.change(other), "COMMIT".to_owned()];
         let opts = self.env.source_opts(k)?;
         wait::until("a transaction on shards", LIMIT, || async {
             let mut conn = environment::connect(opts.clone()).await?;
