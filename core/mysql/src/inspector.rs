@@ -60,6 +60,12 @@ impl Inspector {
         limited(schema::tables(&mut self.conn, None)).await
     }
 
+    /// As [`Self::tables`], without engines and estimates. For those, MariaDB opens every view, which can run a stored
+    /// function that is a constant argument, such as that of `LIKE … ESCAPE`.
+    pub async fn table_names(&mut self) -> Result<Vec<TableEntry>> {
+        limited(schema::table_names(&mut self.conn)).await
+    }
+
     pub async fn create_table(&mut self, table: &TableName) -> Result<Option<String>> {
         limited(schema::create_table(&mut self.conn, table)).await
     }

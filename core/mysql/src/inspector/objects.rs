@@ -8,7 +8,7 @@ use crate::Result;
 impl Inspector {
     /// The views, sequences, triggers, routines and events that the user may see, each with its kind in lower case.
     pub async fn objects(&mut self) -> Result<Vec<(String, TableName)>> {
-        let tables = self.tables().await?.into_iter().filter(|entry| !entry.is_table());
+        let tables = self.table_names().await?.into_iter().filter(|entry| !entry.is_table());
         let mut objects: Vec<_> = tables.map(|entry| (entry.kind.to_lowercase(), entry.name)).collect();
         for sql in [
             "SELECT 'trigger', trigger_schema, trigger_name FROM information_schema.triggers",

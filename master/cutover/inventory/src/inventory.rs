@@ -65,7 +65,7 @@ impl Inventory {
             inventory.add_objects(source_idx, source, &mut server, &objects).await?;
         }
         let schemas: BTreeSet<String> = inventory.tables.keys().map(|name| name.schema.clone()).collect();
-        for entry in target.tables().await? {
+        for entry in target.table_names().await? {
             let key = inventory.key(&entry.name);
             match inventory.tables.get_mut(&key) {
                 Some(table) => table.create_sql = Some(target.create_table(&entry.name).await?.unwrap_or_default()),
@@ -77,7 +77,7 @@ impl Inventory {
     }
 
     async fn add_tables(&mut self, source_idx: usize, source: &Source, server: &mut Inspector) -> Result<()> {
-        for entry in server.tables().await? {
+        for entry in server.table_names().await? {
             if !entry.is_table() || !source.rules.block_allow.allows_table(&entry.name) {
                 continue;
             }
