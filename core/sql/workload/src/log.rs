@@ -1,0 +1,184 @@
+//! Reads the general and slow query logs of MySQL and MariaDB, and follows each session's database and settings.
+//!
+//! Neither format escapes statements, so a value with line breaks can forge an entry. That adds a statement to the
+//! workload, which is untrusted anyway.
+
+use std::collections::BTreeMap;
+use std::mem::take;
+
+use dm_ddl::ParseContext;
+use dm_ddl::lexer::unquote_name;
+
+use crate::sample::{Form, Sample, Sql};
+use crate::settings::Settings;
+use crate::workload::Workload;
+
+/// The rest of a longer entry is skipped.
+const MAX_ENTRY_BYTES: usize = 2 << 20;
+/// So much longer that a line which was cut is recognized as too long, even without its header.
+const MAX_LINE_BYTES: usize = 2 * MAX_ENTRY_BYTES;
+/// A log does not show every disconnect. Beyond this number, the oldest session is forgotten.
+const MAX_SESSIONS: usize = 50_000;
+/// The servers' limit for the name of a database.
+const MAX_NAME_CHARS: usize = 64;
+
+/// Builds a [`Workload`] from a log of any size. The first entry determines the format.
+#[derive(Default)]
+pub struct LogReader {
+    workload: Workload,
+    format: Option<Format>,
+    sessions: BTreeMap<u64, Session>,
+    /// The connection of the current entry.
+    session_id: u64,
+    /// A slow log prints `use` only when the database differs from that of the previous entry, of whichever session.
+    slow_database: String,
+    line: Vec<u8>,
+    entry: Entry,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Format {
+    General,
+    Slow,
+}
+
+#[derive(Default)]
+struct Session {
+    database: String,
+    settings: Settings,
+}
+
+#[derive(Default)]
+enum Entry {
+    #[default]
+    Ignored,
+    /// The lines of a slow log before `SET timestamp`.
+    Header,
+    Statement(String),
+}
+
+impl LogReader {
+    /// Reads the next bytes of the log, which may end anywhere.
+    pub fn feed(&mut self, bytes: &[u8]) {
+        for part in bytes.split_inclusive(|it| *it == b'\n') {
+            self.line.extend_from_slice(&part[..part.len().min(MAX_LINE_BYTES - self.line.len())]);
+            if part.ends_with(b"\n") {
+                self.end_line();
+            }
+        }
+    }
+
+    /// `None` if the input had no entry of either format.
+    pub fn finish(mut self) -> Option<Workload> {
+        self.end_line();
+        self.end_entry();
+        self.format.map(|_| self.workload)
+    }
+
+    fn end_line(&mut self) {
+        let bytes = take(&mut self.line);
+        let line = String::from_utf8_lossy(&bytes);
+        let may_be_slow = self.format != Some(Format::General);
+        if let Some((id, command, argument)) = general_entry(&line).filter(|_| self.format != Some(Format::Slow)) {
+            self.begin_entry(Format::General, id);
+            self.on_command(command, argument);
+        } else if may_be_slow && line.starts_with("# User@Host: ") {
+            self.begin_entry(Format::Slow, number_after(&line, " Id:").unwrap_or_default());
+            self.entry = Entry::Header;
+        } else if is_banner(&line) || (may_be_slow && line.starts_with("# Time: ")) {
+            self.end_entry();
+        } else {
+            match &mut self.entry {
+                Entry::Header => self.on_slow_header(line.trim_end()),
+                Entry::Statement(text) if text.len() < MAX_ENTRY_BYTES => text.push_str(&line),
+                Entry::Statement(_) | Entry::Ignored => {}
+            }
+        }
+    }
+
+    fn on_command(&mut self, command: &str, argument: &str) {
+        match command {
+            // `Execute` has the text of a prepared statement with the values of its parameters.
+            "Query" | "Execute" => self.entry = Entry::Statement(argument.to_owned()),
+            "Init DB" => self.session().database = database_name(argument),
+            "Connect" | "Change user" => {
+                let rest = argument.split_once(" on ").map_or("", |it| it.1);
+                let database = database_name(rest.rsplit_once(" using ").map_or(rest, |it| it.0));
+                *self.session() = Session { database, ..Session::default() };
+            }
+            "Quit" => drop(self.sessions.remove(&self.session_id)),
+            _ => {}
+        }
+    }
+
+    fn on_slow_header(&mut self, line: &str) {
+        if let Some(id) = number_after(line, "# Thread_id:") {
+            self.session_id = id;
+        }
+        if let Some((_, rest)) = line.split_once(" Schema: ") {
+            self.slow_database = database_name(rest.split("  ").next().unwrap_or_default());
+        } else if let Some(name) = line.strip_prefix("use ") {
+            self.slow_database = database_name(name.trim_end_matches(';').trim_matches('`'));
+        } else if line.starts_with("SET ") && line.contains("timestamp=") {
+            self.session().database = self.slow_database.clone();
+            self.entry = Entry::Statement(String::new());
+        }
+    }
+
+    fn begin_entry(&mut self, format: Format, session_id: u64) {
+        self.end_entry();
+        self.format = Some(format);
+        self.session_id = session_id;
+    }
+
+    fn end_entry(&mut self) {
+        let Entry::Statement(text) = take(&mut self.entry) else { return };
+        let form = if text.len() < MAX_ENTRY_BYTES { Form::Complete } else { Form::Truncated };
+        let sql = Sql::new(text.trim_ascii().trim_end_matches(';'));
+        let session = self.session();
+        let tokens = sql.tokens(&session.settings.context(&ParseContext::default()));
+        let words: Vec<_> = tokens.iter().map(|it| &sql.reveal()[it.span.start..it.span.end]).collect();
+        match words.as_slice() {
+            // `# administrator command: Quit`
+            [] => return,
+            [verb, name] if verb.eq_ignore_ascii_case("use") => {
+                session.database = database_name(&unquote_name(name));
+            }
+            [verb, rest @ ..] if verb.eq_ignore_ascii_case("set") => session.settings.assign(rest),
+            _ => {}
+        }
+        let sample = Sample { sql, form, settings: session.settings.clone() };
+        let database = session.database.clone();
+        self.workload.record(&database, sample, 1);
+    }
+
+    fn session(&mut self) -> &mut Session {
+        if self.sessions.len() > MAX_SESSIONS {
+            self.sessions.pop_first();
+        }
+        self.sessions.entry(self.session_id).or_default()
+    }
+}
+
+/// Splits `TIME \t ID COMMAND \t ARGUMENT`. MariaDB prints a tab instead of a time that has not changed.
+fn general_entry(line: &str) -> Option<(u64, &str, &str)> {
+    let is_time = |it: &str| it.len() >= 15 && it.bytes().all(|it| it.is_ascii_digit() || b"-:.+TZ ".contains(&it));
+    let rest = line.strip_prefix("\t\t").or_else(|| line.split_once('\t').filter(|it| is_time(it.0)).map(|it| it.1))?;
+    let (head, argument) = rest.split_once('\t')?;
+    let (id, command) = head.trim_start().split_once(' ')?;
+    let is_command = matches!(command.as_bytes(), [b'A'..=b'Z', b'a'..=b'z', ..]);
+    is_command.then_some((id.parse().ok()?, command, argument))
+}
+
+/// Whether this is the first line that a server writes when it opens the log.
+fn is_banner(line: &str) -> bool {
+    line.trim_end().ends_with("started with:") && line.contains(", Version: ")
+}
+
+fn number_after(line: &str, label: &str) -> Option<u64> {
+    line.rsplit_once(label)?.1.split_whitespace().next()?.parse().ok()
+}
+
+fn database_name(text: &str) -> String {
+    text.trim().chars().take(MAX_NAME_CHARS).collect()
+}

@@ -1,0 +1,94 @@
+//! The session variables that change what a statement means, as a session's `SET` statements assign them.
+
+use dm_ddl::{ParseContext, SqlMode};
+use serde::{Deserialize, Serialize};
+
+/// Longer than the list of all SQL modes.
+const MAX_VALUE_BYTES: usize = 1024;
+
+/// What a session has set. `None` is the server's default, and also stands for the result of an expression.
+/// Values are safe between single quotes in every `sql_mode`, also after deserialization.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Settings {
+    sql_mode: Option<String>,
+    time_zone: Option<String>,
+    charset: Option<String>,
+    collation: Option<String>,
+}
+
+impl Settings {
+    pub fn sql_mode(&self) -> Option<&str> {
+        self.sql_mode.as_deref().filter(is_plain)
+    }
+
+    pub fn time_zone(&self) -> Option<&str> {
+        self.time_zone.as_deref().filter(is_plain)
+    }
+
+    /// `character_set_connection`. The text of a sample is UTF-8 in any case.
+    pub fn charset(&self) -> Option<&str> {
+        self.charset.as_deref().filter(is_plain)
+    }
+
+    /// `collation_connection`, which takes precedence over [`Self::charset`].
+    pub fn collation(&self) -> Option<&str> {
+        self.collation.as_deref().filter(is_plain)
+    }
+
+    /// How `server` reads this session's statements.
+    pub fn context(&self, server: &ParseContext) -> ParseContext {
+        let sql_mode = self.sql_mode().map_or(server.sql_mode, SqlMode::parse);
+        ParseContext { sql_mode, tidb_comments: false, ..*server }
+    }
+
+    pub(crate) fn size_bytes(&self) -> usize {
+        [&self.sql_mode, &self.time_zone, &self.charset, &self.collation].into_iter().flatten().map(String::len).sum()
+    }
+
+    /// Applies the tokens that follow `SET`.
+    pub(crate) fn assign(&mut self, tokens: &[&str]) {
+        let mut is_global = false;
+        for assignment in tokens.split(|it| *it == ",") {
+            let lower: Vec<_> = assignment.iter().map(|it| it.trim_matches('`').to_ascii_lowercase()).collect();
+            let lower: Vec<_> = lower.iter().map(String::as_str).collect();
+            let value = |from_end: usize| {
+                let raw = assignment.iter().rev().nth(from_end).filter(|it| !it.eq_ignore_ascii_case("default"))?;
+                Some(raw.trim_matches(['\'', '"', '`'])).filter(is_plain).map(str::to_owned)
+            };
+            // A scope keyword also applies to the later assignments that have none.
+            let unscoped = match lower.as_slice() {
+                ["statement", ..] => return,
+                ["global" | "persist" | "persist_only", ..] => {
+                    is_global = true;
+                    continue;
+                }
+                ["session" | "local", rest @ ..] => {
+                    is_global = false;
+                    rest
+                }
+                ["@", "@", "session" | "local", ".", rest @ ..] | ["@", "@", rest @ ..] => rest,
+                _ if is_global => continue,
+                all => all,
+            };
+            match unscoped {
+                ["names", _] => (self.charset, self.collation) = (value(0), None),
+                ["names", _, "collate", _] => (self.charset, self.collation) = (value(2), value(0)),
+                [name, "=", expression @ ..] | [name, ":", "=", expression @ ..] => {
+                    let value = value(0).filter(|_| expression.len() == 1);
+                    match *name {
+                        "sql_mode" => self.sql_mode = value,
+                        "time_zone" => self.time_zone = value,
+                        "character_set_connection" => (self.charset, self.collation) = (value, None),
+                        "collation_connection" => self.collation = value,
+                        _ => {}
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+fn is_plain(value: &&str) -> bool {
+    value.len() <= MAX_VALUE_BYTES && value.bytes().all(|it| it.is_ascii_alphanumeric() || b"_,+-:/".contains(&it))
+}

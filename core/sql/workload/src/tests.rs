@@ -1,0 +1,132 @@
+//! Log formats as MySQL 8.4 and MariaDB 10.11 write them, grouping, and limits.
+
+use proptest::prelude::*;
+
+use crate::{Form, LogReader, Sample, Settings, Sql, Workload};
+
+const GENERAL: &str = "\
+2026-12-29T02:58:31.039360Z\t  241 Connect\tapp@127.0.0.1 on shop using TCP/IP
+261229  2:57:57\t    27 Connect\tapp@127.0.0.1 on  using TCP/IP
+\t\t   241 Query\tSET time_zone = '+01:00'
+\t\t    27 Query\tuse `crm`
+\t\t    27 Prepare\tSELECT ?
+\t\t    27 Execute\tSELECT 2
+\t\t   241 Query\tSELECT 1
+\t\tFROM t
+mariadbd, Version: 10.11.19-MariaDB (Debian 12). started with:
+Tcp port: 3306  Unix socket: /s
+";
+
+const MYSQL_SLOW: &str = "\
+# User@Host: app[app] @  [127.0.0.1]  Id:   241
+use shop;
+SET timestamp=1798513110;
+SET time_zone = '+01:00';
+# Time: 2026-12-29T02:58:30.950106Z
+# User@Host: app[app] @  [127.0.0.1]  Id:   241
+# Query_time: 0.000010  Lock_time: 0.000000 Rows_sent: 0  Rows_examined: 0
+SET insert_id=3,timestamp=1798513110;
+SELECT 1
+\t\tFROM t;
+# User@Host: app[app] @  [127.0.0.1]  Id:    27
+use crm;
+SET timestamp=1798513110;
+SELECT 2;
+# User@Host: app[app] @  [127.0.0.1]  Id:    27
+SET timestamp=1798513110;
+# administrator command: Quit;
+";
+
+fn read(log: &str) -> Option<Workload> {
+    let mut reader = LogReader::default();
+    log.as_bytes().chunks(7).for_each(|it| reader.feed(it));
+    reader.finish()
+}
+
+fn recorded(statements: impl IntoIterator<Item = impl Into<String>>) -> Workload {
+    let mut workload = Workload::default();
+    for sql in statements {
+        workload.record("shop", Sample { sql: Sql::new(sql), form: Form::Complete, settings: Settings::default() }, 1);
+    }
+    workload
+}
+
+#[test]
+fn each_session_keeps_its_database_and_settings() {
+    let mariadb_slow = MYSQL_SLOW
+        .replace("  Id:   241", "\n# Thread_id: 241  Schema: shop  QC_hit: No")
+        .replace("  Id:    27\nuse crm;", "\n# Thread_id: 27  Schema: crm  QC_hit: No");
+    for log in [GENERAL, MYSQL_SLOW, &mariadb_slow] {
+        let workload = read(log).unwrap();
+        let queries = workload.kinds().into_iter().filter(|it| it.pattern.starts_with("SELECT"));
+        let seen = queries
+            .map(|it| (&*it.database, it.n_calls, it.samples[0].sql.reveal(), it.samples[0].settings.time_zone()));
+        assert_eq!(
+            Vec::from_iter(seen),
+            [("crm", 1, "SELECT 2", None), ("shop", 1, "SELECT 1\n\t\tFROM t", Some("+01:00"))]
+        );
+    }
+    assert_eq!(read("SELECT 1;\n"), None);
+}
+
+#[test]
+fn settings_are_plain_values_of_the_session() {
+    let set = "SET NAMES 'utf8' COLLATE utf8_bin, @@SESSION.sql_mode = 'ANSI', GLOBAL a = 1, time_zone = 'UTC'";
+    let workload = read(&format!("\t\t 1 Query\t{set}")).unwrap();
+    let it = &workload.kinds()[0].samples[0].settings;
+    assert_eq!(
+        [it.charset(), it.collation(), it.sql_mode(), it.time_zone()],
+        [Some("utf8"), Some("utf8_bin"), Some("ANSI"), None]
+    );
+    let forged: Settings = serde_json::from_str(r#"{"sql_mode": "'; DROP TABLE t"}"#).unwrap();
+    assert_eq!(forged.sql_mode(), None);
+}
+
+#[test]
+fn patterns_have_no_values() {
+    for (sql, pattern) in [
+        (
+            "SELECT /* secret */ a FROM t WHERE a IN (1, -2, \"secret\") AND b = 0x41",
+            "SELECT a FROM t WHERE a IN (...) AND b = ?",
+        ),
+        ("INSERT INTO t VALUES (1, NOW()), (2, NULL),(3, 'secret')", "INSERT INTO t VALUES (?, NOW())"),
+        ("SELECT 'secret that was cu", "SELECT"),
+        ("RELEASE SAVEPOINT `s1_x2`", "RELEASE SAVEPOINT ?"),
+    ] {
+        let workload = recorded([sql]);
+        assert_eq!(workload.kinds()[0].pattern, pattern);
+        assert!(!format!("{workload:?}").contains("secret"));
+    }
+}
+
+#[test]
+fn a_late_sample_of_another_class_is_kept() {
+    let logins = (0..100).map(|it| format!("user{it}")).chain(["ALICE".to_owned()]);
+    let workload = recorded(logins.map(|it| format!("SELECT '{it}'")));
+    assert_eq!(workload.kinds()[0].samples.last().unwrap().sql.reveal(), "SELECT 'ALICE'");
+}
+
+#[test]
+fn calls_that_do_not_fit_are_counted() {
+    let mut workload = recorded((0..100).map(|it| format!("SELECT a{it}, '{}'", "\u{1}".repeat(10_000))));
+    assert!(serde_json::to_vec(&workload).unwrap().len() <= 3 << 20);
+    assert_eq!(workload.n_calls(), 100);
+    workload.truncate(3);
+    assert_eq!(workload.n_omitted_calls(), 97);
+
+    let long = recorded([format!("SELECT '{}'", "x".repeat(70_000))]);
+    assert_eq!(long.kinds()[0].samples[0].form, Form::Digest);
+}
+
+#[test]
+fn a_digest_that_fills_the_servers_buffer_is_truncated() {
+    let form = |n_columns| Form::of_digest(&format!("SELECT {}", vec!["`login`"; n_columns].join(" , ")), 1024);
+    assert_eq!([form(80), form(93)], [Form::Digest, Form::Truncated]);
+}
+
+proptest! {
+    #[test]
+    fn no_statement_panics(sql in r#"(SET |use |VALUES| IN|/\*!|[(),'"`é1@= \n\\]){0,24}"#) {
+        read(&format!("\t\t 1 Query\t{sql}"));
+    }
+}
