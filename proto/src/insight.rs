@@ -59,13 +59,13 @@ impl pb::SubTaskStatus {
 }
 
 impl From<ReplicatedDdl> for RecentDdl {
-    fn from(ReplicatedDdl { number, time, text }: ReplicatedDdl) -> Self {
-        Self { number, time_ms: time.0, text }
+    fn from(ReplicatedDdl { number, time, text, is_translation }: ReplicatedDdl) -> Self {
+        Self { number, time_ms: time.0, text, is_translation }
     }
 }
 
 impl From<RecentDdl> for ReplicatedDdl {
-    fn from(RecentDdl { number, time_ms, text }: RecentDdl) -> Self {
-        Self { number, time: UnixMillis(time_ms), text }
+    fn from(RecentDdl { number, time_ms, text, is_translation }: RecentDdl) -> Self {
+        Self { number, time: UnixMillis(time_ms), text, is_translation }
     }
 }

@@ -7,6 +7,8 @@
 mod alter_phases;
 #[path = "sync/as_of.rs"]
 mod as_of;
+#[path = "sync/auto_copy.rs"]
+mod auto_copy;
 #[path = "sync/cascades.rs"]
 mod cascades;
 #[path = "sync/corruption.rs"]

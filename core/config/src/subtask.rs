@@ -38,12 +38,18 @@ pub struct SubtaskConfig {
     pub strict_optimistic_shard_mode: bool,
     pub on_refused_row: OnRefused,
     pub on_refused_ddl: OnRefused,
+    /// `auto-table-copy: false`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub forbids_auto_copy: bool,
     pub ignore_checking_items: Vec<String>,
     pub meta_schema: String,
     /// `None`: the downstream's.
     pub timezone: Option<TimeZone>,
     pub case: CaseSensitivity,
     pub collation: Collation,
+    /// Patterns of the form `database.table.column`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub binary_columns: Vec<String>,
     pub online_ddl: OnlineDdlPatterns,
     pub from: DbConfig,
     pub target: DbConfig,
@@ -102,11 +108,13 @@ impl SubtaskConfig {
             strict_optimistic_shard_mode: task.strict_optimistic_shard_mode,
             on_refused_row: task.on_refused_row,
             on_refused_ddl: task.on_refused_ddl,
+            forbids_auto_copy: task.forbids_auto_copy,
             ignore_checking_items: task.ignore_checking_items.clone(),
             meta_schema: task.meta_schema.clone(),
             timezone: task.timezone.clone(),
             case,
             collation: task.collation,
+            binary_columns: task.binary_columns.clone(),
             online_ddl: task.online_ddl.clone(),
             from,
             target: task.target_database(secret)?,

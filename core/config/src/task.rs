@@ -39,12 +39,18 @@ pub struct TaskConfig {
     pub strict_optimistic_shard_mode: bool,
     pub on_refused_row: OnRefused,
     pub on_refused_ddl: OnRefused,
+    /// `auto-table-copy: false`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub forbids_auto_copy: bool,
     pub ignore_checking_items: Vec<String>,
     pub meta_schema: String,
     /// `None`: the downstream's.
     pub timezone: Option<TimeZone>,
     pub case_sensitive: bool,
     pub collation: Collation,
+    /// Patterns of the form `database.table.column`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub binary_columns: Vec<String>,
     pub target: db::raw::Db,
     /// At least one; source ids differ.
     pub instances: Vec<Instance>,
@@ -180,12 +186,14 @@ impl TaskConfig {
             strict_optimistic_shard_mode: strict,
             on_refused_row: check::on_refused("on-refused-row", raw.on_refused_row)?,
             on_refused_ddl: check::on_refused("on-refused-ddl", raw.on_refused_ddl)?,
+            forbids_auto_copy: raw.auto_table_copy == Some(false),
             ignore_checking_items,
             meta_schema: unit::non_empty(raw.meta_schema)
                 .unwrap_or_else(|| dm_rules::block_allow::DEFAULT_META_SCHEMA.to_owned()),
             timezone,
             case_sensitive: raw.case_sensitive.unwrap_or(false),
             collation,
+            binary_columns: check::binary_columns(raw.binary_columns.unwrap_or_default())?,
             target,
             instances,
             ignore_columns: raw.ignore_columns.unwrap_or_default(),

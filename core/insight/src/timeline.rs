@@ -104,13 +104,15 @@ impl Timeline {
         }
     }
 
-    /// Drops old events until the rest take at most `max_bytes`. DDLs go first while they are the majority, so that a
-    /// burst of them displaces no error. Unsent events go last.
+    /// Drops old events until the rest take at most `max_bytes`. DDLs and translations go first while they are the
+    /// majority, so that a burst of them displaces no error; of these, DDLs down to a quarter. Unsent events go last.
     pub fn prune(&mut self, max_bytes: usize) {
         while self.events.iter().map(|event| EVENT_BYTES + event.text.len()).sum::<usize>() > max_bytes {
-            let are_most_ddls =
-                self.events.iter().filter(|it| it.kind == EventKind::Ddl).count() * 2 > self.events.len();
-            let may_go = |it: &Event| if are_most_ddls { it.kind == EventKind::Ddl } else { !it.is_unsent };
+            let count = |kind| self.events.iter().filter(|it| it.kind == kind).count();
+            let (n_ddls, n_events) = (count(EventKind::Ddl), self.events.len());
+            let is_burst = (n_ddls + count(EventKind::Translation)) * 2 > n_events;
+            let first = if n_ddls * 4 > n_events { EventKind::Ddl } else { EventKind::Translation };
+            let may_go = |it: &Event| if is_burst { it.kind == first } else { !it.is_unsent };
             self.events.remove(self.events.iter().position(may_go).unwrap_or(0));
         }
     }

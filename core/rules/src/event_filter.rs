@@ -126,10 +126,18 @@ impl EventFilter {
         event: Option<EventName>,
         sql: Option<&str>,
     ) -> FilterDecision<'_> {
-        let applies = |rule: &&CompiledFilter| {
+        self.rules_of(schema, table).find_map(|rule| rule.evaluate(event, sql)).unwrap_or(FilterDecision::Keep)
+    }
+
+    /// Whether the patterns of any rule match the table, whatever its events and action are.
+    pub fn applies_to(&self, table: &TableName) -> bool {
+        self.rules_of(&table.schema, &table.table).next().is_some()
+    }
+
+    fn rules_of<'a>(&'a self, schema: &str, table: &str) -> impl Iterator<Item = &'a CompiledFilter> {
+        self.rules.iter().filter(move |rule| {
             rule.schema.matches(schema) && rule.table.as_ref().is_none_or(|pattern| pattern.matches(table))
-        };
-        self.rules.iter().filter(applies).find_map(|rule| rule.evaluate(event, sql)).unwrap_or(FilterDecision::Keep)
+        })
     }
 
     /// Evaluates a statement whose changes cannot be separated; `events` has one entry for each. The whole statement is

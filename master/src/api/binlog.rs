@@ -134,9 +134,7 @@ fn statements(request: &pb::HandleErrorRequest) -> Result<Vec<String>, Error> {
 /// Whether a worker can execute the statement in place of another: it must name the schema of each table.
 fn is_qualified_ddl(sql: &str) -> bool {
     dm_ddl::parse(sql, &dm_ddl::ParseContext::default()).is_ok_and(|statement| {
-        let is_allowed =
-            statement.treatment() == dm_ddl::Treatment::Ddl || dm_translate::fills_rebuild_table(&statement);
-        is_allowed && statement.tables.iter().all(|table| table.schema.is_some())
+        statement.treatment() == dm_ddl::Treatment::Ddl && statement.tables.iter().all(|table| table.schema.is_some())
     })
 }
 

@@ -52,7 +52,7 @@ struct Rehearsal {
 pub(crate) async fn history(source: &Server, statements: &[String], seed: u64, servers: Servers) -> Result<History> {
     clean(source).await?;
     let mut it =
-        Rehearsal { conn: source.session().await?, world: World::new(seed, servers), steps: vec![Step::TakeOffers] };
+        Rehearsal { conn: source.session().await?, world: World::new(seed, servers), steps: vec![Step::AutoCopy] };
     if seed.is_multiple_of(2) {
         it.steps.push(Step::Route(Route::parse("app to shop")?));
     }

@@ -35,7 +35,9 @@ pub(crate) enum Outcome {
 
 impl Outcome {
     fn refused(Failure { report, .. }: &Failure) -> Self {
-        Self::Refused { code: report.code, error: format!("{} | {}", report.message, report.raw_cause) }
+        // Only the workaround shows that a collation may have caused a duplicate key.
+        let hint = report.workaround.split_once("`binary-columns").map_or("", |(hint, _)| hint);
+        Self::Refused { code: report.code, error: format!("{} | {}{hint}", report.message, report.raw_cause) }
     }
 
     /// The same fault without doubt: a second difference may be another one.
@@ -61,17 +63,6 @@ fn server_error(text: &str) -> Option<&str> {
     after.split([' ', ':']).next()
 }
 
-/// The statements that an error offers in place of a DDL. Those for a new AUTO_INCREMENT column lack its values.
-fn offer(Failure { report, .. }: &Failure) -> Option<Vec<String>> {
-    let (advice, quoted) = report.workaround.split_once("binlog replace <task> '")?;
-    // A history cannot copy a table again.
-    if advice.contains("Only the source knows the rows") {
-        return None;
-    }
-    let script = quoted.strip_suffix('\'').filter(|_| !report.message.contains("cannot add AUTO_INCREMENT"))?;
-    Some(dm_ddl::statements(&script.replace(r"'\''", "'")).into_iter().map(str::to_owned).collect())
-}
-
 struct Play<'a> {
     pair: &'a Pair,
     task: &'a Task,
@@ -81,7 +72,6 @@ struct Play<'a> {
     workers: Workers<'a>,
     /// The error that the history expected.
     stop: Option<Failure>,
-    takes_offers: bool,
     /// What the target has counted between the last two comparisons.
     counted: BTreeMap<String, u64>,
 }
@@ -105,7 +95,6 @@ pub(crate) async fn play(pair: &Pair, history: &History) -> Result<Outcome> {
         target: Target::new(&pair.target, &history.steps).await?,
         workers: Workers::new(task, &pair.source, end_of_log(&pair.source).await?.position),
         stop: None,
-        takes_offers: history.steps.contains(&Step::TakeOffers),
         counted: BTreeMap::new(),
     };
     let mut outcome = Ok(Outcome::Same);
@@ -144,7 +133,7 @@ impl Play<'_> {
                 Err(error) => return Err(error).with_context(|| sql.to_owned()),
             },
             Step::OnTarget(sql) => self.pair.on_target(&[sql.as_str()]).await?,
-            Step::Route(_) | Step::SecondSource | Step::TakeOffers => {}
+            Step::Route(_) | Step::SecondSource | Step::AutoCopy => {}
             Step::Start(start) => self.workers.start(*start, &self.target).await?,
             Step::CopyPartly => self.copy_partly().await?,
             Step::Dump => return self.dump().await,
@@ -259,12 +248,7 @@ impl Play<'_> {
     /// `Some` if the task has stopped for good.
     async fn supervise(&mut self) -> Result<Option<Outcome>> {
         let Some(failure) = self.workers.supervise(&self.target).await? else { return Ok(None) };
-        let offer = offer(&failure).filter(|_| self.takes_offers && !self.workers.has_operator(&failure));
-        let refused = Outcome::refused(self.stop.insert(failure));
-        match offer {
-            Some(statements) => self.operate(OperatorKind::Replace(statements)).map(|()| None),
-            None => Ok(Some(refused)),
-        }
+        Ok(Some(Outcome::refused(self.stop.insert(failure))))
     }
 
     fn operate(&mut self, kind: OperatorKind) -> Result<()> {

@@ -10,7 +10,7 @@ use super::{
     history::History,
     play::{Outcome, play},
     step::Step,
-    switches::{Switches, may_be_orphan, may_refuse, needs_rebuild},
+    switches::{Switches, may_be_orphan, may_refuse, needs_copy},
     world::Servers,
 };
 
@@ -110,9 +110,9 @@ struct Tally {
 impl Tally {
     async fn play(&mut self, pair: &Pair, seed: u64, mut history: History) -> Result<()> {
         let mut outcome = play(pair, &history).await.with_context(|| format!("seed {seed}"))?;
-        if matches!(&outcome, Outcome::Refused { error, .. } if needs_rebuild(error, &history)) {
-            println!("seed {seed} is played again, with the commands that its errors offer");
-            history.steps.insert(0, Step::TakeOffers);
+        if matches!(&outcome, Outcome::Refused { error, .. } if needs_copy(error, &history)) {
+            println!("seed {seed} is played again, with automatic copies");
+            history.steps.insert(0, Step::AutoCopy);
             outcome = play(pair, &history).await.with_context(|| format!("seed {seed}"))?;
         }
         if outcome == Outcome::Same {

@@ -57,9 +57,9 @@ pub(crate) enum Step {
     Skip,
     /// `binlog replace`.
     Replace(String),
-    /// Wherever this stands: if the task stops because the target lacks an ALTER, it gets the `binlog replace` that the
-    /// error offers.
-    TakeOffers,
+    /// Wherever this stands: the task has `auto-table-copy`. Otherwise it is off, because a copy would hide a wrong
+    /// translation.
+    AutoCopy,
     /// Waits until everything has arrived, and compares source and target. Then the history continues. This also
     /// happens at its end.
     Compare,
@@ -94,7 +94,7 @@ const FIXED: &[(&str, Step)] = &[
     ("restore the target", Step::Restore),
     ("resume", Step::Resume),
     ("skip the DDL", Step::Skip),
-    ("take the replacements that errors offer", Step::TakeOffers),
+    ("copy tables automatically", Step::AutoCopy),
     ("compare", Step::Compare),
 ];
 

@@ -35,6 +35,11 @@ const REFUSED: &[(&str, Between, &str)] = &[
         |servers| servers.target == Version::TIDB,
         "TiDB has no foreign key between CHAR and VARCHAR, and the task does not leave it out yet",
     ),
+    (
+        "equal only in the target's collation",
+        |servers| servers.target == Version::TIDB,
+        "a substitute collation that ignores case may merge two keys (ADR 79)",
+    ),
     ("TiDB cannot add AUTO_INCREMENT", |servers| servers.target == Version::TIDB, "it has no such ALTER"),
     (
         "with its default expression",
@@ -115,8 +120,8 @@ pub(crate) fn may_be_orphan(difference: &str, history: &History) -> bool {
         && undecided::statements(&history.steps).into_iter().any(has_both_keys)
 }
 
-/// Whether TiDB cannot execute this ALTER in place. Then the history must end equal with the command that the error offers.
-pub(crate) fn needs_rebuild(error: &str, history: &History) -> bool {
+/// Whether TiDB cannot execute this ALTER in place. Then the history must end equal with an automatic copy.
+pub(crate) fn needs_copy(error: &str, history: &History) -> bool {
     let has_text_key = |sql: &str| {
         [" k CHAR", "(k CHAR", " k VARCHAR", "(k VARCHAR"].iter().any(|text| sql.contains(text))
             && ["PRIMARY KEY (k)", "PRIMARY KEY (id, k)"].iter().any(|key| sql.contains(key))

@@ -44,13 +44,18 @@ impl fmt::Display for Route {
 pub(crate) struct Task {
     pub(crate) sources: &'static [(&'static str, &'static [&'static str])],
     routes: Vec<Route>,
+    has_auto_copy: bool,
 }
 
 impl Task {
     pub(crate) fn of(steps: &[Step]) -> Self {
         let routes = steps.iter().filter_map(|step| if let Step::Route(route) = step { Some(route) } else { None });
         let n_sources = 1 + usize::from(steps.contains(&Step::SecondSource));
-        Self { sources: &SOURCES[..n_sources], routes: routes.cloned().collect() }
+        Self {
+            sources: &SOURCES[..n_sources],
+            routes: routes.cloned().collect(),
+            has_auto_copy: steps.contains(&Step::AutoCopy),
+        }
     }
 
     pub(crate) fn source_schemas(&self) -> impl Iterator<Item = &str> {
@@ -95,8 +100,9 @@ impl Task {
         let [instances, lists, routes] = [instances, lists, routes].map(|all| all.join(", "));
         format!(
             "{}mysql-instances: [{instances}]\nsyncers: {{s: {{worker-count: 4}}}}\n\
-             block-allow-list: {{{lists}}}\nroutes: {{{routes}}}\n",
-            config_text::task_head("t", mode, target)
+             block-allow-list: {{{lists}}}\nroutes: {{{routes}}}\nauto-table-copy: {}\n",
+            config_text::task_head("t", mode, target),
+            self.has_auto_copy
         )
     }
 }

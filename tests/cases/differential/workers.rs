@@ -85,10 +85,6 @@ impl<'a> Workers<'a> {
         Ok(())
     }
 
-    pub(crate) fn has_operator(&self, failure: &Failure) -> bool {
-        self.operators.iter().any(|operator| Some(&operator.position) == failure.ddl_at.as_ref())
-    }
-
     /// As `kill -9`.
     pub(crate) async fn abort(&mut self) {
         for run in std::mem::take(&mut self.runs) {

@@ -37,7 +37,10 @@ async fn each_event_is_sent_once_and_the_history_survives_its_leader() -> Result
     let ready = receiver.wait_for("ready-for-cutover", 200).await?;
     ensure!(ready.head.starts_with(&format!("POST /{SECRET}?a=1 ")), "{ready:?}");
     migration.repeat(100, "INSERT INTO shop.orders (n) VALUES (1)").await?;
-    migration.source.execute(&["ALTER TABLE shop.orders ADD c INT COMMENT 'private'"]).await?;
+    migration
+        .source
+        .execute(&["ALTER TABLE shop.orders ADD c INT COMMENT 'private', TABLESPACE innodb_file_per_table"])
+        .await?;
     let before = wait::until("a rate and a DDL", LIMIT, || async {
         let timeline = migration.timeline("master1").await?;
         let has_rate = timeline.series[0].samples.iter().any(|it| it.rows_per_second > 1 && it.lag_seconds >= 0);
@@ -70,7 +73,7 @@ async fn each_event_is_sent_once_and_the_history_survives_its_leader() -> Result
     let after = migration.timeline(&next_leader).await?;
     println!("{:#?}", after.events);
     ensure!(after.series[0].samples.starts_with(&before.series[0].samples) && after.events.starts_with(&before.events));
-    for kind in ["ddl", "error", "failover"] {
+    for kind in ["ddl", "translation", "error", "failover"] {
         ensure!(after.events.iter().filter(|it| it.kind == kind).count() == 1, "{kind}");
     }
     ensure!(after.events.iter().all(|it| !it.text.contains("private") && !it.text.contains("987654")));

@@ -138,6 +138,7 @@ async fn a_doubtful_value_stops_a_task_into_tidb() -> Result<()> {
 /// A table without a key cannot be repaired automatically.
 async fn stop_and_go_on(target: Version, sql_mode: &str) -> Result<()> {
     let mut pair = Pair::start(Version::MARIADB_10_11, target, true).await?;
+    pair.sections = "auto-table-copy: false".to_owned();
     let run = pair.begin().await?;
     let alter = |table| format!("ALTER TABLE app.{table} MODIFY c DATETIME");
     pair.on_source(&["CREATE DATABASE app"]).await?;
@@ -153,7 +154,7 @@ async fn stop_and_go_on(target: Version, sql_mode: &str) -> Result<()> {
     let failure = run.failure().await?;
     ensure!(failure.report.code == 60501 && failure.report.message.contains("accepted"), "{}", failure.report);
     let (kind, position) = (OperatorKind::Replace(vec![alter("accepted")]), failure.ddl_at.context("a position")?);
-    pair.sections = "on-refused-ddl: suspend".to_owned();
+    pair.sections.push_str("\non-refused-ddl: suspend");
     let run = pair.spawn_with(vec![Operator { id: 1, kind, position }]).await?;
     run.until("the second refusal", |view| view.detached.iter().any(|it| it.reason.contains("table copy"))).await?;
     run.command(TableName::new("app", "copied"), TableAction::Copy).await?;

@@ -13,10 +13,10 @@ mod together;
 
 use std::{collections::BTreeMap, path::Path};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, ensure};
 use dm_ddl::CollationPolicy;
+use dm_model::UnixMillis;
 use dm_mysql::{capabilities, facts};
-use dm_subtask::assignment::{Operator, OperatorKind};
 use dm_tests::{Pair, Server, ServerOptions, Version, contents, subtask::Run};
 use dm_translate::Translator;
 use mysql_async::prelude::Queryable;
@@ -49,16 +49,16 @@ async fn what_one_version_takes_arrives_in_another() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs TiDB"]
 async fn alters_of_mysql_arrive_in_tidb() -> Result<()> {
-    alters_arrive_or_offer_a_replacement(Version::MYSQL_9_7).await
+    alters_arrive(Version::MYSQL_9_7).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs TiDB"]
 async fn alters_of_mariadb_arrive_in_tidb() -> Result<()> {
-    alters_arrive_or_offer_a_replacement(Version::MARIADB_10_11).await
+    alters_arrive(Version::MARIADB_10_11).await
 }
 
-async fn alters_arrive_or_offer_a_replacement(source: Version) -> Result<()> {
+async fn alters_arrive(source: Version) -> Result<()> {
     let (translator, verdicts) = Box::pin(migrate(source, Version::TIDB, &[forms::DIALECTS, forms::ALTERS])).await?;
     if std::env::var("DM_RECORD").is_ok() {
         recording::write(&translator, source, &verdicts)?;
@@ -82,9 +82,9 @@ async fn strict_refuses_a_substitute_and_loose_never_merges_rows() -> Result<()>
     }
     // Unicode 9 does not know these letters. For Unicode 14 they are one letter in upper and lower case.
     pair.on_source(&["INSERT INTO app.t VALUES ('\u{a7b8}'), ('\u{a7b9}')"]).await?;
-    let run = pair.begin().await?;
-    pair.settle_same(&run, &["app"]).await?;
-    run.drain().await
+    let report = pair.spawn().await?.failure().await?.report;
+    ensure!(report.workaround.contains("binary-columns"), "{report}");
+    Ok(())
 }
 
 /// Copies the forms of the first list and replicates those of all lists. Returns the verdicts by line.
@@ -109,8 +109,14 @@ async fn migrate(
     let live = execute(&pair.source, "live", forms::parse(lists), dir.path()).await?;
     let mut verdicts: BTreeMap<&str, String> = live.iter().map(|form| (form.line, "done".to_owned())).collect();
     let mut failures = Vec::new();
-    let run =
-        follow_offers(&pair, run, &live, &mut verdicts, &mut failures).await.with_context(|| failures.join("\n"))?;
+    let events = replicate(&pair, &run).await?;
+    for form in &live {
+        let is_copied = events.iter().any(|it| it.contains(&format!("`live`.`{}`: the automatic copy", form.table)));
+        if is_copied {
+            verdicts.insert(form.line, "done by a copy".to_owned());
+            failures.extend((!form.may_stop).then(|| format!("{}: needed a copy", form.line)));
+        }
+    }
 
     let translator = translator(&pair).await?;
     let all = || copied.iter().map(|form| ("copied", form)).chain(live.iter().map(|form| ("live", form)));
@@ -152,44 +158,16 @@ async fn execute(source: &Server, schema: &str, forms: Vec<Form>, dir: &Path) ->
     Ok(taken)
 }
 
-/// Replicates to the end of the log. Where the task stops, it gets the `binlog replace` that its error offers.
-async fn follow_offers(
-    pair: &Pair,
-    mut run: Run,
-    forms: &[Form],
-    verdicts: &mut BTreeMap<&'static str, String>,
-    failures: &mut Vec<String>,
-) -> Result<Run> {
-    let mut operators: Vec<Operator> = Vec::new();
+/// Replicates to the end of the log, and returns the events for the timeline.
+async fn replicate(pair: &Pair, run: &Run) -> Result<Vec<String>> {
     loop {
         let reached = run.view().unit_view;
-        match pair.settle(&run).await {
-            Ok(()) => return Ok(run),
-            Err(_) if run.ended.is_finished() => {}
+        match pair.settle(run).await {
+            Ok(()) => return Ok(run.cell.recent_ddls().list(UnixMillis(0)).into_iter().map(|it| it.text).collect()),
             // Hundreds of DDLs may take longer than one wait.
-            Err(_) if position(&run.view().unit_view) > position(&reached) => continue,
+            Err(_) if position(&run.view().unit_view) > position(&reached) => {}
             Err(error) => return Err(error),
         }
-        let failure = run.failure().await?;
-        let report = failure.report;
-        let Some(position) = failure.ddl_at else { bail!("{report}") };
-        let form = forms.iter().find(|form| report.message.contains(&form.table)).filter(|form| form.may_stop);
-        let earlier = operators.iter().position(|it| it.position == position).map(|at| operators.remove(at));
-        let kind = match (form, report.workaround.split_once("binlog replace <task> '"), earlier) {
-            (_, _, Some(Operator { kind: OperatorKind::Skip, .. })) => bail!("{report}"),
-            (Some(form), Some((_, offer)), None) if report.code == 60501 => {
-                let (_, reason) = report.message.rsplit_once("]: ").context("a reason")?;
-                verdicts.insert(form.line, format!("done by the offered replacement: {reason}"));
-                let script = offer.strip_suffix('\'').context("a quote")?.replace(r"'\''", "'");
-                OperatorKind::Replace(dm_ddl::statements(&script).into_iter().map(str::to_owned).collect())
-            }
-            _ => {
-                failures.push(format!("{} | {}", report.message, report.raw_cause));
-                OperatorKind::Skip
-            }
-        };
-        operators.push(Operator { id: operators.len() as u64, kind, position });
-        run = pair.spawn_with(operators.clone()).await?;
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use dm_model::{BinlogPosition, TableName};
+use dm_model::TableName;
 use dm_shard::Unlock;
 use dm_subtask::{
     assignment::{Operator, OperatorKind, TableAction},
@@ -693,63 +693,6 @@ on_pairs!(a_lock_that_waits_for_a_swapped_parent_says_so:
     mariadb_to_mariadb = (MariaDb, MariaDb, true),
 );
 
-/// The copy of `app.a` is slow while the connection holds its user lock. Also returns the position of the replaced DDL.
-async fn slow_rebuild(bench: &Bench) -> Result<(Run, Conn, BinlogPosition)> {
-    let run = bench.begin().await?;
-    script(bench, "ALTER DATABASE app CHARACTER SET utf8mb4 COLLATE utf8mb4_bin").await?;
-    script(bench, "CREATE TABLE a (v INT); CREATE TABLE other (id INT); INSERT INTO a VALUES (1)").await?;
-    bench.settle(&run).await?;
-    bench.on_target(&["ALTER TABLE app.a RENAME COLUMN v TO old"]).await?;
-    script(bench, "ALTER TABLE a ADD w INT AFTER v").await?;
-    let position = run.failure().await?.ddl_at.context("the statement's position")?;
-    let mut brake = bench.target.root().await?;
-    brake.query_drop("DO GET_LOCK('brake', 0)").await?;
-    let steps = [
-        "CREATE TABLE app._dm_rebuild_a (v INT, w INT)",
-        "INSERT INTO app._dm_rebuild_a (v) SELECT old * GET_LOCK('brake', 600) FROM app.a",
-        "DROP TABLE app.a",
-        "RENAME TABLE app._dm_rebuild_a TO app.a",
-    ];
-    let kind = OperatorKind::Replace(steps.map(str::to_owned).into());
-    let run = bench.begin_with(vec![Operator { id: 1, kind, position: position.clone() }]).await?;
-    Ok((run, brake, position))
-}
-
-/// The copy would keep the table locked against the new statement.
-async fn a_rebuild_that_is_replaced_is_ended(mut bench: Bench) -> Result<()> {
-    bench.target_port = Some(port_without_goodbye(&bench.target).await?);
-    let (run, _brake, position) = slow_rebuild(&bench).await?;
-    step_id(&bench).await?;
-    run.abort().await;
-    let kind = OperatorKind::Replace(vec!["ALTER TABLE app.a CHANGE old v INT, ADD w INT".to_owned()]);
-    let run = bench.begin_with(vec![Operator { id: 2, kind, position }]).await?;
-    script(&bench, "INSERT INTO a VALUES (2, 2)").await?;
-    until_rows(&bench.target, "app.a WHERE w = 2 OR v = 1", 2).await?;
-    until_rows(&bench.target, "dm_meta.dm_ddl_intent WHERE state = 'sent'", 0).await?;
-    run.drain().await
-}
-
-on_pairs!(a_rebuild_that_is_replaced_is_ended:
-    mariadb_to_mariadb = (MariaDb, MariaDb, true),
-);
-
-/// A second copy would double the rows.
-async fn a_slow_rebuild_stops_only_its_table(bench: Bench) -> Result<()> {
-    let (run, mut brake, _) = slow_rebuild(&bench).await?;
-    let first = step_id(&bench).await?;
-    script(&bench, "BEGIN; INSERT INTO a VALUES (2, 2); INSERT INTO other VALUES (1); COMMIT").await?;
-    until_rows(&bench.target, "app.other", 1).await?;
-    until_waiting(&run, &["a"], "ADD w INT").await?;
-    ensure!(step_id(&bench).await? == first, "the step was begun again");
-    brake.query_drop("DO RELEASE_LOCK('brake')").await?;
-    bench.settle_same(&run, &["app"]).await?;
-    run.drain().await
-}
-
-on_pairs!(a_slow_rebuild_stops_only_its_table:
-    mariadb_to_mariadb = (MariaDb, MariaDb, true),
-);
-
 /// Each key must refer to the table that had the name `p` when the source added the key.
 async fn with_shards_a_new_key_follows_the_renames_of_its_parent(mut bench: Bench) -> Result<()> {
     with_shards(&mut bench).await?;
@@ -803,7 +746,6 @@ mod into_tidb {
         a_step_that_is_given_up_deletes_no_later_row,
         a_start_time_ends_a_ddl_that_still_runs,
         rows_that_fill_the_memory_wait_alone_for_a_step,
-        a_slow_rebuild_stops_only_its_table,
         with_shards_a_new_key_follows_the_renames_of_its_parent
     );
 }

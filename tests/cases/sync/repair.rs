@@ -97,15 +97,15 @@ async fn another_number_for_a_zero(bench: Bench) -> Result<()> {
     run.drain().await
 }
 
-async fn a_foreign_key_keeps_the_stop(bench: Bench) -> Result<()> {
+async fn a_foreign_key_needs_a_copy(bench: Bench) -> Result<()> {
     let run = bench.begin().await?;
     bench.source.execute(&["CREATE DATABASE app"]).await?;
     let ddls =
         "ALTER TABLE t ADD p INT, ADD FOREIGN KEY (p) REFERENCES t (id); ALTER TABLE t ADD u UUID DEFAULT UUID()";
     script(&bench.source, &format!("{CREATE}; {ddls}")).await?;
-    let report = run.failure().await?.report;
-    ensure!(report.code == 60501, "{report}");
-    Ok(())
+    bench.settle_same(&run, &["app"]).await?;
+    ensure!(crate::auto_copy::translations(&run).contains("`t`: the automatic copy is complete"));
+    run.drain().await
 }
 
 async fn a_filtered_table_is_reported(mut bench: Bench) -> Result<()> {
@@ -146,7 +146,7 @@ async fn optimistic_shards_end_equal() -> Result<()> {
 }
 
 on_pairs!(another_number_for_a_zero: mysql_to_mysql = (MySql, MySql, true));
-on_pairs!(a_foreign_key_keeps_the_stop: mariadb_to_mariadb = (MariaDb, MariaDb, false));
+on_pairs!(a_foreign_key_needs_a_copy: mariadb_to_mariadb = (MariaDb, MariaDb, false));
 on_pairs!(a_filtered_table_is_reported: mariadb_to_mariadb = (MariaDb, MariaDb, false));
 on_pairs!(random_defaults: mariadb_to_mariadb = (MariaDb, MariaDb, false));
 on_pairs!(truncated_fractions: mysql_to_mysql = (MySql, MySql, true));

@@ -78,7 +78,7 @@ async fn purge(source: &Server) -> Result<()> {
     source.purge_binlogs_to(&end_of_log(source).await?.position.file).await
 }
 
-async fn until_number(target: &Server, sql: &str, wanted: u64) -> Result<()> {
+pub(crate) async fn until_number(target: &Server, sql: &str, wanted: u64) -> Result<()> {
     wait::until(sql, LIMIT, || async { Ok((target.number(sql).await? == wanted).then_some(())) }).await
 }
 

@@ -32,6 +32,9 @@ pub struct Task {
     pub on_refused_row: Option<String>,
     /// When the target rejects a DDL, `stop` pauses the subtask, and `suspend` only its table. Default: `stop`.
     pub on_refused_ddl: Option<String>,
+    /// When the target has no equivalent of an ALTER TABLE, DM drops the target table and copies it again. With `false`,
+    /// `on-refused-ddl` applies. Default: `true`.
+    pub auto_table_copy: Option<bool>,
     /// Precheck items to skip, such as `auto_increment_ID`, or `all`. The error for an unknown item lists the valid
     /// ones. Default: none.
     pub ignore_checking_items: Option<Vec<String>>,
@@ -46,6 +49,9 @@ pub struct Task {
     /// If the target lacks a collation, `loose` substitutes another, and `strict` reports an error. Default: `loose`.
     #[serde(rename = "collation_compatible")]
     pub collation_compatible: Option<String>,
+    /// Source columns that get a binary collation in the target, as `database.table.column`. Each part may end with `*`.
+    /// Default: none.
+    pub binary_columns: Option<Vec<String>>,
     /// The connection to the target. Only `task-mode: dump` can omit it. Required.
     pub target_database: Option<Db>,
     /// The sources of the task, each with the rules that apply to it. Required.

@@ -33,6 +33,8 @@ pub enum EventKind {
     TableSuspended,
     Differences,
     ReadyForCutover,
+    /// The target got something other than what a DDL of the source says.
+    Translation,
 }
 
 impl EventKind {
@@ -54,6 +56,7 @@ impl EventKind {
             Self::Started => "started",
             Self::Copied => "copied",
             Self::Ddl => "ddl",
+            Self::Translation => "translation",
             Self::Failover => "failover",
             Self::Error => "error",
             Self::Stopped => "stopped",

@@ -57,13 +57,14 @@ pub enum ValidationState {
     Different,
 }
 
-/// A DDL that the target has executed.
+/// A DDL that the target has executed, or one way in which its translation differs from it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplicatedDdl {
-    /// Counts the DDLs of one epoch, from 1.
+    /// Counts the entries of one epoch, from 1.
     pub number: u64,
     pub time: UnixMillis,
     pub text: String,
+    pub is_translation: bool,
 }
 
 impl ReplicatedDdl {

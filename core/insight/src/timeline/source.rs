@@ -47,7 +47,7 @@ impl SourceMark {
         if seen.unit == Some(UnitKind::Sync) && std::mem::take(&mut self.is_copying) {
             events.push((now, EventKind::Copied, "The full copy is complete, and replication has begun.".to_owned()));
         }
-        events.extend(seen.ddls.iter().filter_map(|ddl| Some((ddl.time, EventKind::Ddl, self.observe_ddl(ddl)?))));
+        events.extend(seen.ddls.iter().filter_map(|ddl| self.observe_ddl(ddl)));
         events.extend(self.observe_health(seen, debounce, now).map(|text| (now, EventKind::Error, text)));
         if let Some(outage) = &mut self.outage {
             outage.is_stop |=
@@ -66,16 +66,18 @@ impl SourceMark {
         })
     }
 
-    fn observe_ddl(&mut self, ddl: &ReplicatedDdl) -> Option<String> {
+    fn observe_ddl(&mut self, ddl: &ReplicatedDdl) -> Option<(UnixMillis, EventKind, String)> {
         // A worker that has fenced itself counts from 1 again within the same epoch.
         if self.last_ddl.is_some_and(|(number, time)| (ddl.time, ddl.number) <= (time, number)) {
             return None;
         }
         let previous = self.last_ddl.replace((ddl.number, ddl.time)).map_or(0, |(number, _)| number);
-        Some(match ddl.number.saturating_sub(previous + 1) {
+        let text = match ddl.number.saturating_sub(previous + 1) {
             0 => ddl.text.clone(),
+            n_missed if ddl.is_translation => format!("{} ({n_missed} earlier events are omitted)", ddl.text),
             n_missed => format!("{}, after {n_missed} more", ddl.text),
-        })
+        };
+        Some((ddl.time, if ddl.is_translation { EventKind::Translation } else { EventKind::Ddl }, text))
     }
 
     /// Returns the text of an error, unless it repeats the previous one of the same outage.

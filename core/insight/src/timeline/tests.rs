@@ -85,13 +85,29 @@ fn an_outage_of_all_shards_is_one_notification() {
 
 #[test]
 fn a_burst_of_ddls_is_counted_and_displaces_no_error() {
-    let ddl = |number| ReplicatedDdl { number, time: UnixMillis(1), text: "DDL".into() };
+    let ddl = |number| ReplicatedDdl { number, time: UnixMillis(1), text: "DDL".into(), is_translation: false };
     let with = |ddls| (1, Observation { ddls, ..running() });
     let mut timeline = play(&[(1, failed(true)), with((1..=90).map(ddl).collect()), with(vec![ddl(90), ddl(100)])]);
     assert_eq!(timeline.events().len(), 93);
     timeline.prune(500);
     assert_eq!(kinds(&timeline), "started error ddl ddl ddl");
     assert_eq!(timeline.events()[4].text, "DDL, after 9 more");
+}
+
+#[test]
+fn translations_outlast_later_ddls_and_displace_no_error() {
+    for (n_translations, kept) in [(1, "translation ddl ddl"), (90, "translation translation translation")] {
+        let entry = |number| ReplicatedDdl {
+            number,
+            time: UnixMillis(1),
+            text: "DDL".into(),
+            is_translation: number <= n_translations,
+        };
+        let mut timeline =
+            play(&[(1, failed(true)), (2, Observation { ddls: (1..=90).map(entry).collect(), ..running() })]);
+        timeline.prune(500);
+        assert_eq!(kinds(&timeline), format!("started error {kept}"));
+    }
 }
 
 #[test]

@@ -28,6 +28,7 @@
 
 mod advice;
 mod alter;
+mod binary_columns;
 mod check;
 mod collation;
 mod expression;
@@ -43,9 +44,9 @@ mod source_ddl;
 mod text;
 mod translator;
 
-pub use advice::rebuild::{fills_rebuild_table, is_rebuild_table};
+pub use binary_columns::BinaryColumns;
 pub use check::computed::ComputedValues;
-pub use collation::Collations;
+pub use collation::{Collations, has_same_rules};
 pub use dm_ddl::{Capabilities, CollationPolicy, Feature};
 pub use dm_model::Product;
 pub use refusal::{Refusal, Unsupported, VALUE_FOUND};

@@ -87,6 +87,9 @@ impl Coded for Refusal {
 }
 
 impl Unsupported {
+    /// The error code of [`to_report`](Self::to_report).
+    pub const CODE: u32 = 60501;
+
     /// Whether the target's error number means that this change is unsupported.
     pub fn explains(&self, error_number: u16) -> bool {
         NOT_SUPPORTED.contains(&error_number) || self.own_errors.contains(&error_number)

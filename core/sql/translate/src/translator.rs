@@ -17,18 +17,18 @@ use dm_ddl::table::{Column, DataType, Table, parse_create};
 use dm_ddl::{Capabilities, CollationPolicy, ParseContext, Piece, SqlMode, alter_for_index, pieces};
 use dm_model::{Product, TableName};
 
-use crate::advice::copy_again;
-use crate::advice::rebuild::{Conversions, Rebuild};
+use crate::advice::{copy_again, copy_or_accept};
 use crate::alter::AlterPlanner;
 use crate::alter::added_columns::with_final_columns;
 use crate::alter::correction::needs_keys_added_again;
+use crate::binary_columns::BinaryColumns;
 use crate::check::computed::{self, ComputedValues};
-use crate::check::conversion::ConvertedColumns;
+use crate::check::conversion;
 use crate::check::doubt::{Doubt, StopsIf};
 use crate::check::duplicates::Duplicates;
 use crate::check::own_results::OwnResults;
 use crate::check::value_check::ValueCheck;
-use crate::collation::{Collations, is_similar};
+use crate::collation::{Collations, has_same_rules};
 use crate::expression::mentions;
 use crate::implicit_keys::ImplicitKeys;
 use crate::mapping::is_bytes;
@@ -69,11 +69,18 @@ pub struct Step {
 pub struct Translator {
     pub servers: Servers,
     pub policy: CollationPolicy,
+    pub binary_columns: BinaryColumns,
 }
 
 impl Translator {
     pub fn new(source: Capabilities, target: Capabilities, policy: CollationPolicy) -> Self {
-        Self { servers: Servers { source, target }, policy }
+        Self { servers: Servers { source, target }, policy, binary_columns: BinaryColumns::default() }
+    }
+
+    /// Applies the task's `binary-columns`.
+    #[must_use]
+    pub fn with_binary_columns(self, patterns: &[String]) -> Self {
+        Self { binary_columns: BinaryColumns(patterns.to_vec()), ..self }
     }
 
     /// Translates a piece of the source's binlog.
@@ -110,8 +117,8 @@ impl Translator {
     }
 
     /// The definition that the target gets for a table of the source; `None` if the translation is refused.
-    pub fn table_def(&self, table: &Table) -> Option<Table> {
-        let (piece, _) = self.translate_create(&table.to_create_sql(&TableName::new("s", "t")), "s").ok()?;
+    pub fn table_def(&self, name: &TableName, table: &Table) -> Option<Table> {
+        let (piece, _) = self.translate_create(&table.to_create_sql(name), &name.schema).ok()?;
         parse_create(piece.text(), SqlMode::default()).ok().map(|(_, _, table)| table)
     }
 
@@ -173,19 +180,21 @@ impl Translator {
             && (piece.is_alter_ignore() || piece.alter_changes().any(needs))
     }
 
-    /// Whether the column of `target` may distinguish strings that are equal for the same column of `source`.
+    /// Whether the column distinguishes more strings in `target` than in `source`: it became binary, or respects case.
     pub fn compares_stricter(&self, source: &Table, target: &Table, column: &str) -> bool {
         let Servers { source: from, target: to } = &self.servers;
         let both = from.collation_of(source, column).zip(to.collation_of(target, column));
-        both.is_some_and(|(own, there)| !own.ends_with("_bin") && !is_similar(&own, &there))
+        both.is_some_and(|(own, there)| {
+            (!own.ends_with("_bin") && there.ends_with("_bin")) || (own.ends_with("_ci") && !there.ends_with("_ci"))
+        })
     }
 
-    /// The target's collation that compares a key column as the source does, if the column itself gets a binary one there.
-    pub fn comparison_of_key(&self, table: &Table, column: &str) -> Option<String> {
-        let (own, target) = (self.servers.source.collation_of(table, column)?, &self.servers.target);
-        target
-            .nearest_collation(&own)
-            .filter(|nearest| target.nearest_collation_for_keys(&own).as_ref() != Some(nearest))
+    /// The source's collation of a column and the target's nearest one, if a plain `=` may compare differently there.
+    /// `None` also if the nearest one is binary.
+    pub fn comparison_of_key(&self, name: &TableName, table: &Table, column: &str) -> Option<(String, String)> {
+        let own = self.servers.source.collation_of(table, column)?;
+        let nearest = self.servers.target.nearest_collation(&own).filter(|it| !it.ends_with("_bin"))?;
+        (!has_same_rules(&own, &nearest) || self.binary_columns.contains(name, column)).then_some((own, nearest))
     }
 
     /// How existing rows may get different values than in the source. Without `before`, only added columns are
@@ -202,7 +211,7 @@ impl Translator {
         before: Option<&'a Table>,
         after: Option<&'a Table>,
     ) -> SourceDdl<'a> {
-        SourceDdl::new(&self.servers, self.policy, piece, before, after)
+        SourceDdl::new(&self.servers, self.policy, &self.binary_columns, piece, before, after)
     }
 
     /// Translates CREATE TABLE or database DDL. `target` is the new table's name in the target, if it differs.
@@ -243,16 +252,12 @@ impl Translator {
     }
 
     /// Normalizes the ALTER, plans its statements, and puts the doubts before them. Steps that the target may reject
-    /// carry advice for the operator, such as a *rebuild*: SQL that copies the rows into a new table.
+    /// carry the reason, and advice for the operator.
     fn alter(&self, piece: &Piece, subject: Subject<'_>) -> Result<Translation, Refusal> {
         let n_clauses = |it: &Change| if let Change::AddList { elements, .. } = it { elements.len() } else { 1 };
         if piece.alter_changes().map(n_clauses).sum::<usize>() > MAX_CLAUSES {
             let message = format!("DM does not translate an ALTER TABLE with more than {MAX_CLAUSES} clauses");
-            return Err(Refusal::Unsupported(Unsupported {
-                message,
-                advice: copy_again::advice(piece),
-                own_errors: &[],
-            }));
+            return Err(Refusal::Unsupported(Unsupported { message, advice: copy_again(piece), own_errors: &[] }));
         }
         // Resolve MariaDB's IF EXISTS and IF NOT EXISTS (*guards*) for other targets, which may leave no clause.
         // `with_final_columns` merges clauses such as `ADD c INT, ALTER c SET DEFAULT 1`.
@@ -274,27 +279,16 @@ impl Translator {
             _ => Vec::new(),
         };
         let ddl = self.source_ddl(&piece, before.as_ref(), after.as_ref());
-        // Columns that the target stores in another type or charset, and would therefore convert differently.
-        let converted = ConvertedColumns::new(ddl);
-        let rebuild = |conversions: &Conversions| {
-            Rebuild::new(&piece, subject, after.as_ref(), conversions, |create| {
-                self.definition(create, None).ok()?.steps.into_iter().next().map(|step| step.piece)
-            })
-        };
-        let (converting, table) = (rebuild(&converted.conversions()), table_of(&piece));
+        let with_copy = |reason| Unsupported { advice: copy_again(&piece), ..reason };
+        let table = table_of(&piece);
         let (mut warnings, mut doubts) = (BTreeSet::new(), Vec::new());
         let planned =
             AlterPlanner::new(ddl, &keys, &mut warnings, &mut doubts).alter_table(subject.target, temporary_renames);
         let has_other_doubts = !doubts.is_empty();
         let doubts: Vec<Doubt> = ValueCheck::new(ddl).doubt().into_iter().chain(doubts).collect();
         let (texts, last_doubt) = match planned {
-            Ok(texts) => (texts, converted.conversion_check()),
-            // The ALTER cannot run, but a rebuild is only correct if the doubts find nothing. So run them first, and
-            // then a query that always fails and offers the rebuild.
-            Err(Refusal::Unsupported(reason)) if converting.is_possible() && !doubts.is_empty() => {
-                (Vec::new(), Some(Doubt { reason, stops_if: StopsIf::Always }))
-            }
-            Err(Refusal::Unsupported(reason)) => return Err(Refusal::Unsupported(converting.offer(reason))),
+            Ok(texts) => (texts, conversion::doubt(ddl)),
+            Err(Refusal::Unsupported(reason)) => return Err(Refusal::Unsupported(with_copy(reason))),
             Err(other) => return Err(other),
         };
         let is_repairable = !has_other_doubts && last_doubt.is_none() && computed::is_repairable(ddl);
@@ -305,11 +299,8 @@ impl Translator {
         // `binlog replace` runs every statement that it is given, so offer the fallbacks without the attempts before
         // them. `OwnResults` predicts whether the target could run them with its own conversions.
         let offered = changes.iter().filter(|step| step.n_fallbacks == 0).map(|step| &step.piece);
-        let advice = if OwnResults::new(ddl).can_be_offered() {
-            copy_again::advice_or_accept(&piece, offered)
-        } else {
-            copy_again::advice(&piece)
-        };
+        let advice =
+            if OwnResults::new(ddl).can_be_offered() { copy_or_accept(&piece, offered) } else { copy_again(&piece) };
         // For a repairable table a failed doubt may be ignored. Strict mode may then reject the ALTER itself, which
         // should report the same reason and advice.
         let of_values = doubts.first().filter(|_| is_repairable && OwnResults::new(ddl).may_be_rejected());
@@ -325,21 +316,15 @@ impl Translator {
             check(stops_if, Unsupported { advice: advice.clone(), ..reason })?;
         }
         if let Some(Doubt { reason, stops_if }) = last_doubt {
-            check(stops_if, converting.offer(reason))?;
+            check(stops_if, with_copy(reason))?;
         }
-        // A rebuild that is offered from here on can copy columns unconverted, because all doubts have passed.
-        let mut rebuild = rebuild(&Conversions::new());
         // Unless a DELETE step emulates ALTER IGNORE, the target may fail on rows that the source deleted.
         let has_deleted = changes.iter().any(|step| step.piece.statement().written_table().is_some());
         let of_rows = Duplicates::new(ddl).refused_by_ignore().filter(|_| !has_deleted).or(of_values);
         for step in changes {
             let in_tidb =
-                || self.servers.is_to_tidb().then(|| rebuild.offer(Unsupported::in_tidb(&step.piece, subject.before)));
+                || self.servers.is_to_tidb().then(|| with_copy(Unsupported::in_tidb(&step.piece, subject.before)));
             let if_unsupported = of_rows.clone().or_else(in_tidb);
-            // Track column renames, so that the rebuild offered at a later step uses the names that exist by then.
-            if step.n_fallbacks == 0 {
-                rebuild.follow(&step.piece);
-            }
             steps.push(Step { if_unsupported, ..step });
         }
         Ok(Translation { steps, warnings })

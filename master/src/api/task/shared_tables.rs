@@ -81,8 +81,8 @@ pub(super) async fn warning(context: &Context, state: &State, subtasks: &[Subtas
         let more = if tables.len() > 1 { format!(" and {} more", tables.len() - 1) } else { String::new() };
         Some(Finding::warn(format!("task {other} also writes to {}{more}", tables.first()?)))
     });
-    let instruction = "Merge shards in one task. Separate tasks do not coordinate DDL, and validation reports the other \
-                       task's rows unless both have `extra-rows: ignore`.";
+    let instruction = "Merge shards in one task. Separate tasks do not coordinate DDL. Set `extra-rows: ignore` in \
+                       both, or validation reports the other task's rows, and an automatic table copy may delete them.";
     let desc = "check whether other tasks write to the same target tables";
     let check = Check::new("shared target tables", desc, findings.collect(), instruction, String::new());
     (!by_task.is_empty()).then_some(Check { is_notice: true, ..check })

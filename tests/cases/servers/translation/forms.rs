@@ -2,8 +2,8 @@
 //! table.
 //!
 //! Every table begins with `id INT` and gets two rows; `@` in their values is the id. `$t` is the table. Statements are
-//! separated by `; `, and one that begins like a clause is an ALTER TABLE. With a leading `!`, the task may stop if the
-//! `binlog replace` that it offers works.
+//! separated by `; `, and one that begins like a clause is an ALTER TABLE. With a leading `!`, the table may need a
+//! new copy.
 
 pub(super) const ALTERS: &str = include_str!("alters.txt");
 pub(super) const DIALECTS: &str = include_str!("dialects.txt");

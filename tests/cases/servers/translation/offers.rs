@@ -1,4 +1,5 @@
-//! An ALTER that may give the target other rows stops the task, and each command that its error offers works.
+//! With `auto-table-copy: false`, an ALTER that may give the target other rows stops the task, and each command that its
+//! error offers works.
 //!
 //! The forms take turns with the offered ways. Into TiDB, or with `DM_WAYS=all`, each form takes each way.
 
@@ -31,7 +32,8 @@ async fn doubtful_alters_into_tidb() -> Result<()> {
 }
 
 async fn try_all(source: Version, target: Version) -> Result<()> {
-    let pair = Pair::start(source, target, true).await?;
+    let mut pair = Pair::start(source, target, true).await?;
+    pair.sections = "auto-table-copy: false".to_owned();
     let mut run = pair.begin().await?;
     let (mut n_schemas, mut n_stopped, mut n_ways, mut failures) = (0, 0, 0, Vec::new());
     let takes_all = target == Version::TIDB || std::env::var("DM_WAYS").is_ok_and(|it| it == "all");

@@ -75,7 +75,14 @@ impl TableSnapshot for OpenedSnapshot {
             let schemas = [(table.schema.clone(), to.table.schema.clone())];
             target::ensure_schemas(&mut self.reader, &mut conn, &self.ownership, &schemas, &[]).await?;
             let create_sql = self.create_sqls.get(table).map_or("", String::as_str);
+            let is_new = target::table_def(&mut conn, &to.table).await?.is_none();
             let table_def = target::ensure_table(&mut conn, table, create_sql, to, &self.ownership).await?;
+            if is_new && let Ok((_, warnings)) = self.ownership.translator.translate_create(create_sql, &table.schema) {
+                let timeline = self.ownership.context.cell.recent_ddls();
+                for warning in warnings {
+                    timeline.push_translation(&format!("{table}: {warning}"));
+                }
+            }
             let _closed = conn.disconnect().await;
             Ok(table_def)
         })

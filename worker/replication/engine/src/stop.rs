@@ -31,6 +31,8 @@ pub struct RunError {
     pub ddl: Option<String>,
     /// The source tables whose row or DDL was refused. All other tables could continue without them.
     pub tables: Vec<TableName>,
+    /// The source's table definitions after the DDL, if the target may have executed some of its steps.
+    pub altered: Vec<dm_ddl::table::Table>,
 }
 
 /// The location of an event.
@@ -416,7 +418,14 @@ impl RunError {
     /// An error from elsewhere that belongs to the event at `span`.
     pub(crate) fn of_report(mut report: Report, span: EventSpan) -> Self {
         report.message = format!("startLocation: [{}], endLocation: [{}]: {}", span.start, span.end, report.message);
-        Self { report, start: Some(span.start), end: Some(span.end), ddl: None, tables: Vec::new() }
+        Self {
+            report,
+            start: Some(span.start),
+            end: Some(span.end),
+            ddl: None,
+            tables: Vec::new(),
+            altered: Vec::new(),
+        }
     }
 
     /// An error from elsewhere that belongs to the DDL at `span`.
@@ -429,12 +438,19 @@ impl RunError {
             "startLocation: [{}], endLocation: [{}], origin SQL: [{sql}]: {}",
             span.start, span.end, report.message
         );
-        Self { report, start: Some(span.start), end: Some(span.end), ddl: Some(sql.to_owned()), tables: Vec::new() }
+        Self {
+            report,
+            start: Some(span.start),
+            end: Some(span.end),
+            ddl: Some(sql.to_owned()),
+            tables: Vec::new(),
+            altered: Vec::new(),
+        }
     }
 
     /// An error without a location in the source.
     pub fn nowhere(report: Report) -> Self {
-        Self { report, start: None, end: None, ddl: None, tables: Vec::new() }
+        Self { report, start: None, end: None, ddl: None, tables: Vec::new(), altered: Vec::new() }
     }
 
     #[must_use]

@@ -4,6 +4,7 @@
 //! shard is *marked* if extracted columns identify its rows. A *repair* is a copy that DM starts itself after a check
 //! found differing AUTO_INCREMENT values.
 
+mod automatic;
 mod empty;
 mod error;
 mod fit;
@@ -28,7 +29,13 @@ use dm_rules::{
 };
 use dm_translate::Feature;
 
-pub use self::{empty::EmptyTarget, error::Error, fit::Fit, keys::give_up_binlog};
+pub use self::{
+    automatic::{AutoCopy, TargetUse},
+    empty::EmptyTarget,
+    error::Error,
+    fit::Fit,
+    keys::give_up_binlog,
+};
 use crate::{
     config::Config,
     name_case::Spelling,
@@ -59,6 +66,8 @@ pub struct DueTable {
     pub joined: Option<Table>,
     /// The target is known to have rows of other tables, which may be dropped by now.
     pub is_merged: bool,
+    /// The tables whose foreign keys refer to it, each with the referenced columns.
+    pub children: Vec<(TableName, Vec<String>)>,
 }
 
 /// Whose rows a target table has.

@@ -10,7 +10,7 @@ use dm_model::{BinlogPosition, Location, TableName, UnixMillis, error::Report};
 use dm_schema::is_schema;
 use serde::{Deserialize, Serialize};
 
-use crate::source::ddl_session::DdlSession;
+use crate::{source::ddl_session::DdlSession, table_copy::AutoCopy};
 
 /// A *detached* table: one that the main stream does not apply, because it is suspended, being copied, or applied by a
 /// catch-up stream.
@@ -33,6 +33,9 @@ pub struct DetachReason {
     pub partners: Vec<TableName>,
     pub since: UnixMillis,
     pub rows: TargetRows,
+    /// Set in the state `Copy` if DM has scheduled the copy in place of a DDL.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auto_copy: Option<AutoCopy>,
 }
 
 /// Which of a source table's rows the target holds.
@@ -125,7 +128,14 @@ impl TableStream {
         Self {
             table,
             progress,
-            reason: DetachReason { state, is_paused: false, partners: Vec::new(), since, rows: TargetRows::Replicated },
+            reason: DetachReason {
+                state,
+                is_paused: false,
+                partners: Vec::new(),
+                since,
+                rows: TargetRows::Replicated,
+                auto_copy: None,
+            },
         }
     }
 
@@ -155,6 +165,11 @@ impl TableStream {
 
     pub fn is_to_copy(&self) -> bool {
         matches!(self.reason.state, TableState::Copy { .. })
+    }
+
+    /// Whether the table waits for a copy that no operator has requested, and that drops its target table.
+    pub fn is_to_recreate(&self) -> bool {
+        self.is_to_copy() && self.reason.auto_copy.is_some()
     }
 
     pub(crate) fn is_to_repair(&self) -> bool {

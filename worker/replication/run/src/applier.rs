@@ -361,9 +361,9 @@ impl ApplierTask {
         let update = self.update(None, command.done.clone())?;
         let (shared, number) = (Arc::clone(&self.shared), self.applier.number());
         let notify = |ddl: RunningDdl| shared.running_ddls.begin(number, &piece, ddl);
-        log_translation(&command.warnings);
         let targets = command.targets.iter().chain([&piece.target]).cloned();
         shared.ddl_log.start(command.transaction, &command.origin_sql, Some(&command.start), targets);
+        shared.ddl_log.translated(command.transaction, &command.warnings);
         let found = shared.intents.get(&(command.transaction, command.piece));
         let continuation = Continuation::of(found, &command.sql, command.n_pieces.saturating_sub(command.piece + 1));
         if continuation.gives_up_later_pieces {
@@ -434,7 +434,7 @@ impl ApplierTask {
 
     /// Commits the progress and table definitions of a DDL for which no further statement runs.
     async fn skip(&mut self, skip: &SkipDdl) -> Result<ApplierAnswer, ApplierEnd> {
-        log_translation(&skip.warnings);
+        self.shared.ddl_log.report(&skip.warnings);
         // This piece is never sent, so its table, position and settings are placeholders.
         let piece = DdlPiece {
             transaction: skip.transaction,
@@ -507,6 +507,11 @@ impl NotCommitted {
         };
         let Some(change) = batch.change_of(sql) else { return self.into_end(Some(batch.id)) };
         let (mut report, table) = (report_of(outcome), change.source().clone());
+        if *number == DUPLICATE_KEY {
+            report.workaround = change.mapping().with_collation_hint(&report.workaround);
+        } else if *number == dm_translate::VALUE_FOUND && change.children().is_some() {
+            report.workaround = cascade::workaround_of_check(&shared.target.subtask.task, &table);
+        }
         // Blame one row only if that is certain. An error at COMMIT (`Error::Query`) does not identify a statement, so
         // it may stem from any row of the batch.
         if batch.n_rows == 1 || !matches!(error, dm_mysql::Error::Query { .. }) {
@@ -596,12 +601,6 @@ fn piece(command: &DdlCommand, source_zone: &[String]) -> DdlPiece {
         gtid: command.gtid.as_ref().map(ToString::to_string),
         settings: settings(&command.session, command.zone_use, source_zone),
         ignorable: command.ignorable,
-    }
-}
-
-pub(super) fn log_translation(warnings: &[String]) {
-    for difference in warnings {
-        warn!(%difference, "DDL translated for the target");
     }
 }
 

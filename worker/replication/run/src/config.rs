@@ -57,6 +57,7 @@ pub(super) fn engine(ownership: &Ownership, merges: Merges, views: Views) -> Res
             zone: config.timezone.as_ref().and_then(|zone| zone.rules()),
         },
         has_condition: false,
+        allows_auto_copy: !config.forbids_auto_copy && !config.validate.ignores_extra_rows,
         dialect: dialect(ownership),
         translator: ownership.translator.clone(),
         parent_keys,

@@ -1,5 +1,5 @@
 //! Logs one INFO line and reports one timeline event for each replicated DDL, however many statements the target
-//! needed for it.
+//! needed for it. Each warning of its translation is a further event.
 //!
 //! The statement itself is not logged: defaults and partition bounds may contain user data.
 //!
@@ -14,9 +14,8 @@ use std::{
 use dm_fence::SequenceNumber;
 use dm_insight::timeline::ReplicatedDdl;
 use dm_model::{BinlogPosition, TableName, name::quote_identifier};
-use dm_runtime::clock;
 use dm_subtask::{log_field, status::recent_ddls::RecentDdls};
-use tracing::info;
+use tracing::{info, warn};
 
 /// The DDLs in progress. All streams of a subtask share it, because a catch-up stream finishes a long DDL that the main
 /// stream has started.
@@ -32,6 +31,7 @@ struct StartedDdl {
     targets: BTreeSet<TableName>,
     position: Option<BinlogPosition>,
     since: Instant,
+    warnings: Vec<String>,
 }
 
 impl DdlLog {
@@ -53,17 +53,39 @@ impl DdlLog {
             targets: BTreeSet::new(),
             position: position.cloned(),
             since: Instant::now(),
+            warnings: Vec::new(),
         };
         self.started().entry(ddl).or_insert_with(first).targets.extend(targets);
     }
 
     /// Writes the line, unless no piece was started.
     pub(super) fn finish(&self, ddl: SequenceNumber) {
-        let Some(StartedDdl { excerpt, targets, position, since }) = self.started().remove(&ddl) else { return };
+        let Some(StartedDdl { excerpt, targets, position, since, warnings }) = self.started().remove(&ddl) else {
+            return;
+        };
         let name = |it: &TableName| if it.table.is_empty() { quote_identifier(&it.schema) } else { it.to_string() };
         let (table, duration_ms) = (log_field::list(targets.iter().map(name)), log_field::millis(since.elapsed()));
         info!(%table, position = position.map(tracing::field::display), duration_ms, "DDL replicated");
-        self.finished.push(clock::wall(), ReplicatedDdl::describe(&excerpt, &table, since.elapsed()));
+        self.finished.push(ReplicatedDdl::describe(&excerpt, &table, since.elapsed()));
+        self.report(&warnings);
+    }
+
+    /// Records how the DDL's translation differs from it. If a piece was started, that is reported only once the target has
+    /// executed the DDL.
+    pub(super) fn translated(&self, ddl: SequenceNumber, warnings: &[String]) {
+        match self.started().get_mut(&ddl) {
+            Some(started) if started.warnings.is_empty() => started.warnings = warnings.to_vec(),
+            Some(_) => {}
+            None => self.report(warnings),
+        }
+    }
+
+    /// Adds differences between a DDL of the source and what the target got to the log and the timeline.
+    pub(super) fn report(&self, differences: &[String]) {
+        for difference in differences {
+            warn!(%difference, "DDL translated for the target");
+            self.finished.push_translation(difference);
+        }
     }
 
     /// Forgets a DDL that the target refused.

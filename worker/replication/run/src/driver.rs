@@ -30,6 +30,7 @@ use dm_mysql::session_setup::foreign_key_checks;
 use dm_replication::{
     coordinator::{LONG_DDL, RefusalKind},
     engine::{Command, Config, Engine, Input, ReaderPause, Start},
+    table_copy::AutoCopy,
 };
 use dm_runtime::{Tasks, clock};
 use dm_subtask::{
@@ -93,6 +94,7 @@ pub(super) struct Driver {
     wants_held: Option<oneshot::Sender<ReaderPause>>,
     /// The tables that have caused the error which ends this run.
     refused: Option<(Vec<TableName>, RefusalKind)>,
+    refused_ddl: Option<(String, AutoCopy)>,
     meter: Meter,
     rate_limit: RateLimit,
     divergence_log: DivergenceLog,
@@ -158,6 +160,7 @@ impl Driver {
             last_read: Arc::clone(&last_read),
             wants_held: None,
             refused: None,
+            refused_ddl: None,
             meter: Meter::new(Arc::clone(ownership.context.cell.metrics())),
             rate_limit: RateLimit::new(ownership.context.cell.throttle().replication.clone()),
             divergence_log: DivergenceLog::default(),
@@ -174,7 +177,7 @@ impl Driver {
         let outcome = self.turn_until_end(&stop).await;
         self.mark_probed(None);
         self.show(None);
-        let end = StreamEnd { outcome, refused: self.refused.take() };
+        let end = StreamEnd { outcome, refused: self.refused.take(), ddl: self.refused_ddl.take() };
         self.notify(StreamEvent::Ended(Box::new(end)));
         self.close().await;
     }
@@ -272,6 +275,7 @@ impl Driver {
         self.last_read.store(self.engine.last_read().0, Ordering::Relaxed);
         handled.map_err(|stop| {
             self.refused = stop.refusal().or(self.refused.take());
+            self.refused_ddl = stop.ddl.clone().map(|sql| (sql, AutoCopy { altered: stop.altered.clone() }));
             Failure { ddl_at: stop.ddl_position(), report: stop.report }.into()
         })
     }

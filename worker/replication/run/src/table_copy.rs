@@ -4,6 +4,7 @@
 //! owns its tables' rows in `dm_table_stream`. It may be cancelled at any point: these rows always describe what the
 //! target contains.
 
+mod recreate;
 mod replay;
 mod rows;
 mod survey;
@@ -61,7 +62,7 @@ pub(super) enum CopyEnd {
     /// Nothing was written, and the table resumes from the binlog.
     Unnecessary,
     /// These tables belong to the foreign-key group, too.
-    NeedsParents(Vec<TableName>),
+    NeedsTables(Vec<TableName>),
     /// The shard-DDL lock must first accept these shards with these definitions.
     NeedsLock(Vec<(TableName, Table)>),
 }
@@ -78,6 +79,8 @@ struct TableCopyPlan {
     /// Rows that an earlier attempt inserted in batches above this number are still in the target, and have to be
     /// deleted.
     void_batch: u64,
+    /// The tables whose foreign keys would not fit this one after an automatic copy.
+    stale_children: Vec<TableName>,
 }
 
 impl TableCopyPlan {
@@ -103,6 +106,7 @@ impl CopyJob {
                 *can_resume = false;
             }
             begun.push(self.put(&plan.due.row));
+            missing.extend(plan.stale_children.iter().filter(|it| !fk_group.contains(it)).cloned());
             let (table, Some(now)) = (&plan.due.row.table, plan.table_def()) else { continue };
             missing
                 .extend(parents(&self.config, table, &now, plan.kind).into_iter().filter(|it| !fk_group.contains(it)));
@@ -111,7 +115,7 @@ impl CopyJob {
             }
         }
         if !missing.is_empty() {
-            return Ok(CopyEnd::NeedsParents(missing));
+            return Ok(CopyEnd::NeedsTables(missing));
         }
         self.write(&begun).await?;
         if !shards.is_empty() {
@@ -130,6 +134,7 @@ impl CopyJob {
         let mut snapshot = self.snapshots.open(Arc::clone(&self.ownership), tables).await?;
         let position = snapshot.position();
         let point = Box::pin(self.read_to_snapshot(plans, main, position)).await?;
+        Box::pin(self.recreate_targets(plans, snapshot.as_mut(), &point)).await?;
         let mut complete = Vec::new();
         for plan in plans {
             let n_rows = Box::pin(self.copy_table(plan, snapshot.as_mut(), &point)).await?;

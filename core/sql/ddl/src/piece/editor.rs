@@ -112,11 +112,6 @@ impl<'a> Editor<'a> {
         out
     }
 
-    /// The text before the edits, without line breaks between its tokens.
-    pub fn single_line(&self) -> String {
-        self.all().flat_map(|at| [if self.gap_before(at).is_empty() { "" } else { " " }, self.raw(at)]).collect()
-    }
-
     /// The text of some tokens before the edits.
     pub fn original(&self, run: Range<usize>) -> String {
         self.source.slice(run)

@@ -452,7 +452,7 @@ pub(crate) fn requoted(raw: &str, kind: TokenKind, sql_mode: SqlMode) -> String 
 
 /// Rewrites the strings of a printed definition, which are for the default `sql_mode`, so that they have the same values
 /// in `sql_mode`.
-pub fn in_sql_mode(printed: &str, sql_mode: SqlMode) -> String {
+pub(crate) fn in_sql_mode(printed: &str, sql_mode: SqlMode) -> String {
     let (mut out, mut at) = (String::with_capacity(printed.len()), 0);
     for Token { kind, span, .. } in lex(printed, &ParseContext::default()).unwrap_or_default().tokens {
         let raw = printed[span.start..span.end].trim_start_matches(['n', 'N']);

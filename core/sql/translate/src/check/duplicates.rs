@@ -75,7 +75,7 @@ impl<'a> Duplicates<'a> {
         let what = "make this change and delete the rows that ALTER IGNORE has deleted";
         let reason = Unsupported::cannot(self.ddl.servers.target.product, what, "mysql-compatibility/#ddl-operations");
         (self.ddl.piece.is_alter_ignore() && !self.ddl.keeps_ignore() && may_delete).then(|| Unsupported {
-            advice: copy_again::advice(self.ddl.piece),
+            advice: copy_again(self.ddl.piece),
             own_errors: &ROW_REFUSED,
             ..reason
         })
@@ -85,9 +85,11 @@ impl<'a> Duplicates<'a> {
     fn lacking_collation(&self, column: &Column) -> Option<String> {
         // ENUM and SET are indexed by their numeric value, so the collation does not matter.
         let has_members = matches!(column.data_type, DataType::Enum { .. } | DataType::Set { .. });
-        self.ddl
-            .collation_after(column)
-            .filter(|own| !has_members && !own.ends_with("_bin") && self.ddl.mapping.in_target(own, None) != *own)
+        self.ddl.collation_after(column).filter(|own| {
+            !has_members
+                && !own.ends_with("_bin")
+                && self.ddl.after.is_some_and(|table| self.ddl.mapping.compares_otherwise(table, column))
+        })
     }
 
     /// Builds a DELETE that keeps the lowest primary key of each group of duplicates. Requires exactly one new unique

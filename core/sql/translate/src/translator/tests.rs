@@ -1,9 +1,7 @@
 //! Decisions that `tests/cases/servers/translation.rs` cannot show with rows that arrive.
 
-use dm_ddl::parse;
-
 use super::*;
-use crate::{Capabilities, RenamedTable, fills_rebuild_table};
+use crate::{Capabilities, RenamedTable};
 
 /// From MariaDB to a TiDB with few collations and no features.
 fn translate(columns: &str, sql: &str) -> Result<Translation, Refusal> {
@@ -12,7 +10,11 @@ fn translate(columns: &str, sql: &str) -> Result<Translation, Refusal> {
     let source = Capabilities { charsets, ..Capabilities::new(Product::MariaDb) };
     let collations = ["utf8mb4_bin", "utf8mb4_general_ci", "latin1_bin"].map(str::to_owned).into();
     let target = Capabilities { collations, ..Capabilities::new(Product::TiDb) };
-    let translator = Translator { servers: Servers { source, target }, policy: CollationPolicy::Loose };
+    let translator = Translator {
+        servers: Servers { source, target },
+        policy: CollationPolicy::Loose,
+        binary_columns: Default::default(),
+    };
     let before = parse_create(&format!("CREATE TABLE t {columns}"), SqlMode::default()).ok().map(|parsed| parsed.2);
     let subject = Subject { before: before.as_ref(), schema: None, target: Some(&TableName::new("to", "u")) };
     translator.translate(&pieces(sql, &ParseContext::default(), "d").unwrap()[0], subject)
@@ -25,7 +27,6 @@ fn what_would_give_other_rows_is_refused() {
         ("(s BLOB) CHARSET utf16", "ALTER TABLE t MODIFY s TEXT"),
         ("(s CHAR(32))", "ALTER TABLE t MODIFY s INET6"),
         ("(s CHAR(3)) CHARSET latin2", "ALTER TABLE t CONVERT TO CHARACTER SET binary"),
-        // The rebuild for the first clause would copy other bytes for the second.
         ("(a INT, s BLOB) CHARSET latin2", "ALTER TABLE t ADD w INT DEFAULT (a + 1), MODIFY s TEXT"),
         ("(id INT PRIMARY KEY, s CHAR(3)) CHARSET latin1", "ALTER IGNORE TABLE t ADD UNIQUE (s)"),
         ("(id INT) PARTITION BY KEY (id) PARTITIONS 2", "ALTER TABLE t TRUNCATE PARTITION p0"),
@@ -63,22 +64,6 @@ fn storage_options_are_left_out_with_one_warning_each() {
 }
 
 #[test]
-fn a_rebuild_reads_the_routed_table_as_the_earlier_steps_have_left_it() {
-    let steps = translate("(a INT, b INT)", "ALTER TABLE t CHANGE a b BIGINT, DROP b").unwrap().steps;
-    let advice = |step: &Step| step.if_unsupported.clone().unwrap().advice;
-    assert!(advice(&steps[0]).contains("INSERT INTO `to`.`_dm_rebuild_u` (`b`) SELECT `a` FROM `to`.`u`"));
-    assert!(advice(&steps[3]).contains("(`b`) SELECT `b` FROM"));
-    assert!(advice(&steps[3]).ends_with("DROP TABLE `d`.`t`; RENAME TABLE `to`.`_dm_rebuild_u` TO `d`.`t`'"));
-}
-
-#[test]
-fn only_the_insert_of_a_rebuild_is_one() {
-    let fills = |sql: &str| fills_rebuild_table(&parse(sql, &ParseContext::default()).unwrap());
-    assert!(fills("INSERT INTO `d`.`_dm_rebuild_t` (a) SELECT a FROM d.t"));
-    assert!(!fills("INSERT INTO d.t SELECT a FROM d._dm_rebuild_t") && !fills("INSERT INTO _dm_rebuild_t SELECT 1"));
-}
-
-#[test]
 fn a_query_looks_for_values_that_the_target_may_compute_otherwise() {
     for (columns, clause, is_checked) in [
         ("(a INT)", "ADD u CHAR(36) DEFAULT UUID()", true),
@@ -109,7 +94,7 @@ fn a_query_looks_for_values_that_the_target_may_compute_otherwise() {
 fn only_alters_that_compute_values_cause_a_comparison() {
     use ComputedValues::{Checked, Numbers, Unchecked};
     let servers = Servers { source: Capabilities::new(Product::MariaDb), target: Capabilities::new(Product::MySql) };
-    let translator = Translator { servers, policy: CollationPolicy::Loose };
+    let translator = Translator { servers, policy: CollationPolicy::Loose, binary_columns: Default::default() };
     let create = "CREATE TABLE t (id INT PRIMARY KEY, d TIME(3), u TIME(3) UNIQUE, e ENUM('a','b'), s CHAR(3))";
     let before = parse_create(create, SqlMode::default()).unwrap().2;
     let context = ParseContext { sql_mode: SqlMode::STRICT, ..ParseContext::default() };
@@ -329,7 +314,9 @@ fn foreign_keys_are_renamed_where_the_target_does_not_do_it() {
         let servers = Servers { source: Capabilities::new(Product::MySql), target: Capabilities::new(product) };
         let [in_source, in_target] = [["t", "u"], in_target].map(|names| names.map(|it| TableName::new("d", it)));
         let renamed = [RenamedTable { in_source, in_target, table_def }];
-        let steps = Translator { servers, policy: CollationPolicy::Loose }.after_renames(&piece, &renamed).unwrap();
+        let steps = Translator { servers, policy: CollationPolicy::Loose, binary_columns: Default::default() }
+            .after_renames(&piece, &renamed)
+            .unwrap();
         assert_eq!(steps.first().map_or(0, |query| query.n_fallbacks as usize), wanted.len());
         assert_eq!(texts(steps.get(1..).unwrap_or_default()), wanted);
     }
@@ -344,7 +331,12 @@ fn a_foreign_key_keeps_its_name_if_the_new_one_is_too_long() {
     let servers = Servers { source: Capabilities::new(Product::MariaDb), target: Capabilities::new(Product::TiDb) };
     let names = ["t", &long].map(|it| TableName::new("d", it));
     let renamed = [RenamedTable { in_source: names.clone(), in_target: names, table_def }];
-    assert!(Translator { servers, policy: CollationPolicy::Loose }.after_renames(&piece, &renamed).unwrap().is_empty());
+    assert!(
+        Translator { servers, policy: CollationPolicy::Loose, binary_columns: Default::default() }
+            .after_renames(&piece, &renamed)
+            .unwrap()
+            .is_empty()
+    );
 }
 
 #[test]

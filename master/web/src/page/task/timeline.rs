@@ -29,7 +29,7 @@ pub(super) fn events(past: &Past) -> Vec<Event> {
     let events = past.timeline.events.iter().rev().map(|it| {
         let tone = match it.kind.as_str() {
             "error" | "stopped" | "differences" => Tone::Bad,
-            "failover" | "table-suspended" => Tone::Warn,
+            "failover" | "translation" | "table-suspended" => Tone::Warn,
             "copied" | "resumed" | "finished" | "ready-for-cutover" => Tone::Good,
             "ddl" => Tone::Busy,
             _ => Tone::Neutral,

@@ -13,6 +13,7 @@ use dm_schema::is_schema;
 
 use super::Coordinator;
 use crate::{
+    table_copy::AutoCopy,
     table_stream::{TableState, TableStream},
     tables::fk_group::FkGroups,
 };
@@ -178,7 +179,7 @@ impl CatchUpPlanner<'_> {
             }
     }
 
-    /// Returns `NeedsCopy` rows for tables that would wait forever at a multi-table DDL: another table of that DDL was
+    /// Requires or schedules a copy of tables that would wait forever at a multi-table DDL: another table of that DDL was
     /// copied again and is back in the main stream, which has passed the DDL.
     pub fn left_behind(&self, main_watermark: SequenceNumber) -> Vec<TableStream> {
         let is_passed = |row: &&TableStream| {
@@ -188,7 +189,11 @@ impl CatchUpPlanner<'_> {
             let partner =
                 row.reason.partners.iter().find(|it| self.coordinator.stream_of(it) == Some(StreamId::MAIN))?;
             let why = format!("its next DDL needs {partner} as it was then, but that table was copied later");
-            Some(row.clone().with_state(TableState::NeedsCopy(why)))
+            let mut row = row.clone().with_state(TableState::NeedsCopy(why));
+            if self.coordinator.copy_planner().allows_auto_copy(&row.table) {
+                row.mark_for(Some(AutoCopy::default()));
+            }
+            Some(row)
         };
         self.coordinator.rows().filter(is_passed).filter_map(require_copy).collect()
     }

@@ -20,7 +20,7 @@ use dm_shard::{Announcement, Member, MemberState, Verdict};
 pub use self::planner::CopyPlanner;
 use super::Coordinator;
 use crate::{
-    table_copy::{Error, give_up_binlog},
+    table_copy::{AutoCopy, Error, give_up_binlog},
     table_stream::{TableState, TableStream, TargetRows},
 };
 
@@ -112,6 +112,13 @@ impl TableStream {
             | TableState::Refused(_) => true,
         };
         give_up_binlog(self, TableState::Copy { can_resume, is_added: false, is_repair: false });
+        self.reason.auto_copy = None;
+    }
+
+    /// As [`mark_for_copy`](Self::mark_for_copy), but as an automatic copy if `auto_copy` is given.
+    pub fn mark_for(&mut self, auto_copy: Option<AutoCopy>) {
+        self.mark_for_copy();
+        self.reason.auto_copy = auto_copy;
     }
 
     /// Whether the copy may be abandoned. A copy may first replay only key changes (`Keys`, `Replaying`), which leaves

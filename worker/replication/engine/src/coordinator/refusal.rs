@@ -1,7 +1,8 @@
 //! Decides how to react when a stream cannot apply a row or a DDL.
 //!
 //! Depending on the error, `on-refused-row` and `on-refused-ddl`, the stream restarts, the affected tables are
-//! suspended while the others continue, or the subtask fails.
+//! suspended while the others continue, or the subtask fails. Tables that only a new copy can bring past a DDL are
+//! copied automatically.
 //!
 //! For a shard of a merged table, a duplicate key is retried for a while, and another rejected row first restarts the
 //! stream.
@@ -20,6 +21,8 @@ const MAX_RESTARTS: u32 = 3;
 /// With `on-refused-row: stop`, how long a shard's duplicate key is retried. It outlasts the failover of the worker that
 /// has the other shard.
 const DUPLICATE_KEY_PATIENCE_MS: i64 = 10_000;
+/// The errors that a copy resolves: the target has no equivalent of a DDL, or another table of the DDL was copied later.
+const RESOLVED_BY_COPY: [u32; 2] = [dm_translate::Unsupported::CODE, 60701];
 const PAUSES: Pauses = Pauses::new(Duration::from_millis(500), Duration::from_secs(60));
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +43,8 @@ pub enum Reaction {
     Suspend { tables: Vec<TableName>, state: TableState },
     /// These tables leave the stream, and try again when their partners have caught up or are in their stream.
     Follow { tables: Vec<TableName>, partners: Vec<TableName> },
+    /// These tables leave the stream for an [automatic copy](crate::table_copy::AutoCopy).
+    Copy(Vec<TableName>),
     /// The subtask stops with the stream's error.
     Fail,
 }
@@ -96,6 +101,13 @@ impl Coordinator {
             // For example, the catch-up stream's binlog was purged. The main stream can continue without it.
             return suspend(self.tables_of(stream).map(|row| row.table.clone()).collect());
         };
+        if RESOLVED_BY_COPY.contains(&report.code) {
+            // The tables of an online schema change tool have no target.
+            let copied: Vec<TableName> = tables.iter().filter(|it| self.target_of(it).is_some()).cloned().collect();
+            if !copied.is_empty() && copied.iter().all(|it| self.copy_planner().allows_auto_copy(it)) {
+                return Reaction::Copy(copied);
+            }
+        }
         // The source may have freed the constraint name by a DDL on a lagging table, which the target has not seen yet.
         let partners =
             if kind == RefusalKind::NameInUse { self.behind_in_schemas(stream, &tables) } else { Vec::new() };

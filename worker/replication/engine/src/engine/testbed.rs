@@ -320,7 +320,11 @@ fn translator(shape: Shape) -> dm_translate::Translator {
     let source = Capabilities::new(if shape.flavor() == Flavor::MariaDb { Product::MariaDb } else { Product::MySql });
     let features = Feature::PROBES.map(|(feature, _)| feature).into();
     let target = Capabilities { features, ..Capabilities::new(Product::MySql) };
-    Translator { servers: Servers { source, target }, policy: CollationPolicy::Loose }
+    Translator {
+        servers: Servers { source, target },
+        policy: CollationPolicy::Loose,
+        binary_columns: Default::default(),
+    }
 }
 
 pub(crate) fn config(shape: Shape) -> Config {
@@ -341,6 +345,7 @@ pub(crate) fn config(shape: Shape) -> Config {
         expression_filters: dm_row::expression_filter::ExpressionFilters::default(),
         dialect: Dialect::MySql,
         has_condition: false,
+        allows_auto_copy: false,
         parent_keys: false,
         cascades: false,
         mode: WriteMode::NORMAL,

@@ -21,6 +21,8 @@ pub enum Error {
          The task cannot repair that automatically: {why}"
     )]
     NoRepair { table: TableName, why: String },
+    #[error("{table} needs a new copy because of a DDL, but DM does not drop {target} automatically: {why}")]
+    NoAutoCopy { table: TableName, target: TableName, why: String },
     #[error("{0}")]
     NotNow(String),
 }
@@ -46,6 +48,11 @@ impl Coded for Error {
             Self::TableDef { .. } => {
                 (60713, "Change the target table by hand, or drop it. Then run `table copy` again.")
             }
+            Self::NoAutoCopy { .. } => (
+                60716,
+                "Drop the target table, or create it again with the new definition and your additions. Then run `table copy`. \
+                 To keep its rows instead, set `auto-table-copy: false` and run `table resume`: the task then stops at the DDL.",
+            ),
             Self::NotNow(_) => (60714, "The copy begins again by itself."),
             Self::NoRepair { .. } => (
                 Self::NO_REPAIR,
@@ -60,9 +67,11 @@ impl Coded for Error {
 impl From<Error> for Report {
     fn from(error: Error) -> Self {
         let retry = match &error {
-            Error::RowsUnknown { .. } | Error::NotEmpty { .. } | Error::TableDef { .. } | Error::NoRepair { .. } => {
-                Retry::Never
-            }
+            Error::RowsUnknown { .. }
+            | Error::NotEmpty { .. }
+            | Error::TableDef { .. }
+            | Error::NoRepair { .. }
+            | Error::NoAutoCopy { .. } => Retry::Never,
             Error::Rows { retry, .. } => *retry,
             Error::NotNow(_) => Retry::Backoff,
         };

@@ -12,6 +12,7 @@ use dm_replication::{
     apply::batch::Metadata,
     coordinator::RefusalKind,
     engine::{Input, LongDdl, ReaderPause, Status},
+    table_copy::AutoCopy,
 };
 use dm_subtask::end::{EarlyEnd, UnitEnd};
 use tokio::{
@@ -52,6 +53,8 @@ pub(crate) struct StreamEnd {
     pub outcome: Result<UnitEnd, EarlyEnd>,
     /// The tables that have caused the error.
     pub refused: Option<(Vec<TableName>, RefusalKind)>,
+    /// The refused DDL's text, and the mark for a copy in place of it.
+    pub ddl: Option<(String, AutoCopy)>,
 }
 
 /// Dropping it kills the stream.

@@ -122,7 +122,10 @@ impl Streams {
         {
             Some(CopyStep::GiveUp(table)) => self.give_up_copy(&table).await?,
             // The rest of the foreign-key group has to be copied from the same snapshot.
-            Some(CopyStep::Mark(tables)) => self.suspend(&tables, Vec::new(), TableStream::mark_for_copy).await?,
+            Some(CopyStep::Mark(tables)) => {
+                let mark = self.core.copy_planner().inherited_mark(&tables);
+                self.suspend(&tables, Vec::new(), |row| row.mark_for(mark.clone())).await?;
+            }
             // A copy that was to repair differing values is put off: the table resumes, and is compared again later.
             Some(CopyStep::Postpone(row)) => self.commit(vec![*row], Vec::new()).await?,
             Some(CopyStep::Start(fk_group)) => match self.core.copy_planner().copy_order(&fk_group) {
@@ -176,16 +179,19 @@ impl Streams {
     }
 
     /// Stores the outcome of an attempt. It may have stopped early because a shard's definition must first be accepted
-    /// for its merged table (`NeedsLock`), or because parent tables must be copied with it (`NeedsParents`).
+    /// for its merged table (`NeedsLock`), or because other tables must be copied with it (`NeedsTables`).
     async fn on_copy_end(&mut self, ended: Result<CopyEnd, EarlyEnd>) -> Result<(), EarlyEnd> {
         let ended = match ended {
             Err(EarlyEnd::End(UnitEnd::Failed(failure))) => Err(failure.report),
             ended => Ok(ended?),
         };
         let fk_group = self.copy.as_ref().map(|copy| copy.fk_group.clone()).unwrap_or_default();
+        let recreated = fk_group.iter().filter(|it| self.core.row(it).is_some_and(TableStream::is_to_recreate));
+        let events: Vec<String> = recreated.map(|it| format!("{it}: the automatic copy is complete")).collect();
         self.end_copy_of(&fk_group).await?;
         match ended {
             Ok(CopyEnd::Complete) => {
+                self.ddl_log.report(&events);
                 // Freshly copied tables no longer need a pending comparison with the source.
                 for (table, ddl) in self.core.tables_to_check().into_iter().filter(|(it, _)| fk_group.contains(it)) {
                     self.end_check(&table, ddl).await?;
@@ -198,14 +204,15 @@ impl Streams {
                 self.commit(rows, Vec::new()).await?;
             }
             Ok(CopyEnd::NeedsLock(shards)) => self.core.join(&fk_group, shards, clock::wall()),
-            Ok(CopyEnd::NeedsParents(parents)) => {
+            Ok(CopyEnd::NeedsTables(tables)) => {
+                let mark = self.core.copy_planner().inherited_mark(&fk_group);
                 let change = |row: &mut TableStream| {
                     if !row.is_to_copy() {
-                        row.mark_for_copy();
+                        row.mark_for(mark.clone());
                     }
                     row.reason.partners.extend(fk_group.first().cloned());
                 };
-                self.suspend(&parents, Vec::new(), change).await?;
+                self.suspend(&tables, Vec::new(), change).await?;
             }
             Err(error) => {
                 warn!(tables = log_field::list(&fk_group), %error, "the copy of tables has failed");

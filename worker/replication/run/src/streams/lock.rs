@@ -235,7 +235,6 @@ impl Streams {
                 return self.on_executed(execution, Some(refusal)).await;
             }
         };
-        applier::log_translation(&warnings);
         // An execution is not a source transaction, so its intents use a reserved number derived from the table name.
         let (transaction, session) = (execution_number(&execution.target), self.core.session_of(&execution));
         let pieces: Vec<_> = steps
@@ -266,6 +265,7 @@ impl Streams {
             let position = self.core.ddl_of(&execution).map(|ddl| &ddl.start.position);
             self.ddl_log.start(transaction, &execution.statements.join("; "), position, [execution.target.clone()]);
         }
+        self.ddl_log.translated(transaction, &warnings);
         let executed = async move {
             let outcome = run(&mut writer, &pieces, &intents, &shown).await;
             LockEvent::Executed { execution: Box::new(execution), row: Box::new(writer.close().await), outcome }

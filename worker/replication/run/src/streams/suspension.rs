@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_config::task::OnRefused;
 use dm_fence::{Resume, StreamId};
+use dm_insight::timeline::ReplicatedDdl;
 use dm_model::{TableName, error::Retry};
 use dm_replication::{
     apply::batch::Metadata,
@@ -55,6 +56,21 @@ impl Streams {
             }
             // These tables need no operator: they retry once `partners` have caught up or share their stream.
             Reaction::Follow { tables, partners } => (tables, TableState::Ready, partners),
+            Reaction::Copy(tables) => {
+                let names = log_field::list(&tables);
+                info!(tables = names, reason = %failure.report.message, "tables are copied again in place of a DDL");
+                Box::pin(self.begin_control()).await?;
+                self.close_stream(stream).await?;
+                let (sql, mark) = end.ddl.unzip();
+                let mark = mark.unwrap_or_default();
+                self.suspend(&tables, Vec::new(), |row| row.mark_for(Some(mark.clone()))).await?;
+                let ddl = sql.as_deref().map_or_else(
+                    || "a DDL that needs an older state of a copied table".to_owned(),
+                    ReplicatedDdl::excerpt,
+                );
+                self.ddl_log.report(&[format!("{names}: needs a new copy, because the target cannot reproduce {ddl}")]);
+                return Ok(());
+            }
             Reaction::Fail => return Err(failure.into()),
         };
         warn!(tables = log_field::list(&tables), error = %failure.report, "tables are suspended");

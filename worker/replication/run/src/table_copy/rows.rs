@@ -89,7 +89,7 @@ impl CopyJob {
         let mapping = copy.mapping().clone();
         let request = RowRequest {
             copy,
-            verb: if plan.method == Method::Repair { Verb::Replace } else { Verb::Insert },
+            verb: if plan.method == Method::Repair && !mapping.may_merge_keys() { Verb::Replace } else { Verb::Insert },
             needs_conditions: matches!(plan.method, Method::Insert | Method::Overwrite),
             n_shrinks: self.order.n_refusals,
             batches,
@@ -134,6 +134,9 @@ impl CopyJob {
                     }
                     Method::Refill | Method::Repair | Method::Leave | Method::Resume => {}
                 }
+            }
+            if plan.method == Method::Repair && mapping.may_merge_keys() {
+                statements.extend(refused_insert::make_room(mapping, &inserts));
             }
             statements.extend(inserts);
             if let Err(refusal) = self.try_write(&statements).await {
@@ -208,7 +211,7 @@ impl CopyJob {
         Ok(())
     }
 
-    async fn drop_target(&self, plan: &TableCopyPlan) -> Result<(), EarlyEnd> {
+    pub(super) async fn drop_target(&self, plan: &TableCopyPlan) -> Result<(), EarlyEnd> {
         let target = &plan.due.target.table;
         self.ddl(target, format!("DROP TABLE IF EXISTS {target}")).await.map_err(WriteRefusal::into_early_end)
     }

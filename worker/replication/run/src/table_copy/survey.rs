@@ -10,7 +10,7 @@ use dm_model::{
 use dm_mysql::{schema, schema::TableEntry};
 use dm_replication::{
     name_case::Spelling,
-    table_copy::{DueTable, EmptyTarget, Method, TableSurvey, TargetKind},
+    table_copy::{AutoCopy, DueTable, EmptyTarget, Method, TableSurvey, TargetKind},
     table_stream::{TableStream, TargetRows},
     tables::{catalog::is_replicated, sharing::TargetObject},
 };
@@ -75,7 +75,15 @@ impl CopyJob {
             if self.is_in_safe_mode && method == Method::Overwrite {
                 return Err(not_now("a shard is not copied again while the task writes in safe mode"));
             }
-            plans.push(TableCopyPlan { due, source, kind, method, void_batch });
+            let mut stale_children = Vec::new();
+            if let Some(auto_copy) = &due.row.reason.auto_copy {
+                let used = Box::pin(self.target_use(&mut conn, &due)).await?;
+                auto_copy.check(config, &due, found, &used).map_err(failed)?;
+                stale_children = AutoCopy::stale_children(config, &due, found);
+                // The new target table owes nothing to the earlier definition.
+                due.stored = None;
+            }
+            plans.push(TableCopyPlan { due, source, kind, method, void_batch, stale_children });
         }
         let _closed = conn.disconnect().await;
         Ok(plans)

@@ -121,6 +121,33 @@ pub async fn tables_of_task(conn: &mut Conn, target: &FenceTarget) -> Result<BTr
     Ok(all)
 }
 
+/// Whether the target of this source table already had rows when the full copy was planned.
+pub async fn had_rows(conn: &mut Conn, target: &FenceTarget, table: &TableName) -> Result<bool> {
+    let (stored, own) = (target.table(tables::TABLE_DEF), target.condition());
+    let sql = format!("SELECT 1 FROM {stored} WHERE {own} AND {} AND NOT target_was_empty", is_table(table));
+    Ok(conn.query_first::<u8, _>(sql).await.map_err(Error::query("read the stored definitions"))?.is_some())
+}
+
+/// Another task in this meta schema that may write to `routed`, the target of `table`. The routes of other tasks are not
+/// stored, so any task counts if `table` is routed, and otherwise one that reads a table of this name from another source.
+pub async fn other_task(
+    conn: &mut Conn,
+    target: &FenceTarget,
+    table: &TableName,
+    routed: &TableName,
+) -> Result<Option<String>> {
+    let (task, source) = (literal(target.subtask.task.as_str()), literal(target.subtask.source.as_str()));
+    let may_write =
+        if table == routed { format!("source <> {source} AND {}", is_table(table)) } else { "TRUE".to_owned() };
+    let sql =
+        format!("SELECT task FROM {} WHERE task <> {task} AND {may_write} LIMIT 1", target.table(tables::TABLE_DEF));
+    conn.query_first(sql).await.map_err(Error::query("read the tables of other tasks"))
+}
+
+fn is_table(table: &TableName) -> String {
+    format!("src_schema = {} AND src_table = {}", literal(&table.schema), literal(&table.table))
+}
+
 /// The CREATE TABLE of each table that is known after a transaction. `rows` are in the order of [`load`].
 pub fn as_of(rows: Vec<TableDefRow>, transaction: SequenceNumber) -> BTreeMap<TableName, String> {
     only_tables(newest(rows, transaction))

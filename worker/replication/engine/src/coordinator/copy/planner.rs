@@ -17,7 +17,8 @@ use super::{Attempts, CopyStep, CopyWait, JoinState, MAX_TRIES};
 use crate::{
     coordinator::Coordinator,
     engine::Reached,
-    table_copy::{CopyOrder, DueTable, Error, TargetKind, parents, unrepaired},
+    name_case::Spelling,
+    table_copy::{AutoCopy, CopyOrder, DueTable, Error, TargetKind, parents, unrepaired},
     table_stream::{TableState, TableStream, TargetRows},
     tables::{catalog::is_reached_by_schema, fk_group::FkGroups},
 };
@@ -115,6 +116,19 @@ impl<'a> CopyPlanner<'a> {
             return Some(CopyStep::Start(fk_group));
         }
         (!others.is_empty()).then_some(CopyStep::Mark(others))
+    }
+
+    /// Whether the task's settings and rules allow an automatic copy of the table. The copy checks the target itself.
+    pub(crate) fn allows_auto_copy(&self, table: &TableName) -> bool {
+        let is_own = |target| !self.coordinator.merged_targets().contains(&target);
+        AutoCopy::obstacle_in_task(&self.coordinator.config, table).is_none()
+            && self.coordinator.target_of(table).is_some_and(is_own)
+    }
+
+    /// The mark for tables that join the group of `members`: an automatic copy must not pass for an operator's consent.
+    pub fn inherited_mark(&self, members: &[TableName]) -> Option<AutoCopy> {
+        let group = self.copy_fk_group(members.first()?);
+        group.iter().filter_map(|it| self.coordinator.row(it)).any(TableStream::is_to_recreate).then(AutoCopy::default)
     }
 
     /// The detached schema that must return before any of these tables is copied, because its pending DROP DATABASE
@@ -250,9 +264,21 @@ impl<'a> CopyPlanner<'a> {
                 },
                 is_merged: self.coordinator.config.merges.is_known_merged(&target.table, is_known_to_lock),
                 target,
+                children: self.children_of(&row.table),
             });
         }
         Ok(order)
+    }
+
+    fn children_of(&self, parent: &TableName) -> Vec<(TableName, Vec<String>)> {
+        let spelling = Spelling::new(&self.coordinator.config);
+        let keys =
+            self.coordinator.existing().flat_map(|(child, it)| it.foreign_keys.iter().map(move |key| (child, key)));
+        keys.filter(|(child, key)| {
+            spelling.of_table(&key.parent(child)) == *parent && self.coordinator.target_of(child).is_some()
+        })
+        .map(|(child, key)| (child.clone(), key.parent_columns.clone()))
+        .collect()
     }
 
     /// Whether the block-allow list now excludes the name. A tool table stays as long as its schema is allowed.

@@ -82,7 +82,9 @@ impl Committer {
         }
         let Some(ddl) = self.ddls.get(&transaction) else { return Ok(None) };
         if let DdlOutcome::Refused(report) = outcome {
-            return Err(RunError::of_ddl_report(report, ddl.span.clone(), &ddl.origin_sql).about(ddl.tables.clone()));
+            let altered = ddl.table_defs.iter().filter_map(|it| it.table_def.as_deref().cloned()).collect();
+            let error = RunError::of_ddl_report(report, ddl.span.clone(), &ddl.origin_sql);
+            return Err(RunError { altered, ..error.about(ddl.tables.clone()) });
         }
         // `None` if there was no statement, or if the target rejected it and its fallbacks run next.
         let done = ddl.pieces.get(piece as usize).filter(|_| outcome == DdlOutcome::Committed).cloned();

@@ -11,13 +11,9 @@ use dm_model::TableName;
 use dm_rules::shard_marks::{OtherWriters, ShardMarks};
 use dm_schema::changed_tables::changed_tables;
 use dm_shard::Execution;
-use dm_translate::{Subject, is_rebuild_table};
+use dm_translate::Subject;
 
-use super::{
-    DdlPlan, DdlPlanner, ShardChange,
-    rules::{ignorable_unless_rebuild, table_part},
-    translation::REPAIRABLE,
-};
+use super::{DdlPlan, DdlPlanner, ShardChange, rules::table_part, translation::REPAIRABLE};
 use crate::{
     engine::{Config, Error, ddl::existing::Presence, read::Part},
     source::binlog_operator::{Instead, OperatorMatch},
@@ -52,14 +48,14 @@ pub struct MergedStep {
 
 impl MergedStep {
     fn new(number: u32, piece: &Piece, route: &impl Fn(&TableName) -> TableName) -> Self {
-        let Part { sql, effect, zone_use, .. } = table_part(piece, route);
+        let Part { sql, effect, zone_use, ignorable, .. } = table_part(piece, route);
         Self {
             number,
             sql,
             table: piece.target().as_ref().map(route),
             effect,
             zone_use,
-            ignorable: ignorable_unless_rebuild(piece),
+            ignorable,
             n_fallbacks: 0,
             converts_charset: piece.converts_charset(),
         }
@@ -90,13 +86,9 @@ pub fn merged_steps(
         Some(Instead::Nothing) => (&[], &[]),
         Some(Instead::Statements(given)) => (given, &[]),
     };
-    // An operator may also name the merged table itself, or a `_dm_rebuild_…` helper table that exists only in the
-    // target. These names are not routed.
-    let route = |table: &TableName| {
-        target_of(config, table)
-            .filter(|_| table != target && !is_rebuild_table(table))
-            .unwrap_or_else(|| table.clone())
-    };
+    // An operator may also name the merged table itself, which is not routed.
+    let route =
+        |table: &TableName| target_of(config, table).filter(|_| table != target).unwrap_or_else(|| table.clone());
     for (number, sql) in (0..).zip(operators.before.iter().chain(replacement)) {
         let piece = dm_ddl::as_given(&dm_ddl::parse(sql, &context)?, &target.schema)?;
         steps.push(MergedStep::new(number, &piece, &route));

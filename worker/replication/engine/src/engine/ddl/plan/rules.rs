@@ -1,9 +1,6 @@
 //! Applies the block-allow list, the event filter and the routes to one piece of a DDL.
 //!
 //! Also determines how to recognize after a crash that the piece has run, and which server errors count as success.
-//!
-//! A *rebuild table* (`_dm_rebuild_…`) exists only in the target, where an operator's `binlog replace` fills it to
-//! emulate an ALTER.
 
 use dm_ddl::{
     EventKind, Piece, StatementKind,
@@ -16,7 +13,6 @@ use dm_fence::DdlEffect;
 use dm_model::TableName;
 use dm_rules::{EventName, event_filter::FilterDecision, online_ddl::TableKind};
 use dm_schema::changed_tables::changed_tables;
-use dm_translate::is_rebuild_table;
 
 use super::DdlPlanner;
 use crate::engine::{Error, read::Part};
@@ -56,10 +52,10 @@ impl DdlPlanner<'_> {
 
     /// A piece that an operator gave: it is routed and otherwise unchanged.
     pub(super) fn given_part(&self, piece: &Piece) -> Result<Option<Part>, Error> {
-        if self.is_ignored(piece) && !is_on_rebuild_table(piece) {
+        if self.is_ignored(piece) {
             return Ok(None);
         }
-        Ok(Some(Part { ignorable: ignorable_unless_rebuild(piece), ..self.routed(piece)? }))
+        self.routed(piece).map(Some)
     }
 
     /// For a statement that cannot be parsed: only rules for all tables, by SQL pattern, can drop it.
@@ -145,7 +141,7 @@ impl DdlPlanner<'_> {
         let mut names = std::collections::BTreeMap::new();
         for table in piece.tables().map(|(_, table)| table).chain(piece.sequences()) {
             // A table that is only referred to and not replicated keeps its name.
-            let target = self.target_of(&table)?.filter(|_| !is_rebuild_table(&table)).unwrap_or_else(|| table.clone());
+            let target = self.target_of(&table)?.unwrap_or_else(|| table.clone());
             names.insert(table, target);
         }
         Ok(table_part(piece, &|table| names.get(table).unwrap_or(table).clone()))
@@ -181,15 +177,6 @@ pub(super) fn table_part(piece: &Piece, route: &impl Fn(&TableName) -> TableName
     }
 }
 
-/// As [`ignorable`], but no error is ignored for a rebuild table: one left from an earlier rebuild holds stale rows.
-pub(super) fn ignorable_unless_rebuild(piece: &Piece) -> &'static [u16] {
-    if is_on_rebuild_table(piece) { &[] } else { ignorable(piece) }
-}
-
-fn is_on_rebuild_table(piece: &Piece) -> bool {
-    piece.target().is_some_and(|table| is_rebuild_table(&table))
-}
-
 fn is_dropped_by(verdict: FilterDecision<'_>) -> Result<bool, Error> {
     match verdict {
         FilterDecision::Keep => Ok(false),
@@ -204,7 +191,7 @@ fn effect(piece: &Piece) -> DdlEffect {
         Some(EventKind::TruncateTable | EventKind::TruncateTablePartition) => DdlEffect::Repeatable,
         // Both definitions stay the same, and a second run would exchange the rows back.
         Some(EventKind::ExchangePartition) => DdlEffect::Identity,
-        // Translations and rebuilds generate only idempotent DML.
+        // Translations generate only idempotent DML.
         None if piece.kind() == StatementKind::Dml => DdlEffect::Repeatable,
         Some(_) | None => DdlEffect::TableDef,
     }

@@ -1,0 +1,70 @@
+//! What an automatic copy adds to `table copy`: it finds out who else uses the target tables, and then drops and
+//! creates them (ADR 80). An attempt may be interrupted anywhere; the next one drops them again.
+
+use std::time::Duration;
+
+use dm_fence::ReadPoint;
+use dm_model::TableName;
+use dm_mysql::schema;
+use dm_replication::{
+    table_copy::{DueTable, TargetUse},
+    table_stream::TargetRows,
+};
+use dm_store::{
+    fence::{kept_rows, table_def},
+    validation::ValidationStore,
+};
+use dm_subtask::{end::EarlyEnd, table_snapshot::TableSnapshot};
+use mysql_async::{Conn, prelude::Queryable};
+
+use super::{CopyJob, TableCopyPlan};
+
+/// How often the main stream's progress is read while a table waits for it.
+const POLL: Duration = Duration::from_secs(1);
+
+impl CopyJob {
+    pub(super) async fn target_use(&self, conn: &mut Conn, due: &DueTable) -> dm_mysql::Result<TargetUse> {
+        let (config, fence) = (&self.ownership.config, &self.ownership.target);
+        let (table, target) = (&due.row.table, &due.target.table);
+        let kept: Vec<(String, String)> = conn
+            .query(kept_rows::query(config))
+            .await
+            .map_err(dm_mysql::Error::query("read the tables with kept rows"))?;
+        let has_kept_rows = kept.into_iter().any(|(schema, name)| TableName::new(schema, name) == *target);
+        Ok(TargetUse {
+            is_cut_over: ValidationStore::connect(config).await?.settings().await?.is_cut_over,
+            has_own_rows: has_kept_rows || table_def::had_rows(conn, fence, table).await?,
+            other_task: table_def::other_task(conn, fence, table, target).await?,
+            create_sql: schema::create_table(conn, target).await?.unwrap_or_default(),
+        })
+    }
+
+    /// Drops all tables before it creates one, because the target checks that both sides of a foreign key fit.
+    pub(super) async fn recreate_targets(
+        &self,
+        plans: &[TableCopyPlan],
+        snapshot: &mut dyn TableSnapshot,
+        point: &ReadPoint,
+    ) -> Result<(), EarlyEnd> {
+        let plans: Vec<&TableCopyPlan> = plans.iter().filter(|plan| plan.due.row.is_to_recreate()).collect();
+        for plan in &plans {
+            let mut row = plan.due.row.clone();
+            self.notify(format!("it creates {} again, in place of a DDL that the target cannot execute", row.table));
+            row.reason.rows = TargetRows::Partial;
+            self.write(&[self.put(&row)]).await?;
+            self.drop_target(plan).await?;
+        }
+        for TableCopyPlan { due, source, .. } in plans {
+            // The main stream may have yet to alter the other side of a foreign key. The copy itself then tries again, and
+            // reports the error.
+            if source.is_some() && snapshot.ensure_target(&due.row.table, &due.target).await.is_err() {
+                self.notify(format!("it creates {} when the other tables have reached its snapshot", due.row.table));
+                while self.main_watermark().await?.number < point.number {
+                    self.writer.lock().await.ping().await;
+                    tokio::time::sleep(POLL).await;
+                }
+            }
+        }
+        Ok(())
+    }
+}
