@@ -9,6 +9,8 @@ mod corrections;
 mod jobs;
 #[path = "tidb/long_ddls.rs"]
 mod long_ddls;
+#[path = "tidb/merged_keys.rs"]
+mod merged_keys;
 #[path = "tidb/recording.rs"]
 mod recording;
 #[path = "tidb/replayed.rs"]

@@ -104,8 +104,20 @@ impl Reader {
 
     /// A condition for exactly the rows of `key` for which the server has returned one of these [hashes](Self::key_hash).
     pub fn exact_condition(&self, key: &Key, hashes: &BTreeSet<String>) -> Option<String> {
-        let (near, hashes) =
+        let (mut near, hashes) =
             (self.lookup_condition(std::slice::from_ref(key))?, hashes.iter().map(|it| literal::quote(it)));
+        // After `IN` with one value, TiDB would hash that value instead of the column, whatever the collation.
+        if self.side.is_tidb {
+            let searched =
+                self.fields.iter().zip(unpack(key)).filter(|(it, _)| it.is_searched && it.column_idx.is_some());
+            let matching = searched.map(|(field, value)| match value.and_then(|it| self.literal(field, it)) {
+                Some(text) if self.data_type(field).takes_prefix() => {
+                    format!("{} BETWEEN {text} AND {text}", quote_identifier(&field.name))
+                }
+                Some(_) | None => self.one_of(field, BTreeSet::from([value])),
+            });
+            near = join(matching.chain(["TRUE".to_owned()]), " AND ");
+        }
         Some(format!("({near}) AND {} IN ({})", self.key_hash(), join(hashes, ",")))
     }
 

@@ -29,8 +29,8 @@ const STRICTER: &str = "a column of a CASCADE or SET NULL foreign key has a stri
     for child rows that spell the parent's key differently ('a' for 'A'). Correct such rows in the source, or create the target table \
     with an equivalent collation";
 const NO_COLLATED_INDEX: &str = "a column of a CASCADE or SET NULL foreign key has a binary collation in the target. DM looks up child \
-    rows with the collation closest to the source's, so each change of a parent row scans the whole table. If the table is large, \
-    create it and its parent in the target with that collation";
+    rows with the collation closest to the source's, so each change of a parent row scans the whole table. Cascaded changes may be \
+    LOST for child rows that spell a non-ASCII key differently ('É' for 'é'). Correct such rows in the source";
 const PADDED: &str = "a CHAR column of a CASCADE or SET NULL foreign key references a VARCHAR column with a NO PAD collation. The source \
     skips child rows whose value is shorter than the column and DM does not, so the tables will DIFFER. Change the child column to \
     VARCHAR in the source";
@@ -68,7 +68,8 @@ pub(super) fn problems(
     let targets_of_others = other_sources.flat_map(|source| &source.tables).flat_map(|table| &table.target).collect();
     let (id, router, existing) = (subtask.id.source.as_str(), &rules.router, &target.tables);
     let translator =
-        &Translator::new(source.capabilities.clone(), target.capabilities.clone(), subtask.collation.into());
+        &Translator::new(source.capabilities.clone(), target.capabilities.clone(), subtask.collation.into())
+            .with_binary_columns(&subtask.binary_columns);
     let may_replay = subtask.mode == TaskMode::Incremental || subtask.sync.safe_mode;
     CascadeSource {
         id,
@@ -116,13 +117,15 @@ impl CascadeSource<'_> {
             {
                 problems.push((name.clone(), NO_INDEX));
             }
-            let there =
-                self.existing.get(target).map_or_else(|| self.translator.table_def(table_def), |it| it.clone().ok());
+            let there = self
+                .existing
+                .get(target)
+                .map_or_else(|| self.translator.table_def(name, table_def), |it| it.clone().ok());
             let is_stricter = |column: &&String| {
                 there.as_ref().is_some_and(|it| self.translator.compares_stricter(table_def, it, column))
             };
             let text = |column: &String| {
-                if self.translator.comparison_of_key(table_def, column).is_some() {
+                if self.translator.comparison_of_key(name, table_def, column).is_some() {
                     NO_COLLATED_INDEX
                 } else {
                     STRICTER

@@ -39,7 +39,8 @@ pub async fn run(subtask: &SubtaskConfig, seen: &Both, steps: &Steps) -> Trials 
         return Trials::default();
     };
     let translator =
-        Translator::new(source.capabilities.clone(), target.capabilities.clone(), subtask.collation.into());
+        Translator::new(source.capabilities.clone(), target.capabilities.clone(), subtask.collation.into())
+            .with_binary_columns(&subtask.binary_columns);
     let translate = |name: TableName, sql: &str| DryRun {
         translation: translator.translate_create(sql, &name.schema),
         name,

@@ -60,6 +60,7 @@ pub fn of_task(
         }
         let mut findings = translation::refusals(trials);
         findings.extend(problems.findings());
+        findings.extend(unmatched_binary_columns(subtask, seen));
         findings.extend(triggers(target));
         // The check of the dump reports why it has found no table.
         if source.tables.is_empty() && !subtask.mode.reads_dump() {
@@ -70,6 +71,19 @@ pub fn of_task(
         checks.push(Check::new(TABLE_DEF, STRUCTURE_DESC, findings, "", extra));
     }
     checks
+}
+
+/// A warning for each entry of `binary-columns` that matches no column of any source.
+fn unmatched_binary_columns(subtask: &SubtaskConfig, seen: &[Both]) -> Vec<Finding> {
+    let is_unmatched = |pattern: &&String| {
+        let listed = dm_translate::BinaryColumns(vec![(*pattern).clone()]);
+        !seen.iter().flat_map(|both| &both.source).flat_map(|source| &source.tables).any(|table| {
+            table.table_def.iter().flat_map(|it| &it.columns).any(|it| listed.contains(&table.name, &it.name))
+        })
+    };
+    let warn =
+        |pattern| Finding::warn(format!("`{pattern}` in `binary-columns` matches no column of a replicated table"));
+    subtask.binary_columns.iter().filter(is_unmatched).map(warn).collect()
 }
 
 fn of_dump(subtask: &SubtaskConfig, tables: &[SourceTable]) -> Check {

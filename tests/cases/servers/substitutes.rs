@@ -1,9 +1,10 @@
-//! Texts that differ for a collation also differ for its substitute in another server.
+//! A substitute collation keeps ignoring case, and DM takes two keys for the same only if the source does.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, ensure};
 use dm_mysql::{capabilities, facts};
+use dm_row::agreement::Agreement;
 use dm_tests::{Server, ServerKind, ServerOptions, Version};
 use dm_translate::Collations;
 use mysql_async::{Conn, prelude::Queryable};
@@ -14,7 +15,7 @@ use crate::translation::recording::recorded_servers;
 fn texts() -> Vec<String> {
     let letters =
         ('!'..='~').chain('\u{a1}'..='\u{17f}').chain('Α'..='ώ').chain('Ѐ'..='џ').filter(|it| !"'\\".contains(*it));
-    let pairs = "aa Aa AA ae AE oe OE ue UE ss SS ch Ch CH ll LL lj nj dž dz cs ij th".split(' ');
+    let pairs = "aa Aa AA ae AE oe OE ue UE ss SS aA cH ch Ch CH ll LL lj nj dž dz cs ij th".split(' ');
     letters.map(String::from).chain(pairs.map(String::from)).collect()
 }
 
@@ -36,7 +37,7 @@ async fn equal_texts(conn: &mut Conn, collation: &str, charset: &str) -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_substitute_makes_two_keys_equal() -> Result<()> {
+async fn keys_on_which_a_substitute_agrees_are_equal_in_the_source() -> Result<()> {
     let (mut servers, mut conns, mut all) = (Vec::new(), Vec::new(), Vec::new());
     for kind in [ServerKind::MariaDb, ServerKind::MySql] {
         let server = Server::start(kind, ServerOptions::default()).await?;
@@ -51,26 +52,32 @@ async fn no_substitute_makes_two_keys_equal() -> Result<()> {
     // TiDB's collations compare as MySQL's of the same name, so MySQL answers for it.
     all.push(recorded_servers(Version::MYSQL_9_7)?.target);
     let (mut merged, mut n_compared) = (BTreeMap::new(), 0);
-    let (disputed, mut n_unfit_for_keys) = (BTreeSet::from_iter(disputed_texts()), 0);
+    let mut n_merging = 0;
     for (from, to) in [(0, 1), (1, 0), (0, 2), (1, 2)] {
         for name in &all[from].collations {
             let nearest = all[to].nearest_collation(name).with_context(|| format!("a substitute for {name}"))?;
             let is_no_pad = |name: &str| name.contains("nopad") || name.contains("0900");
             ensure!(is_no_pad(&nearest) || !is_no_pad(name), "{nearest} ignores trailing spaces, {name} does not");
-            let for_keys = all[to].nearest_collation_for_keys(name).context("a substitute for keys")?;
-            ensure!(for_keys == nearest || for_keys.ends_with("_bin"), "{for_keys} is not compared with {name}");
-            ensure!(is_no_pad(&for_keys) || !is_no_pad(name), "{for_keys} ignores trailing spaces, {name} does not");
+            ensure!(name.ends_with("_ci") == nearest.ends_with("_ci"), "{name} becomes {nearest}");
+            let agreement = Agreement::of(name, &nearest);
+            if agreement == Some(Agreement::Identical) {
+                continue;
+            }
             let Some((charset, _)) = name.split_once('_').filter(|_| nearest != *name && !nearest.ends_with("_bin"))
             else {
                 continue;
             };
             let before = equal_texts(&mut conns[from], name, charset).await?;
+            // MariaDB lacks gb18030, which has all characters.
+            let charset = if charset == "gb18030" { "utf8mb4" } else { charset };
             let mut after = equal_texts(&mut conns[to.min(1)], &nearest, charset).await?;
             let is_new = |group: &BTreeSet<String>| group.len() > 1 && !before.iter().any(|old| group.is_subset(old));
-            if for_keys != nearest {
-                // Outside keys, only the usual letters have to stay apart.
-                n_unfit_for_keys += usize::from(after.iter().any(is_new));
-                after = after.iter().map(|group| group - &disputed).collect();
+            if let Some(agreement) = agreement {
+                n_merging += usize::from(after.iter().any(is_new));
+                let sql = [&b"SELECT s FROM z.t WHERE TRUE"[..], &agreement.condition("s", b"''")].concat();
+                let agreed = BTreeSet::<String>::from_iter(conns[to.min(1)].query::<String, _>(sql).await?);
+                ensure!(agreed.contains("A"), "{agreed:?}");
+                after = after.iter().map(|group| group & &agreed).collect();
             }
             let new = after.into_iter().find(is_new);
             merged.extend(new.map(|group| (format!("{name} to {nearest}"), Vec::from_iter(group).join(" "))));
@@ -78,6 +85,6 @@ async fn no_substitute_makes_two_keys_equal() -> Result<()> {
         }
     }
     ensure!(merged.is_empty() && n_compared > 50, "of {n_compared} substitutes: {merged:#?}");
-    ensure!(n_unfit_for_keys > 0, "the disputed texts show no difference between versions of Unicode");
+    ensure!(n_merging > 0, "no substitute merges any of the texts");
     Ok(())
 }

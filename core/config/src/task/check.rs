@@ -147,6 +147,15 @@ pub(super) fn target_schemas(task: &TaskConfig) -> Result<(), Error> {
     Ok(())
 }
 
+pub(super) fn binary_columns(patterns: Vec<String>) -> Result<Vec<String>, Error> {
+    match patterns.iter().find(|it| it.split('.').count() != 3 || it.split('.').any(str::is_empty)) {
+        Some(text) => {
+            Err(Error::Value { key: "binary-columns", text: text.clone(), expected: "`database.table.column`" })
+        }
+        None => Ok(patterns),
+    }
+}
+
 /// Refuses rules that cannot be compiled, and settings under which an ignored column could be migrated unnoticed.
 pub(super) fn ignore_columns(task: &TaskConfig, regexes: &mut Regexes) -> Result<(), Error> {
     IgnoredColumns::compile(&task.ignore_columns, CaseSensitivity::of_flag(task.case_sensitive), regexes)?;

@@ -153,6 +153,7 @@ fn every_bad_top_level_value_has_its_code() {
         ("shadow-table-rules: ['_(.+)_(x)']", 20048),
         ("trash-table-rules: ['(']", 20048),
         ("collation_compatible: tight", 20052),
+        ("binary-columns: [users.login]", 60013),
         ("column-mappings: {m: {a: b}}", 20064),
         ("strict-optimistic-shard-mode: true", 20066),
         ("strict-optimistic-shard-mode: true\nshard-mode: pessimistic", 20066),

@@ -67,10 +67,10 @@ impl ShownTable {
         self.def.foreign_keys.iter().map(|key| key.parent(&TableName::new("", "")))
     }
 
-    /// The collation of each text column that `target` has, too: here and there.
-    pub fn collations<'a>(&'a self, target: &'a Self) -> impl Iterator<Item = (String, String)> + 'a {
+    /// Each text column that `target` has, too, with its collation here and there.
+    pub fn collations<'a>(&'a self, target: &'a Self) -> impl Iterator<Item = (&'a str, (String, String))> + 'a {
         let pair = |own: &Column| own.collation.clone().zip(target.def.column(&own.name)?.1.collation.clone());
-        self.def.columns.iter().filter_map(pair)
+        self.def.columns.iter().filter_map(move |own| Some((own.name.as_str(), pair(own)?)))
     }
 
     /// The column as in ADD or MODIFY. It names the collation, because the target's table may have another default.

@@ -11,7 +11,6 @@ pub(crate) mod steps;
 
 use std::collections::BTreeSet;
 
-use dm_ddl::alter::Change;
 use dm_ddl::statement::Body;
 use dm_ddl::table::Column;
 use dm_model::TableName;
@@ -21,7 +20,6 @@ use self::steps::StepPlan;
 use crate::check::doubt::Doubt;
 use crate::check::duplicates::Duplicates;
 use crate::implicit_keys::ImplicitKeys;
-use crate::index::has;
 use crate::refusal::Refusal;
 use crate::rewrite::clauses::{Clauses, redefine, translate_clauses};
 use crate::source_ddl::SourceDdl;
@@ -69,26 +67,9 @@ impl<'a> AlterPlanner<'a> {
 
         // `main` is the ALTER itself. The other clauses each run as a statement before or after it; `last` is a RENAME
         // TO that was split off. If the RENAME stays in `main`, later statements need the new name.
-        let Clauses { mut earlier, mut main, mut later, last } =
-            translate_clauses(self.ddl, self.warnings, self.doubts)?;
+        let Clauses { earlier, main, later, last } = translate_clauses(self.ddl, self.warnings, self.doubts)?;
         let new_name = self.ddl.piece.renamed_to().filter(|_| last.is_empty());
         let later_head = format!("ALTER {ignore}TABLE {guard}{}", new_name.as_ref().unwrap_or(&table));
-        // A column that becomes part of a key may need a binary collation. Redefine it in the main ALTER if possible,
-        // otherwise before or after it.
-        for (old_name, column) in self.ddl.columns_that_join_keys() {
-            // No two clauses of a statement may change one column.
-            let sets =
-                |it: &Change| matches!(it, Change::SetDefault { column, .. } if column.eq_ignore_ascii_case(old_name));
-            let is_changed = old_name != column.name || self.ddl.piece.alter_changes().any(sets);
-            // TiDB cannot index a column that the same statement changes.
-            let has_key = self.ddl.before.iter().flat_map(|it| &it.indexes).any(|key| has(key, old_name));
-            let clauses = match (is_changed, self.ddl.servers.is_to_tidb() && !has_key) {
-                (true, _) => &mut later,
-                (false, true) => &mut earlier,
-                (false, false) => &mut main,
-            };
-            clauses.insert(0, redefine(self.ddl, self.warnings, &column.name, column)?);
-        }
         let plain = |text| (text, 0);
         let mut texts: Vec<_> =
             first.into_iter().chain(self.remove_auto_increment()?).chain(earlier).map(plain).collect();

@@ -1,8 +1,8 @@
 //! Chooses the substitute for a collation that the target lacks.
 //!
-//! Strings that differ in the source must differ in the target, or two rows would collide in a unique key. So a
-//! substitute has the same rules or is binary. Outside keys it may also have the same rules for another version of
-//! Unicode. `latin1_swedish_ci` does not become `utf8mb4_general_ci`, which treats `a` and `ä` as equal.
+//! A collation that ignores case gets the nearest one that does too, even if that makes other strings equal: `a` and `ä`
+//! differ in `latin1_swedish_ci`, but not in `utf8mb4_general_ci`. `dm_row::agreement` keeps such keys from replacing
+//! each other (ADR 79). Any other collation gets the same rules or a binary one.
 //! `tests/cases/servers/substitutes.rs` checks the choices.
 
 use std::collections::BTreeSet;
@@ -44,8 +44,8 @@ pub trait Collations {
     /// The collation itself if this server has it, otherwise its nearest substitute.
     fn nearest_collation(&self, collation: &str) -> Option<String>;
 
-    /// As [`nearest_collation`](Self::nearest_collation), but never for another version of Unicode.
-    fn nearest_collation_for_keys(&self, collation: &str) -> Option<String>;
+    /// The binary collation of the nearest substitute's charset.
+    fn binary_collation(&self, collation: &str) -> Option<String>;
 
     /// The nearest collation of `charset` or of utf8mb4.
     fn substitute(&self, collation: &str, charset: &str) -> Option<String>;
@@ -67,12 +67,8 @@ impl Collations for Capabilities {
         self.substitute(collation, if is_usable { charset_of(collation) } else { "utf8mb4" })
     }
 
-    fn nearest_collation_for_keys(&self, collation: &str) -> Option<String> {
+    fn binary_collation(&self, collation: &str) -> Option<String> {
         let nearest = self.nearest_collation(collation)?;
-        let rules = |name: &str| name.split_once('_').map(|(_, rules)| rules.replace("nopad_", ""));
-        if nearest.ends_with("_bin") || rules(&nearest) == rules(collation) {
-            return Some(nearest);
-        }
         let charset = charset_of(&nearest);
         self.substitute(&format!("{charset}_{}bin", if is_no_pad(collation) { "nopad_" } else { "" }), charset)
     }
@@ -80,6 +76,7 @@ impl Collations for Capabilities {
     fn substitute(&self, collation: &str, charset: &str) -> Option<String> {
         let (own, rules) = collation.split_once('_')?;
         let mut candidates = if UNICODE.contains(&own) { similar(rules) } else { Vec::new() };
+        candidates.extend(ignoring_case(own, rules).into_iter().map(str::to_owned));
         candidates.extend(["bin", "nopad_bin", "0900_bin"].map(str::to_owned));
         // A PAD SPACE collation is the last choice for a NO PAD one, but MySQL 5.7 has only PAD SPACE collations.
         candidates.sort_by_key(|candidate| is_no_pad(rules) && !is_no_pad(candidate));
@@ -95,7 +92,10 @@ impl Servers {
         let (charset, target) = (standard_name(charset), &self.target);
         let there = collation.map(standard_name).or_else(|| target.charsets.get(&charset).cloned());
         let leads_there = |own: &&String| {
-            there.is_some() && [target.nearest_collation(own), target.nearest_collation_for_keys(own)].contains(&there)
+            let nearest = target.nearest_collation(own);
+            // Whoever created the table may have preferred a binary substitute.
+            let binary = target.binary_collation(own).filter(|_| nearest.as_ref() != Some(own));
+            there.is_some() && [nearest, binary].contains(&there)
         };
         let own = self.source.collations.iter().filter(leads_there).map(|own| charset_of(own).to_owned());
         own.chain([charset]).collect()
@@ -107,6 +107,10 @@ pub(crate) fn describe(from: &str, to: &str) -> String {
     let mut text = format!("collation {from} becomes {to}");
     if to.ends_with("_bin") && !from.ends_with("_bin") {
         text.push_str(", which compares and sorts by code point ('a' and 'A' differ)");
+    } else if to.ends_with("_ci") && !has_same_rules(from, to) {
+        text.push_str(
+            ", which ignores case too; unique values that are equal only there stop the table (see `binary-columns`)",
+        );
     }
     if is_no_pad(from) && !is_no_pad(to) {
         text.push_str("; keys that differ only in trailing spaces stop the task");
@@ -114,10 +118,28 @@ pub(crate) fn describe(from: &str, to: &str) -> String {
     text
 }
 
-/// Whether both have the same rules, perhaps for other versions of Unicode.
-pub(crate) fn is_similar(from: &str, to: &str) -> bool {
+/// Whether a collation and its substitute compare alike, and differ at most in their charset.
+pub fn has_same_rules(from: &str, to: &str) -> bool {
     let (Some((own, rules)), Some((_, other))) = (from.split_once('_'), to.split_once('_')) else { return from == to };
-    from == to || (UNICODE.contains(&own) && similar(rules).iter().any(|it| it == other))
+    from == to || (UNICODE.contains(&own) && rules == other)
+}
+
+/// Case-insensitive rules to use if the target has nothing [`similar`], nearest first. Empty if `rules` respect case.
+fn ignoring_case(charset: &str, rules: &str) -> Vec<&'static str> {
+    // `unicode_ci` and `general_ci` treat all characters beyond U+FFFF, such as emoji, as equal.
+    let is_recent = ["520", "0900", "1400"].iter().any(|it| rules.contains(it)) || charset == "gb18030";
+    // Only utf8mb4 has the `0900` collations, and a wider charset could make a key too long.
+    let takes_0900 = is_no_pad(rules) || (is_recent && charset == "utf8mb4");
+    let candidates = [
+        ("0900_as_ci", takes_0900 && rules.ends_with("as_ci")),
+        ("unicode_520_ci", is_recent),
+        ("0900_ai_ci", takes_0900),
+        ("uca1400_nopad_ai_ci", takes_0900),
+        ("unicode_520_nopad_ci", takes_0900),
+        ("unicode_ci", UNICODE.contains(&charset) && !rules.starts_with("general")),
+        ("general_ci", true),
+    ];
+    candidates.into_iter().filter(|(_, fits)| *fits && rules.ends_with("_ci")).map(|(name, _)| name).collect()
 }
 
 /// The rules of a Unicode collation (its name without the charset), and those that are like them, nearest first.

@@ -5,8 +5,9 @@ mod index_limits;
 mod key_collation;
 
 use dm_ddl::table::{Column, DataType, Table, max_bytes_per_char, of_collation, standard_name};
-use dm_ddl::{CollationPolicy, Feature};
+use dm_ddl::{CollationPolicy, Feature, Piece};
 
+use crate::binary_columns::BinaryColumns;
 use crate::collation::{Collations, charset_of};
 use crate::expression::mentions;
 use crate::servers::Servers;
@@ -23,13 +24,22 @@ const DEFAULT_DIMENSIONS: u32 = 2048;
 pub(crate) struct Mapping<'a> {
     servers: &'a Servers,
     policy: CollationPolicy,
+    binary_columns: &'a BinaryColumns,
+    /// The statement, which names the table.
+    piece: &'a Piece,
     /// Completes a collation name that lacks its charset.
     default_charset: Option<&'a str>,
 }
 
 impl<'a> Mapping<'a> {
-    pub(crate) fn new(servers: &'a Servers, policy: CollationPolicy, default_charset: Option<&'a str>) -> Self {
-        Self { servers, policy, default_charset }
+    pub(crate) fn new(
+        servers: &'a Servers,
+        policy: CollationPolicy,
+        binary_columns: &'a BinaryColumns,
+        piece: &'a Piece,
+        default_charset: Option<&'a str>,
+    ) -> Self {
+        Self { servers, policy, binary_columns, piece, default_charset }
     }
 
     pub(crate) fn policy(&self) -> CollationPolicy {

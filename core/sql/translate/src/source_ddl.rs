@@ -6,8 +6,9 @@ use dm_ddl::table::{Column, DataType, Index, IndexKind, IndexOn, SchemaDefaults,
 use dm_ddl::{CollationPolicy, Piece, SqlMode};
 use dm_model::TableName;
 
+use crate::binary_columns::BinaryColumns;
 use crate::collation::charset_of;
-use crate::index::column_definitions;
+use crate::index::{column_definitions, uses};
 use crate::mapping::{Mapping, is_bytes};
 use crate::refusal::Unsupported;
 use crate::servers::Servers;
@@ -39,11 +40,12 @@ impl<'a> SourceDdl<'a> {
     pub(crate) fn new(
         servers: &'a Servers,
         policy: CollationPolicy,
+        binary_columns: &'a BinaryColumns,
         piece: &'a Piece,
         before: Option<&'a Table>,
         after: Option<&'a Table>,
     ) -> Self {
-        let mapping = Mapping::new(servers, policy, after.and_then(Table::default_charset));
+        let mapping = Mapping::new(servers, policy, binary_columns, piece, after.and_then(Table::default_charset));
         Self { servers, mapping, piece, before, after }
     }
 
@@ -56,9 +58,13 @@ impl<'a> SourceDdl<'a> {
     }
 
     /// Whether the target executes an ALTER IGNORE as it is. Only MariaDB can, and it deletes the same duplicates only
-    /// if no key column has a binary substitute collation.
+    /// if no column of a unique key has another collation there.
     pub(crate) fn keeps_ignore(&self) -> bool {
-        self.piece.is_alter_ignore() && self.servers.is_to_mariadb() && self.any_key_collation().is_none()
+        let has_other_key = |table: &Table| {
+            let mut columns = table.columns.iter().filter(|it| table.unique_keys().any(|key| uses(key, &it.name)));
+            columns.any(|it| self.mapping.compares_otherwise(table, it))
+        };
+        self.piece.is_alter_ignore() && self.servers.is_to_mariadb() && !self.after.is_some_and(has_other_key)
     }
 
     /// Each column that the statement does not drop, before and after it.
@@ -195,27 +201,5 @@ impl<'a> SourceDdl<'a> {
     /// The binary collation that a key column needs in the target after the statement, if any column needs one.
     pub(crate) fn any_key_collation(&self) -> Option<String> {
         self.after?.columns.iter().find_map(|column| self.mapping.key_collation(self.after, column))
-    }
-
-    /// The columns that need a binary collation because the ALTER adds them to a key, but that it does not redefine.
-    /// Each comes with its old name.
-    pub(crate) fn columns_that_join_keys(&self) -> Vec<(&'a str, &'a Column)> {
-        let (Some(before), Some(after)) = (self.before, self.after) else { return Vec::new() };
-        let is_defined = |name: &str| {
-            self.piece.alter_changes().any(|change| match change {
-                Change::ModifyColumn { def, .. } | Change::ChangeColumn { def, .. } => {
-                    def.column.name.eq_ignore_ascii_case(name)
-                }
-                Change::ConvertCharset { .. } => true,
-                _ => false,
-            })
-        };
-        let joins = |old: &'a Column| {
-            let (_, new) = after.column(self.piece.column_name_after(&old.name)?)?;
-            let is_new = self.mapping.key_collation(self.after, new).is_some()
-                && self.mapping.key_collation(self.before, old).is_none();
-            (is_new && !is_defined(&new.name)).then_some((old.name.as_str(), new))
-        };
-        before.columns.iter().filter_map(joins).collect()
     }
 }

@@ -14,6 +14,8 @@ pub(crate) enum Problem {
     Schema { differences: String },
     #[error("in the target, {differences}")]
     SchemaBeyondRepair { differences: String },
+    #[error("the target compares and sorts by {to} instead of {from}: {columns}")]
+    OtherCollation { from: String, to: String, columns: String },
     #[error("cannot compare the definitions of {tables}")]
     UnparsedTables { tables: String },
     #[error("the cutover cannot create {objects}")]
@@ -107,6 +109,10 @@ impl Coded for Problem {
             Self::SchemaBeyondRepair { .. } => (
                 61541,
                 "DM has no statement that fixes this. The schema script lists every such table. Adapt the application, and add `--accept schema`.",
+            ),
+            Self::OtherCollation { .. } => (
+                61567,
+                "Accents, trailing spaces and the sort order may count differently. `dmctl check-statements` finds queries whose answers change.",
             ),
             Self::UnparsedTables { .. } => (61542, "Compare SHOW CREATE TABLE in both servers yourself."),
             Self::Refused { .. } => (

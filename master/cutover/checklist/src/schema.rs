@@ -11,9 +11,9 @@ use dm_cutover::{
 use dm_cutover_machine::checklist::{Item, Severity, Topic};
 use dm_ddl::{Capabilities, CollationPolicy};
 use dm_inventory::{Inventory, InventoryTable, Migration, Result, TargetTable};
-use dm_model::TableName;
+use dm_model::{TableName, name::quote_identifier};
 use dm_mysql::{Connector, Purpose, ServerFacts, capabilities};
-use dm_translate::Translator;
+use dm_translate::{Translator, has_same_rules};
 
 use crate::{
     dialects, is_way_back,
@@ -41,6 +41,8 @@ struct Comparison<'a> {
     /// In the order of the migration's sources.
     sources: Vec<(Translator, Dialects)>,
     collations: BTreeSet<(String, String)>,
+    /// The columns whose collation has other rules in the target, by their collation in the source and there.
+    substituted: BTreeMap<(String, String), BTreeSet<String>>,
 }
 
 #[derive(Clone, Copy)]
@@ -100,6 +102,9 @@ pub(crate) async fn review(migration: &Migration, inventory: &Inventory) -> Resu
     if !unparsed.is_empty() {
         findings.push(Problem::UnparsedTables { tables: listed(unparsed, ", ") }.finding(Severity::NotChecked));
     }
+    findings.extend(comparison.substituted.into_iter().map(|((from, to), columns)| {
+        Problem::OtherCollation { from, to, columns: listed(columns, ", ") }.finding(Severity::Warning)
+    }));
     let summary =
         format!("Compared the columns, keys and constraints of {}.", counted(inventory.tables.len(), "table"));
     Ok(Schema { item: Item::new(Topic::Schema, summary, findings), repairs, collations: comparison.collations })
@@ -110,17 +115,26 @@ impl<'a> Comparison<'a> {
         let (target_facts, target) = Box::pin(probe(&migration.target)).await?;
         let mut sources = Vec::new();
         for source in &migration.sources {
-            let (facts, source) = Box::pin(probe(&source.config.from)).await?;
-            let translator = Translator::new(source, target.clone(), CollationPolicy::Loose);
+            let (facts, own) = Box::pin(probe(&source.config.from)).await?;
+            let translator = Translator::new(own, target.clone(), CollationPolicy::Loose)
+                .with_binary_columns(&source.config.binary_columns);
             sources.push((translator, dialects(&facts, &target_facts)));
         }
-        Ok(Self { migration, target, sources, collations: BTreeSet::new() })
+        Ok(Self { migration, target, sources, collations: BTreeSet::new(), substituted: BTreeMap::new() })
     }
 
     /// `None` if a source table cannot be parsed.
     fn differences(&mut self, table: &TargetTable, target: &ShownTable) -> Option<Vec<Difference>> {
         let shards = self.shards(table, Translation::Skipped)?;
-        self.collations.extend(shards.iter().flat_map(|it| it.table.collations(target)));
+        for (column, (from, to)) in shards.iter().flat_map(|it| it.table.collations(target)) {
+            // A column that no longer ignores case is a difference, and blocks.
+            let keeps_case = from.ends_with("_ci") == to.ends_with("_ci") && !from.ends_with("_bin");
+            if keeps_case && !has_same_rules(&from, &to) && !is_way_back(self.migration) {
+                let name = format!("{}.{}", table.name, quote_identifier(column));
+                self.substituted.entry((from.clone(), to.clone())).or_default().insert(name);
+            }
+            self.collations.insert((from, to));
+        }
         // Most tables are equal, and a translation costs more than the comparison.
         if schema::differences(&shards, target).is_empty() {
             return Some(Vec::new());

@@ -20,12 +20,13 @@ use dm_state::{
 use tracing::info;
 
 use super::{
+    shared_tables::{SharedTables, target_of},
     start_task::{self, CheckedTask},
     throttle,
 };
 use crate::{
     api::{
-        ApiError, password, wait,
+        ApiError, password, table, wait,
         wait::{Goal, WaitOutcome},
     },
     context::Context,
@@ -62,6 +63,12 @@ pub(crate) async fn update(
     for (source, tables) in &added {
         changes.extend(tables.iter().map(|table| format!("{table} of {source} is copied and joins the task")));
     }
+    let copies = Box::pin(copies_for_binary_columns(context, &state, &pairs)).await?;
+    changes.extend(
+        copies
+            .iter()
+            .map(|(id, copy)| format!("{} of {} is emptied in the target and copied again", copy.table, id.source)),
+    );
     if request.dry_run || is_same {
         let msg = if is_same { "nothing changes" } else { "nothing was changed yet" };
         return Ok(pb::UpdateTaskResponse { result: true, msg: with_verdict(msg), changes });
@@ -79,6 +86,7 @@ pub(crate) async fn update(
     };
     let done = leading.propose(Command::UpdateTask(command)).await?;
     info!(task = %name, "task updated");
+    table::store(leading, &copies).await?;
     let ids: Vec<SubtaskId> = state.subtasks_of_task(&name).map(|subtask| subtask.id.clone()).collect();
     let mut msg = not_running(leading, &ids, done.revision).await;
     if let Err(error) = add_late_tables(leading, &pairs, &added).await {
@@ -102,6 +110,33 @@ async fn added_tables(pairs: &[Pair]) -> Result<Added, Error> {
         }
     }
     Ok(added)
+}
+
+/// A `table copy` for each table that a new entry of `binary-columns` names without a wildcard. An unfinished full copy
+/// restarts such a table itself.
+async fn copies_for_binary_columns<'a>(
+    context: &Context,
+    state: &State,
+    pairs: &'a [Pair],
+) -> Result<Vec<(&'a SubtaskId, TableCommand)>, ApiError> {
+    let mut copies = Vec::new();
+    for (old, new) in pairs {
+        let entries = new.binary_columns.iter().filter(|it| !old.binary_columns.contains(it));
+        let names: Vec<&str> = entries.filter_map(|it| Some(it.rsplit_once('.')?.0)).collect();
+        if names.is_empty()
+            || state.subtask(&new.id).is_none_or(|it| SubtaskPhase::of(it, old) == SubtaskPhase::Copying)
+        {
+            continue;
+        }
+        let shared = Box::pin(SharedTables::of(context, state, new)).await?;
+        for table in tables::replicated(old).await? {
+            if names.contains(&format!("{}.{}", table.schema, table.table).as_str()) {
+                shared.require_exclusive(&target_of(new, &table)?)?;
+                copies.push((&new.id, TableCommand { table, action: TableAction::Copy }));
+            }
+        }
+    }
+    Ok(copies)
 }
 
 /// Adds tables that were created after the first look: the old allow list may have dropped their first events.

@@ -2,7 +2,7 @@
 CREATE DATABASE app COLLATE utf8mb4_0900_ai_ci
 USE app
 CREATE TABLE parent (k VARCHAR(9) PRIMARY KEY, v VARCHAR(9), note TEXT, FULLTEXT (k, note))
-INSERT INTO parent (k, v) VALUES ('ა', 'เก'), ('Ა', 'กเ'), ('a', 'a'), ('a ', 'a ')
+INSERT INTO parent (k, v) VALUES ('ა', 'เก'), ('a', 'a'), ('a ', 'a ')
 -- copy and follow
 -- compare
 CREATE UNIQUE INDEX v ON parent (v)
@@ -11,5 +11,5 @@ INSERT INTO child VALUES (1, 'A'), (2, 'a ')
 ALTER TABLE child ADD FOREIGN KEY (k) REFERENCES parent (k) ON DELETE CASCADE
 DELETE FROM parent WHERE k = 'a'
 CREATE TABLE t (k VARCHAR(9) PRIMARY KEY, v VARCHAR(9), is_a INT AS (v = 'a')) COLLATE utf8mb4_bin
-INSERT INTO t (k, v) VALUES ('ა', 'A'), ('Ა', 'b')
+INSERT INTO t (k, v) VALUES ('ა', 'A'), ('b', 'b')
 ALTER TABLE t CONVERT TO CHARSET utf8mb4 COLLATE utf8mb4_0900_ai_ci

@@ -88,7 +88,11 @@ pub(crate) fn recorded_servers(source: Version) -> Result<Servers> {
 fn tidb_gets_the_statements_that_a_real_one_has_taken() -> Result<()> {
     for source in SOURCES {
         let recorded = fs::read_to_string(path(source))?;
-        let translator = Translator { servers: recorded_servers(source)?, policy: CollationPolicy::Loose };
+        let translator = Translator {
+            servers: recorded_servers(source)?,
+            policy: CollationPolicy::Loose,
+            binary_columns: Default::default(),
+        };
         let entries = recorded.split("\n\n").filter_map(|entry| entry.split_once("\n  verdict: "));
         let verdicts = entries.filter_map(|(line, rest)| Some((line, rest.lines().next()?.to_owned()))).collect();
         let today = print(&translator, source, &verdicts)?;

@@ -27,7 +27,11 @@ const N_LANES: usize = 8;
 
 #[test]
 fn tidb_gets_the_whole_alter_first_and_a_real_one_has_seen_it() -> Result<()> {
-    let translator = Translator { servers: recorded_servers(Version::MYSQL_9_7)?, policy: CollationPolicy::Loose };
+    let translator = Translator {
+        servers: recorded_servers(Version::MYSQL_9_7)?,
+        policy: CollationPolicy::Loose,
+        binary_columns: Default::default(),
+    };
     let (recorded, mut wrong) = (fs::read_to_string(RECORDING)?, Vec::new());
     for (table, [known, unknown, clauses]) in entries(&recorded) {
         for (plan, seen) in Plan::both(&translator, table, clauses)?.iter().zip([known, unknown]) {

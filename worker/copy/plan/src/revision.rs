@@ -128,13 +128,16 @@ pub struct Leftover<'a> {
     pub is_partially_copied: bool,
     /// The target table has no rows.
     pub is_empty: bool,
+    /// A column in the task's `binary-columns` has another collation in the target table.
+    pub needs_binary: bool,
 }
 
 /// Decides how a target table is prepared.
 pub fn clear(left: &Leftover<'_>) -> Clearing {
     let Some(target) = left.target else { return Clearing::Nothing };
     // The target table matches the planned definition, but the source table was altered since.
-    let was_made_from = left.then.is_some_and(|then| same_layout(then, target)) && !same_layout(left.now, target);
+    let was_made_from = left.then.is_some_and(|then| same_layout(then, target))
+        && (left.needs_binary || !same_layout(left.now, target));
     match (left.is_partially_copied, left.is_empty) {
         (true, _) | (false, true) if was_made_from && left.is_alone => Clearing::Drop,
         (true, false) => Clearing::Delete,

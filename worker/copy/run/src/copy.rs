@@ -512,16 +512,27 @@ async fn write_batch(
         Err(error) => return Err(WriteRefusal::EarlyEnd(error.into())),
     };
     statements.truncate(n_inserts);
-    for statement in statements.iter_mut() {
-        copy.change_verb(&mut statement.sql, verb);
+    let mapping = copy.mapping();
+    if mapping.may_merge_keys() {
+        let deletes = refused_insert::make_room(mapping, statements);
+        statements.splice(..0, deletes);
+    } else {
+        statements.iter_mut().for_each(|statement| copy.change_verb(&mut statement.sql, verb));
     }
+    let n_writes = statements.len();
     // One duplicate is certain and is committed with the rows. Only the answer, which may be lost, has their number.
     row.n_duplicates += 1;
     statements.extend(checkpoints(row));
-    let affected = writer.write(statements).await?;
+    let affected = match writer.write(statements).await {
+        Err(WriteRefusal::Data { number, message }) if error_number::is_duplicate_key(number) => {
+            let error = Error::Collision { table: mapping.source().clone(), target: mapping.target().clone(), message };
+            return Err(WriteRefusal::EarlyEnd(refused(round, copy, statements, writer, error).await));
+        }
+        written => written?,
+    };
     // REPLACE counts each row that it deletes on top; INSERT IGNORE leaves out each row that it skips.
     let n_sent = row.n_rows - job.row.n_rows;
-    let n_duplicates = affected.get(..n_inserts).map_or(0, |counts| counts.iter().sum::<u64>().abs_diff(n_sent));
+    let n_duplicates = affected.get(..n_writes).map_or(0, |counts| counts.iter().sum::<u64>().abs_diff(n_sent));
     if n_duplicates > 1 {
         row.n_duplicates += n_duplicates - 1;
         writer.write(&[checkpoint::put(&round.target, row)]).await?;
@@ -538,6 +549,9 @@ async fn refused(
     error: Error,
 ) -> EarlyEnd {
     let mut report = Report::of(&error, error.retry());
+    if matches!(error, Error::Collision { .. }) {
+        report.workaround = copy.mapping().with_collation_hint(&report.workaround);
+    }
     if let Some(row) = refused_insert::find(writer, copy.mapping(), statements).await {
         round.cell.refused_rows().record(row);
         report.workaround = refused_insert::with_hint(&report.workaround, &round.target.subtask.task);

@@ -323,7 +323,12 @@ impl SnapshotRun<'_> {
 
     /// All rows of the target table are this copy's if it was empty when the copy was planned, and has no more rows than the copy
     /// has written.
-    async fn own_rows(&self, name: &TableName, routed: &RoutedTable, to: &mut Conn) -> Result<OwnRows, Error> {
+    pub(super) async fn own_rows(
+        &self,
+        name: &TableName,
+        routed: &RoutedTable,
+        to: &mut Conn,
+    ) -> Result<OwnRows, Error> {
         let may_be_ours = routed.is_alone && self.known.get(name).is_some_and(|known| known.found_empty);
         let n_written = locked(&self.ledger).n_written(name);
         let are_ours = may_be_ours && !target::has_more_than(to, &routed.target.table, n_written).await?;
@@ -348,7 +353,9 @@ impl SnapshotRun<'_> {
             then: then.map(|then| &then.table_def),
             now,
             same_table: then.map_or(SameTable::No, |then| then.identity.compare(&routed.identity)),
-            is_invalidated: self.changed.contains(name) || locked(&self.ledger).must_begin_again(name),
+            is_invalidated: self.changed.contains(name)
+                || locked(&self.ledger).must_begin_again(name)
+                || self.needs_binary(name, target),
             target,
             copied: self.copied(name, routed, begun),
             own_rows: OwnRows::NotCounted,
@@ -377,7 +384,7 @@ impl SnapshotRun<'_> {
 
     /// Removes what an earlier plan of a table has left in the target: its rows, or a table with an older definition.
     /// Returns whether the target table has no rows afterwards.
-    async fn clear(
+    pub(super) async fn clear(
         &self,
         name: &TableName,
         routed: &RoutedTable,
@@ -391,7 +398,7 @@ impl SnapshotRun<'_> {
         // The target's table was created from the translated definition.
         let translated = |table: &Table| {
             let table = self.ownership.rules.ignored_columns.of(name).table(table);
-            self.ownership.translator.table_def(&table).unwrap_or_else(|| table.into_owned())
+            self.ownership.translator.table_def(name, &table).unwrap_or_else(|| table.into_owned())
         };
         let then = self.known.get(name).map(|then| translated(&then.table_def));
         let leftover = Leftover {
@@ -401,11 +408,12 @@ impl SnapshotRun<'_> {
             is_alone: routed.is_alone,
             is_partially_copied: locked(&self.ledger).is_partially_copied(name),
             is_empty,
+            needs_binary: self.needs_binary(name, there.as_ref()),
         };
         match revision::clear(&leftover) {
             Clearing::Nothing => return Ok(is_empty),
             Clearing::Drop => {
-                warn!(table = %name, %target, "the source's definition has changed: the target table is recreated");
+                warn!(table = %name, %target, "the definition has changed: the target table is recreated");
                 writer
                     .ddl(target, format!("DROP TABLE IF EXISTS {target}"))
                     .await
@@ -417,6 +425,13 @@ impl SnapshotRun<'_> {
             }
         }
         Ok(true)
+    }
+
+    /// Whether the table has a column in `binary-columns` that is not binary in the target. That includes a missing
+    /// target table: a worker may have dropped it for this reason, and crashed before it discarded the checkpoints.
+    pub(super) fn needs_binary(&self, name: &TableName, there: Option<&Table>) -> bool {
+        let table = there.or(self.known.get(name).map(|known| &known.table_def));
+        table.is_some_and(|it| self.ownership.translator.binary_columns.are_pending(name, it))
     }
 
     async fn delete_rows(&self, target: &TableName, writer: &mut Writer) -> Result<(), EarlyEnd> {

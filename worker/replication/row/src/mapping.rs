@@ -25,6 +25,7 @@ pub(crate) use self::non_strict::from_verb;
 pub use crate::mapping_spec::Spec;
 pub use crate::mapping_spec::index_columns;
 use crate::{
+    agreement::Agreement,
     keys::RowKeys,
     keys::collation::{fold_of, push_folded},
     literal::{
@@ -42,6 +43,8 @@ pub struct MappedColumn {
     pub(crate) quoted: String,
     pub from: ValueOrigin,
     pub(crate) equality: ColumnComparison,
+    /// Set if the target's collation may merge values of the source.
+    pub(crate) agreement: Option<Agreement>,
 }
 
 /// How a value is compared when a row is found by all its columns.
@@ -115,6 +118,8 @@ pub struct Mapping {
     keys: RowKeys,
     /// Source columns whose change also changes some unique key; `None` when this is not known.
     key_columns: Option<Vec<usize>>,
+    /// The columns of unique keys whose collation in the target may merge values of the source.
+    merging_columns: Vec<String>,
     upsertable: bool,
     replaceable: bool,
     strictness: Strictness,
@@ -157,6 +162,7 @@ impl Mapping {
                 quoted: quote_identifier(&target.name),
                 from: ValueOrigin::Row { column: index, plan },
                 equality: ColumnComparison::of(spec, Some(&source.data_type), target),
+                agreement: Agreement::of_column(spec.source_table_def, spec.target_table_def, &source.name),
             });
         }
         for (name, text) in spec.extracted {
@@ -170,6 +176,7 @@ impl Mapping {
                 quoted: quote_identifier(&target.name),
                 from: ValueOrigin::Constant { literal },
                 equality: ColumnComparison::of(spec, None, target),
+                agreement: None,
             });
         }
         if columns.is_empty() {
@@ -177,7 +184,9 @@ impl Mapping {
         }
         let unique_keys = plan::unique_keys(spec.target_table_def, &columns);
         let keys = RowKeys::new(spec);
-        let upsertable = plan::upsertable(spec.target_table_def, &columns, &unique_keys, spec.dialect);
+        let merging_columns = plan::merging_columns(spec);
+        let upsertable =
+            merging_columns.is_empty() && plan::upsertable(spec.target_table_def, &columns, &unique_keys, spec.dialect);
         Ok(Arc::new(Self {
             source: spec.source.clone(),
             target: spec.target.clone(),
@@ -189,6 +198,7 @@ impl Mapping {
             strictness: Strictness::of(spec, &columns),
             n_filled: 0,
             is_shard: false,
+            merging_columns,
             upsertable,
             columns,
             unique_keys,
@@ -289,6 +299,25 @@ impl Mapping {
     /// keys, which makes tables depend on each other.
     pub(crate) fn conflict_scope(&self) -> Option<u64> {
         self.keys.scope()
+    }
+
+    /// Whether two rows of the source may have one unique key in the target's collation. REPLACE, INSERT IGNORE and
+    /// upserts would then lose a row: use [`make_room`](crate::sqlgen::make_room) and INSERT.
+    pub fn may_merge_keys(&self) -> bool {
+        !self.merging_columns.is_empty()
+    }
+
+    /// Puts the fix for merged keys before the workaround of a duplicate key error, if they may be its cause.
+    pub fn with_collation_hint(&self, workaround: &str) -> String {
+        if !self.may_merge_keys() {
+            return workaround.to_owned();
+        }
+        let pattern = |column: &String| format!("{}.{}.{column}", self.source.schema, self.source.table);
+        let patterns: Vec<String> = self.merging_columns.iter().map(pattern).collect();
+        format!(
+            "If the two keys are equal only in the target's collation, add `binary-columns: {patterns:?}` to the task file \
+             and run `dmctl config task update FILE`, which copies the table again. Otherwise: {workaround}"
+        )
     }
 
     /// True when rows are always found by a NOT NULL key.

@@ -13,6 +13,7 @@ mod text;
 pub use self::{
     children::{of_walk, spare_children},
     collision::{Collision, collisions},
+    text::make_room,
 };
 use crate::{cascade::Walk, change::RowChange};
 

@@ -21,20 +21,24 @@ impl Rewrite<'_> {
         let data_type = self.ddl.mapping.type_in_target(self.ddl.after, &column);
         if data_type != column.data_type {
             let (from, to) = (print::data_type(&column.data_type), print::data_type(&data_type));
-            self.warn(format!("the type {from} becomes {to}, which holds all its values"));
+            let consequence = if column.data_type == DataType::Uuid {
+                "in which a lookup without dashes, as Django sends it, finds nothing; `dmctl check-statements` prints the fix"
+            } else {
+                "which holds all its values"
+            };
+            self.warn(format!("the type {from} becomes {to}, {consequence}"));
             self.editor.replace(def.type_run.clone(), to);
         }
         if column.data_type.has_charset() {
             let old = old.and_then(|old| self.ddl.collation_before(old));
             let said = (column.charset.as_deref(), column.collation.as_deref());
             let nearest = self.collation_to_write(said, old.as_deref())?;
-            // A key column gets a binary collation if the nearest substitute could make distinct values equal.
             let of_key = self.ddl.mapping.key_collation(self.ddl.after, &column);
             if let (Some(binary), Some(own)) = (&of_key, self.ddl.collation_after(&column)) {
                 // Fails if `collation_compatible: strict` forbids a substitute.
                 self.choose(&own, None)?;
                 let has_members = matches!(column.data_type, DataType::Enum { .. } | DataType::Set { .. });
-                let columns = if has_members { "with equal members" } else { "of unique and foreign keys" };
+                let columns = if has_members { "with equal members" } else { "of `binary-columns`" };
                 self.warn(format!("in columns {columns}, {}", describe(&own, binary)));
             }
             if let Some(collation) = of_key.or(nearest) {

@@ -126,7 +126,9 @@ fn a_target_table_of_an_older_definition_is_made_again() {
         is_alone: true,
         is_partially_copied: false,
         is_empty: true,
+        needs_binary: false,
     };
+    assert_eq!(clear(&Leftover { now: &old, needs_binary: true, ..left }), Clearing::Drop);
     assert_eq!(clear(&left), Clearing::Drop);
     assert_eq!(clear(&Leftover { is_partially_copied: true, is_empty: false, ..left }), Clearing::Drop);
     for kept in [

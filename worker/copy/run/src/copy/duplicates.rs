@@ -40,6 +40,8 @@ impl DuplicateRules {
         let mapping = copy.mapping();
         let message = match self.actions.get(mapping.source()) {
             None | Some((DuplicateAction::Stop, _)) => message,
+            // INSERT IGNORE cannot distinguish the same key from one that is equal only in the target.
+            Some((DuplicateAction::Ignore, _)) if mapping.may_merge_keys() => message,
             Some((DuplicateAction::Ignore, _)) => return Ok(Verb::InsertIgnore),
             Some((DuplicateAction::Replace, _)) => return Ok(Verb::Replace),
             Some((DuplicateAction::ReplaceUnlessShared, target)) => match self.shared_key(copy, chunk, target).await? {

@@ -9,6 +9,7 @@ use dm_config::subtask::copy_rules::CopyRules;
 use dm_copy_plan::{
     Chunk, ChunkKey,
     ledger::{Ledger, planned},
+    revision::OwnRows,
     timeline::SnapshotPosition,
 };
 use dm_dumpfile::{Contents, Limits, Segment};
@@ -38,6 +39,9 @@ const STATEMENTS_AT_ONCE: usize = 1000;
 
 /// Makes the plan, unless rows were already loaded by a stored one.
 pub(crate) async fn ensure(run: &mut SnapshotRun<'_>) -> Result<(), EarlyEnd> {
+    if !run.ownership.config.binary_columns.is_empty() {
+        Box::pin(restart_for_binary_columns(run)).await?;
+    }
     if locked(&run.ledger).has_copied_rows() {
         return Ok(());
     }
@@ -69,6 +73,34 @@ pub(crate) async fn ensure(run: &mut SnapshotRun<'_>) -> Result<(), EarlyEnd> {
     *locked(&run.ledger) = Ledger::new(chunks);
     let server = ownership.source.facts.server_uuid.clone();
     run.estimate(&tables, &SnapshotPosition { server, location: start.location });
+    Ok(())
+}
+
+/// Drops each unfinished table that was created before its column was added to `binary-columns`, and discards its
+/// checkpoints. A table that may have rows of another origin stays.
+async fn restart_for_binary_columns(run: &mut SnapshotRun<'_>) -> Result<(), EarlyEnd> {
+    let ledger = locked(&run.ledger).clone();
+    let chunks = super::segments(&ledger)?;
+    let mut tables = super::route(run, chunks.iter().map(|(row, segment)| (&row.table, segment)))?;
+    tables.retain(|name, _| !ledger.is_done(name));
+    let (mut to, mut writer) = (run.target_conn().await?, run.writer(0)?);
+    let found = target::inspect(&mut to, tables.values().map(|it| &it.target.table).collect()).await?;
+    for (name, routed) in &tables {
+        let there = found.get(&routed.target.table);
+        if let Some(known) = run.known.get(name)
+            && run.needs_binary(name, there.map(|it| &it.table_def))
+            && run.own_rows(name, routed, &mut to).await? == OwnRows::Yes
+            && run.clear(name, routed, &known.table_def, there, &mut writer).await?
+        {
+            let own = chunks.iter().filter(|(row, _)| row.table == *name).map(|(_, segment)| segment.clone());
+            let rows = chunk_rows(name, &Vec::from_iter(own));
+            let statements = Vec::from_iter(rows.iter().map(|row| chunk::put(&run.ownership.target, row)));
+            writer.write(&statements).await.map_err(WriteRefusal::into_early_end)?;
+            rows.into_iter().for_each(|row| locked(&run.ledger).put(row));
+        }
+    }
+    let _closed = to.disconnect().await;
+    run.park(writer).await;
     Ok(())
 }
 

@@ -17,6 +17,8 @@ use crate::{config::Config, tables::catalog::is_replicated};
 pub struct Fit {
     pub(super) before: Table,
     pub(super) now: Table,
+    /// The columns in the task's `binary-columns`, which the target may still have with another collation.
+    pub(super) binary: Vec<String>,
 }
 
 impl Fit {
@@ -27,7 +29,7 @@ impl Fit {
         };
         let translate = |source: &Table| {
             let source = &*config.ignored_columns.of(&due.row.table).table(source);
-            let mut table = config.translator.table_def(source).unwrap_or_else(|| source.clone());
+            let mut table = config.translator.table_def(&due.row.table, source).unwrap_or_else(|| source.clone());
             // `left_out`: the column's ADD COLUMN was skipped or replaced, so it must not be added now.
             table.columns.retain(|column| source.column(&column.name).is_none_or(|(_, it)| !it.left_out));
             for key in &mut table.foreign_keys {
@@ -35,12 +37,14 @@ impl Fit {
             }
             table
         };
-        Self { before: translate(due.stored.as_deref().unwrap_or(now)), now: translate(now) }
+        let texts = now.columns.iter().filter(|it| it.data_type.has_charset()).map(|it| it.name.clone());
+        let binary = texts.filter(|it| config.translator.binary_columns.contains(&due.row.table, it)).collect();
+        Self { binary, before: translate(due.stored.as_deref().unwrap_or(now)), now: translate(now) }
     }
 
     /// The ALTER TABLE clauses for the target definition `there`. Empty once they have been applied.
     pub fn clauses(&self, there: &Table) -> Vec<String> {
-        let Self { before, now } = self;
+        let Self { before, now, .. } = self;
         let is_same_index = |one: &Index, other: &Table| {
             let alone = |index: &Index| Table { indexes: vec![index.clone()], ..Table::default() };
             other.index(&one.name).is_some_and(|other| is_same(&alone(one), &alone(other)))
@@ -83,6 +87,7 @@ impl Fit {
             wanted.columns = (0..wanted.columns.len()).map(|at| written_out(&wanted, at)).collect();
             (wanted.charset, wanted.collation) = (now.charset.clone(), now.collation.clone());
         }
+        let wanted = self.with_binary_columns(wanted, now);
         // One step only removes columns and the other only adds some, so neither is ambiguous.
         [there.clauses_to(&kept), kept.clauses_to(&wanted)].into_iter().flatten().flatten().collect()
     }
@@ -99,7 +104,18 @@ impl Fit {
 
     /// Whether the target's columns and indexes are only those of the source. Then it may be created again.
     pub fn is_plain(&self, there: &Table) -> bool {
-        is_same(&self.before, there)
+        is_same(&self.before, &self.with_binary_columns(there.clone(), &self.before))
+    }
+
+    /// `table` with the collations that the binary columns have in `translated`.
+    fn with_binary_columns(&self, mut table: Table, translated: &Table) -> Table {
+        for name in &self.binary {
+            if let (Some((at, _)), Some((from, _))) = (table.column(name), translated.column(name)) {
+                let Column { charset, collation, .. } = written_out(translated, from);
+                (table.columns[at].charset, table.columns[at].collation) = (charset, collation);
+            }
+        }
+        table
     }
 }
 

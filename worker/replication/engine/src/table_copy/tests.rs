@@ -30,8 +30,11 @@ fn a_ddl_that_changes_keys_without_row_events_is_found() {
 
 #[test]
 fn only_what_the_source_has_changed_is_changed_in_the_target() {
-    let fit =
-        Fit { before: table("id INT, a INT, b INT, KEY k (a)"), now: table("id INT, c INT, b BIGINT, KEY k (c)") };
+    let fit = Fit {
+        binary: Vec::new(),
+        before: table("id INT, a INT, b INT, KEY k (a)"),
+        now: table("id INT, c INT, b BIGINT, KEY k (c)"),
+    };
     let clauses = fit.clauses(&table("id BIGINT, a INT, b INT, own INT, KEY k (a), KEY mine (own)"));
     let heads: Vec<String> = clauses.iter().map(|it| it.split(' ').take(3).collect::<Vec<_>>().join(" ")).collect();
     assert_eq!(heads, ["DROP INDEX `k`", "DROP COLUMN `a`", "ADD COLUMN `c`", "MODIFY COLUMN `b`", "ADD KEY `k`"]);

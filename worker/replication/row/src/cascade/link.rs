@@ -29,8 +29,8 @@ pub struct Link {
     pub target: TableName,
     /// The extracted columns and values that mark the child's rows in a merged table.
     pub shard: Vec<(String, String)>,
-    /// For each key column: the collation to use in comparisons, if the target column's collation is stricter.
-    pub comparisons: Vec<Option<String>>,
+    /// For each key column: its collation in the source and the target's nearest one, if `=` may compare differently.
+    pub comparisons: Vec<Option<(String, String)>>,
     /// False when an event filter drops the child's deletes.
     pub deletes: bool,
     /// False when an event filter drops the child's updates.

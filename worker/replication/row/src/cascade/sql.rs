@@ -10,7 +10,10 @@ use dm_ddl::table::{DataType, of_collation};
 use dm_model::name::quote_identifier;
 
 use super::{CascadeAction, CascadeStep};
-use crate::literal::text::push_quoted;
+use crate::{
+    agreement::{Agreement, between},
+    literal::text::push_quoted,
+};
 
 impl CascadeStep {
     /// The query for [`reads`](Self::reads). With FOR UPDATE it sees the same rows as the following DELETE or UPDATE.
@@ -48,24 +51,63 @@ impl CascadeStep {
         [format!("UPDATE {target} SET ").into_bytes(), set.join(&b", "[..]), self.condition()].concat()
     }
 
-    /// The WHERE clause that matches the child rows. `comparisons` overrides the collation of a key column where the
-    /// target's is stricter than the source's.
+    /// A statement to run first, if the target's collation may merge keys. It fails with error 1242 if a child row matches
+    /// there, but may belong to another parent in the source. A binary column has no such rows.
+    pub fn check_sql(&self) -> Option<Vec<u8>> {
+        let certain = self.certain_match()?;
+        let head =
+            format!("SET @dm_doubtful_child = (SELECT 1 UNION ALL SELECT 1 FROM (SELECT 1 FROM {}", self.link.target);
+        Some(
+            [head.as_bytes(), &self.matching(&self.parents), b" AND NOT ", &certain, b" LIMIT 1) AS doubtful)"]
+                .concat(),
+        )
+    }
+
+    /// The WHERE clause that matches the child rows.
     fn condition(&self) -> Vec<u8> {
-        let collated = |(at, value): (usize, &Vec<u8>)| match self.link.comparisons.get(at) {
-            Some(Some(collation)) => {
-                let charset = of_collation(collation).unwrap_or("utf8mb4");
-                let tail = format!(" USING {charset}) COLLATE {collation}").replace("utf8mb3", "utf8");
-                [&b"CONVERT("[..], value, tail.as_bytes()].concat()
+        let collated =
+            |key: &Vec<Vec<u8>>| key.iter().enumerate().map(|(at, value)| self.collated(at, value)).collect();
+        let keys: Vec<Vec<Vec<u8>>> = self.parents.iter().map(collated).collect();
+        Vec::from_iter(std::iter::once(self.matching(&keys)).chain(self.certain_match())).join(&b" AND "[..])
+    }
+
+    /// A value of the key column `at` with the collation nearest to the source's, because the column may be binary.
+    fn collated(&self, at: usize, value: &[u8]) -> Vec<u8> {
+        let Some(Some((_, collation))) = self.link.comparisons.get(at) else { return value.to_vec() };
+        let charset = of_collation(collation).unwrap_or("utf8mb4");
+        let tail = format!(" USING {charset}) COLLATE {collation}").replace("utf8mb3", "utf8");
+        [b"CONVERT(", value, tail.as_bytes()].concat()
+    }
+
+    /// The condition that a row references one of the parents in the source, too. `None` if every match does.
+    fn certain_match(&self) -> Option<Vec<u8>> {
+        let of_column = |it: &Option<(String, String)>| it.as_ref().and_then(|(own, there)| Agreement::of(own, there));
+        let agreements: Vec<_> = self.link.comparisons.iter().map(of_column).collect();
+        agreements.iter().flatten().next()?;
+        let of_parent = |key: &Vec<Vec<u8>>| {
+            let mut parts = Vec::new();
+            for (at, ((name, value), agreement)) in self.link.key.columns.iter().zip(key).zip(&agreements).enumerate() {
+                let agrees = agreement.map(|it| it.condition(&quote_identifier(name), value)).unwrap_or_default();
+                parts.push([between(&quote_identifier(name), &self.collated(at, value)), agrees].concat());
             }
-            Some(None) | None => value.clone(),
+            parts.join(&b" AND "[..])
         };
-        let keys: Vec<Vec<Vec<u8>>> =
-            self.parents.iter().map(|key| key.iter().enumerate().map(collated).collect()).collect();
+        Some([&b"("[..], &Vec::from_iter(self.parents.iter().map(of_parent)).join(&b" OR "[..]), b")"].concat())
+    }
+
+    /// The WHERE clause for the child rows that have one of `keys`.
+    fn matching(&self, keys: &[Vec<Vec<u8>>]) -> Vec<u8> {
+        let is_plain = self.link.comparisons.iter().all(Option::is_none);
+        let compare = |name: &str, value: &[u8]| {
+            if is_plain { equal(name, value) } else { between(&quote_identifier(name), value) }
+        };
         let (head, parents) = match self.link.key.columns.as_slice() {
-            [column] => (format!(" WHERE {} IN (", quote_identifier(column)), keys.concat().join(&b", "[..])),
+            [column] if is_plain => {
+                (format!(" WHERE {} IN (", quote_identifier(column)), keys.concat().join(&b", "[..]))
+            }
             columns => {
                 let all_equal = |values: &Vec<Vec<u8>>| {
-                    let each: Vec<_> = columns.iter().zip(values).map(|(name, value)| equal(name, value)).collect();
+                    let each: Vec<_> = columns.iter().zip(values).map(|(name, value)| compare(name, value)).collect();
                     each.join(&b" AND "[..])
                 };
                 (" WHERE (".to_owned(), keys.iter().map(all_equal).collect::<Vec<_>>().join(&b" OR "[..]))

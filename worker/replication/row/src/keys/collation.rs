@@ -26,7 +26,7 @@ pub fn fold_of(table: &Table, column: &Column, dialect: Dialect) -> Fold {
 
 /// Servers omit a collation only if it is the charset's old default (or, on TiDB, a binary one, which distinguishes
 /// more).
-fn default_collation(charset: &str) -> &'static str {
+pub(crate) fn default_collation(charset: &str) -> &'static str {
     match charset {
         "utf8" | "utf8mb3" | "utf8mb4" | "ucs2" | "utf16" | "utf16le" | "utf32" => "utf8mb4_general_ci",
         "latin1" => "latin1_swedish_ci",

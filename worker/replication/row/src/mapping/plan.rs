@@ -9,6 +9,7 @@ use dm_model::name::quote_identifier;
 
 use super::{MappedColumn, Spec, UniqueKey, index_columns};
 use crate::{
+    agreement::Agreement,
     keys::collation::{Fold, fold_of},
     literal::Dialect,
 };
@@ -55,6 +56,17 @@ pub(super) fn key_columns(spec: &Spec<'_>) -> Option<Vec<usize>> {
     columns.sort_unstable();
     columns.dedup();
     Some(columns)
+}
+
+/// The columns of the target's unique keys whose collation may merge values. An expression may use any column.
+pub(super) fn merging_columns(spec: &Spec<'_>) -> Vec<String> {
+    let (source, target) = (spec.source_table_def, spec.target_table_def);
+    let is_in_key = |name: &str| {
+        let mut keys = target.unique_keys().map(index_columns);
+        keys.any(|key| key.is_none_or(|names| names.iter().any(|it| it.eq_ignore_ascii_case(name))))
+    };
+    let names = source.columns.iter().map(|column| &column.name);
+    names.filter(|name| is_in_key(name) && Agreement::of_column(source, target, name).is_some()).cloned().collect()
 }
 
 /// Whether an upsert can stand in for an UPDATE. The target must have exactly one unique key, NOT NULL, so that no

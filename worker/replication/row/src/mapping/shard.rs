@@ -38,7 +38,9 @@ impl Mapping {
         let spec = &Spec { target_table_def: &target, ..*spec };
         mapping.keys = RowKeys::new(spec);
         mapping.key_columns = plan::key_columns(spec);
-        mapping.upsertable = plan::upsertable(&target, &mapping.columns, &mapping.unique_keys, spec.dialect);
+        mapping.merging_columns = plan::merging_columns(spec);
+        mapping.upsertable = !mapping.may_merge_keys()
+            && plan::upsertable(&target, &mapping.columns, &mapping.unique_keys, spec.dialect);
         mapping.replaceable &= mapping.upsertable;
         Ok(Arc::new(mapping))
     }
@@ -79,7 +81,12 @@ fn filled(column: &table::Column) -> Option<MappedColumn> {
         return None;
     }
     let from = ValueOrigin::Constant { literal: implicit_default(&column.data_type)?.into() };
-    Some(MappedColumn { quoted: quote_identifier(&column.name), from, equality: super::ColumnComparison::Plain })
+    Some(MappedColumn {
+        quoted: quote_identifier(&column.name),
+        from,
+        equality: super::ColumnComparison::Plain,
+        agreement: None,
+    })
 }
 
 /// The value that existing rows get when a NOT NULL column of this type is added without a DEFAULT.

@@ -4,14 +4,16 @@
 //! A step of a `Walk` has `reads` if it must select the keys for the next level first.
 
 use super::{Affected, Dml};
-use crate::cascade::{CascadeStep, Walk};
+use crate::cascade::Walk;
 
 /// The statements of a cascade. If it needs no reads, they are plain DML that can share a packet with other statements.
 pub fn of_walk(walk: &Walk) -> Vec<Dml> {
-    let write = |step: &CascadeStep| Dml { sql: step.write_sql(), n_rows: 0, affected: Affected::ANY, walk: None };
+    let write = |sql| Dml { sql, n_rows: 0, affected: Affected::ANY, walk: None };
     match walk.steps().find(|step| !step.reads.is_empty()) {
-        Some(step) => vec![Dml { walk: Some(Box::new(walk.clone())), ..write(step) }],
-        None => walk.steps().map(write).collect(),
+        Some(step) => vec![Dml { walk: Some(Box::new(walk.clone())), ..write(step.write_sql()) }],
+        None => {
+            walk.steps().flat_map(|step| step.check_sql().into_iter().chain([step.write_sql()])).map(write).collect()
+        }
     }
 }
 

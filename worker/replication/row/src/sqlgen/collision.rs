@@ -40,7 +40,7 @@ pub fn collisions(change: &RowChange) -> Vec<Collision> {
             columns.push(column.quoted.clone());
             condition.extend([format!(" AND {}=", column.quoted).as_bytes(), literal].concat());
             is_identical.extend_from_slice(b" AND ");
-            push_identical(&mut is_identical, column, literal);
+            push_identical(&mut is_identical, column, literal, mapping.dialect());
         }
         let [condition, is_identical] = [condition, is_identical].map(|sql| String::from_utf8(sql).ok());
         Some(Collision { columns, condition: condition?, is_identical: is_identical? })

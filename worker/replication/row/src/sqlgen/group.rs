@@ -100,7 +100,10 @@ fn shape(step: &RowOperation<'_>, mode: WriteMode) -> StatementShape {
         StepEdit::Replace { .. } => StatementShape::Upsert,
         StepEdit::Delete { before, .. } => {
             let by_key = step.mapping.has_row_key() && before.identity == Identity::Key(0);
-            if by_key { StatementShape::DeleteByKey } else { StatementShape::Single }
+            // `IN` would also find another row whose key is equal only in the target.
+            let merges = |at: &usize| step.mapping.column(*at).is_some_and(|it| it.agreement.is_some());
+            let may_merge = step.mapping.unique_key(before.identity).is_some_and(|key| key.columns.iter().any(merges));
+            if by_key && !may_merge { StatementShape::DeleteByKey } else { StatementShape::Single }
         }
     }
 }

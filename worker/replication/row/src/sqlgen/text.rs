@@ -11,9 +11,10 @@ use super::{
     group::{StatementGroup, StatementShape},
 };
 use crate::{
+    agreement::between,
     change::{Identity, LiteralRow, RowKey},
     literal::{Dialect, write_to},
-    mapping::{ColumnComparison, MappedColumn, Mapping},
+    mapping::{ColumnComparison, MappedColumn, Mapping, UniqueKey},
 };
 
 pub(super) fn write(group: &StatementGroup<'_, '_>, mode: WriteMode) -> Vec<Dml> {
@@ -21,13 +22,42 @@ pub(super) fn write(group: &StatementGroup<'_, '_>, mode: WriteMode) -> Vec<Dml>
     let mapping = first.mapping;
     let n_rows = group.steps.iter().map(|step| step.n_changes).sum();
     match group.shape {
-        StatementShape::Insert => {
-            vec![insert(mapping, group.steps.iter().filter_map(|step| after(step)), n_rows, mode.safe)]
-        }
+        StatementShape::Insert => put(mapping, group.steps.iter().filter_map(|step| after(step)), n_rows, mode),
         StatementShape::Upsert => vec![upsert(mapping, &group.steps, n_rows)],
         StatementShape::DeleteByKey => vec![delete_by_key(mapping, &group.steps, n_rows, mode)],
         StatementShape::Single => group.steps.iter().flat_map(|step| single(step, mode)).collect(),
     }
+}
+
+/// Inserts the rows. In safe mode they replace those with the same keys.
+fn put<'a>(
+    mapping: &Mapping,
+    rows: impl Iterator<Item = &'a LiteralRow> + Clone,
+    n_changes: usize,
+    mode: WriteMode,
+) -> Vec<Dml> {
+    if !(mode.safe && mapping.may_merge_keys()) {
+        return vec![insert(mapping, rows, n_changes, mode.safe)];
+    }
+    // With `n_rows: 0` the statements run without foreign key checks, as REPLACE does.
+    let delete = |sql| Dml { sql, n_rows: 0, affected: Affected::ANY, walk: None };
+    let literals: Vec<Vec<&[u8]>> = rows.clone().map(|row| row.iter().collect()).collect();
+    make_room(mapping, &literals).into_iter().map(delete).chain([insert(mapping, rows, 0, false)]).collect()
+}
+
+/// The DELETEs that make a following INSERT of `rows` act as REPLACE, except that a row stays if its key may differ in
+/// the source's collation. So does one that shares only a prefix or an expression. Each row has a literal for each of
+/// the mapping's columns.
+pub fn make_room(mapping: &Mapping, rows: &[Vec<&[u8]>]) -> Vec<Vec<u8>> {
+    // One statement per row, because TiDB scans the table for an OR of such conditions on a composite key.
+    let delete = |key: &UniqueKey, row: &Vec<&[u8]>| {
+        let literal = |at: &usize| row.get(*at).copied().filter(|it| *it != b"NULL");
+        let literals = key.columns.iter().map(literal).collect::<Option<Vec<_>>>()?;
+        let mut sql = format!("DELETE FROM {} WHERE ", mapping.target()).into_bytes();
+        push_key(&mut sql, mapping, key, literals.into_iter());
+        Some(sql)
+    };
+    rows.iter().flat_map(|row| mapping.unique_keys().iter().filter_map(move |key| delete(key, row))).collect()
 }
 
 /// One INSERT or REPLACE of rows that hold a literal for each of the mapping's columns.
@@ -124,17 +154,17 @@ fn delete_by_key(mapping: &Mapping, steps: &[&RowOperation<'_>], n_rows: usize, 
 }
 
 fn single(step: &RowOperation<'_>, mode: WriteMode) -> Vec<Dml> {
-    let replace = |after| insert(step.mapping, std::iter::once(after), step.n_changes, mode.safe);
+    let replace = |after| put(step.mapping, std::iter::once(after), step.n_changes, mode);
     match step.edit {
-        StepEdit::Insert { after } => vec![replace(after)],
+        StepEdit::Insert { after } => replace(after),
         // An upsert works whether or not the row exists.
         StepEdit::Replace { .. } => vec![upsert(step.mapping, &[step], step.n_changes)],
         StepEdit::Delete { before, .. } => vec![delete(step, before, step.n_changes, mode)],
         StepEdit::Update { before, after, moves_key } => match (mode.safe, moves_key) {
             (false, _) => vec![update(step, before, after)],
             // Without a unique key, REPLACE cannot replace anything.
-            (true, false) if before.identity != Identity::AllColumns => vec![replace(after)],
-            (true, false | true) => vec![delete(step, before, 0, mode), replace(after)],
+            (true, false) if before.identity != Identity::AllColumns => replace(after),
+            (true, false | true) => std::iter::once(delete(step, before, 0, mode)).chain(replace(after)).collect(),
         },
     }
 }
@@ -185,13 +215,24 @@ fn key_columns(mapping: &Mapping, identity: Identity) -> Vec<&str> {
     indexes.iter().filter_map(|index| mapping.column(*index)).map(|column| column.quoted.as_str()).collect()
 }
 
-pub(super) fn push_condition(sql: &mut Vec<u8>, mapping: &Mapping, key: &RowKey) {
-    if mapping.unique_key(key.identity).is_some() {
-        for (index, column) in key_columns(mapping, key.identity).iter().enumerate() {
-            let and = if index == 0 { "" } else { " AND " };
-            write_to(sql, format_args!("{and}{column}="));
-            sql.extend_from_slice(key.literals.get(index));
+fn push_key<'a>(sql: &mut Vec<u8>, mapping: &Mapping, key: &UniqueKey, literals: impl Iterator<Item = &'a [u8]>) {
+    for (index, (column, literal)) in key.columns.iter().filter_map(|at| mapping.column(*at)).zip(literals).enumerate()
+    {
+        let and = if index == 0 { "" } else { " AND " };
+        sql.extend_from_slice(and.as_bytes());
+        if let Some(agreement) = column.agreement {
+            sql.extend(between(&column.quoted, literal));
+            sql.extend(agreement.condition(&column.quoted, literal));
+        } else {
+            write_to(sql, format_args!("{}=", column.quoted));
+            sql.extend_from_slice(literal);
         }
+    }
+}
+
+pub(super) fn push_condition(sql: &mut Vec<u8>, mapping: &Mapping, key: &RowKey) {
+    if let Some(unique) = mapping.unique_key(key.identity) {
+        push_key(sql, mapping, unique, key.literals.iter());
         return;
     }
     for (index, literal) in key.literals.iter().enumerate() {
@@ -203,12 +244,12 @@ pub(super) fn push_condition(sql: &mut Vec<u8>, mapping: &Mapping, key: &RowKey)
             continue;
         }
         sql.extend_from_slice(and.as_bytes());
-        push_identical(sql, column, literal);
+        push_identical(sql, column, literal, mapping.dialect());
     }
 }
 
 /// Compares a column with a literal other than NULL, whatever its collation.
-pub(super) fn push_identical(sql: &mut Vec<u8>, column: &MappedColumn, literal: &[u8]) {
+pub(super) fn push_identical(sql: &mut Vec<u8>, column: &MappedColumn, literal: &[u8], dialect: Dialect) {
     /// Arguments of REGEXP_REPLACE that remove `.0` from the ends of numbers, and leave strings alone.
     const WITHOUT_POINT_ZERO: &str = r#",'"(?:[^"\\\\]++|\\\\.)*+"(*SKIP)(*FAIL)|[.]0(?![0-9])','')"#;
     let quoted = &column.quoted;
@@ -225,7 +266,13 @@ pub(super) fn push_identical(sql: &mut Vec<u8>, column: &MappedColumn, literal: 
         ),
         // Rows that the collation considers equal are different rows here, so the bytes are compared, too.
         ColumnComparison::Collated(charset) if !literal.starts_with(b"x'") && !literal.starts_with(b"_binary'") => {
-            compare(format_args!("{quoted}="), " AND ");
+            if dialect == Dialect::TiDb {
+                // See `between`.
+                compare(format_args!("{quoted} BETWEEN "), "");
+                compare(format_args!(" AND "), " AND ");
+            } else {
+                compare(format_args!("{quoted}="), " AND ");
+            }
             compare(format_args!("CAST(CONVERT({quoted} USING {charset}) AS BINARY)=CAST(CONVERT("), "");
             write_to(sql, format_args!(" USING {charset}) AS BINARY)"));
         }

@@ -437,7 +437,7 @@ impl DdlLookup<'_> {
             return Ok(false);
         }
         let Some(merged) = self.table_in_target(table)? else { return Ok(false) };
-        Ok(self.config.translator.table_def(created).is_none_or(|own| !have_same_columns(&own, &merged)))
+        Ok(self.config.translator.table_def(table, created).is_none_or(|own| !have_same_columns(&own, &merged)))
     }
 
     fn is_known_to_exist(&self, table: &TableName) -> bool {

@@ -502,7 +502,11 @@ impl ForeignKeyResolver<'_> {
     }
 }
 
-/// If a key column has a binary collation only in the target, cascades must still compare as the source does.
-fn comparisons(config: &Config, link: &Link) -> Vec<Option<String>> {
-    link.key.columns.iter().map(|column| config.translator.comparison_of_key(&link.table_def, column)).collect()
+/// If a key column has another collation in the target, cascades must still compare as the source does.
+fn comparisons(config: &Config, link: &Link) -> Vec<Option<(String, String)>> {
+    link.key
+        .columns
+        .iter()
+        .map(|column| config.translator.comparison_of_key(&link.child, &link.table_def, column))
+        .collect()
 }
