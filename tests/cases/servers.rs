@@ -10,6 +10,8 @@ mod conversions;
 mod join;
 #[path = "servers/login.rs"]
 mod login;
+#[path = "servers/plain_reads.rs"]
+mod plain_reads;
 #[path = "servers/reserved.rs"]
 mod reserved;
 #[path = "servers/settings.rs"]

@@ -133,6 +133,13 @@ impl Settings {
         found
     }
 
+    /// Those differences that explain why a statement behaves differently, by session variable.
+    pub fn session_differences(&self, target: &Self, usage: &Usage) -> Vec<(&'static str, Difference)> {
+        let found = [self.time_zone(target), self.sql_mode(target), self.connection_collation(target, usage)];
+        let named = ["time_zone", "sql_mode", "collation_connection"].into_iter().zip(found);
+        named.filter_map(|(name, difference)| Some((name, difference?))).collect()
+    }
+
     fn value(&self, name: &str) -> Option<&str> {
         let alias = match name {
             "transaction_isolation" => "tx_isolation",

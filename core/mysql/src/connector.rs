@@ -79,6 +79,12 @@ impl Connector {
         self.changed(|inner| inner.connect_timeout = timeout)
     }
 
+    /// A larger packet, such as one row of a result, fails the connection before it is read.
+    pub fn with_max_packet(&self, n_bytes: usize) -> Self {
+        let opts = OptsBuilder::from_opts(self.inner.opts.clone()).max_allowed_packet(Some(n_bytes));
+        self.changed(|inner| inner.opts = opts.into())
+    }
+
     pub fn config(&self) -> &DbConfig {
         &self.inner.config
     }

@@ -128,7 +128,13 @@ impl Outline {
             Function::named(&self.tokens[idx].text) == Some(Function::Volatile)
                 || (self.tokens[idx].is("UNIX_TIMESTAMP") && is_at(&self.tokens, idx, 2, ")"))
         };
-        self.calls().any(is_volatile) || self.tokens.iter().any(|it| it.is(NILADIC))
+        // The relevance of MATCH depends on statistics. Only whether a row matches does not.
+        let is_operator = |it: &Token| it.is("< <= > >= * / + - BETWEEN");
+        let mut after_against = self.tokens.split(|it| it.is("AGAINST")).skip(1);
+        let uses_relevance = after_against
+            .any(|rest| rest.iter().skip_while(|it| !it.is(")")).find(|it| !it.is(")")).is_some_and(is_operator))
+            || self.tokens.windows(2).any(|it| is_operator(&it[0]) && it[1].is("MATCH"));
+        uses_relevance || self.calls().any(is_volatile) || self.tokens.iter().any(|it| it.is(NILADIC))
     }
 
     /// The text in which every table is qualified, and has the name that `route` returns.

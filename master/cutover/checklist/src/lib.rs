@@ -30,6 +30,7 @@ pub use self::{
     definitions::check_object,
     fingerprint::Fingerprint,
     program::{create, remove},
+    settings::session_differences,
     statistics::analyze,
 };
 use self::{objects::Objects, schema::Schema};

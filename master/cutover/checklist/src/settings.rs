@@ -1,7 +1,7 @@
 //! The item Settings: reads what each server gives a new session, and words the differences.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     time::{SystemTime, UNIX_EPOCH},
 };
 
@@ -54,6 +54,22 @@ pub(crate) async fn review(
     };
     let summary = "Compared the time zone, `sql_mode`, collations, isolation level and limits of new sessions.";
     Ok(Item::new(Topic::Settings, summary, differences.into_iter().map(finding).collect()))
+}
+
+/// The variables of [`Settings::session_differences`], each with the statement that aligns the target, if there is one.
+/// `collations`: as in [`Usage`]. Changes the time zone of both sessions.
+///
+/// # Errors
+/// A server does not answer.
+pub async fn session_differences(
+    source: &mut Inspector,
+    target: &mut Inspector,
+    collations: BTreeSet<(String, String)>,
+) -> Result<BTreeMap<&'static str, Option<String>>> {
+    let now_seconds = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let (own, other) = (read(source, now_seconds).await?, read(target, now_seconds).await?);
+    let found = own.session_differences(&other, &Usage { collations, ..Usage::default() }).into_iter();
+    Ok(found.map(|(name, it)| (name, it.assignment.map(|it| set_globally(target.facts(), &it)))).collect())
 }
 
 /// The statement that changes a global variable, across restarts where the server can.

@@ -3,6 +3,8 @@
 //! The check compares locations. The flag `synced` is not enough, because it may be about an earlier end of the binlog.
 //! No location applies to a detached table.
 
+use std::time::Duration;
+
 use dm_inventory::Source;
 use dm_model::{BinlogPosition, GtidSet, Location};
 use dm_proto::{
@@ -11,7 +13,9 @@ use dm_proto::{
 };
 use dm_validation::record::Replicated;
 
-use crate::problem::Problem;
+use crate::{TaskStatus, problem::Problem};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// `None`: the target has every transaction up to `end`, or the task only copies and is finished.
 ///
@@ -41,6 +45,20 @@ pub(crate) fn of(
     };
     let needs_operator = matches!(subtask.phase(), State::Paused | State::Error);
     Some(if needs_operator { Problem::Paused { id, missing } } else { Problem::Behind { id, missing } })
+}
+
+/// Waits, without a limit, until the target has the source's transactions up to `end`. False at once if the subtask does
+/// not replicate all its tables: it is copying, paused or finished, or has detached tables.
+pub async fn wait_until_applied(source: &Source, end: &Location, cluster: &impl TaskStatus) -> bool {
+    loop {
+        let task = cluster.status().await;
+        let Some(Status::Sync(sync)) = subtask(source, &task).and_then(|it| it.status.as_ref()) else { return false };
+        let is_applied = of(source, end, &task, None).is_none();
+        if is_applied || is_idle(source, &task) || !sync.detached_tables.is_empty() {
+            return is_applied;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Whether the subtask is finished, or paused until somebody resumes it.

@@ -24,6 +24,7 @@ use dm_proto::pb;
 pub use self::{
     data::{Data, Effort, check},
     drain::Drain,
+    lag::wait_until_applied,
     urgency::{keep_urgent, request_round},
 };
 

@@ -1,0 +1,130 @@
+//! The result of a check. Only an [`Example`] has values of the application.
+
+/// What a check found, and how much of the workload it covers.
+#[derive(Debug, Clone, Default)]
+pub struct Report {
+    /// Where the workload came from: "performance_schema of source s1", "the log".
+    pub origins: Vec<String>,
+    /// The application's statements on the task's tables.
+    pub total: Count,
+    /// Those with a verdict: compared, or refused or accepted where no more can be known (writes, `RAND()`).
+    pub checked: Count,
+    /// Those of `checked` that ran on both servers.
+    pub compared: Count,
+    /// The most calls first.
+    pub findings: Vec<Finding>,
+    /// What was not checked, the most calls first. A gap of unknown size has a count of 0.
+    pub gaps: Vec<Gap>,
+}
+
+/// An amount of workload. A kind is a statement without its values.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Count {
+    pub n_kinds: u64,
+    pub n_calls: u64,
+}
+
+/// The kinds of statements that have one cause in common.
+#[derive(Debug, Clone)]
+pub struct Finding {
+    pub cause: Cause,
+    /// 0 for [`Effect::Schema`].
+    pub count: Count,
+    /// The five kinds with the most calls.
+    pub statements: Vec<Statement>,
+}
+
+/// Why statements behave differently in the target. It has no values.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Cause {
+    pub effect: Effect,
+    /// A sentence without its full stop.
+    pub text: String,
+    /// What to do, in sentences.
+    pub fix: String,
+    /// SQL for the target that carries out `fix`. Empty if the application must change.
+    pub commands: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Effect {
+    Refused,
+    DifferentAnswer,
+    FullScan,
+    /// The table definitions predict a failure that the source's workload cannot show.
+    Schema,
+}
+
+/// One kind of statement.
+#[derive(Debug, Clone, Default)]
+pub struct Statement {
+    pub database: String,
+    /// With `?` for each value.
+    pub text: String,
+    pub n_calls: u64,
+    pub example: Example,
+}
+
+/// It has values of the application: for no viewer, log or Raft entry. `Debug` hides it.
+#[derive(Clone, Default)]
+pub struct Example {
+    pub sql: String,
+    /// The target's error message, or how the answers or plans differ.
+    pub observation: String,
+}
+
+/// Statements that were not checked for one reason.
+#[derive(Debug, Clone)]
+pub struct Gap {
+    /// A sentence without its full stop, and without values.
+    pub reason: String,
+    /// How to have them checked, in sentences.
+    pub remedy: String,
+    pub count: Count,
+    /// The five kinds with the most calls.
+    pub statements: Vec<Statement>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    /// There are statements, each was checked, and none has a finding.
+    Ok,
+    Findings,
+    /// No finding, but the workload is empty or has gaps.
+    NotChecked,
+}
+
+impl Report {
+    pub fn verdict(&self) -> Verdict {
+        if !self.findings.is_empty() {
+            Verdict::Findings
+        } else if self.gaps.is_empty() && self.checked.n_kinds > 0 {
+            Verdict::Ok
+        } else {
+            Verdict::NotChecked
+        }
+    }
+
+    /// The share of the calls that was checked, rounded down. 0 for an empty workload.
+    pub fn checked_percent(&self) -> u32 {
+        (u128::from(self.checked.n_calls) * 100).checked_div(self.total.n_calls.into()).unwrap_or(0) as u32
+    }
+}
+
+impl Cause {
+    pub(crate) fn new(effect: Effect, text: impl Into<String>, fix: impl Into<String>) -> Self {
+        Self { effect, text: text.into(), fix: fix.into(), commands: Vec::new() }
+    }
+}
+
+impl Count {
+    pub(crate) fn add(&mut self, n_kinds: u64, n_calls: u64) {
+        *self = Self { n_kinds: self.n_kinds + n_kinds, n_calls: self.n_calls.saturating_add(n_calls) };
+    }
+}
+
+impl std::fmt::Debug for Example {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Example(..)")
+    }
+}
