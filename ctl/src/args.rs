@@ -4,6 +4,7 @@ pub(crate) mod access;
 pub(crate) mod concealed;
 pub(crate) mod cutover;
 pub(crate) mod migrate;
+pub(crate) mod statements;
 pub(crate) mod throttle;
 pub(crate) mod validation;
 
@@ -99,6 +100,9 @@ pub(crate) enum CtlCommand {
     /// Compares source and target while the task runs, and repairs rows that differ
     #[command(subcommand)]
     Validation(validation::ValidationSubcommand),
+    /// Finds the application's statements that the target refuses, answers differently or runs without an index
+    #[command(after_help = "Examples:\n  dmctl check-statements shop\n  dmctl check-statements shop --log general.log")]
+    CheckStatements(statements::StatementsArgs),
     /// Manages the roles of tokens and certificates
     #[command(subcommand)]
     Access(access::AccessSubcommand),

@@ -12,6 +12,7 @@ pub(crate) mod outcome;
 pub(crate) mod precheck;
 pub(crate) mod refused_rows;
 pub(crate) mod report;
+pub(crate) mod statements;
 pub(crate) mod status;
 pub(crate) mod throttle;
 pub(crate) mod validation;

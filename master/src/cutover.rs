@@ -11,6 +11,7 @@ mod problem;
 pub(crate) mod requests;
 mod run;
 mod session;
+pub(crate) mod statements;
 mod status;
 mod undo;
 mod way_back;
@@ -65,6 +66,7 @@ async fn drive_all(context: &Context, leading: &Arc<LeaderState>) {
         (leading.cluster.node().revision(), FuturesUnordered::new(), BTreeSet::new());
     loop {
         applied.borrow_and_update();
+        leading.statements.retain(|task| leading.cluster.local().task(task).is_some());
         for record in leading.cluster.local().cutovers().filter(|it| driver::has_work(&it.cutover)) {
             let (record, id) = (Arc::clone(record), record.cutover.id);
             if driven.insert(id) {

@@ -114,6 +114,7 @@ async fn begin(context: &Context, token: LeaderToken, grace: Millis) -> Result<A
         statuses: Statuses::default(),
         placements: Placements::new(now()),
         progress: ProgressQueue::default(),
+        statements: dm_statement_job::Jobs::default(),
         cancel: CancellationToken::new(),
     }))
 }

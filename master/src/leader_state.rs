@@ -31,6 +31,7 @@ pub struct LeaderState {
     pub statuses: Statuses,
     pub placements: Placements,
     pub progress: ProgressQueue,
+    pub statements: dm_statement_job::Jobs,
     pub cancel: CancellationToken,
 }
 

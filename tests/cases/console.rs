@@ -10,3 +10,5 @@ mod fixture;
 mod outages;
 #[path = "console/roles.rs"]
 mod roles;
+#[path = "console/statements.rs"]
+mod statements;

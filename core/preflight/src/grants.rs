@@ -24,6 +24,8 @@ pub enum Duty {
     OverrideReadOnly,
     /// Comparing the accounts of source and target.
     ReadAccounts,
+    /// Reading the application's statements from `performance_schema`, if that is enabled.
+    ReadWorkload,
     /// Listing, locking and disconnecting the application's accounts.
     BlockAccounts,
     /// Reading the definitions of views and stored programs.
@@ -58,6 +60,7 @@ pub struct Account {
     has_literal_names: bool,
     /// Creating a trigger or function needs SUPER: "Stored Program Binary Logging" in the MySQL manual.
     distrusts_creators: bool,
+    has_performance_schema: bool,
 }
 
 /// Where a privilege is needed.
@@ -87,6 +90,7 @@ const SUPER: Privilege = &["SUPER"];
 const CONNECTION_ADMIN: Privilege = &["CONNECTION_ADMIN", "SUPER"];
 const SESSION_VARIABLES: Privilege = &["SESSION_VARIABLES_ADMIN", "SYSTEM_VARIABLES_ADMIN", "SUPER"];
 const REPLICATION_CLIENT: Privilege = &["REPLICATION CLIENT", "BINLOG MONITOR"];
+const DIGESTS: &str = "events_statements_summary_by_digest";
 
 impl Databases {
     /// No database yet, besides the meta schema.
@@ -113,6 +117,7 @@ impl Account {
             grants: server.grants().await?,
             has_literal_names: server.is_on("partial_revokes").await?,
             distrusts_creators: server.facts().log_bin && !server.is_on("log_bin_trust_function_creators").await?,
+            has_performance_schema: server.is_on("performance_schema").await?,
             facts: server.facts().clone(),
         })
     }
@@ -154,6 +159,13 @@ impl Account {
             add(&at(Level::Scratch), r"dm\_precheck\_%", "dm_precheck_0");
         }
         add(&at(Level::System), "mysql", "mysql");
+        if duties.contains(&Duty::ReadWorkload)
+            && self.has_performance_schema
+            && !global.contains(&SELECT)
+            && !self.grants.has_on_table("SELECT", "performance_schema", DIGESTS)
+        {
+            statements.push(format!("GRANT SELECT ON performance_schema.{DIGESTS} TO {};", self.name));
+        }
         if duties.contains(&Duty::BlockAccounts) {
             statements.extend(self.to_end_managed_sessions());
         }
@@ -207,6 +219,8 @@ impl Account {
             Duty::OverrideReadOnly if self.is_mysql((8, 0, 0)) => add(Level::Global, &[CONNECTION_ADMIN]),
             Duty::OverrideReadOnly => add(Level::Global, &[SUPER]),
             Duty::ReadAccounts => add(Level::System, &[SELECT]),
+            // Its grant is on one table.
+            Duty::ReadWorkload => {}
             Duty::BlockAccounts => {
                 add(Level::System, &[SELECT]);
                 add(Level::Global, &[PROCESS, &["CREATE USER"], &["SHOW DATABASES", "SELECT"]]);

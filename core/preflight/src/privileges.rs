@@ -115,7 +115,7 @@ impl<'a> Side<'a> {
         }
         self.duties = vec![Duty::Copy];
         if !migration.copy_only {
-            self.duties.extend([Duty::ReadBinlog, Duty::BlockAccounts]);
+            self.duties.extend([Duty::ReadBinlog, Duty::BlockAccounts, Duty::ReadWorkload]);
             self.duties.extend(if is_reversible {
                 &[Duty::Apply, Duty::MoveObjects][..]
             } else {
@@ -134,6 +134,7 @@ impl<'a> Side<'a> {
             self.duties.extend([Duty::ReadAccounts, Duty::MoveObjects]);
             self.duties.extend(has_binlog.then_some(Duty::ReadBinlog));
             self.duties.extend(is_reversible.then_some(Duty::BlockAccounts));
+            self.duties.extend(is_reversible.then_some(Duty::ReadWorkload));
         }
     }
 

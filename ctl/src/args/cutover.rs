@@ -178,7 +178,7 @@ fn duration(text: &str) -> Result<Duration, &'static str> {
     GoDuration::parse(text).map(Duration::from).ok_or("expected a duration such as 30s or 10m")
 }
 
-fn positive_duration(text: &str) -> Result<Duration, &'static str> {
+pub(super) fn positive_duration(text: &str) -> Result<Duration, &'static str> {
     Some(duration(text)?).filter(|time| !time.is_zero()).ok_or("expected a duration above zero")
 }
 

@@ -1,5 +1,6 @@
 //! Commands that check, start, update, inspect, pause, resume and stop a task.
 
+pub(super) mod check_statements;
 pub(super) mod check_task;
 pub(super) mod operate_task;
 pub(super) mod refused_row;

@@ -138,13 +138,13 @@ impl Page {
     }
 
     /// Text from a server, for a column that begins at `indent`. The first line is not indented.
-    fn prose(&self, indent: usize, text: &str) -> String {
+    pub(super) fn prose(&self, indent: usize, text: &str) -> String {
         let text = one_line(text).replace("cutover TASK", &format!("cutover {}", self.task));
         let text = text.replace("`dmctl ", &format!("`{} ", self.dmctl));
         wrap(&text, self.width.saturating_sub(indent)).join(&format!("\n{:indent$}", ""))
     }
 
-    fn commands(&self, indent: usize, text: &str) -> Vec<String> {
+    pub(super) fn commands(&self, indent: usize, text: &str) -> Vec<String> {
         let render = |line: &str| match line.strip_prefix("dmctl ") {
             Some(rest) => format!("{:indent$}{} {}", "", self.dmctl, one_line(rest)),
             None => format!("{:indent$}{}", "", one_line(line)),

@@ -68,6 +68,11 @@ async fn tab(visit: &Visit, task: &TaskName) -> Result<Tab, Failure> {
             )?;
             Tab::Shards(locks.into_inner().locks, grids.into_inner().grids)
         }
+        "statements" => {
+            let with_statements = caller.may(Rpc::ShowStatements);
+            let request = caller.request(pb::GetStatementCheckRequest { task: name.into(), with_statements });
+            Tab::Statements(visit.api().get_statement_check(request).await?.into_inner().check)
+        }
         "config" => {
             let request = pb::GetCfgRequest { r#type: pb::CfgType::TaskType.into(), name: name.into() };
             Tab::Config(visit.api().get_cfg(caller.request(request)).await?.into_inner().cfg)

@@ -133,6 +133,7 @@ requests! {
     StartValidation        StartValidation        start_validation;
     RepairValidation       RepairValidation       repair_validation;
     OperateValidationError OperateValidationError operate_validation_error;
+    CheckStatements        CheckStatements        check_statements;
     StartCutover           StartCutover           start_cutover;
     OperateCutover         OperateCutover         operate_cutover;
     TransferLeader         TransferLeader         transfer_leader;

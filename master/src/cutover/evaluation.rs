@@ -72,6 +72,9 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
         Restriction::ReadOnly | Restriction::SuperReadOnly | Restriction::DisabledEvent { .. } => None,
     });
     let review = Box::pin(dm_checklist::review(migration, &inventory, &own_locks.collect::<Vec<_>>())).await?;
+    let last = status.leading.statements.last(&migration.task);
+    let throttles = super::statements::throttles(&state, &migration.task);
+    let statements = dm_statement_job::checklist_item(migration, &inventory, status, throttles, last.as_deref()).await;
     let key = status.context.secret_key.as_ref();
     let mut way_back = Box::pin(dm_reverse::plan(migration, &inventory, &review.irreversible, key)).await?;
     let opposite = TaskName::parse(reverse_name(migration.task.as_str())).ok();
@@ -81,7 +84,7 @@ pub(super) async fn evaluate(status: &LocalStatus<'_>, migration: &Migration, da
     let starts_reverse = way_back.task.is_some() && migration.options.reverse != Reverse::Never;
     let survey = Box::pin(dm_write_block::survey(migration, &inventory, starts_reverse)).await?;
     let writers = Item::new(Topic::Writers, survey.item.summary, [survey.item.findings, of_target].concat());
-    let mut items = [vec![data.item, writers, way_back.item], review.items].concat();
+    let mut items = [vec![data.item, statements, writers, way_back.item], review.items].concat();
     items.sort_by_key(|item| item.topic);
     let running =
         state.subtasks_of_task(&migration.task).filter(|it| it.desired_stage == DesiredStage::Running && !it.finished);

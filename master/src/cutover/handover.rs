@@ -49,6 +49,10 @@ pub(super) struct Prepared {
 
 pub(super) async fn check(run: &Run<'_>) -> Result<(Checked, Event)> {
     let (migration, status) = (&run.migration, status(run));
+    // Its reads would hold metadata locks that the outage waits for.
+    if let Some(job) = run.leading.statements.last(&migration.task) {
+        job.cancel.cancel();
+    }
     if migration.options.recompares {
         dm_cutover_proof::request_round(migration).await?;
     }

@@ -11,10 +11,7 @@ use dm_cutover_machine::{
 };
 use dm_cutover_proof::Effort;
 use dm_inventory::Failure;
-use dm_model::{
-    TaskName,
-    error::{Class, Code, Level, Report, Retry, Scope},
-};
+use dm_model::TaskName;
 use dm_proto::pb::{self, CutoverOp};
 use dm_rules::{CaseSensitivity, pattern::Wildcard};
 use dm_runtime::clock;
@@ -218,7 +215,7 @@ fn find(state: &State, task: &str) -> Result<Arc<CutoverRecord>, ApiError> {
     Ok(record.ok_or_else(|| Error::NoCutover { task: task.to_owned() })?)
 }
 
-fn existing_task(state: &State, name: &str) -> Result<TaskName, ApiError> {
+pub(super) fn existing_task(state: &State, name: &str) -> Result<TaskName, ApiError> {
     let task = TaskName::parse(name).map_err(|_| ApiError::task_not_found(name))?;
     if state.cutover_in_force(&task).is_some() {
         return Err(Rejection::CutOver { task }.into());
@@ -282,12 +279,6 @@ fn bad(what: &'static str, text: String) -> Error {
     Error::BadArgument { what, text }
 }
 
-/// In the form of every other error, with the code of the first finding.
 fn failed(failure: Failure) -> ApiError {
-    let (number, fix) = failure.0.first().map(|it| (it.code, it.fix.as_str())).unwrap_or_default();
-    let commands = failure.0.iter().map(|it| it.command.as_str()).filter(|it| !it.is_empty());
-    let workaround = [fix].into_iter().chain(commands).collect::<Vec<_>>().join("\n");
-    let code = Code::new(number, Class::DmMaster, Scope::NotSet, Level::Medium, "");
-    let report = Report::new(code, Retry::Never, failure.to_string()).with_workaround(workaround);
-    ApiError::PrecheckFailed { report: report.to_string() }
+    ApiError::PrecheckFailed { report: failure.to_report().to_string() }
 }

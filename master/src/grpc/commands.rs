@@ -24,7 +24,7 @@ use crate::{
         validation,
     },
     authorization::{Caller, Role, Rpc},
-    cutover::requests as cutover,
+    cutover::{requests as cutover, statements},
     error::Error,
     forward::{self, ForwardRetries, RequestRoute},
 };
@@ -98,6 +98,8 @@ commands! {
     RepairValidation Operator write repair_validation(RepairValidationRequest) -> RepairValidationResponse = validation::differences::repair;
     ValidationReport Operator query validation_report(ValidationReportRequest) -> ValidationReportResponse = validation::report::create;
 
+    CheckStatements Operator write check_statements(CheckStatementsRequest) -> StatementCheckResponse = statements::check;
+
     // scripts contain password hashes, so viewers get only the status
     CheckCutover Admin write check_cutover(CheckCutoverRequest) -> CheckCutoverResponse = cutover::check;
     StartCutover Admin write start_cutover(StartCutoverRequest) -> CutoverResponse = cutover::start;
@@ -125,6 +127,9 @@ commands! {
         GetDiagnostics Operator;
         ShowSource    Viewer;
         OperateLeader Admin;
+        // statements contain row values, so viewers get only the causes
+        GetStatementCheck Viewer;
+        ShowStatements Operator;
         // a backup contains passwords, and encrypting gives pairs of plain text and cipher text
         Encrypt       Admin;
         Backup        Admin;
@@ -152,6 +157,14 @@ commands! {
                 return Ok(respond(pb::GetCfgResponse::default(), member_config::get(self, request).await));
             }
             read!(self, request, Rpc::GetCfg, get_cfg, config::get)
+        }
+
+        async fn get_statement_check(
+            &self,
+            request: Request<pb::GetStatementCheckRequest>,
+        ) -> Result<Response<pb::StatementCheckResponse>, Status> {
+            let rpc = if request.get_ref().with_statements { Rpc::ShowStatements } else { Rpc::GetStatementCheck };
+            read!(self, request, rpc, get_statement_check, statements::get)
         }
 
         async fn get_diagnostics(

@@ -153,6 +153,7 @@ plain_responses! {
     OperateValidationErrorRequest => OperateValidationErrorResponse,
     RepairValidationRequest => RepairValidationResponse,
     ValidationReportRequest => ValidationReportResponse,
+    CheckStatementsRequest | GetStatementCheckRequest => StatementCheckResponse,
     CheckCutoverRequest => CheckCutoverResponse,
     StartCutoverRequest | FollowCutoverRequest | OperateCutoverRequest => CutoverResponse,
     ListCutoversRequest => ListCutoversResponse,

@@ -47,6 +47,7 @@ pub enum Request {
     StartValidation(pb::StartValidationRequest),
     RepairValidation(pb::RepairValidationRequest),
     OperateValidationError(pb::OperateValidationErrorRequest),
+    CheckStatements(pb::CheckStatementsRequest),
     CheckCutover(pb::CheckCutoverRequest),
     StartCutover(pb::StartCutoverRequest),
     OperateCutover(pb::OperateCutoverRequest),

@@ -12,18 +12,26 @@ use crate::{
 };
 
 /// Name, address, and an element that shows that the data has arrived.
-const SCREENS: [(&str, &str, &str); 10] = [
+const SCREENS: [(&str, &str, &str); 11] = [
     ("overview", "", "[data-problem]"),
     ("task", "task?name=inventory", "[data-chart]"),
     ("error", "task?name=billing", "[data-workaround]"),
     ("copy", "task?name=analytics&tab=tables", "[data-table] progress"),
     ("shards", "task?name=shop&tab=shards", "[data-cell=waiting]"),
     ("differences", "task?name=crm&tab=differences", "[data-difference]"),
+    ("statements", "task?name=crm&tab=statements", "[data-statements=Findings]"),
     ("timeline", "task?name=billing&tab=timeline", "[data-event]"),
     ("cutover", "task?name=crm&tab=cutover", "[data-readiness='Not checked']"),
     ("config", "task?name=shop&tab=config", "[data-code]"),
     ("cluster", "cluster", "[data-worker]"),
 ];
+
+/// The target lacks the FULLTEXT index, and compares `note` as binary.
+const GENERAL_LOG: &str = "\t\t     7 Init DB\tcrm\n\
+    \t\t     7 Query\tSELECT id, amount FROM contacts WHERE note = 'OPEN' AND id < 10\n\
+    \t\t     7 Query\tSELECT COUNT(*) FROM contacts WHERE note LIKE 'Op%' AND id < 10\n\
+    \t\t     7 Query\tSELECT id FROM contacts WHERE MATCH (note) AGAINST ('renewal')\n\
+    \t\t     7 Query\tCALL merge_contacts(17, 52)\n";
 
 #[tokio::test]
 async fn every_screen_of_a_busy_cluster_is_accessible() -> Result<()> {
@@ -91,6 +99,10 @@ async fn cause_problems(it: &Fixture) -> Result<Gate> {
         .await?;
     it.dmctl("validation start crm --again").await?;
     it.until_state("crm", "Differences").await?;
+    it.sources[1].execute_as_root(&["SET sql_log_bin = 0", "ALTER TABLE crm.contacts ADD FULLTEXT (note)"]).await?;
+    it.target.execute(&["ALTER TABLE crm.contacts MODIFY note VARCHAR(200) BINARY"]).await?;
+    std::fs::write(it.cluster.folder().join("general.log"), GENERAL_LOG)?;
+    it.cluster.dmctl().json(&["check-statements", "crm", "--log", "general.log"]).await?;
     it.until_state("shop", "Shard DDL").await?;
     it.target.execute(&["ALTER TABLE billing.invoices ADD remark TEXT"]).await?;
     it.sources[0].execute(&["ALTER TABLE billing.invoices CHANGE note remark VARCHAR(200)"]).await?;

@@ -19,7 +19,8 @@ async fn run_printed(shop: &Shop, output: &str) -> Result<()> {
 
 /// Migrates with a user who has only the printed privileges.
 async fn migrate(version: Version, line: &str) -> Result<(Shop, Run)> {
-    let shop = Shop::start_with(version, version, ServerOptions::default().with_gtid(false)).await?;
+    let options = ServerOptions::default().with_gtid(false).with("--performance-schema=ON");
+    let shop = Shop::start_with(version, version, options).await?;
     for server in [&shop.source, &shop.target] {
         let setup = [
             "CREATE USER mover, app",
@@ -58,10 +59,14 @@ async fn migrate(version: Version, line: &str) -> Result<(Shop, Run)> {
 /// Moves the application, and lets it add the user `id`, which must reach the other server once.
 async fn cut_over(shop: &Shop, task: &str, id: u32) -> Result<()> {
     let (from, to) = if task == "shop" { (&shop.source, &shop.target) } else { (&shop.target, &shop.source) };
+    let log_in = |server: &Server| Conn::new(server.opts_as("app", ""));
+    log_in(from).await?.query_drop("SELECT name FROM shop.users WHERE id = 1").await?;
     let report = shop.dmctl().ok(&["cutover", task, "--accounts", "app"]).await?;
     let text = report.to_string();
-    ensure!(!text.contains("GRANT") && !text.contains("not checked"), "{text}");
-    let log_in = |server: &Server| Conn::new(server.opts_as("app", ""));
+    ensure!(!text.contains("GRANT") && text.contains("from the performance_schema"), "{text}");
+    // `performance_schema` also has this test's own statements, such as DDL.
+    let mut items = report["cutover"]["checklist"]["items"].as_array().into_iter().flatten();
+    ensure!(items.all(|it| it["name"] == "statements" || !it.to_string().contains("not checked")), "{text}");
     ensure!(log_in(from).await.is_err(), "{text}");
     log_in(to).await?.query_drop(format!("INSERT INTO shop.users VALUES ({id}, 'Edsger')")).await?;
     ensure!(to.number(&format!("SELECT COUNT(*) FROM shop.log WHERE n = {id}")).await? == 1);

@@ -18,18 +18,20 @@ pub enum Topic {
     Objects,
     Accounts,
     Settings,
+    Statements,
     Statistics,
     Writers,
     WayBack,
 }
 
 impl Topic {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Data,
         Self::Schema,
         Self::Objects,
         Self::Accounts,
         Self::Settings,
+        Self::Statements,
         Self::Statistics,
         Self::Writers,
         Self::WayBack,
@@ -43,6 +45,7 @@ impl Topic {
             Self::Objects => "Objects",
             Self::Accounts => "Accounts",
             Self::Settings => "Settings",
+            Self::Statements => "Statements",
             Self::Statistics => "Statistics",
             Self::Writers => "Writers",
             Self::WayBack => "Way back",

@@ -56,6 +56,7 @@ outcomes! {
     UnlockDdlLockResponse.with_details(changes);
     OperateValidationErrorResponse;
     CutoverResponse;
+    StatementCheckResponse;
     TransferLeaderResponse;
     DrainWorkerResponse;
     TransferSourceResponse;

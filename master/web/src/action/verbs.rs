@@ -25,6 +25,7 @@ pub static ALL: &[&Verb] = &[
     &REPAIR_ALL,
     &REPAIR,
     &IGNORE,
+    &CHECK_STATEMENTS,
     &cutover::DRY_RUN,
     &cutover::REHEARSE,
     &cutover::ABORT,
@@ -321,6 +322,23 @@ pub static IGNORE: Verb = Verb {
             err_id: id(it),
             is_all_error: false,
         })
+    },
+};
+
+pub static CHECK_STATEMENTS: Verb = Verb {
+    name: "check-statements",
+    label: "Check statements",
+    arguments: &["task"],
+    options: &[],
+    switches: &[("forget-log", "Read performance_schema, even if an earlier check was given a log.")],
+    effect: "DM runs the application's plain reads on source and target, and only prepares its other statements. It \
+        writes nothing, obeys the throttle, and stops after ten minutes.",
+    risk: "",
+    done: "Check started.",
+    tab: "statements",
+    request: |it| {
+        let (task, forget_log) = (it.get("task").to_owned(), it.has("forget-log"));
+        Request::CheckStatements(pb::CheckStatementsRequest { task, forget_log, ..Default::default() })
     },
 };
 

@@ -5,6 +5,7 @@ mod differences;
 mod pipeline;
 mod shards;
 mod stages;
+mod statements;
 mod summary;
 pub mod tables;
 mod timeline;
@@ -60,6 +61,8 @@ pub enum Tab {
     Differences(Option<Fetched<pb::GetValidationErrorResponse>>),
     Shards(Vec<pb::DdlLock>, Vec<pb::ShardGrid>),
     Timeline(Past),
+    /// The last check, if the leader has one.
+    Statements(Option<pb::StatementCheck>),
     Cutover(Past, cutover::Details),
     /// The task file without its passwords.
     Config(String),
@@ -77,6 +80,7 @@ pub fn render(frame: &Frame, status: &pb::QueryStatusListResponse, setup: &Setup
         Tab::Differences(rows) => ("differences", differences::render(frame, &task, setup, rows.as_ref())),
         Tab::Shards(locks, grids) => ("shards", shards::render(frame, locks, grids)),
         Tab::Timeline(past) => ("timeline", timeline::render(frame, past)),
+        Tab::Statements(check) => ("statements", statements::render(frame, task.name, check.as_ref())),
         Tab::Cutover(past, details) => ("cutover", cutover::render(frame, task.name, past, details)),
         Tab::Config(text) => {
             let command = ui::command(&format!("dmctl config task {}", shell_word(task.name)));
@@ -125,6 +129,7 @@ fn tabs(task: &Task, setup: &Setup, current: &str) -> Markup {
         (!setup.dumps || task.is_copying()).then_some(("tables", "Tables", 0)),
         setup.merges_shards.then_some(("shards", "Shard DDL", n_locks)),
         (!setup.dumps).then_some(("differences", "Differences", task.n_differences())),
+        (!setup.dumps).then_some(("statements", "Statements", 0)),
         Some(("timeline", "Timeline", 0)),
         setup.replicates.then_some(("cutover", "Cutover", 0)),
         Some(("config", "Task file", 0)),

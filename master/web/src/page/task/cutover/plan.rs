@@ -82,8 +82,8 @@ impl<'a> Plan<'a> {
                 Tone::Neutral,
                 "Not checked",
                 "Can the application run on the target?",
-                "The checklist compares data, schema, objects, accounts and settings, and finds out who writes. It \
-                 changes nothing."
+                "The checklist compares data, schema, objects, accounts, settings and statements, and finds out who \
+                 writes. It changes nothing."
                     .to_owned(),
             ),
             None => (Tone::Busy, "Comparing", "Check again later", format!("DM waits for {waiting_for}.")),

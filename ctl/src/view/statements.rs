@@ -1,0 +1,71 @@
+//! The report of `check-statements`: each cause with one example and its fix. The verdict comes last.
+
+use console::truncate_str;
+use dm_proto::pb::{StatementCheck, StatementGroup};
+use indicatif::HumanCount;
+
+use super::{
+    cutover::Page,
+    layout::{bad, good, notable, page},
+};
+
+/// The column of the text after a label.
+const INDENT: usize = 11;
+/// Of a longer statement, the middle is left out: the beginning says what it is, and the end has its conditions.
+const HEAD_CHARS: usize = 100;
+const TAIL_CHARS: usize = 260;
+
+pub(crate) fn render(layout: &Page, check: &StatementCheck) -> String {
+    let colour = match check.state.as_str() {
+        "ok" => good,
+        "findings" => bad,
+        _ => notable,
+    };
+    let groups = check.findings.iter().chain(&check.gaps).map(|it| group(layout, it));
+    page(groups.chain([colour(layout.prose(0, &check.summary))]))
+}
+
+fn group(layout: &Page, group: &StatementGroup) -> String {
+    let colour = if ["full scan", "not checked"].contains(&group.effect.as_str()) { notable } else { bad };
+    let title = layout.prose(2, &format!("{}: {}", group.effect, group.msg));
+    let count = group.count.unwrap_or_default();
+    let calls = match count.kinds {
+        _ if count.calls == 0 => String::new(),
+        0 | 1 => HumanCount(count.calls).to_string(),
+        n_kinds => format!("{}, of {} kinds of statement", HumanCount(count.calls), HumanCount(n_kinds)),
+    };
+    let first = group.statements.first().cloned().unwrap_or_default();
+    let example = shortened(if first.example.is_empty() { &first.text } else { &first.example });
+    let observation = truncate_str(&first.observation, HEAD_CHARS + TAIL_CHARS, "…");
+    let fields = [("Calls", &*calls), ("Example", &example), ("Result", &observation), ("Fix", &group.fix)];
+    let fields = fields.iter().filter(|(_, text)| !text.is_empty());
+    let mut lines = vec![title.replacen(&group.effect, &colour(&group.effect), 1)];
+    lines.extend(fields.map(|(label, text)| format!("{:INDENT$}{}", format!("  {label}"), layout.prose(INDENT, text))));
+    lines.extend(layout.commands(INDENT + 2, &group.command));
+    lines.join("\n")
+}
+
+fn shortened(sql: &str) -> String {
+    let characters: Vec<char> = sql.lines().map(str::trim).collect::<Vec<_>>().join(" ").chars().collect();
+    match characters.len().checked_sub(TAIL_CHARS).filter(|tail| *tail > HEAD_CHARS) {
+        Some(tail) => characters[..HEAD_CHARS].iter().chain(&[' ', '…', ' ']).chain(&characters[tail..]).collect(),
+        None => characters.into_iter().collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_proto::pb::StatementKind;
+
+    use super::*;
+
+    #[test]
+    fn a_long_example_keeps_its_condition_and_cannot_control_the_terminal() {
+        let example = format!("SELECT {}1\n\tFROM t WHERE a='\x1b[32m\x1b[2J'", "é, ".repeat(5000));
+        let statements = vec![StatementKind { example, observation: "\rok".into(), ..Default::default() }];
+        let findings = vec![StatementGroup { effect: "refused".into(), statements, ..Default::default() }];
+        let text = render(&Page::new("dmctl".into(), "t"), &StatementCheck { findings, ..Default::default() });
+        assert!(text.len() < 1000 && text.contains("SELECT é") && text.contains(r"a='\u{1b}[32m\u{1b}[2J'"), "{text}");
+        assert!(!text.contains('\r'), "{text}");
+    }
+}
