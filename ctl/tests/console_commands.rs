@@ -9,6 +9,10 @@ fn every_button_shows_a_valid_command() {
             "id" => "7".to_owned(),
             "mode" => "full".to_owned(),
             "action" => "exec".to_owned(),
+            "block" => "server".to_owned(),
+            "accept" => "statements".to_owned(),
+            "max-downtime" => "5s".to_owned(),
+            "command" => "switch".to_owned(),
             "task" | "source" => format!("-{name}'s 🦀"),
             _ => format!("{name} `a`.$b"),
         };
