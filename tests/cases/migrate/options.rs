@@ -25,7 +25,9 @@ async fn from_urls_to_cutover(target: impl Into<Version>) -> Result<()> {
     let run = shop.migrate("SRC/shop DST")?.prints("In sync").await?.prints("Replicating  lag 0 s").await?;
     let run = run.prints("Validated    3 of 3 tables, no differences").await?;
     ensure!(
-        ["3 tables", "user_names", "audit", "Copied"].iter().all(|it| run.output().contains(it)),
+        ["3 tables", "user_names", "audit", "Copied", "check-statements shop"]
+            .iter()
+            .all(|it| run.output().contains(it)),
         "{}",
         run.output()
     );
