@@ -48,7 +48,7 @@ pub struct Config {
     pub ignored_columns: IgnoredColumns,
     /// The task's `where` leaves rows out of every copy.
     pub has_condition: bool,
-    /// The task's settings allow an [automatic copy](crate::table_copy::AutoCopy).
+    /// The task's settings allow an automatic table copy in place of a DDL.
     pub allows_auto_copy: bool,
     /// The target's dialect.
     pub dialect: Dialect,

@@ -29,13 +29,7 @@ use dm_rules::{
 };
 use dm_translate::Feature;
 
-pub use self::{
-    automatic::{AutoCopy, TargetUse},
-    empty::EmptyTarget,
-    error::Error,
-    fit::Fit,
-    keys::give_up_binlog,
-};
+pub use self::{automatic::TargetUse, empty::EmptyTarget, error::Error, fit::Fit, keys::give_up_binlog};
 use crate::{
     config::Config,
     name_case::Spelling,

@@ -10,7 +10,7 @@ use dm_model::{BinlogPosition, Location, TableName, UnixMillis, error::Report};
 use dm_schema::is_schema;
 use serde::{Deserialize, Serialize};
 
-use crate::{source::ddl_session::DdlSession, table_copy::AutoCopy};
+use crate::source::ddl_session::DdlSession;
 
 /// A *detached* table: one that the main stream does not apply, because it is suspended, being copied, or applied by a
 /// catch-up stream.
@@ -36,6 +36,13 @@ pub struct DetachReason {
     /// Set in the state `Copy` if DM has scheduled the copy in place of a DDL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_copy: Option<AutoCopy>,
+}
+
+/// Marks a copy that DM has scheduled in place of a DDL.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AutoCopy {
+    /// The source's definitions after that DDL. They explain what its first steps have left in the target.
+    pub altered: Vec<Table>,
 }
 
 /// Which of a source table's rows the target holds.

@@ -30,7 +30,7 @@ use dm_mysql::session_setup::foreign_key_checks;
 use dm_replication::{
     coordinator::{LONG_DDL, RefusalKind},
     engine::{Command, Config, Engine, Input, ReaderPause, Start},
-    table_copy::AutoCopy,
+    table_stream::AutoCopy,
 };
 use dm_runtime::{Tasks, clock};
 use dm_subtask::{

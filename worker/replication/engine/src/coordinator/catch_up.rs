@@ -13,8 +13,7 @@ use dm_schema::is_schema;
 
 use super::Coordinator;
 use crate::{
-    table_copy::AutoCopy,
-    table_stream::{TableState, TableStream},
+    table_stream::{AutoCopy, TableState, TableStream},
     tables::fk_group::FkGroups,
 };
 

@@ -20,8 +20,8 @@ use dm_shard::{Announcement, Member, MemberState, Verdict};
 pub use self::planner::CopyPlanner;
 use super::Coordinator;
 use crate::{
-    table_copy::{AutoCopy, Error, give_up_binlog},
-    table_stream::{TableState, TableStream, TargetRows},
+    table_copy::{Error, give_up_binlog},
+    table_stream::{AutoCopy, TableState, TableStream, TargetRows},
 };
 
 /// After this many failures, other shards stop waiting for the table. After this many attempts with rejected rows, the

@@ -43,7 +43,7 @@ pub enum Reaction {
     Suspend { tables: Vec<TableName>, state: TableState },
     /// These tables leave the stream, and try again when their partners have caught up or are in their stream.
     Follow { tables: Vec<TableName>, partners: Vec<TableName> },
-    /// These tables leave the stream for an [automatic copy](crate::table_copy::AutoCopy).
+    /// These tables leave the stream for an [automatic copy](crate::table_stream::AutoCopy).
     Copy(Vec<TableName>),
     /// The subtask stops with the stream's error.
     Fail,

@@ -9,23 +9,18 @@ use dm_ddl::table::{Column, DataType, Table};
 use dm_model::TableName;
 use dm_row::literal::Dialect;
 use dm_translate::Collations;
-use serde::{Deserialize, Serialize};
 
 use super::{DueTable, Error, TableSurvey, TargetKind};
-use crate::{config::Config, table_stream::TargetRows};
+use crate::{
+    config::Config,
+    table_stream::{AutoCopy, TargetRows},
+};
 
 /// The prefix of the temporary columns and indexes in the steps of a translated ALTER.
 const TEMPORARY: &str = "_dm_";
 /// How SHOW CREATE TABLE begins the TiDB attributes that only a user sets (TiDB's manual, "Comment Syntax").
 const TIDB_ATTRIBUTES: [&str; 5] =
     ["/*T![auto_rand]", "/*T![auto_id_cache]", "/*T![placement]", "/*T![ttl]", "/*T! SHARD_ROW_ID_BITS"];
-
-/// Marks a copy that DM has scheduled in place of a DDL.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AutoCopy {
-    /// The source's definitions after that DDL. They explain what its first steps have left in the target.
-    pub altered: Vec<Table>,
-}
 
 /// What the target says about others who use a table.
 #[derive(Debug, Clone, Default)]

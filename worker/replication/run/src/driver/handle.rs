@@ -12,7 +12,7 @@ use dm_replication::{
     apply::batch::Metadata,
     coordinator::RefusalKind,
     engine::{Input, LongDdl, ReaderPause, Status},
-    table_copy::AutoCopy,
+    table_stream::AutoCopy,
 };
 use dm_subtask::end::{EarlyEnd, UnitEnd};
 use tokio::{

@@ -10,8 +10,8 @@ use dm_model::{
 use dm_mysql::{schema, schema::TableEntry};
 use dm_replication::{
     name_case::Spelling,
-    table_copy::{AutoCopy, DueTable, EmptyTarget, Method, TableSurvey, TargetKind},
-    table_stream::{TableStream, TargetRows},
+    table_copy::{DueTable, EmptyTarget, Method, TableSurvey, TargetKind},
+    table_stream::{AutoCopy, TableStream, TargetRows},
     tables::{catalog::is_replicated, sharing::TargetObject},
 };
 use dm_store::fence::{table_copy, table_stream};

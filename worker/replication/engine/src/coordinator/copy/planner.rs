@@ -18,8 +18,8 @@ use crate::{
     coordinator::Coordinator,
     engine::Reached,
     name_case::Spelling,
-    table_copy::{AutoCopy, CopyOrder, DueTable, Error, TargetKind, parents, unrepaired},
-    table_stream::{TableState, TableStream, TargetRows},
+    table_copy::{CopyOrder, DueTable, Error, TargetKind, parents, unrepaired},
+    table_stream::{AutoCopy, TableState, TableStream, TargetRows},
     tables::{catalog::is_reached_by_schema, fk_group::FkGroups},
 };
 
