@@ -1,0 +1,144 @@
+//! What a statement leaves for the next one: `ROW_COUNT()`, `FOUND_ROWS()` and warnings. The proxy's own queries
+//! overwrite them, and no statement can set them. So the proxy saves them, and writes them into a statement that asks.
+
+use crate::Dialect;
+use crate::Untracked;
+use crate::link::Value;
+use crate::response::Outcome;
+use crate::sql::{self, Effects, Escapes, Kind, Token, Trace};
+
+/// An error is better than a wrong value.
+const REFUSAL: &[u8] = b"SIGNAL SQLSTATE 'HY000' SET MESSAGE_TEXT = \
+    'dm-proxy could not keep this result of the previous statement during a cutover'";
+/// MySQL's default for `max_error_count`.
+const MAX_CONDITIONS: usize = 1024;
+
+/// A saved value is `Some` while the server's own is not the client's.
+#[derive(Default)]
+pub(crate) struct Diagnostics {
+    last_row_count: i64,
+    may_have_conditions: bool,
+    row_count: Option<i64>,
+    found_rows: Option<i64>,
+    conditions: Option<Vec<Condition>>,
+    /// The session has moved, and has not advanced a sequence since.
+    pub(crate) has_lost_sequences: bool,
+}
+
+struct Condition {
+    is_error: bool,
+    /// Level, code and message as SQL expressions.
+    row: String,
+}
+
+impl Diagnostics {
+    /// Whether [`Self::save`] needs the rows of `SHOW WARNINGS`.
+    pub(crate) fn needs_conditions(&self) -> bool {
+        self.may_have_conditions && self.conditions.is_none()
+    }
+
+    /// `charset` is that of the `conditions`. Values that are saved already stay.
+    pub(crate) fn save(&mut self, found_rows: &Value, conditions: &[[Value; 3]], charset: &str) {
+        let text = |value: &Value| {
+            format!("CONVERT(X'{:.4096}' USING {charset:.32})", hex::encode(value.bytes.as_deref().unwrap_or_default()))
+        };
+        let condition = |[level, code, message]: &[Value; 3]| Condition {
+            is_error: level.to_text() == "Error",
+            row: format!("{},{},{}", text(level), code.to_text().parse().unwrap_or(0), text(message)),
+        };
+        self.row_count = Some(self.last_row_count);
+        self.found_rows.get_or_insert(found_rows.to_text().parse().unwrap_or(0));
+        self.conditions.get_or_insert_with(|| conditions.iter().take(MAX_CONDITIONS).map(condition).collect());
+    }
+
+    /// Forgets what a statement of the client has replaced ("The MySQL Diagnostics Area").
+    pub(crate) fn on_statement(&mut self, effects: &Effects, outcome: &Outcome, dialect: Dialect) {
+        (self.last_row_count, self.row_count) = (outcome.n_affected_rows.map_or(-1, |n_rows| n_rows as i64), None);
+        self.has_lost_sequences &= !effects.advances_sequence;
+        if effects.is_diagnostic && effects.n_statements == 1 {
+            return;
+        }
+        if outcome.n_columns > 0 || (effects.uses_tables && !effects.writes) {
+            self.found_rows = None;
+        }
+        let has_conditions = outcome.has_warnings || outcome.error.is_some();
+        // MariaDB keeps the warnings during a statement without tables.
+        if has_conditions || effects.uses_tables || effects.writes || dialect != Dialect::MariaDb {
+            (self.may_have_conditions, self.conditions) = (has_conditions, None);
+        }
+    }
+
+    /// Whether the server may answer such a statement wrongly.
+    pub(crate) fn concern(&self, effects: &Effects) -> bool {
+        let has_saved = self.row_count.is_some() || self.found_rows.is_some() || self.conditions.is_some();
+        (effects.reads_diagnostics && has_saved) || self.misses_sequence(effects)
+    }
+
+    fn misses_sequence(&self, effects: &Effects) -> bool {
+        self.has_lost_sequences
+            && !effects.advances_sequence
+            && effects.footprint.has(&Trace::Untracked(Untracked::Sequence))
+    }
+
+    /// Writes the saved values into the first statement of `text`.
+    pub(crate) fn substitute(&self, text: &[u8], effects: &Effects, escapes: Escapes) -> Vec<u8> {
+        let tokens = sql::tokens(text, escapes);
+        let tokens = tokens.split(|token| token.is(";")).next().unwrap_or_default();
+        let is_list = |token: &Token| token.is("warnings") || token.is("errors");
+        let (replacement, last) = match (tokens, &self.conditions) {
+            // A definition keeps its calls.
+            ([verb, ..], _) if verb.is("create") || verb.is("alter") => return text.to_vec(),
+            _ if self.misses_sequence(effects) => return REFUSAL.to_vec(),
+            ([verb, ..], Some(_)) if verb.is("get") || verb.is("execute") => return REFUSAL.to_vec(),
+            ([verb, list, ..], Some(conditions)) if verb.is("show") && is_list(list) => {
+                let shown = conditions.iter().filter(|condition| condition.is_error || list.is("warnings"));
+                let rows: String = shown.flat_map(|condition| [" UNION ALL SELECT ", &condition.row]).collect();
+                (format!("SELECT '' `Level`, 0 `Code`, '' `Message` FROM DUAL WHERE 0{rows}"), list)
+            }
+            ([verb, count, _, _, _, list], Some(_)) if verb.is("show") && count.is("count") && is_list(list) => {
+                let name = if list.is("errors") { "error_count" } else { "warning_count" };
+                (format!("SELECT {} `@@session.{name}`", self.count(name.as_bytes()).unwrap_or(0)), list)
+            }
+            _ => return self.substitute_values(text, tokens),
+        };
+        [&text[..tokens[0].span.start], replacement.as_bytes(), &text[last.span.end..]].concat()
+    }
+
+    fn substitute_values(&self, text: &[u8], tokens: &[Token]) -> Vec<u8> {
+        let (mut out, mut offset, mut depth, mut is_select_list) = (Vec::new(), 0, 0, false);
+        for (before_idx, before) in tokens.iter().enumerate() {
+            depth += i32::from(before.is("(")) - i32::from(before.is(")"));
+            if depth == 0 {
+                is_select_list = before.is("select") || (is_select_list && !before.is("from") && !before.is("by"));
+            }
+            let (value, span, rest) = match &tokens[before_idx + 1..] {
+                [name, open, close, rest @ ..] if open.is("(") && close.is(")") && !before.is(".") => {
+                    let value = self.row_count.filter(|_| name.is("row_count"));
+                    (value.or(self.found_rows.filter(|_| name.is("found_rows"))), name.span.start..close.span.end, rest)
+                }
+                [name, rest @ ..] if name.kind == Kind::SystemVariable => {
+                    (self.count(&name.text.to_ascii_lowercase()), name.span.clone(), rest)
+                }
+                _ => continue,
+            };
+            let Some(value) = value else { continue };
+            out.extend([&text[offset..span.start], format!(" CAST({value} AS SIGNED)").as_bytes()].concat());
+            offset = span.end;
+            // A client may look the column up by its name.
+            let ends_column = rest.first().is_none_or(|next| next.is(",") || next.is("from") || next.is("limit"));
+            if is_select_list && depth == 0 && (before.is("select") || before.is(",")) && ends_column {
+                out.extend(sql::identifier(&text[span]));
+            }
+        }
+        [&out, &text[offset..]].concat()
+    }
+
+    fn count(&self, variable: &[u8]) -> Option<i64> {
+        let conditions = self.conditions.as_ref()?;
+        match variable.strip_prefix(b"session.").unwrap_or(variable) {
+            b"warning_count" => Some(conditions.len() as i64),
+            b"error_count" => Some(conditions.iter().filter(|condition| condition.is_error).count() as i64),
+            _ => None,
+        }
+    }
+}

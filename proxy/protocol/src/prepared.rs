@@ -1,0 +1,171 @@
+//! The prepared statements of a session. The client's ids are the proxy's own, and stay valid on another server.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::Violation;
+use crate::packet::Fields;
+use crate::request::HEAD_BYTES;
+use crate::snapshot::Settings;
+use crate::sql::{self, Effects, Escapes};
+
+/// The memory for the statements of a session. Beyond it, texts are dropped and the session cannot move.
+const MAX_KEPT_BYTES: usize = 32 << 20;
+/// Code, statement id, flags and iteration count of `COM_STMT_EXECUTE`.
+const BITMAP_OFFSET: usize = 10;
+
+/// What is needed to prepare a statement again.
+#[derive(Default)]
+pub(crate) struct Definition {
+    /// Set for SQL's `PREPARE name FROM '…'`; `text` is then that whole statement.
+    pub(crate) name: Option<Vec<u8>>,
+    /// Empty if it was too large.
+    pub(crate) text: Vec<u8>,
+    pub(crate) escapes: Escapes,
+    pub(crate) effects: Arc<Effects>,
+    pub(crate) n_parameters: usize,
+}
+
+#[derive(Default)]
+pub(crate) struct Statement {
+    pub(crate) definition: Arc<Definition>,
+    /// The settings under which it was prepared. `None` while they are the session's current ones.
+    pub(crate) context: Option<Arc<Settings>>,
+    pub(crate) server_id: u32,
+    /// The server's id of a rewritten copy, for one execution.
+    pub(crate) substitute_id: Option<u32>,
+    /// Two bytes for each parameter. A client sends them only when they change.
+    types: Vec<u8>,
+    pub(crate) server_has_types: bool,
+    pub(crate) has_long_data: bool,
+    pub(crate) has_cursor: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Statements {
+    pub(crate) by_id: BTreeMap<u32, Statement>,
+    /// The id of the latest `COM_STMT_PREPARE`, even if it failed.
+    pub(crate) last_id: u32,
+    size_bytes: usize,
+}
+
+impl Statements {
+    /// 0 is no statement, and MariaDB reads `u32::MAX` as the latest one.
+    pub(crate) fn next_id(&mut self) -> u32 {
+        loop {
+            self.last_id = self.last_id % (u32::MAX - 1) + 1;
+            if !self.by_id.contains_key(&self.last_id) {
+                return self.last_id;
+            }
+        }
+    }
+
+    pub(crate) fn add(&mut self, id: u32, server_id: u32, mut definition: Definition) -> Result<(), Violation> {
+        if self.size_bytes + definition.size_bytes() > MAX_KEPT_BYTES {
+            definition.text = Vec::new();
+        }
+        self.size_bytes += definition.size_bytes();
+        self.by_id.insert(id, Statement { definition: Arc::new(definition), server_id, ..Statement::default() });
+        if self.size_bytes > 4 * MAX_KEPT_BYTES {
+            Err(Violation("the client keeps too many prepared statements"))
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(crate) fn remove(&mut self, id: u32) {
+        self.size_bytes -= self.by_id.remove(&id).map_or(0, |statement| statement.definition.size_bytes());
+    }
+
+    pub(crate) fn clear(&mut self) {
+        *self = Self { last_id: self.last_id, ..Self::default() };
+    }
+
+    /// The id of the statement that SQL's `PREPARE` has named so, or 0.
+    pub(crate) fn id_of(&self, name: &[u8]) -> u32 {
+        let has_name = |statement: &Statement| {
+            statement.definition.name.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(name))
+        };
+        self.by_id.iter().find(|(_, statement)| has_name(statement)).map_or(0, |(id, _)| *id)
+    }
+
+    pub(crate) fn use_current_context(&self) -> bool {
+        self.by_id.values().any(|statement| statement.context.is_none())
+    }
+}
+
+impl Definition {
+    fn size_bytes(&self) -> usize {
+        self.text.len() + 2 * self.n_parameters + 256 * (2 + self.effects.footprint.0.len())
+    }
+}
+
+impl Statement {
+    /// Remembers the parameter types in the head of a `COM_STMT_EXECUTE`, or inserts them if the server lacks them.
+    pub(crate) fn bind(&mut self, head: &mut Vec<u8>) {
+        let n_parameters = self.definition.n_parameters;
+        let flag_idx = BITMAP_OFFSET + n_parameters.div_ceil(8);
+        match head.get(flag_idx..) {
+            Some([0, ..]) if !self.server_has_types && !self.types.is_empty() => {
+                head.splice(flag_idx..=flag_idx, [&[1], &self.types[..]].concat());
+            }
+            Some([1..=0xff, rest @ ..]) => rest.get(..2 * n_parameters).unwrap_or_default().clone_into(&mut self.types),
+            _ => {}
+        }
+    }
+
+    /// The text with the parameters of a `COM_STMT_EXECUTE` as literals. The caller rules out long data.
+    pub(crate) fn render(&self, execute: &[u8]) -> Option<Vec<u8>> {
+        let Definition { text, escapes, n_parameters, .. } = &*self.definition;
+        let text = Some(text).filter(|text| (1..HEAD_BYTES).contains(&text.len()))?;
+        let mut fields = Fields(execute.get(BITMAP_OFFSET..)?);
+        let nulls = fields.bytes(n_parameters.div_ceil(8))?;
+        let types = if fields.integer(1).unwrap_or(0) == 0 { &self.types } else { fields.bytes(2 * n_parameters)? };
+        let (mut types, mut rendered, mut offset) = (Fields(types), Vec::new(), 0);
+        for (parameter_idx, marker) in sql::tokens(text, *escapes).iter().filter(|token| token.is("?")).enumerate() {
+            let (column_type, is_unsigned) = (types.integer(1)? as u8, types.integer(1)? & 0x80 != 0);
+            let is_null = nulls.get(parameter_idx / 8)? >> (parameter_idx % 8) & 1 != 0;
+            let value = if is_null { "NULL".to_owned() } else { literal(column_type, is_unsigned, &mut fields)? };
+            rendered.extend([&text[offset..marker.span.start], value.as_bytes()].concat());
+            offset = marker.span.end;
+        }
+        rendered.extend_from_slice(&text[offset..]);
+        Some(rendered)
+    }
+}
+
+/// Decodes a value of the binary protocol.
+fn literal(column_type: u8, is_unsigned: bool, fields: &mut Fields<'_>) -> Option<String> {
+    use mysql_common::constants::ColumnType as Type;
+    let mut integer = |n_bytes: usize| {
+        let (value, n_unused_bits) = (fields.integer(n_bytes)?, 64 - 8 * n_bytes);
+        Some(if is_unsigned {
+            value.to_string()
+        } else {
+            ((value << n_unused_bits) as i64 >> n_unused_bits).to_string()
+        })
+    };
+    Some(match Type::try_from(column_type).ok()? {
+        Type::MYSQL_TYPE_NULL => "NULL".to_owned(),
+        Type::MYSQL_TYPE_TINY => integer(1)?,
+        Type::MYSQL_TYPE_SHORT | Type::MYSQL_TYPE_YEAR => integer(2)?,
+        Type::MYSQL_TYPE_LONG | Type::MYSQL_TYPE_INT24 => integer(4)?,
+        Type::MYSQL_TYPE_LONGLONG => integer(8)?,
+        Type::MYSQL_TYPE_FLOAT => format!("{:e}", f32::from_bits(fields.integer(4)? as u32)),
+        Type::MYSQL_TYPE_DOUBLE => format!("{:e}", f64::from_bits(fields.integer(8)?)),
+        temporal @ (Type::MYSQL_TYPE_DATE | Type::MYSQL_TYPE_DATETIME | Type::MYSQL_TYPE_TIMESTAMP) => {
+            let mut parts = Fields(fields.string()?);
+            let [year, month, day, hour, minute, second, micros] =
+                [2, 1, 1, 1, 1, 1, 4].map(|n_bytes| parts.integer(n_bytes).unwrap_or(0));
+            let time = format!(" {hour:02}:{minute:02}:{second:02}.{micros:06}");
+            format!("'{year:04}-{month:02}-{day:02}{}'", if temporal == Type::MYSQL_TYPE_DATE { "" } else { &time })
+        }
+        Type::MYSQL_TYPE_TIME => {
+            let mut parts = Fields(fields.string()?);
+            let [sign, days, hour, minute, second, micros] =
+                [1, 4, 1, 1, 1, 4].map(|n_bytes| parts.integer(n_bytes).unwrap_or(0));
+            format!("'{}{:02}:{minute:02}:{second:02}.{micros:06}'", if sign == 0 { "" } else { "-" }, days * 24 + hour)
+        }
+        _ => sql::string(fields.string()?),
+    })
+}

@@ -1,0 +1,287 @@
+//! The life of a command: it is examined, dispatched with the server's ids, and concluded by its response.
+
+use std::mem;
+use std::sync::Arc;
+
+use super::{Phase, Session, Transaction};
+use crate::diagnostics::Diagnostics;
+use crate::link::MAX_EXCHANGE_BYTES;
+use crate::packet::{self, Fields, code};
+use crate::prepared::{Definition, Statements};
+use crate::request::{HEAD_BYTES, Tail};
+use crate::response::{Response, status};
+use crate::sql::{self, Effects, Kind, Scanner, Trace};
+use crate::{Untracked, Violation};
+
+/// The longest command that an idle session keeps for [`super::Executed`].
+const MAX_SAMPLE_BYTES: usize = 64 << 10;
+
+#[derive(Default)]
+pub(super) struct Command {
+    pub(super) code: u8,
+    /// The payload, or its beginning.
+    head: Vec<u8>,
+    /// The length of the first packet, as the client sent it.
+    packet_bytes: usize,
+    /// The client's id of the prepared statement that the command creates, uses or removes; otherwise 0.
+    pub(super) statement_id: u32,
+    has_long_data: bool,
+    pub(super) effects: Arc<Effects>,
+    /// Reads the tail of a long text.
+    scanner: Option<Box<Scanner>>,
+    /// The statement that the command prepares.
+    definition: Option<Definition>,
+    pub(super) response: Response,
+}
+
+impl Command {
+    fn is_complete(&self) -> bool {
+        self.packet_bytes <= HEAD_BYTES
+    }
+
+    pub(super) fn on_tail(&mut self, payload: &[u8]) {
+        let Some(scanner) = &mut self.scanner else { return };
+        scanner.feed(payload);
+        if let Some(Definition { text, .. }) = &mut self.definition {
+            if text.is_empty() || text.len() + payload.len() > MAX_EXCHANGE_BYTES {
+                *text = Vec::new();
+            } else {
+                text.extend_from_slice(payload);
+            }
+        }
+    }
+
+    pub(super) fn on_sent(&mut self, n_added_packets: u8) {
+        self.response.n_added_packets = n_added_packets;
+        if let Some(scanner) = self.scanner.take() {
+            *self.effects_of_text() = Arc::new(scanner.finish(&[]));
+        }
+    }
+
+    /// Preparing a statement does not have its effects.
+    fn effects_of_text(&mut self) -> &mut Arc<Effects> {
+        self.definition.as_mut().map_or(&mut self.effects, |definition| &mut definition.effects)
+    }
+
+    pub(super) fn sql(&self, statements: &Statements) -> Option<Vec<u8>> {
+        match self.head.split_first().filter(|_| self.is_complete() && !self.has_long_data)? {
+            (&code::QUERY, text) => Some(text.to_vec()),
+            (&code::EXECUTE, _) => statements.by_id.get(&self.statement_id)?.render(&self.head),
+            _ => None,
+        }
+    }
+}
+
+impl Session {
+    pub(super) fn examine(
+        &mut self,
+        head: Vec<u8>,
+        packet_bytes: usize,
+        to_server: &mut Vec<u8>,
+        kill_id: &dyn Fn(u64) -> u64,
+    ) -> Result<(), Violation> {
+        let id = Fields(&head[1..]).integer(4).ok_or(Violation("the client sent a command without its id"));
+        let mut command = Command { code: head[0], head, packet_bytes, ..Command::default() };
+        match command.code {
+            code::QUERY | code::PREPARE => self.examine_text(&mut command),
+            code::EXECUTE | code::LONG_DATA | code::CLOSE | code::RESET_STATEMENT | code::FETCH => {
+                command.statement_id = Some(id? as u32).filter(|id| *id != u32::MAX).unwrap_or(self.statements.last_id);
+                self.examine_prepared(&mut command, to_server);
+            }
+            code::INIT_DB => {
+                let database = Some(command.head[1..].to_vec());
+                command.effects = Arc::new(Effects { database, changes_context: true, ..Effects::default() });
+            }
+            code::PROCESS_KILL => command.head[1..]
+                .iter_mut()
+                .zip(u32::try_from(kill_id(id?)).unwrap_or(0).to_le_bytes())
+                .for_each(|(byte, new)| *byte = new),
+            code::QUIT
+            | code::FIELD_LIST
+            | code::REFRESH
+            | code::STATISTICS
+            | code::PROCESS_INFO
+            | code::DEBUG
+            | code::PING
+            | code::SET_OPTION
+            | code::RESET_CONNECTION => {}
+            // Such as replication, whose response never ends.
+            _ => (command.code, command.head[0]) = (code::UNKNOWN, code::UNKNOWN),
+        }
+        // A prepared KILL runs as text; the response is the same.
+        if command.effects.kills
+            && let Some(text) = command.sql(&self.statements)
+        {
+            if let Some(statement) = self.statements.by_id.get_mut(&mem::take(&mut command.statement_id)) {
+                statement.bind(&mut command.head);
+            }
+            command.head =
+                [&[code::QUERY], &sql::redirect_kill(&text, self.transaction.escapes(), kill_id)[..]].concat();
+            command.code = code::QUERY;
+        }
+        self.command = command;
+        Ok(())
+    }
+
+    fn scanner(&self) -> Scanner {
+        Scanner::new(self.database().unwrap_or_default(), self.transaction.escapes())
+    }
+
+    fn examine_text(&mut self, command: &mut Command) {
+        let (text, escapes, mut scanner) = (&command.head[1..], self.transaction.escapes(), self.scanner());
+        let definition = || Definition { text: text.to_vec(), escapes, ..Definition::default() };
+        if command.code == code::PREPARE {
+            (command.statement_id, command.definition) = (self.statements.next_id(), Some(definition()));
+        }
+        if !command.is_complete() {
+            *command.effects_of_text() = Arc::new(scanner.feed(text).clone());
+            command.scanner = Some(Box::new(scanner));
+            return;
+        }
+        let mut effects = scanner.finish(text);
+        let dynamic = Trace::Untracked(Untracked::DynamicSql);
+        if command.code == code::QUERY && effects.n_statements == 1 && effects.footprint.has(&dynamic) {
+            match &sql::tokens(text, escapes)[..] {
+                [verb, name, _, body] if verb.is("prepare") && body.kind == Kind::String => {
+                    // The server drops the former statement of that name even if the new one is invalid.
+                    self.statements.remove(self.statements.id_of(&name.text));
+                    command.statement_id = self.statements.next_id();
+                    command.definition = Some(Definition { name: Some(name.text.clone()), ..definition() });
+                    effects = self.scanner().finish(&body.text);
+                }
+                [verb, name, ..] if verb.is("execute") && !name.is("immediate") => {
+                    let mut arguments = mem::take(&mut effects.footprint);
+                    arguments.0.remove(&dynamic);
+                    if let Some(statement) = self.statements.by_id.get(&self.statements.id_of(&name.text)) {
+                        effects = Effects::clone(&statement.definition.effects);
+                    }
+                    effects.footprint.merge(&arguments);
+                }
+                [verb, _, name] if verb.is("deallocate") || verb.is("drop") => {
+                    self.statements.remove(self.statements.id_of(&name.text));
+                    effects = Effects::default();
+                }
+                _ => {}
+            }
+        }
+        *command.effects_of_text() = Arc::new(effects);
+    }
+
+    fn examine_prepared(&mut self, command: &mut Command, to_server: &mut Vec<u8>) {
+        let Some(statement) = self.statements.by_id.get_mut(&command.statement_id) else { return };
+        if let Some(id) = statement.substitute_id.take_if(|_| command.code != code::FETCH) {
+            packet::command(code::CLOSE, &id.to_le_bytes(), to_server);
+        }
+        if command.code == code::EXECUTE {
+            (command.effects, command.has_long_data) = (statement.definition.effects.clone(), statement.has_long_data);
+            // The name in `GET_LOCK(?, 10)` is known now.
+            let computed = Trace::Untracked(Untracked::ComputedLock);
+            if command.effects.footprint.has(&computed)
+                && let Some(text) = command.sql(&self.statements)
+            {
+                let footprint = &mut Arc::make_mut(&mut command.effects).footprint;
+                footprint.0.remove(&computed);
+                footprint.merge(&self.scanner().finish(&text).footprint);
+            }
+        }
+    }
+
+    pub(super) fn dispatch(&mut self, to_server: &mut Vec<u8>) -> Result<(), Violation> {
+        let command = &mut self.command;
+        if matches!(command.code, code::EXECUTE | code::LONG_DATA | code::CLOSE | code::RESET_STATEMENT | code::FETCH) {
+            // For an unknown statement, the server reports the error about id 0.
+            let mut server_id = 0;
+            if let Some(statement) = self.statements.by_id.get_mut(&command.statement_id) {
+                server_id = statement.substitute_id.unwrap_or(statement.server_id);
+                if command.code == code::EXECUTE {
+                    statement.bind(&mut command.head);
+                }
+            }
+            command.head[1..5].copy_from_slice(&server_id.to_le_bytes());
+        }
+        let body = &command.head[1..];
+        command.response = Response::to(command.code, body, self.capabilities);
+        command.response.client_statement_id = command.statement_id;
+        self.phase = Phase::Receiving;
+        if !command.is_complete() {
+            self.phase = Phase::Sending(Tail::after(&command.head, command.packet_bytes, to_server));
+        } else if command.code == code::QUERY && self.diagnostics.concern(&command.effects) {
+            let text = self.diagnostics.substitute(body, &command.effects, self.transaction.escapes());
+            packet::command(code::QUERY, &text, to_server);
+        } else {
+            packet::command(command.code, body, to_server);
+        }
+        self.advance()
+    }
+
+    pub(super) fn conclude(&mut self) -> Result<(), Violation> {
+        let (command, outcome) = (self.command.code, self.command.response.outcome);
+        let has_succeeded = outcome.error.is_none();
+        match command {
+            code::SET_OPTION if has_succeeded => self.option = self.command.head.get(1..3).map(<[u8]>::to_vec),
+            code::RESET_CONNECTION if has_succeeded => {
+                (self.transaction, self.diagnostics) = (Transaction::default(), Diagnostics::default());
+                self.statements.clear();
+                self.footprint.0.retain(|trace| matches!(trace, Trace::Table(..) | Trace::Role));
+            }
+            _ => {}
+        }
+        if matches!(command, code::QUERY | code::EXECUTE) || !has_succeeded {
+            self.diagnostics.on_statement(&self.command.effects, &outcome, self.dialect);
+        }
+        self.transaction.on_command(&self.command.effects, &outcome);
+        self.record_effects();
+        if self.command.head.len() > MAX_SAMPLE_BYTES {
+            self.command.head = Vec::new();
+        }
+        self.record_statement()
+    }
+
+    fn record_effects(&mut self) {
+        let effects = &*self.command.effects;
+        let has_succeeded = self.command.response.outcome.error.is_none();
+        // A refused SET assigns no system variable, and the other server would refuse it, too.
+        let is_refused = !has_succeeded && effects.is_set && effects.n_statements == 1;
+        for trace in &effects.footprint.0 {
+            if !(self.footprint.has(trace) || (is_refused && matches!(trace, Trace::Variable(_)))) {
+                self.n_unprobed += usize::from(matches!(trace, Trace::TemporaryTable(..) | Trace::Lock(_)));
+                self.footprint.add(trace.clone());
+            }
+        }
+        if effects.database.is_some() && has_succeeded {
+            self.database.clone_from(&effects.database);
+        }
+        self.is_database_uncertain |= effects.database.is_some() && !has_succeeded && effects.n_statements > 1;
+        // The change was in the tail of a long command, or the prelude has failed.
+        if effects.changes_context && self.statements.use_current_context() {
+            self.footprint.add(Trace::Untracked(Untracked::Size));
+        }
+    }
+
+    fn record_statement(&mut self) -> Result<(), Violation> {
+        let (id, outcome) = (self.command.statement_id, self.command.response.outcome);
+        let has_succeeded = outcome.error.is_none();
+        if let Some(definition) = self.command.definition.take().filter(|_| has_succeeded) {
+            return self.statements.add(
+                id,
+                outcome.statement_id,
+                Definition { n_parameters: outcome.n_parameters, ..definition },
+            );
+        }
+        let Some(statement) = self.statements.by_id.get_mut(&id) else { return Ok(()) };
+        let cursor_flags = outcome.status.unwrap_or(0) & (status::CURSOR_EXISTS | status::LAST_ROW_SENT);
+        let has_cursor = cursor_flags == status::CURSOR_EXISTS;
+        match self.command.code {
+            code::EXECUTE => {
+                (statement.has_cursor, statement.has_long_data) = (has_cursor, false);
+                statement.server_has_types = has_succeeded && statement.substitute_id.is_none();
+            }
+            code::FETCH if has_succeeded => statement.has_cursor = has_cursor,
+            code::RESET_STATEMENT if has_succeeded => (statement.has_cursor, statement.has_long_data) = (false, false),
+            code::LONG_DATA => statement.has_long_data = true,
+            code::CLOSE if statement.definition.name.is_none() => self.statements.remove(id),
+            _ => {}
+        }
+        Ok(())
+    }
+}

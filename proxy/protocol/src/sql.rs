@@ -1,0 +1,54 @@
+//! What the proxy reads from SQL text, and the literals that it writes. Text is bytes in the client's charset.
+
+mod footprint;
+mod lexer;
+mod programs;
+mod scanner;
+
+pub(crate) use footprint::{Footprint, Trace};
+pub(crate) use lexer::{Escapes, Kind, Token, tokens};
+pub use programs::Programs;
+pub(crate) use scanner::{Effects, Scanner};
+
+pub(crate) fn identifier(name: &[u8]) -> Vec<u8> {
+    [b"`", &name.split(|byte| *byte == b'`').collect::<Vec<_>>().join(&b"``"[..])[..], b"`"].concat()
+}
+
+/// A literal that means the same with and without `NO_BACKSLASH_ESCAPES`.
+pub(crate) fn string(bytes: &[u8]) -> String {
+    match str::from_utf8(bytes) {
+        Ok(text) if !text.contains(['\\', '\0']) => format!("'{}'", text.replace('\'', "''")),
+        _ => format!("X'{}'", hex::encode(bytes)),
+    }
+}
+
+/// A name for a message.
+pub(crate) fn printable(name: &[u8]) -> String {
+    String::from_utf8_lossy(name).replace(char::is_control, "?")
+}
+
+/// The beginning of a statement, without its values.
+pub(crate) fn excerpt(text: &[u8], escapes: Escapes) -> String {
+    let mask = |token: &Token| {
+        let is_value = token.kind == Kind::String || token.text.first().is_some_and(u8::is_ascii_digit);
+        if is_value { "?".to_owned() } else { printable(&text[token.span.clone()]) }
+    };
+    let words: Vec<_> = tokens(&text[..text.len().min(4096)], escapes).iter().map(mask).collect();
+    format!("{:.120}", words.join(" "))
+}
+
+/// Replaces the connection id of each `KILL [HARD | SOFT] [CONNECTION | QUERY] id`.
+pub(crate) fn redirect_kill(text: &[u8], escapes: Escapes, kill_id: &dyn Fn(u64) -> u64) -> Vec<u8> {
+    let mut text = text.to_vec();
+    for statement in tokens(&text, escapes).rsplit(|token| token.is(";")) {
+        let is_noise =
+            |token: &Token| ["hard", "soft", "connection", "query", "tidb", "(", ")"].iter().any(|word| token.is(word));
+        if let [verb, target] = statement.iter().filter(|token| !is_noise(token)).collect::<Vec<_>>()[..]
+            && verb.is("kill")
+            && let Ok(id) = printable(&target.text).parse()
+        {
+            text.splice(target.span.clone(), format!(" {}", kill_id(id)).into_bytes());
+        }
+    }
+    text
+}
