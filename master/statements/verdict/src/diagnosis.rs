@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_ddl::table::{Column, DataType, of_collation, print};
+use dm_ddl::table::{Column, DataType, of_collation, print, standard_name};
 
 use crate::{
     Cause, Effect, Outcome, TablePair, Unchecked,
@@ -195,7 +195,7 @@ impl Diagnosis<'_> {
                 fix,
             )
         };
-        let Some((from, to)) = column.collations.filter(|(from, to)| from != to) else {
+        let Some((from, to)) = column.collations.filter(|(from, to)| standard_name(from) != standard_name(to)) else {
             let [from, to] = [column.source, column.target].map(|it| print::data_type(&it.data_type));
             return (from != to).then(|| cause(&from, &to, "Write values exactly as the target stores them."));
         };
