@@ -112,7 +112,7 @@ impl Coded for Problem {
             ),
             Self::OtherCollation { .. } => (
                 61567,
-                "Accents, trailing spaces and the sort order may count differently. `dmctl check-statements` finds queries whose answers change.",
+                "Accents, trailing spaces and the sort order may count differently. The item Statements names queries whose answers change.",
             ),
             Self::UnparsedTables { .. } => (61542, "Compare SHOW CREATE TABLE in both servers yourself."),
             Self::Refused { .. } => (
