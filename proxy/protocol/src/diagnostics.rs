@@ -32,8 +32,9 @@ struct Condition {
 }
 
 impl Diagnostics {
-    /// Whether [`Self::save`] needs the rows of `SHOW WARNINGS`.
-    pub(crate) fn needs_conditions(&self) -> bool {
+    /// Precedes the proxy's first query. Returns whether [`Self::save`] needs the rows of `SHOW WARNINGS`.
+    pub(crate) fn begin_saving(&mut self) -> bool {
+        self.row_count = Some(self.last_row_count);
         self.may_have_conditions && self.conditions.is_none()
     }
 
@@ -46,7 +47,6 @@ impl Diagnostics {
             is_error: level.to_text() == "Error",
             row: format!("{},{},{}", text(level), code.to_text().parse().unwrap_or(0), text(message)),
         };
-        self.row_count = Some(self.last_row_count);
         self.found_rows.get_or_insert(found_rows.to_text().parse().unwrap_or(0));
         self.conditions.get_or_insert_with(|| conditions.iter().take(MAX_CONDITIONS).map(condition).collect());
     }
@@ -92,8 +92,10 @@ impl Diagnostics {
             ([verb, ..], Some(_)) if verb.is("get") || verb.is("execute") => return REFUSAL.to_vec(),
             ([verb, list, ..], Some(conditions)) if verb.is("show") && is_list(list) => {
                 let shown = conditions.iter().filter(|condition| condition.is_error || list.is("warnings"));
-                let rows: String = shown.flat_map(|condition| [" UNION ALL SELECT ", &condition.row]).collect();
-                (format!("SELECT '' `Level`, 0 `Code`, '' `Message` FROM DUAL WHERE 0{rows}"), list)
+                let rows: String =
+                    shown.zip(1..).map(|(condition, n)| format!(" UNION ALL SELECT {n},{}", condition.row)).collect();
+                let empty = "SELECT 0 n, '' l, 0 c, '' m FROM DUAL WHERE 0";
+                (format!("SELECT l `Level`, c `Code`, m `Message` FROM ({empty}{rows}) w ORDER BY n"), list)
             }
             ([verb, count, _, _, _, list], Some(_)) if verb.is("show") && count.is("count") && is_list(list) => {
                 let name = if list.is("errors") { "error_count" } else { "warning_count" };
@@ -122,7 +124,8 @@ impl Diagnostics {
                 _ => continue,
             };
             let Some(value) = value else { continue };
-            out.extend([&text[offset..span.start], format!(" CAST({value} AS SIGNED)").as_bytes()].concat());
+            // The product makes it a BIGINT on MariaDB, too.
+            out.extend([&text[offset..span.start], format!(" ({value}+0*10000000000)").as_bytes()].concat());
             offset = span.end;
             // A client may look the column up by its name.
             let ends_column = rest.first().is_none_or(|next| next.is(",") || next.is("from") || next.is("limit"));

@@ -32,6 +32,8 @@ pub enum Pin {
     IdleTransaction,
     #[error("SET TRANSACTION waits for its transaction")]
     NextTransaction,
+    #[error("SET insert_id waits for its INSERT")]
+    InsertId,
     #[error("a cursor is open")]
     Cursor,
     #[error("a parameter was sent for a statement that has not run yet")]
@@ -53,8 +55,8 @@ pub enum Pin {
 impl Pin {
     /// Whether the ordinary work of a client ends this state soon.
     pub fn is_transient(&self) -> bool {
-        use Pin::{Command, Cursor, IdleTransaction, LongData, NextTransaction, Transaction};
-        matches!(self, Command | Transaction | IdleTransaction | NextTransaction | Cursor | LongData)
+        use Pin::{Command, Cursor, IdleTransaction, InsertId, LongData, NextTransaction, Transaction};
+        matches!(self, Command | Transaction | IdleTransaction | NextTransaction | InsertId | Cursor | LongData)
     }
 }
 

@@ -21,9 +21,12 @@ mod prepared;
 mod request;
 mod response;
 mod session;
+mod settings;
 mod snapshot;
 mod sql;
 mod standby;
+#[cfg(test)]
+mod tests;
 
 pub use dialect::Dialect;
 pub use error::{Error, Pin, Untracked, Violation};

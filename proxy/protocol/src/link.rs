@@ -105,8 +105,12 @@ impl<'a, L: Link> Client<'a, L> {
         Ok(values.as_chunks().0.to_vec())
     }
 
+    /// Evaluates expressions whose values are numbers and names.
     pub(crate) async fn values<const N: usize>(&mut self, expressions: [&str; N]) -> Result<[Value; N], Error> {
-        Ok(self.evaluate(&[expressions.map(Vec::from)]).await?.pop().ok_or(MALFORMED)?)
+        const MAX_TOTAL_BYTES: usize = 8 << 10;
+        let values = self.evaluate(&[expressions.map(Vec::from)]).await?.pop().ok_or(MALFORMED)?;
+        let size_bytes: usize = values.iter().flat_map(|value| &value.bytes).map(Vec::len).sum();
+        if size_bytes > MAX_TOTAL_BYTES { Err(TOO_LARGE.into()) } else { Ok(values) }
     }
 }
 

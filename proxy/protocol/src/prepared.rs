@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::Violation;
 use crate::packet::Fields;
 use crate::request::HEAD_BYTES;
-use crate::snapshot::Settings;
+use crate::settings::Settings;
 use crate::sql::{self, Effects, Escapes};
 
 /// The memory for the statements of a session. Beyond it, texts are dropped and the session cannot move.

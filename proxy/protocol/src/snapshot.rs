@@ -7,6 +7,7 @@ use mysql_common::constants::ColumnType as Type;
 
 use crate::link::{Client, Value};
 use crate::prepared::Definition;
+use crate::settings::Settings;
 use crate::sql::{self, Footprint, Trace};
 use crate::{Error, Link, Pin};
 
@@ -45,14 +46,6 @@ pub(crate) struct State {
     pub(crate) last_insert_id: u64,
     /// By the client's id, with the settings under which they were prepared if those have changed since.
     pub(crate) statements: BTreeMap<u32, (Arc<Definition>, Option<Arc<Settings>>)>,
-}
-
-#[derive(Clone, Default, PartialEq, Eq)]
-pub(crate) struct Settings {
-    /// In the client's charset.
-    pub(crate) database: Option<Vec<u8>>,
-    /// Names as in MySQL 8, and literals. Other system variables have the server's default.
-    pub(crate) variables: BTreeMap<String, String>,
 }
 
 /// The literal for the value of a system variable.
@@ -99,6 +92,8 @@ pub(crate) async fn variables(
         match values {
             None => drop(own.0.remove(&Trace::Variable(name.clone()))),
             Some([_, is_unset]) if is_unset.to_text() == "1" => {}
+            // No statement takes it back, so a standby must not get it.
+            Some(_) if name == "insert_id" => return Err(Pin::InsertId.into()),
             // After `SET timestamp = DEFAULT`, the variable shows the running clock.
             Some([value, _]) if name == "timestamp" && client.values(["@@timestamp"]).await?[0] != value => {}
             Some([value, _]) => drop(variables.insert(name.clone(), setting(&value))),

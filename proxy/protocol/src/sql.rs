@@ -8,7 +8,7 @@ mod scanner;
 pub(crate) use footprint::{Footprint, Trace};
 pub(crate) use lexer::{Escapes, Kind, Token, tokens};
 pub use programs::Programs;
-pub(crate) use scanner::{Effects, Scanner};
+pub(crate) use scanner::{Effects, MAX_NAME_BYTES, Scanner};
 
 pub(crate) fn identifier(name: &[u8]) -> Vec<u8> {
     [b"`", &name.split(|byte| *byte == b'`').collect::<Vec<_>>().join(&b"``"[..])[..], b"`"].concat()

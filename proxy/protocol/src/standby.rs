@@ -8,7 +8,8 @@ use crate::link::Client;
 use crate::packet::code;
 use crate::prepared::Definition;
 use crate::response::status;
-use crate::snapshot::{Settings, State};
+use crate::settings::Settings;
+use crate::snapshot::State;
 use crate::{Dialect, Error, Link, Pin, Snapshot, sql};
 
 const UNKNOWN_COLLATION: u16 = 1273;

@@ -7,7 +7,8 @@ use super::{IdleTransactions, Phase, Session};
 use crate::link::Client;
 use crate::packet::code;
 use crate::request::HEAD_BYTES;
-use crate::snapshot::{self, Settings, State, setting, word};
+use crate::settings::Settings;
+use crate::snapshot::{self, State, setting, word};
 use crate::sql::{self, Footprint, Trace};
 use crate::{Dialect, Error, Link, Pin, Programs, Snapshot, Untracked, Violation};
 
@@ -80,11 +81,8 @@ impl Session {
 
     /// Saves the diagnostics, so it precedes every other query. Also returns `LAST_INSERT_ID()`.
     async fn read_settings(&mut self, client: &mut Client<'_, impl Link>) -> Result<(Settings, u64), Error> {
-        let conditions = if self.diagnostics.needs_conditions() {
-            client.rows(b"SHOW WARNINGS LIMIT 1024").await?
-        } else {
-            Vec::new()
-        };
+        let conditions =
+            if self.diagnostics.begin_saving() { client.rows(b"SHOW WARNINGS").await? } else { Vec::new() };
         let [isolation, read_only] = ["transaction_isolation", "transaction_read_only"]
             .map(|name| format!("@@session.{}", self.dialect.variable(name)));
         let [

@@ -89,7 +89,7 @@ impl Session {
                 self.examine_prepared(&mut command, to_server);
             }
             code::INIT_DB => {
-                let database = Some(command.head[1..].to_vec());
+                let database = Some(packet::take(&mut &command.head[1..], sql::MAX_NAME_BYTES).to_vec());
                 command.effects = Arc::new(Effects { database, changes_context: true, ..Effects::default() });
             }
             code::PROCESS_KILL => command.head[1..]

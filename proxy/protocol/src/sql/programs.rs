@@ -33,7 +33,7 @@ impl Programs {
     ) -> Self {
         let mut programs = Self::default();
         for (kind, database, name, body) in rows {
-            let mut footprint = Scanner::program(database.as_bytes(), body.as_deref().unwrap_or_default().as_bytes());
+            let mut footprint = Scanner::program(database.as_bytes(), body.as_deref().unwrap_or_default());
             // MariaDB's packages have variables that only they can read.
             if body.is_none() || kind.starts_with("PACKAGE") {
                 footprint.add(Trace::Untracked(Untracked::Program));

@@ -8,7 +8,7 @@ use super::{Escapes, Footprint, Kind, Token, Trace};
 use crate::Untracked;
 
 /// Longer than 64 characters in any charset.
-const MAX_NAME_BYTES: usize = 257;
+pub(crate) const MAX_NAME_BYTES: usize = 257;
 
 /// What a command does if it succeeds.
 #[derive(Clone, Default)]
@@ -46,14 +46,17 @@ impl Scanner {
         Self { lexer: Lexer::new(escapes, MAX_NAME_BYTES), reader }
     }
 
-    /// `information_schema` shows a body with its escapes resolved or not, depending on the server.
-    pub(super) fn program(database: &[u8], body: &[u8]) -> Footprint {
-        let mut footprint = Footprint::default();
-        for escapes in [Escapes::On, Escapes::Off] {
-            let mut scanner = Self::new(database, escapes);
+    /// `information_schema` shows a body with its escapes resolved: MySQL has `'it's'` for `'it''s'`. So strings cannot
+    /// be recognized reliably, and the body is also read from each semicolon, and as if it had no strings.
+    pub(super) fn program(database: &[u8], body: &str) -> Footprint {
+        let scan = |text: &str| {
+            let mut scanner = Self::new(database, Escapes::Off);
             scanner.reader.is_program = true;
-            footprint.merge(&scanner.finish(body).footprint);
-        }
+            scanner.finish(text.as_bytes()).footprint
+        };
+        let mut footprint = scan(&body.replace(['\'', '"', '#', '/', '-'], " "));
+        footprint.0.retain(|trace| !matches!(trace, Trace::Untracked(cause) if *cause != Untracked::Size));
+        body.split(';').chain([body]).for_each(|part| footprint.merge(&scan(part)));
         footprint
     }
 

@@ -11,7 +11,7 @@ HOST=$(rustc -vV | sed -n 's/^host: //p')
 # with --target, build scripts stay without counters
 CARGO_TARGET_DIR=$TARGET RUSTFLAGS="$FLAGS" cargo build --locked --release --quiet --target "$HOST"
 mkdir -p artifacts
-for target in ${FUZZ_TARGETS:-events json committed_above ddl}; do
+for target in ${FUZZ_TARGETS:-events json committed_above ddl proxy}; do
     mkdir -p "$CACHE/fuzz/$target"
     echo "fuzz: $target for ${FUZZ_SECONDS:-60} s"
     "$TARGET/$HOST/release/$target" -max_total_time="${FUZZ_SECONDS:-60}" -max_len=8192 -timeout=5 -rss_limit_mb=1024 \

@@ -4,3 +4,4 @@ pub mod ddl;
 pub mod events;
 pub mod json;
 pub mod committed_above;
+pub mod proxy;
