@@ -111,6 +111,14 @@ application: setup
 	DM_APPLICATION='$(abspath $(or $(FOLDER),$(error say FOLDER=…)))' DM_PAIR='$(PAIR)' DM_HISTORY_SEED=$(HISTORY_SEED) \
 		cargo test --locked -p dm-tests --test differential an_application -- --nocapture
 
+# WordPress and a Django site are migrated, and what `dmctl check-statements` predicts is compared with what fails on the target.
+# ONLY=django, mysql_to_mariadb or wordpress_mariadb_to_tidb selects cases. TIDB_SERVER adds those into TiDB. docs/proofs.md.
+.PHONY: applications
+applications: setup
+	cargo build --locked --profile test --workspace --bin dm-master --bin dm-worker --bin dmctl --test applications
+	cargo test --locked --workspace --test applications -- --ignored --nocapture --test-threads 1 \
+		$(ONLY) $(if $(TIDB_SERVER)$(findstring tidb,$(ONLY)),,--skip tidb)
+
 # A rolling upgrade to the working tree under writes. FROM is a git revision, or a folder with dm-master, dm-worker and dmctl.
 # TIDB_SERVER adds a run into TiDB. docs/operations/upgrade.md.
 .PHONY: upgrade-test freeze-formats

@@ -153,7 +153,7 @@ impl Diagnosis<'_> {
         match number {
             1055 | 1140 | 3029 | 3065 | 8123 => {
                 let fix = "Remove ONLY_FULL_GROUP_BY from sql_mode, or aggregate those columns. \
-                    If the application sets its own sql_mode, only a log shows that.";
+                    If the application sets its own sql_mode, only a general log shows that.";
                 self.aligning(
                     "sql_mode",
                     cause("The target refuses columns that are neither grouped nor aggregated", fix),

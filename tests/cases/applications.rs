@@ -1,0 +1,108 @@
+//! `make applications`: real applications are migrated while they upgrade their schemas, and the predictions of
+//! `dmctl check-statements` are compared with what fails on the target. docs/proofs.md has the results.
+
+#[path = "applications/application.rs"]
+mod application;
+#[path = "applications/migration.rs"]
+mod migration;
+
+use anyhow::{Result, ensure};
+use application::{Application, Outcomes};
+use dm_tests::{Version, contents, wait};
+use migration::{LIMIT, Migration, items, text};
+
+const MARIADB: Version = Version::MARIADB_10_11;
+const MYSQL: Version = Version::MYSQL_8_4;
+const TIDB: Version = Version::TIDB;
+/// The actions with `INSERT … RETURNING`, which Django sends only to MariaDB.
+const WITH_RETURNING: [&str; 3] = ["editor", "new order", "publish"];
+
+macro_rules! cases {
+    ($($name:ident: $application:ident, $source:ident, $target:ident, $n_broken:literal, $false_alarms:expr;)*) => {$(
+        #[tokio::test]
+        #[ignore = "downloads an application: make applications"]
+        async fn $name() -> Result<()> {
+            prove(Application::$application().await?, $source, $target, $n_broken, &$false_alarms).await
+        }
+    )*};
+}
+
+// After the servers: how many actions fail without the fixes, and the actions that work despite a finding.
+cases! {
+    wordpress_mariadb_to_mysql: wordpress, MARIADB, MYSQL, 0, [];
+    wordpress_mysql_to_mariadb: wordpress, MYSQL, MARIADB, 0, [];
+    wordpress_mariadb_to_tidb: wordpress, MARIADB, TIDB, 5, [];
+    wordpress_mysql_to_tidb: wordpress, MYSQL, TIDB, 5, [];
+    django_mariadb_to_mysql: django, MARIADB, MYSQL, 7, WITH_RETURNING;
+    django_mysql_to_mariadb: django, MYSQL, MARIADB, 9, [];
+    django_mariadb_to_tidb: django, MARIADB, TIDB, 3, WITH_RETURNING;
+    django_mysql_to_tidb: django, MYSQL, TIDB, 1, [];
+}
+
+async fn prove(mut app: Application, from: Version, to: Version, n_broken: usize, false_alarms: &[&str]) -> Result<()> {
+    let migration = Migration::prepare(app.name, from, to).await?;
+    let Migration { source, target, .. } = &migration;
+    app.run("install", source).await?;
+    migration.start().await?;
+    app.run("upgrade", source).await?;
+    migration.wait_until_synced().await?;
+    let (expected, log) = migration.record(app.outcomes("use", source)).await?;
+    ensure!(!expected.values().any(|it| it.starts_with("error")), "actions fail on the source: {expected:#?}");
+
+    migration::print("performance_schema", &migration.check(None).await?);
+    // Not earlier, because its prepared statements would count as workload.
+    wait::until("equal rows", LIMIT, || async {
+        contents::same((source, app.name), (target, app.name)).await.map(Some)
+    })
+    .await?;
+    let broken = differences(&expected, app.outcomes("try", target).await?);
+    let (mut missed, mut needless) = (Vec::new(), Vec::new());
+    for action in expected.keys() {
+        let log = application::log_of(action, &log)?;
+        let check = migration.check(Some(&log)).await?;
+        // A finding without statements is about the connection, not about this action.
+        let has = |effect: &str| {
+            items(&check["findings"]).any(|it| it["effect"] == effect && it["statements"][0].is_object())
+        };
+        let is_predicted = has("refused") || has("different answer");
+        let outcome = broken.get(action);
+        if let Some(outcome) = outcome {
+            println!("without the fixes, `{action}` returns {outcome}");
+        }
+        if is_predicted && outcome.is_none() {
+            needless.push(action);
+        }
+        if !is_predicted && outcome.is_some() && !items(&check["findings"]).any(|it| names_a_condition(it, &log)) {
+            missed.push(action);
+        }
+    }
+
+    let check = migration.check(Some(&log)).await?;
+    migration::print("general log", &check);
+    for finding in items(&check["findings"]) {
+        match Vec::from_iter(items(&finding["sql"]).map(text)).as_slice() {
+            [] => app.fixes.push(text(&finding["fix"]).to_owned()),
+            statements => target.execute_as_root(statements).await?,
+        }
+    }
+    migration.cut_over().await?;
+    let unfixed = differences(&expected, app.outcomes("use", target).await?);
+
+    println!("{} of {} actions failed; missed: {missed:?}; false alarms: {needless:?}", broken.len(), expected.len());
+    ensure!(unfixed.is_empty(), "actions fail after the fixes and the cutover: {unfixed:#?}");
+    ensure!(missed.is_empty() && needless == false_alarms, "the prediction is wrong");
+    ensure!(broken.len() == n_broken, "expected {n_broken} failures without the fixes");
+    Ok(())
+}
+
+fn differences(expected: &Outcomes, mut found: Outcomes) -> Outcomes {
+    found.retain(|action, outcome| expected.get(action) != Some(outcome));
+    found
+}
+
+/// Whether `finding` is about the schema, and names a column that a statement of `log` compares with a string.
+fn names_a_condition(finding: &serde_json::Value, log: &str) -> bool {
+    let log = log.replace('`', "");
+    let mut columns = text(&finding["msg"]).split([' ', ',']).filter_map(|it| Some(it.split_once('.')?.1));
+    finding["effect"] == "schema" && columns.any(|it| log.contains(&format!("{} = '", it.replace('`', ""))))
+}
