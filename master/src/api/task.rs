@@ -10,6 +10,7 @@ pub(crate) mod lifecycle;
 pub(super) mod shared_tables;
 mod start_position;
 pub(crate) mod start_task;
+pub(crate) mod table_commands;
 pub(crate) mod throttle;
 mod unfinished_copy;
 pub(crate) mod update_task;

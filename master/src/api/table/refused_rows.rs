@@ -16,8 +16,8 @@ use tonic::Status;
 
 use crate::{
     api::{
-        ApiError, table,
-        task::{select, set_stage},
+        ApiError,
+        task::{select, set_stage, table_commands},
     },
     authorization::members::to_worker,
     context::Context,
@@ -73,7 +73,7 @@ pub(crate) async fn retry(
         if commands.is_empty() {
             set_stage(leading, std::slice::from_ref(id), DesiredStage::Running).await?;
         }
-        table::store(leading, &commands).await?;
+        table_commands::store(leading, &commands).await?;
     }
     Ok(())
 }

@@ -22,11 +22,11 @@ use tracing::info;
 use super::{
     shared_tables::{SharedTables, target_of},
     start_task::{self, CheckedTask},
-    throttle,
+    table_commands, throttle,
 };
 use crate::{
     api::{
-        ApiError, password, table, wait,
+        ApiError, password, wait,
         wait::{Goal, WaitOutcome},
     },
     context::Context,
@@ -86,7 +86,7 @@ pub(crate) async fn update(
     };
     let done = leading.propose(Command::UpdateTask(command)).await?;
     info!(task = %name, "task updated");
-    table::store(leading, &copies).await?;
+    table_commands::store(leading, &copies).await?;
     let ids: Vec<SubtaskId> = state.subtasks_of_task(&name).map(|subtask| subtask.id.clone()).collect();
     let mut msg = not_running(leading, &ids, done.revision).await;
     if let Err(error) = add_late_tables(leading, &pairs, &added).await {
