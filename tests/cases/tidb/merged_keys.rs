@@ -150,7 +150,7 @@ impl Case {
         let cluster = Cluster::start(folder.path(), Options { n_masters: 1, ..Options::default() }).await?;
         let [source, task] = ["source.yaml", "task.yaml"].map(|name| folder.path().join(name).display().to_string());
         std::fs::write(&source, self.pair.source_yaml())?;
-        self.pair.set_validator("mode: full");
+        self.pair.set_validator("mode: full, budget: 100%");
         "collation_connection: utf8mb4_general_ci".clone_into(&mut self.pair.session);
         std::fs::write(&task, self.pair.task_yaml())?;
         let dmctl = cluster.dmctl();
@@ -186,7 +186,21 @@ impl Case {
         dmctl.ok(&["config", "task", "update", &task]).await?;
         shows("query-status t", r#""synced":true"#).await?;
         self.pair.same(&["app"]).await?;
-        shows("cutover t --dry-run", "bin instead of").await
+        shows("cutover t --dry-run", "bin instead of").await?;
+
+        // The manual's procedure for a foreign key.
+        self.write(
+            "CREATE TABLE p (k CHAR(9) PRIMARY KEY); \
+             CREATE TABLE c (k CHAR(9) PRIMARY KEY, FOREIGN KEY (k) REFERENCES p (k) ON DELETE CASCADE); \
+             INSERT INTO p VALUES ($1), ($2); INSERT INTO c SELECT k FROM p",
+        )
+        .await?;
+        shows("query-status t", "app.p.k").await?;
+        self.pair.on_target(&["DROP TABLE app.c, app.p"]).await?;
+        std::fs::write(&task, self.pair.task_yaml() + "binary-columns: [app.t.k, app.p.k, app.c.k]")?;
+        dmctl.ok(&["config", "task", "update", &task]).await?;
+        shows("query-status t", r#""synced":true"#).await?;
+        self.pair.same(&["app"]).await
     }
 }
 

@@ -495,7 +495,8 @@ fn a_collation_that_is_no_substitute_tells_the_charset() {
     let with = |map, collation: &str| then(change, map, last, &format!("(v TEXT COLLATE {collation}) CHARSET utf8mb4"));
     let text = map(&[(0xfc, &[2])]);
     assert_eq!(with(Some(&text), "utf8mb4_0900_ai_ci").as_deref(), Ok("v:utf8mb4 utf8mb4"));
-    assert!(with(Some(&text), "utf8mb4_general_ci").unwrap_err().ends_with("may have been utf8mb4 or ucs2 or utf16"));
+    let error = with(Some(&text), "utf8mb4_general_ci").unwrap_err();
+    assert!(error.contains("may have been latin1, utf8mb4, "), "{error}");
     assert_eq!(with(None, "utf8mb4_general_ci").as_deref(), Ok("v:utf8mb4? utf8mb4"));
 }
 
