@@ -1,0 +1,182 @@
+//! The current order, and how far each session has obeyed it. One lock covers both, so no login can slip past a hold.
+//! Forwarding a command never takes that lock.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+};
+
+use dm_proxy_gate::{Hold, Policy, Side};
+use dm_proxy_protocol::{Pin, Programs};
+use futures::task::AtomicWaker;
+use tokio::{
+    sync::{Notify, Semaphore},
+    time::Instant,
+};
+
+use crate::{Counters, Obstacle, Options, Report};
+
+/// Concurrent logins to the other server. Below the servers' default `back_log`, above which TCP retries after a second.
+const MAX_STANDBY_LOGINS: usize = 32;
+
+/// What the service, its handles and its sessions share.
+pub(crate) struct Shared {
+    pub(crate) options: Options,
+    pub(crate) standby_logins: Semaphore,
+    /// Lets one survey run at a time.
+    pub(crate) surveys: Semaphore,
+    pub(crate) n_commands: AtomicU64,
+    /// Notified when a round begins.
+    pub(crate) orders: Notify,
+    /// Notified when a round begins or an entry changes.
+    pub(crate) progress: Notify,
+    registry: Mutex<Registry>,
+}
+
+#[derive(Default)]
+pub(crate) struct Registry {
+    /// Counts the orders. A hold keeps its round until it is released.
+    pub(crate) round: u64,
+    /// `None` serves nobody.
+    pub(crate) side: Option<Side>,
+    pub(crate) hold: Option<Hold>,
+    pub(crate) survey: Option<Policy>,
+    pub(crate) preparation: Option<Policy>,
+    pub(crate) is_draining: bool,
+    /// The stored programs of the active server, from its last survey.
+    pub(crate) programs: Arc<Programs>,
+    /// By a key that ascends with each login.
+    pub(crate) entries: BTreeMap<u64, Entry>,
+    pub(crate) next_key: u64,
+    /// The keys, by the connection id that the client was told.
+    pub(crate) announced: BTreeMap<u32, u64>,
+    pub(crate) counters: Counters,
+}
+
+/// What every session does in a round.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Order {
+    Forward,
+    Drain,
+    /// Try the move without stopping the client.
+    Rehearse(Policy),
+    Hold(Hold),
+}
+
+pub(crate) struct Entry {
+    pub(crate) signal: Arc<Signal>,
+    pub(crate) side: Side,
+    /// The round in which the session has reached `stage`.
+    pub(crate) round: u64,
+    pub(crate) stage: Stage,
+    /// The start of the login, or of the obstacle.
+    pub(crate) since: Instant,
+    /// Without its obstacle, which follows from `stage`.
+    pub(crate) report: Report,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) enum Stage {
+    Login,
+    Unchecked,
+    Pinned(Pin),
+    /// The other server refuses the account.
+    Denied,
+    /// The other server has failed, which says nothing about the session.
+    Unavailable,
+    /// It can move. In a hold, it forwards nothing for the rest of the round.
+    Ready,
+}
+
+/// Interrupts the task of one session.
+#[derive(Default)]
+pub(crate) struct Signal {
+    pub(crate) waker: AtomicWaker,
+    pub(crate) has_order: AtomicBool,
+    pub(crate) is_evicted: AtomicBool,
+}
+
+impl Shared {
+    pub(crate) fn new(options: Options) -> Self {
+        let (n_commands, orders, progress, registry) = Default::default();
+        let (standby_logins, surveys) = (Semaphore::new(MAX_STANDBY_LOGINS), Semaphore::new(1));
+        Self { options, standby_logins, surveys, n_commands, orders, progress, registry }
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Registry> {
+        self.registry.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Applies `change`, begins a round if the sessions must react to it, and returns the current round.
+    pub(crate) fn order(&self, change: impl FnOnce(&mut Registry)) -> u64 {
+        let mut registry = self.lock();
+        let before = (registry.round, registry.side, registry.order());
+        change(&mut registry);
+        if before == (registry.round, registry.side, registry.order()) {
+            return registry.round;
+        }
+        registry.round += 1;
+        for Entry { signal, .. } in registry.entries.values() {
+            signal.has_order.store(true, Ordering::Release);
+            signal.waker.wake();
+        }
+        self.orders.notify_waiters();
+        self.progress.notify_waiters();
+        registry.round
+    }
+
+    /// Waits until `condition` holds. Cancel-safe.
+    pub(crate) async fn until(&self, condition: impl Fn(&Registry) -> bool) {
+        loop {
+            let progress = self.progress.notified();
+            if condition(&self.lock()) {
+                return;
+            }
+            progress.await;
+        }
+    }
+}
+
+impl Registry {
+    pub(crate) fn order(&self) -> Order {
+        match (self.hold, self.survey.or(self.preparation)) {
+            (Some(hold), _) => Order::Hold(hold),
+            (None, Some(policy)) => Order::Rehearse(policy),
+            (None, None) if self.is_draining => Order::Drain,
+            (None, None) => Order::Forward,
+        }
+    }
+}
+
+impl Entry {
+    /// Ends the session. A login runs to its end first, but forwards no command.
+    pub(crate) fn evict(&self) {
+        self.signal.is_evicted.store(true, Ordering::Release);
+        self.signal.waker.wake();
+    }
+
+    pub(crate) fn is_evicted(&self) -> bool {
+        self.signal.is_evicted.load(Ordering::Acquire)
+    }
+
+    /// What the session has found before `round` is no evidence.
+    pub(crate) fn stage_in(&self, round: u64) -> &Stage {
+        if self.round >= round || self.stage == Stage::Login { &self.stage } else { &Stage::Unchecked }
+    }
+
+    pub(crate) fn to_report(&self, round: u64) -> Report {
+        let stage = self.stage_in(round);
+        let (reason, is_transient) = match stage {
+            Stage::Login => ("its login is not complete".to_owned(), true),
+            Stage::Unchecked => ("it was not checked, because a server has not answered yet".to_owned(), true),
+            Stage::Pinned(pin) => (pin.to_string(), pin.is_transient()),
+            Stage::Denied | Stage::Unavailable | Stage::Ready => return self.report.clone(),
+        };
+        let is_idle_transaction = *stage == Stage::Pinned(Pin::IdleTransaction);
+        let obstacle = Obstacle { reason, is_transient, is_idle_transaction, duration: self.since.elapsed() };
+        Report { obstacle: Some(obstacle), ..self.report.clone() }
+    }
+}

@@ -1,0 +1,126 @@
+//! The listener, and the life of a client connection from its login to its end. Each has one task.
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use dm_proxy_gate::Side;
+use dm_proxy_login::{Authenticator, Server};
+use tokio::{
+    io::AsyncWriteExt as _,
+    net::{TcpListener, TcpStream},
+    sync::{OwnedSemaphorePermit, Semaphore},
+    task::{JoinError, JoinSet},
+    time::{sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, error, warn};
+
+use crate::{Handle, error::End, pump::Pump, registry::Shared, session::Session, socket::error_packet, ticket::Ticket};
+
+/// Connections that have not logged in yet. Further ones wait in the kernel's backlog.
+const MAX_LOGINS: usize = 4_096;
+/// How long a new client waits for a proxy that serves nobody, unless a hold has its own limit.
+const ADMISSION_LIMIT: Duration = Duration::from_secs(30);
+/// The pause after `accept` has failed, which it keeps doing while no file descriptor is free.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
+
+pub struct Options {
+    pub source: Server,
+    pub target: Server,
+    pub authenticator: Authenticator,
+    /// Creates the recorder of each session.
+    pub recorder: Option<Arc<dyn Fn() -> Box<dyn Recorder> + Send + Sync>>,
+}
+
+/// Observes the commands of one session.
+pub trait Recorder: Send {
+    /// Called after every response, before the next command is read. It must not block.
+    fn record(&mut self, session: &dm_proxy_protocol::Session);
+}
+
+/// Accepts clients. They wait until the first [`Handle::forward`].
+pub struct Service {
+    listener: TcpListener,
+    shared: Arc<Shared>,
+}
+
+impl Options {
+    pub(crate) fn server(&self, side: Side) -> &Server {
+        match side {
+            Side::Source => &self.source,
+            Side::Target => &self.target,
+        }
+    }
+}
+
+impl Service {
+    pub fn new(listener: TcpListener, options: Options) -> (Self, Handle) {
+        let shared = Arc::new(Shared::new(options));
+        (Self { listener, shared: shared.clone() }, Handle(shared))
+    }
+
+    /// Serves until `drain`. Then it closes the listener, ends each session once it has no transaction, lock or
+    /// temporary table, and returns after the last. A cutover goes first. Dropping the future closes all sessions.
+    pub async fn run(self, drain: CancellationToken) {
+        let Self { listener, shared } = self;
+        let logins = Arc::new(Semaphore::new(MAX_LOGINS));
+        let mut tasks = JoinSet::new();
+        loop {
+            let accept = async { (logins.clone().acquire_owned().await, listener.accept().await) };
+            tokio::select! {
+                biased;
+                () = drain.cancelled() => break,
+                Some(result) = tasks.join_next() => log_panic(result),
+                (Ok(permit), accepted) = accept => match accepted {
+                    Ok((socket, address)) => drop(tasks.spawn(serve(shared.clone(), socket, address, permit))),
+                    Err(error) => {
+                        warn!(%error, "cannot accept a connection");
+                        sleep(ACCEPT_PAUSE).await;
+                    }
+                },
+            }
+        }
+        drop(listener);
+        shared.order(|registry| registry.is_draining = true);
+        while let Some(result) = tasks.join_next().await {
+            log_panic(result);
+        }
+    }
+}
+
+fn log_panic(result: Result<(), JoinError>) {
+    if let Err(error) = result {
+        error!(%error, "session failed");
+    }
+}
+
+async fn serve(shared: Arc<Shared>, mut socket: TcpStream, address: SocketAddr, permit: OwnedSemaphorePermit) {
+    let limit = shared.lock().hold.map_or(ADMISSION_LIMIT, |hold| Duration::from_millis(hold.max_wait_ms));
+    let Ok((mut ticket, side)) = timeout(limit, Ticket::admit(&shared, address)).await else {
+        shared.lock().counters.n_failed_logins += 1;
+        let _ = socket.write_all(&error_packet(0, "no dm-master has confirmed which server is active")).await;
+        return;
+    };
+    let options = &shared.options;
+    let mut session = match options.authenticator.accept(socket, options.server(side), |id| ticket.announce(id)).await {
+        Ok((client, server, identity)) => Session::new(&ticket, Pump::new(&ticket, side, client, server, identity)),
+        Err(error) if error.is_abandoned() => return,
+        Err(error) => {
+            shared.lock().counters.n_failed_logins += 1;
+            // The client has the error, and anybody could fill the log with these.
+            return debug!(%address, %error, "login failed");
+        }
+    };
+    drop(permit);
+    shared.lock().counters.n_logins += 1;
+    let Err(end) = ticket.supervise(session.run()).await;
+    match end {
+        End::Quit | End::Drained | End::Connection(_) | End::CommandRejected | End::ChangeUser(_) => {
+            debug!(%address, reason = %end, "session ended");
+        }
+        End::Violation(_) | End::Evicted | End::Expired | End::Stranded(_) => {
+            shared.lock().counters.n_closed += 1;
+            warn!(user = session.pump.identity.user(), %address, reason = %end, "session closed");
+        }
+    }
+    session.pump.close(&end);
+}

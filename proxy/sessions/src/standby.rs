@@ -1,0 +1,171 @@
+//! A session's connection to the server that it does not use. Work on it runs in a task of its own, so that a slow or
+//! dead server never delays the client, and a login is never cut short.
+
+use std::{
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use dm_proxy_gate::Side;
+use dm_proxy_login::Identity;
+use dm_proxy_protocol::{Dialect, Error, Pin, Snapshot};
+use futures::FutureExt as _;
+use tokio::{task::JoinHandle, time::timeout};
+
+use crate::{
+    registry::Shared,
+    socket::{COM_QUIT, Socket},
+};
+
+/// For a ping or a reset. A connection that takes longer is replaced.
+const PING_LIMIT: Duration = Duration::from_secs(5);
+/// For the restore of one session, which may prepare thousands of statements.
+const RESTORE_LIMIT: Duration = Duration::from_secs(30);
+/// `ER_CON_COUNT_ERROR`, `ER_SERVER_SHUTDOWN`, `ER_TOO_MANY_USER_CONNECTIONS` and `ER_USER_LIMIT_REACHED`.
+const ER_BUSY: [u16; 4] = [1040, 1053, 1203, 1226];
+
+#[derive(Default)]
+pub(crate) struct Standby {
+    /// `None` while the job has it.
+    connection: Option<Box<StandbyConnection>>,
+    /// The result of the last job, if that was a trial.
+    pub(crate) verdict: Option<Result<(), Failure>>,
+    job: Option<JoinHandle<Self>>,
+}
+
+pub(crate) struct StandbyConnection {
+    pub(crate) socket: Socket,
+    pub(crate) id: u32,
+    pub(crate) state: dm_proxy_protocol::Standby,
+    /// The session has come from it. The write block may allow no new login there, so it is kept for the way back.
+    pub(crate) is_former: bool,
+}
+
+#[derive(Debug, Clone, thiserror::Error)]
+pub(crate) enum Failure {
+    #[error(transparent)]
+    Pinned(Pin),
+    #[error("{0}")]
+    Locked(String),
+    #[error("{0}")]
+    Denied(String),
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl Standby {
+    /// Frees what the session has left in its former connection, such as a read view.
+    pub(crate) fn former(mut former: StandbyConnection) -> Self {
+        Self::running(async move {
+            let reset = timeout(PING_LIMIT, former.state.reset(&mut former.socket)).await;
+            Self { connection: matches!(reset, Ok(Ok(()))).then(|| Box::new(former)), verdict: None, job: None }
+        })
+    }
+
+    fn running(job: impl Future<Output = Self> + Send + 'static) -> Self {
+        Self { connection: None, verdict: None, job: Some(tokio::spawn(job)) }
+    }
+
+    /// Starts to log in to `side` if necessary, and to restore `snapshot`. The last job must have finished.
+    pub(crate) fn start_trial(
+        &mut self,
+        shared: Arc<Shared>,
+        identity: Identity,
+        side: Side,
+        snapshot: Option<Snapshot>,
+    ) {
+        let mut connection = self.connection.take();
+        *self = Self::running(async move {
+            let verdict = trial(&mut connection, &shared, &identity, side, snapshot).await;
+            Self { connection, verdict: Some(verdict), job: None }
+        });
+    }
+
+    pub(crate) fn poll_finished(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if let Some(job) = &mut self.job {
+            *self = ready!(job.poll_unpin(cx)).unwrap_or_else(|panic| Self {
+                connection: None,
+                verdict: Some(Err(Failure::Unavailable(panic.to_string()))),
+                job: None,
+            });
+        }
+        Poll::Ready(())
+    }
+
+    /// Cancel-safe.
+    pub(crate) async fn finished(&mut self) {
+        std::future::poll_fn(|cx| self.poll_finished(cx)).await;
+    }
+
+    pub(crate) fn id(&self) -> Option<u64> {
+        self.connection.as_ref().map(|connection| connection.id.into())
+    }
+
+    pub(crate) fn is_locked(&self) -> bool {
+        matches!(self.verdict, Some(Err(Failure::Locked(_))))
+    }
+
+    /// Whether it has a connection that a new login can replace.
+    pub(crate) fn is_replaceable(&self) -> bool {
+        self.connection.as_ref().is_some_and(|connection| !connection.is_former)
+    }
+
+    /// The connection, if its trial has succeeded and it is still open.
+    pub(crate) fn take_restored(&mut self) -> Option<StandbyConnection> {
+        let mut connection = self.connection.take_if(|_| matches!(self.verdict, Some(Ok(()))))?;
+        (!connection.socket.is_closed()).then_some(*connection)
+    }
+}
+
+impl Drop for Standby {
+    /// Otherwise the server logs an aborted connection.
+    fn drop(&mut self) {
+        if let Some(connection) = &mut self.connection {
+            connection.socket.send_last(&COM_QUIT);
+        }
+    }
+}
+
+/// Leaves the connection in `slot` if it stays usable.
+async fn trial(
+    slot: &mut Option<Box<StandbyConnection>>,
+    shared: &Shared,
+    identity: &Identity,
+    side: Side,
+    snapshot: Option<Snapshot>,
+) -> Result<(), Failure> {
+    let connection = if let Some(mut connection) = slot.take()
+        && matches!(timeout(PING_LIMIT, connection.socket.ping()).await, Ok(Ok(())))
+    {
+        slot.insert(connection)
+    } else {
+        let _turn = shared.standby_logins.acquire().await;
+        let login = shared.options.authenticator.connect(identity, shared.options.server(side)).await?;
+        let (socket, state) = (Socket::new(login.stream), dm_proxy_protocol::Standby::new(Dialect::of(&login.version)));
+        slot.insert(Box::new(StandbyConnection { socket, id: login.id, state, is_former: false }))
+    };
+    let Some(snapshot) = snapshot else { return Ok(()) };
+    let reason = match timeout(RESTORE_LIMIT, connection.state.restore(&mut connection.socket, &snapshot)).await {
+        Ok(Ok(())) => return Ok(()),
+        Ok(Err(Error::Pinned(pin))) => return Err(Failure::Pinned(pin)),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("the server has not restored the session within {RESTORE_LIMIT:?}"),
+    };
+    *slot = None;
+    Err(Failure::Unavailable(reason))
+}
+
+impl From<dm_proxy_login::Error> for Failure {
+    fn from(error: dm_proxy_login::Error) -> Self {
+        use dm_proxy_login::Error::{Connection, Protocol, Refused, Tls};
+        let is_busy = matches!(&error, Refused(refusal) if ER_BUSY.contains(&refusal.code));
+        if error.is_locked() {
+            Self::Locked(error.to_string())
+        } else if is_busy || matches!(error, Connection(..) | Tls(..) | Protocol(_)) {
+            Self::Unavailable(error.to_string())
+        } else {
+            Self::Denied(error.to_string())
+        }
+    }
+}

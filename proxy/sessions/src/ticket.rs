@@ -1,0 +1,139 @@
+//! A session's entry in the registry. Every connection to the active server has one from before its login.
+
+use std::{
+    future::poll_fn,
+    net::SocketAddr,
+    pin::pin,
+    sync::{Arc, atomic::Ordering},
+    task::Poll,
+};
+
+use dm_proxy_gate::Side;
+use dm_proxy_protocol::Programs;
+use tokio::time::Instant;
+
+use crate::{
+    Report,
+    error::{End, Result},
+    registry::{Entry, Order, Shared, Signal, Stage},
+};
+
+/// Removes the entry when it is dropped.
+pub(crate) struct Ticket {
+    pub(crate) shared: Arc<Shared>,
+    key: u64,
+    signal: Arc<Signal>,
+    announced_id: Option<u32>,
+}
+
+/// An order, with what a session needs to obey it.
+pub(crate) struct Round {
+    pub(crate) number: u64,
+    pub(crate) side: Option<Side>,
+    pub(crate) order: Order,
+    pub(crate) programs: Arc<Programs>,
+}
+
+impl Ticket {
+    /// Waits until logins are allowed, and returns the side for this one. Cancel-safe.
+    pub(crate) async fn admit(shared: &Arc<Shared>, address: SocketAddr) -> (Self, Side) {
+        loop {
+            let order = shared.orders.notified();
+            if let Some(admitted) = Self::try_admit(shared, address) {
+                return admitted;
+            }
+            order.await;
+        }
+    }
+
+    fn try_admit(shared: &Arc<Shared>, address: SocketAddr) -> Option<(Self, Side)> {
+        let mut registry = shared.lock();
+        let side = registry.side.filter(|_| registry.hold.is_none())?;
+        let (key, signal) = (registry.next_key, Arc::<Signal>::default());
+        let report = Report {
+            user: String::new(),
+            address,
+            connection: 0,
+            standby_connection: None,
+            database: String::new(),
+            tables: Vec::new(),
+            obstacle: None,
+            login_error: None,
+            is_locked: false,
+        };
+        let (stage, since) = (Stage::Login, Instant::now());
+        registry.entries.insert(key, Entry { signal: signal.clone(), side, round: 0, stage, since, report });
+        registry.next_key += 1;
+        Some((Self { shared: shared.clone(), key, signal, announced_id: None }, side))
+    }
+
+    /// Chooses the connection id for the greeting: the server's own, unless a session has brought that id from the
+    /// other server. Some drivers read it as a signed integer.
+    pub(crate) fn announce(&mut self, server_id: u32) -> u32 {
+        self.publish(|entry| entry.report.connection = server_id.into());
+        let mut registry = self.shared.lock();
+        let mut candidates = [server_id].into_iter().chain((0..1 << 31).rev());
+        let id = candidates.find(|id| !registry.announced.contains_key(id)).unwrap_or(server_id);
+        registry.announced.insert(id, self.key);
+        *self.announced_id.insert(id)
+    }
+
+    /// Translates the id in a `KILL` that goes to `side`. An id that no client was told is the server's.
+    pub(crate) fn kill_id(&self, id: u64, side: Side) -> u64 {
+        let registry = self.shared.lock();
+        match u32::try_from(id).ok().and_then(|id| registry.entries.get(registry.announced.get(&id)?)) {
+            Some(victim) if victim.side == side => victim.report.connection,
+            Some(moving) => moving.report.standby_connection.unwrap_or(0),
+            None => id,
+        }
+    }
+
+    pub(crate) fn publish(&self, change: impl FnOnce(&mut Entry)) {
+        if let Some(entry) = self.shared.lock().entries.get_mut(&self.key) {
+            change(entry);
+        }
+        self.shared.progress.notify_waiters();
+    }
+
+    pub(crate) fn take_order(&self) -> Round {
+        let registry = self.shared.lock();
+        self.signal.has_order.store(false, Ordering::Release);
+        let programs = registry.programs.clone();
+        Round { number: registry.round, side: registry.side, order: registry.order(), programs }
+    }
+
+    /// Whether a round has begun since [`Self::take_order`].
+    pub(crate) fn has_order(&self) -> bool {
+        self.signal.has_order.load(Ordering::Acquire)
+    }
+
+    /// Runs `session` until it is evicted, and polls it whenever a round begins.
+    pub(crate) async fn supervise<T>(&self, session: impl Future<Output = Result<T>>) -> Result<T> {
+        let mut session = pin!(session);
+        poll_fn(|cx| {
+            self.signal.waker.register(cx.waker());
+            if self.signal.is_evicted.load(Ordering::Acquire) {
+                return Poll::Ready(Err(End::Evicted));
+            }
+            session.as_mut().poll(cx)
+        })
+        .await
+    }
+
+    /// Cancels `work` when a round begins. Only for use within [`Self::supervise`], which provides the wakeup.
+    pub(crate) async fn until_order<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let mut work = pin!(work);
+        poll_fn(|cx| if self.has_order() { Poll::Ready(None) } else { work.as_mut().poll(cx).map(Some) }).await
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        let mut registry = self.shared.lock();
+        registry.entries.remove(&self.key);
+        if let Some(id) = self.announced_id {
+            registry.announced.remove(&id);
+        }
+        self.shared.progress.notify_waiters();
+    }
+}
