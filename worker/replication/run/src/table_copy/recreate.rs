@@ -34,7 +34,7 @@ impl CopyJob {
         Ok(TargetUse {
             is_cut_over: ValidationStore::connect(config).await?.settings().await?.is_cut_over,
             has_own_rows: has_kept_rows || table_def::had_rows(conn, fence, table).await?,
-            other_task: table_def::other_task(conn, fence, table, target).await?,
+            other_task: table_def::other_task(conn, fence, target).await?,
             create_sql: schema::create_table(conn, target).await?.unwrap_or_default(),
         })
     }

@@ -12,6 +12,7 @@ use dm_mysql::{
     Error, Result,
     text::{literal, literal_or_null},
 };
+use dm_validation::record::TableStatus;
 use mysql_async::{
     Conn, Row,
     prelude::{FromValue, Queryable},
@@ -128,20 +129,23 @@ pub async fn had_rows(conn: &mut Conn, target: &FenceTarget, table: &TableName) 
     Ok(conn.query_first::<u8, _>(sql).await.map_err(Error::query("read the stored definitions"))?.is_some())
 }
 
-/// Another task in this meta schema that may write to `routed`, the target of `table`. The routes of other tasks are not
-/// stored, so any task counts if `table` is routed, and otherwise one that reads a table of this name from another source.
-pub async fn other_task(
-    conn: &mut Conn,
-    target: &FenceTarget,
-    table: &TableName,
-    routed: &TableName,
-) -> Result<Option<String>> {
-    let (task, source) = (literal(target.subtask.task.as_str()), literal(target.subtask.source.as_str()));
-    let may_write =
-        if table == routed { format!("source <> {source} AND {}", is_table(table)) } else { "TRUE".to_owned() };
-    let sql =
-        format!("SELECT task FROM {} WHERE task <> {task} AND {may_write} LIMIT 1", target.table(tables::TABLE_DEF));
-    conn.query_first(sql).await.map_err(Error::query("read the tables of other tasks"))
+/// Another task in this meta schema that may write to the target table `routed`. Only validators store where a table is
+/// routed, so a table that none has listed may be routed anywhere.
+pub async fn other_task(conn: &mut Conn, target: &FenceTarget, routed: &TableName) -> Result<Option<String>> {
+    let (stored, validated) = (target.table(tables::TABLE_DEF), target.table(tables::VALIDATION_TABLE));
+    let (task, key) = (literal(target.subtask.task.as_str()), "task, source, src_schema, src_table");
+    let sql = format!(
+        "SELECT task, status FROM (SELECT {key} FROM {stored} WHERE task <> {task} GROUP BY {key} \
+         HAVING MAX(from_sequence_number) = MAX(IF(existence = 'gone', NULL, from_sequence_number))) existing \
+         LEFT JOIN {validated} USING ({key})"
+    );
+    let rows: Vec<(String, Option<String>)> =
+        conn.query(sql).await.map_err(Error::query("read the tables of other tasks"))?;
+    let name = routed.to_string().to_lowercase();
+    let is_elsewhere = |status: &str| {
+        serde_json::from_str::<TableStatus>(status).is_ok_and(|it| it.target.to_string().to_lowercase() != name)
+    };
+    Ok(rows.into_iter().find(|(_, status)| !status.as_deref().is_some_and(is_elsewhere)).map(|(task, _)| task))
 }
 
 fn is_table(table: &TableName) -> String {
